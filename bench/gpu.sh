@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Benchmarks this machine with the `riftmesh` binary next to this script: agreement with the CPU, evaluation, training
+# Benchmarks this machine with the `riftmesh` binary next to this script: agreement with the reference, evaluation, training
 # and self-play. `cargo xtask gpu` packs the binary and the script.
 #     gpu.sh [DEVICE [OPTIONS OF riftmesh measure]]      default: cuda:0, then cuda:0 in mixed precision
 # Prints a table per device and writes it as JSON to $OUT (default: the current directory).
@@ -17,14 +17,14 @@ if [[ "${devices[0]}" != cpu ]]; then
     header="$(first cuda_runtime.h)"
     if [[ -z "$compiler" || -z "$header" ]]; then
         echo "error: this machine has no libnvrtc or no cuda_runtime.h: install the CUDA toolkit, or \`pip install" \
-            "nvidia-cuda-nvrtc nvidia-cuda-runtime\`" >&2
+            "nvidia-cuda-nvrtc nvidia-cuda-runtime nvidia-cuda-crt nvidia-cuda-cccl\`" >&2
         exit 2
     fi
     export LD_LIBRARY_PATH="$(dirname "$compiler")${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}"
     export CUDA_PATH="${CUDA_PATH:-$(dirname "$(dirname "$header")")}"
     echo "compiler $compiler, headers below $CUDA_PATH" >&2
 fi
-# A device that disagrees with the CPU sets the exit status, but the remaining devices are still measured.
+# A device that disagrees with the reference sets the exit status, but the remaining devices are still measured.
 status=0
 for device in "${devices[@]}"; do
     "$here/riftmesh" measure --device "$device" --out "${OUT:-.}/${device//:/-}.json" "$@" || status=$?

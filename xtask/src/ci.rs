@@ -22,7 +22,12 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
     step("deny");
     deny(root)?;
 
-    lint(root)
+    lint(root)?;
+
+    // No test builds this code. clippy has just checked the dependencies that it shares with other builds.
+    step("GPU builds");
+    let gpu = "clippy --locked --workspace --features riftmesh/cuda,riftmesh/wgpu -- -D warnings";
+    shell::run(root, "cargo", &gpu.split(' ').collect::<Vec<_>>(), &[], "")
 }
 
 /// Runs clippy and rustdoc with warnings denied.

@@ -11,7 +11,7 @@ use crate::shell;
 ///
 /// - Without `autotune`, every convolution uses the slowest kernel.
 /// - Without `fusion`, each small operation is a separate kernel.
-/// - Without `persistence`, every job compiles and tunes its kernels again.
+/// - Without `persistence`, every process compiles and tunes its kernels again.
 /// - Without `cpp`, LLVM compiles the kernels, and uses less of the hardware.
 const GPU_FEATURES: [(&str, &str); 4] = [
     ("burn-cubecl", "autotune"),
@@ -28,7 +28,7 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
     let burn = burn_packages(&resolved(root, &[])?);
     ensure!(
         burn.is_empty(),
-        "a build without `--features cuda` compiles {}: burn is for GPUs and tests only",
+        "a build without `cuda` or `wgpu` compiles {}: burn is for GPUs and tests only",
         burn.join(", ")
     );
     let missing = missing_gpu_features(&resolved(root, &["--features", "cuda"])?);

@@ -1,4 +1,4 @@
-//! Development tasks: `cargo xtask ci | lint | tidy | bench | netns | gpu | plots | soak | mutants`.
+//! Development tasks: `cargo xtask ci | lint | tidy | bench | netns | gpu | gpu-check | plots | soak | mutants`.
 //!
 //! No task edits the sources. `bench` appends to `bench/history.ndjson`, and `plots` writes to `docs/mesh` and
 //! `docs/learning`.
@@ -40,7 +40,9 @@ enum Task {
     /// root.
     Netns(netns::NetnsArguments),
     /// Packs a build for CUDA with the script that measures a GPU machine.
-    Gpu(gpu::GpuArguments),
+    Gpu(gpu::pack::GpuArguments),
+    /// Runs the GPU code without a GPU: on software Vulkan, behind a stand-in for NVIDIA's driver, and simulated.
+    GpuCheck(gpu::GpuCheckArguments),
     /// Plots the newest mesh and learning results for the documentation.
     Plots,
     /// Runs seeds of the simulation, or rounds of killing all voters, for a long time.
@@ -57,7 +59,8 @@ fn main() -> ExitCode {
         Task::Tidy => tidy::run(&root),
         Task::Bench(arguments) => bench::run(&root, &arguments),
         Task::Netns(arguments) => netns::run(&root, &arguments),
-        Task::Gpu(arguments) => gpu::run(&root, &arguments),
+        Task::Gpu(arguments) => gpu::pack::run(&root, &arguments),
+        Task::GpuCheck(arguments) => gpu::check(&root, &arguments),
         Task::Plots => plots::run(&root),
         Task::Soak(arguments) => soak::run(&root, &arguments),
         Task::Mutants => soak::mutants(&root),

@@ -4,74 +4,21 @@
 //! earns a champion alone. From then on it only trains, and a second node plays and judges on the GPU.
 
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use serde_json::Value;
 
+use super::node::{CheckedNode, POLL_INTERVAL, Riftmesh, wait_for};
+
 /// Slow enough for half a core to feed the device.
 const BATCH_TIME: &str = "20ms";
 const BUSY_MIN: f64 = 0.95;
 const FILL_MIN: f64 = 0.90;
-const START_TIMEOUT: Duration = Duration::from_secs(600);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const LINE_INTERVAL: Duration = Duration::from_secs(20);
 
-/// A node that is killed on drop.
-struct SimulationNode {
-    process: Child,
-    address: SocketAddr,
-}
-
-impl SimulationNode {
-    fn start(
-        binary: &Path,
-        folder: &Path,
-        name: &str,
-        seed: Option<SocketAddr>,
-        options: &str,
-    ) -> anyhow::Result<Self> {
-        let address = free_address()?;
-        let line = format!(
-            "node run --lifeline --dir {name} --name {name} --listen {address} --http {address} --seeds {} \
-             --credential credential --preset scratch --budget 4 {options}",
-            seed.unwrap_or(address)
-        );
-        let process = Command::new(binary)
-            .current_dir(folder)
-            .args(line.split(' '))
-            .env("RIFTMESH_SIMULATED_BATCH_TIME", BATCH_TIME)
-            .stdin(Stdio::piped())
-            .stderr(File::create(folder.join(format!("{name}.log")))?)
-            .spawn()
-            .with_context(|| format!("cannot start {}", binary.display()))?;
-        Ok(Self { process, address })
-    }
-
-    fn get(&self, path: &str) -> anyhow::Result<String> {
-        let mut stream = TcpStream::connect(self.address)?;
-        stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-        let request = format!("GET {path} HTTP/1.0\r\nHost: {}\r\n\r\n", self.address);
-        stream.write_all(request.as_bytes())?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response)?;
-        let parts = response.split_once("\r\n\r\n");
-        let (_, body) = parts.with_context(|| format!("{path} has no body"))?;
-        Ok(body.to_owned())
-    }
-
-    fn list(&self, path: &str) -> anyhow::Result<Vec<Value>> {
-        let mut envelope: Value = serde_json::from_str(&self.get(path)?)?;
-        let list = envelope["answer"].as_array_mut().map(std::mem::take);
-        list.with_context(|| format!("{path} answered {envelope}"))
-    }
-
+impl CheckedNode {
     fn read(&self) -> anyhow::Result<Reading> {
         let metrics = self.get("/metrics")?;
         let total = |name: &str| {
@@ -88,23 +35,6 @@ impl SimulationNode {
             padded: total("padded_positions")?,
         })
     }
-}
-
-impl Drop for SimulationNode {
-    fn drop(&mut self) {
-        if let Err(error) = self.process.kill().and_then(|()| self.process.wait()) {
-            eprintln!("cannot stop a node: {error}");
-        }
-    }
-}
-
-/// Returns a loopback address that is free for TCP and UDP.
-fn free_address() -> anyhow::Result<SocketAddr> {
-    let free = (0..100).find_map(|_| {
-        let address = TcpListener::bind("127.0.0.1:0").ok()?.local_addr().ok()?;
-        UdpSocket::bind(address).ok().map(|_| address)
-    });
-    free.context("no loopback port is free")
 }
 
 /// The device's totals at one time.
@@ -142,19 +72,10 @@ impl Reading {
 /// # Errors
 /// Fails if the device is not busy or its batches are not full enough, or if no job ended or the network never changed.
 pub fn run(binary: &Path, scratch: &Path, time: Duration) -> anyhow::Result<()> {
-    let (binary, folder) = (std::path::absolute(binary)?, scratch.join("simulation"));
-    if folder.exists() {
-        std::fs::remove_dir_all(&folder)?;
-    }
-    std::fs::create_dir_all(&folder)?;
-    command(&binary, &folder, "cluster create --out credential")?;
-    let cpu = SimulationNode::start(
-        &binary,
-        &folder,
-        "cpu",
-        None,
-        "--bootstrap-expect 1 --slots 1",
-    )?;
+    let program = Riftmesh::new(binary, scratch.join("simulation"))?
+        .with("RIFTMESH_SIMULATED_BATCH_TIME", BATCH_TIME);
+    program.run("cluster create --out credential")?;
+    let cpu = CheckedNode::start(&program, "cpu", None, "--bootstrap-expect 1 --slots 1")?;
     wait_for("a champion", || {
         let models = cpu.list("/v1/models").ok()?;
         models
@@ -163,17 +84,13 @@ pub fn run(binary: &Path, scratch: &Path, time: Duration) -> anyhow::Result<()> 
             .then_some(())
     })?;
     for setting in ["selfplay-device cuda", "match-device cuda", "budget 64"] {
-        command(
-            &binary,
-            &folder,
-            &format!("learn set all {setting} --addr {}", cpu.address),
-        )?;
+        program.run(&format!("learn set all {setting} --addr {}", cpu.address))?;
     }
     let plays = "--role worker --gpu simulated --kinds selfplay,evaluate";
-    let gpu = SimulationNode::start(&binary, &folder, "gpu", Some(cpu.address), plays)?;
+    let gpu = CheckedNode::start(&program, "gpu", Some(cpu.address), plays)?;
     eprintln!(
         "a simulated GPU with {BATCH_TIME} per batch; logs in {}",
-        folder.display()
+        program.folder.display()
     );
     let first = wait_for("a batch", || {
         gpu.read().ok().filter(|read| read.batches > 0.0)
@@ -208,31 +125,8 @@ pub fn run(binary: &Path, scratch: &Path, time: Duration) -> anyhow::Result<()> 
     Ok(())
 }
 
-fn done_on_gpu(node: &SimulationNode, kind: &str) -> anyhow::Result<Vec<Value>> {
+fn done_on_gpu(node: &CheckedNode, kind: &str) -> anyhow::Result<Vec<Value>> {
     let mut jobs = node.list(&format!("/v1/jobs?kind={kind}&state=done&limit=1000"))?;
     jobs.retain(|job| job["spec"]["needs"]["device"] == "cuda");
     Ok(jobs)
-}
-
-fn wait_for<T>(what: &str, poll: impl Fn() -> Option<T>) -> anyhow::Result<T> {
-    let begin = Instant::now();
-    loop {
-        if let Some(found) = poll() {
-            return Ok(found);
-        }
-        ensure!(
-            begin.elapsed() < START_TIMEOUT,
-            "waited {START_TIMEOUT:?} in vain for {what}"
-        );
-        std::thread::park_timeout(POLL_INTERVAL);
-    }
-}
-
-fn command(binary: &Path, folder: &Path, line: &str) -> anyhow::Result<()> {
-    let mut command = Command::new(binary);
-    let output = command.current_dir(folder).args(line.split(' ')).output();
-    let output = output.with_context(|| format!("cannot start {}", binary.display()))?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "`riftmesh {line}` failed: {said}");
-    Ok(())
 }

@@ -1,0 +1,110 @@
+//! The tasks about GPUs. `gpu-check` runs the GPU code on a machine without one, and `gpu` packs it for a machine with one.
+
+mod node;
+pub mod pack;
+mod simulation;
+mod stand_in;
+mod stand_in_log;
+mod vulkan;
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use clap::ValueEnum;
+
+use self::node::Riftmesh;
+use crate::shell;
+
+/// The most processor time per evaluation, in microseconds.
+const HOST_COST_MAX: [(&str, f64); 2] = [("hex8_2p", 8.0), ("square19_2p", 25.0)];
+
+/// A part of `gpu-check`.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum GpuCheckPart {
+    /// Agreement with the reference on software Vulkan
+    Agreement,
+    /// The learning loop on software Vulkan, up to a champion
+    Learning,
+    /// NVIDIA's compiler for compute capability 8.9, with TF32
+    Sm89,
+    /// NVIDIA's compiler for compute capability 9.0, with bfloat16
+    Sm90,
+    /// A broken toolkit, a lack of memory and a lost device
+    Faults,
+    /// Processor time per evaluation; needs quiet cores
+    HostCost,
+    /// How busy a cluster keeps a simulated device; needs quiet cores
+    Simulation,
+}
+
+/// The arguments of `cargo xtask gpu-check`.
+#[derive(clap::Args)]
+pub struct GpuCheckArguments {
+    /// The parts to run [default: all]
+    parts: Vec<GpuCheckPart>,
+    /// A binary with the features `cuda` and `wgpu` to check, instead of building one
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+    /// The length of the simulation
+    #[arg(long, default_value_t = 10)]
+    minutes: u64,
+}
+
+/// Builds the binary with both kinds of GPU and runs the parts.
+///
+/// # Errors
+/// Names the part that failed. Its files stay in `target/gpu-check/runs`.
+pub fn check(root: &Path, arguments: &GpuCheckArguments) -> anyhow::Result<()> {
+    let binary = match &arguments.binary {
+        Some(binary) => std::path::absolute(binary)?,
+        None => {
+            let build = "build --locked --profile gpu-check --package riftmesh --features cuda,wgpu --target-dir target";
+            shell::run(
+                root,
+                "cargo",
+                &build.split(' ').collect::<Vec<_>>(),
+                &[],
+                "",
+            )?;
+            root.join("target/gpu-check/riftmesh")
+        }
+    };
+    let scratch = root.join("target/gpu-check/runs");
+    let parts = match &arguments.parts[..] {
+        [] => GpuCheckPart::value_variants(),
+        parts => parts,
+    };
+    for part in parts {
+        eprintln!("\n== {part:?}");
+        let (begin, time) = (Instant::now(), Duration::from_secs(60 * arguments.minutes));
+        match part {
+            GpuCheckPart::Agreement => vulkan::agreement(&binary, &scratch),
+            GpuCheckPart::Learning => vulkan::learning(&binary, &scratch),
+            GpuCheckPart::Sm89 => stand_in::kernels(root, &binary, &scratch, 89, "cuda:0"),
+            GpuCheckPart::Sm90 => stand_in::kernels(root, &binary, &scratch, 90, "cuda:0:bf16"),
+            GpuCheckPart::Faults => stand_in::faults(root, &binary, &scratch),
+            GpuCheckPart::HostCost => host_cost(&binary, &scratch),
+            GpuCheckPart::Simulation => simulation::run(&binary, &scratch, time),
+        }
+        .with_context(|| format!("{part:?}"))?;
+        eprintln!("{part:?} passed in {} s", begin.elapsed().as_secs());
+    }
+    Ok(())
+}
+
+/// Plays through the batcher on a simulated device that takes next to no time, so all processor time is the host's.
+fn host_cost(binary: &Path, scratch: &Path) -> anyhow::Result<()> {
+    let program = Riftmesh::new(binary, scratch.join("host-cost"))?
+        .with("RIFTMESH_SIMULATED_BATCH_TIME", "1ms");
+    for (configuration, most) in HOST_COST_MAX {
+        let options = format!(
+            "--device simulated --only self-play --seconds 4 --configurations {configuration}"
+        );
+        let cost = program.measure(&options)?["processor_us_each"].as_f64();
+        let cost = cost.context("`measure` reported no processor time")?;
+        eprintln!("{configuration}: {cost:.1} µs per evaluation");
+        ensure!(cost <= most, "that is more than {most} µs");
+    }
+    Ok(())
+}

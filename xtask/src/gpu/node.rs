@@ -1,0 +1,182 @@
+//! Runs the binary that is checked, as a command or as a node.
+
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use serde_json::Value;
+
+/// Long enough for software Vulkan to earn a champion on a busy machine.
+const START_TIMEOUT: Duration = Duration::from_secs(3_600);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause between two looks at a node.
+pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The binary, with a working directory and environment variables.
+pub struct Riftmesh {
+    binary: PathBuf,
+    /// The working directory.
+    pub folder: PathBuf,
+    variables: Vec<(&'static str, OsString)>,
+}
+
+impl Riftmesh {
+    /// Prepares to run `binary` in `folder`, which is emptied. Its cache of kernels is in there too.
+    pub fn new(binary: &Path, folder: PathBuf) -> anyhow::Result<Self> {
+        if folder.exists() {
+            fs::remove_dir_all(&folder)?;
+        }
+        fs::create_dir_all(&folder)?;
+        Ok(Self {
+            binary: binary.to_owned(),
+            variables: vec![
+                ("XDG_CACHE_HOME", folder.join("cache").into()),
+                ("XDG_RUNTIME_DIR", folder.clone().into()),
+            ],
+            folder,
+        })
+    }
+
+    /// Sets an environment variable.
+    pub fn with(mut self, name: &'static str, value: impl Into<OsString>) -> Self {
+        self.variables.push((name, value.into()));
+        self
+    }
+
+    /// Returns the command for the words of `line`.
+    pub fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(&self.binary);
+        command.current_dir(&self.folder).args(line.split(' '));
+        command.envs(self.variables.iter().cloned());
+        command
+    }
+
+    /// Runs `line` to its end and returns its stdout.
+    pub fn run(&self, line: &str) -> anyhow::Result<String> {
+        eprintln!("$ riftmesh {line}");
+        let output = self.command(line).output();
+        let output = output.with_context(|| format!("cannot start {}", self.binary.display()))?;
+        let [stdout, stderr] =
+            [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+        ensure!(
+            output.status.success(),
+            "`riftmesh {line}` failed:\n{stdout}{stderr}"
+        );
+        Ok(stdout.into_owned())
+    }
+
+    /// Runs `measure` with `options` and returns the numbers of its first figure.
+    pub fn measure(&self, options: &str) -> anyhow::Result<Value> {
+        let measured: Value =
+            serde_json::from_str(&self.run(&format!("measure --json {options}"))?)?;
+        Ok(measured["figures"][0]["numbers"].clone())
+    }
+}
+
+/// A node that is killed on drop.
+pub struct CheckedNode {
+    process: Child,
+    pub address: SocketAddr,
+}
+
+impl CheckedNode {
+    /// Starts the node `name`, which learns from scratch. It logs to `name.log` in the program's folder.
+    pub fn start(
+        program: &Riftmesh,
+        name: &str,
+        seed: Option<SocketAddr>,
+        options: &str,
+    ) -> anyhow::Result<Self> {
+        let address = free_address()?;
+        let line = format!(
+            "node run --lifeline --dir {name} --name {name} --listen {address} --http {address} --seeds {} \
+             --credential credential --preset scratch --budget 4 {options}",
+            seed.unwrap_or(address)
+        );
+        let process = program
+            .command(&line)
+            .stdin(Stdio::piped())
+            .stderr(File::create(program.folder.join(format!("{name}.log")))?)
+            .spawn()
+            .context("cannot start a node")?;
+        Ok(Self { process, address })
+    }
+
+    /// Starts a whole cluster with `up`. It logs to `up.log` in the program's folder.
+    pub fn up(program: &Riftmesh, options: &str) -> anyhow::Result<Self> {
+        let address = free_address()?;
+        let line = format!("up --dir cluster --port {} {options}", address.port());
+        eprintln!("$ riftmesh {line}");
+        let log = File::create(program.folder.join("up.log"))?;
+        let mut command = program.command(&line);
+        let process = command.stdout(log.try_clone()?).stderr(log).spawn();
+        let process = process.context("cannot start the cluster")?;
+        Ok(Self { process, address })
+    }
+
+    /// Waits for the node `name` to fail, and returns its log.
+    pub fn failure(mut self, program: &Riftmesh, name: &str) -> anyhow::Result<String> {
+        let status = wait_for("the node's end", || self.process.try_wait().ok()?)?;
+        ensure!(!status.success(), "the node ended without an error");
+        Ok(fs::read_to_string(
+            program.folder.join(format!("{name}.log")),
+        )?)
+    }
+
+    /// Returns the body of the answer to a request.
+    pub fn get(&self, path: &str) -> anyhow::Result<String> {
+        let mut stream = TcpStream::connect(self.address)?;
+        stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+        let request = format!("GET {path} HTTP/1.0\r\nHost: {}\r\n\r\n", self.address);
+        stream.write_all(request.as_bytes())?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        let parts = response.split_once("\r\n\r\n");
+        let (_, body) = parts.with_context(|| format!("{path} has no body"))?;
+        Ok(body.to_owned())
+    }
+
+    /// Returns the list with which the node answers a request.
+    pub fn list(&self, path: &str) -> anyhow::Result<Vec<Value>> {
+        let mut envelope: Value = serde_json::from_str(&self.get(path)?)?;
+        let list = envelope["answer"].as_array_mut().map(std::mem::take);
+        list.with_context(|| format!("{path} answered {envelope}"))
+    }
+}
+
+impl Drop for CheckedNode {
+    fn drop(&mut self) {
+        if let Err(error) = self.process.kill().and_then(|()| self.process.wait()) {
+            eprintln!("cannot stop a node: {error}");
+        }
+    }
+}
+
+/// Returns a loopback address that is free for TCP and UDP.
+fn free_address() -> anyhow::Result<SocketAddr> {
+    let free = (0..100).find_map(|_| {
+        let address = TcpListener::bind("127.0.0.1:0").ok()?.local_addr().ok()?;
+        UdpSocket::bind(address).ok().map(|_| address)
+    });
+    free.context("no loopback port is free")
+}
+
+/// Polls until there is a result.
+pub fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
+    let begin = Instant::now();
+    loop {
+        if let Some(found) = poll() {
+            return Ok(found);
+        }
+        ensure!(
+            begin.elapsed() < START_TIMEOUT,
+            "waited {START_TIMEOUT:?} in vain for {what}"
+        );
+        std::thread::park_timeout(POLL_INTERVAL);
+    }
+}

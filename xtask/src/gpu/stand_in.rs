@@ -1,0 +1,219 @@
+//! Runs the CUDA code with NVIDIA's real compiler behind a stand-in for the driver (`xtask/stand-in`). No kernel runs, and
+//! the times that steer the tuning are invented, so this shows what is compiled and launched, but not results or speed.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+
+use super::node::{CheckedNode, Riftmesh, wait_for};
+use super::stand_in_log::DriverCalls;
+use crate::shell;
+
+/// NVIDIA's Python packages with the compiler and the headers.
+const PACKAGES: [&str; 4] = [
+    "nvidia-cuda-nvrtc==13.0.*",
+    "nvidia-cuda-runtime==13.0.*",
+    "nvidia-cuda-crt==13.0.*",
+    "nvidia-cuda-cccl==13.0.*",
+];
+
+/// The 3x3 convolutions of the 96x6 network.
+const CONVOLUTIONS: u64 = 13;
+const LAUNCHES_PER_BATCH_MAX: u64 = 110;
+/// Training reads its losses after this many steps.
+const STEPS_PER_READ: u64 = 20;
+/// The size of the 96x6 network's weights, at least.
+const WEIGHT_BYTES: u64 = 4_000_000;
+
+/// Installs NVIDIA's packages below `scratch`, and returns the toolkit's folder.
+fn toolkit(scratch: &Path) -> anyhow::Result<PathBuf> {
+    let toolkit = scratch.join("packages/nvidia/cu13");
+    if !toolkit.is_dir() {
+        let install = ["-m", "pip", "install", "--quiet", "--target", "packages"];
+        shell::run(
+            scratch,
+            "python3",
+            &[&install[..], &PACKAGES].concat(),
+            &[],
+            "install Python 3 with pip",
+        )?;
+    }
+    Ok(toolkit)
+}
+
+/// Builds the stand-in, and returns the program that runs behind it in the new folder `name`.
+fn behind_stand_in(
+    root: &Path,
+    binary: &Path,
+    scratch: &Path,
+    name: &str,
+    capability: u32,
+) -> anyhow::Result<Riftmesh> {
+    let program = Riftmesh::new(binary, scratch.join(name))?;
+    let (folder, toolkit) = (program.folder.clone(), toolkit(scratch)?);
+    let compiler = toolkit.join("lib/libnvrtc.so.13").display().to_string();
+    for (source, library, linked) in [
+        ("driver.c", "libcuda.so", "-lc"),
+        ("compiler.c", "libnvrtc.so", &compiler),
+    ] {
+        let source = root
+            .join("xtask/stand-in")
+            .join(source)
+            .display()
+            .to_string();
+        let options = [
+            "-O1",
+            "-Wall",
+            "-Werror",
+            "-shared",
+            "-fPIC",
+            "-Wl,--no-as-needed",
+            &source,
+            linked,
+            "-o",
+            library,
+        ];
+        shell::run(&folder, "cc", &options, &[], "install gcc")?;
+    }
+    Ok(program
+        .with(
+            "LD_LIBRARY_PATH",
+            std::env::join_paths([&folder, &toolkit.join("lib")])?,
+        )
+        .with("CUDA_PATH", toolkit)
+        .with("STAND_IN_CAPABILITY", capability.to_string())
+        .with("STAND_IN_LOG", folder.join("driver.log"))
+        .with("STAND_IN_FAULT", folder.join("fault")))
+}
+
+/// Runs `line` and returns its calls of the driver and the compiler.
+fn calls_of(program: &Riftmesh, line: &str) -> anyhow::Result<DriverCalls> {
+    let log = program.folder.join("driver.log");
+    fs::write(&log, "")?;
+    program.run(line)?;
+    let calls = DriverCalls::parse(&fs::read_to_string(log)?);
+    eprintln!(
+        "{} kernels compiled, {} failed",
+        calls.compiled, calls.failed
+    );
+    ensure!(calls.failed == 0, "a kernel did not compile");
+    Ok(calls)
+}
+
+/// Checks inference and training of the 96x6 network, each in a first process and in a second one.
+pub fn kernels(
+    root: &Path,
+    binary: &Path,
+    scratch: &Path,
+    capability: u32,
+    device: &str,
+) -> anyhow::Result<()> {
+    let program = behind_stand_in(
+        root,
+        binary,
+        scratch,
+        &format!("sm{capability}"),
+        capability,
+    )?;
+    let evaluate = format!("measure --device {device} --only evaluation --batches 512 --seconds 3");
+    ensure!(
+        calls_of(&program, &evaluate)?.compiled > 0,
+        "nothing was compiled"
+    );
+    let second = calls_of(&program, &evaluate)?;
+    ensure!(second.compiled == 0, "the second process compiled kernels");
+    let batch = second.results.last().context("no batch was read")?;
+    eprintln!("a batch of 512: {batch}");
+    ensure!(batch.waits == 1, "a batch must wait for the device once");
+    ensure!(
+        batch.launches <= LAUNCHES_PER_BATCH_MAX,
+        "a batch has more than {LAUNCHES_PER_BATCH_MAX} launches"
+    );
+    ensure!(
+        batch.plain_convolutions == 0 && batch.tensor_core_products >= CONVOLUTIONS,
+        "a convolution does not use tensor cores"
+    );
+
+    program.run(
+        "selfplay hex8_2p --device cpu --games 64 --simulations 2 --full-percent 100 --out games",
+    )?;
+    let train = |steps: u64| {
+        let options = format!(
+            "--device {device} --shape parity --batch 1024 --steps {steps} --out model-{steps}"
+        );
+        calls_of(&program, &format!("train games {options}"))
+    };
+    ensure!(train(2)?.compiled > 0, "nothing was compiled");
+    let second = train(2 * STEPS_PER_READ)?;
+    ensure!(second.compiled == 0, "the second process compiled kernels");
+    // The reads before it are those of the self-test and of the first steps, which follow the upload of the weights.
+    let steps = second
+        .results
+        .get(2)
+        .context("the losses were not read twice")?;
+    eprintln!("{STEPS_PER_READ} training steps of 1,024 rows: {steps}");
+    ensure!(
+        steps.largest_upload < WEIGHT_BYTES && steps.uploaded < STEPS_PER_READ * WEIGHT_BYTES,
+        "a step uploads as much as the weights"
+    );
+    ensure!(
+        steps.plain_convolutions == 0
+            && steps.tensor_core_products >= 2 * CONVOLUTIONS * STEPS_PER_READ,
+        "a convolution does not use tensor cores"
+    );
+    Ok(())
+}
+
+/// Checks that a toolkit without the tensor cores' headers keeps a node from starting, and that a lack of memory and a
+/// lost device rest the device and cost no job an attempt.
+pub fn faults(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> {
+    let program = behind_stand_in(root, binary, scratch, "headers", 89)?;
+    let headers = program.folder.join("include");
+    fs::create_dir(&headers)?;
+    for entry in fs::read_dir(toolkit(scratch)?.join("include"))? {
+        let entry = entry?;
+        if entry.file_name() != "crt" {
+            std::os::unix::fs::symlink(entry.path(), headers.join(entry.file_name()))?;
+        }
+    }
+    let folder = program.folder.clone();
+    let program = program.with("CUDA_PATH", folder);
+    program.run("cluster create --out credential")?;
+    let said = CheckedNode::start(&program, "gpu", None, "--bootstrap-expect 1 --gpu cuda:0")?
+        .failure(&program, "gpu")?;
+    eprintln!(
+        "without nvidia-cuda-crt: {}",
+        said.lines().last().unwrap_or_default()
+    );
+    ensure!(
+        said.contains("cannot open source file"),
+        "the node did not give the compiler's message"
+    );
+
+    for fault in ["memory", "lost"] {
+        let program = behind_stand_in(root, binary, scratch, fault, 89)?;
+        program.run("cluster create --out credential")?;
+        let node = CheckedNode::start(&program, "gpu", None, "--bootstrap-expect 1 --gpu cuda:0")?;
+        wait_for("the self-test", || node.get("/metrics").ok())?;
+        fs::write(program.folder.join("fault"), fault)?;
+        let show = format!("node show gpu --json --addr {}", node.address);
+        let reason = wait_for("a cooldown", || {
+            let shown = String::from_utf8(program.command(&show).output().ok()?.stdout).ok()?;
+            let (_, reason) = shown.split_once("the device is unavailable: ")?;
+            reason.lines().next().map(str::to_owned)
+        })?;
+        eprintln!("{fault}: {reason}");
+        let jobs = wait_for("the jobs' return", || {
+            let jobs = node.list("/v1/jobs?limit=1000").ok()?;
+            jobs.iter()
+                .all(|job| job["state"] != "running")
+                .then_some(jobs)
+        })?;
+        ensure!(
+            !jobs.is_empty() && jobs.iter().all(|job| job["failures"] == 0),
+            "a job lost an attempt"
+        );
+    }
+    Ok(())
+}

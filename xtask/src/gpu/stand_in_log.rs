@@ -1,0 +1,112 @@
+//! Reads the log that the stand-in driver and the compiler's wrapper write.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// What one stream did for one result: everything since its previous read, and the waits that follow the read.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct StreamWork {
+    /// The kernels launched.
+    pub launches: u64,
+    /// The convolutions and matrix products among them that have tensor-core instructions.
+    pub tensor_core_products: u64,
+    /// The convolutions among them that have none.
+    pub plain_convolutions: u64,
+    /// The bytes sent to the device.
+    pub uploaded: u64,
+    /// The bytes of the largest upload.
+    pub largest_upload: u64,
+    /// The bytes read back.
+    pub read: u64,
+    /// The times that the host had to wait for the device.
+    pub waits: u64,
+}
+
+impl fmt::Display for StreamWork {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} launches ({} on tensor cores), {} bytes up, {} down, {} waits",
+            self.launches, self.tensor_core_products, self.uploaded, self.read, self.waits
+        )
+    }
+}
+
+/// The calls of one or more processes.
+#[derive(Debug, Default)]
+pub struct DriverCalls {
+    /// The kernels given to NVIDIA's compiler.
+    pub compiled: u64,
+    /// Those that it refused.
+    pub failed: u64,
+    /// The work for each result, in the order of the reads.
+    pub results: Vec<StreamWork>,
+}
+
+impl DriverCalls {
+    /// Sums up `log`.
+    pub fn parse(log: &str) -> Self {
+        let mut calls = Self::default();
+        // For each stream, the work since its last read, and the index of that read while nothing has followed it.
+        let mut streams = BTreeMap::<&str, (StreamWork, Option<usize>)>::new();
+        for line in log.lines() {
+            let words: Vec<&str> = line.split(' ').collect();
+            if let ["compile", status] = words[..] {
+                calls.compiled += 1;
+                calls.failed += u64::from(status != "0");
+            }
+            let [call, stream, ref details @ ..] = words[..] else {
+                continue;
+            };
+            let (work, last_read) = streams.entry(stream).or_default();
+            let number = details
+                .first()
+                .and_then(|word| word.parse().ok())
+                .unwrap_or(0);
+            match (call, last_read.take()) {
+                ("wait", Some(index)) => calls.results[index].waits += 1,
+                ("wait", None) => work.waits += 1,
+                ("launch", _) => {
+                    work.launches += 1;
+                    work.tensor_core_products += number;
+                    work.plain_convolutions += u64::from(number == 0 && line.contains("conv"));
+                }
+                ("upload", _) => {
+                    work.uploaded += number;
+                    work.largest_upload = work.largest_upload.max(number);
+                }
+                ("read", _) => {
+                    work.read = number;
+                    *last_read = Some(calls.results.len());
+                    calls.results.push(std::mem::take(work));
+                }
+                _ => {}
+            }
+        }
+        calls
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn interleaved_streams_are_told_apart() {
+        let calls = DriverCalls::parse(
+            "compile 0\ncompile 6\nupload 1 100\nupload 2 7\nwait 1\nlaunch 1 1 matmul\nlaunch 2 0 direct_conv2d\n\
+             upload 1 20\nread 1 16\nread 2 8\nwait 2\nwait 1\nlaunch 1 0 relu\n",
+        );
+        assert_eq!(
+            (calls.compiled, calls.failed, calls.results.len()),
+            (2, 1, 2)
+        );
+        let first = "1 launches (1 on tensor cores), 120 bytes up, 16 down, 2 waits";
+        assert_eq!(calls.results[0].to_string(), first);
+        assert_eq!(calls.results[0].largest_upload, 100);
+        assert_eq!(
+            (calls.results[1].plain_convolutions, calls.results[1].waits),
+            (1, 1)
+        );
+    }
+}

@@ -1,0 +1,66 @@
+//! Runs burn's GPU kernels for real on `wgpu:0`. Without a GPU that is lavapipe, Mesa's software Vulkan driver.
+
+use std::path::Path;
+
+use anyhow::ensure;
+
+use super::node::{CheckedNode, Riftmesh, wait_for};
+use crate::shell;
+
+/// The largest difference from the reference. `measure` itself allows ten times as much.
+const DIFFERENCE_MAX: f64 = 1e-4;
+
+/// Installs lavapipe, unless there is a Vulkan driver.
+fn install(scratch: &Path) -> anyhow::Result<()> {
+    if Path::new("/usr/share/vulkan/icd.d").is_dir() {
+        return Ok(());
+    }
+    let setup = "install Mesa's Vulkan drivers and the Vulkan loader with your package manager";
+    let packages = ["install", "-qq", "mesa-vulkan-drivers", "libvulkan1"];
+    shell::run(scratch, "apt-get", &["update", "-qq"], &[], setup)?;
+    shell::run(scratch, "apt-get", &packages, &[], setup)
+}
+
+/// Compares the forward pass, the gradient and 20 optimiser steps with the reference, on both forms of board.
+pub fn agreement(binary: &Path, scratch: &Path) -> anyhow::Result<()> {
+    let program = Riftmesh::new(binary, scratch.join("agreement"))?;
+    install(&program.folder)?;
+    for configuration in ["square8_2p", "hex8_2p"] {
+        let sizes = "--shapes tiny --batches 4 --training-batch 4";
+        let apart = program.measure(&format!(
+            "--device wgpu:0 --only difference {sizes} --configurations {configuration}"
+        ))?;
+        eprintln!("{configuration}: {apart}");
+        for name in ["logits", "values", "gradient", "steps"] {
+            let is_close = apart[name]
+                .as_f64()
+                .is_some_and(|apart| apart <= DIFFERENCE_MAX);
+            ensure!(is_close, "{name} differs by more than {DIFFERENCE_MAX}");
+        }
+    }
+    Ok(())
+}
+
+/// Runs `up` until it has a champion. Every job must have run on the GPU.
+pub fn learning(binary: &Path, scratch: &Path) -> anyhow::Result<()> {
+    let program = Riftmesh::new(binary, scratch.join("learning"))?;
+    install(&program.folder)?;
+    let cluster = CheckedNode::up(&program, "--preset smoke --device wgpu:0")?;
+    let champion = wait_for("a champion", || {
+        let models = cluster.list("/v1/models").ok()?;
+        models.into_iter().find(|model| model["champion"] == true)
+    })?;
+    eprintln!("champion: {champion}");
+    for kind in ["selfplay", "train", "evaluate"] {
+        let jobs = cluster.list(&format!("/v1/jobs?kind={kind}&state=done&limit=1000"))?;
+        eprintln!("{} {kind} jobs are done", jobs.len());
+        let on_gpu = jobs
+            .iter()
+            .all(|job| job["spec"]["needs"]["device"] == "cuda");
+        ensure!(
+            on_gpu && !jobs.is_empty(),
+            "not every {kind} job ran on the GPU"
+        );
+    }
+    Ok(())
+}
