@@ -32,7 +32,7 @@ pub(super) async fn start(config: NodeConfig, dir: PathBuf) -> anyhow::Result<Te
     let runner = |name: &String| WarmRunner::new(&program, name, &kernels);
     let runners: Vec<_> = config.gpus.iter().map(runner).collect();
     let silence = config.job_silence.duration();
-    let tests = runners.iter().map(|runner| runner.test(silence));
+    let tests: Vec<_> = runners.iter().map(|runner| runner.test(silence)).collect();
     let addresses = try_join_all(tests).await.context("--gpu")?;
     let pci_addresses = addresses.iter().flatten().cloned().collect();
     let memory_mib = match config.gpu_memory_mib {
