@@ -115,7 +115,7 @@ impl JobContext<'_> {
         match backend {
             Backend::Cpu => games.play(job, &mut evaluator()),
             Backend::Gpu(_) => {
-                let (job, threads) = spread_for_gpu(job.clone(), 0);
+                let (job, threads) = spread_for_gpu(job.clone(), self.assignment.cores);
                 let Games {
                     earlier,
                     finished,

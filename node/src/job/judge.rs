@@ -123,7 +123,7 @@ impl JobContext<'_> {
         ];
         let result = play_match_on(
             self.backend,
-            0,
+            self.assignment.cores,
             self.configuration,
             &entrants,
             settings,
