@@ -185,7 +185,7 @@ int cuModuleGetFunction(Kernel **function, Kernel *kernel, const char *name) {
     int multiplies = strstr(name, "conv") || strstr(name, "matmul");
     *function = kernel;
     snprintf(kernel->name, sizeof kernel->name, "%s", name);
-    kernel->milliseconds = multiplies && !kernel->has_tensor_cores ? 0.2 : 0.02;
+    kernel->milliseconds = multiplies && !kernel->has_tensor_cores ? 0.003 : 0.002;
     /* Tuning stops at a kernel that comes near the device's peak. A low peak keeps the check short. */
     if (strstr(name, "throughput")) kernel->milliseconds = 50;
     if (strstr(name, "launch_overhead")) kernel->milliseconds = 0.5;

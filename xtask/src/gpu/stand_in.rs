@@ -26,6 +26,9 @@ const STEPS_PER_READ: u64 = 20;
 /// The size of the 96x6 network's weights, at least.
 const WEIGHT_BYTES: u64 = 4_000_000;
 
+/// The options of a node that is a whole cluster.
+const GPU_NODE: &str = "--bootstrap-expect 1 --slots 6 --gpu cuda:0";
+
 /// Installs NVIDIA's packages below `scratch`, and returns the toolkit's folder.
 fn toolkit(scratch: &Path) -> anyhow::Result<PathBuf> {
     let toolkit = scratch.join("packages/nvidia/cu13");
@@ -180,8 +183,7 @@ pub fn faults(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> 
     let folder = program.folder.clone();
     let program = program.with("CUDA_PATH", folder);
     program.run("cluster create --out credential")?;
-    let said = CheckedNode::start(&program, "gpu", None, "--bootstrap-expect 1 --gpu cuda:0")?
-        .failure(&program, "gpu")?;
+    let said = CheckedNode::start(&program, "gpu", None, GPU_NODE)?.failure(&program, "gpu")?;
     eprintln!(
         "without nvidia-cuda-crt: {}",
         said.lines().last().unwrap_or_default()
@@ -194,7 +196,7 @@ pub fn faults(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> 
     for fault in ["memory", "lost"] {
         let program = behind_stand_in(root, binary, scratch, fault, 89)?;
         program.run("cluster create --out credential")?;
-        let node = CheckedNode::start(&program, "gpu", None, "--bootstrap-expect 1 --gpu cuda:0")?;
+        let node = CheckedNode::start(&program, "gpu", None, GPU_NODE)?;
         wait_for("the self-test", || node.get("/metrics").ok())?;
         fs::write(program.folder.join("fault"), fault)?;
         let show = format!("node show gpu --json --addr {}", node.address);
@@ -207,7 +209,7 @@ pub fn faults(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> 
         let jobs = wait_for("the jobs' return", || {
             let jobs = node.list("/v1/jobs?limit=1000").ok()?;
             jobs.iter()
-                .all(|job| job["state"] != "running")
+                .all(|job| job["state"] != "leased")
                 .then_some(jobs)
         })?;
         ensure!(
