@@ -1,4 +1,5 @@
-//! Requests for moves and predictions, and their answers. Moves and positions are text, as in `docs/ringrift.md`.
+//! Requests for moves and predictions, and their answers. Moves and positions are text, as in
+//! `docs/concepts/ringrift.md`.
 //!
 //! These answers have no [`Envelope`](crate::answers::Envelope), because `riftmesh serve` is not a node.
 

@@ -1,4 +1,4 @@
-# Scrapes the cluster of `riftmesh up`. For other machines, see ../monitoring.md.
+# Scrapes the cluster of `riftmesh up`. For other machines, see ../operating/monitoring.md.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

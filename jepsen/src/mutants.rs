@@ -36,7 +36,7 @@ pub struct MutantTest {
     why: &'static str,
 }
 
-/// The tests for all mutants. `docs/mutants.md` describes each mutant.
+/// The tests for all mutants. `docs/internals/mutants.md` describes each mutant.
 pub const MUTANT_TESTS: &[MutantTest] = &[
     MutantTest {
         mutant: "local-read",

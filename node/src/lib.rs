@@ -190,7 +190,7 @@ fn runtime(name: &str, threads: usize) -> anyhow::Result<Runtime> {
 }
 
 /// Aborts on uncaught panics. A clean crash and restart is safer than running without one of the tasks
-/// (`docs/consensus.md`).
+/// (`docs/internals/safety-rules.md`).
 fn abort_on_panic() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

@@ -1,4 +1,4 @@
-//! Applies moves to the board and advances the turn's phase (`docs/ringrift.md`, The turn).
+//! Applies moves to the board and advances the turn's phase (`docs/concepts/ringrift.md`, The turn).
 
 use crate::configuration::Seat;
 use crate::lines::Line;

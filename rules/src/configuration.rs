@@ -1,4 +1,4 @@
-//! Boards, player counts, seats, and the constants derived from them (`docs/ringrift.md`, Boards).
+//! Boards, player counts, seats, and the constants derived from them (`docs/concepts/ringrift.md`, Boards).
 
 use std::fmt;
 use std::str::FromStr;

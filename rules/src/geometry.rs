@@ -1,4 +1,4 @@
-//! Static tables of each board, built once: coordinates, rays, neighbours, axes (`docs/ringrift.md`, Boards).
+//! Static tables of each board, built once: coordinates, rays, neighbours, axes (`docs/concepts/ringrift.md`, Boards).
 
 use std::sync::LazyLock;
 

@@ -1,8 +1,8 @@
 //! RingRift: board geometry, position, legal actions, apply, victory, notation, perft.
 //!
 //! Pure: no I/O, no clock, no randomness. It reproduces the public reference engine (synaptent/RingRift, commit
-//! `2aa9f89b5d64`) move for move, its quirks included. `docs/ringrift.md` has the rules, and how games are written
-//! down; comments name its sections.
+//! `2aa9f89b5d64`) move for move, its quirks included. `docs/concepts/ringrift.md` has the rules, and how games are
+//! written down; comments name its sections.
 
 pub mod action;
 mod apply;

@@ -1,4 +1,4 @@
-//! Lines of markers (`docs/ringrift.md`, Lines).
+//! Lines of markers (`docs/concepts/ringrift.md`, Lines).
 
 use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break, Continue};

@@ -1,4 +1,4 @@
-//! Generates placements, plain moves and captures (`docs/ringrift.md`, Placement, Movement, Capture).
+//! Generates placements, plain moves and captures (`docs/concepts/ringrift.md`, Placement, Movement, Capture).
 
 use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break, Continue};

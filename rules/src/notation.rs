@@ -1,4 +1,4 @@
-//! The text of actions, as recorded games use it (`docs/ringrift.md`, Moves as text).
+//! The text of actions, as recorded games use it (`docs/concepts/ringrift.md`, Moves as text).
 
 use std::fmt::Write;
 

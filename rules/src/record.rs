@@ -16,7 +16,7 @@ pub use replay::{RecordedMoves, ReplayError};
 pub use verify::{Mismatch, MismatchStates, VerifiedGame, verify_game};
 pub use write::record_game;
 
-/// A recorded game, one line of a file (`docs/ringrift.md`, Recorded games).
+/// A recorded game, one line of a file (`docs/concepts/ringrift.md`, Recorded games).
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RecordedGame {
     /// The format version, currently 1.

@@ -1,4 +1,5 @@
-//! Recovery slides (`docs/ringrift.md`, Recovery): a player without stacks moves a marker and pays with a buried ring.
+//! Recovery slides (`docs/concepts/ringrift.md`, Recovery): a player without stacks moves a marker and pays with a
+//! buried ring.
 
 use crate::configuration::Seat;
 use crate::lines::Line;

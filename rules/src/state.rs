@@ -86,7 +86,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         self.score(seat).hand > 0 || self.pieces.rings_of(seat) > 0
     }
 
-    /// True if `seat` may recover: no stack, a marker, a buried ring (`docs/ringrift.md`, Recovery).
+    /// True if `seat` may recover: no stack, a marker, a buried ring (`docs/concepts/ringrift.md`, Recovery).
     pub(crate) fn may_recover(&self, seat: Seat) -> bool {
         !self.controls_any(seat)
             && !self.pieces.markers_of(seat).is_empty()

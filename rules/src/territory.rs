@@ -1,4 +1,4 @@
-//! Finds and processes territory regions (`docs/ringrift.md`, Territory).
+//! Finds and processes territory regions (`docs/concepts/ringrift.md`, Territory).
 
 use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break, Continue};

@@ -69,7 +69,8 @@ pub struct Flags {
     pub territory_due: bool,
 }
 
-/// Tracks the players that had a real action available in recent rounds (`docs/ringrift.md`, Last player standing).
+/// Tracks the players that had a real action available in recent rounds
+/// (`docs/concepts/ringrift.md`, Last player standing).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Tracker {
     /// The seat that opened the current round.

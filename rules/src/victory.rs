@@ -1,4 +1,4 @@
-//! Victory: the rules that end a game (`docs/ringrift.md`, Victory and Last player standing).
+//! Victory: the rules that end a game (`docs/concepts/ringrift.md`, Victory and Last player standing).
 
 use std::fmt;
 

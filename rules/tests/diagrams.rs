@@ -135,7 +135,8 @@ fn differences_are_found() {
 /// The page that explains the game shows boards as the program draws them.
 #[test]
 fn documented_boards_match_the_output() {
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/ringrift.md");
+    let path =
+        std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/concepts/ringrift.md");
     let page = std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{error}"));
     let mut shown = 0;
     for block in page.split("```text\n$ riftmesh rules show ").skip(1) {

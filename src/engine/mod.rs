@@ -1,5 +1,5 @@
 //! The engine: its models and playing strengths, which `serve` shares, and both ends of its text protocol
-//! (`docs/engine.md`).
+//! (`docs/programming/engine.md`).
 
 pub mod command;
 pub mod external;

@@ -1,4 +1,4 @@
-//! `riftmesh serve`: answers HTTP requests for moves and predictions (`docs/serving.md`).
+//! `riftmesh serve`: answers HTTP requests for moves and predictions (`docs/programming/serving.md`).
 
 mod body;
 pub mod champions;

@@ -1,7 +1,7 @@
 //! Development tasks: `cargo xtask ci | lint | tidy | bench | netns | gpu | gpu-check | plots | soak | mutants`.
 //!
-//! No task edits the sources. `bench` appends to `bench/history.ndjson`, and `plots` writes to `docs/mesh` and
-//! `docs/learning`.
+//! No task edits the sources. `bench` appends to `bench/history.ndjson`, and `plots` writes to `docs/reference/mesh`
+//! and `docs/learning`.
 
 mod bench;
 mod ci;

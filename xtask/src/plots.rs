@@ -8,7 +8,7 @@ use plotters::prelude::*;
 use serde_json::{Map, Value};
 
 /// The output directories, relative to the repository root.
-const MESH: &str = "docs/mesh";
+const MESH: &str = "docs/reference/mesh";
 const LEARNING: &str = "docs/learning";
 /// The width and height of a plot, in pixels.
 const SIZE: (u32, u32) = (860, 420);

@@ -87,7 +87,7 @@ fn rewound(file: BufWriter<File>) -> io::Result<File> {
     Ok(file)
 }
 
-/// The arrays that `docs/python.md` lists, under the same names.
+/// The arrays that `docs/programming/python.md` lists, under the same names.
 pub(super) struct Columns {
     globals: Column<f32>,
     policy_start: Column<u64>,

@@ -1,7 +1,7 @@
 //! Exports games as numpy arrays. Every game is validated first. Rows are encoded as for training, but without symmetry
 //! augmentation.
 //!
-//! `docs/python.md` describes the arrays. Increment [`EXPORT_VERSION`] when they change.
+//! `docs/programming/python.md` describes the arrays. Increment [`EXPORT_VERSION`] when they change.
 
 mod columns;
 

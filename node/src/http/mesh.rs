@@ -153,7 +153,7 @@ impl MeshHandler {
     }
 }
 
-/// The times added to the pause tolerance are measured values plus a margin; see `docs/mesh.md`.
+/// The times added to the pause tolerance are measured values plus a margin; see `docs/reference/performance-mesh.md`.
 fn timing(settings: &MembershipSettings) -> TimingAnswer {
     let silent_down = settings.pause_tolerance + NOTICED_WITHIN;
     let silent_jobs = silent_down.max(SILENCE_WITH_EVIDENCE) + TAKEN_BACK_WITHIN;

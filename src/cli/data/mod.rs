@@ -24,7 +24,7 @@ pub enum DataCommand {
     Push(push::PushArgs),
     /// Export recorded games as arrays for numpy and PyTorch
     #[command(
-        after_help = "docs/python.md describes the arrays, with scripts that read them.\n\n\
+        after_help = "docs/programming/python.md describes the arrays, with scripts that read them.\n\n\
                             Example:\n  riftmesh data export runs/games-1 --out games.npz"
     )]
     Export(export::DataExportArgs),

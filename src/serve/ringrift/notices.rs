@@ -55,7 +55,7 @@ impl GameNotices {
         if !self.has_warned.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 "RingRift's game server can freeze when a player makes a line that is longer than needed; the search \
-                 avoids such lines, but other players may not; see docs/serving.md"
+                 avoids such lines, but other players may not; see docs/programming/serving.md"
             );
         }
     }
