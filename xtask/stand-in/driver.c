@@ -185,15 +185,15 @@ int cuModuleGetFunction(Kernel **function, Kernel *kernel, const char *name) {
     int multiplies = strstr(name, "conv") || strstr(name, "matmul");
     *function = kernel;
     snprintf(kernel->name, sizeof kernel->name, "%s", name);
-    kernel->milliseconds = multiplies && !kernel->has_tensor_cores ? 0.003 : 0.002;
-    /* Tuning stops at a kernel that comes near the device's peak. A low peak keeps the check short. */
-    if (strstr(name, "throughput")) kernel->milliseconds = 50;
+    kernel->milliseconds = multiplies && !kernel->has_tensor_cores ? 0.03 : 0.02;
     if (strstr(name, "launch_overhead")) kernel->milliseconds = 0.5;
     return SUCCESS;
 }
 
 int cuLaunchKernel(Kernel *kernel, unsigned grid_x, unsigned grid_y, unsigned grid_z, unsigned block_x,
                    unsigned block_y, unsigned block_z, unsigned shared_bytes, Stream *stream) {
+    /* Tuning stops at a kernel near the device's peak, which it measures by the host's clock. A low one keeps it short. */
+    if (strstr(kernel->name, "throughput")) usleep(25000);
     now += kernel->milliseconds;
     record("launch %d %d %s\n", enqueue(stream), kernel->has_tensor_cores, kernel->name);
     return health();
