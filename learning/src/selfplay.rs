@@ -84,14 +84,14 @@ pub fn spread_for_gpu(mut job: SelfPlayJob, cores: usize) -> (SelfPlayJob, usize
 }
 
 /// Returns a low estimate of the positions that a game adds to each request. Gumbel search asks for one under each move
-/// that it still considers.
+/// that it still considers, but most rounds come late in a search, when few are left.
 fn leaves_per_game(play: Play) -> usize {
     let is_gumbel = match play {
         Play::Search(search) => matches!(search.algorithm, Algorithm::Gumbel(_)),
         Play::Mix { engines, .. } => engines.sole() == Some(Engine::Gumbel),
     };
     match is_gumbel {
-        true => (play.simulations() as usize / 8).clamp(1, 3),
+        true => (play.simulations() as usize / 8).clamp(1, 2),
         false => 1,
     }
 }
@@ -392,9 +392,9 @@ mod tests {
     #[test]
     fn large_gpu_job_fills_three_batches_unless_memory_forbids_it() {
         let (gumbel, puct) = (SearchSettings::gumbel(64), SearchSettings::puct(64));
-        assert_eq!(spread("hex8_2p", 10_000, gumbel.into(), 16), (16, 32));
+        assert_eq!(spread("hex8_2p", 10_000, gumbel.into(), 16), (16, 48));
         assert_eq!(spread("hex8_2p", 10_000, puct.into(), 2), (3, 512));
-        assert_eq!(spread("square19_2p", 10_000, gumbel.into(), 4), (4, 32));
+        assert_eq!(spread("square19_2p", 10_000, gumbel.into(), 4), (4, 48));
         let deep = SearchSettings::puct(512);
         assert_eq!(spread("hexagonal_2p", 10_000, deep.into(), 4), (4, 16));
     }
