@@ -41,18 +41,38 @@ pub fn agreement(binary: &Path, scratch: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs `up` until it has a champion. Every job must have run on the GPU.
+/// Runs `up` until it has played, trained, judged and promoted. Every job must have run on the GPU.
+///
+/// The promotion rule needs dozens of wins, and lavapipe would take hours to train a network that gets them. So the
+/// candidate that wins is trained on the CPU and imported, while the loop's own networks stay weak.
 pub fn learning(binary: &Path, scratch: &Path) -> anyhow::Result<()> {
     let program = Riftmesh::new(binary, scratch.join("learning"))?;
     install(&program.folder)?;
-    let cluster = CheckedNode::up(&program, "--preset smoke --device wgpu:0")?;
+    program.run(
+        "selfplay hex8_2p --device cpu --games 100 --full-percent 100 --simulations 8 --out games",
+    )?;
+    program.run("train games --device cpu --steps 500 --batch 32 --out candidate")?;
+    let cluster = CheckedNode::up(&program, "--preset smoke --device wgpu:0 --voters 1")?;
+    let jobs = |kind: &str| cluster.list(&format!("/v1/jobs?kind={kind}&limit=1000"));
+    wait_for("the first job", || jobs("selfplay").ok()?.pop())?;
+    program.run(&format!(
+        "model import candidate --addr {}",
+        cluster.address
+    ))?;
     let champion = wait_for("a champion", || {
         let models = cluster.list("/v1/models").ok()?;
         models.into_iter().find(|model| model["champion"] == true)
     })?;
-    eprintln!("champion: {champion}");
+    eprintln!("champion: {}", champion["entry"]["verdict"]);
+    wait_for("a training", || {
+        jobs("train")
+            .ok()?
+            .into_iter()
+            .find(|job| job["state"] == "done")
+    })?;
     for kind in ["selfplay", "train", "evaluate"] {
-        let jobs = cluster.list(&format!("/v1/jobs?kind={kind}&state=done&limit=1000"))?;
+        let mut jobs = jobs(kind)?;
+        jobs.retain(|job| job["state"] == "done");
         eprintln!("{} {kind} jobs are done", jobs.len());
         let on_gpu = jobs
             .iter()
