@@ -9,7 +9,7 @@ use futures::executor::block_on;
 use super::input::Unpacker;
 use super::network::{Net, NetFrame};
 use super::parameters::DeviceLayout;
-use super::transfer::{fault, floats, guarded, integers, read};
+use super::transfer::{confirm, fault, floats, guarded, integers, read};
 use crate::device::Precision;
 use crate::frame::Frame;
 use crate::gpu::{ComputedBatch, DeviceFault, GpuNet};
@@ -43,6 +43,7 @@ impl BurnNet {
         let places = places.zip(layout.used()).map(|(value, used)| value * used);
         guarded(|| {
             let flat = floats(places.collect(), [layout.used().len()], device);
+            confirm(&flat)?;
             let net_frame = NetFrame::new(weights.layout.dims, frame, device, precision);
             let loaded = Self {
                 net: Net::new(&layout.name(&layout.split(&flat)), &net_frame),

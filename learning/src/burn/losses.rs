@@ -82,7 +82,7 @@ impl Targets {
 
     /// Returns the weighted sum that training minimises, and the [`LOSS_NUMBERS`] for [`head_losses`].
     pub fn losses(self, output: TrainOutput, weights: &LossWeights) -> (Tensor<1>, Tensor<1>) {
-        let mean = |terms: Tensor<2>| terms.sum().div_scalar(self.rows as f32);
+        let mean = |terms: Tensor<2>| total(terms).div_scalar(self.rows as f32);
         let cross_entropy = |logits, target: Tensor<2>| mean(log_softmax(logits, 1) * target).neg();
         let legal = |logits: Tensor<2>| logits.gather(1, self.places.clone()) + self.legal.clone();
         let surprise = self.policy.clone().clamp_min(f32::MIN_POSITIVE).log().neg();
@@ -99,6 +99,12 @@ impl Targets {
         let auxiliary = auxiliary + scores * weights.scores + soft * weights.soft;
         (policy + value + auxiliary, Tensor::cat(numbers.to_vec(), 0))
     }
+}
+
+/// Returns the sum of all elements. burn's own `sum` may add them in any order, and needs shared memory that a software
+/// device lacks.
+pub fn total(terms: Tensor<2>) -> Tensor<1> {
+    terms.sum_dim(1).sum_dim(0).reshape([1])
 }
 
 /// Names the numbers of [`Targets::losses`].

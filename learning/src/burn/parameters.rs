@@ -9,7 +9,7 @@ use crate::frame::{Frame, TAPS};
 use crate::weights::{Layout, TensorSpec};
 
 /// Every tensor starts at a multiple of this many values. A device can then use its part of the whole in place.
-const ALIGNMENT: usize = 128;
+pub const ALIGNMENT: usize = 128;
 
 /// The 1x1 convolutions that end a head.
 const LAST_CONVOLUTIONS: [&str; 3] = ["policy.conv2.", "aux.soft.", "aux.owner."];

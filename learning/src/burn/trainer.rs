@@ -4,10 +4,10 @@
 use burn::tensor::{Device, Tensor};
 
 use super::input::{NetInput, Unpacker};
-use super::losses::{Targets, head_losses};
+use super::losses::{Targets, head_losses, total};
 use super::network::{Net, NetFrame};
-use super::parameters::DeviceLayout;
-use super::transfer::{fault, floats, guarded, read};
+use super::parameters::{ALIGNMENT, DeviceLayout};
+use super::transfer::{confirm, fault, floats, guarded, read};
 use crate::device::Precision;
 use crate::frame::Frame;
 use crate::gpu::DeviceFault;
@@ -55,7 +55,7 @@ impl BurnTrainer {
             let upload = |places: Vec<f32>| floats(places, [layout.used().len()], device);
             let arranged = |values: &[f32]| upload(layout.to_device(values));
             let net_frame = NetFrame::new(state.average.layout.dims, frame, device, precision);
-            Ok(Self {
+            let trainer = Self {
                 device: device.clone(),
                 unpacker: Unpacker::new(frame.side(), net_frame.wide, device),
                 frame: net_frame,
@@ -71,7 +71,9 @@ impl BurnTrainer {
                 losses: Vec::new(),
                 checkpoint_layout: state.average.layout,
                 layout,
-            })
+            };
+            confirm(&trainer.best)?;
+            Ok(trainer)
         })
     }
 
@@ -91,9 +93,9 @@ impl BurnTrainer {
         let leaf = |tensor: Tensor<1>| tensor.autodiff().require_grad();
         let leaves: Vec<_> = leaves.into_iter().map(leaf).collect();
         let output = Net::train(&self.layout.name(&leaves), &self.frame, input);
-        let (total, losses) = targets.losses(output, loss);
+        let (objective, losses) = targets.losses(output, loss);
         self.losses.push(losses);
-        let mut gradients = total.backward();
+        let mut gradients = objective.backward();
         let of_leaf = |leaf: &Tensor<1>| {
             let gradient = leaf.grad_remove(&mut gradients);
             gradient.unwrap_or_else(|| leaf.clone().without_autodiff().zeros_like())
@@ -105,7 +107,7 @@ impl BurnTrainer {
     fn update(&mut self, gradient: Tensor<1>, settings: &OptimizerSettings) {
         self.steps += 1;
         let factors = settings.factors(self.steps);
-        let norm = gradient.clone().square().sum().sqrt();
+        let norm = total(gradient.clone().reshape([-1, ALIGNMENT as i32]).square()).sqrt();
         let gradient = gradient / norm.div_scalar(settings.clip).clamp_min(1.0);
         let first = self.first_moment.clone() * BETA_1 + gradient.clone() * (1.0 - BETA_1);
         let second = self.second_moment.clone() * BETA_2 + gradient.square() * (1.0 - BETA_2);

@@ -31,6 +31,12 @@ pub fn read<const D: usize>(tensor: Tensor<D>) -> Result<Vec<f32>, DeviceFault> 
     data.try_into_vec().map_err(fault)
 }
 
+/// Checks that `uploaded` has arrived. A device reports a lack of memory only with a read, and would try every kernel it
+/// has before the first result.
+pub fn confirm(uploaded: &Tensor<1>) -> Result<(), DeviceFault> {
+    read(uploaded.clone().slice(0..1)).map(drop)
+}
+
 /// Runs `work`, and catches the panics with which burn reports most failures of a device.
 pub fn guarded<T>(work: impl FnOnce() -> Result<T, DeviceFault>) -> Result<T, DeviceFault> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(fault(panic_text(&*panic))))
@@ -39,7 +45,12 @@ pub fn guarded<T>(work: impl FnOnce() -> Result<T, DeviceFault>) -> Result<T, De
 /// Returns a fault with the start of `message` on one line.
 pub fn fault(message: impl Display) -> DeviceFault {
     let message = message.to_string();
-    let mut reason = message.split_whitespace().collect::<Vec<_>>().join(" ");
+    // cubecl lists every kernel that it skipped before it names the cause.
+    let lines = message
+        .lines()
+        .filter(|line| !line.trim_start().starts_with("skipped `"));
+    let words: Vec<_> = lines.flat_map(str::split_whitespace).collect();
+    let mut reason = words.join(" ");
     reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
     DeviceFault { reason }
 }
@@ -50,7 +61,7 @@ mod tests {
 
     #[test]
     fn a_panic_becomes_a_fault_with_its_message() {
-        let lost = guarded::<()>(|| panic!("the driver\n    is gone")).unwrap_err();
+        let lost = guarded::<()>(|| panic!("the driver\n  skipped `Fuse`\n  is gone")).unwrap_err();
         assert_eq!(lost.reason, "the driver is gone");
         assert_eq!(fault("é".repeat(999)).reason.len(), REASON_BYTES_MAX);
     }

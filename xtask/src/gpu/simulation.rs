@@ -1,7 +1,7 @@
 //! Measures how busy a cluster keeps a simulated GPU on which every batch takes a fixed time.
 //!
-//! The learning loop plans all jobs. The simulated networks answer at random and cannot win a match, so a CPU node first
-//! earns a champion alone. From then on it only trains, and a second node plays and judges on the GPU.
+//! The learning loop plans all jobs. The simulated networks answer at random and cannot win a match, so a CPU
+//! node first earns a champion alone. From then on it trains, and a second node plays on the GPU.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -83,10 +83,10 @@ pub fn run(binary: &Path, scratch: &Path, time: Duration) -> anyhow::Result<()> 
             .any(|model| model["champion"] == true)
             .then_some(())
     })?;
-    for setting in ["selfplay-device cuda", "match-device cuda", "budget 64"] {
+    for setting in ["budget 64", "verdict-rows 1000000", "selfplay-device cuda"] {
         program.run(&format!("learn set all {setting} --addr {}", cpu.address))?;
     }
-    let plays = "--role worker --gpu simulated --kinds selfplay,evaluate";
+    let plays = "--role worker --gpu simulated --kinds selfplay";
     let gpu = CheckedNode::start(&program, "gpu", Some(cpu.address), plays)?;
     eprintln!(
         "a simulated GPU with {BATCH_TIME} per batch; logs in {}",
@@ -108,9 +108,8 @@ pub fn run(binary: &Path, scratch: &Path, time: Duration) -> anyhow::Result<()> 
     let jobs = done_on_gpu(&cpu, "selfplay")?;
     let player = |job: &Value| job["outputs"][0]["segment"]["model"].to_string();
     let networks = jobs.iter().map(player).collect::<BTreeSet<_>>().len();
-    let matches = done_on_gpu(&cpu, "evaluate")?.len();
     eprintln!(
-        "{} self-play jobs ended, played by {networks} networks, beside {matches} matches",
+        "{} self-play jobs ended, played by {networks} networks",
         jobs.len()
     );
     ensure!(

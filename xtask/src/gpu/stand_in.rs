@@ -141,20 +141,17 @@ pub fn kernels(
     program.run(
         "selfplay hex8_2p --device cpu --games 64 --simulations 2 --full-percent 100 --out games",
     )?;
-    let train = |steps: u64| {
-        let options = format!(
-            "--device {device} --shape parity --batch 1024 --steps {steps} --out model-{steps}"
-        );
+    let train = |out: &str| {
+        let steps = 2 * STEPS_PER_READ;
+        let options =
+            format!("--device {device} --shape parity --batch 1024 --steps {steps} --out {out}");
         calls_of(&program, &format!("train games {options}"))
     };
-    ensure!(train(2)?.compiled > 0, "nothing was compiled");
-    let second = train(2 * STEPS_PER_READ)?;
+    ensure!(train("first")?.compiled > 0, "nothing was compiled");
+    let second = train("second")?;
     ensure!(second.compiled == 0, "the second process compiled kernels");
-    // The reads before it are those of the self-test and of the first steps, which follow the upload of the weights.
-    let steps = second
-        .results
-        .get(2)
-        .context("the losses were not read twice")?;
+    // Only the steps' results have many launches. The last of them comes after the weights have been uploaded.
+    let steps = second.results.get(2).context("the losses were not read")?;
     eprintln!("{STEPS_PER_READ} training steps of 1,024 rows: {steps}");
     ensure!(
         steps.largest_upload < WEIGHT_BYTES && steps.uploaded < STEPS_PER_READ * WEIGHT_BYTES,
