@@ -35,7 +35,9 @@ fn is_only_mentioned(command: &str, flag: &str) -> bool {
 fn accepts(sandbox: &Sandbox, command: &str, flag: &str) -> bool {
     let output = sandbox.run(&format!("{command} {flag} --help --help"));
     let error = String::from_utf8_lossy(&output.stderr);
-    output.status.success() || error.contains("a value is required for")
+    // The error gives the main name of an alias.
+    let shown = if flag == "--cuda" { "--gpu" } else { flag };
+    output.status.success() || error.contains(&format!("a value is required for '{shown}"))
 }
 
 #[test]

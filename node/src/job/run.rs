@@ -242,7 +242,8 @@ pub fn run_tuned(
     listener: &mut dyn JobListener,
     stop: &AtomicBool,
 ) -> Result<JobOutcome, JobError> {
-    let backend = device(&assignment.device).map_err(no_device)?;
+    let backend = catch_unwind(|| device(&assignment.device).map_err(no_device))
+        .unwrap_or_else(|panic| Err(panicked(&panic_text(panic.as_ref()))))?;
     let work = AssertUnwindSafe(|| run_on(backend, assignment, tuning, listener, stop));
     catch_unwind(work)
         .unwrap_or_else(|panic| Err(panicked(&panic_text(panic.as_ref()))))

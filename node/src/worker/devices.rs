@@ -11,6 +11,7 @@ use super::warm::WarmRunner;
 use crate::gossip::metadata::COOLDOWN_REASON_BYTES_MAX;
 use crate::job::fault::MachineFault;
 use crate::job::wire::DeviceTotals;
+use crate::leader::jobs::is_planned;
 
 /// The maximum cooldown.
 const COOLDOWN_MAX: Duration = Duration::from_secs(3_600);
@@ -42,6 +43,8 @@ struct DeviceState {
 struct BoundJob {
     kind: JobKind,
     needs: Needs,
+    /// True for a job of the learning loop.
+    is_planned: bool,
     /// The games or steps that it has yet to finish, or `None` until it has finished one.
     left: Option<u64>,
 }
@@ -119,6 +122,7 @@ impl WorkerDevices {
             BoundJob {
                 kind,
                 needs,
+                is_planned: is_planned(spec),
                 left: None,
             },
         );
@@ -200,10 +204,15 @@ impl WorkerDevices {
 }
 
 impl DeviceState {
-    /// True if the device should start another job of this kind. Only the slots limit the CPU, and the games of jobs
-    /// that would take any device, because those are too few to fill a batch.
+    /// True if the device should start another job of this kind. Only the slots limit the CPU. On a GPU only the
+    /// learning loop's jobs count: they are short, whereas a person's job could keep an urgent one out for hours. Games
+    /// that were planned for any device do not count either, because they are too few to fill a batch.
     fn has_room(&self, kind: JobKind) -> bool {
-        let same = || self.jobs.values().filter(|job| job.kind == kind);
+        let same = || {
+            self.jobs
+                .values()
+                .filter(|job| job.kind == kind && job.is_planned)
+        };
         let sized = || same().filter(|job| job.needs.device == DeviceNeed::Cuda);
         match kind {
             _ if self.runner.is_none() => true,
@@ -314,6 +323,7 @@ mod tests {
     fn spec(kind: JobKind, device: DeviceNeed) -> JobSpec {
         JobSpec {
             needs: Needs { slots: 1, device },
+            unique_key: Some("train/hex8_2p/1".to_owned()),
             ..JobSpec::plain(kind, "hex8_2p".parse().unwrap(), "{}")
         }
     }
@@ -358,6 +368,18 @@ mod tests {
         assert_eq!(devices.kinds_with_room(&others, now), others);
         jobs.pop();
         assert!(has_room());
+    }
+
+    #[test]
+    fn a_persons_job_keeps_no_other_from_a_gpu() {
+        let (devices, now) = (gpus(&["cuda:0"]), Instant::now());
+        let own = |kind| JobSpec {
+            unique_key: None,
+            ..spec(kind, DeviceNeed::Cuda)
+        };
+        let bind = |(token, kind)| devices.bind(FencingToken(token), &own(kind), now);
+        let _jobs: Vec<_> = (1..).zip(JobKind::ALL).map(bind).collect();
+        assert_eq!(devices.kinds_with_room(&JobKind::ALL, now), JobKind::ALL);
     }
 
     #[test]

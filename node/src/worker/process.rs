@@ -271,9 +271,11 @@ impl Exit {
     /// Returns the outcome after stdout closed without a final message.
     async fn explain(&mut self, is_warm: bool, has_spoken: bool) -> ChildEnd {
         let Some(status) = self.status().await else {
-            return ChildEnd::Failed {
-                error: "the job process closed its output and did not exit".into(),
-                retry: true,
+            let error = "the job process closed its output and did not exit".to_owned();
+            return match is_warm {
+                // A driver can be slow to let go, and no job is to blame for that.
+                true => ChildEnd::Lost { reason: error },
+                false => ChildEnd::Failed { error, retry: true },
             };
         };
         if let Some(signal) = status.signal().filter(|_| !is_warm) {

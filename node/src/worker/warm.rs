@@ -13,7 +13,7 @@ use crate::job::wire::DeviceTotals;
 /// The interval between looks at a runner that tests its GPU.
 const TEST_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The runner of one GPU. If its process has ended, the next job starts another, and so not before a cooldown is over.
+/// The runner of one GPU. If its process has ended, the next job starts another.
 #[derive(Debug)]
 pub struct WarmRunner {
     name: String,

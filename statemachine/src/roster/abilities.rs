@@ -45,7 +45,9 @@ pub fn warm_gpu_labels(kinds: &[JobKind], gpus: usize, jobs: u16) -> Vec<String>
     let mut labels = ability_labels(kinds, gpus * usize::from(jobs));
     // A worker with a GPU never slices time, so this label can take that place.
     labels.retain(|label| label != SLICING_LABEL);
-    labels.push(format!("{GPU_JOBS}{jobs}"));
+    // Without this label the scheduler would take the announced GPUs for real ones, so it goes before their number.
+    let gpus = labels.iter().position(|label| label.starts_with(GPUS));
+    labels.insert(gpus.unwrap_or(labels.len()), format!("{GPU_JOBS}{jobs}"));
     labels
 }
 
