@@ -1,5 +1,6 @@
 //! Runs the binary that is checked, as a command or as a node.
 
+use std::cell::RefCell;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -8,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
 /// Long enough for software Vulkan to earn a champion on a busy machine.
@@ -80,7 +81,8 @@ impl Riftmesh {
 
 /// A node that is killed on drop.
 pub struct CheckedNode {
-    process: Child,
+    process: RefCell<Child>,
+    log: PathBuf,
     pub address: SocketAddr,
 }
 
@@ -98,13 +100,18 @@ impl CheckedNode {
              --credential credential --preset scratch --budget 4 {options}",
             seed.unwrap_or(address)
         );
+        let log = program.folder.join(format!("{name}.log"));
         let process = program
             .command(&line)
             .stdin(Stdio::piped())
-            .stderr(File::create(program.folder.join(format!("{name}.log")))?)
+            .stderr(File::create(&log)?)
             .spawn()
             .context("cannot start a node")?;
-        Ok(Self { process, address })
+        Ok(Self {
+            process: process.into(),
+            log,
+            address,
+        })
     }
 
     /// Starts a whole cluster with `up`. It logs to `up.log` in the program's folder.
@@ -112,20 +119,38 @@ impl CheckedNode {
         let address = free_address()?;
         let line = format!("up --dir cluster --port {} {options}", address.port());
         eprintln!("$ riftmesh {line}");
-        let log = File::create(program.folder.join("up.log"))?;
+        let log = program.folder.join("up.log");
+        let file = File::create(&log)?;
         let mut command = program.command(&line);
-        let process = command.stdout(log.try_clone()?).stderr(log).spawn();
+        let process = command.stdout(file.try_clone()?).stderr(file).spawn();
         let process = process.context("cannot start the cluster")?;
-        Ok(Self { process, address })
+        Ok(Self {
+            process: process.into(),
+            log,
+            address,
+        })
     }
 
-    /// Waits for the node `name` to fail, and returns its log.
-    pub fn failure(mut self, program: &Riftmesh, name: &str) -> anyhow::Result<String> {
-        let status = wait_for("the node's end", || self.process.try_wait().ok()?)?;
-        ensure!(!status.success(), "the node ended without an error");
-        Ok(fs::read_to_string(
-            program.folder.join(format!("{name}.log")),
-        )?)
+    /// Polls until there is a result. Fails with the end of the node's log if the node exits first.
+    pub fn wait_for<T>(&self, what: &str, poll: impl Fn() -> Option<T>) -> anyhow::Result<T> {
+        let begin = Instant::now();
+        loop {
+            if let Some(found) = poll() {
+                return Ok(found);
+            }
+            if let Some(status) = self.process.borrow_mut().try_wait()? {
+                let log = fs::read_to_string(&self.log)?;
+                bail!(
+                    "the node ended ({status}) before {what}: {}",
+                    log.lines().last().unwrap_or_default()
+                );
+            }
+            ensure!(
+                begin.elapsed() < START_TIMEOUT,
+                "waited {START_TIMEOUT:?} in vain for {what}"
+            );
+            std::thread::park_timeout(POLL_INTERVAL);
+        }
     }
 
     /// Returns the body of the answer to a request.
@@ -154,7 +179,8 @@ impl CheckedNode {
 
 impl Drop for CheckedNode {
     fn drop(&mut self) {
-        if let Err(error) = self.process.kill().and_then(|()| self.process.wait()) {
+        let process = self.process.get_mut();
+        if let Err(error) = process.kill().and_then(|()| process.wait()) {
             eprintln!("cannot stop a node: {error}");
         }
     }
@@ -167,19 +193,4 @@ fn free_address() -> anyhow::Result<SocketAddr> {
         UdpSocket::bind(address).ok().map(|_| address)
     });
     free.context("no loopback port is free")
-}
-
-/// Polls until there is a result.
-pub fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
-    let begin = Instant::now();
-    loop {
-        if let Some(found) = poll() {
-            return Ok(found);
-        }
-        ensure!(
-            begin.elapsed() < START_TIMEOUT,
-            "waited {START_TIMEOUT:?} in vain for {what}"
-        );
-        std::thread::park_timeout(POLL_INTERVAL);
-    }
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use serde_json::Value;
 
-use super::node::{CheckedNode, POLL_INTERVAL, Riftmesh, wait_for};
+use super::node::{CheckedNode, POLL_INTERVAL, Riftmesh};
 
 /// Slow enough for half a core to feed the device.
 const BATCH_TIME: &str = "20ms";
@@ -76,7 +76,7 @@ pub fn run(binary: &Path, scratch: &Path, time: Duration) -> anyhow::Result<()> 
         .with("RIFTMESH_SIMULATED_BATCH_TIME", BATCH_TIME);
     program.run("cluster create --out credential")?;
     let cpu = CheckedNode::start(&program, "cpu", None, "--bootstrap-expect 1 --slots 1")?;
-    wait_for("a champion", || {
+    cpu.wait_for("a champion", || {
         let models = cpu.list("/v1/models").ok()?;
         models
             .iter()
@@ -92,7 +92,7 @@ pub fn run(binary: &Path, scratch: &Path, time: Duration) -> anyhow::Result<()> 
         "a simulated GPU with {BATCH_TIME} per batch; logs in {}",
         program.folder.display()
     );
-    let first = wait_for("a batch", || {
+    let first = gpu.wait_for("a batch", || {
         gpu.read().ok().filter(|read| read.batches > 0.0)
     })?;
     let mut printed = first;

@@ -4,9 +4,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 
-use super::node::{CheckedNode, Riftmesh, wait_for};
+use super::node::{CheckedNode, Riftmesh};
 use super::stand_in_log::DriverCalls;
 use crate::shell;
 
@@ -151,7 +151,11 @@ pub fn kernels(
     let second = train("second")?;
     ensure!(second.compiled == 0, "the second process compiled kernels");
     // Only the steps' results have many launches. The last of them comes after the weights have been uploaded.
-    let steps = second.results.get(2).context("the losses were not read")?;
+    let steps = second
+        .results
+        .iter()
+        .rfind(|work| work.launches > 100 * STEPS_PER_READ)
+        .context("the losses were not read")?;
     eprintln!("{STEPS_PER_READ} training steps of 1,024 rows: {steps}");
     ensure!(
         steps.largest_upload < WEIGHT_BYTES && steps.uploaded < STEPS_PER_READ * WEIGHT_BYTES,
@@ -180,11 +184,12 @@ pub fn faults(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> 
     let folder = program.folder.clone();
     let program = program.with("CUDA_PATH", folder);
     program.run("cluster create --out credential")?;
-    let said = CheckedNode::start(&program, "gpu", None, GPU_NODE)?.failure(&program, "gpu")?;
-    eprintln!(
-        "without nvidia-cuda-crt: {}",
-        said.lines().last().unwrap_or_default()
-    );
+    let node = CheckedNode::start(&program, "gpu", None, GPU_NODE)?;
+    let Err(refusal) = node.wait_for("the self-test", || node.get("/metrics").ok()) else {
+        bail!("the node started without the tensor cores' headers");
+    };
+    let said = refusal.to_string();
+    eprintln!("without nvidia-cuda-crt, {said}");
     ensure!(
         said.contains("cannot open source file"),
         "the node did not give the compiler's message"
@@ -194,16 +199,16 @@ pub fn faults(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> 
         let program = behind_stand_in(root, binary, scratch, fault, 89)?;
         program.run("cluster create --out credential")?;
         let node = CheckedNode::start(&program, "gpu", None, GPU_NODE)?;
-        wait_for("the self-test", || node.get("/metrics").ok())?;
+        node.wait_for("the self-test", || node.get("/metrics").ok())?;
         fs::write(program.folder.join("fault"), fault)?;
         let show = format!("node show gpu --json --addr {}", node.address);
-        let reason = wait_for("a cooldown", || {
+        let reason = node.wait_for("a cooldown", || {
             let shown = String::from_utf8(program.command(&show).output().ok()?.stdout).ok()?;
             let (_, reason) = shown.split_once("the device is unavailable: ")?;
             reason.lines().next().map(str::to_owned)
         })?;
         eprintln!("{fault}: {reason}");
-        let jobs = wait_for("the jobs' return", || {
+        let jobs = node.wait_for("the jobs' return", || {
             let jobs = node.list("/v1/jobs?limit=1000").ok()?;
             jobs.iter()
                 .all(|job| job["state"] != "leased")

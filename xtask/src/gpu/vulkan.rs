@@ -4,15 +4,22 @@ use std::path::Path;
 
 use anyhow::ensure;
 
-use super::node::{CheckedNode, Riftmesh, wait_for};
+use super::node::{CheckedNode, Riftmesh};
 use crate::shell;
 
 /// The largest difference from the reference. `measure` itself allows ten times as much.
 const DIFFERENCE_MAX: f64 = 1e-4;
 
-/// Installs lavapipe, unless there is a Vulkan driver.
+/// Installs lavapipe, unless it is there.
 fn install(scratch: &Path) -> anyhow::Result<()> {
-    if Path::new("/usr/share/vulkan/icd.d").is_dir() {
+    let drivers = std::fs::read_dir("/usr/share/vulkan/icd.d")
+        .into_iter()
+        .flatten()
+        .flatten();
+    if drivers
+        .map(|driver| driver.file_name())
+        .any(|name| name.to_string_lossy().starts_with("lvp_"))
+    {
         return Ok(());
     }
     let setup = "install Mesa's Vulkan drivers and the Vulkan loader with your package manager";
@@ -54,17 +61,17 @@ pub fn learning(binary: &Path, scratch: &Path) -> anyhow::Result<()> {
     program.run("train games --device cpu --steps 500 --batch 32 --out candidate")?;
     let cluster = CheckedNode::up(&program, "--preset smoke --device wgpu:0 --voters 1")?;
     let jobs = |kind: &str| cluster.list(&format!("/v1/jobs?kind={kind}&limit=1000"));
-    wait_for("the first job", || jobs("selfplay").ok()?.pop())?;
+    cluster.wait_for("the first job", || jobs("selfplay").ok()?.pop())?;
     program.run(&format!(
         "model import candidate --addr {}",
         cluster.address
     ))?;
-    let champion = wait_for("a champion", || {
+    let champion = cluster.wait_for("a champion", || {
         let models = cluster.list("/v1/models").ok()?;
         models.into_iter().find(|model| model["champion"] == true)
     })?;
     eprintln!("champion: {}", champion["entry"]["verdict"]);
-    wait_for("a training", || {
+    cluster.wait_for("a training", || {
         jobs("train")
             .ok()?
             .into_iter()
