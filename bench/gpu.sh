@@ -12,7 +12,7 @@ shift || true
 # Kernels are compiled on first use, which needs CUDA's run-time compiler and headers. They come with the toolkit or
 # with Python packages, and their location differs between machine images.
 first() { find / -xdev -name "$1" -not -path '/proc/*' -print -quit 2>/dev/null || true; }
-if [[ "${devices[0]}" != cpu ]]; then
+if [[ "${devices[0]}" == cuda* ]]; then
     compiler="$(first 'libnvrtc.so*')"
     header="$(first cuda_runtime.h)"
     if [[ -z "$compiler" || -z "$header" ]]; then

@@ -26,7 +26,7 @@ pub enum Precision {
 pub enum GpuKind {
     /// NVIDIA's driver and compiler.
     Cuda,
-    /// Vulkan or Metal, for AMD, Intel and Apple.
+    /// Vulkan or Metal, whoever made the GPU.
     Wgpu,
     /// No GPU at all: a stand-in that computes on the CPU.
     Simulated,
@@ -292,14 +292,6 @@ impl Backend {
         match self {
             Self::Cpu => None,
             Self::Gpu(gpu) => gpu.runtime().pci_address(gpu),
-        }
-    }
-
-    /// Returns the precision of the convolutions. The CPU always uses 32 bits.
-    pub fn precision(self) -> Precision {
-        match self {
-            Self::Cpu => Precision::F32,
-            Self::Gpu(gpu) => gpu.precision,
         }
     }
 }

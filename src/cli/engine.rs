@@ -49,7 +49,7 @@ fn parse_option(text: &str) -> Result<(String, String), &'static str> {
 pub fn run(args: &EngineArgs) -> anyhow::Result<Exit> {
     let mut session = EngineSession::new(
         load_models(&args.models)?,
-        Backend::resolve(args.device)?,
+        Backend::resolve(args.device)?.self_test()?,
         &print_line,
     );
     for (name, value) in &args.options {

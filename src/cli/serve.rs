@@ -186,8 +186,12 @@ fn start(args: &ServeArgs, threads: usize) -> anyhow::Result<Arc<ServeState>> {
         .cloned()
         .collect();
     let models = load_models(&paths)?;
-    let pool = SearchPool::start(threads, args.queue, Backend::resolve(args.device)?)
-        .with_context(|| too_many(threads))?;
+    let pool = SearchPool::start(
+        threads,
+        args.queue,
+        Backend::resolve(args.device)?.self_test()?,
+    )
+    .with_context(|| too_many(threads))?;
     let state = Arc::new(ServeState {
         models: watch::Sender::new(None),
         pool,

@@ -5,6 +5,7 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::Seed;
 
 use super::NetBenchmark;
+use crate::CpuNet;
 use crate::device::Backend;
 use crate::gpu::DeviceFault;
 use crate::infer::Inference;
@@ -58,10 +59,16 @@ impl NetBenchmark {
             false => (positions, 1),
         };
         let inputs = self.inputs(batch);
-        let expected =
+        let mut expected =
             ReferenceNet::new(&self.weights, self.frame).infer(&inputs[..positions.min(batch)]);
+        // The reference is too slow for a whole batch, so the CPU's network answers for the other positions.
+        let others = &inputs[expected.len()..batch.min(self.rows.len())];
+        expected.extend(CpuNet::new(&self.weights, self.frame).infer(others));
         let (mut logits, mut values, mut largest) = (0.0, 0.0, f32::MIN_POSITIVE);
-        for (found, expected) in self.network()?(&inputs)?.iter().zip(expected) {
+        for (found, expected) in self.network()?(&inputs)?
+            .iter()
+            .zip(expected.iter().cycle())
+        {
             logits = max_difference(&found.logits, &expected.logits).max(logits);
             largest =
                 max_difference(&expected.logits, &vec![0.0; expected.logits.len()]).max(largest);

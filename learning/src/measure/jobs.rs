@@ -140,11 +140,13 @@ impl NetBenchmark {
             revision: String::new(),
         };
         let run = |time| {
-            let mut timer = Timer { time, begin: None };
+            let mut timer = Timer {
+                time,
+                begin: None,
+                passed: Duration::ZERO,
+            };
             let outcome = train_resumable(&job, None, self.backend, &mut timer)?;
-            let seconds = timer
-                .begin
-                .map_or(0.0, |begin| begin.elapsed().as_secs_f64());
+            let seconds = timer.passed.as_secs_f64();
             Ok(TrainingRate {
                 rows: outcome.steps as f64 * batch as f64 / seconds,
                 waiting: outcome.waited_for_rows.as_secs_f64() / seconds,
@@ -191,14 +193,17 @@ impl NetBenchmark {
 struct Timer {
     time: Duration,
     begin: Option<Instant>,
+    /// The time up to the newest step, which leaves out the making of the checkpoint.
+    passed: Duration,
 }
 
 impl TrainObserver for Timer {
     fn progress(&mut self, _progress: TrainProgress) {}
 
     fn control(&mut self) -> TrainControl {
-        let is_over = self.begin.is_some_and(|begin| begin.elapsed() >= self.time);
-        self.begin.get_or_insert_with(Instant::now);
+        let has_begun = self.begin.is_some();
+        self.passed = self.begin.get_or_insert_with(Instant::now).elapsed();
+        let is_over = has_begun && self.passed >= self.time;
         match is_over {
             true => TrainControl::Stop,
             false => TrainControl::Continue,

@@ -59,7 +59,7 @@ impl Opponent {
             PlayerIdentity::Untrained => untrained(configuration, shape, seed, REVISION),
             PlayerIdentity::Model(path) => ModelFiles::find(path, None)?.read()?,
         };
-        let backend = Backend::resolve(device)?;
+        let backend = Backend::resolve(device)?.self_test()?;
         let evaluator = NetEvaluator::from_checkpoint(&checkpoint, configuration, backend)
             .with_context(|| player.to_string())?;
         Ok(Self::Network {
