@@ -79,8 +79,8 @@ pub fn trainer(
     }
 }
 
-/// Returns the losses and the gradient on `rows` of a trainer that has taken no step. A trainer does not show its gradients,
-/// but after one step without clipping, Adam's first moment is a known multiple of it.
+/// Returns the losses and the gradient on `rows` of a trainer that has taken no step. A trainer does not show its
+/// gradients, but after one step without clipping, Adam's first moment is a known multiple of it.
 ///
 /// # Errors
 /// The device fails.

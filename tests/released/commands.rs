@@ -37,7 +37,7 @@ fn accepts(sandbox: &Sandbox, command: &str, flag: &str) -> bool {
     let error = String::from_utf8_lossy(&output.stderr);
     // The error gives the main name of an alias.
     let shown = if flag == "--cuda" { "--gpu" } else { flag };
-    output.status.success() || error.contains(&format!("a value is required for '{shown}"))
+    output.status.success() || error.contains(&format!("for '{shown} <"))
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! The network implemented with the burn library. This is the only GPU implementation. On the CPU, tests compare our
 //! native code against it.
 //!
-//! No code outside this folder uses the burn crate. Without the features `cuda` and `wgpu`, it is compiled only for this
-//! crate's tests and examples.
+//! No code outside this folder uses the burn crate. Without the features `cuda` and `wgpu`, it is compiled only for
+//! this crate's tests and examples.
 
 #[cfg(feature = "cuda")]
 mod cuda;

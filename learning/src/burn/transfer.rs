@@ -31,8 +31,8 @@ pub fn read<const D: usize>(tensor: Tensor<D>) -> Result<Vec<f32>, DeviceFault> 
     data.try_into_vec().map_err(fault)
 }
 
-/// Checks that `uploaded` has arrived. A device reports a lack of memory only with a read, and would try every kernel it
-/// has before the first result.
+/// Checks that `uploaded` has arrived. A device reports a lack of memory only with a read, and would try every kernel
+/// it has before the first result.
 pub fn confirm(uploaded: &Tensor<1>) -> Result<(), DeviceFault> {
     read(uploaded.clone().slice(0..1)).map(drop)
 }

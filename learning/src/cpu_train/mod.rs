@@ -138,8 +138,8 @@ fn accumulate(into: &mut [f32], chunks: &[Vec<f32>]) {
 }
 
 impl CpuGradient {
-    /// Returns the mean losses on `rows`, which must not be empty, and the gradient of their weighted sum: one number per
-    /// parameter, in the layout's order.
+    /// Returns the mean losses on `rows`, which must not be empty, and the gradient of their weighted sum: one number
+    /// per parameter, in the layout's order.
     pub fn gradient(
         &mut self,
         weights: &Weights,

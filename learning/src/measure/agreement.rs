@@ -39,8 +39,8 @@ pub struct Disagreement {
 }
 
 impl NetBenchmark {
-    /// Compares the device with the reference. A GPU picks its kernels by size, so it gets the positions among others in a
-    /// batch of `batch`, and repeated to fill `training_batch`.
+    /// Compares the device with the reference. A GPU picks its kernels by size, so it gets the positions among others
+    /// in a batch of `batch`, and repeated to fill `training_batch`.
     ///
     /// # Errors
     /// The device fails.

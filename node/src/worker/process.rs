@@ -1,4 +1,5 @@
-//! Spawns a runner, gives it jobs, and makes sure that it exits. A runner is started for one job, or kept warm for many.
+//! Spawns a runner, gives it jobs, and makes sure that it exits. A runner is started for one job, or kept warm for
+//! many.
 
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt;

@@ -115,8 +115,8 @@ pub struct RunArgs {
     /// CUDA. `simulated` is treated like a GPU but computes on the CPU. Default: jobs run on the CPU
     #[arg(long, visible_alias = "cuda", value_delimiter = ',', value_parser = parse_gpu)]
     gpu: Vec<String>,
-    /// Memory per GPU that jobs may reserve, in MiB or such as `20GiB`; 0 asks NVIDIA's driver for that of the smallest
-    /// GPU
+    /// Memory per GPU that a job may ask for, in MiB or such as `20GiB`; 0 asks NVIDIA's driver for that of the
+    /// smallest GPU
     #[arg(long, default_value_t = 0, value_parser = parse_mebibytes::<u32>)]
     gpu_memory_mib: u32,
     /// Labels that jobs can ask for, such as `big-memory`

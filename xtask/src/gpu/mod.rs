@@ -1,4 +1,5 @@
-//! The tasks about GPUs. `gpu-check` runs the GPU code on a machine without one, and `gpu` packs it for a machine with one.
+//! The tasks about GPUs. `gpu-check` runs the GPU code on a machine without one, and `gpu` packs it for a machine with
+//! one.
 
 mod node;
 pub mod pack;
