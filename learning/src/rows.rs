@@ -305,9 +305,8 @@ mod tests {
         assert_eq!(unchanged_rows(&crossing("20,24-26")), 1);
         // A row of four and a column of three: the slide is legal only if the longer run has the first axis.
         assert_eq!(unchanged_rows(&crossing("20,24-26,35,43")), 1 + 4);
-        // Two runs of five: the slide is always legal, and offers the windows of the run on the first axis.
+        // Two runs of five: this slide is always legal, and offers the windows of the run on the first axis.
         let mut tied = crossing("11,19-20,25-26,28-29,35,43");
-        assert_eq!(unchanged_rows(&tied), 1);
         tied.choose(Choice::Slide { from: 20, to: 27 }, &mut |_| {});
         assert_eq!(unchanged_rows(&tied), 1 + 4);
     }

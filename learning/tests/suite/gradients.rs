@@ -206,7 +206,8 @@ fn optimiser_steps_agree_with_burn() {
         ("best", &ours.best, &theirs.best),
     ] {
         let share = apart(ours, theirs) / apart(ours, &weights.values);
-        assert!(share < 2e-3, "{name}: {share}");
+        // Adam takes a full step for a gradient near zero, whose sign depends on rounding.
+        assert!(share < 1e-2, "{name}: {share}");
     }
 }
 
