@@ -42,15 +42,14 @@ pub fn guarded<T>(work: impl FnOnce() -> Result<T, DeviceFault>) -> Result<T, De
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(fault(panic_text(&*panic))))
 }
 
-/// Returns a fault with the start of `message` on one line.
+/// Returns a fault with the innermost cause in `message`, on one line.
 pub fn fault(message: impl Display) -> DeviceFault {
     let message = message.to_string();
-    // cubecl lists every kernel that it skipped before it names the cause.
-    let lines = message
-        .lines()
-        .filter(|line| !line.trim_start().starts_with("skipped `"));
-    let words: Vec<_> = lines.flat_map(str::split_whitespace).collect();
-    let mut reason = words.join(" ");
+    // cubecl puts many layers before the cause, and backtraces after it.
+    let first = message.split("Asked at:").next().unwrap_or_default();
+    let cause = first.rsplit("Caused by:").next().unwrap_or_default();
+    let cause = cause.split("Backtrace").next().unwrap_or_default();
+    let mut reason = cause.split_whitespace().collect::<Vec<_>>().join(" ");
     reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
     DeviceFault { reason }
 }
@@ -61,8 +60,10 @@ mod tests {
 
     #[test]
     fn a_panic_becomes_a_fault_with_its_message() {
-        let lost = guarded::<()>(|| panic!("the driver\n  skipped `Fuse`\n  is gone")).unwrap_err();
+        let lost = guarded::<()>(|| panic!("the driver\n    is gone")).unwrap_err();
         assert_eq!(lost.reason, "the driver is gone");
+        let layers = "An error\nCaused by:\n  skipped\nCaused by:\n  no memory\nBacktrace\nAsked at:\nCaused by: more";
+        assert_eq!(fault(layers).reason, "no memory");
         assert_eq!(fault("é".repeat(999)).reason.len(), REASON_BYTES_MAX);
     }
 }
