@@ -66,17 +66,22 @@ pub fn learning(binary: &Path, scratch: &Path) -> anyhow::Result<()> {
         "model import candidate --addr {}",
         cluster.address
     ))?;
-    let champion = cluster.wait_for("a champion", || {
-        let models = cluster.list("/v1/models").ok()?;
-        models.into_iter().find(|model| model["champion"] == true)
-    })?;
-    eprintln!("champion: {}", champion["entry"]["verdict"]);
     cluster.wait_for("a training", || {
         jobs("train")
             .ok()?
             .into_iter()
             .find(|job| job["state"] == "done")
     })?;
+    // Further trainings would take the device from the matches.
+    program.run(&format!(
+        "learn set all training-rows 900000 --addr {}",
+        cluster.address
+    ))?;
+    let champion = cluster.wait_for("a champion", || {
+        let models = cluster.list("/v1/models").ok()?;
+        models.into_iter().find(|model| model["champion"] == true)
+    })?;
+    eprintln!("champion: {}", champion["entry"]["verdict"]);
     for kind in ["selfplay", "train", "evaluate"] {
         let mut jobs = jobs(kind)?;
         jobs.retain(|job| job["state"] == "done");
