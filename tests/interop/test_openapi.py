@@ -141,7 +141,9 @@ def test_a_generated_client_reads_serve(serve: Server, tmp_path: Path) -> None:
 
 def test_the_documented_program_submits_and_waits(launcher: Launcher) -> None:
     (node,) = launcher.voters(1, "--slots", "1")
-    (code,) = re.findall(r"## Submitting jobs.*?```python\n(.*?)```", (ROOT / "docs/programming/api.md").read_text(), re.DOTALL)
+    (code,) = re.findall(
+        r"## Submitting jobs.*?```python\n(.*?)```", (ROOT / "docs/programming/api.md").read_text(), re.DOTALL
+    )
     command = [sys.executable, "-c", code.replace("http://127.0.0.1:7700", node.url)]
     environment = {**os.environ, "no_proxy": "127.0.0.1"}
     assert "done" in subprocess.check_output(command, env=environment, text=True, timeout=TIMEOUT_SECONDS)
