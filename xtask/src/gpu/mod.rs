@@ -33,10 +33,10 @@ enum GpuCheckPart {
     Sm90,
     /// A broken toolkit, a lack of memory and a lost device
     Faults,
-    /// Processor time per evaluation; needs quiet cores
-    HostCost,
     /// How busy a cluster keeps a simulated device; needs quiet cores
     Simulation,
+    /// Processor time per evaluation; needs quiet cores
+    HostCost,
 }
 
 /// The arguments of `cargo xtask gpu-check`.
