@@ -74,7 +74,7 @@ impl fmt::Display for GpuKind {
 /// A GPU and its precision, such as `cuda:0`, `cuda:0:bf16` or `wgpu:1`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Gpu {
-    /// How the GPU is reached.
+    /// The runtime that opens the GPU.
     pub kind: GpuKind,
     /// The ordinal among the devices of that kind that this process sees, fastest first. The driver's tools use
     /// another order.

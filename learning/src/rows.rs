@@ -129,7 +129,7 @@ fn transform(symmetry: &Symmetry, decision: &Decision, choice: Choice) -> Choice
     }
 }
 
-/// What the rows of one game under one symmetry have in common.
+/// Builds the training rows of one game under one symmetry.
 struct RowBuilder<'a, T> {
     game: &'a GameRecord,
     replayed: &'a ReplayedGame<T>,

@@ -43,7 +43,7 @@ pub struct TrainOutput {
     pub scores: Tensor<2>,
 }
 
-/// What a network needs besides its parameters.
+/// The board's mask, the places of the logits and the float type, which all networks of one shape share.
 #[derive(Clone)]
 pub struct NetFrame {
     /// The network's dimensions.

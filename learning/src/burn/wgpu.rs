@@ -54,7 +54,7 @@ fn ranked() -> Vec<(Rank, Device)> {
 }
 
 /// Opens the driver that computes on the CPU, with almost no shared memory. Tuning then skips the tiled kernels, which
-/// gain nothing there and take lavapipe minutes each to compile.
+/// gain nothing there and which lavapipe compiles very slowly.
 fn open_software() -> Result<Device, DeviceFault> {
     let instance = wgpu::Instance::default();
     let software = wgpu::RequestAdapterOptions {

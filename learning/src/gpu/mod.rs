@@ -1,4 +1,4 @@
-//! What the rest of the crate needs from a GPU, whichever kind it is.
+//! The interface that every kind of GPU implements, and the batcher that feeds it.
 
 pub(crate) mod batcher;
 pub(crate) mod networks;

@@ -47,7 +47,7 @@ pub(super) struct TakenBatch {
     pub(super) network: Arc<BatchedNetwork>,
     /// The number of positions after padding.
     pub(super) size: usize,
-    /// What the batch adds to the device's totals, except for the time.
+    /// The batch's share of the device's counters, without the busy time.
     pub(super) load: DeviceLoad,
     parts: Vec<(u64, Arc<OwnedPositions>, Range<usize>)>,
 }

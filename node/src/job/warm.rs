@@ -1,4 +1,4 @@
-//! What a warm runner does besides its jobs: it tests its GPU, and watches the GPU's load and the kernel cache.
+//! A warm runner tests its GPU, and watches the GPU's load and the kernel cache.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};

@@ -180,7 +180,7 @@ impl RunnerProcess {
         self.pid
     }
 
-    /// What the runner has said about itself.
+    /// Returns the runner's reports on its self-test, its load and its kernel cache.
     pub fn output(&self) -> &RunnerOutput {
         &self.output
     }
@@ -364,7 +364,7 @@ impl Drop for RunningJob {
             return;
         }
         self.runner.output.close();
-        // Whoever holds the lock is already ending the process.
+        // If the lock is held, another task is already ending the process.
         if let Ok(mut exit) = self.runner.exit.try_lock()
             && let Err(error) = exit.process.start_kill()
         {

@@ -20,7 +20,7 @@ const LINES_MAX: usize = 256;
 /// The longest time that one kernel is expected to take to compile and tune.
 const KERNEL_TIME_MAX: Duration = Duration::from_secs(180);
 
-/// What a runner has said, and the jobs that listen to it.
+/// The reports on a runner's stdout, and the jobs that receive them.
 #[derive(Debug, Default)]
 pub struct RunnerOutput(Mutex<Heard>);
 

@@ -119,7 +119,7 @@ struct Figure {
     /// The batch size, or the side length for the matrix product.
     batch: usize,
     numbers: BTreeMap<&'static str, f64>,
-    /// What keeps training or self-play from being faster.
+    /// The bottleneck of training or self-play.
     #[serde(skip_serializing_if = "Option::is_none")]
     limit: Option<&'static str>,
 }

@@ -33,7 +33,7 @@ enum GpuCheckPart {
     Sm90,
     /// A broken toolkit, a lack of memory and a lost device
     Faults,
-    /// How busy a cluster keeps a simulated device; needs quiet cores
+    /// The utilisation of a simulated GPU in a cluster; needs quiet cores
     Simulation,
     /// Processor time per evaluation; needs quiet cores
     HostCost,

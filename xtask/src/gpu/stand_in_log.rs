@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What one stream did for one result: everything since its previous read, and the waits that follow the read.
+/// The driver calls of one stream for one result: all since its previous read, and the waits that follow the read.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct StreamWork {
     /// The kernels launched.
