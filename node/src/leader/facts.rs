@@ -28,6 +28,7 @@ pub struct OwnJob {
     pub phase: JobPhase,
     pub kind: JobKind,
     pub device: DeviceNeed,
+    pub gpu_memory_mib: u32,
     pub labels: Vec<String>,
     pub submitted: Millis,
     /// The cluster time of its grant, while it runs.
@@ -150,6 +151,7 @@ fn own_jobs(state: &State, name: &ConfigurationName) -> Vec<OwnJob> {
             phase: job.state.phase(),
             kind: job.spec.kind,
             device: job.spec.needs.device,
+            gpu_memory_mib: job.terms.gpu_memory_mib,
             labels: job.terms.labels.clone(),
             submitted: job.submitted,
             leased: job.state.lease().map(|lease| lease.since),

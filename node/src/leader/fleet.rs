@@ -11,7 +11,7 @@ use riftmesh_statemachine::roster::abilities::{CPU_LABEL, LISTS_LABEL, node_labe
 use super::facts::OwnJob;
 use super::jobs::is_planned;
 use super::settings::DevicePolicy;
-use crate::worker::MATCHES_PER_GPU;
+use crate::worker::{JOBS_PER_GPU, MATCHES_PER_GPU, WARM_GPU_LABEL};
 
 /// A training is tied to a node only if another trainer is slower by this factor. Smaller differences may be noise, and
 /// a tied training cannot resume elsewhere.
@@ -43,7 +43,7 @@ impl FleetWorker {
                     JobKind::Evaluate if self.is_warm() => MATCHES_PER_GPU,
                     JobKind::Selfplay | JobKind::Train | JobKind::Evaluate => 1,
                 };
-                let gpus = self.session.gpus().div_ceil(self.session.jobs_per_gpu());
+                let gpus = self.session.gpus();
                 gpus.saturating_mul(each).min(self.session.slots)
             }
         };
@@ -52,7 +52,17 @@ impl FleetWorker {
 
     /// True if each of its GPUs runs several jobs in one process.
     fn is_warm(&self) -> bool {
-        self.session.jobs_per_gpu() > 1
+        (self.session.labels.iter()).any(|label| label == WARM_GPU_LABEL)
+    }
+
+    /// Returns the GPU memory in MiB that leaves room for all its jobs, or zero if each needs a whole GPU. The state
+    /// wants the reservations of all its GPUs to fit one.
+    fn gpu_share_mib(&self) -> u32 {
+        let jobs = u32::from(self.session.gpus()) * u32::from(JOBS_PER_GPU);
+        match self.is_warm() {
+            true => self.session.gpu_memory_mib / jobs,
+            false => 0,
+        }
     }
 
     /// True if the worker has all these labels.
@@ -166,6 +176,17 @@ impl Fleet {
         }
     }
 
+    /// Returns the memory that a job reserves on a GPU, so that it can share any of them with the loop's other jobs.
+    /// Zero reserves a whole GPU.
+    pub fn gpu_share_mib(&self) -> u32 {
+        let shares = self.with_gpu().map(FleetWorker::gpu_share_mib);
+        shares.min().unwrap_or(0)
+    }
+
+    fn with_gpu(&self) -> impl Iterator<Item = &FleetWorker> {
+        (self.workers.iter()).filter(|worker| worker.session.cuda && worker.gets_jobs)
+    }
+
     /// Returns the label that keeps self-play sized for a CPU away from GPUs, if there are any.
     pub fn selfplay_label(&self, policy: DevicePolicy, device: DeviceNeed) -> Option<String> {
         let is_mixed =
@@ -229,6 +250,13 @@ impl Fleet {
 
     /// True if a queued job waits for workers that are gone, while a job planned now would find one.
     pub fn is_misplaced(&self, job: &OwnJob, policy: DevicePolicy) -> bool {
+        let able = self
+            .with_gpu()
+            .filter(|worker| worker.session.takes(job.kind));
+        let largest = able.map(|worker| worker.session.gpu_memory_mib).max();
+        if largest.is_some_and(|largest| largest < job.gpu_memory_mib) {
+            return true;
+        }
         if job.kind == JobKind::Selfplay && !job.is_guest {
             let has_players = self.capacity(job.kind, DeviceNeed::Any) > 0;
             return has_players && self.selfplay_slots(policy, job.device) == 0;

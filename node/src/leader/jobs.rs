@@ -52,8 +52,8 @@ impl PlannedJob {
     }
 }
 
-/// Returns the commands that submit `jobs`.
-pub fn submissions(jobs: &[PlannedJob]) -> Vec<Body> {
+/// Returns the commands that submit `jobs`. Those that need a GPU reserve `gpu_share_mib` of it, or all for zero.
+pub fn submissions(jobs: &[PlannedJob], gpu_share_mib: u32) -> Vec<Body> {
     let mut bodies = Vec::new();
     for yielding in [false, true] {
         let jobs = jobs.iter().filter(|job| job.is_preemptible == yielding);
@@ -63,6 +63,10 @@ pub fn submissions(jobs: &[PlannedJob]) -> Vec<Body> {
                     spec: job.spec.clone(),
                     terms: Terms {
                         labels: job.labels.clone(),
+                        gpu_memory_mib: match job.spec.needs.device {
+                            DeviceNeed::Cuda => gpu_share_mib,
+                            DeviceNeed::Any => 0,
+                        },
                         ..Terms::default()
                     },
                 },

@@ -119,7 +119,7 @@ impl RoundInput {
             .chain(self.outdated(&jobs))
             .chain(self.starved());
         bodies.extend(cancelled.take(SUBMIT_JOBS_MAX).map(Body::cancel));
-        bodies.extend(submissions(&jobs));
+        bodies.extend(submissions(&jobs, self.fleet.gpu_share_mib()));
         bodies
             .into_iter()
             .map(|body| body.at_level(self.level))

@@ -3,14 +3,15 @@
 use riftmesh_api::payload::Payload;
 use riftmesh_base::BlobHash;
 use riftmesh_rules::Configuration;
-use riftmesh_statemachine::job::{DeviceNeed, ModelRecord};
-use riftmesh_statemachine::roster::abilities::warm_gpu_labels;
-use riftmesh_statemachine::terms::Offer;
+use riftmesh_statemachine::job::{DeviceNeed, JobSpec, ModelRecord, Needs};
+use riftmesh_statemachine::submission::{NewJob, Submission};
+use riftmesh_statemachine::terms::{JobRequest, Offer, Terms};
 
 use super::*;
 use crate::leader::overview::overview;
 use crate::leader::transfer::due_transfers;
 use crate::leader::virtual_cluster::VirtualCluster;
+use crate::worker::offer::with_abilities;
 
 pub const THREE: &str = "hex8_2p=3,square8_2p,hexagonal_4p";
 
@@ -207,28 +208,82 @@ fn cpus_and_gpus_get_jobs_of_their_size_and_cpus_take_over() {
     );
 }
 
-/// The first worker starts a process per job, and the second keeps its GPU warm.
-#[test]
-fn only_a_warm_gpu_gets_several_jobs_and_a_slow_job_shrinks_none() {
-    let warm = Offer {
-        labels: warm_gpu_labels(&JobKind::ALL, 1, 6),
+fn warm_gpu(gpu_memory_mib: u32) -> Offer {
+    let given = Offer {
+        gpu_memory_mib,
         ..Offer::plain(8, true)
     };
-    let mut cluster = VirtualCluster::new("hex8_2p")
-        .worker(8, 0.5, 1, &JobKind::ALL)
-        .offering(warm, 0.5);
+    with_abilities(given, &JobKind::ALL, 1)
+}
+
+/// Returns the GPU memory that each job on `node` has reserved.
+fn reserved_on(cluster: &VirtualCluster, node: u64) -> Vec<u32> {
+    let row = cluster.state.roster().into_iter();
+    let sessions = row.filter_map(|row| row.session);
+    let held = sessions.filter(|session| session.record.node == NodeId(node));
+    held.flat_map(|session| session.jobs)
+        .map(|job| cluster.state.job_record(job).unwrap().terms.gpu_memory_mib)
+        .collect()
+}
+
+/// Submits a long and urgent job that needs a GPU, and returns all reservations two minutes later.
+fn beside_a_persons_job(gpu_memory_mib: u32) -> Vec<u32> {
+    let mut cluster = VirtualCluster::new("hex8_2p").offering(warm_gpu(24_000), 5.0);
     cluster.run(1);
-    let held = |node| {
-        cluster
-            .runs
-            .iter()
-            .filter(|run| run.node == NodeId(node))
-            .count()
+    let payload = r#"{"do":"selfplay","seed":7,"games":1000000,"simulations":4,"shape":"tiny"}"#;
+    let spec = JobSpec {
+        priority: 255,
+        needs: Needs {
+            slots: 1,
+            device: DeviceNeed::Cuda,
+        },
+        ..JobSpec::plain(JobKind::Selfplay, "hex8_2p".parse().unwrap(), payload)
     };
-    // One job fills each GPU, one drains on the warm one, and one is spare.
-    assert_eq!([held(1), held(2)], [1, 3]);
-    let fleet = cluster.input().fleet;
-    assert_eq!(fleet.capacity(JobKind::Train, DeviceNeed::Cuda), 2);
+    let terms = Terms {
+        gpu_memory_mib,
+        ..Terms::default()
+    };
+    cluster.apply(Body::Submit(Submission {
+        jobs: vec![NewJob {
+            request: JobRequest { spec, terms },
+            options: Vec::new(),
+            purpose: None,
+        }],
+        yielding: false,
+        ordered_at: None,
+    }));
+    cluster.run(120);
+    reserved_on(&cluster, 1)
+}
+
+#[test]
+fn the_loop_leaves_a_persons_job_what_it_has_reserved() {
+    assert_eq!(beside_a_persons_job(0), [0]);
+    assert_eq!(beside_a_persons_job(21_000), [21_000]);
+    assert_eq!(beside_a_persons_job(20_000), [20_000, 4_000]);
+}
+
+#[test]
+fn the_loops_share_of_a_gpu_suits_every_worker() {
+    let mut cluster = VirtualCluster::new("hex8_2p").offering(warm_gpu(24_000), 5.0);
+    cluster.run(1);
+    assert_eq!(reserved_on(&cluster, 1), [4_000; 3]);
+    cluster.lose(NodeId(1));
+    // This GPU's memory is unknown.
+    cluster = cluster.offering(warm_gpu(0), 5.0);
+    cluster.run(5);
+    assert_eq!(reserved_on(&cluster, 2), [1; 3]);
+    cluster.lose(NodeId(2));
+    // This worker is of a release that starts a process per job.
+    cluster = cluster.worker(8, 5.0, 1, &JobKind::ALL);
+    cluster.run(5);
+    assert_eq!(reserved_on(&cluster, 3), [0]);
+    assert_eq!(cluster.state.stranded(), None);
+}
+
+#[test]
+fn a_slow_job_on_a_gpu_shrinks_no_other() {
+    let mut cluster = VirtualCluster::new("hex8_2p").offering(warm_gpu(0), 0.5);
     cluster.run(200);
     let jobs = cluster.of_kind(JobKind::Selfplay);
     assert!(jobs.len() > 4, "{jobs:?}");

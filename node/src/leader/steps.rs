@@ -156,7 +156,7 @@ mod tests {
             let copy = LoopCopy::of(state, &self.settings, &BTreeSet::new());
             let facts = unmeasured(state, &copy, &self.settings);
             let (bodies, jobs) = next_steps(&copy, facts, &self.settings, &mut self.judged);
-            let bodies = bodies.into_iter().chain(submissions(&jobs));
+            let bodies = bodies.into_iter().chain(submissions(&jobs, 0));
             bodies.map(|body| body.at_level(state.level())).collect()
         }
     }

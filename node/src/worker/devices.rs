@@ -18,9 +18,9 @@ const COOLDOWN_MAX: Duration = Duration::from_secs(3_600);
 
 /// The self-play jobs of one GPU: one that fills the batches, and two that may be playing their last games.
 const SELFPLAY_PER_GPU: usize = 3;
-/// The matches of one GPU, which share the batches of its self-play.
+/// The matches that are planned for one GPU.
 pub const MATCHES_PER_GPU: u16 = 2;
-/// The jobs that one GPU runs at once: self-play, matches and one training.
+/// The jobs that one GPU runs at once: its self-play, its matches and a training.
 pub const JOBS_PER_GPU: u16 = SELFPLAY_PER_GPU as u16 + MATCHES_PER_GPU + 1;
 /// A GPU takes its next self-play job when fewer games are left, because these will soon not fill its batches.
 const GAMES_LEFT_MIN: u64 = 1_024;
@@ -37,6 +37,8 @@ struct DeviceState {
     /// Keyed by fencing token, because a job can be granted again before its previous process has exited.
     jobs: BTreeMap<FencingToken, BoundJob>,
     cooldown: Option<Cooldown>,
+    /// True from a preemption until the next job.
+    has_given_way: bool,
 }
 
 #[derive(Debug)]
@@ -89,6 +91,7 @@ impl WorkerDevices {
             runner: runner.cloned(),
             jobs: BTreeMap::new(),
             cooldown: None,
+            has_given_way: false,
         };
         Self(Mutex::new(match gpus {
             [] => vec![state(None)],
@@ -96,8 +99,8 @@ impl WorkerDevices {
         }))
     }
 
-    /// Binds a job to the least loaded device. Prefers devices without a cooldown, then those with room for its kind,
-    /// then fewer jobs that require a GPU, then fewer used slots.
+    /// Binds a job to the least loaded device. Prefers devices without a cooldown, then idle ones, because the job may
+    /// have reserved a whole GPU, then those with room for its kind, fewer jobs of its kind, and fewer used slots.
     pub fn bind(
         self: &Arc<Self>,
         token: FencingToken,
@@ -108,15 +111,17 @@ impl WorkerDevices {
         let mut states = self.states();
         let load = |state: &DeviceState| {
             let jobs = || state.jobs.values().map(|job| job.needs);
-            let wanted = jobs().filter(|needs| needs.device == DeviceNeed::Cuda);
+            let is_taken = jobs().any(|needs| needs.device == DeviceNeed::Cuda);
+            let same = state.jobs.values().filter(|job| job.kind == kind).count();
             let slots: u32 = jobs().map(|needs| u32::from(needs.slots)).sum();
             let is_resting = state.cooldown_reason(now).is_some();
-            (is_resting, !state.has_room(kind), wanted.count(), slots)
+            (is_resting, is_taken, !state.has_room(kind), same, slots)
         };
         let loads = states.iter().map(load).enumerate();
         let least = loads.min_by_key(|(index, load)| (*load, *index));
         let index = least.map_or(0, |(index, _)| index);
         let state = &mut states[index];
+        state.has_given_way = false;
         state.jobs.insert(
             token,
             BoundJob {
@@ -204,27 +209,21 @@ impl WorkerDevices {
 }
 
 impl DeviceState {
-    /// True if the device should start another job of this kind. Only the slots limit the CPU. On a GPU only the
-    /// learning loop's jobs count: they are short, whereas a person's job could keep an urgent one out for hours. Games
-    /// that were planned for any device do not count either, because they are too few to fill a batch.
+    /// True if the device should start another job of this kind. The state's reservations limit all kinds. Beyond that,
+    /// a GPU puts off self-play while that of the learning loop fills its batches, so that other GPUs can have the job.
     fn has_room(&self, kind: JobKind) -> bool {
-        let same = || {
-            self.jobs
-                .values()
-                .filter(|job| job.kind == kind && job.is_planned)
-        };
-        let sized = || same().filter(|job| job.needs.device == DeviceNeed::Cuda);
-        match kind {
-            _ if self.runner.is_none() => true,
-            JobKind::Selfplay => {
-                // Each job waits for a game of the one before, or small jobs would start and drain together.
-                let left: Option<u64> = sized().map(|job| job.left).sum();
-                sized().count() < SELFPLAY_PER_GPU && left.is_some_and(|left| left < GAMES_LEFT_MIN)
-            }
-            JobKind::Evaluate => sized().count() < MATCHES_PER_GPU.into(),
-            // Two trainings would not be faster than one after the other, and might not fit the memory.
-            JobKind::Train => same().next().is_none(),
+        // The state does not know about this rule, and would preempt again if the urgent job were not claimed.
+        if kind != JobKind::Selfplay || self.runner.is_none() || self.has_given_way {
+            return true;
         }
+        // Games that were planned for any device are too few to fill a batch.
+        let filling = || {
+            let same = self.jobs.values().filter(|job| job.kind == kind);
+            same.filter(|job| job.is_planned && job.needs.device == DeviceNeed::Cuda)
+        };
+        // Each job waits for a game of the one before, or small jobs would start and drain together.
+        let left: Option<u64> = filling().map(|job| job.left).sum();
+        filling().count() < SELFPLAY_PER_GPU && left.is_some_and(|left| left < GAMES_LEFT_MIN)
     }
 
     fn fail(&mut self, fault: MachineFault, why: &str, now: Instant) -> Duration {
@@ -281,6 +280,11 @@ impl BoundDevice {
         if let Some(job) = self.devices.states()[self.index].jobs.get_mut(&self.token) {
             job.left = (done > 0).then(|| total.saturating_sub(done));
         }
+    }
+
+    /// Records that the job is being preempted.
+    pub fn give_way(&self) {
+        self.devices.states()[self.index].has_given_way = true;
     }
 
     /// Starts a cooldown and returns its length. A missing or hung device affects only itself; other faults affect all
@@ -383,7 +387,22 @@ mod tests {
     }
 
     #[test]
-    fn a_gpu_trains_once_at_a_time() {
+    fn a_full_gpu_claims_every_kind_after_a_preemption() {
+        let (devices, now) = (gpus(&["cuda:0"]), Instant::now());
+        let bind =
+            |token, kind| devices.bind(FencingToken(token), &spec(kind, DeviceNeed::Cuda), now);
+        let kinds = || devices.kinds_with_room(&JobKind::ALL, now);
+        let (_games, training) = (bind(1, JobKind::Selfplay), bind(2, JobKind::Train));
+        assert_eq!(kinds(), [JobKind::Train, JobKind::Evaluate]);
+        training.give_way();
+        drop(training);
+        assert_eq!(kinds(), JobKind::ALL);
+        let _urgent = bind(3, JobKind::Selfplay);
+        assert_eq!(kinds(), [JobKind::Train, JobKind::Evaluate]);
+    }
+
+    #[test]
+    fn trainings_go_to_different_gpus() {
         let (devices, now) = (two(), Instant::now());
         let bind =
             |token, kind| devices.bind(FencingToken(token), &spec(kind, DeviceNeed::Cuda), now);
@@ -392,7 +411,6 @@ mod tests {
         let second = bind(3, JobKind::Train);
         assert_ne!(first.name(), second.name());
         assert_eq!(busier.name(), second.name());
-        assert_eq!(devices.kinds_with_room(&[JobKind::Train], now), []);
     }
 
     #[test]

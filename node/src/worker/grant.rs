@@ -212,6 +212,7 @@ impl GrantRunner {
             }
             ChildEnd::Machine(fault, error) => self.cannot_run(fault, error),
             ChildEnd::Lost { reason } => GrantEnd::Release(Loss::Process, reason),
+            ChildEnd::Returned(reason) => GrantEnd::Release(Loss::NoDevice, reason),
         })
     }
 

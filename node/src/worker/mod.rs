@@ -7,6 +7,7 @@
 mod devices;
 mod grant;
 mod job_trace;
+pub mod offer;
 mod prepare;
 mod process;
 mod report;
@@ -29,12 +30,10 @@ use std::time::Duration;
 
 use riftmesh_base::limits::{KEEPALIVE_EVERY, SESSION_TTL};
 use riftmesh_base::{FencingToken, JobId, Millis, SessionId};
-use riftmesh_statemachine::bounds::LABELS_MAX;
 use riftmesh_statemachine::command::{Body, Loss};
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::reply::{GrantedJob, Refusal, Reply};
 use riftmesh_statemachine::roster::NodeRecord;
-use riftmesh_statemachine::roster::abilities::{ability_labels, warm_gpu_labels};
 use riftmesh_statemachine::terms::Offer;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -43,6 +42,7 @@ use tracing::Instrument;
 
 pub use self::devices::{JOBS_PER_GPU, MATCHES_PER_GPU, WorkerDevices};
 use self::grant::{FINAL_REPORT_TIMEOUT, GrantRunner, GrantSignal};
+pub use self::offer::WARM_GPU_LABEL;
 pub use self::process::JobProgram;
 use self::slicer::TimeSlicer;
 pub use self::warm::WarmRunner;
@@ -207,25 +207,14 @@ impl WorkerAgent {
     fn opening(&self) -> Body {
         let config = &self.config;
         let (node, generation) = (config.record.id, config.generation);
-        let (slots, cuda) = (config.slots, config.cuda);
-        let mut labels = config.labels.clone();
-        let abilities = match cuda {
-            true => warm_gpu_labels(&config.kinds, config.devices.jobs().len(), JOBS_PER_GPU),
-            false => ability_labels(&config.kinds, 0),
-        };
-        for label in abilities {
-            if labels.len() < LABELS_MAX {
-                labels.insert(label);
-            } else {
-                tracing::warn!(label, "cannot announce this ability; give fewer --label");
-            }
-        }
-        let offer = Offer {
-            slots,
-            cuda,
+        let gpus = usize::from(config.cuda) * config.devices.jobs().len();
+        let given = Offer {
+            slots: config.slots,
+            cuda: config.cuda,
             gpu_memory_mib: config.gpu_memory_mib,
-            labels: labels.into_iter().collect(),
+            labels: config.labels.iter().cloned().collect(),
         };
+        let offer = offer::with_abilities(given, &config.kinds, gpus);
         Body::OpenSession {
             node,
             generation,

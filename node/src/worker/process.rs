@@ -80,6 +80,8 @@ pub enum ChildEnd {
         /// A message that names the signal or the exit code.
         reason: String,
     },
+    /// A warm runner has ended, and another job is more likely to be the cause. Holds the message.
+    Returned(String),
 }
 
 impl ChildEnd {
@@ -331,7 +333,11 @@ impl RunningJob {
     /// Returns the outcome that the job's `last` line means. If the runner ends with the job, waits for it to exit.
     pub async fn end(&mut self, last: Option<ChildLine>) -> ChildEnd {
         let Some(end) = last.and_then(ChildEnd::of) else {
-            return self.runner.ended().await;
+            let is_blameless = self.runner.is_warm && !self.runner.output.suspects(self.token);
+            return match self.runner.ended().await {
+                ChildEnd::Lost { reason } if is_blameless => ChildEnd::Returned(reason),
+                end => end,
+            };
         };
         let ends_runner = !self.runner.is_warm || self.runner.output.is_closed();
         if ends_runner && self.runner.exit.lock().await.status().await.is_none() {

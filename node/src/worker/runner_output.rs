@@ -31,6 +31,8 @@ struct Heard {
     is_closed: bool,
     /// The outcome for all jobs, if the runner gave one or broke the protocol.
     fault: Option<ChildEnd>,
+    /// The newest job at the time at which the runner ended by itself.
+    suspect: Option<u64>,
     /// The GPU's PCI address, once it has passed the self-test.
     ready: Option<Option<String>>,
     compiled: Option<Instant>,
@@ -46,7 +48,9 @@ impl RunnerOutput {
             if let Err(end) = shared.pass_lines(BufReader::new(stdout), is_warm).await {
                 shared.heard().fault = Some(end);
             }
-            shared.close();
+            let mut heard = shared.heard();
+            heard.suspect = heard.jobs.keys().next_back().copied();
+            heard.close();
         });
         output
     }
@@ -115,6 +119,11 @@ impl RunnerOutput {
     /// Returns the outcome for all jobs, if the runner gave one or broke the protocol.
     pub fn fault(&self) -> Option<ChildEnd> {
         self.heard().fault.clone()
+    }
+
+    /// True if the runner ended by itself, and this job was its newest and so the likeliest cause.
+    pub fn suspects(&self, token: FencingToken) -> bool {
+        self.heard().suspect == Some(token.0)
     }
 
     /// Returns `Some` once the GPU has passed the self-test, with its PCI address if that is known.

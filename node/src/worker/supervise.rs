@@ -133,6 +133,7 @@ impl GrantRunner {
                         Instruction::Stop => return SupervisionEnd::GrantOver,
                         Instruction::Preempt => {
                             asked = true;
+                            self.device.give_way();
                             stop_taking_turns();
                             child.ask_to_save().await;
                             save.as_mut().reset(Instant::now() + SAVE_MAX);

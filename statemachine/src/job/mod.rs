@@ -75,7 +75,8 @@ pub enum DeviceNeed {
     Cuda,
 }
 
-/// The resources that a claim reserves for the job. A GPU is shared with the other jobs of its worker.
+/// The resources that a claim reserves for the job. A CUDA device is used exclusively unless the job's terms declare
+/// its GPU memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Needs {
     /// The number of slots (a slot is one core, or one device) the job occupies while it runs. A submitted job needs at

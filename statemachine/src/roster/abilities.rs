@@ -17,7 +17,6 @@ pub const CPU_LABEL: &str = "riftmesh.cpu";
 const RESERVED: &str = "riftmesh.";
 const KINDS: &str = "riftmesh.kinds=";
 const GPUS: &str = "riftmesh.gpus=";
-const GPU_JOBS: &str = "riftmesh.gpu-jobs=";
 
 /// Returns a label that only the sessions of `node` imply, from level 8 on.
 pub fn node_label(node: NodeId) -> String {
@@ -37,20 +36,6 @@ pub fn ability_labels(kinds: &[JobKind], gpus: usize) -> Vec<String> {
     labels.into_iter().flatten().collect()
 }
 
-/// Returns the reserved labels of a worker that runs `jobs` at once on each of its GPUs.
-///
-/// The state grants one job per announced GPU, so the worker announces each GPU `jobs` times. A further label tells the
-/// scheduler so.
-pub fn warm_gpu_labels(kinds: &[JobKind], gpus: usize, jobs: u16) -> Vec<String> {
-    let mut labels = ability_labels(kinds, gpus * usize::from(jobs));
-    // A worker with a GPU never slices time, so this label can take that place.
-    labels.retain(|label| label != SLICING_LABEL);
-    // Without this label the scheduler would take the announced GPUs for real ones, so it goes before their number.
-    let gpus = labels.iter().position(|label| label.starts_with(GPUS));
-    labels.insert(gpus.unwrap_or(labels.len()), format!("{GPU_JOBS}{jobs}"));
-    labels
-}
-
 impl SessionRecord {
     /// Returns true if the worker claims jobs of this kind.
     pub fn takes(&self, kind: JobKind) -> bool {
@@ -58,8 +43,7 @@ impl SessionRecord {
             .is_none_or(|kinds| kinds.split('+').any(|name| name.parse() == Ok(kind)))
     }
 
-    /// Returns the number of announced GPUs, each of which is granted one job. Below level 8, only one job that needs a
-    /// device is granted at a time.
+    /// Returns the number of CUDA devices. Below level 8, only one job that needs a device is granted at a time.
     pub fn gpus(&self) -> u16 {
         let count = self.label_value(GPUS).and_then(|count| count.parse().ok());
         if self.cuda {
@@ -67,14 +51,6 @@ impl SessionRecord {
         } else {
             0
         }
-    }
-
-    /// Returns the number of jobs that the worker runs at once on one GPU; see [`warm_gpu_labels`].
-    pub fn jobs_per_gpu(&self) -> u16 {
-        let count = self
-            .label_value(GPU_JOBS)
-            .and_then(|count| count.parse().ok());
-        count.unwrap_or(1).max(1)
     }
 
     /// Returns true if the worker takes part in time slicing. One with a GPU does not, because a suspended job would
