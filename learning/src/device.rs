@@ -50,6 +50,11 @@ impl GpuKind {
         self.runtime().map(GpuRuntime::devices)
     }
 
+    /// Like [`devices`](Self::devices), but without a driver that computes on the CPU.
+    pub fn hardware_devices(self) -> Option<usize> {
+        self.runtime().map(GpuRuntime::hardware_devices)
+    }
+
     fn runtime(self) -> Option<&'static dyn GpuRuntime> {
         match self {
             #[cfg(feature = "cuda")]
@@ -258,7 +263,7 @@ impl Backend {
             DeviceChoice::Cpu => Ok(Self::Cpu),
             DeviceChoice::Auto => {
                 let mut kinds = GpuKind::REAL.into_iter();
-                let found = kinds.find(|kind| kind.runtime().is_some_and(GpuRuntime::has_hardware));
+                let found = kinds.find(|kind| kind.hardware_devices() > Some(0));
                 Ok(found.map_or(Self::Cpu, |kind| Self::Gpu(Gpu::first(kind))))
             }
             DeviceChoice::Gpu(wanted) => match wanted.kind.devices() {

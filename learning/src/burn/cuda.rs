@@ -13,7 +13,7 @@ use crate::gpu::DeviceFault;
 /// The devices `cuda:N`.
 pub(crate) static CUDA: BurnGpus = BurnGpus {
     devices,
-    has_hardware: || devices() > 0,
+    hardware_devices: devices,
     open: |number| Ok(Device::cuda(number)),
     check_compiler,
 };
@@ -56,7 +56,7 @@ fn check_compiler() -> Result<(), DeviceFault> {
     guarded(load).map_err(|_| advised("NVIDIA's compiler, libnvrtc, cannot be loaded"))?;
     let headers = toolkit.join("include");
     let changed = fs::metadata(&headers).and_then(|folder| folder.modified());
-    let state = format!("{} {changed:?}\n", headers.display());
+    let state = format!("{} {changed:?} {}\n", headers.display(), loaded_compiler());
     let checked = kernel_folder().join("checked-toolkit");
     if fs::read_to_string(&checked).is_ok_and(|known| known == state) {
         return Ok(());
@@ -79,4 +79,12 @@ fn check_compiler() -> Result<(), DeviceFault> {
     })?;
     let written = fs::create_dir_all(kernel_folder()).and_then(|()| fs::write(&checked, state));
     written.map_err(|error| fault(format!("cannot write {}: {error}", checked.display())))
+}
+
+/// Returns the file from which this process has loaded NVIDIA's compiler, with its device and inode.
+fn loaded_compiler() -> String {
+    let mappings = fs::read_to_string("/proc/self/maps").unwrap_or_default();
+    let mapping = mappings.lines().find(|line| line.contains("/libnvrtc.so"));
+    let file = mapping.unwrap_or_default().split_whitespace().skip(3);
+    file.collect::<Vec<_>>().join(" ")
 }

@@ -3,10 +3,10 @@
 use std::ops::Range;
 use std::time::Instant;
 
-use burn::tensor::{Device, ProfileOptions, ProfileTicks, Tensor};
+use burn::tensor::{Device, Int, ProfileOptions, ProfileTicks, Tensor};
 use futures::executor::block_on;
 
-use super::input::Unpacker;
+use super::input::{PackedInput, Unpacker};
 use super::network::{Net, NetFrame};
 use super::parameters::DeviceLayout;
 use super::transfer::{confirm, fault, floats, guarded, integers, read};
@@ -57,8 +57,9 @@ impl BurnNet {
         })
     }
 
-    /// Queues the computation. The result has each position's value logits, followed by those of its legal actions.
-    fn launch(&self, batch: &[PositionInput<'_>], size: usize) -> Tensor<1> {
+    /// Uploads the positions, and the places of the outputs that are wanted: each position's value logits, followed by
+    /// those of its legal actions.
+    fn upload(&self, batch: &[PositionInput<'_>], size: usize) -> (PackedInput, Tensor<1, Int>) {
         let (logits, width) = (self.frame.logits as i32, self.frame.logits + SEATS);
         let mut wanted = Vec::new();
         for (start, position) in (0..).step_by(width).zip(batch) {
@@ -70,9 +71,14 @@ impl BurnNet {
         wanted.resize(length, 0);
         let wanted = integers(wanted, [length], &self.device);
         let positions = batch.iter().map(|one| (one.squares, one.globals));
-        let output = self.net.play(self.unpacker.upload(positions, size));
+        (self.unpacker.upload(positions, size), wanted)
+    }
+
+    /// Queues the computation of the `wanted` outputs.
+    fn launch(&self, input: PackedInput, wanted: Tensor<1, Int>) -> Tensor<1> {
+        let output = self.net.play(self.unpacker.expand(input));
         let all = Tensor::cat(vec![output.policy, output.value], 1);
-        all.reshape([size * width]).select(0, wanted)
+        all.reshape([-1]).select(0, wanted)
     }
 }
 
@@ -85,8 +91,11 @@ impl GpuNet for BurnNet {
         assert!(batch.len() <= size, "a batch fits its padded size");
         let begin = Instant::now();
         let (outputs, ticks) = guarded(|| {
+            let (input, wanted) = self.upload(batch, size);
             let whole = ProfileOptions::default().flush();
-            let timed = self.device.profile_with(whole, || self.launch(batch, size));
+            let timed = self
+                .device
+                .profile_with(whole, || self.launch(input, wanted));
             let (outputs, time) = timed.map_err(fault)?;
             Ok((read(outputs)?, block_on(time.resolve())))
         })?;

@@ -28,6 +28,14 @@ impl NetInput {
     }
 }
 
+/// A batch of positions on a device, as it was uploaded.
+pub struct PackedInput {
+    /// `[batch * side * side * WORDS]`. A flat tensor is copied in one piece; the rows of any other are padded one by
+    /// one.
+    words: Tensor<1, Int>,
+    globals: Tensor<2>,
+}
+
 /// [`PLANE_FIELDS`] on a device, with one entry per plane.
 pub struct Unpacker {
     device: Device,
@@ -75,8 +83,8 @@ impl Unpacker {
         &self,
         positions: impl Iterator<Item = (&'a [PackedSquare], &'a [f32])>,
         size: usize,
-    ) -> NetInput {
-        let (side, words_len) = (self.side, size * self.side * self.side * WORDS);
+    ) -> PackedInput {
+        let words_len = size * self.side * self.side * WORDS;
         let mut words = Vec::with_capacity(words_len);
         let mut globals = Vec::with_capacity(size * GLOBALS);
         for (squares, numbers) in positions {
@@ -89,9 +97,16 @@ impl Unpacker {
         }
         words.resize(words_len, 0);
         globals.resize(size * GLOBALS, 0.0);
-        // A flat tensor is copied in one piece; the rows of any other are padded one by one.
-        let words = integers(words, [words_len], &self.device).reshape([size, side, side, WORDS]);
+        PackedInput {
+            words: integers(words, [words_len], &self.device),
+            globals: floats(globals, [size, GLOBALS], &self.device),
+        }
+    }
+
+    /// Computes the input planes.
+    pub fn expand(&self, PackedInput { words, globals }: PackedInput) -> NetInput {
         let counts = words
+            .reshape([globals.dims()[0], self.side, self.side, WORDS])
             .select(3, self.words.clone())
             .bitwise_right_shift(self.shifts.clone())
             .bitwise_and(self.masks.clone())
@@ -100,7 +115,7 @@ impl Unpacker {
             counts.clone() * self.linear.clone() + counts.log1p() * self.logarithmic.clone();
         NetInput {
             planes: planes.cast(self.wide),
-            globals: floats(globals, [size, GLOBALS], &self.device),
+            globals,
         }
     }
 }

@@ -19,8 +19,8 @@ use crate::weights::Weights;
 pub(crate) struct BurnGpus {
     /// Counts the devices without opening them.
     pub(super) devices: fn() -> usize,
-    /// True if the first device is a real GPU.
-    pub(super) has_hardware: fn() -> bool,
+    /// Counts the real GPUs among them.
+    pub(super) hardware_devices: fn() -> usize,
     /// Opens the device with a number below that count.
     pub(super) open: fn(usize) -> Result<Device, DeviceFault>,
     /// Checks that this machine can compile all kernels.
@@ -29,7 +29,7 @@ pub(crate) struct BurnGpus {
 
 impl BurnGpus {
     fn open(&self, gpu: Gpu) -> Result<Device, DeviceFault> {
-        configure(self.has_hardware());
+        configure(usize::from(gpu.number) < self.hardware_devices());
         guarded(|| (self.open)(gpu.number.into()))
     }
 }
@@ -42,13 +42,13 @@ pub(super) fn kernel_folder() -> PathBuf {
 
 /// Switches the cache of compiled kernels on. cubecl would otherwise take its settings from files above the working
 /// directory; its environment variables still apply.
-fn configure(has_hardware: bool) {
+fn configure(is_hardware: bool) {
     static CONFIGURED: Once = Once::new();
     CONFIGURED.call_once(|| {
         let mut config = CubeClRuntimeConfig::default();
         config.compilation.cache = true;
         config.environment.path = CacheConfig::Directory(kernel_folder());
-        if !has_hardware {
+        if !is_hardware {
             // A software device takes seconds for each sample, and nobody needs its best kernels.
             config.autotune.bench.min_samples = 1;
             config.autotune.bench.max_samples = 1;
@@ -62,8 +62,8 @@ impl GpuRuntime for BurnGpus {
         (self.devices)()
     }
 
-    fn has_hardware(&self) -> bool {
-        (self.has_hardware)()
+    fn hardware_devices(&self) -> usize {
+        (self.hardware_devices)()
     }
 
     fn pci_address(&self, gpu: Gpu) -> Option<String> {

@@ -37,6 +37,23 @@ pub struct BurnTrainer {
     size: usize,
     /// The losses of each step that have not been read.
     losses: Vec<Tensor<1>>,
+    /// This field is last, so that it is dropped after the tensors.
+    _cleanup: MemoryCleanup,
+}
+
+/// Gives a device its unused memory back when it is dropped. cubecl keeps a pool for each thread, and every job trains
+/// on a new one, so a warm runner would otherwise fill the device.
+struct MemoryCleanup(Device);
+
+impl Drop for MemoryCleanup {
+    fn drop(&mut self) {
+        // A fault is reported by whatever uses the device next.
+        drop(guarded(|| {
+            self.0.flush().map_err(fault)?;
+            self.0.memory_cleanup();
+            Ok(())
+        }));
+    }
 }
 
 impl BurnTrainer {
@@ -71,6 +88,7 @@ impl BurnTrainer {
                 losses: Vec::new(),
                 checkpoint_layout: state.average.layout,
                 layout,
+                _cleanup: MemoryCleanup(device.clone()),
             };
             confirm(&trainer.best)?;
             Ok(trainer)
@@ -80,7 +98,7 @@ impl BurnTrainer {
     fn upload(&mut self, rows: &[TrainingRow], autodiff: bool) -> (NetInput, Targets) {
         self.size = self.size.max(rows.len());
         let positions = rows.iter().map(|row| (&row.squares[..], &row.globals[..]));
-        let input = self.unpacker.upload(positions, self.size);
+        let input = (self.unpacker).expand(self.unpacker.upload(positions, self.size));
         let targets = Targets::upload(rows, self.size, &self.frame, &self.device, autodiff);
         (if autodiff { input.autodiff() } else { input }, targets)
     }

@@ -14,7 +14,7 @@ use crate::gpu::DeviceFault;
 /// The devices `wgpu:N`: graphics cards, then integrated GPUs, then a driver that computes on the CPU.
 pub(crate) static WGPU: BurnGpus = BurnGpus {
     devices: || RANKED.len(),
-    has_hardware: || RANKED.iter().any(|(rank, _)| *rank != Rank::Software),
+    hardware_devices: || RANKED.partition_point(|(rank, _)| *rank != Rank::Software),
     open: |number| match &RANKED[number] {
         (Rank::Software, _) => SOFTWARE.clone(),
         (_, device) => Ok(device.clone()),

@@ -57,7 +57,7 @@ pub(crate) fn handle(gpu: Gpu, weights: &Weights, frame: &Frame) -> BatcherHandl
         batcher
     });
     drop(batchers);
-    let sizes = match runtime.has_hardware() {
+    let sizes = match usize::from(gpu.number) < runtime.hardware_devices() {
         true => BatchSizes::of(frame),
         false => BatchSizes::SOFTWARE,
     };

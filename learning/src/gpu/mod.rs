@@ -37,7 +37,8 @@ pub struct DeviceFault {
 pub struct ComputedBatch {
     /// One evaluation per position, in order.
     pub evaluations: Vec<NetEvaluation>,
-    /// When the device worked on the batch, by its own clock. The periods of two threads may overlap.
+    /// The period from the batch's first kernel to its last, by the device's clock. The periods of two threads may
+    /// overlap.
     pub busy: Range<Instant>,
 }
 
@@ -64,9 +65,8 @@ pub(crate) trait GpuRuntime: Sync {
     /// Returns the number of devices.
     fn devices(&self) -> usize;
 
-    /// True if the first device is a real GPU, and not a driver that computes on the CPU. Only then are batches
-    /// large.
-    fn has_hardware(&self) -> bool;
+    /// Returns the number of real GPUs. They come before a driver that computes on the CPU, whose batches are small.
+    fn hardware_devices(&self) -> usize;
 
     /// Returns the PCI address of a device, if the driver reports it.
     fn pci_address(&self, gpu: Gpu) -> Option<String>;

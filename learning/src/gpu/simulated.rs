@@ -45,9 +45,11 @@ impl GpuRuntime for SimulatedGpus {
     }
 
     /// With a fixed time per batch, padding is as cheap as on hardware.
-    fn has_hardware(&self) -> bool {
-        let simulation = SIMULATION.as_ref();
-        simulation.is_ok_and(|simulation| simulation.batch_time.is_some())
+    fn hardware_devices(&self) -> usize {
+        match SIMULATION.as_ref() {
+            Ok(simulation) if simulation.batch_time.is_some() => self.devices(),
+            _ => 0,
+        }
     }
 
     fn pci_address(&self, _gpu: Gpu) -> Option<String> {

@@ -56,11 +56,16 @@ fn expand(given: &[String], installed: impl Fn(GpuKind) -> Option<usize>) -> Vec
 
 /// Returns the devices' names, after checking that this build and machine have them. Their runners test them later.
 pub fn find_devices(given: &[String]) -> anyhow::Result<Vec<String>> {
-    let names = expand(given, GpuKind::devices);
+    let names = expand(given, GpuKind::hardware_devices);
     let mut known = BTreeSet::new();
     for name in &names {
         if let Backend::Gpu(gpu) = Backend::resolve(name.parse()?).context("--gpu")? {
             let (kind, number) = (gpu.kind, gpu.number);
+            let is_named = kind == GpuKind::Simulated || given.contains(name);
+            anyhow::ensure!(
+                is_named || kind.hardware_devices() > Some(0),
+                "--gpu all: this machine has no GPU, only a software driver; to use that, give --gpu {name}"
+            );
             anyhow::ensure!(
                 known.insert((kind, number)),
                 "--gpu: {kind}:{number} is named twice"
