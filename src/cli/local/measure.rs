@@ -102,10 +102,13 @@ struct Measured {
     device: String,
     /// The device's model name, if its driver reports it.
     model: Option<String>,
-    threads: usize,
+    /// The threads of self-play, if that was measured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    threads: Option<usize>,
     figures: Vec<Figure>,
-    /// True if all results matched the reference's.
-    agrees: bool,
+    /// True if all results matched the reference's, if they were compared.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    agrees: Option<bool>,
 }
 
 /// The results of one measurement.
@@ -167,7 +170,7 @@ pub fn run(args: &MeasureArgs) -> anyhow::Result<Exit> {
     } else {
         measured.print();
     }
-    Ok(Exit::of(measured.agrees))
+    Ok(Exit::of(measured.agrees != Some(false)))
 }
 
 /// The benchmark settings, with the device's defaults filled in.
@@ -224,9 +227,9 @@ impl Bench {
             program: REVISION,
             device: self.backend.to_string(),
             model: self.report().map(|device| device.model),
-            threads: 0,
+            threads: None,
             figures: Vec::new(),
-            agrees: true,
+            agrees: None,
         };
         let peak = self.begins(Part::Product, "matrix product");
         let peak = peak
@@ -279,7 +282,8 @@ impl Bench {
             numbers.extend(apart.steps.map(|steps| ("steps", steps)));
             // NaN counts as disagreement.
             let bound = disagreement_max(self.backend);
-            measured.agrees &= numbers.iter().all(|(_, number)| *number <= bound);
+            let agrees = numbers.iter().all(|(_, number)| *number <= bound);
+            measured.agrees = Some(agrees && measured.agrees != Some(false));
             add("difference", apart.positions, numbers, None);
         }
         if begins(Part::Evaluation, "evaluation") {
@@ -315,7 +319,7 @@ impl Bench {
                 self.self_play_numbers(&rate),
                 Some(limit),
             );
-            measured.threads = rate.threads;
+            measured.threads = Some(rate.threads);
         }
         Ok(())
     }
@@ -420,14 +424,10 @@ impl Measured {
                 ));
             }
         }
-        if self
-            .figures
-            .iter()
-            .any(|figure| figure.what == "difference")
-        {
+        if let Some(agrees) = self.agrees {
             let model = self.model.as_ref();
             let model = model.map_or_else(String::new, |model| format!(" ({model})"));
-            let verdict = if self.agrees { "agrees" } else { "DISAGREES" };
+            let verdict = if agrees { "agrees" } else { "DISAGREES" };
             eprint_line(&format!(
                 "{}{model} {verdict} with the reference network",
                 self.device
@@ -499,7 +499,7 @@ mod tests {
             ..Bench::new(&args, backend)
         };
         let measured = bench.measure().unwrap();
-        assert!(measured.agrees, "{measured:?}");
+        assert_eq!(measured.agrees, Some(true), "{measured:?}");
         let parts: Vec<_> = measured.figures.iter().map(|figure| figure.what).collect();
         let expected = [
             "matrix product",
