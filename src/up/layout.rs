@@ -131,11 +131,14 @@ pub fn prepare(options: &UpOptions) -> anyhow::Result<Prepared> {
         device != Backend::Cpu || layout.preset != Preset::Gpu,
         "--preset gpu gives its jobs to workers with a GPU; add --device cuda:0 or wgpu:0, or choose another preset"
     );
-    let is_new_device = saved
-        .as_ref()
-        .is_none_or(|saved| saved.device != layout.device);
-    if device != Backend::Cpu && is_new_device && options.slots.is_none() && layout.workers == 1 {
-        layout.slots = layout.slots.max(JOBS_PER_GPU);
+    let is_new_device = (saved.as_ref()).is_none_or(|saved| saved.device != layout.device);
+    if is_new_device && options.slots.is_none() && layout.workers == 1 {
+        match device {
+            Backend::Gpu(_) => layout.slots = layout.slots.max(JOBS_PER_GPU),
+            // These slots were chosen for a GPU.
+            Backend::Cpu if layout.slots == JOBS_PER_GPU => layout.slots = cores(),
+            Backend::Cpu => {}
+        }
     }
     let nodes = places(&layout, &dir);
     ports::check(&nodes, saved.is_some())?;
@@ -248,10 +251,13 @@ fn check_disk(dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn cores() -> u16 {
+    std::thread::available_parallelism().map_or(1, |n| n.get() as u16)
+}
+
 /// Merges options, saved settings and defaults, in that order of precedence. A directory's number of voters cannot
 /// change.
 fn merge(saved: Option<&ClusterLayout>, options: &UpOptions) -> anyhow::Result<ClusterLayout> {
-    let cores = std::thread::available_parallelism().map_or(1, |n| n.get() as u16);
     let workers = options.workers.or(saved.map(|s| s.workers)).unwrap_or(1);
     let layout = ClusterLayout {
         format: 1,
@@ -260,7 +266,7 @@ fn merge(saved: Option<&ClusterLayout>, options: &UpOptions) -> anyhow::Result<C
         slots: options
             .slots
             .or(saved.map(|s| s.slots))
-            .unwrap_or((cores / workers.max(1)).max(1)),
+            .unwrap_or((cores() / workers.max(1)).max(1)),
         configuration: match options
             .configuration
             .clone()
@@ -350,6 +356,16 @@ mod tests {
             if (first..first + room).all(free) {
                 return first;
             }
+        }
+    }
+
+    #[test]
+    fn the_slots_follow_the_device() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut given = options(dir.path(), port());
+        for (device, slots) in [("simulated", cores().max(6)), ("cpu", cores())] {
+            given.device = Some(device.parse().unwrap());
+            assert_eq!(prepare(&given).unwrap().layout.slots, slots, "{device}");
         }
     }
 
