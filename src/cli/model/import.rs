@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::Context;
 use riftmesh_api::answers::ModelEnteredAnswer;
 use riftmesh_api::model_bundle::pack;
-use riftmesh_base::text::to_utf8;
+use riftmesh_learning::checkpoint::read_manifest_bytes;
 
 use crate::cli::Exit;
 use crate::cli::common::model_files::ModelFiles;
@@ -17,10 +17,9 @@ use crate::output::{json, print_line};
 pub fn run(ask: &AskArgs, path: &Path, weights: Option<&Path>) -> anyhow::Result<Exit> {
     let files = ModelFiles::find(path, weights)?;
     files.read()?;
-    let read = |path: &Path| {
-        std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))
-    };
-    let parcel = pack(&to_utf8(read(&files.manifest)?), &read(&files.weights)?);
+    let weights = std::fs::read(&files.weights)
+        .with_context(|| format!("cannot read {}", files.weights.display()))?;
+    let parcel = pack(&read_manifest_bytes(&files.manifest)?, &weights);
     match ask
         .asker()
         .upload::<ModelEnteredAnswer>("/v1/models", &parcel)
