@@ -135,10 +135,20 @@ int cuMemAllocHost_v2(char **memory, size_t bytes) {
 }
 
 int cuMemFreeHost(char *memory) { return munmap(memory - PAGE, PAGE + *(size_t *)(memory - PAGE)); }
-int cuMemAlloc_v2(char **memory, size_t bytes) { return has_fault('m') ? OUT_OF_MEMORY : cuMemAllocHost_v2(memory, bytes); }
+
+int cuMemAlloc_v2(char **memory, size_t bytes) {
+    if (has_fault('m')) return OUT_OF_MEMORY;
+    record("allocate %zu\n", bytes);
+    return cuMemAllocHost_v2(memory, bytes);
+}
+
+int cuMemFree_v2(char *memory) {
+    record("free %zu\n", *(size_t *)(memory - PAGE));
+    return cuMemFreeHost(memory);
+}
+
 int cuMemAllocAsync(char **memory, size_t bytes) { return cuMemAlloc_v2(memory, bytes); }
-int cuMemFree_v2(char *memory) { return cuMemFreeHost(memory); }
-int cuMemFreeAsync(char *memory) { return cuMemFreeHost(memory); }
+int cuMemFreeAsync(char *memory) { return cuMemFree_v2(memory); }
 
 int cuMemcpyHtoDAsync_v2(void *to, void *from, size_t bytes, Stream *stream) {
     record("upload %d %zu\n", enqueue(stream), bytes);
@@ -184,6 +194,7 @@ int cuModuleLoadData(Kernel **module, const char *ptx) {
 int cuModuleGetFunction(Kernel **function, Kernel *kernel, const char *name) {
     int multiplies = strstr(name, "conv") || strstr(name, "matmul");
     *function = kernel;
+    record("load %s\n", name);
     snprintf(kernel->name, sizeof kernel->name, "%s", name);
     kernel->milliseconds = multiplies && !kernel->has_tensor_cores ? 0.03 : 0.02;
     if (strstr(name, "launch_overhead")) kernel->milliseconds = 0.5;

@@ -13,7 +13,7 @@ use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
 /// Long enough for software Vulkan to earn a champion on a busy machine.
-const START_TIMEOUT: Duration = Duration::from_secs(3_600);
+const START_TIMEOUT: Duration = Duration::from_secs(4 * 3_600);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two looks at a node.
 pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -77,6 +77,16 @@ impl Riftmesh {
             serde_json::from_str(&self.run(&format!("measure --json {options}"))?)?;
         Ok(measured["figures"][0]["numbers"].clone())
     }
+}
+
+/// A GPU's totals at one time.
+#[derive(Clone, Copy)]
+pub struct DeviceReading {
+    pub at: Instant,
+    /// In seconds.
+    pub busy: f64,
+    pub batches: f64,
+    pub positions: f64,
 }
 
 /// A node that is killed on drop.
@@ -167,6 +177,23 @@ impl CheckedNode {
         let parts = response.split_once("\r\n\r\n");
         let (_, body) = parts.with_context(|| format!("{path} has no body"))?;
         Ok(body.to_owned())
+    }
+
+    /// Returns the work of the node's first GPU so far.
+    pub fn totals(&self) -> anyhow::Result<DeviceReading> {
+        let metrics = self.get("/metrics")?;
+        let total = |name: &str| {
+            let name = format!("riftmesh_device_{name}_total{{");
+            let line = metrics.lines().find(|line| line.starts_with(&name));
+            let value = line.and_then(|line| line.rsplit(' ').next()?.parse().ok());
+            value.with_context(|| format!("the metrics lack {name}}}"))
+        };
+        Ok(DeviceReading {
+            at: Instant::now(),
+            busy: total("busy_seconds")?,
+            batches: total("batches")?,
+            positions: total("positions")?,
+        })
     }
 
     /// Returns the list with which the node answers a request.

@@ -5,49 +5,22 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use serde_json::Value;
 
-use super::node::{CheckedNode, POLL_INTERVAL, Riftmesh};
+use super::node::{CheckedNode, DeviceReading, POLL_INTERVAL, Riftmesh};
 
 /// Slow enough for half a core to feed the device.
 const BATCH_TIME: &str = "20ms";
+/// The positions of a full batch on hex8.
+const FULL_BATCH: f64 = 512.0;
 const BUSY_MIN: f64 = 0.95;
 const FILL_MIN: f64 = 0.90;
 const LINE_INTERVAL: Duration = Duration::from_secs(20);
 
-impl CheckedNode {
-    fn read(&self) -> anyhow::Result<Reading> {
-        let metrics = self.get("/metrics")?;
-        let total = |name: &str| {
-            let name = format!("riftmesh_device_{name}_total{{");
-            let line = metrics.lines().find(|line| line.starts_with(&name));
-            let value = line.and_then(|line| line.rsplit(' ').next()?.parse().ok());
-            value.with_context(|| format!("the metrics lack {name}}}"))
-        };
-        Ok(Reading {
-            at: Instant::now(),
-            busy: total("busy_seconds")?,
-            batches: total("batches")?,
-            positions: total("positions")?,
-            padded: total("padded_positions")?,
-        })
-    }
-}
-
-/// The device's totals at one time.
-#[derive(Clone, Copy)]
-struct Reading {
-    at: Instant,
-    busy: f64,
-    batches: f64,
-    positions: f64,
-    padded: f64,
-}
-
-impl Reading {
+impl DeviceReading {
     /// Prints the figures since `earlier`. Returns the busy part of the time and the filled part of the batches.
     fn print_since(&self, earlier: &Self, label: &str) -> (f64, f64) {
         let seconds = (self.at - earlier.at).as_secs_f64();
@@ -56,7 +29,8 @@ impl Reading {
             self.positions - earlier.positions,
         );
         let busy = (self.busy - earlier.busy) / seconds;
-        let fill = positions / (self.padded - earlier.padded);
+        // A small batch takes as long as a full one, so it counts as mostly empty.
+        let fill = positions / (batches * FULL_BATCH);
         eprintln!(
             "{label:>6}: busy {:5.1} %, batches {:5.1} % full, {batches:.0} batches of {:.0}",
             100.0 * busy,
@@ -93,18 +67,18 @@ pub fn run(binary: &Path, scratch: &Path, time: Duration) -> anyhow::Result<()> 
         program.folder.display()
     );
     let first = gpu.wait_for("a batch", || {
-        gpu.read().ok().filter(|read| read.batches > 0.0)
+        gpu.totals().ok().filter(|read| read.batches > 0.0)
     })?;
     let mut printed = first;
     while first.at.elapsed() < time {
         std::thread::park_timeout(POLL_INTERVAL);
         if printed.at.elapsed() >= LINE_INTERVAL {
-            let now = gpu.read()?;
+            let now = gpu.totals()?;
             now.print_since(&printed, &format!("{} s", first.at.elapsed().as_secs()));
             printed = now;
         }
     }
-    let (busy, fill) = gpu.read()?.print_since(&first, "in all");
+    let (busy, fill) = gpu.totals()?.print_since(&first, "in all");
     let jobs = done_on_gpu(&cpu, "selfplay")?;
     let player = |job: &Value| job["outputs"][0]["segment"]["model"].to_string();
     let networks = jobs.iter().map(player).collect::<BTreeSet<_>>().len();

@@ -27,6 +27,10 @@ const STEPS_PER_READ: u64 = 20;
 /// The size of the 96x6 network's weights, at least.
 const WEIGHT_BYTES: u64 = 4_000_000;
 
+/// Elementwise kernels that work in place unless cubecl's server thread still holds their input. Each variant is
+/// compiled by the first process that happens to need it.
+const RACING_KERNELS: [&str; 3] = ["binop", "mask_", "unary"];
+
 /// The options of a node that is a whole cluster.
 const GPU_NODE: &str = "--bootstrap-expect 1 --slots 6 --gpu cuda:0";
 
@@ -99,7 +103,8 @@ fn calls_of(program: &Riftmesh, line: &str) -> anyhow::Result<DriverCalls> {
     let calls = DriverCalls::parse(&fs::read_to_string(log)?);
     eprintln!(
         "{} kernels compiled, {} failed",
-        calls.compiled, calls.failed
+        calls.compiled.len(),
+        calls.failed
     );
     ensure!(calls.failed == 0, "a kernel did not compile");
     Ok(calls)
@@ -122,11 +127,15 @@ pub fn kernels(
     )?;
     let evaluate = format!("measure --device {device} --only evaluation --batches 512 --seconds 3");
     ensure!(
-        calls_of(&program, &evaluate)?.compiled > 0,
+        !calls_of(&program, &evaluate)?.compiled.is_empty(),
         "nothing was compiled"
     );
     let second = calls_of(&program, &evaluate)?;
-    ensure!(second.compiled == 0, "the second process compiled kernels");
+    ensure!(
+        second.compiled.is_empty(),
+        "the second process compiled {:?}",
+        second.compiled
+    );
     let batch = second.results.last().context("no batch was read")?;
     eprintln!("a batch of 512: {batch}");
     ensure!(batch.waits == 1, "a batch must wait for the device once");
@@ -148,9 +157,17 @@ pub fn kernels(
             format!("--device {device} --shape parity --batch 1024 --steps {steps} --out {out}");
         calls_of(&program, &format!("train games {options}"))
     };
-    ensure!(train("first")?.compiled > 0, "nothing was compiled");
+    ensure!(!train("first")?.compiled.is_empty(), "nothing was compiled");
     let second = train("second")?;
-    ensure!(second.compiled == 0, "the second process compiled kernels");
+    let is_variant = |name: &String| RACING_KERNELS.iter().any(|racing| name.contains(racing));
+    ensure!(
+        second.compiled.len() <= RACING_KERNELS.len() && second.compiled.iter().all(is_variant),
+        "the second process compiled {:?}",
+        second.compiled
+    );
+    let (left, most) = (second.allocated >> 20, second.allocated_max >> 20);
+    eprintln!("training took {most} MiB of the device, and left {left}");
+    ensure!(left <= most / 10, "a training keeps its memory");
     // Only the steps' results have many launches. The last of them comes after the weights have been uploaded.
     let steps = second
         .results
@@ -196,11 +213,16 @@ pub fn faults(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> 
         "the node did not give the compiler's message"
     );
 
-    for fault in ["memory", "lost"] {
+    // Memory is allocated as a job begins, and the device is lost in the middle of one.
+    for (fault, batches, message) in [("memory", 0.0, "memory"), ("lost", 3.0, "launch fail")] {
         let program = behind_stand_in(root, binary, scratch, fault, 89)?;
         program.run("cluster create --out credential")?;
         let node = CheckedNode::start(&program, "gpu", None, GPU_NODE)?;
-        node.wait_for("the self-test", || node.get("/metrics").ok())?;
+        node.wait_for("the time for the fault", || {
+            node.totals()
+                .ok()
+                .filter(|totals| totals.batches >= batches)
+        })?;
         fs::write(program.folder.join("fault"), fault)?;
         let show = format!("node show gpu --json --addr {}", node.address);
         let reason = node.wait_for("a cooldown", || {
@@ -209,6 +231,10 @@ pub fn faults(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> 
             reason.lines().next().map(str::to_owned)
         })?;
         eprintln!("{fault}: {reason}");
+        ensure!(
+            reason.to_lowercase().contains(message),
+            "that is not the driver's message"
+        );
         let jobs = node.wait_for("the jobs' return", || {
             let jobs = node.list("/v1/jobs?limit=1000").ok()?;
             jobs.iter()

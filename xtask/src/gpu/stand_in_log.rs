@@ -12,6 +12,8 @@ pub struct StreamWork {
     pub tensor_core_products: u64,
     /// The convolutions among them that have none.
     pub plain_convolutions: u64,
+    /// The matrix products among them that have none.
+    pub plain_products: u64,
     /// The bytes sent to the device.
     pub uploaded: u64,
     /// The bytes of the largest upload.
@@ -26,8 +28,13 @@ impl fmt::Display for StreamWork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} launches ({} on tensor cores), {} bytes up, {} down, {} waits",
-            self.launches, self.tensor_core_products, self.uploaded, self.read, self.waits
+            "{} launches ({} products on tensor cores, {} not), {} bytes up, {} down, {} waits",
+            self.launches,
+            self.tensor_core_products,
+            self.plain_products,
+            self.uploaded,
+            self.read,
+            self.waits
         )
     }
 }
@@ -35,10 +42,14 @@ impl fmt::Display for StreamWork {
 /// The calls of one or more processes.
 #[derive(Debug, Default)]
 pub struct DriverCalls {
-    /// The kernels given to NVIDIA's compiler.
-    pub compiled: u64,
-    /// Those that it refused.
+    /// The names of the kernels that NVIDIA's compiler has compiled.
+    pub compiled: Vec<String>,
+    /// The number of kernels that it refused.
     pub failed: u64,
+    /// The bytes of device memory that were allocated at the end.
+    pub allocated: u64,
+    /// The most bytes that were allocated at one time.
+    pub allocated_max: u64,
     /// The work for each result, in the order of the reads.
     pub results: Vec<StreamWork>,
 }
@@ -51,10 +62,20 @@ impl DriverCalls {
         let mut streams = BTreeMap::<&str, (StreamWork, Option<usize>)>::new();
         for line in log.lines() {
             let words: Vec<&str> = line.split(' ').collect();
-            if let ["compile", status] = words[..] {
-                calls.compiled += 1;
-                calls.failed += u64::from(status != "0");
+            match words[..] {
+                ["compile", "0"] => calls.compiled.push(String::new()),
+                ["compile", _] => calls.failed += 1,
+                // A kernel is loaded right after it has been compiled.
+                ["load", name] => {
+                    if let Some(last) = calls.compiled.last_mut().filter(|last| last.is_empty()) {
+                        last.push_str(name);
+                    }
+                }
+                ["allocate", bytes] => calls.allocated += bytes.parse().unwrap_or(0),
+                ["free", bytes] => calls.allocated -= bytes.parse().unwrap_or(0),
+                _ => {}
             }
+            calls.allocated_max = calls.allocated_max.max(calls.allocated);
             let [call, stream, ref details @ ..] = words[..] else {
                 continue;
             };
@@ -70,6 +91,7 @@ impl DriverCalls {
                     work.launches += 1;
                     work.tensor_core_products += number;
                     work.plain_convolutions += u64::from(number == 0 && line.contains("conv"));
+                    work.plain_products += u64::from(number == 0 && line.contains("matmul"));
                 }
                 ("upload", _) => {
                     work.uploaded += number;
@@ -94,14 +116,15 @@ mod tests {
     #[test]
     fn interleaved_streams_are_told_apart() {
         let calls = DriverCalls::parse(
-            "compile 0\ncompile 6\nupload 1 100\nupload 2 7\nwait 1\nlaunch 1 1 matmul\nlaunch 2 0 direct_conv2d\n\
+            "load cached\ncompile 0\nload new\nload cached\ncompile 6\nallocate 9\nfree 9\nallocate 4\n\
+             upload 1 100\nupload 2 7\nwait 1\nlaunch 1 1 matmul\nlaunch 2 0 direct_conv2d\n\
              upload 1 20\nread 1 16\nread 2 8\nwait 2\nwait 1\nlaunch 1 0 relu\n",
         );
-        assert_eq!(
-            (calls.compiled, calls.failed, calls.results.len()),
-            (2, 1, 2)
-        );
-        let first = "1 launches (1 on tensor cores), 120 bytes up, 16 down, 2 waits";
+        assert_eq!(calls.compiled, ["new"]);
+        assert_eq!((calls.failed, calls.results.len()), (1, 2));
+        assert_eq!((calls.allocated, calls.allocated_max), (4, 9));
+        let first =
+            "1 launches (1 products on tensor cores, 0 not), 120 bytes up, 16 down, 2 waits";
         assert_eq!(calls.results[0].to_string(), first);
         assert_eq!(calls.results[0].largest_upload, 100);
         assert_eq!(

@@ -48,51 +48,29 @@ pub fn agreement(binary: &Path, scratch: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs `up` until it has played, trained, judged and promoted. Every job must have run on the GPU.
-///
-/// The promotion rule needs dozens of wins, and lavapipe would take hours to train a network that gets them. So the
-/// candidate that wins is trained on the CPU and imported, while the loop's own networks stay weak.
+/// Runs `up` until it has played, trained, judged and promoted. Its only worker runs every job in its GPU's runner.
 pub fn learning(binary: &Path, scratch: &Path) -> anyhow::Result<()> {
     let program = Riftmesh::new(binary, scratch.join("learning"))?;
     install(&program.folder)?;
-    program.run(
-        "selfplay hex8_2p --device cpu --games 100 --full-percent 100 --simulations 8 --out games",
-    )?;
-    program.run("train games --device cpu --steps 500 --batch 32 --out candidate")?;
-    let cluster = CheckedNode::up(&program, "--preset smoke --device wgpu:0 --voters 1")?;
-    let jobs = |kind: &str| cluster.list(&format!("/v1/jobs?kind={kind}&limit=1000"));
-    cluster.wait_for("the first job", || jobs("selfplay").ok()?.pop())?;
-    program.run(&format!(
-        "model import candidate --addr {}",
-        cluster.address
-    ))?;
-    cluster.wait_for("a training", || {
-        jobs("train")
-            .ok()?
-            .into_iter()
-            .find(|job| job["state"] == "done")
-    })?;
-    // Further trainings would take the device from the matches.
-    program.run(&format!(
-        "learn set all training-rows 900000 --addr {}",
-        cluster.address
-    ))?;
+    let cluster = CheckedNode::up(&program, "--preset smoke --device wgpu:0")?;
     let champion = cluster.wait_for("a champion", || {
         let models = cluster.list("/v1/models").ok()?;
         models.into_iter().find(|model| model["champion"] == true)
     })?;
     eprintln!("champion: {}", champion["entry"]["verdict"]);
     for kind in ["selfplay", "train", "evaluate"] {
-        let mut jobs = jobs(kind)?;
-        jobs.retain(|job| job["state"] == "done");
+        let jobs = cluster.list(&format!("/v1/jobs?kind={kind}&state=done&limit=1000"))?;
         eprintln!("{} {kind} jobs are done", jobs.len());
-        let on_gpu = jobs
-            .iter()
-            .all(|job| job["spec"]["needs"]["device"] == "cuda");
-        ensure!(
-            on_gpu && !jobs.is_empty(),
-            "not every {kind} job ran on the GPU"
-        );
+        ensure!(!jobs.is_empty(), "no {kind} job is done");
     }
+    let log = std::fs::read_to_string(program.folder.join("cluster/nodes/w1.log"))?;
+    let mut grants = log
+        .lines()
+        .filter(|line| line.contains("granted"))
+        .peekable();
+    ensure!(
+        grants.peek().is_some() && grants.all(|line| line.contains("wgpu:0")),
+        "not every job ran on the GPU"
+    );
     Ok(())
 }
