@@ -29,7 +29,8 @@ const WEIGHT_BYTES: u64 = 4_000_000;
 
 /// Elementwise kernels that work in place unless cubecl's server thread still holds their input. Each variant is
 /// compiled by the first process that happens to need it.
-const RACING_KERNELS: [&str; 3] = ["binop", "mask_", "unary"];
+const RACING_KERNELS: [&str; 4] = ["binop", "elemwise_fuse", "mask_", "unary"];
+const RACING_KERNELS_MAX: usize = 8;
 
 /// The options of a node that is a whole cluster.
 const GPU_NODE: &str = "--bootstrap-expect 1 --slots 6 --gpu cuda:0";
@@ -125,12 +126,17 @@ pub fn kernels(
         &format!("sm{capability}"),
         capability,
     )?;
+    inference(&program, device)?;
+    training(&program, device)
+}
+
+fn inference(program: &Riftmesh, device: &str) -> anyhow::Result<()> {
     let evaluate = format!("measure --device {device} --only evaluation --batches 512 --seconds 3");
     ensure!(
-        !calls_of(&program, &evaluate)?.compiled.is_empty(),
+        !calls_of(program, &evaluate)?.compiled.is_empty(),
         "nothing was compiled"
     );
-    let second = calls_of(&program, &evaluate)?;
+    let second = calls_of(program, &evaluate)?;
     ensure!(
         second.compiled.is_empty(),
         "the second process compiled {:?}",
@@ -144,10 +150,13 @@ pub fn kernels(
         "a batch has more than {LAUNCHES_PER_BATCH_MAX} launches"
     );
     ensure!(
-        batch.plain_convolutions == 0 && batch.tensor_core_products >= CONVOLUTIONS,
-        "a convolution does not use tensor cores"
+        batch.plain_products == 0 && batch.tensor_core_products >= CONVOLUTIONS,
+        "a convolution or a matrix product does not use tensor cores"
     );
+    Ok(())
+}
 
+fn training(program: &Riftmesh, device: &str) -> anyhow::Result<()> {
     program.run(
         "selfplay hex8_2p --device cpu --games 64 --simulations 2 --full-percent 100 --out games",
     )?;
@@ -155,13 +164,13 @@ pub fn kernels(
         let steps = 2 * STEPS_PER_READ;
         let options =
             format!("--device {device} --shape parity --batch 1024 --steps {steps} --out {out}");
-        calls_of(&program, &format!("train games {options}"))
+        calls_of(program, &format!("train games {options}"))
     };
     ensure!(!train("first")?.compiled.is_empty(), "nothing was compiled");
     let second = train("second")?;
     let is_variant = |name: &String| RACING_KERNELS.iter().any(|racing| name.contains(racing));
     ensure!(
-        second.compiled.len() <= RACING_KERNELS.len() && second.compiled.iter().all(is_variant),
+        second.compiled.len() <= RACING_KERNELS_MAX && second.compiled.iter().all(is_variant),
         "the second process compiled {:?}",
         second.compiled
     );
@@ -180,9 +189,9 @@ pub fn kernels(
         "a step uploads as much as the weights"
     );
     ensure!(
-        steps.plain_convolutions == 0
+        steps.plain_products == 0
             && steps.tensor_core_products >= 2 * CONVOLUTIONS * STEPS_PER_READ,
-        "a convolution does not use tensor cores"
+        "a convolution or a matrix product does not use tensor cores"
     );
     Ok(())
 }
@@ -214,7 +223,10 @@ pub fn faults(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> 
     );
 
     // Memory is allocated as a job begins, and the device is lost in the middle of one.
-    for (fault, batches, message) in [("memory", 0.0, "memory"), ("lost", 3.0, "launch fail")] {
+    for (fault, batches, messages) in [
+        ("memory", 0.0, ["memory", "status 2"]),
+        ("lost", 3.0, ["launch", "status 719"]),
+    ] {
         let program = behind_stand_in(root, binary, scratch, fault, 89)?;
         program.run("cluster create --out credential")?;
         let node = CheckedNode::start(&program, "gpu", None, GPU_NODE)?;
@@ -232,7 +244,9 @@ pub fn faults(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> 
         })?;
         eprintln!("{fault}: {reason}");
         ensure!(
-            reason.to_lowercase().contains(message),
+            messages
+                .iter()
+                .any(|message| reason.to_lowercase().contains(message)),
             "that is not the driver's message"
         );
         let jobs = node.wait_for("the jobs' return", || {

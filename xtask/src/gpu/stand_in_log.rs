@@ -10,9 +10,7 @@ pub struct StreamWork {
     pub launches: u64,
     /// The convolutions and matrix products among them that have tensor-core instructions.
     pub tensor_core_products: u64,
-    /// The convolutions among them that have none.
-    pub plain_convolutions: u64,
-    /// The matrix products among them that have none.
+    /// The convolutions and matrix products among them that have none.
     pub plain_products: u64,
     /// The bytes sent to the device.
     pub uploaded: u64,
@@ -90,8 +88,8 @@ impl DriverCalls {
                 ("launch", _) => {
                     work.launches += 1;
                     work.tensor_core_products += number;
-                    work.plain_convolutions += u64::from(number == 0 && line.contains("conv"));
-                    work.plain_products += u64::from(number == 0 && line.contains("matmul"));
+                    let is_product = line.contains("conv") || line.contains("matmul");
+                    work.plain_products += u64::from(number == 0 && is_product);
                 }
                 ("upload", _) => {
                     work.uploaded += number;
@@ -128,7 +126,7 @@ mod tests {
         assert_eq!(calls.results[0].to_string(), first);
         assert_eq!(calls.results[0].largest_upload, 100);
         assert_eq!(
-            (calls.results[1].plain_convolutions, calls.results[1].waits),
+            (calls.results[1].plain_products, calls.results[1].waits),
             (1, 1)
         );
     }
