@@ -210,20 +210,27 @@ impl WorkerDevices {
 
 impl DeviceState {
     /// True if the device should start another job of this kind. The state's reservations limit all kinds. Beyond that,
-    /// a GPU puts off self-play while that of the learning loop fills its batches, so that other GPUs can have the job.
+    /// a GPU puts off what would only compete with the learning loop's short jobs, so that other GPUs can have it.
     fn has_room(&self, kind: JobKind) -> bool {
-        // The state does not know about this rule, and would preempt again if the urgent job were not claimed.
-        if kind != JobKind::Selfplay || self.runner.is_none() || self.has_given_way {
-            return true;
-        }
-        // Games that were planned for any device are too few to fill a batch.
-        let filling = || {
-            let same = self.jobs.values().filter(|job| job.kind == kind);
-            same.filter(|job| job.is_planned && job.needs.device == DeviceNeed::Cuda)
+        let same = || {
+            let planned = self.jobs.values().filter(|job| job.is_planned);
+            planned.filter(|job| job.kind == kind)
         };
-        // Each job waits for a game of the one before, or small jobs would start and drain together.
-        let left: Option<u64> = filling().map(|job| job.left).sum();
-        filling().count() < SELFPLAY_PER_GPU && left.is_some_and(|left| left < GAMES_LEFT_MIN)
+        // Games that were planned for any device are too few to fill a batch.
+        let filling = || same().filter(|job| job.needs.device == DeviceNeed::Cuda);
+        match kind {
+            // The state does not know these rules, and would preempt again if the urgent job were not claimed.
+            _ if self.runner.is_none() || self.has_given_way => true,
+            JobKind::Selfplay => {
+                // Each job waits for a game of the one before, or small jobs would start and drain together.
+                let left: Option<u64> = filling().map(|job| job.left).sum();
+                filling().count() < SELFPLAY_PER_GPU
+                    && left.is_some_and(|left| left < GAMES_LEFT_MIN)
+            }
+            // Two trainings would not be faster than one after the other, and might not fit the memory.
+            JobKind::Train => same().next().is_none(),
+            JobKind::Evaluate => true,
+        }
     }
 
     fn fail(&mut self, fault: MachineFault, why: &str, now: Instant) -> Duration {
@@ -393,7 +400,7 @@ mod tests {
             |token, kind| devices.bind(FencingToken(token), &spec(kind, DeviceNeed::Cuda), now);
         let kinds = || devices.kinds_with_room(&JobKind::ALL, now);
         let (_games, training) = (bind(1, JobKind::Selfplay), bind(2, JobKind::Train));
-        assert_eq!(kinds(), [JobKind::Train, JobKind::Evaluate]);
+        assert_eq!(kinds(), [JobKind::Evaluate]);
         training.give_way();
         drop(training);
         assert_eq!(kinds(), JobKind::ALL);
@@ -402,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn trainings_go_to_different_gpus() {
+    fn a_gpu_trains_once_at_a_time() {
         let (devices, now) = (two(), Instant::now());
         let bind =
             |token, kind| devices.bind(FencingToken(token), &spec(kind, DeviceNeed::Cuda), now);
@@ -411,6 +418,7 @@ mod tests {
         let second = bind(3, JobKind::Train);
         assert_ne!(first.name(), second.name());
         assert_eq!(busier.name(), second.name());
+        assert_eq!(devices.kinds_with_room(&[JobKind::Train], now), []);
     }
 
     #[test]

@@ -212,7 +212,8 @@ impl GrantRunner {
             }
             ChildEnd::Machine(fault, error) => self.cannot_run(fault, error),
             ChildEnd::Lost { reason } => GrantEnd::Release(Loss::Process, reason),
-            ChildEnd::Returned(reason) => GrantEnd::Release(Loss::NoDevice, reason),
+            // This reason counts against the job but not the node, which six faults at once could get drained.
+            ChildEnd::LostWithOthers(reason) => GrantEnd::Release(Loss::Died, reason),
         })
     }
 

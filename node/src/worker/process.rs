@@ -81,7 +81,7 @@ pub enum ChildEnd {
         reason: String,
     },
     /// A warm runner has ended, and another job is more likely to be the cause. Holds the message.
-    Returned(String),
+    LostWithOthers(String),
 }
 
 impl ChildEnd {
@@ -335,7 +335,7 @@ impl RunningJob {
         let Some(end) = last.and_then(ChildEnd::of) else {
             let is_blameless = self.runner.is_warm && !self.runner.output.suspects(self.token);
             return match self.runner.ended().await {
-                ChildEnd::Lost { reason } if is_blameless => ChildEnd::Returned(reason),
+                ChildEnd::Lost { reason } if is_blameless => ChildEnd::LostWithOthers(reason),
                 end => end,
             };
         };

@@ -93,7 +93,7 @@ async fn a_job_that_does_not_stop_costs_the_process_and_the_next_job_starts_anot
     one.next_line().await.unwrap();
     one.abandon(Duration::from_millis(50)).await;
     let ended = end(&mut two).await;
-    assert!(matches!(ended, ChildEnd::Returned(_)), "{ended:?}");
+    assert!(matches!(ended, ChildEnd::LostWithOthers(_)), "{ended:?}");
     let mut three = start(&runner, 3).await;
     assert_ne!(three.runner().pid(), two.runner().pid());
     drop((one, two));
@@ -102,11 +102,11 @@ async fn a_job_that_does_not_stop_costs_the_process_and_the_next_job_starts_anot
 }
 
 #[tokio::test]
-async fn a_crash_counts_against_the_newest_job_alone() {
+async fn a_crash_is_put_down_to_the_newest_job() {
     let runner = runner("read one; read two; kill -KILL $$");
     let (mut one, mut two) = (start(&runner, 1).await, start(&runner, 2).await);
     let ends = (end(&mut one).await, end(&mut two).await);
-    let is_fair = matches!(ends, (ChildEnd::Returned(_), ChildEnd::Lost { .. }));
+    let is_fair = matches!(ends, (ChildEnd::LostWithOthers(_), ChildEnd::Lost { .. }));
     assert!(is_fair, "{ends:?}");
 }
 
