@@ -11,15 +11,14 @@ mod vulkan;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::ValueEnum;
 
 use self::node::Riftmesh;
 use crate::shell;
 
-/// The goals for the processor time per evaluation, in microseconds. No check fails for them, because processors differ
-/// by more than a regression would.
-const HOST_COST_GOALS: [(&str, f64); 2] = [("hex8_2p", 8.0), ("square19_2p", 25.0)];
+/// The most processor time per evaluation, in microseconds.
+const HOST_COST_MAX: [(&str, f64); 2] = [("hex8_2p", 8.0), ("square19_2p", 25.0)];
 
 /// A part of `gpu-check`.
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -90,7 +89,7 @@ pub fn check(root: &Path, arguments: &GpuCheckArguments) -> anyhow::Result<()> {
             GpuCheckPart::Simulation => simulation::run(&binary, &scratch, time),
         }
         .with_context(|| format!("{part:?}"))?;
-        eprintln!("{part:?} ended in {} s", begin.elapsed().as_secs());
+        eprintln!("{part:?} passed in {} s", begin.elapsed().as_secs());
     }
     Ok(())
 }
@@ -99,16 +98,16 @@ pub fn check(root: &Path, arguments: &GpuCheckArguments) -> anyhow::Result<()> {
 fn host_cost(binary: &Path, scratch: &Path) -> anyhow::Result<()> {
     let program = Riftmesh::new(binary, scratch.join("host-cost"))?
         .with("RIFTMESH_SIMULATED_BATCH_TIME", "1ms");
-    for (configuration, goal) in HOST_COST_GOALS {
+    let mut is_cheap = true;
+    for (configuration, most) in HOST_COST_MAX {
         let options = format!(
             "--device simulated --only self-play --seconds 4 --configurations {configuration}"
         );
         let cost = program.measure(&options)?["processor_us_each"].as_f64();
         let cost = cost.context("`measure` reported no processor time")?;
-        let verdict = if cost <= goal { "meets" } else { "MISSES" };
-        eprintln!(
-            "{configuration}: {cost:.1} µs per evaluation, which {verdict} the goal of {goal}"
-        );
+        eprintln!("{configuration}: {cost:.1} µs per evaluation, limit {most}");
+        is_cheap &= cost <= most;
     }
+    ensure!(is_cheap, "an evaluation costs more than its limit");
     Ok(())
 }

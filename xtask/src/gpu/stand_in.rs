@@ -27,11 +27,6 @@ const STEPS_PER_READ: u64 = 20;
 /// The size of the 96x6 network's weights, at least.
 const WEIGHT_BYTES: u64 = 4_000_000;
 
-/// Elementwise kernels that work in place unless cubecl's server thread still holds their input. Each variant is
-/// compiled by the first process that happens to need it.
-const RACING_KERNELS: [&str; 4] = ["binop", "elemwise_fuse", "mask_", "unary"];
-const RACING_KERNELS_MAX: usize = 8;
-
 /// The options of a node that is a whole cluster.
 const GPU_NODE: &str = "--bootstrap-expect 1 --slots 6 --gpu cuda:0";
 
@@ -168,14 +163,14 @@ fn training(program: &Riftmesh, device: &str) -> anyhow::Result<()> {
     };
     ensure!(!train("first")?.compiled.is_empty(), "nothing was compiled");
     let second = train("second")?;
-    let is_variant = |name: &String| RACING_KERNELS.iter().any(|racing| name.contains(racing));
     ensure!(
-        second.compiled.len() <= RACING_KERNELS_MAX && second.compiled.iter().all(is_variant),
+        second.compiled.is_empty(),
         "the second process compiled {:?}",
         second.compiled
     );
     let (left, most) = (second.allocated >> 20, second.allocated_max >> 20);
     eprintln!("training took {most} MiB of the device, and left {left}");
+    ensure!(most > 0, "the stand-in logged no allocation");
     ensure!(left <= most / 10, "a training keeps its memory");
     // Only the steps' results have many launches. The last of them comes after the weights have been uploaded.
     let steps = second
