@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
 use riftmesh_base::Seed;
-use riftmesh_learning::arena::{MatchPlayer, MatchSettings, play_match};
+use riftmesh_learning::matches::arena::{MatchPlayer, MatchSettings, play_match};
 use riftmesh_learning::{Backend, Checkpoint, NetEvaluator};
 use riftmesh_rules::Configuration;
 use riftmesh_search::{Algorithm, GumbelSettings, SearchSettings};

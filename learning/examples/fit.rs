@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 
 use riftmesh_base::Seed;
-use riftmesh_learning::segment::Segment;
+use riftmesh_learning::games::segment::Segment;
 use riftmesh_learning::train::{TrainJob, TrainSettings, train};
 use riftmesh_learning::{Backend, NetShape};
 

@@ -9,7 +9,7 @@ use std::io::{Write, stdout};
 use std::sync::atomic::AtomicBool;
 
 use riftmesh_base::Seed;
-use riftmesh_learning::arena::{MatchPlayer, MatchSettings, Seating, play_match};
+use riftmesh_learning::matches::arena::{MatchPlayer, MatchSettings, Seating, play_match};
 use riftmesh_rules::Configuration;
 
 fn main() -> Result<(), Box<dyn Error>> {

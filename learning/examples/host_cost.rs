@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use riftmesh_base::{JobId, Seed};
 use riftmesh_learning::NetEvaluator;
-use riftmesh_learning::infer::{Inference, NetEvaluation, PositionInput};
-use riftmesh_learning::record::GameRecord;
-use riftmesh_learning::selfplay::{SelfPlayJob, SelfPlayProgress, SelfPlaySettings, play};
+use riftmesh_learning::games::record::GameRecord;
+use riftmesh_learning::games::selfplay::{SelfPlayJob, SelfPlayProgress, SelfPlaySettings, play};
+use riftmesh_learning::net::infer::{Inference, NetEvaluation, PositionInput};
 use riftmesh_rules::Configuration;
 use riftmesh_search::SearchSettings;
 use rustix::time::{ClockId, clock_gettime};

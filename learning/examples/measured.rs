@@ -13,10 +13,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use riftmesh_base::Seed;
-use riftmesh_learning::codec::Codec;
 use riftmesh_learning::encode::{GLOBALS, PLANES, PackedSquare, squares_of};
-use riftmesh_learning::frame::Frame;
-use riftmesh_learning::infer::{Inference, PositionInput};
+use riftmesh_learning::net::codec::Codec;
+use riftmesh_learning::net::frame::Frame;
+use riftmesh_learning::net::infer::{Inference, PositionInput};
 use riftmesh_learning::train::untrained;
 use riftmesh_learning::{Checkpoint, CpuNet, NetShape};
 use riftmesh_rules::Configuration;

@@ -8,17 +8,17 @@ use std::time::{Duration, Instant};
 
 use riftmesh_base::Seed;
 use riftmesh_learning::burn::{BurnNet, BurnTrainer, Device};
-use riftmesh_learning::codec::Codec;
-use riftmesh_learning::device::Precision;
 use riftmesh_learning::encode::{PLANES, PackedSquare, squares_of};
-use riftmesh_learning::evaluator::dims_of;
-use riftmesh_learning::frame::Frame;
 use riftmesh_learning::gpu::{DeviceFault, GpuNet};
-use riftmesh_learning::infer::{Inference, NetEvaluation, PositionInput};
-use riftmesh_learning::loss::LossWeights;
-use riftmesh_learning::optimizer::OptimizerSettings;
-use riftmesh_learning::rows::{ABSENT, TrainingRow};
-use riftmesh_learning::trainer::{Trainer, TrainerState, trainer};
+use riftmesh_learning::net::codec::Codec;
+use riftmesh_learning::net::device::Precision;
+use riftmesh_learning::net::evaluator::dims_of;
+use riftmesh_learning::net::frame::Frame;
+use riftmesh_learning::net::infer::{Inference, NetEvaluation, PositionInput};
+use riftmesh_learning::train::loss::LossWeights;
+use riftmesh_learning::train::optimizer::OptimizerSettings;
+use riftmesh_learning::train::rows::{ABSENT, TrainingRow};
+use riftmesh_learning::train::trainer::{Trainer, TrainerState, trainer};
 use riftmesh_learning::{Backend, CpuNet, NetShape, Weights};
 use riftmesh_rules::Configuration;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use riftmesh_base::duration::parse_duration;
-use riftmesh_learning::device::DeviceChoice;
+use riftmesh_learning::net::device::DeviceChoice;
 use riftmesh_node::leader::settings::Preset;
 use riftmesh_node::leader::start::WeightedConfigurations;
 use riftmesh_node::leader::tuning::Tuning;

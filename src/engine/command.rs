@@ -3,7 +3,7 @@
 use std::num::NonZeroU8;
 use std::time::Duration;
 
-use riftmesh_learning::analysis::SearchEffort;
+use riftmesh_learning::matches::analysis::SearchEffort;
 use riftmesh_rules::Configuration;
 use riftmesh_search::SIMULATIONS_MAX;
 

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use riftmesh_learning::analysis::SearchEffort;
+use riftmesh_learning::matches::analysis::SearchEffort;
 
 /// The budget when no limit is given.
 pub const SIMULATIONS_DEFAULT: u32 = 64;

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use riftmesh_api::play::MoveRequest;
 use riftmesh_learning::Backend;
-use riftmesh_learning::analysis::{Analysis, AnalysisResult, AnalysisTask};
-use riftmesh_learning::evaluator::CountingEvaluator;
+use riftmesh_learning::matches::analysis::{Analysis, AnalysisResult, AnalysisTask};
+use riftmesh_learning::net::evaluator::CountingEvaluator;
 use riftmesh_rules::{Configuration, Position, notation};
 use riftmesh_search::Step;
 

@@ -10,8 +10,8 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use riftmesh_api::play::MoveRequest;
 use riftmesh_learning::Backend;
-use riftmesh_learning::analysis::{Analysis, AnalysisResult, AnalysisTask, SearchEffort};
-use riftmesh_learning::restrictions::MoveRestrictions;
+use riftmesh_learning::matches::analysis::{Analysis, AnalysisResult, AnalysisTask, SearchEffort};
+use riftmesh_learning::matches::restrictions::MoveRestrictions;
 use riftmesh_rules::{Action, Position, RuleOptions, VictoryRule, notation};
 use riftmesh_search::{Evaluator, Step, UniformEvaluator};
 

@@ -10,7 +10,7 @@ use riftmesh_api::play::{
     MoveAnswer, MoveProbability, MoveRequest, POSITIONS_MAX, PlayersAnswer, PositionPrediction,
     PredictAnswer, PredictRequest,
 };
-use riftmesh_learning::analysis::{AnalysisResult, AnalysisTask, SearchEffort};
+use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisTask, SearchEffort};
 use riftmesh_node::http::error::ApiError;
 use riftmesh_node::http::play::{MOVE_BYTES_MAX, PREDICT_BYTES_MAX};
 use riftmesh_node::http::routes::json;

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use riftmesh_api::keys::WhoAmI;
 use riftmesh_api::play::ServedModel;
-use riftmesh_learning::analysis::{AnalysisResult, AnalysisTask, SearchEffort};
+use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisTask, SearchEffort};
 use riftmesh_node::http::error::ApiError;
 use riftmesh_node::http::play::{SIMULATIONS_HEADER, try_later};
 use riftmesh_rules::Position;

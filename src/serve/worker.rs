@@ -7,9 +7,9 @@ use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Weak};
 
 use riftmesh_learning::Backend;
-use riftmesh_learning::analysis::{Analysis, AnalysisTask};
-use riftmesh_learning::device::panic_text;
-use riftmesh_learning::evaluator::CountingEvaluator;
+use riftmesh_learning::matches::analysis::{Analysis, AnalysisTask};
+use riftmesh_learning::net::device::panic_text;
+use riftmesh_learning::net::evaluator::CountingEvaluator;
 use riftmesh_search::Step;
 
 use super::pool::{PoolCounters, TaskContext};

@@ -4,7 +4,7 @@ use riftmesh_api::answers::MatchRequest;
 use riftmesh_api::client::Asker;
 use riftmesh_api::orders::Order;
 use riftmesh_base::JobId;
-use riftmesh_learning::stats::MatchScore;
+use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_statemachine::job::{JobRecord, JobState, MatchRecord, Output};
 
 /// Retrying is safe, because the request's key deduplicates the match.

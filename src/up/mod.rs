@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use riftmesh_api::answers::StatusAnswer;
 use riftmesh_api::client::Asker;
-use riftmesh_learning::device::{Backend, DeviceChoice};
+use riftmesh_learning::net::device::{Backend, DeviceChoice};
 use riftmesh_node::exit_evidence::SupervisedNode;
 use riftmesh_node::leader::settings::Preset;
 use riftmesh_node::leader::start::WeightedConfigurations;

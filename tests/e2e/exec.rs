@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 
 use riftmesh_base::BlobHash;
-use riftmesh_learning::segment::Segment;
+use riftmesh_learning::games::segment::Segment;
 use serde_json::{Value, json};
 
 /// Starts a job process. Keep the returned stdin open, or the process assumes that its node has died.
@@ -73,7 +73,7 @@ fn assignment(folder: &Path, out: &str, payload: &Value, resume: Option<&Value>)
 }
 
 /// Returns the games of a segment, sorted by number.
-fn games(file: &Value) -> Vec<riftmesh_learning::record::GameRecord> {
+fn games(file: &Value) -> Vec<riftmesh_learning::games::record::GameRecord> {
     let mut games = Segment::read(Path::new(file.as_str().unwrap()))
         .unwrap()
         .games;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use riftmesh_base::JobId;
-use riftmesh_learning::segment::{Segment, SegmentWriter};
+use riftmesh_learning::games::segment::{Segment, SegmentWriter};
 use serde_json::{Value, json};
 
 use crate::cluster::free_ports;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use riftmesh_learning::segment::{SEGMENT_MAGIC, Segment};
+use riftmesh_learning::games::segment::{SEGMENT_MAGIC, Segment};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 

@@ -35,8 +35,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use cluster::Cluster;
-use riftmesh_learning::record::game_id;
-use riftmesh_learning::segment::Segment;
+use riftmesh_learning::games::record::game_id;
+use riftmesh_learning::games::segment::Segment;
 use serde_json::Value;
 
 const MINUTE: Duration = Duration::from_secs(60);

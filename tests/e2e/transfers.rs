@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use riftmesh_base::JobId;
-use riftmesh_learning::segment::{Segment, SegmentWriter};
+use riftmesh_learning::games::segment::{Segment, SegmentWriter};
 use serde_json::{Value, json};
 
 use crate::clients::{assert_has, lone_voter, run, run_with};

@@ -10,11 +10,11 @@ use super::input::{PackedInput, Unpacker};
 use super::network::{Net, NetFrame};
 use super::parameters::DeviceLayout;
 use super::transfer::{confirm, fault, floats, guarded, integers, read};
-use crate::device::Precision;
-use crate::frame::Frame;
 use crate::gpu::{ComputedBatch, DeviceFault, GpuNet};
-use crate::infer::{NetEvaluation, PositionInput, softmax_present};
-use crate::weights::{SEATS, Weights};
+use crate::net::device::Precision;
+use crate::net::frame::Frame;
+use crate::net::infer::{NetEvaluation, PositionInput, softmax_present};
+use crate::net::weights::{SEATS, Weights};
 
 /// The list of wanted outputs is padded to a multiple of this, so that one vectorised kernel serves every length.
 const WANTED_ALIGNMENT: usize = 256;

@@ -1,14 +1,14 @@
-//! The losses of [`crate::loss`] as tensor operations that burn can differentiate.
+//! The losses of [`crate::train::loss`] as tensor operations that burn can differentiate.
 
 use burn::tensor::activation::log_softmax;
 use burn::tensor::{Device, Int, Tensor};
 
 use super::network::{NetFrame, TrainOutput};
 use super::transfer::{floats, integers};
-use crate::loss::{HEADS, HeadLosses, LossWeights, SOFT_TEMPERATURE};
-use crate::rows::{ABSENT, TrainingRow};
-use crate::running_game::PROBABILITY_MIN;
-use crate::weights::{OWNER_CLASSES, SCORES_PER_SEAT, SEATS};
+use crate::games::running_game::PROBABILITY_MIN;
+use crate::net::weights::{OWNER_CLASSES, SCORES_PER_SEAT, SEATS};
+use crate::train::loss::{HEADS, HeadLosses, LossWeights, SOFT_TEMPERATURE};
+use crate::train::rows::{ABSENT, TrainingRow};
 
 /// The numbers that [`Targets::losses`] reports: one per head, and the entropy of the policy targets.
 pub const LOSS_NUMBERS: usize = HEADS + 1;

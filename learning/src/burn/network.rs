@@ -1,7 +1,7 @@
 //! The network in burn: a residual trunk with squeeze-excitation, a spatial policy head, a value head over the seats,
 //! and auxiliary heads used only in training.
 //!
-//! There are no normalisation layers; residual branches start with small weights instead ([`crate::weights`]). So
+//! There are no normalisation layers; residual branches start with small weights instead ([`crate::net::weights`]). So
 //! nothing has to be folded for inference, and a position's evaluation does not depend on the rest of the batch.
 //!
 //! Activations are `[batch, side, side, channels]` (channels last), as the convolution kernels read and write them. In
@@ -15,9 +15,9 @@ use burn::tensor::{Device, FloatDType, Tensor};
 use super::input::NetInput;
 use super::parameters::{Parameters, padded};
 use super::transfer::floats;
-use crate::device::Precision;
-use crate::frame::Frame;
-use crate::weights::{NetDims, OWNER_CLASSES, SEATS};
+use crate::net::device::Precision;
+use crate::net::frame::Frame;
+use crate::net::weights::{NetDims, OWNER_CLASSES, SEATS};
 
 /// The outputs that self-play and matches need.
 #[derive(Debug, Clone)]

@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use burn::tensor::Tensor;
 
-use crate::frame::{Frame, TAPS};
-use crate::weights::{Layout, TensorSpec};
+use crate::net::frame::{Frame, TAPS};
+use crate::net::weights::{Layout, TensorSpec};
 
 /// Every tensor starts at a multiple of this many values. A device can then use its part of the whole in place.
 pub const ALIGNMENT: usize = 128;
@@ -172,7 +172,7 @@ mod tests {
     use riftmesh_base::Seed;
 
     use super::*;
-    use crate::evaluator::dims_of;
+    use crate::net::evaluator::dims_of;
     use crate::{NetShape, Weights};
 
     #[test]

@@ -4,8 +4,8 @@ use burn::tensor::{Device, Tensor};
 
 use super::network::{float_type, to_f32};
 use super::transfer::{fault, floats, guarded, read};
-use crate::device::Precision;
 use crate::gpu::{DeviceFault, Products};
+use crate::net::device::Precision;
 
 /// The side length of the matrices in the self-test.
 const SELF_TEST_SIDE: usize = 16;

@@ -9,11 +9,11 @@ use cubecl::config::{CubeClRuntimeConfig, RuntimeConfig};
 
 use super::transfer::guarded;
 use super::{BurnNet, BurnTrainer, products};
-use crate::device::Gpu;
-use crate::frame::Frame;
 use crate::gpu::{DeviceFault, GpuNet, GpuRuntime, KERNEL_FOLDER, Products};
-use crate::trainer::{Trainer, TrainerState};
-use crate::weights::Weights;
+use crate::net::device::Gpu;
+use crate::net::frame::Frame;
+use crate::net::weights::Weights;
+use crate::train::trainer::{Trainer, TrainerState};
 
 /// The GPUs of one kind.
 pub(crate) struct BurnGpus {

@@ -8,14 +8,14 @@ use super::losses::{Targets, head_losses, total};
 use super::network::{Net, NetFrame};
 use super::parameters::{ALIGNMENT, DeviceLayout};
 use super::transfer::{confirm, fault, floats, guarded, read};
-use crate::device::Precision;
-use crate::frame::Frame;
 use crate::gpu::DeviceFault;
-use crate::loss::{HeadLosses, LossWeights};
-use crate::optimizer::{BETA_1, BETA_2, EPSILON, OptimizerSettings, OptimizerState};
-use crate::rows::TrainingRow;
-use crate::trainer::{Trainer, TrainerState};
-use crate::weights::{Layout, Weights};
+use crate::net::device::Precision;
+use crate::net::frame::Frame;
+use crate::net::weights::{Layout, Weights};
+use crate::train::loss::{HeadLosses, LossWeights};
+use crate::train::optimizer::{BETA_1, BETA_2, EPSILON, OptimizerSettings, OptimizerState};
+use crate::train::rows::TrainingRow;
+use crate::train::trainer::{Trainer, TrainerState};
 
 /// A [`Trainer`] on any burn device.
 pub struct BurnTrainer {

@@ -5,8 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use burn::tensor::{DType, Device, Int, Tensor, TensorData};
 
-use crate::device::panic_text;
 use crate::gpu::DeviceFault;
+use crate::net::device::panic_text;
 
 /// The length at which a fault's message is cut. The compiler's messages end with the whole source of the kernel.
 const REASON_BYTES_MAX: usize = 600;

@@ -7,8 +7,8 @@ use pulp::Simd;
 
 use super::layers::add_scaled;
 use super::network::{ActivationGrads, BlockLayers, Gates, TrainNet, Workspace};
-use crate::kernels::{Plain, Windows};
-use crate::rows::TrainingRow;
+use crate::net::kernels::{Plain, Windows};
+use crate::train::rows::TrainingRow;
 
 impl TrainNet<'_> {
     /// Adds the gradients of all layers except the pooled heads to `sums`. `work` must hold the gradients from the

@@ -3,8 +3,8 @@
 use pulp::Simd;
 
 use super::network::{BlockActivations, BlockLayers, Gates, TrainNet, Workspace};
-use crate::kernels::{Plain, Rectified, Windows, convolve};
-use crate::rows::TrainingRow;
+use crate::net::kernels::{Plain, Rectified, Windows, convolve};
+use crate::train::rows::TrainingRow;
 
 impl TrainNet<'_> {
     /// Computes the trunk, the policy's hidden layer and the owner logits for at most one chunk of `rows`.

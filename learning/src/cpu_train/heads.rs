@@ -6,10 +6,10 @@ use super::backward::relu_mask;
 use super::layers::{MatrixLayer, add_scaled};
 use super::losses::{cross_entropy, losses};
 use super::network::{TrainNet, Workspace};
-use crate::kernels::dot;
-use crate::loss::{HeadLosses, LossWeights};
-use crate::rows::{ABSENT, TrainingRow};
-use crate::weights::OWNER_CLASSES;
+use crate::net::kernels::dot;
+use crate::net::weights::OWNER_CLASSES;
+use crate::train::loss::{HeadLosses, LossWeights};
+use crate::train::rows::{ABSENT, TrainingRow};
 
 /// The head outputs of one position. [`losses`] overwrites them with their gradients.
 pub(super) struct HeadOutputs {

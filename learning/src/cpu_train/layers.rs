@@ -1,16 +1,16 @@
 //! Layers with forward and backward passes, and the location of each layer's gradient.
 //!
 //! Every chunk of rows accumulates its gradient in one flat slice, `sums`. Convolutions accumulate in the order of
-//! their packed weights. [`GradientMapping`] converts that to [`Layout`](crate::weights::Layout) order once per batch.
+//! their packed weights. [`GradientMapping`] converts that to [`Layout`](crate::net::weights::Layout) order once per batch.
 
 use std::ops::Range;
 
 use pulp::Simd;
 
 use super::weight_gradient::add_weight_gradient;
-use crate::grid::Grid;
-use crate::kernels::{Added, PackedConv, Windows, convolve, dot, padded};
-use crate::weights::{TensorSpec, Weights};
+use crate::net::grid::Grid;
+use crate::net::kernels::{Added, PackedConv, Windows, convolve, dot, padded};
+use crate::net::weights::{TensorSpec, Weights};
 
 /// Maps one tensor's range in `sums` to its range in the final gradient.
 pub(super) enum GradientMapping {
@@ -93,7 +93,7 @@ impl ConvLayer {
 
     /// Computes the input gradient from the output gradient. `Plain` overwrites `input`; [`Added`] adds to it.
     #[inline(always)]
-    pub(super) fn back<S: Simd, F: crate::kernels::Finish>(
+    pub(super) fn back<S: Simd, F: crate::net::kernels::Finish>(
         &self,
         simd: S,
         windows: &Windows<'_>,

@@ -1,9 +1,9 @@
-//! The losses of [`crate::loss`] for one row, with their gradients.
+//! The losses of [`crate::train::loss`] for one row, with their gradients.
 
 use super::heads::HeadOutputs;
-use crate::loss::{HeadLosses, LossWeights, softened};
-use crate::rows::{ABSENT, TrainingRow};
-use crate::weights::{SCORES_PER_SEAT, SEATS};
+use crate::net::weights::{SCORES_PER_SEAT, SEATS};
+use crate::train::loss::{HeadLosses, LossWeights, softened};
+use crate::train::rows::{ABSENT, TrainingRow};
 
 /// Returns the cross-entropy of `targets` under the softmax of `logits`, in nats. Overwrites the logits with their
 /// gradients, scaled by `factor`. Targets need not sum to 1.
@@ -39,7 +39,7 @@ pub(super) fn losses(
         rank: rank(&mut outputs.rank, row, weights.rank * share),
         scores: scores(&mut outputs.scores, row, weights.scores * share),
         soft: cross_entropy(&mut outputs.soft, &soft, weights.soft * share),
-        policy_entropy: crate::replay::entropy(policy.iter().copied()) as f32,
+        policy_entropy: crate::games::replay::entropy(policy.iter().copied()) as f32,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Losses and gradients on the CPU, specialised for this architecture. The training counterpart of [`crate::cpu`].
+//! Losses and gradients on the CPU, specialised for this architecture. The training counterpart of [`crate::net::cpu`].
 //!
 //! A batch is split into chunks of [`ROWS`] rows. Each chunk runs its forward and backward pass on one thread, in
 //! buffers that fit the cache, and accumulates its own gradient. The gradients are then added in row order, so the
@@ -21,12 +21,12 @@ use rayon::prelude::*;
 
 use self::heads::Objective;
 use self::network::{TrainNet, Workspace};
-use crate::frame::Frame;
-use crate::grid::Grid;
-use crate::kernels::dispatch;
-use crate::loss::{HeadLosses, LossWeights};
-use crate::rows::TrainingRow;
-use crate::weights::{NetDims, Weights};
+use crate::net::frame::Frame;
+use crate::net::grid::Grid;
+use crate::net::kernels::dispatch;
+use crate::net::weights::{NetDims, Weights};
+use crate::train::loss::{HeadLosses, LossWeights};
+use crate::train::rows::TrainingRow;
 
 /// The number of rows per chunk: enough to reuse the weights, few enough that the activations fit the L2 cache.
 const ROWS: usize = 8;

@@ -2,9 +2,9 @@
 
 use super::ROWS;
 use super::layers::{ConvLayer, GradientMapping, Loader, MatrixLayer};
-use crate::grid::Grid;
-use crate::kernels::{Lanes, dispatch, padded};
-use crate::weights::{NetDims, OWNER_CLASSES, Weights};
+use crate::net::grid::Grid;
+use crate::net::kernels::{Lanes, dispatch, padded};
+use crate::net::weights::{NetDims, OWNER_CLASSES, Weights};
 
 /// A residual block.
 pub(super) struct BlockLayers {

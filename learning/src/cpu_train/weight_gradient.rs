@@ -7,7 +7,7 @@
 
 use pulp::Simd;
 
-use crate::kernels::{PackedConv, Windows};
+use crate::net::kernels::{PackedConv, Windows};
 
 /// The number of inputs in a register tile. With two vectors each, they fill 12 of the 16 AVX2 registers. Every layer
 /// has more inputs than this.
@@ -25,7 +25,7 @@ struct Block<'a> {
 }
 
 /// Adds the gradient of the weights of `conv` to `sums`, in packed order: `[block][tap][input][2 * lanes]`. `grads`
-/// holds the output gradients, in the output layout of [`crate::kernels::convolve`].
+/// holds the output gradients, in the output layout of [`crate::net::kernels::convolve`].
 #[inline(always)]
 pub(super) fn add_weight_gradient<S: Simd>(
     simd: S,

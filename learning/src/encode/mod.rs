@@ -37,8 +37,8 @@ use riftmesh_rules::{
 };
 
 pub use self::packed::{PLANE_FIELDS, PackedSquare, PlaneField, WORDS, planes_of, squares_of};
-use crate::decision::Decision;
-use crate::frame::Frame;
+use crate::games::decision::Decision;
+use crate::net::frame::Frame;
 
 /// Changes whenever an input feature moves or changes its meaning. Stored with weights; games do not depend on it.
 pub const ENCODER_VERSION: u16 = 1;

@@ -10,10 +10,10 @@ use std::path::Path;
 use riftmesh_rules::{Configuration, Position, notation};
 
 use super::SegmentGame;
+use super::npz::{Element, NpzWriter};
 use crate::encode::GLOBALS;
-use crate::npz::{Element, NpzWriter};
-use crate::rows::TrainingRow;
-use crate::weights::{SCORES_PER_SEAT, SEATS};
+use crate::net::weights::{SCORES_PER_SEAT, SEATS};
+use crate::train::rows::TrainingRow;
 
 /// An array buffered in an unnamed temporary file, which disappears when the process exits.
 struct Column<T> {

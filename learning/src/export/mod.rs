@@ -4,6 +4,7 @@
 //! `docs/programming/python.md` describes the arrays. Increment [`EXPORT_VERSION`] when they change.
 
 mod columns;
+pub mod npz;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,15 +17,15 @@ use riftmesh_userio::output::{OutputFile, Replace};
 use serde::Serialize;
 
 use self::columns::Columns;
-use crate::codec::{CODEC_VERSION, Codec, SPECIALS};
+use self::npz::{ArraySummary, NpzWriter, starts_with_array};
 use crate::encode::{ENCODER_VERSION, PLANES};
-use crate::frame::{Frame, TAPS};
-use crate::game_validation::GameValidator;
-use crate::npz::{ArraySummary, NpzWriter, starts_with_array};
-use crate::record::{GameRecord, RULES_VERSION};
-use crate::replay::{GameDefect, replay};
-use crate::rows::{expected_values, rows_as_played};
-use crate::segment::{SegmentError, SegmentIndex};
+use crate::games::game_validation::GameValidator;
+use crate::games::record::{GameRecord, RULES_VERSION};
+use crate::games::replay::{GameDefect, replay};
+use crate::games::segment::{SegmentError, SegmentIndex};
+use crate::net::codec::{CODEC_VERSION, Codec, SPECIALS};
+use crate::net::frame::{Frame, TAPS};
+use crate::train::rows::{expected_values, rows_as_played};
 
 /// The version of the export format.
 pub const EXPORT_VERSION: u16 = 1;

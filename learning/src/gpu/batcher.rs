@@ -13,11 +13,11 @@ use super::networks::{BatchSizes, BatchedNetwork, KeptNetworks};
 use super::positions::OwnedPositions;
 use super::queue::{BatchQueue, TakenBatch};
 use super::{ComputedBatch, DeviceFault, GpuNet};
-use crate::device::{Gpu, panic_text};
-use crate::frame::Frame;
-use crate::infer::{Inference, NetEvaluation, PositionInput};
-use crate::load::{BusyPeriods, DeviceLoad};
-use crate::weights::Weights;
+use crate::net::device::{Gpu, panic_text};
+use crate::net::frame::Frame;
+use crate::net::infer::{Inference, NetEvaluation, PositionInput};
+use crate::net::load::{BusyPeriods, DeviceLoad};
+use crate::net::weights::Weights;
 
 pub(super) const LANES: usize = 2;
 /// Kernel compilers recurse deeply.

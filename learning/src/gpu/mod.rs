@@ -13,15 +13,15 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Instant;
 
-use crate::device::Gpu;
-use crate::frame::Frame;
-use crate::infer::{NetEvaluation, PositionInput};
-use crate::trainer::{Trainer, TrainerState};
-use crate::weights::Weights;
+use crate::net::device::Gpu;
+use crate::net::frame::Frame;
+use crate::net::infer::{NetEvaluation, PositionInput};
+use crate::net::weights::Weights;
+use crate::train::trainer::{Trainer, TrainerState};
 
 pub use batcher::{catch_fault, fault_of, load_of};
 
-/// The folder that [`crate::device::keep_kernels_in`] named.
+/// The folder that [`crate::net::device::keep_kernels_in`] named.
 pub(crate) static KERNEL_FOLDER: OnceLock<PathBuf> = OnceLock::new();
 
 /// A failure of a device while it works. The process cannot trust the device afterwards.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::frame::Frame;
-use crate::weights::Weights;
+use crate::net::frame::Frame;
+use crate::net::weights::Weights;
 
 /// Networks that nobody uses stay on the device while it holds no more than this many in all.
 pub(super) const NETWORKS_KEPT: usize = 4;

@@ -1,7 +1,7 @@
 //! A copy of a request's positions, which the lanes read while the requesting thread waits.
 
 use crate::encode::PackedSquare;
-use crate::infer::PositionInput;
+use crate::net::infer::PositionInput;
 
 /// Positions of one frame, concatenated in each vector.
 pub(super) struct OwnedPositions {

@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use super::networks::BatchedNetwork;
 use super::positions::OwnedPositions;
-use crate::infer::{NetEvaluation, PositionInput};
-use crate::load::DeviceLoad;
+use crate::net::infer::{NetEvaluation, PositionInput};
+use crate::net::load::DeviceLoad;
 
 /// A network that cannot fill a batch lets this many full batches of other networks go first.
 const PATIENCE: u32 = 3;

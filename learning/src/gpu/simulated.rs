@@ -14,16 +14,16 @@ use rand_xoshiro::SplitMix64;
 use riftmesh_base::duration::parse_duration;
 
 use super::{ComputedBatch, DeviceFault, GpuNet, GpuRuntime, Products};
-use crate::cpu::CpuNet;
-use crate::device::Gpu;
-use crate::frame::Frame;
-use crate::infer::{Inference, NetEvaluation, PositionInput, softmax_present};
-use crate::loss::{HeadLosses, LossWeights};
-use crate::matmul;
-use crate::optimizer::OptimizerSettings;
-use crate::rows::TrainingRow;
-use crate::trainer::{CpuTrainer, Trainer, TrainerState};
-use crate::weights::{SEATS, Weights};
+use crate::net::cpu::CpuNet;
+use crate::net::device::Gpu;
+use crate::net::frame::Frame;
+use crate::net::infer::{Inference, NetEvaluation, PositionInput, softmax_present};
+use crate::net::matmul;
+use crate::net::weights::{SEATS, Weights};
+use crate::train::loss::{HeadLosses, LossWeights};
+use crate::train::optimizer::OptimizerSettings;
+use crate::train::rows::TrainingRow;
+use crate::train::trainer::{CpuTrainer, Trainer, TrainerState};
 
 /// A duration. Each device is then one queue on which every batch takes that long, whatever its size, and networks
 /// return pseudo-random numbers. Training still computes on the CPU.

@@ -14,10 +14,10 @@ use super::positions::OwnedPositions;
 use super::queue::{BatchQueue, TakenBatch};
 use super::*;
 use crate::encode::PackedSquare;
-use crate::evaluator::{NetEvaluator, dims_of};
-use crate::infer::Inference;
-use crate::selfplay::{SelfPlayJob, SelfPlaySettings, play_on_threads};
-use crate::weights::NetShape;
+use crate::games::selfplay::{SelfPlayJob, SelfPlaySettings, play_on_threads};
+use crate::net::evaluator::{NetEvaluator, dims_of};
+use crate::net::infer::Inference;
+use crate::net::weights::NetShape;
 
 const SIZES: BatchSizes = BatchSizes { full: 8, small: 2 };
 

@@ -6,15 +6,15 @@ use riftmesh_base::Seed;
 
 use super::NetBenchmark;
 use crate::CpuNet;
-use crate::device::Backend;
 use crate::gpu::DeviceFault;
-use crate::infer::Inference;
-use crate::loss::LossWeights;
-use crate::optimizer::OptimizerSettings;
+use crate::net::device::Backend;
+use crate::net::infer::Inference;
+use crate::net::weights::Weights;
 use crate::reference::ReferenceNet;
-use crate::rows::TrainingRow;
-use crate::trainer::{TrainerState, first_gradient, trainer};
-use crate::weights::Weights;
+use crate::train::loss::LossWeights;
+use crate::train::optimizer::OptimizerSettings;
+use crate::train::rows::TrainingRow;
+use crate::train::trainer::{TrainerState, first_gradient, trainer};
 
 /// The most positions that are compared. The reference is about 100 times slower than the CPU's network.
 const POSITIONS_MAX: usize = 16;

@@ -8,17 +8,19 @@ use riftmesh_base::{JobId, Seed};
 use riftmesh_search::SearchSettings;
 
 use super::NetBenchmark;
-use crate::device::Backend;
-use crate::evaluator::NetEvaluator;
+use crate::games::segment::{SegmentError, SegmentWriter};
+use crate::games::selfplay::{
+    SelfPlayJob, SelfPlaySettings, play, play_on_threads, spread_for_gpu,
+};
 use crate::gpu::networks::BatchSizes;
 use crate::gpu::{DeviceFault, catch_fault};
-use crate::heuristic_evaluator::HeuristicEvaluator;
-use crate::infer::load;
-use crate::load::{EvaluatorStats, LoadMeter};
-use crate::optimizer::OptimizerSettings;
-use crate::resume::TrainResumeState;
-use crate::segment::{SegmentError, SegmentWriter};
-use crate::selfplay::{SelfPlayJob, SelfPlaySettings, play, play_on_threads, spread_for_gpu};
+use crate::net::device::Backend;
+use crate::net::evaluator::NetEvaluator;
+use crate::net::heuristic_evaluator::HeuristicEvaluator;
+use crate::net::infer::load;
+use crate::net::load::{EvaluatorStats, LoadMeter};
+use crate::train::optimizer::OptimizerSettings;
+use crate::train::resume::TrainResumeState;
 use crate::train::{
     TrainControl, TrainError, TrainJob, TrainObserver, TrainProgress, TrainSettings,
     train_resumable,

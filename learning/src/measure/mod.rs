@@ -14,14 +14,14 @@ use riftmesh_rules::Configuration;
 pub use self::agreement::Disagreement;
 pub use self::jobs::{SelfPlayRate, TrainingRate};
 use crate::CpuNet;
-use crate::device::Backend;
-use crate::evaluator::dims_of;
-use crate::frame::Frame;
 use crate::gpu::DeviceFault;
-use crate::infer::{Inference, NetEvaluation, PositionInput};
-use crate::matmul;
-use crate::rows::TrainingRow;
-use crate::weights::{Layout, NetShape, Weights};
+use crate::net::device::Backend;
+use crate::net::evaluator::dims_of;
+use crate::net::frame::Frame;
+use crate::net::infer::{Inference, NetEvaluation, PositionInput};
+use crate::net::matmul;
+use crate::net::weights::{Layout, NetShape, Weights};
+use crate::train::rows::TrainingRow;
 
 /// The number of different positions in a batch.
 const POSITIONS: usize = 64;

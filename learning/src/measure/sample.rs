@@ -5,12 +5,12 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::Seed;
 use riftmesh_rules::{Configuration, RuleOptions};
 
-use crate::codec::Codec;
-use crate::decision::Decision;
 use crate::encode::{Encoder, GLOBALS, PackedSquare};
-use crate::frame::Frame;
-use crate::rows::{ABSENT, TrainingRow};
-use crate::weights::SEATS;
+use crate::games::decision::Decision;
+use crate::net::codec::Codec;
+use crate::net::frame::Frame;
+use crate::net::weights::SEATS;
+use crate::train::rows::{ABSENT, TrainingRow};
 
 /// Samples rows from random games, with dummy targets.
 pub fn rows(configuration: Configuration, count: usize) -> Vec<TrainingRow> {

@@ -11,10 +11,10 @@ use riftmesh_rules::Configuration;
 
 use self::graph::ints;
 use self::proto::{GraphProto, ModelProto, OperatorSetProto, PropertyProto};
-use crate::checkpoint::Checkpoint;
-use crate::codec::Codec;
-use crate::frame::Frame;
-use crate::weights::Weights;
+use crate::net::checkpoint::Checkpoint;
+use crate::net::codec::Codec;
+use crate::net::frame::Frame;
+use crate::net::weights::Weights;
 
 /// The versions of ONNX 1.8, which old runtimes read too.
 const IR_VERSION: i64 = 7;

@@ -12,11 +12,11 @@ use self::number::{
     Dual, Number, class, cross_entropy, largest, log_softmax, mean, relu, relu_all, sigmoid, sum,
 };
 use crate::encode::{PLANES, PackedSquare};
-use crate::frame::{Frame, TAPS};
-use crate::infer::{Inference, NetEvaluation, PositionInput};
-use crate::loss::{LossWeights, softened};
-use crate::rows::TrainingRow;
-use crate::weights::{Layout, SCORES_PER_SEAT, SEATS, Weights};
+use crate::net::frame::{Frame, TAPS};
+use crate::net::infer::{Inference, NetEvaluation, PositionInput};
+use crate::net::weights::{Layout, SCORES_PER_SEAT, SEATS, Weights};
+use crate::train::loss::{LossWeights, softened};
+use crate::train::rows::TrainingRow;
 
 /// A loss and its directional derivative.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -141,7 +141,7 @@ impl<'a, T: Number> GenericNet<'a, T> {
         }
     }
 
-    /// The weighted sum of the losses of [`crate::loss`] on one row.
+    /// The weighted sum of the losses of [`crate::train::loss`] on one row.
     fn loss(&self, row: &TrainingRow, weights: &LossWeights) -> T {
         let heads = self.heads(&row.squares, &row.globals);
         let logits = |head: &ActionLogits<T>| -> Vec<T> {

@@ -2,7 +2,7 @@
 
 use std::ops::{Add, Div, Mul, Sub};
 
-use crate::rows::ABSENT;
+use crate::train::rows::ABSENT;
 
 /// A scalar type of the reference network: `f64` or [`Dual`].
 pub(super) trait Number:

@@ -7,12 +7,12 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use rayon::prelude::*;
 use riftmesh_rules::RuleOptions;
 
-use crate::checkpoint::DataRange;
-use crate::game_validation::{GameValidationReport, GameValidator};
-use crate::record::GameRecord;
-use crate::replay::{GameDefect, GameOutline, outline};
-use crate::segment::{SegmentError, SegmentIndex};
-use crate::window::WindowGame;
+use super::window::WindowGame;
+use crate::games::game_validation::{GameValidationReport, GameValidator};
+use crate::games::record::GameRecord;
+use crate::games::replay::{GameDefect, GameOutline, outline};
+use crate::games::segment::{SegmentError, SegmentIndex};
+use crate::net::checkpoint::DataRange;
 
 use super::{TrainError, TrainJob};
 

@@ -1,8 +1,14 @@
 //! Training a network on a window of replay segments.
 
 mod data;
+pub mod loss;
+pub mod optimizer;
+pub mod resume;
+pub mod rows;
 mod run;
 mod stream;
+pub mod trainer;
+pub mod window;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,22 +19,22 @@ use riftmesh_base::{BlobHash, Seed};
 use riftmesh_rules::Configuration;
 use serde::{Deserialize, Serialize};
 
-use crate::checkpoint::{
+use self::loss::{HeadLosses, LossWeights};
+use self::optimizer::{OptimizerSettings, OptimizerState};
+use self::resume::TrainResumeState;
+use self::window::WindowSettings;
+use crate::encode::ENCODER_VERSION;
+use crate::games::game_validation::GameValidationReport;
+use crate::games::replay::GameDefect;
+use crate::games::segment::SegmentError;
+use crate::gpu::DeviceFault;
+use crate::net::checkpoint::{
     Checkpoint, CheckpointError, DataRange, MANIFEST_VERSION, Manifest, optimizer_to_bytes,
 };
-use crate::codec::CODEC_VERSION;
-use crate::device::Backend;
-use crate::encode::ENCODER_VERSION;
-use crate::evaluator::{check_compatible, dims_of};
-use crate::game_validation::GameValidationReport;
-use crate::gpu::DeviceFault;
-use crate::loss::{HeadLosses, LossWeights};
-use crate::optimizer::{OptimizerSettings, OptimizerState};
-use crate::replay::GameDefect;
-use crate::resume::TrainResumeState;
-use crate::segment::SegmentError;
-use crate::weights::{NetShape, Weights};
-use crate::window::WindowSettings;
+use crate::net::codec::CODEC_VERSION;
+use crate::net::device::Backend;
+use crate::net::evaluator::{check_compatible, dims_of};
+use crate::net::weights::{NetShape, Weights};
 use data::{load_data, planned_steps};
 use run::Run;
 pub use stream::{RowStream, RowStreamSettings};

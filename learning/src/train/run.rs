@@ -5,21 +5,21 @@ use std::time::{Duration, Instant};
 
 use riftmesh_base::BlobHash;
 
-use crate::checkpoint::{Checkpoint, DataRange, MANIFEST_VERSION, Manifest};
-use crate::codec::CODEC_VERSION;
-use crate::device::Backend;
+use super::loss::HeadLosses;
+use super::optimizer::OptimizerState;
+use super::resume::{ResumeMetadata, TrainResumeState};
+use super::rows::TrainingRow;
+use super::trainer::{Trainer, TrainerState, trainer};
+use super::window::WindowGame;
 use crate::encode::ENCODER_VERSION;
-use crate::evaluator::dims_of;
-use crate::frame::Frame;
-use crate::game_validation::GameValidationReport;
+use crate::games::game_validation::GameValidationReport;
 use crate::gpu::DeviceFault;
-use crate::loss::HeadLosses;
-use crate::optimizer::OptimizerState;
-use crate::resume::{ResumeMetadata, TrainResumeState};
-use crate::rows::TrainingRow;
-use crate::trainer::{Trainer, TrainerState, trainer};
-use crate::weights::Weights;
-use crate::window::WindowGame;
+use crate::net::checkpoint::{Checkpoint, DataRange, MANIFEST_VERSION, Manifest};
+use crate::net::codec::CODEC_VERSION;
+use crate::net::device::Backend;
+use crate::net::evaluator::dims_of;
+use crate::net::frame::Frame;
+use crate::net::weights::Weights;
 
 use super::data::Data;
 use super::stream::{RowStream, RowStreamSettings};

@@ -20,8 +20,8 @@ use riftmesh_base::Seed;
 use riftmesh_rules::Symmetry;
 
 use super::TrainError;
-use crate::rows::{TrainingRow, write_rows};
-use crate::window::WindowGame;
+use super::rows::{TrainingRow, write_rows};
+use super::window::WindowGame;
 
 /// The rows that are shuffled together. A longer block puts fewer rows of one game into a batch. A stream holds two
 /// blocks and a batch, and a row takes up to 3 kB on the small boards and 20 kB on the largest.

@@ -2,11 +2,11 @@
 
 use riftmesh_base::{BlobHash, Seed};
 use riftmesh_learning::NetShape;
-use riftmesh_learning::checkpoint::{
+use riftmesh_learning::net::checkpoint::{
     Checkpoint, CheckpointError, optimizer_from_bytes, optimizer_to_bytes, weights_from_bytes,
 };
-use riftmesh_learning::evaluator::check_compatible;
-use riftmesh_learning::optimizer::OptimizerState;
+use riftmesh_learning::net::evaluator::check_compatible;
+use riftmesh_learning::train::optimizer::OptimizerState;
 use riftmesh_learning::train::untrained;
 use riftmesh_rules::Board;
 use safetensors::tensor::{Dtype, SafeTensors, TensorView};

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use riftmesh_base::{JobId, Seed};
-use riftmesh_learning::evaluator::dims_of;
-use riftmesh_learning::record::GameRecord;
-use riftmesh_learning::replay::outline;
-use riftmesh_learning::segment::SegmentWriter;
-use riftmesh_learning::selfplay::{SelfPlayJob, SelfPlaySettings, play};
-use riftmesh_learning::window::WindowGame;
+use riftmesh_learning::games::record::GameRecord;
+use riftmesh_learning::games::replay::outline;
+use riftmesh_learning::games::segment::SegmentWriter;
+use riftmesh_learning::games::selfplay::{SelfPlayJob, SelfPlaySettings, play};
+use riftmesh_learning::net::evaluator::dims_of;
+use riftmesh_learning::train::window::WindowGame;
 use riftmesh_learning::{Backend, NetEvaluator, NetShape, Weights};
 use riftmesh_rules::{Board, Configuration, RuleOptions};
 use riftmesh_search::SearchSettings;

@@ -4,22 +4,22 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use riftmesh_base::{Engine, EngineMix, Seed};
-use riftmesh_learning::arena::{
-    MatchEntrant, MatchPlayer, MatchSettings, Seating, play_match, play_match_on,
-};
-use riftmesh_learning::device::{Gpu, GpuKind};
-use riftmesh_learning::engine::Play;
-use riftmesh_learning::evaluator::dims_of;
-use riftmesh_learning::frame::Frame;
-use riftmesh_learning::game_validation::GameValidator;
-use riftmesh_learning::gpu::load_of;
-use riftmesh_learning::infer;
-use riftmesh_learning::load::LoadMeter;
-use riftmesh_learning::record::GameRecord;
-use riftmesh_learning::replay::{GameDefect, replay};
-use riftmesh_learning::selfplay::{
+use riftmesh_learning::games::game_validation::GameValidator;
+use riftmesh_learning::games::record::GameRecord;
+use riftmesh_learning::games::replay::{GameDefect, replay};
+use riftmesh_learning::games::selfplay::{
     SelfPlayProgress, play_on_threads, play_remaining, play_single_game,
 };
+use riftmesh_learning::gpu::load_of;
+use riftmesh_learning::matches::arena::{
+    MatchEntrant, MatchPlayer, MatchSettings, Seating, play_match, play_match_on,
+};
+use riftmesh_learning::matches::engine::Play;
+use riftmesh_learning::net::device::{Gpu, GpuKind};
+use riftmesh_learning::net::evaluator::dims_of;
+use riftmesh_learning::net::frame::Frame;
+use riftmesh_learning::net::infer;
+use riftmesh_learning::net::load::LoadMeter;
 use riftmesh_learning::{Backend, NetEvaluator, NetShape, Weights};
 use riftmesh_rules::{Board, RuleOptions};
 use riftmesh_search::SearchSettings;

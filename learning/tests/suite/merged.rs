@@ -7,8 +7,8 @@ use std::sync::atomic::AtomicBool;
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::{JobId, Seed};
-use riftmesh_learning::record::GameRecord;
-use riftmesh_learning::segment::{
+use riftmesh_learning::games::record::GameRecord;
+use riftmesh_learning::games::segment::{
     Segment, SegmentError, SegmentIndex, SegmentWriter, merge, split,
 };
 use riftmesh_learning::train::{TrainJob, TrainOutcome, TrainSettings, train};

@@ -4,15 +4,15 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use riftmesh_base::Seed;
-use riftmesh_learning::checkpoint::{Checkpoint, optimizer_from_bytes};
 use riftmesh_learning::gpu::DeviceFault;
-use riftmesh_learning::optimizer::OptimizerSettings;
-use riftmesh_learning::resume::TrainResumeState;
+use riftmesh_learning::net::checkpoint::{Checkpoint, optimizer_from_bytes};
+use riftmesh_learning::train::optimizer::OptimizerSettings;
+use riftmesh_learning::train::resume::TrainResumeState;
+use riftmesh_learning::train::window::WindowSettings;
 use riftmesh_learning::train::{
     TrainControl, TrainError, TrainJob, TrainObserver, TrainOutcome, TrainProgress, TrainSettings,
     train, train_resumable, untrained,
 };
-use riftmesh_learning::window::WindowSettings;
 use riftmesh_learning::{Backend, NetShape};
 
 use crate::common::{hex8, job, segment};
@@ -60,7 +60,8 @@ fn network_can_overfit_a_few_games() {
         first.get_or_insert(progress.losses);
     };
     let outcome = train(&job, Backend::Cpu, &mut progress, &AtomicBool::new(false)).unwrap();
-    let gap = |losses: riftmesh_learning::loss::HeadLosses| losses.policy - losses.policy_entropy;
+    let gap =
+        |losses: riftmesh_learning::train::loss::HeadLosses| losses.policy - losses.policy_entropy;
     let (before, after) = (gap(first.unwrap()), gap(outcome.training));
     assert!(after < 0.05, "policy gap {before} to {after}");
     assert!(outcome.training.value < 0.2, "{:?}", outcome.training);

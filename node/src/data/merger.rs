@@ -10,7 +10,7 @@ use std::time::Duration;
 use riftmesh_api::client::CallFailure;
 use riftmesh_api::data::{DataQuery, GameFile};
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
-use riftmesh_learning::segment::merge;
+use riftmesh_learning::games::segment::merge;
 use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
 use riftmesh_statemachine::level::BASE_LEVEL;
 use riftmesh_statemachine::{Body, State};

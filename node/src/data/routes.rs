@@ -14,8 +14,8 @@ use riftmesh_api::data::{
 };
 use riftmesh_base::Scope::{Admin, Read};
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
-use riftmesh_learning::game_validation::GameValidator;
-use riftmesh_learning::segment::Segment;
+use riftmesh_learning::games::game_validation::GameValidator;
+use riftmesh_learning::games::segment::Segment;
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::Body;
 use riftmesh_statemachine::data::DataVerb;

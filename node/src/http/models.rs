@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use riftmesh_base::{BlobHash, ConfigurationName, Millis, NodeId};
-use riftmesh_learning::checkpoint::{Checkpoint, Manifest};
-use riftmesh_learning::evaluator::check_compatible;
+use riftmesh_learning::net::checkpoint::{Checkpoint, Manifest};
+use riftmesh_learning::net::evaluator::check_compatible;
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::ModelRecord;

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context;
-use riftmesh_learning::device::keep_kernels_in;
+use riftmesh_learning::net::device::keep_kernels_in;
 
 use super::fault::MachineFault;
 use super::run;

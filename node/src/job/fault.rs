@@ -5,8 +5,8 @@ use std::io::ErrorKind;
 
 use riftmesh_api::client::CallFailure;
 use riftmesh_base::BlobHash;
-use riftmesh_learning::checkpoint::CheckpointError;
-use riftmesh_learning::segment::SegmentError;
+use riftmesh_learning::games::segment::SegmentError;
+use riftmesh_learning::net::checkpoint::CheckpointError;
 use riftmesh_learning::train::TrainError;
 use riftmesh_statemachine::command::Loss;
 use riftmesh_storage::StorageError;

@@ -4,19 +4,19 @@ use std::sync::atomic::AtomicBool;
 
 use anyhow::Context;
 use riftmesh_base::{NetShape, Seed};
-use riftmesh_learning::checkpoint::Checkpoint;
-use riftmesh_learning::device::Backend;
-use riftmesh_learning::evaluator::{CountingEvaluator, NetEvaluator, check_compatible};
-use riftmesh_learning::frame::Frame;
-use riftmesh_learning::heuristic_evaluator::HeuristicEvaluator;
-use riftmesh_learning::infer;
-use riftmesh_learning::load::{EvaluatorStats, LoadMeter};
-use riftmesh_learning::record::GameRecord;
-use riftmesh_learning::segment::{Segment, SegmentError, SegmentWriter};
-use riftmesh_learning::selfplay::{
+use riftmesh_learning::games::record::GameRecord;
+use riftmesh_learning::games::segment::{Segment, SegmentError, SegmentWriter};
+use riftmesh_learning::games::selfplay::{
     SelfPlayJob, SelfPlayProgress, SelfPlaySettings, play_on_threads, play_remaining,
     spread_for_gpu,
 };
+use riftmesh_learning::net::checkpoint::Checkpoint;
+use riftmesh_learning::net::device::Backend;
+use riftmesh_learning::net::evaluator::{CountingEvaluator, NetEvaluator, check_compatible};
+use riftmesh_learning::net::frame::Frame;
+use riftmesh_learning::net::heuristic_evaluator::HeuristicEvaluator;
+use riftmesh_learning::net::infer;
+use riftmesh_learning::net::load::{EvaluatorStats, LoadMeter};
 
 use super::replay_check::{ReplayCheck, Sample};
 use super::run::{

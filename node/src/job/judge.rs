@@ -4,10 +4,12 @@ use std::cmp::min;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use riftmesh_base::{NetShape, Seed};
-use riftmesh_learning::arena::{MatchEntrant, MatchSettings, Seating, play_match_on, seatings};
-use riftmesh_learning::engine::Play;
-use riftmesh_learning::evaluator::check_compatible;
-use riftmesh_learning::stats::MatchScore;
+use riftmesh_learning::matches::arena::{
+    MatchEntrant, MatchSettings, Seating, play_match_on, seatings,
+};
+use riftmesh_learning::matches::engine::Play;
+use riftmesh_learning::matches::stats::MatchScore;
+use riftmesh_learning::net::evaluator::check_compatible;
 use riftmesh_search::SearchSettings;
 use riftmesh_statemachine::job::Player;
 
@@ -21,7 +23,7 @@ use super::wire::JobOutput;
 const DRAW_GAMES: u32 = 10;
 
 /// Returns the seating for a match. A network takes one seat against copies of a baseline player; otherwise each side
-/// gets half of the seats. So baselines are always measured the same way, as [ratings](riftmesh_learning::ratings)
+/// gets half of the seats. So baselines are always measured the same way, as [ratings](riftmesh_learning::matches::ratings)
 /// require, and equal players score 50 % in a promotion match.
 pub fn seating(candidate: &Player, opponent: &Player) -> Seating {
     let never_changes = |player: &Player| matches!(player, Player::Random | Player::Heuristic);

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
 
 use riftmesh_base::{BlobHash, encode};
-use riftmesh_learning::evaluator::CountingEvaluator;
-use riftmesh_learning::record::GameRecord;
-use riftmesh_learning::selfplay::{SelfPlayJob, play_single_game};
+use riftmesh_learning::games::record::GameRecord;
+use riftmesh_learning::games::selfplay::{SelfPlayJob, play_single_game};
+use riftmesh_learning::net::evaluator::CountingEvaluator;
 use serde::{Deserialize, Serialize};
 
 /// One in this many games is replayed.
@@ -89,8 +89,8 @@ fn hash(game: &GameRecord) -> BlobHash {
 #[cfg(test)]
 mod tests {
     use riftmesh_base::{JobId, Seed};
-    use riftmesh_learning::heuristic_evaluator::HeuristicEvaluator;
-    use riftmesh_learning::selfplay::SelfPlaySettings;
+    use riftmesh_learning::games::selfplay::SelfPlaySettings;
+    use riftmesh_learning::net::heuristic_evaluator::HeuristicEvaluator;
     use riftmesh_search::SearchSettings;
 
     use super::*;

@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use riftmesh_base::{BlobHash, Seed};
-use riftmesh_learning::checkpoint::Checkpoint;
-use riftmesh_learning::device::{Backend, DeviceChoice, Gpu, panic_text};
-use riftmesh_learning::engine::Play;
+use riftmesh_learning::games::selfplay::{SelfPlaySettings, opening_temperature};
 use riftmesh_learning::gpu::{DeviceFault, fault_of};
-use riftmesh_learning::resume::TrainResumeState;
-use riftmesh_learning::selfplay::{SelfPlaySettings, opening_temperature};
+use riftmesh_learning::matches::engine::Play;
+use riftmesh_learning::net::checkpoint::Checkpoint;
+use riftmesh_learning::net::device::{Backend, DeviceChoice, Gpu, panic_text};
+use riftmesh_learning::net::weights::NetShape;
+use riftmesh_learning::train::resume::TrainResumeState;
 use riftmesh_learning::train::{TrainError, untrained};
-use riftmesh_learning::weights::NetShape;
 use riftmesh_rules::Configuration;
 
 use super::fault::MachineFault;
@@ -354,7 +354,7 @@ pub(super) fn print_warning(text: &str) {
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_learning::device::GpuKind;
+    use riftmesh_learning::net::device::GpuKind;
 
     use super::*;
 

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use riftmesh_learning::checkpoint::write_atomically;
-use riftmesh_learning::resume::TrainResumeState;
+use riftmesh_learning::net::checkpoint::write_atomically;
+use riftmesh_learning::train::resume::TrainResumeState;
 use riftmesh_learning::train::{TrainControl, TrainObserver, TrainProgress};
 
 use super::run::Progress;

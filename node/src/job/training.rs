@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use riftmesh_base::BlobHash;
-use riftmesh_learning::checkpoint::{Checkpoint, optimizer_from_bytes, write_atomically};
-use riftmesh_learning::evaluator::dims_of;
-use riftmesh_learning::optimizer::{OptimizerSettings, OptimizerState};
-use riftmesh_learning::resume::TrainResumeState;
+use riftmesh_learning::net::checkpoint::{Checkpoint, optimizer_from_bytes, write_atomically};
+use riftmesh_learning::net::evaluator::dims_of;
+use riftmesh_learning::net::weights::Layout;
+use riftmesh_learning::train::optimizer::{OptimizerSettings, OptimizerState};
+use riftmesh_learning::train::resume::TrainResumeState;
+use riftmesh_learning::train::window::WindowSettings;
 use riftmesh_learning::train::{TrainError, TrainJob, TrainSettings, train_resumable};
-use riftmesh_learning::weights::Layout;
-use riftmesh_learning::window::WindowSettings;
 
 use super::run::{
     JobContext, JobError, JobOutcome, Progress, REVISION, RemainingWork, ResumePoint, permanent,

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, Seed};
-use riftmesh_learning::game_validation::GameValidationReport;
-use riftmesh_learning::load::EvaluatorStats;
+use riftmesh_learning::games::game_validation::GameValidationReport;
+use riftmesh_learning::net::load::EvaluatorStats;
 use serde::{Deserialize, Serialize};
 
 use super::fault::MachineFault;

@@ -2,7 +2,7 @@
 
 use riftmesh_api::answers::LearningState;
 use riftmesh_base::ConfigurationName;
-use riftmesh_learning::stats::MatchScore;
+use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::Player;
 use riftmesh_statemachine::models::RejectReason;

@@ -1,7 +1,7 @@
 //! The parameters of the learning loop, and their presets.
 
 use riftmesh_base::{ConfigurationName, EngineMix, Millis, NetShape, Seed};
-use riftmesh_learning::window::WindowSettings;
+use riftmesh_learning::train::window::WindowSettings;
 use riftmesh_rules::{Board, Configuration};
 use riftmesh_search::TemperatureSchedule;
 use riftmesh_statemachine::job::JobKind;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
-use riftmesh_learning::checkpoint::Checkpoint;
-use riftmesh_learning::transfer::transfer;
+use riftmesh_learning::net::checkpoint::Checkpoint;
+use riftmesh_learning::net::transfer::transfer;
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::job::{JobKind, ModelRecord};
 use riftmesh_statemachine::{Body, State};

@@ -155,8 +155,8 @@ fn wanted(state: &State, node: NodeId, is_thorough: bool) -> Vec<Wanted> {
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_learning::evaluator::dims_of;
-    use riftmesh_learning::weights::{Layout, NetShape};
+    use riftmesh_learning::net::evaluator::dims_of;
+    use riftmesh_learning::net::weights::{Layout, NetShape};
     use riftmesh_rules::Configuration;
 
     use super::*;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, Millis};
-use riftmesh_learning::segment::Segment;
+use riftmesh_learning::games::segment::Segment;
 use riftmesh_statemachine::job::Grant;
 use riftmesh_statemachine::preemption::JobCheckpoint;
 

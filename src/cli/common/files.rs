@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use riftmesh_learning::segment::{SEGMENT_MAGIC, is_finished};
+use riftmesh_learning::games::segment::{SEGMENT_MAGIC, is_finished};
 
 use crate::output::eprint_line;
 

@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use riftmesh_learning::checkpoint::{Checkpoint, CheckpointError, Manifest, read_manifest_bytes};
+use riftmesh_learning::net::checkpoint::{
+    Checkpoint, CheckpointError, Manifest, read_manifest_bytes,
+};
 use riftmesh_userio::json;
 
 /// The files of a model.

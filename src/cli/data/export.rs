@@ -6,7 +6,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use riftmesh_base::ConfigurationName;
 use riftmesh_learning::export::{ExportProgress, ExportSummary, export};
-use riftmesh_learning::replay::GameDefect;
+use riftmesh_learning::games::replay::GameDefect;
 use riftmesh_node::job::run::REVISION;
 use riftmesh_rules::Configuration;
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use riftmesh_learning::game_validation::{GameFlag, GameValidator};
-use riftmesh_learning::record::SegmentHeader;
-use riftmesh_learning::replay::GameDefect;
-use riftmesh_learning::segment::Segment;
+use riftmesh_learning::games::game_validation::{GameFlag, GameValidator};
+use riftmesh_learning::games::record::SegmentHeader;
+use riftmesh_learning::games::replay::GameDefect;
+use riftmesh_learning::games::segment::Segment;
 use riftmesh_rules::Configuration;
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;

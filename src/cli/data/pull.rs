@@ -10,7 +10,7 @@ use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::data::{DataSummary, GameFile};
 use riftmesh_base::limits::BLOB_BYTES_MAX;
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
-use riftmesh_learning::segment::{SegmentIndex, split};
+use riftmesh_learning::games::segment::{SegmentIndex, split};
 use riftmesh_userio::output::{Replace, write_file};
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::data::{PUSH_BYTES_MAX, PushAnswer};
-use riftmesh_learning::segment::{SegmentIndex, SegmentWriter, split};
+use riftmesh_learning::games::segment::{SegmentIndex, SegmentWriter, split};
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 

@@ -3,9 +3,9 @@
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use riftmesh_base::Seed;
-use riftmesh_learning::arena::{MatchSettings, Seating, seatings};
-use riftmesh_learning::decision::Decision;
-use riftmesh_learning::stats::MatchScore;
+use riftmesh_learning::games::decision::Decision;
+use riftmesh_learning::matches::arena::{MatchSettings, Seating, seatings};
+use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_learning::{DeviceChoice, NetShape};
 use riftmesh_node::job::judge::seating;
 use riftmesh_node::job::run::ProgressReport;

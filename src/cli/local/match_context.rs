@@ -7,7 +7,7 @@ use clap::Args;
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_learning::NetShape;
-use riftmesh_learning::stats::MatchScore;
+use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_node::job::judge::seating;
 use riftmesh_node::job::wire::JobOutput;
 use riftmesh_rules::Configuration;

@@ -10,7 +10,7 @@ use anyhow::Context;
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, Seed};
 use riftmesh_learning::Backend;
-use riftmesh_learning::checkpoint::Manifest;
+use riftmesh_learning::net::checkpoint::Manifest;
 use riftmesh_node::job::fault::MachineFault;
 use riftmesh_node::job::run;
 use riftmesh_node::job::training::TrainTuning;
@@ -276,7 +276,7 @@ fn latest_games(out: &Path) -> Option<PathBuf> {
 mod tests {
     use riftmesh_api::payload::{InitialPlayer, TrainParameters};
     use riftmesh_base::EngineMix;
-    use riftmesh_learning::segment::{Segment, SegmentWriter};
+    use riftmesh_learning::games::segment::{Segment, SegmentWriter};
     use riftmesh_learning::{DeviceChoice, NetShape};
     use riftmesh_node::job::save::CHECKPOINT_FILE;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use riftmesh_base::ConfigurationName;
-use riftmesh_learning::ratings::{Pairing, rate};
-use riftmesh_learning::stats::MatchScore;
+use riftmesh_learning::matches::ratings::{Pairing, rate};
+use riftmesh_learning::matches::stats::MatchScore;
 use serde::Serialize;
 
 use super::match_context::{GamesArgs, MatchContext, MatchResult};
@@ -132,12 +132,13 @@ fn ratings(anchor: &str, matches: &[MatchResult]) -> Vec<Ranking> {
         })
         .collect();
     let fitted = rate(&anchor.to_owned(), &pairings, &BTreeMap::new());
-    let place = |(player, rating): (String, riftmesh_learning::ratings::FittedRating)| Ranking {
-        player,
-        elo: rating.elo,
-        standard_error: rating.standard_error,
-        games: rating.games,
-    };
+    let place =
+        |(player, rating): (String, riftmesh_learning::matches::ratings::FittedRating)| Ranking {
+            player,
+            elo: rating.elo,
+            standard_error: rating.standard_error,
+            games: rating.games,
+        };
     let mut places: Vec<Ranking> = fitted.into_iter().map(place).collect();
     places.sort_by(|a, b| b.elo.total_cmp(&a.elo));
     places

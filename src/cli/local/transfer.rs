@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::Args;
 use riftmesh_base::{BlobHash, ConfigurationName};
-use riftmesh_learning::transfer::transfer;
+use riftmesh_learning::net::transfer::transfer;
 use riftmesh_node::job::run::REVISION;
 use riftmesh_rules::Configuration;
 use riftmesh_userio::output::Replace;

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::Context;
 use riftmesh_api::answers::ModelEnteredAnswer;
 use riftmesh_api::model_bundle::pack;
-use riftmesh_learning::checkpoint::read_manifest_bytes;
+use riftmesh_learning::net::checkpoint::read_manifest_bytes;
 
 use crate::cli::Exit;
 use crate::cli::common::model_files::ModelFiles;

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use riftmesh_learning::checkpoint::{Checkpoint, Manifest};
-use riftmesh_learning::evaluator::check_compatible;
+use riftmesh_learning::net::checkpoint::{Checkpoint, Manifest};
+use riftmesh_learning::net::evaluator::check_compatible;
 use riftmesh_rules::Configuration;
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
@@ -66,7 +66,7 @@ fn unfit(checkpoint: &Checkpoint) -> Option<String> {
 }
 
 fn tensors(checkpoint: &Checkpoint) -> Vec<TensorLine> {
-    let line = |tensor: &riftmesh_learning::weights::TensorSpec| {
+    let line = |tensor: &riftmesh_learning::net::weights::TensorSpec| {
         let values = &checkpoint.weights.values[tensor.range.clone()];
         let squares: f64 = values.iter().map(|value| f64::from(*value).powi(2)).sum();
         TensorLine {

@@ -5,10 +5,10 @@ use std::path::Path;
 
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
 use riftmesh_base::{BlobHash, JobId};
-use riftmesh_learning::ratings::{Pairing, rate};
-use riftmesh_learning::record::{GameRecord, game_id};
-use riftmesh_learning::segment::{MERGED_MAGIC, SEGMENT_MAGIC, Segment, split};
-use riftmesh_learning::stats::MatchScore;
+use riftmesh_learning::games::record::{GameRecord, game_id};
+use riftmesh_learning::games::segment::{MERGED_MAGIC, SEGMENT_MAGIC, Segment, split};
+use riftmesh_learning::matches::ratings::{Pairing, rate};
+use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_rules::Configuration;
 use riftmesh_userio::text::read_text;
 use serde::Serialize;

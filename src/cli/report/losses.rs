@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use riftmesh_base::Seed;
-use riftmesh_learning::checkpoint::Manifest;
+use riftmesh_learning::net::checkpoint::Manifest;
 use serde::Serialize;
 
 /// The losses that are charted. The other heads have much lower weights.

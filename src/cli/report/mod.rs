@@ -209,7 +209,7 @@ fn rating_chart(ratings: &[RatedPlayer], configuration: &str) -> Option<ReportCh
     let spread = |rated: &RatedPlayer| Spread {
         name: rated.player.clone(),
         centre: rated.elo,
-        half_width: riftmesh_learning::stats::Z_95 * rated.standard_error,
+        half_width: riftmesh_learning::matches::stats::Z_95 * rated.standard_error,
     };
     (!ratings.is_empty()).then(|| ReportChart::Spreads {
         axes: axes(title, "Elo", ""),

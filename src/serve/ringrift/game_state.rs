@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::num::NonZeroU8;
 
-use riftmesh_learning::restrictions::MoveRestrictions;
+use riftmesh_learning::matches::restrictions::MoveRestrictions;
 use riftmesh_rules::contract::phase_named;
 use riftmesh_rules::{
     Board, Cell, Configuration, Geometry, Phase, PieceSetup, Position, RuleOptions, Seat,

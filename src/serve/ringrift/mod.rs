@@ -21,7 +21,7 @@ use riftmesh_api::dates::rfc3339;
 use riftmesh_api::play::ServedModel;
 use riftmesh_base::Scope;
 use riftmesh_base::time::wall_clock;
-use riftmesh_learning::analysis::{AnalysisResult, AnalysisTask, SearchEffort};
+use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisTask, SearchEffort};
 use riftmesh_node::http::error::ApiError;
 use riftmesh_node::http::route::{Access, Route};
 use riftmesh_rules::{Action, Position};

@@ -6,7 +6,7 @@
 use std::fmt;
 
 use riftmesh_base::BlobHash;
-use riftmesh_learning::stats::MatchScore;
+use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_statemachine::job::Player;
 use riftmesh_statemachine::query::PairView;
 use serde::{Deserialize, Serialize};

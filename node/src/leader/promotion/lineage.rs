@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use riftmesh_base::{BlobHash, NodeId};
-use riftmesh_learning::stats::MatchScore;
+use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_statemachine::models::{ModelState, RejectReason, StoredModel};
 
 /// An unjudged network is abandoned after this many rejected children. A single rejection may be bad luck.

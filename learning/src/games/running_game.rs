@@ -1,0 +1,191 @@
+//! A running game of self-play.
+
+use rand::{RngExt, SeedableRng};
+use rand_xoshiro::Xoshiro256PlusPlus;
+use riftmesh_rules::{Action, Position, RuleOptions};
+use riftmesh_search::temperature::{relative_entropy, sample};
+use riftmesh_search::{Search, SearchOutcome, Step, TemperatureContext};
+
+use super::decision::{Choice, Decision};
+use super::record::{DecisionRecord, FLAG_ROW, FLAG_SAMPLED, GameRecord};
+use super::selfplay::{SelfPlayJob, SelfPlaySettings};
+use crate::matches::engine::{Turn, without_noise};
+use crate::net::codec::Codec;
+use crate::net::evaluator::{BatchAnswers, CountingEvaluator};
+use crate::net::weights::SEATS;
+
+/// Gives the games the `answers` to the last batch, plays on until each waits again or is over, and replaces `answers`
+/// by those to the new batch. Returns the number of decisions made.
+///
+/// Between two calls, the games that wait must keep their order.
+pub(crate) fn play_batch(
+    running: &mut [RunningGame],
+    job: &SelfPlayJob,
+    answers: &mut BatchAnswers,
+    evaluator: &mut dyn CountingEvaluator,
+) -> u64 {
+    let mut decisions = 0;
+    for game in running {
+        if let Some(search) = &mut game.search {
+            let count = search.leaves().len();
+            search.resume(answers.take(count));
+        }
+        decisions += game.advance(job);
+        if let Some(search) = &game.search {
+            search.leaves().for_each(|leaf| evaluator.queue(leaf));
+        }
+    }
+    *answers = evaluator.flush();
+    decisions
+}
+
+pub(crate) struct RunningGame {
+    number: u64,
+    decision: Decision,
+    /// The search for the next decision, once it has begun.
+    search: Option<Search<Decision>>,
+    /// The last finished search, whose memory the next one reuses.
+    spent: Option<Search<Decision>>,
+    /// True if the running search has the full number of simulations.
+    full: bool,
+    moves: Vec<Action>,
+    records: Vec<DecisionRecord>,
+    rng: Xoshiro256PlusPlus,
+}
+
+impl RunningGame {
+    pub(crate) fn new(job: &SelfPlayJob, number: u64) -> Self {
+        let options = RuleOptions {
+            swap: job.settings.swap,
+        };
+        let mut moves = Vec::new();
+        let start = Position::start(job.configuration, options);
+        let decision = Decision::after(start, &mut |action| moves.push(action));
+        Self {
+            number,
+            decision,
+            search: None,
+            spent: None,
+            full: false,
+            moves,
+            records: Vec::new(),
+            rng: Xoshiro256PlusPlus::seed_from_u64(job.seed.derive("game", number).0),
+        }
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
+        self.decision.decider().is_none()
+    }
+
+    /// Plays until an evaluation is needed or the game is over. Returns the number of decisions made.
+    fn advance(&mut self, job: &SelfPlayJob) -> u64 {
+        let mut decisions = 0;
+        while !self.is_over() {
+            match &mut self.search {
+                None => decisions += u64::from(self.begin(&job.settings)),
+                Some(search) => match search.step() {
+                    Step::Evaluate => break,
+                    Step::Done => {
+                        let outcome = search.outcome();
+                        self.spent = self.search.take();
+                        self.decide(job, &outcome);
+                        decisions += 1;
+                    }
+                },
+            }
+        }
+        decisions
+    }
+
+    /// Starts the search for the next decision. If the engine needs no search, makes the decision and returns true.
+    fn begin(&mut self, settings: &SelfPlaySettings) -> bool {
+        let mut search = match settings.play.turn(&self.decision, &mut self.rng) {
+            Turn::Search(search) => search,
+            Turn::Made(choice) => {
+                self.choose(choice, DecisionRecord::default());
+                return true;
+            }
+        };
+        self.full = search.simulations > 0
+            && (settings.full_share >= 1.0 || self.rng.random::<f64>() < settings.full_share);
+        if !self.full && search.simulations > 0 {
+            // A reduced search affects training only through the game's result, which noise would make less
+            // informative.
+            search = without_noise(search);
+            search.simulations = search.simulations.div_ceil(4);
+        }
+        let root = self.decision.clone();
+        self.search = Some(match self.spent.take() {
+            Some(spent) => spent.restart(root, search, &mut self.rng),
+            None => Search::new(root, search, &mut self.rng),
+        });
+        false
+    }
+
+    fn decide(&mut self, job: &SelfPlayJob, outcome: &SearchOutcome<Choice>) {
+        let temperature = job.settings.temperature.at(TemperatureContext {
+            decision: self.records.len() as u32,
+            entropy: relative_entropy(&outcome.policy),
+            progress: job.settings.progress,
+        });
+        let sampled = temperature > 0.0;
+        let index = if sampled {
+            sample(&outcome.policy, temperature, &mut self.rng)
+        } else {
+            outcome.chosen
+        };
+        let record = self.record(outcome, sampled);
+        self.choose(outcome.actions[index], record);
+    }
+
+    /// Plays `choice` and stores its `record`.
+    fn choose(&mut self, choice: Choice, record: DecisionRecord) {
+        let codec = Codec::of(self.decision.position().configuration().board());
+        let chosen = codec.encode(&self.decision, choice);
+        self.records.push(DecisionRecord { chosen, ..record });
+        let moves = &mut self.moves;
+        self.decision
+            .choose(choice, &mut |action| moves.push(action));
+    }
+
+    /// Builds the record of a search, leaving `chosen` unset.
+    fn record(&self, outcome: &SearchOutcome<Choice>, sampled: bool) -> DecisionRecord {
+        let codec = Codec::of(self.decision.position().configuration().board());
+        let index = |choice: &Choice| codec.encode(&self.decision, *choice);
+        let mut policy: Vec<(u32, f32)> = Vec::new();
+        if self.full {
+            let entries = outcome.actions.iter().map(index).zip(&outcome.policy);
+            policy.extend(entries.map(|(action, probability)| (action, *probability as f32)));
+            policy.retain(|(_, probability)| *probability >= PROBABILITY_MIN);
+            policy.sort_unstable_by_key(|entry| entry.0);
+        }
+        let mut values = [0.0; SEATS];
+        let players = self.decision.position().configuration().players();
+        for (value, seat) in values.iter_mut().zip(outcome.values.seats(players)) {
+            *value = *seat as f32;
+        }
+        let row = if self.full { FLAG_ROW } else { 0 };
+        DecisionRecord {
+            policy,
+            values,
+            simulations: outcome.visits.iter().sum(),
+            flags: row | if sampled { FLAG_SAMPLED } else { 0 },
+            ..DecisionRecord::default()
+        }
+    }
+
+    pub(crate) fn into_record(self) -> GameRecord {
+        let position = self.decision.position();
+        GameRecord {
+            number: self.number,
+            moves: self.moves,
+            decisions: self.records,
+            winner: position.outcome().map_or(0, |outcome| outcome.winner.0),
+            end: position.text_hash(),
+        }
+    }
+}
+
+/// Policy target entries below this probability are not stored. This makes a game several times smaller, and the
+/// dropped mass stays far below the tolerance on the target's sum.
+pub(crate) const PROBABILITY_MIN: f32 = 1e-7;

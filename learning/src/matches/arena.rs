@@ -1,0 +1,517 @@
+//! Plays matches between two players. Each random opening is played once per seating. There are no draws.
+
+use std::iter::from_fn;
+use std::ops::ControlFlow;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use rand::{RngExt, SeedableRng};
+use rand_xoshiro::Xoshiro256PlusPlus;
+use riftmesh_base::{Engine, Seed};
+use riftmesh_rules::{Configuration, RuleOptions};
+use riftmesh_search::{Evaluation, Evaluator, Game, Leaf, Search, Step};
+use serde::{Deserialize, Serialize};
+
+use super::engine::{Play, Turn, without_noise};
+use super::stats::MatchScore;
+use crate::games::decision::{Choice, Decision};
+use crate::games::game_threads;
+use crate::net::device::Backend;
+use crate::net::evaluator::NetEvaluator;
+use crate::net::weights::Weights;
+
+/// A player in a match.
+pub enum MatchPlayer<'a> {
+    /// Uniform choice over the legal actions.
+    Random,
+    /// The one-ply heuristic.
+    Heuristic,
+    /// A network, searched without noise.
+    Network {
+        /// Evaluates the leaves of the search.
+        evaluator: &'a mut NetEvaluator,
+        /// The search that makes its decisions.
+        play: Play,
+    },
+}
+
+/// A player whose network is not loaded yet, so that each thread can make its own [`MatchPlayer`].
+#[derive(Debug, Clone)]
+pub enum MatchEntrant {
+    /// Uniform choice over the legal actions.
+    Random,
+    /// The one-ply heuristic.
+    Heuristic,
+    /// A network, searched without noise.
+    Network {
+        /// Weights that fit the match's configuration.
+        weights: Weights,
+        /// The search that makes its decisions.
+        play: Play,
+    },
+}
+
+impl MatchEntrant {
+    /// Returns the player, whose evaluator is kept in `place`.
+    fn player<'a>(
+        &self,
+        configuration: Configuration,
+        backend: Backend,
+        place: &'a mut Option<NetEvaluator>,
+    ) -> MatchPlayer<'a> {
+        match self {
+            Self::Random => MatchPlayer::Random,
+            Self::Heuristic => MatchPlayer::Heuristic,
+            Self::Network { weights, play } => MatchPlayer::Network {
+                evaluator: place.insert(NetEvaluator::new(weights, configuration, backend)),
+                play: *play,
+            },
+        }
+    }
+
+    fn simulations(&self) -> u32 {
+        match self {
+            Self::Random | Self::Heuristic => 0,
+            Self::Network { play, .. } => play.simulations(),
+        }
+    }
+}
+
+/// The seating of games with more than two players.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Seating {
+    /// One candidate rotates through the seats against copies of the opponent. Chance win rate: 1/n.
+    Single,
+    /// One opponent rotates through the seats against copies of the candidate. Chance win rate: 1 - 1/n.
+    Crowd,
+    /// The seats are split as evenly as possible, in every arrangement. Chance win rate: 1/2.
+    Balanced,
+}
+
+impl Seating {
+    /// Returns the candidate's expected win rate against an equally strong opponent.
+    pub fn chance(self, players: usize) -> f64 {
+        match self {
+            Self::Single => 1.0 / players as f64,
+            Self::Crowd => 1.0 - 1.0 / players as f64,
+            Self::Balanced => 0.5,
+        }
+    }
+}
+
+/// Settings of a match.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct MatchSettings {
+    /// The minimum number of games. It is rounded up to whole groups (one opening in all seatings).
+    pub games: u32,
+    /// The number of games played concurrently.
+    pub concurrent: usize,
+    /// The minimum number of random decisions in an opening.
+    pub opening_min: u32,
+    /// The maximum number of random decisions in an opening.
+    pub opening_max: u32,
+    /// The assignment of seats to candidate and opponent.
+    pub seating: Seating,
+    /// Seed of openings and random players.
+    pub seed: Seed,
+}
+
+impl Default for MatchSettings {
+    fn default() -> Self {
+        Self {
+            games: 100,
+            concurrent: 32,
+            opening_min: 2,
+            opening_max: 6,
+            seating: Seating::Balanced,
+            seed: Seed(0),
+        }
+    }
+}
+
+/// The result of a match.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct MatchResult {
+    /// The candidate's wins and losses.
+    pub score: MatchScore,
+    /// Number of complete groups of games with the same opening.
+    pub groups: u32,
+    /// The number of groups in which the candidate won every game.
+    pub groups_won: u32,
+    /// The number of groups in which the candidate lost every game.
+    pub groups_lost: u32,
+    /// The number of decisions made by both players.
+    pub decisions: u64,
+    /// True if all games were played. A match that was stopped counts complete groups only.
+    pub complete: bool,
+}
+
+/// Plays a match. Calls `progress` with the candidate's score after every game and every batch of evaluations. If
+/// `stop` is set, returns early and counts only complete groups.
+///
+/// # Panics
+/// Panics if `opening_min > opening_max`. The caller validates the settings.
+pub fn play_match(
+    configuration: Configuration,
+    candidate: MatchPlayer<'_>,
+    opponent: MatchPlayer<'_>,
+    settings: &MatchSettings,
+    progress: &mut dyn FnMut(MatchScore),
+    stop: &AtomicBool,
+) -> MatchResult {
+    let schedule = MatchSchedule::new(configuration, settings);
+    let mut results = Results::new(schedule.groups, schedule.seatings.len() as u32);
+    let mut emit = |event| results.handle(event, progress);
+    schedule.play([candidate, opponent], settings.concurrent, &mut emit, stop);
+    results.finish()
+}
+
+/// Like [`play_match`], for the candidate and the opponent in `entrants`. A GPU plays all games at once, as far as
+/// memory allows, with the use of `cores` cores, or all if that is zero. The number of threads changes no game.
+///
+/// # Panics
+/// See [`play_match`].
+pub fn play_match_on(
+    backend: Backend,
+    cores: usize,
+    configuration: Configuration,
+    entrants: &[MatchEntrant; 2],
+    settings: &MatchSettings,
+    progress: &mut dyn FnMut(MatchScore),
+    stop: &AtomicBool,
+) -> MatchResult {
+    let schedule = MatchSchedule::new(configuration, settings);
+    let mut results = Results::new(schedule.groups, schedule.seatings.len() as u32);
+    let play = |concurrent, emit: &mut dyn FnMut(MatchEvent) -> ControlFlow<()>| {
+        let (mut first, mut second) = (None, None);
+        let players = [
+            entrants[0].player(configuration, backend, &mut first),
+            entrants[1].player(configuration, backend, &mut second),
+        ];
+        schedule.play(players, concurrent, emit, stop);
+    };
+    let mut handle = |event| results.handle(event, progress);
+    match backend {
+        Backend::Cpu => play(settings.concurrent, &mut handle),
+        Backend::Gpu(_) => {
+            let games = schedule.groups as usize * schedule.seatings.len();
+            let simulations = entrants[0].simulations().max(entrants[1].simulations());
+            let (threads, each) =
+                game_threads::spread(games, cores, configuration.board(), simulations);
+            game_threads::run(threads, |emit| play(each, emit), |_, event| handle(event));
+        }
+    }
+    results.finish()
+}
+
+/// An event from a thread that plays games of a match.
+enum MatchEvent {
+    /// A game of `group` is over.
+    Game { group: u32, candidate_won: bool },
+    /// The pending leaves were evaluated, after this many decisions since the last time.
+    Batch { decisions: u64 },
+}
+
+/// The games of a match, which threads take in order.
+struct MatchSchedule<'a> {
+    configuration: Configuration,
+    settings: &'a MatchSettings,
+    seatings: Vec<Vec<bool>>,
+    groups: u32,
+    next: AtomicU64,
+}
+
+impl<'a> MatchSchedule<'a> {
+    fn new(configuration: Configuration, settings: &'a MatchSettings) -> Self {
+        let seatings = seatings(configuration.players(), settings.seating);
+        Self {
+            configuration,
+            settings,
+            groups: settings.games.div_ceil(seatings.len() as u32),
+            seatings,
+            next: AtomicU64::new(0),
+        }
+    }
+
+    fn next_game(&self) -> Option<MatchGame> {
+        let (number, size) = (
+            self.next.fetch_add(1, Ordering::Relaxed),
+            self.seatings.len() as u64,
+        );
+        let group = u32::try_from(number / size).ok()?;
+        let seats = self.seatings[(number % size) as usize].clone();
+        (group < self.groups)
+            .then(|| MatchGame::new(self.configuration, self.settings, group, seats))
+    }
+
+    /// Plays `concurrent` games at a time until none is left, `stop` is set or `emit` returns `Break`.
+    fn play(
+        &self,
+        mut players: [MatchPlayer<'_>; 2],
+        concurrent: usize,
+        emit: &mut dyn FnMut(MatchEvent) -> ControlFlow<()>,
+        stop: &AtomicBool,
+    ) {
+        let mut boards: Vec<MatchGame> = Vec::new();
+        while !stop.load(Ordering::Relaxed) {
+            let free = concurrent.max(1) - boards.len();
+            boards.extend(from_fn(|| self.next_game()).take(free));
+            if boards.is_empty() {
+                return;
+            }
+            let decisions = boards.iter_mut().map(|board| board.advance(&players)).sum();
+            for board in boards.extract_if(.., |board| board.decision.decider().is_none()) {
+                let (group, candidate_won) = (board.group, board.candidate_won());
+                if emit(MatchEvent::Game {
+                    group,
+                    candidate_won,
+                })
+                .is_break()
+                {
+                    return;
+                }
+            }
+            for (side, player) in players.iter_mut().enumerate() {
+                if let MatchPlayer::Network { evaluator, .. } = player {
+                    evaluate(&mut boards, side, evaluator);
+                }
+            }
+            if emit(MatchEvent::Batch { decisions }).is_break() {
+                return;
+            }
+        }
+    }
+}
+
+/// Returns all seat assignments of `seating`. `true` marks a seat of the candidate.
+pub fn seatings(players: usize, seating: Seating) -> Vec<Vec<bool>> {
+    let all = (0u32..1 << players)
+        .map(|mask| -> Vec<bool> { (0..players).map(|seat| mask >> seat & 1 == 1).collect() });
+    let fits = |seats: &Vec<bool>| {
+        let candidates = seats.iter().filter(|candidate| **candidate).count();
+        match seating {
+            Seating::Single => candidates == 1,
+            Seating::Crowd => candidates == players - 1,
+            // With an odd number of players, either side can get the extra seat.
+            Seating::Balanced => candidates == players / 2 || candidates == players.div_ceil(2),
+        }
+    };
+    all.filter(fits).collect()
+}
+
+/// Evaluates the pending leaves of one side's searches in a single batch.
+fn evaluate(boards: &mut [MatchGame], side: usize, evaluator: &mut NetEvaluator) {
+    let searching = |board: &&MatchGame| board.search.is_some() && board.side() == side;
+    let leaves: Vec<Leaf<'_, Decision>> = boards
+        .iter()
+        .filter(searching)
+        .filter_map(|board| board.search.as_ref())
+        .flat_map(Search::leaves)
+        .collect();
+    if leaves.is_empty() {
+        return;
+    }
+    let mut evaluations = evaluator.evaluate(&leaves).into_iter();
+    for board in boards.iter_mut().filter(|board| searching(&&**board)) {
+        if let Some(search) = &mut board.search {
+            let count = search.leaves().len();
+            let own: Vec<Evaluation> = evaluations.by_ref().take(count).collect();
+            search.resume(own);
+        }
+    }
+}
+
+struct MatchGame {
+    group: u32,
+    /// For each seat, true if the candidate plays it. The pie rule exchanges the first two.
+    seats: Vec<bool>,
+    decision: Decision,
+    search: Option<Search<Decision>>,
+    rng: Xoshiro256PlusPlus,
+}
+
+impl MatchGame {
+    fn new(
+        configuration: Configuration,
+        settings: &MatchSettings,
+        group: u32,
+        seats: Vec<bool>,
+    ) -> Self {
+        let mut opening =
+            Xoshiro256PlusPlus::seed_from_u64(settings.seed.derive("opening", u64::from(group)).0);
+        let length = opening.random_range(settings.opening_min..=settings.opening_max);
+        let seating = seats
+            .iter()
+            .fold(0, |mask, candidate| 2 * mask + u64::from(*candidate));
+        let stream = settings
+            .seed
+            .derive("match", u64::from(group))
+            .derive("seating", seating);
+        let mut game = Self {
+            group,
+            seats,
+            decision: Decision::start(configuration, RuleOptions::default()),
+            search: None,
+            rng: Xoshiro256PlusPlus::seed_from_u64(stream.0),
+        };
+        for _ in 0..length {
+            // Not expected: games are longer than openings on every board.
+            let choices = game.decision.choices();
+            if choices.is_empty() {
+                break;
+            }
+            let choice = choices[opening.random_range(0..choices.len())];
+            game.choose(choice);
+        }
+        game
+    }
+
+    /// The player to move: 0 is the candidate, 1 the opponent.
+    fn side(&self) -> usize {
+        self.decision
+            .mover()
+            .map_or(0, |seat| usize::from(!self.seats[seat]))
+    }
+
+    fn candidate_won(&self) -> bool {
+        let outcome = self.decision.position().outcome();
+        outcome.is_some_and(|outcome| self.seats[outcome.winner.index()])
+    }
+
+    fn choose(&mut self, choice: Choice) {
+        if self.decision.exchanges_seats(choice) {
+            self.seats.swap(0, 1);
+        }
+        self.decision.choose(choice, &mut |_| {});
+    }
+
+    /// Plays until an evaluation is needed or the game is over. Returns the number of decisions made.
+    fn advance(&mut self, players: &[MatchPlayer<'_>; 2]) -> u64 {
+        let mut decisions = 0;
+        while self.decision.mover().is_some() {
+            let Some(choice) = self.next_choice(&players[self.side()]) else {
+                break;
+            };
+            self.choose(choice);
+            decisions += 1;
+        }
+        decisions
+    }
+
+    /// Returns the player's choice, or `None` while its search waits for evaluations.
+    fn next_choice(&mut self, player: &MatchPlayer<'_>) -> Option<Choice> {
+        if self.search.is_none() {
+            let play: Play = match player {
+                MatchPlayer::Random => Engine::Random.into(),
+                MatchPlayer::Heuristic => Engine::Heuristic.into(),
+                MatchPlayer::Network { play, .. } => *play,
+            };
+            let settings = match play.turn(&self.decision, &mut self.rng) {
+                Turn::Made(choice) => return Some(choice),
+                Turn::Search(settings) => without_noise(settings),
+            };
+            self.search = Some(Search::new(self.decision.clone(), settings, &mut self.rng));
+        }
+        let search = self.search.as_mut()?;
+        if search.step() == Step::Evaluate {
+            return None;
+        }
+        let choice = search.outcome().action();
+        self.search = None;
+        Some(choice)
+    }
+}
+
+/// Wins and losses by group.
+struct Results {
+    groups: Vec<MatchScore>,
+    size: u32,
+    score: MatchScore,
+    decisions: u64,
+}
+
+impl Results {
+    fn new(groups: u32, size: u32) -> Self {
+        Self {
+            groups: vec![MatchScore::default(); groups as usize],
+            size,
+            score: MatchScore::default(),
+            decisions: 0,
+        }
+    }
+
+    fn handle(
+        &mut self,
+        event: MatchEvent,
+        progress: &mut dyn FnMut(MatchScore),
+    ) -> ControlFlow<()> {
+        match event {
+            MatchEvent::Game {
+                group,
+                candidate_won,
+            } => self.add(group, candidate_won),
+            MatchEvent::Batch { decisions } => self.decisions += decisions,
+        }
+        // Report progress even if no game ended, because long games would otherwise look like a stall.
+        progress(self.score);
+        ControlFlow::Continue(())
+    }
+
+    fn add(&mut self, group: u32, won: bool) {
+        let one = MatchScore {
+            wins: u32::from(won),
+            losses: u32::from(!won),
+        };
+        self.groups[group as usize] += one;
+        self.score += one;
+    }
+
+    fn finish(self) -> MatchResult {
+        let whole = self
+            .groups
+            .iter()
+            .filter(|score| score.games() == self.size);
+        let mut result = MatchResult {
+            decisions: self.decisions,
+            ..MatchResult::default()
+        };
+        for score in whole {
+            result.score += *score;
+            result.groups += 1;
+            result.groups_won += u32::from(score.losses == 0);
+            result.groups_lost += u32::from(score.wins == 0);
+        }
+        result.complete = result.groups as usize == self.groups.len();
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The candidate gets every seat equally often, at a rate equal to its chance win rate.
+    #[test]
+    fn seatings_are_fair() {
+        for (players, seating, count) in [
+            (2, Seating::Single, 2),
+            (2, Seating::Crowd, 2),
+            (2, Seating::Balanced, 2),
+            (3, Seating::Single, 3),
+            (3, Seating::Crowd, 3),
+            (3, Seating::Balanced, 6),
+            (4, Seating::Single, 4),
+            (4, Seating::Crowd, 4),
+            (4, Seating::Balanced, 6),
+        ] {
+            let all = seatings(players, seating);
+            assert_eq!(all.len(), count);
+            for seat in 0..players {
+                let mine = all.iter().filter(|seats| seats[seat]).count();
+                let share = mine as f64 / count as f64;
+                assert!((share - seating.chance(players)).abs() < 1e-9);
+            }
+        }
+    }
+}

@@ -1,0 +1,537 @@
+//! Model checkpoints: weights as safetensors, a JSON manifest with their provenance, and a separate file for the
+//! optimiser state.
+//!
+//! A model's id is the BLAKE3 hash of its weights file. Loading is strict: the file must contain exactly the tensors of
+//! the architecture, with the right shapes.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{Cursor, Read, Write};
+use std::path::{Path, PathBuf};
+
+use riftmesh_base::limits::MANIFEST_BYTES_MAX;
+use riftmesh_base::{BlobHash, ConfigurationName, Seed};
+use riftmesh_userio::json::{self, JsonTextError};
+use riftmesh_userio::text::decode_text;
+use safetensors::tensor::{Dtype, SafeTensors, TensorView};
+use serde::{Deserialize, Serialize};
+
+use super::weights::{Layout, NetDims, NetShape, Weights};
+use crate::train::optimizer::OptimizerState;
+
+/// The version of the manifest format.
+pub const MANIFEST_VERSION: u16 = 1;
+/// The maximum size of a weights or optimiser file.
+pub const WEIGHTS_BYTES_MAX: usize = 1 << 30;
+/// More than the names and shapes of the largest network's tensors take in a weights file.
+const HEADER_BYTES_MAX: usize = 1 << 20;
+
+/// The training window of a network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DataRange {
+    /// Segments in the window.
+    pub segments: u64,
+    /// Games in the window.
+    pub games: u64,
+    /// Rows in the window.
+    pub rows: u64,
+    /// The total number of rows, including rows older than the window.
+    pub rows_available: u64,
+}
+
+/// Describes a network: its origin, its sizes and the configuration it plays.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Manifest {
+    /// The format version, [`MANIFEST_VERSION`].
+    pub version: u16,
+    /// The hash of the weights file, which is the model's id.
+    pub weights: BlobHash,
+    /// The configuration it plays, such as `hex8_2p`.
+    pub configuration: ConfigurationName,
+    /// Shape of the network.
+    pub shape: NetShape,
+    /// The sizes that follow from shape, board, encoder and codec.
+    pub dims: NetDims,
+    /// Version of the action codec.
+    pub codec: u16,
+    /// Version of the input encoder.
+    pub encoder: u16,
+    /// The model that training started from, or `None` if it started from random weights.
+    pub parent: Option<BlobHash>,
+    /// The window it was trained on.
+    pub data: DataRange,
+    /// The number of training rows used since random initialisation, counting repeats.
+    pub rows: u64,
+    /// The number of optimiser steps since random initialisation.
+    pub steps: u64,
+    /// The seed of the last training run, or of the fresh weights.
+    pub seed: Seed,
+    /// Metrics of the last training run by name, such as `validation_policy`.
+    pub metrics: BTreeMap<String, f64>,
+    /// The source revision of the program that wrote the model.
+    pub revision: String,
+}
+
+/// An error from reading or writing a checkpoint, such as a corrupt file or a file for another program version.
+#[derive(Debug, thiserror::Error)]
+pub enum CheckpointError {
+    /// A file could not be read or written.
+    #[error("cannot {act} {}: {reason}", path.display())]
+    Io {
+        /// `read` or `write`.
+        act: &'static str,
+        /// The path of the file.
+        path: PathBuf,
+        /// The error of the operating system.
+        reason: std::io::Error,
+    },
+    /// A file exceeds its size limit.
+    #[error("{what} has {found} bytes, more than the {limit} allowed")]
+    TooLarge {
+        /// The kind of file, such as "the manifest".
+        what: &'static str,
+        /// The file size in bytes.
+        found: u64,
+        /// The maximum size in bytes.
+        limit: usize,
+    },
+    /// The manifest is not valid JSON of the expected form.
+    #[error("the manifest cannot be read: {0}")]
+    Manifest(#[from] JsonTextError),
+    /// The manifest's version is not known.
+    #[error("manifest version {found} cannot be read: this build reads {MANIFEST_VERSION}")]
+    Version {
+        /// The version found.
+        found: u16,
+    },
+    /// The hash of the weights does not match the manifest.
+    #[error("the weights are {found}, the manifest is for {expected}")]
+    Hash {
+        /// The hash in the manifest.
+        expected: BlobHash,
+        /// The actual hash.
+        found: BlobHash,
+    },
+    /// A weights file on disk does not match the hash in its manifest.
+    #[error("{} is damaged or incomplete: its hash is {found}, and {expected} in its manifest", path.display())]
+    Damaged {
+        /// The path of the weights file.
+        path: PathBuf,
+        /// The hash in the manifest.
+        expected: BlobHash,
+        /// The actual hash.
+        found: BlobHash,
+    },
+    /// The file is not in safetensors format.
+    #[error("not a safetensors file: {0}")]
+    Format(String),
+    /// A tensor of the architecture is missing.
+    #[error("tensor `{0}` is missing")]
+    MissingTensor(String),
+    /// A tensor does not belong to the architecture.
+    #[error("tensor `{0}` is unknown to this architecture")]
+    UnknownTensor(String),
+    /// A tensor has the wrong shape or element type.
+    #[error("tensor `{name}` is {found}, expected {expected}")]
+    Shape {
+        /// The name of the tensor.
+        name: String,
+        /// The actual type and shape.
+        found: String,
+        /// The type and shape that the architecture needs.
+        expected: String,
+    },
+    /// A tensor contains NaN or infinity.
+    #[error("tensor `{0}` has a number that is not finite")]
+    NotFinite(String),
+    /// A tensor contains a value outside its valid range.
+    #[error("tensor `{name}` has {what}")]
+    Impossible {
+        /// The name of the tensor.
+        name: String,
+        /// Description of the fault.
+        what: &'static str,
+    },
+    /// The manifest was made for another configuration, codec or encoder.
+    #[error("the network is for {found}, this is {expected}")]
+    Mismatch {
+        /// The value in the manifest.
+        found: String,
+        /// The value that was needed.
+        expected: String,
+    },
+}
+
+/// A network with its manifest.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Checkpoint {
+    /// The network's metadata.
+    pub manifest: Manifest,
+    /// The network's parameters.
+    pub weights: Weights,
+}
+
+impl Checkpoint {
+    /// Parses a checkpoint from the contents of its two files.
+    ///
+    /// # Errors
+    /// [`CheckpointError`] if either file is invalid or they do not match.
+    pub fn from_bytes(manifest: &[u8], weights: &[u8]) -> Result<Self, CheckpointError> {
+        Self::with_weights(parse_manifest(manifest)?, weights)
+    }
+
+    fn with_weights(manifest: Manifest, weights: &[u8]) -> Result<Self, CheckpointError> {
+        let found = BlobHash::of(weights);
+        if found != manifest.weights {
+            return Err(CheckpointError::Hash {
+                expected: manifest.weights,
+                found,
+            });
+        }
+        check_dims(&manifest.dims)?;
+        let weights = weights_from_bytes(weights, Layout::new(manifest.dims))?;
+        Ok(Self { manifest, weights })
+    }
+
+    /// Reads a checkpoint from two files.
+    ///
+    /// # Errors
+    /// [`CheckpointError`] if either file is unreadable or invalid, or they do not match.
+    pub fn read(manifest: &Path, weights: &Path) -> Result<Self, CheckpointError> {
+        let manifest = parse_manifest(&read_manifest_bytes(manifest)?)?;
+        check_dims(&manifest.dims)?;
+        let expected = 4 * Layout::new(manifest.dims).len() + HEADER_BYTES_MAX;
+        let bytes = read_bounded(weights, "the weights", expected.min(WEIGHTS_BYTES_MAX))?;
+        let read = Self::with_weights(manifest, &bytes);
+        read.map_err(|error| match error {
+            CheckpointError::Hash { expected, found } => CheckpointError::Damaged {
+                path: weights.to_owned(),
+                expected,
+                found,
+            },
+            other => other,
+        })
+    }
+
+    /// Serialises the manifest. Equal manifests give identical bytes.
+    pub fn manifest_bytes(&self) -> Vec<u8> {
+        #[expect(
+            clippy::expect_used,
+            reason = "a manifest has only finite numbers and text keys"
+        )]
+        let mut bytes = serde_json::to_vec_pretty(&self.manifest).expect("a manifest is JSON");
+        bytes.push(b'\n');
+        bytes
+    }
+
+    /// Serialises the weights. The hash of the result is the model's id.
+    pub fn weights_bytes(&self) -> Vec<u8> {
+        weights_to_bytes(&self.weights)
+    }
+
+    /// Writes the weights and then the manifest, each atomically (temporary file, fsync, rename).
+    ///
+    /// # Errors
+    /// [`CheckpointError::Io`]. A partially written file never has the final name.
+    pub fn write(&self, manifest: &Path, weights: &Path) -> Result<(), CheckpointError> {
+        write_atomically(weights, &self.weights_bytes())?;
+        write_atomically(manifest, &self.manifest_bytes())
+    }
+}
+
+/// Reads a manifest's file as UTF-8, without parsing it.
+///
+/// # Errors
+/// [`CheckpointError`] if the file is unreadable or too large for a manifest.
+pub fn read_manifest_bytes(path: &Path) -> Result<Vec<u8>, CheckpointError> {
+    let stored = read_bounded(path, "the manifest", MANIFEST_BYTES_MAX)?;
+    let mut text = Vec::new();
+    decode_text(Cursor::new(stored))
+        .and_then(|decoded| {
+            decoded
+                .take(MANIFEST_BYTES_MAX as u64 + 1)
+                .read_to_end(&mut text)
+        })
+        .map_err(|reason| CheckpointError::Io {
+            act: "read",
+            path: path.to_owned(),
+            reason,
+        })?;
+    bounded("the manifest", text.len() as u64, MANIFEST_BYTES_MAX)?;
+    Ok(text)
+}
+
+fn parse_manifest(bytes: &[u8]) -> Result<Manifest, CheckpointError> {
+    bounded("the manifest", bytes.len() as u64, MANIFEST_BYTES_MAX)?;
+    // Editors on Windows put a byte order mark in front.
+    let text = json::text_of(bytes)?;
+    let manifest: Manifest = json::parse(text.trim_start_matches('\u{feff}'))?;
+    if manifest.version != MANIFEST_VERSION {
+        return Err(CheckpointError::Version {
+            found: manifest.version,
+        });
+    }
+    Ok(manifest)
+}
+
+/// Rejects implausible network dimensions.
+fn check_dims(dims: &NetDims) -> Result<(), CheckpointError> {
+    let sane = (1..=1024).contains(&dims.channels)
+        && dims.blocks <= 128
+        && dims.planes <= 1024
+        && dims.globals <= 1024
+        && dims.action_planes <= 1024
+        && dims.specials <= 64;
+    if sane {
+        return Ok(());
+    }
+    Err(CheckpointError::Mismatch {
+        found: format!("{dims:?}"),
+        expected: "a network of at most 1024 channels and 128 blocks".to_owned(),
+    })
+}
+
+/// Serialises `weights` as safetensors, with one `f32` tensor per parameter.
+pub fn weights_to_bytes(weights: &Weights) -> Vec<u8> {
+    let bytes = le_bytes(&weights.values);
+    let views = weights.layout.tensors().iter().map(|tensor| {
+        let part = &bytes[4 * tensor.range.start..4 * tensor.range.end];
+        (tensor.name.clone(), view(tensor.shape.clone(), part))
+    });
+    serialize(views)
+}
+
+/// Reads the weights for `layout`.
+///
+/// # Errors
+/// [`CheckpointError`] naming the first tensor that is missing, unknown, of another shape or not finite.
+pub fn weights_from_bytes(bytes: &[u8], layout: Layout) -> Result<Weights, CheckpointError> {
+    let file = parse(bytes)?;
+    let names = layout.tensors().iter().map(|tensor| tensor.name.as_str());
+    refuse_unknown(&file, names)?;
+    // A manifest may claim gigabytes, so allocate no more than the file can fill.
+    let mut values = Vec::with_capacity(layout.len().min(bytes.len() / 4));
+    for tensor in layout.tensors() {
+        let read = read_tensor(&file, &tensor.name, &tensor.shape)?;
+        check_magnitude(&tensor.name, &read)?;
+        values.extend(read);
+    }
+    Ok(Weights { layout, values })
+}
+
+const OPTIMIZER_TENSORS: [&str; 3] = ["live", "first_moment", "second_moment"];
+
+/// Serialises the optimiser state of `model`: three flat `f32` tensors and the step count.
+pub fn optimizer_to_bytes(state: &OptimizerState, model: BlobHash) -> Vec<u8> {
+    let parts = [&state.live, &state.first_moment, &state.second_moment].map(|part| le_bytes(part));
+    let views = OPTIMIZER_TENSORS
+        .iter()
+        .zip(&parts)
+        .map(|(name, part)| ((*name).to_owned(), view(vec![part.len() / 4], part)));
+    let steps = state.steps.to_le_bytes();
+    let extra = [
+        ("model".to_owned(), u8_view(&model.0)),
+        ("steps".to_owned(), u8_view(&steps)),
+    ];
+    serialize(views.chain(extra))
+}
+
+/// Parses the optimiser state of a network with `parameters` values.
+///
+/// # Errors
+/// [`CheckpointError`] if the file is invalid or does not belong to `model`.
+pub fn optimizer_from_bytes(
+    bytes: &[u8],
+    parameters: usize,
+    model: BlobHash,
+) -> Result<OptimizerState, CheckpointError> {
+    bounded("the optimiser state", bytes.len() as u64, WEIGHTS_BYTES_MAX)?;
+    let file = parse(bytes)?;
+    refuse_unknown(
+        &file,
+        OPTIMIZER_TENSORS.into_iter().chain(["model", "steps"]),
+    )?;
+    let found = BlobHash(raw(&file, "model")?);
+    if found != model {
+        return Err(CheckpointError::Hash {
+            expected: model,
+            found,
+        });
+    }
+    let state = OptimizerState {
+        live: read_tensor(&file, "live", &[parameters])?,
+        first_moment: read_tensor(&file, "first_moment", &[parameters])?,
+        second_moment: read_tensor(&file, "second_moment", &[parameters])?,
+        steps: u64::from_le_bytes(raw(&file, "steps")?),
+    };
+    check_state(&state)?;
+    Ok(state)
+}
+
+/// Rejects values far larger than training produces, such as after a bit flip in the exponent. They are finite, but the
+/// network's outputs would overflow.
+pub(crate) fn check_magnitude(name: &str, values: &[f32]) -> Result<(), CheckpointError> {
+    const MAGNITUDE_MAX: f32 = 1e3;
+    if values.iter().all(|value| value.abs() <= MAGNITUDE_MAX) {
+        return Ok(());
+    }
+    Err(CheckpointError::Impossible {
+        name: name.to_owned(),
+        what: "a number beyond 1000, which no training makes",
+    })
+}
+
+/// Rejects a state that would break the next step: huge weights, a negative second moment (its square root is taken),
+/// or a step count that could overflow.
+pub(crate) fn check_state(state: &OptimizerState) -> Result<(), CheckpointError> {
+    /// More than any run takes.
+    const STEPS_MAX: u64 = 1 << 48;
+    let impossible = |name: &str, what| {
+        let name = name.to_owned();
+        Err(CheckpointError::Impossible { name, what })
+    };
+    check_magnitude("live", &state.live)?;
+    if state.second_moment.iter().any(|moment| *moment < 0.0) {
+        return impossible("second_moment", "a negative mean of squares");
+    }
+    if state.steps > STEPS_MAX {
+        return impossible("steps", "an implausibly large step count");
+    }
+    Ok(())
+}
+
+pub(crate) fn parse(bytes: &[u8]) -> Result<SafeTensors<'_>, CheckpointError> {
+    bounded("the weights", bytes.len() as u64, WEIGHTS_BYTES_MAX)?;
+    SafeTensors::deserialize(bytes).map_err(|error| CheckpointError::Format(error.to_string()))
+}
+
+pub(crate) fn refuse_unknown<'a>(
+    file: &SafeTensors<'_>,
+    known: impl Iterator<Item = &'a str>,
+) -> Result<(), CheckpointError> {
+    let known: std::collections::BTreeSet<&str> = known.collect();
+    let mut names = file.names();
+    names.sort_unstable();
+    match names.into_iter().find(|name| !known.contains(name)) {
+        Some(name) => Err(CheckpointError::UnknownTensor(name.to_owned())),
+        None => Ok(()),
+    }
+}
+
+pub(crate) fn read_tensor(
+    file: &SafeTensors<'_>,
+    name: &str,
+    shape: &[usize],
+) -> Result<Vec<f32>, CheckpointError> {
+    let tensor = expect_tensor(file, name, Dtype::F32, shape)?;
+    let values: Vec<f32> = tensor
+        .data()
+        .as_chunks::<4>()
+        .0
+        .iter()
+        .map(|four| f32::from_le_bytes(*four))
+        .collect();
+    if values.iter().all(|value| value.is_finite()) {
+        Ok(values)
+    } else {
+        Err(CheckpointError::NotFinite(name.to_owned()))
+    }
+}
+
+fn raw<const N: usize>(file: &SafeTensors<'_>, name: &str) -> Result<[u8; N], CheckpointError> {
+    let tensor = expect_tensor(file, name, Dtype::U8, &[N])?;
+    let mut bytes = [0; N];
+    bytes.copy_from_slice(tensor.data());
+    Ok(bytes)
+}
+
+fn expect_tensor<'a>(
+    file: &SafeTensors<'a>,
+    name: &str,
+    dtype: Dtype,
+    shape: &[usize],
+) -> Result<TensorView<'a>, CheckpointError> {
+    let missing = |_| CheckpointError::MissingTensor(name.to_owned());
+    let tensor = file.tensor(name).map_err(missing)?;
+    if tensor.dtype() == dtype && tensor.shape() == shape {
+        return Ok(tensor);
+    }
+    Err(CheckpointError::Shape {
+        name: name.to_owned(),
+        found: format!("{:?} {:?}", tensor.dtype(), tensor.shape()),
+        expected: format!("{dtype:?} {shape:?}"),
+    })
+}
+
+pub(crate) fn view(shape: Vec<usize>, bytes: &[u8]) -> TensorView<'_> {
+    #[expect(
+        clippy::expect_used,
+        reason = "the bytes were cut to the shape by the layout"
+    )]
+    TensorView::new(Dtype::F32, shape, bytes).expect("four bytes per element")
+}
+
+pub(crate) fn u8_view(bytes: &[u8]) -> TensorView<'_> {
+    #[expect(clippy::expect_used, reason = "one byte per element")]
+    TensorView::new(Dtype::U8, vec![bytes.len()], bytes).expect("one byte per element")
+}
+
+pub(crate) fn serialize<'a>(views: impl IntoIterator<Item = (String, TensorView<'a>)>) -> Vec<u8> {
+    #[expect(
+        clippy::expect_used,
+        reason = "serialising to memory fails only for invalid views"
+    )]
+    safetensors::serialize(views, None).expect("views are valid")
+}
+
+pub(crate) fn le_bytes(values: &[f32]) -> Vec<u8> {
+    values
+        .iter()
+        .flat_map(|value| value.to_le_bytes())
+        .collect()
+}
+
+pub(crate) fn bounded(what: &'static str, found: u64, limit: usize) -> Result<(), CheckpointError> {
+    if found <= limit as u64 {
+        return Ok(());
+    }
+    Err(CheckpointError::TooLarge { what, found, limit })
+}
+
+fn read_bounded(path: &Path, what: &'static str, limit: usize) -> Result<Vec<u8>, CheckpointError> {
+    let io = |reason| CheckpointError::Io {
+        act: "read",
+        path: path.to_owned(),
+        reason,
+    };
+    let file = File::open(path).map_err(io)?;
+    let length = file.metadata().map_err(io)?.len();
+    bounded(what, length, limit)?;
+    // A pipe or a device has no length.
+    let mut bytes = Vec::with_capacity(length as usize);
+    let mut start = file.take(limit as u64 + 1);
+    start.read_to_end(&mut bytes).map_err(io)?;
+    bounded(what, bytes.len() as u64, limit)?;
+    Ok(bytes)
+}
+
+/// Writes a file under a temporary name, syncs and renames it.
+///
+/// # Errors
+/// [`CheckpointError::Io`].
+pub fn write_atomically(path: &Path, bytes: &[u8]) -> Result<(), CheckpointError> {
+    let io = |reason| CheckpointError::Io {
+        act: "write",
+        path: path.to_owned(),
+        reason,
+    };
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".part");
+    let temporary = PathBuf::from(temporary);
+    let mut file = File::create(&temporary).map_err(io)?;
+    file.write_all(bytes).map_err(io)?;
+    file.sync_all().map_err(io)?;
+    fs::rename(&temporary, path).map_err(io)
+}

@@ -1,0 +1,55 @@
+//! Batched network inference. Only the logits of legal actions are returned.
+
+use super::cpu::CpuNet;
+use super::device::Backend;
+use super::frame::Frame;
+use super::weights::{SEATS, Weights};
+use crate::encode::PackedSquare;
+
+/// An encoded position.
+#[derive(Debug, Clone, Copy)]
+pub struct PositionInput<'a> {
+    /// The input planes of each of the `side * side` squares.
+    pub squares: &'a [PackedSquare],
+    /// The global (non-spatial) input features.
+    pub globals: &'a [f32],
+    /// Dense indices of the legal actions: `plane * cells + cell`, then the specials.
+    pub actions: &'a [u32],
+    /// The number of players.
+    pub players: usize,
+}
+
+/// A network's evaluation of a position.
+#[derive(Debug, Clone, PartialEq)]
+pub struct NetEvaluation {
+    /// One logit per legal action, in their order.
+    pub logits: Vec<f32>,
+    /// Each player's win probability, relative to the decider. Sums to 1 and is zero for empty seats.
+    pub values: [f32; SEATS],
+}
+
+/// A network that evaluates positions.
+pub trait Inference {
+    /// One evaluation per position, in order.
+    fn infer(&mut self, batch: &[PositionInput<'_>]) -> Vec<NetEvaluation>;
+}
+
+/// Loads `weights` on `backend` for inference. On a GPU, all handles of a process to the same weights share one network
+/// and its batches, and they unwind if the device fails; see [`catch_fault`](crate::gpu::catch_fault).
+pub fn load(weights: &Weights, frame: &Frame, backend: Backend) -> Box<dyn Inference> {
+    match backend {
+        Backend::Cpu => Box::new(CpuNet::new(weights, frame)),
+        Backend::Gpu(gpu) => Box::new(crate::gpu::batcher::handle(gpu, weights, frame)),
+    }
+}
+
+/// Softmax of value logits over the first `players` seats.
+pub(crate) fn softmax_present(logits: &[f32], players: usize) -> [f32; SEATS] {
+    let mut values = [0.0; SEATS];
+    let largest = logits[..players].iter().copied().fold(f32::MIN, f32::max);
+    for (value, logit) in values.iter_mut().zip(&logits[..players]) {
+        *value = (logit - largest).exp();
+    }
+    let sum: f32 = values.iter().sum();
+    values.map(|value| value / sum)
+}

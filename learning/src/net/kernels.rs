@@ -1,0 +1,338 @@
+//! The SIMD kernels of [`crate::net::cpu`] and [`crate::cpu_train`]: convolutions over a padded grid.
+//!
+//! Activations are stored channels-last, `[cell of the padded grid][stride]`, and a convolution reads only the windows
+//! of board cells. One tile holds [`TILE`] cells by two vectors of output channels in registers. The weights of a block
+//! of output channels are packed in read order and stay in the L1 cache. Everything is `inline(always)` because code
+//! gets the SIMD target features only if it is inlined into `pulp`'s dispatch.
+
+use pulp::{Simd, WithSimd};
+
+use super::weights::TensorSpec;
+
+/// Cells in a register tile: with two vectors each they fill 12 of the 16 registers of AVX2.
+const TILE: usize = 6;
+
+/// A convolution with its weights packed for vectors of `lanes` numbers.
+pub(crate) struct PackedConv {
+    /// The offset of each used tap from the window's corner, in grid cells.
+    offsets: Vec<usize>,
+    /// The number of input channels.
+    inputs: usize,
+    /// The number of input elements per grid cell.
+    stride: usize,
+    /// `[block][tap][input][2 * lanes]`.
+    weights: Vec<f32>,
+    /// One number per padded output channel.
+    pub(crate) bias: Vec<f32>,
+}
+
+/// An operation for [`dispatch`] that returns the number of `f32` lanes in a SIMD vector.
+pub(crate) struct Lanes;
+
+impl WithSimd for Lanes {
+    type Output = usize;
+
+    #[inline(always)]
+    fn with_simd<S: Simd>(self, _simd: S) -> usize {
+        S::F32_LANES
+    }
+}
+
+/// The last operation on the sums of a convolution, before they are stored.
+pub(crate) trait Finish {
+    /// Combines the new sum and the currently stored value into the value to store.
+    fn finish<S: Simd>(simd: S, sum: S::f32s, stored: S::f32s) -> S::f32s;
+}
+
+/// Stores the sums unchanged.
+pub(crate) struct Plain;
+/// Applies ReLU to the sums.
+pub(crate) struct Rectified;
+/// Adds the sums to the stored values.
+pub(crate) struct Added;
+
+impl Finish for Plain {
+    #[inline(always)]
+    fn finish<S: Simd>(_simd: S, sum: S::f32s, _stored: S::f32s) -> S::f32s {
+        sum
+    }
+}
+
+impl Finish for Rectified {
+    #[inline(always)]
+    fn finish<S: Simd>(simd: S, sum: S::f32s, _stored: S::f32s) -> S::f32s {
+        simd.max_f32s(sum, simd.splat_f32s(0.0))
+    }
+}
+
+impl Finish for Added {
+    #[inline(always)]
+    fn finish<S: Simd>(simd: S, sum: S::f32s, stored: S::f32s) -> S::f32s {
+        simd.add_f32s(sum, stored)
+    }
+}
+
+/// Runs `operation` with the widest vectors this processor has.
+pub(crate) fn dispatch<Op: WithSimd>(operation: Op) -> Op::Output {
+    // Select AVX2 explicitly, because `pulp::Arch` detects it only with a Cargo feature that would also change burn's
+    // kernels.
+    #[cfg(target_arch = "x86_64")]
+    if let Some(simd) = pulp::x86::V3::try_new() {
+        return Simd::vectorize(simd, operation);
+    }
+    pulp::Arch::new().dispatch(operation)
+}
+
+/// Rounds channels up to whole blocks.
+pub(crate) fn padded(channels: usize, lanes: usize) -> usize {
+    channels.next_multiple_of(2 * lanes)
+}
+
+impl PackedConv {
+    /// Packs a `[out, in, 3, 3]` or `[out, in]` weight. `taps` lists the kernel positions to use and their offsets.
+    /// `stride` is the input stride.
+    pub(crate) fn new(
+        spec: &TensorSpec,
+        weight: &[f32],
+        bias: &[f32],
+        taps: &[(usize, usize)],
+        stride: usize,
+        lanes: usize,
+    ) -> Self {
+        let inputs = spec.shape[1];
+        let kernel: usize = spec.shape[2..].iter().product();
+        let value = |channel: usize, input: usize, tap: usize| {
+            weight[(channel * inputs + input) * kernel + tap]
+        };
+        Self::pack(value, inputs, bias, taps, stride, lanes)
+    }
+
+    /// Packs the transposed convolution, which maps the output gradient to the input gradient: input and output
+    /// channels are swapped and the taps are mirrored. `corner` is the grid's corner offset. `stride` is the stride of
+    /// the output gradient, which must be zero off the board.
+    pub(crate) fn transposed(
+        spec: &TensorSpec,
+        weight: &[f32],
+        taps: &[(usize, usize)],
+        corner: usize,
+        stride: usize,
+        lanes: usize,
+    ) -> Self {
+        let (out, inputs) = (spec.shape[0], spec.shape[1]);
+        let kernel: usize = spec.shape[2..].iter().product();
+        let value = |channel: usize, input: usize, tap: usize| {
+            weight[(input * inputs + channel) * kernel + tap]
+        };
+        let mirrored: Vec<_> = taps
+            .iter()
+            .map(|&(tap, offset)| (tap, 2 * corner - offset))
+            .collect();
+        Self::pack(value, out, &vec![0.0; inputs], &mirrored, stride, lanes)
+    }
+
+    /// Packs a square matrix, `[row][column]`, as the right operand of a matrix product. This is a 1x1 convolution with
+    /// equal input and output strides.
+    pub(crate) fn matrix(values: &[f32], side: usize, lanes: usize) -> Self {
+        let value = |column: usize, row: usize, _tap: usize| values[row * side + column];
+        let bias = vec![0.0; side];
+        Self::pack(value, side, &bias, &[(0, 0)], padded(side, lanes), lanes)
+    }
+
+    /// Packs the weights given by `value(output, input, tap)`. There is one output per bias.
+    fn pack(
+        value: impl Fn(usize, usize, usize) -> f32,
+        inputs: usize,
+        bias: &[f32],
+        taps: &[(usize, usize)],
+        stride: usize,
+        lanes: usize,
+    ) -> Self {
+        let (out, width) = (bias.len(), 2 * lanes);
+        let blocks = padded(out, lanes) / width;
+        let mut packed = vec![0.0; blocks * taps.len() * inputs * width];
+        let mut rows = packed.chunks_exact_mut(width);
+        for first in (0..blocks).map(|block| block * width) {
+            for (tap, _) in taps {
+                for (input, row) in (0..inputs).zip(&mut rows) {
+                    for (channel, place) in (first..out).zip(row) {
+                        *place = value(channel, input, *tap);
+                    }
+                }
+            }
+        }
+        let mut bias = bias.to_vec();
+        bias.resize(padded(out, lanes), 0.0);
+        Self {
+            offsets: taps.iter().map(|(_, offset)| *offset).collect(),
+            inputs,
+            stride,
+            weights: packed,
+            bias,
+        }
+    }
+
+    /// Returns the offset of each used tap from the window's corner, in grid cells.
+    pub(crate) fn offsets(&self) -> &[usize] {
+        &self.offsets
+    }
+
+    /// Returns the number of input channels.
+    pub(crate) fn inputs(&self) -> usize {
+        self.inputs
+    }
+
+    /// Returns the number of input elements per grid cell.
+    pub(crate) fn stride(&self) -> usize {
+        self.stride
+    }
+
+    /// Returns the number of output channels, including padding.
+    pub(crate) fn outputs(&self) -> usize {
+        self.bias.len()
+    }
+}
+
+/// The cells a convolution computes, over all positions of a chunk.
+pub(crate) struct Windows<'a> {
+    /// The grid cell each window is centred on.
+    pub(crate) centres: &'a [usize],
+    /// The offset from a window's corner to its centre, in grid cells.
+    pub(crate) corner: usize,
+    /// The number of board cells per position. Window `i` belongs to position `i / cells`.
+    pub(crate) cells: usize,
+}
+
+/// Convolves `input` into `output` (stride: the padded output channels), starting from `starts`: one row of output
+/// channels for every position, or a single row for all.
+#[inline(always)]
+pub(crate) fn convolve<S: Simd, F: Finish>(
+    simd: S,
+    conv: &PackedConv,
+    windows: &Windows<'_>,
+    starts: &[f32],
+    input: &[f32],
+    output: &mut [f32],
+) {
+    let width = 2 * S::F32_LANES;
+    let per_position = starts.len() > conv.outputs();
+    let block_values = conv.offsets.len() * conv.inputs * width;
+    for (block, packed) in conv.weights.chunks_exact(block_values).enumerate() {
+        let packed = S::as_simd_f32s(packed).0;
+        let mut first = 0;
+        while first < windows.centres.len() {
+            // A partial last tile repeats its last cell and stores it once. Use loops, because `array::map` closures
+            // may not be inlined and would then lose the SIMD target features.
+            let mut corners = [0; TILE];
+            let mut sums = [[simd.splat_f32s(0.0); 2]; TILE];
+            for (n, (corner, sum)) in corners.iter_mut().zip(&mut sums).enumerate() {
+                let cell = (first + n).min(windows.centres.len() - 1);
+                *corner = windows.centres[cell] - windows.corner;
+                let row = if per_position {
+                    cell / windows.cells
+                } else {
+                    0
+                };
+                let start = &starts[row * conv.outputs() + block * width..][..width];
+                sum.copy_from_slice(S::as_simd_f32s(start).0);
+            }
+            let sums = tile(simd, conv, packed, input, &corners, sums);
+            let tile = &windows.centres[first..];
+            for (centre, sums) in tile.iter().zip(sums) {
+                let place = centre * conv.outputs() + block * width;
+                let place = S::as_mut_simd_f32s(&mut output[place..place + width]).0;
+                for (place, sum) in place.iter_mut().zip(sums) {
+                    *place = F::finish(simd, sum, *place);
+                }
+            }
+            first += TILE;
+        }
+    }
+}
+
+#[inline(always)]
+fn tile<S: Simd>(
+    simd: S,
+    conv: &PackedConv,
+    packed: &[S::f32s],
+    input: &[f32],
+    corners: &[usize; TILE],
+    mut sums: [[S::f32s; 2]; TILE],
+) -> [[S::f32s; 2]; TILE] {
+    let inputs = conv.inputs;
+    for (tap, offset) in conv.offsets.iter().enumerate() {
+        let mut rows = [&input[..0]; TILE];
+        for (row, corner) in rows.iter_mut().zip(corners) {
+            *row = &input[(corner + offset) * conv.stride..][..inputs];
+        }
+        let [a, b, c, d, e, f] = rows;
+        let first = a.iter().zip(b).zip(c);
+        let second = d.iter().zip(e).zip(f);
+        let weights = &packed[tap * inputs * 2..][..inputs * 2];
+        // Zipping avoids bounds checks in the loop and keeps all six rows in registers.
+        let columns = weights.as_chunks::<2>().0.iter().zip(first.zip(second));
+        for (pair, (((a, b), c), ((d, e), f))) in columns {
+            for (value, sum) in [a, b, c, d, e, f].into_iter().zip(&mut sums) {
+                let value = simd.splat_f32s(*value);
+                sum[0] = simd.mul_add_e_f32s(value, pair[0], sum[0]);
+                sum[1] = simd.mul_add_e_f32s(value, pair[1], sum[1]);
+            }
+        }
+    }
+    sums
+}
+
+/// An affine layer whose rows are padded to whole vectors.
+pub(crate) struct PackedAffine {
+    /// `[input][width]`.
+    weights: Vec<f32>,
+    bias: Vec<f32>,
+}
+
+impl PackedAffine {
+    /// Packs a `[in, out]` weight whose outputs are `groups` runs of equal length, each padded to `width` numbers.
+    pub(crate) fn new(weight: &[f32], bias: &[f32], groups: usize, width: usize) -> Self {
+        let group = bias.len() / groups;
+        let spread = |row: &[f32]| {
+            let mut wide = vec![0.0; groups * width];
+            for (from, to) in row.chunks_exact(group).zip(wide.chunks_exact_mut(width)) {
+                to[..group].copy_from_slice(from);
+            }
+            wide
+        };
+        Self {
+            weights: weight.chunks_exact(bias.len()).flat_map(spread).collect(),
+            bias: spread(bias),
+        }
+    }
+
+    /// Returns the number of outputs, including padding.
+    pub(crate) fn width(&self) -> usize {
+        self.bias.len()
+    }
+
+    /// `output = bias + input * weights`; zeros in the input cost nothing.
+    #[inline(always)]
+    pub(crate) fn apply<'a>(&self, input: impl Iterator<Item = &'a f32>, output: &mut [f32]) {
+        output.copy_from_slice(&self.bias);
+        for (value, row) in input.zip(self.weights.chunks_exact(self.bias.len())) {
+            if *value != 0.0 {
+                for (output, weight) in output.iter_mut().zip(row) {
+                    *output += value * weight;
+                }
+            }
+        }
+    }
+}
+
+/// The dot product of two slices of equal length.
+#[inline(always)]
+pub(crate) fn dot<S: Simd>(simd: S, a: &[f32], b: &[f32]) -> f32 {
+    let (a_vectors, a_rest) = S::as_simd_f32s(a);
+    let (b_vectors, b_rest) = S::as_simd_f32s(b);
+    let mut sum = simd.splat_f32s(0.0);
+    for (a, b) in a_vectors.iter().zip(b_vectors) {
+        sum = simd.mul_add_e_f32s(*a, *b, sum);
+    }
+    let rest: f32 = a_rest.iter().zip(b_rest).map(|(a, b)| a * b).sum();
+    simd.reduce_sum_f32s(sum) + rest
+}

@@ -1,0 +1,99 @@
+//! Single-threaded matrix multiplication with the CPU convolution kernel. Its speed on large matrices is the peak that
+//! network throughput is compared with.
+
+use pulp::{Simd, WithSimd};
+
+use super::kernels::{Lanes, PackedConv, Plain, Windows, convolve, dispatch};
+use crate::gpu::Products;
+
+/// A square matrix, packed as the right operand of a multiplication.
+struct PackedMatrix {
+    weights: PackedConv,
+    /// The row indices of the left operand.
+    rows: Vec<usize>,
+}
+
+impl PackedMatrix {
+    /// Packs `values`, `[row][column]`.
+    fn new(values: &[f32], side: usize) -> Self {
+        Self {
+            weights: PackedConv::matrix(values, side, dispatch(Lanes)),
+            rows: (0..side).collect(),
+        }
+    }
+
+    /// Returns the row stride of the left operand and the result. Rows are padded to whole SIMD vectors.
+    fn stride(&self) -> usize {
+        self.weights.outputs()
+    }
+
+    fn multiply(&self, left: &[f32], product: &mut [f32]) {
+        dispatch(Product {
+            left,
+            right: self,
+            product,
+        });
+    }
+}
+
+struct Product<'a> {
+    left: &'a [f32],
+    right: &'a PackedMatrix,
+    product: &'a mut [f32],
+}
+
+impl WithSimd for Product<'_> {
+    type Output = ();
+
+    #[inline(always)]
+    fn with_simd<S: Simd>(self, simd: S) {
+        let weights = &self.right.weights;
+        // Treat each row as a cell of a 1x1 convolution.
+        let rows = Windows {
+            centres: &self.right.rows,
+            corner: 0,
+            cells: self.right.rows.len(),
+        };
+        let (left, product) = (self.left, self.product);
+        convolve::<S, Plain>(simd, weights, &rows, &weights.bias, left, product);
+    }
+}
+
+/// Returns a closure that runs a chain of `length` multiplications of `side` by `side` matrices.
+pub(crate) fn products(side: usize, length: usize) -> Products {
+    // Each column sums to one, so that the products stay matrices of ones.
+    let mean = PackedMatrix::new(&vec![1.0 / side as f32; side * side], side);
+    let mut last = vec![1.0; side * mean.stride()];
+    let mut next = last.clone();
+    Box::new(move || {
+        for _ in 0..length {
+            mean.multiply(&last, &mut next);
+            std::mem::swap(&mut last, &mut next);
+        }
+        Ok(())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Covers sizes that fill whole vectors and tiles, and sizes that do not.
+    #[test]
+    fn product_matches_naive_multiplication() {
+        for side in [1, 7, 48] {
+            let value = |seed: usize, index: usize| ((index * seed) % 11) as f32 - 5.0;
+            let right: Vec<f32> = (0..side * side).map(|index| value(7, index)).collect();
+            let matrix = PackedMatrix::new(&right, side);
+            let stride = matrix.stride();
+            let left: Vec<f32> = (0..side * stride).map(|index| value(3, index)).collect();
+            let mut product = vec![0.0; side * stride];
+            matrix.multiply(&left, &mut product);
+            for (row, column) in (0..side).flat_map(|row| (0..side).map(move |c| (row, c))) {
+                let terms = (0..side).map(|i| left[row * stride + i] * right[i * side + column]);
+                // Sums of small whole numbers are exact in any order.
+                assert_eq!(product[row * stride + column], terms.sum::<f32>());
+            }
+        }
+    }
+}

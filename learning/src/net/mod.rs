@@ -1,0 +1,17 @@
+//! A network: its weights and files, its policy indices, inference on the CPU, and its use as an evaluator.
+
+pub mod checkpoint;
+pub mod codec;
+pub(crate) mod cpu;
+pub mod device;
+pub(crate) mod evaluation_cache;
+pub mod evaluator;
+pub mod frame;
+pub(crate) mod grid;
+pub mod heuristic_evaluator;
+pub mod infer;
+pub(crate) mod kernels;
+pub mod load;
+pub(crate) mod matmul;
+pub mod transfer;
+pub mod weights;
