@@ -11,10 +11,10 @@ use riftmesh_raft::{BootstrapDecision, RaftNode, SeedFact, decide_bootstrap};
 use riftmesh_transport::link::{Lane, SharedLink, Target};
 use tokio::time::{Instant, sleep};
 
-use super::NodeConfig;
 use super::protocol::{Request, Response};
-use crate::hosts::{HostList, SHORT_TTL};
-use crate::reach::NodeAddresses;
+use crate::config::NodeConfig;
+use crate::config::hosts::{HostList, SHORT_TTL};
+use crate::config::reach::NodeAddresses;
 
 /// Time between two rounds of introductions.
 const ROUND: Duration = Duration::from_millis(300);

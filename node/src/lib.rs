@@ -4,127 +4,53 @@
 //! endpoint, which carries the heartbeats. The third runs client requests, queries, HTTP, the worker agent and blob
 //! transfers. Jobs run in child processes.
 
-mod blob_gc;
 mod blobs;
-mod board;
 mod bootstrap;
-mod cgroup;
 mod client;
-mod compose;
-mod data;
+pub mod compose;
+pub mod config;
 mod event_history;
-pub mod exit_evidence;
 mod gossip;
 pub mod hardware;
 mod health;
-pub mod hosts;
 pub mod http;
-mod inspector;
+pub mod httpd;
 pub mod job;
 pub mod leader;
 pub mod logging;
 pub mod metrics;
-mod open_files;
 mod protocol;
 mod queries;
-pub mod reach;
-mod recent_log;
-pub mod redact;
-mod rotated_file;
-mod router;
+pub mod selfplay;
 pub mod service;
 mod sessions;
 pub mod settings;
-mod trace;
+pub mod tasks;
 pub mod trust;
 mod voter;
-mod watchdog;
 mod worker;
 
-use std::collections::BTreeSet;
 use std::io::{Read, Write};
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::Context;
 use rand::RngExt;
-use riftmesh_base::{ClusterId, HostAddress, Millis, time::wall_clock};
-use riftmesh_statemachine::job::JobKind;
-use riftmesh_statemachine::roster::Role;
-use riftmesh_storage::LogKind;
+use riftmesh_base::{ClusterId, time::wall_clock};
 use riftmesh_storage::panic_guard::is_panic_caught;
-use riftmesh_transport::{ClusterAuthority, JoinToken};
+use riftmesh_transport::ClusterAuthority;
 use riftmesh_userio::output::{OutputFile, Replace};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
-pub use crate::compose::api::ApiConfig;
+use crate::config::NodeConfig;
 pub use crate::event_history::store::{EventSearch, EventStore, RecordedUpTo};
-use crate::hosts::HostList;
-use crate::leader::start::StartOptions;
 pub use crate::worker::JOBS_PER_GPU;
-
-/// The environment variable that a join token may come in. Job processes do not inherit it.
-pub const JOIN_VARIABLE: &str = "RIFTMESH_JOIN";
 
 /// The shutdown timeout for each runtime.
 const RUNTIME_END: Duration = Duration::from_secs(2);
-
-/// A node's startup settings.
-#[derive(Debug, Clone)]
-pub struct NodeConfig {
-    /// The node's data directory.
-    pub dir: PathBuf,
-    /// The node's display name.
-    pub name: String,
-    /// The QUIC listen address. Defaults to the local address that routes to a seed.
-    pub listen: Option<HostAddress>,
-    /// Additional addresses at which peers can reach the node.
-    pub advertise: Vec<HostAddress>,
-    /// True if the node cannot be dialled and must be reached through a relay.
-    pub dial_out: bool,
-    /// The time that a member may be unresponsive before it is declared down.
-    pub pause_tolerance: Millis,
-    /// The listen address of the HTTP API.
-    pub http: SocketAddr,
-    /// True if a proxy or firewall protects the HTTP API, so it may accept remote clients and any host name.
-    pub http_open: bool,
-    /// The listen address for health checks alone.
-    pub health: Option<SocketAddr>,
-    /// The HTTPS listener that asks for keys, if the node has one.
-    pub api: Option<ApiConfig>,
-    /// Voter or worker.
-    pub role: Role,
-    /// The nodes to contact first.
-    pub seeds: HostList,
-    /// Form a cluster of exactly this many voters.
-    pub bootstrap_expect: Option<u16>,
-    /// The cluster's credential, on machines that are trusted with it.
-    pub credential: Option<PathBuf>,
-    /// A join token, for a first start without the credential.
-    pub join: Option<JoinToken>,
-    /// The number of jobs to run at a time.
-    pub slots: u16,
-    /// The kinds of jobs that the node claims.
-    pub kinds: Vec<JobKind>,
-    /// The GPUs for jobs, such as `cuda:0` or `wgpu:0`.
-    pub gpus: Vec<String>,
-    /// The memory in MiB that jobs may reserve on each GPU. Zero asks the driver.
-    pub gpu_memory_mib: u32,
-    /// Labels for jobs that ask for them.
-    pub labels: BTreeSet<String>,
-    /// The minimum time without progress before a job counts as hung.
-    pub job_silence: Millis,
-    /// The storage engine for a voter's log. `None` keeps the current engine.
-    pub log_engine: Option<LogKind>,
-    /// The operator's name for the machine's location.
-    pub zone: Option<String>,
-    /// The cluster's initial learning settings, used if this node is its first leader.
-    pub learning: StartOptions,
-}
 
 /// Runs a node until it is signalled, is asked to leave, or fails. With `lifeline`, it also stops when stdin closes.
 ///
@@ -132,7 +58,7 @@ pub struct NodeConfig {
 /// Fails if the node cannot start or a component fails. A supervisor should restart it.
 pub fn run(config: NodeConfig, lifeline: bool) -> anyhow::Result<()> {
     logging::LogSettings::from_environment()?.start();
-    open_files::raise_limit();
+    httpd::open_files::raise_limit();
     abort_on_panic();
     #[cfg(feature = "mutants")]
     if let Ok(name) = std::env::var("RIFTMESH_MUTANT") {
@@ -176,7 +102,7 @@ pub fn run(config: NodeConfig, lifeline: bool) -> anyhow::Result<()> {
     for runtime in [work, consensus, network] {
         runtime.shutdown_timeout(end_within);
     }
-    recent_log::save_at_exit(outcome.as_ref().err().map(|error| format!("{error:#}")));
+    logging::recent::save_at_exit(outcome.as_ref().err().map(|error| format!("{error:#}")));
     outcome
 }
 
@@ -196,7 +122,7 @@ fn abort_on_panic() {
     std::panic::set_hook(Box::new(move |panic| {
         print(panic);
         if !is_panic_caught() {
-            recent_log::save_at_exit(Some(panic.to_string()));
+            logging::recent::save_at_exit(Some(panic.to_string()));
             std::process::abort();
         }
     }));

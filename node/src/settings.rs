@@ -9,10 +9,11 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::setting::SettingWrite;
 use riftmesh_userio::spelling::nearest;
 
-use crate::leader::keys as learning;
+use crate::blobs::collector as blob_gc;
+use crate::health;
+use crate::selfplay::planner::keys as learning;
 use crate::trust::rights;
 use crate::voter::autopilot;
-use crate::{blob_gc, health};
 
 /// A free key within this many edits of a reserved one is probably a slip.
 const SLIP_EDITS_MAX: usize = 2;

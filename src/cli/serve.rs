@@ -13,13 +13,13 @@ use clap::{Args, value_parser};
 use riftmesh_base::Scope;
 use riftmesh_learning::gpu::{DeviceFault, fault_of};
 use riftmesh_learning::{Backend, DeviceChoice};
-use riftmesh_node::http::connections;
-use riftmesh_node::http::guard::Guard;
-use riftmesh_node::http::tls::ServerTls;
-use riftmesh_node::job::exec::lower_priority;
+use riftmesh_node::httpd::connections;
+use riftmesh_node::httpd::guard::Guard;
+use riftmesh_node::httpd::keys::ring::KeyRing;
+use riftmesh_node::httpd::metrics::http::HttpMetrics;
+use riftmesh_node::httpd::tls::ServerTls;
 use riftmesh_node::logging::LogSettings;
-use riftmesh_node::metrics::HttpMetrics;
-use riftmesh_node::trust::KeyRing;
+use riftmesh_node::selfplay::runner::exec::lower_priority;
 use riftmesh_search::parse_budget;
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::net::TcpListener;
@@ -236,7 +236,7 @@ async fn listen(args: &ServeArgs, state: &Arc<ServeState>) -> anyhow::Result<Lis
     let listener = bind(args.listen, "--listen").await?;
     let url = format!("http://{}", listener.local_addr()?);
     let router = http::router(state, &metrics, &guard.with_anonymous(Scope::Admin));
-    tokio::spawn(riftmesh_node::http::serve(
+    tokio::spawn(riftmesh_node::httpd::listener::serve(
         listener, router, args.open, "--open",
     ));
     Ok(Listeners { url, api_url })

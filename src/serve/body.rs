@@ -3,8 +3,8 @@
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use futures::StreamExt;
-use riftmesh_node::http::error::ApiError;
-use riftmesh_node::http::route::JSON;
+use riftmesh_node::httpd::error::ApiError;
+use riftmesh_node::httpd::route::JSON;
 use serde::de::DeserializeOwned;
 
 use crate::engine::game::shorten;

@@ -7,10 +7,12 @@ use axum::extract::State;
 use axum::response::Redirect;
 use axum::routing::get;
 use riftmesh_base::Scope;
-use riftmesh_node::http::guard::{Guard, whoami_route};
-use riftmesh_node::http::route::{self, Access, Route};
-use riftmesh_node::http::{openapi, pages, play};
-use riftmesh_node::metrics::HttpMetrics;
+use riftmesh_node::httpd::guard::{Guard, whoami_route};
+use riftmesh_node::httpd::metrics::http::HttpMetrics;
+use riftmesh_node::httpd::openapi;
+use riftmesh_node::httpd::route;
+use riftmesh_node::httpd::route::{Access, Route};
+use riftmesh_node::selfplay::routes::{pages, play};
 
 use super::state::{ServeCall, ServeState};
 use super::{metrics, moves, ringrift};

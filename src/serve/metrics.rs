@@ -2,8 +2,10 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use riftmesh_node::http::guard::Guard;
-use riftmesh_node::metrics::{Exposition, HttpMetrics, write_process};
+use riftmesh_node::httpd::guard::Guard;
+use riftmesh_node::httpd::metrics::exposition::Exposition;
+use riftmesh_node::httpd::metrics::http::HttpMetrics;
+use riftmesh_node::httpd::metrics::process::write_process;
 
 use super::state::ServeState;
 

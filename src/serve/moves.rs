@@ -11,9 +11,9 @@ use riftmesh_api::play::{
     PredictAnswer, PredictRequest,
 };
 use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisTask, SearchEffort};
-use riftmesh_node::http::error::ApiError;
-use riftmesh_node::http::play::{MOVE_BYTES_MAX, PREDICT_BYTES_MAX};
-use riftmesh_node::http::routes::json;
+use riftmesh_node::httpd::answer::json;
+use riftmesh_node::httpd::error::ApiError;
+use riftmesh_node::selfplay::routes::play::{MOVE_BYTES_MAX, PREDICT_BYTES_MAX};
 use riftmesh_rules::{Position, RuleOptions, Seat, notation};
 use serde::Serialize;
 

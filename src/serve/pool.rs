@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use axum::http::StatusCode;
 use riftmesh_learning::Backend;
 use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisTask};
-use riftmesh_node::http::error::ApiError;
-use riftmesh_node::http::play::try_later;
+use riftmesh_node::httpd::error::ApiError;
+use riftmesh_node::selfplay::routes::play::try_later;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::worker;

@@ -10,8 +10,8 @@ use axum::http::request::Parts;
 use riftmesh_api::keys::WhoAmI;
 use riftmesh_api::play::ServedModel;
 use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisTask, SearchEffort};
-use riftmesh_node::http::error::ApiError;
-use riftmesh_node::http::play::{SIMULATIONS_HEADER, try_later};
+use riftmesh_node::httpd::error::ApiError;
+use riftmesh_node::selfplay::routes::play::{SIMULATIONS_HEADER, try_later};
 use riftmesh_rules::Position;
 use tokio::sync::watch;
 

@@ -23,11 +23,11 @@ use anyhow::Context;
 use riftmesh_api::answers::StatusAnswer;
 use riftmesh_api::client::Asker;
 use riftmesh_learning::net::device::{Backend, DeviceChoice};
-use riftmesh_node::exit_evidence::SupervisedNode;
-use riftmesh_node::leader::settings::Preset;
-use riftmesh_node::leader::start::WeightedConfigurations;
-use riftmesh_node::leader::tuning::Tuning;
+use riftmesh_node::compose::exit_evidence::SupervisedNode;
 use riftmesh_node::logging::LogSettings;
+use riftmesh_node::selfplay::planner::settings::Preset;
+use riftmesh_node::selfplay::planner::start::WeightedConfigurations;
+use riftmesh_node::selfplay::planner::tuning::Tuning;
 
 use self::layout::{NodeLayout, Prepared};
 use self::report::Report;

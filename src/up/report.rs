@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use riftmesh_api::answers::{MatchRequest, ProgressAnswer, StatusAnswer};
 use riftmesh_api::client::{AskError, Asker};
-use riftmesh_node::job::judge::seating;
-use riftmesh_node::leader::keys::ListState;
-use riftmesh_node::leader::settings::LoopSettings;
-use riftmesh_node::leader::start::StartOptions;
+use riftmesh_node::selfplay::planner::keys::ListState;
+use riftmesh_node::selfplay::planner::settings::LoopSettings;
+use riftmesh_node::selfplay::planner::start::StartOptions;
+use riftmesh_node::selfplay::runner::judge::seating;
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::job::Player;
 

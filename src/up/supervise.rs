@@ -11,7 +11,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use riftmesh_node::exit_evidence::SupervisedNode;
+use riftmesh_node::compose::exit_evidence::SupervisedNode;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
 

@@ -9,8 +9,8 @@ use riftmesh_statemachine::roster::Role;
 use riftmesh_transport::link::{SharedLink, Target};
 
 use super::{LocalService, NodeClient, VoterDirectory};
+use crate::config::hosts::HostList;
 use crate::gossip::SharedMesh;
-use crate::hosts::HostList;
 
 /// Creates clients with distinct ids, so that their commands do not queue behind one another.
 #[derive(Clone)]

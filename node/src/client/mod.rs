@@ -285,7 +285,7 @@ impl NodeClient {
         }
         let left = end.saturating_duration_since(Instant::now());
         let left = left.min(ATTEMPT_TIMEOUT);
-        match crate::trace::call(&self.link, target, request.lane(), bytes, left).await {
+        match crate::protocol::trace::call(&self.link, target, request.lane(), bytes, left).await {
             Ok(reply) => match riftmesh_base::decode(&reply) {
                 Ok(response) => Attempt::Answer(response),
                 Err(error) => Attempt::Lost(format!(

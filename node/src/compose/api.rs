@@ -1,7 +1,5 @@
 //! Starts the key checks and the `--api` listener.
 
-use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
@@ -9,25 +7,15 @@ use axum::Router;
 use tokio::net::TcpListener;
 
 use super::Parts;
-use crate::NodeConfig;
 use crate::client::factory::ClientFactory;
-use crate::http::connections;
-use crate::http::guard::Guard;
+use crate::config::ApiConfig;
+use crate::config::NodeConfig;
 use crate::http::keys::{self, KeyHandler};
-use crate::http::route::Route;
-use crate::http::tls::{ServerTls, local_names};
+use crate::httpd::connections;
+use crate::httpd::guard::Guard;
+use crate::httpd::route::Route;
+use crate::httpd::tls::{ServerTls, local_names};
 use crate::trust::KeySource;
-
-/// The settings of the HTTPS listener that always asks for a key.
-#[derive(Debug, Clone)]
-pub struct ApiConfig {
-    /// The listen address.
-    pub address: SocketAddr,
-    /// The PEM files of a certificate chain and its key. `None` uses the cluster's authority.
-    pub files: Option<(PathBuf, PathBuf)>,
-    /// Further host names and addresses for a certificate from the cluster's authority.
-    pub names: Vec<String>,
-}
 
 /// The `--api` listener before it serves.
 pub(super) struct BoundApi {

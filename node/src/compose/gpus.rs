@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use futures::future::try_join_all;
 
-use crate::NodeConfig;
+use crate::config::NodeConfig;
 use crate::hardware::device_at;
 use crate::worker::{JobProgram, WarmRunner, WorkerDevices};
 

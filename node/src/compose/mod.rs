@@ -2,8 +2,10 @@
 
 pub mod api;
 mod data_watch;
+pub mod exit_evidence;
 mod gpus;
 mod monitoring;
+mod router;
 mod routes;
 mod voter;
 
@@ -26,22 +28,22 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use super::NodeConfig;
-use super::blob_gc::BlobCollector;
+use self::router::{NodeHandler, NonVoterService};
 use super::blobs::BlobAccess;
 use super::client::LocalService;
 use super::gossip::SharedMesh;
 use super::gossip::{address_watch, duplicates};
 use super::hardware;
-use super::http::{self, HttpHandlers};
-use super::router::{NodeHandler, NonVoterService};
+use super::http::HttpHandlers;
 use super::service::{CertificateService, QueryService};
 use super::trust::{
     self, AuthorityRing, CertificateKeeper, Issuer, poll_authorities, poll_revocations,
 };
 use super::worker::{AgentConfig, JobProgram, WorkerAgent, WorkerDevices};
+use crate::blobs::collector::BlobCollector;
 use crate::client::factory::ClientFactory;
-use crate::data::merger::SegmentMerger;
+use crate::config::NodeConfig;
+use crate::config::reach::NodeAddresses;
 use crate::gossip::event_log::MeshLog;
 use crate::gossip::metadata::{MetadataBody, PROTOCOLS};
 use crate::gossip::view::Gossip;
@@ -49,14 +51,15 @@ use crate::health::VitalsService;
 use crate::http::commands::CommandHandler;
 use crate::http::events::Watchers;
 use crate::http::mesh::MeshHandler;
-use crate::http::models::ModelHandler;
-use crate::inspector::{InspectedService, Inspector};
-use crate::metrics::HttpMetrics;
+use crate::httpd::listener;
+use crate::httpd::metrics::http::HttpMetrics;
+use crate::logging::recent as recent_log;
 use crate::metrics::node::NodeMetrics;
 use crate::queries::forward::QueryForwarder;
-use crate::reach::NodeAddresses;
-use crate::recent_log;
-use crate::watchdog::Watchdog;
+use crate::queries::inspector::{InspectedService, Inspector};
+use crate::selfplay::data::merger::SegmentMerger;
+use crate::selfplay::routes::models::ModelHandler;
+use crate::tasks::watchdog::Watchdog;
 
 /// The file in the data directory that holds the restart counter.
 pub(super) const GENERATION_FILE: &str = "generation";
@@ -138,7 +141,7 @@ pub async fn start(
     let link: SharedLink = Arc::clone(&quic) as SharedLink;
     let store = Arc::new(BlobStore::open(&data.blobs())?);
     let blobs = Arc::new(BlobAccess::new(Arc::clone(&store), Arc::clone(&link), node));
-    let listener = work.spawn(http::bind(config.http)).await??;
+    let listener = work.spawn(listener::bind(config.http)).await??;
     let (failed, failures) = watch::channel(None);
     duplicates::ensure_duplicate_gone(data.path(), &link, node, reach.address).await?;
     let membership = start_membership(&config, &reach, &data, &link)?;

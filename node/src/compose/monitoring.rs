@@ -8,9 +8,9 @@ use super::{Parts, Task};
 use crate::event_history::key_uses::KeyUses;
 use crate::event_history::recorder::EventRecorder;
 use crate::event_history::store::EventStore;
-use crate::inspector::VoterSources;
 use crate::metrics::cluster::VoterMetrics;
 use crate::queries::QueryHandler;
+use crate::queries::inspector::VoterSources;
 
 impl Parts {
     /// Returns the recorder's task, which writes its last batch when the node stops.

@@ -10,9 +10,10 @@ use super::Parts;
 use super::api::BoundApi;
 use crate::client::factory::ClientFactory;
 use crate::health;
-use crate::http::guard::Guard;
-use crate::http::route::Route;
 use crate::http::{self, HttpHandlers};
+use crate::httpd::guard::Guard;
+use crate::httpd::route::Route;
+use crate::httpd::{listener, openapi, route};
 
 /// All routes of a node, with the guard that its listeners share.
 pub(super) struct GuardedRoutes {
@@ -29,15 +30,15 @@ impl Parts {
         address: SocketAddr,
     ) -> anyhow::Result<GuardedRoutes> {
         let mut routes = http::routes::routes(handlers);
-        routes.extend(crate::data::routes::routes(handlers));
-        routes.extend(http::pages::routes());
-        routes.extend(http::play::routes(address));
+        routes.extend(crate::selfplay::routes::data::routes(handlers));
+        routes.extend(crate::selfplay::routes::pages::routes());
+        routes.extend(crate::selfplay::routes::play::routes(address));
         routes.extend(health::routes(
             self.node,
             &self.config.name,
             self.authority.clone(),
         ));
-        routes.push(health::webhook_trial_route(
+        routes.push(http::webhook::webhook_trial_route(
             self.node,
             &self.config.name,
             self.authority.clone(),
@@ -48,7 +49,7 @@ impl Parts {
         let (guard, key_routes) = self.guard(clients);
         routes.extend(key_routes);
         // Last, so that it describes all routes.
-        let routes = http::openapi::described("riftmesh", routes);
+        let routes = openapi::described("riftmesh", routes);
         Ok(GuardedRoutes { routes, guard })
     }
 
@@ -62,7 +63,7 @@ impl Parts {
         let GuardedRoutes { routes, guard } = routes;
         let http_metrics = &self.inspector.metrics.http;
         let mount = |guard: &Guard| {
-            http::route::router(routes.clone(), |spec, handler| {
+            route::router(routes.clone(), |spec, handler| {
                 http_metrics.measure(spec, guard.wrap(spec, handler))
             })
         };
@@ -72,7 +73,7 @@ impl Parts {
         let router = mount(&guard.with_anonymous(Scope::Admin));
         let (failed, is_open) = (self.failed.clone(), self.config.http_open);
         self.work.spawn(async move {
-            if let Err(error) = http::serve(listener, router, is_open, "--http-open").await {
+            if let Err(error) = listener::serve(listener, router, is_open, "--http-open").await {
                 failed.send_replace(Some(format!("HTTP: {error}")));
             }
         });

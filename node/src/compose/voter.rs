@@ -13,16 +13,16 @@ use super::{Parts, Started, Task};
 use crate::bootstrap::{self, Introductions};
 use crate::client::deadlines;
 use crate::client::factory::ClientFactory;
-use crate::data::recorder::CurveRecorder;
 use crate::health::{HealthDriver, HealthMonitor, Notifier};
-use crate::leader::Scheduler;
 use crate::queries::QueryHandler;
+use crate::selfplay::data::model_copies as replication;
+use crate::selfplay::data::recorder::CurveRecorder;
+use crate::selfplay::planner::driver::Scheduler;
 use crate::sessions::SessionKeeper;
 use crate::trust::{Issuer, watch_authorities, watch_revocations};
 use crate::voter::VoterService;
 use crate::voter::archive::ArchiveKeeper;
 use crate::voter::autopilot::Autopilot;
-use crate::voter::replication;
 
 /// The interval of a background read barrier. It lets bounded-staleness reads be served locally, even during an
 /// election.
@@ -230,7 +230,8 @@ impl Parts {
         self.work
             .spawn(set_addresses(raft.clone(), self.membership.clone()));
         self.work.spawn(stay_confirmed(raft.clone()));
-        self.work.spawn(crate::trace::log_applied(raft.clone()));
+        self.work
+            .spawn(crate::protocol::trace::log_applied(raft.clone()));
         let (failed, raft, link, known) = (
             self.failed.clone(),
             raft.clone(),

@@ -10,7 +10,7 @@ use riftmesh_api::event_history::{
 use riftmesh_base::{LogIndex, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::rotated_file::RotatedFile;
+use crate::logging::rotated_file::RotatedFile;
 
 /// The version of a line's format.
 const VERSION: u16 = 1;

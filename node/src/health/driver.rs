@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::{HealthMonitor, Notifier, vitals};
 use crate::client::{NodeClient, deadlines};
 use crate::gossip::MeshMember;
-use crate::leader::Leadership;
+use crate::tasks::leadership::Leadership;
 
 /// The interval between checks.
 pub const CHECK_EVERY: Duration = Duration::from_secs(1);

@@ -15,7 +15,7 @@ use riftmesh_statemachine::job::{DeviceNeed, JobPhase, StoredJob};
 use riftmesh_statemachine::query::JobFilter;
 
 use super::drains::DrainRecord;
-use crate::job::replay_check::REPLAY_DIFFERS;
+use crate::selfplay::runner::replay_check::REPLAY_DIFFERS;
 
 /// The number of jobs that are examined in each state, newest first. They are copied under the state lock.
 const JOBS_MAX: usize = 2_000;

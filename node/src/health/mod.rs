@@ -14,8 +14,8 @@ mod message;
 mod monitor;
 mod notifier;
 mod rules;
-mod seal;
-mod settings;
+pub(crate) mod seal;
+pub(crate) mod settings;
 #[cfg(test)]
 mod tests;
 mod told;
@@ -23,7 +23,6 @@ mod tracker;
 mod trends;
 mod vitals;
 mod webhook;
-mod webhook_trial;
 
 pub use self::drains::{ExcludedGames, drain_reason};
 pub use self::driver::HealthDriver;
@@ -32,5 +31,4 @@ pub use self::notifier::Notifier;
 pub use self::rules::no_voter_answers;
 pub use self::seal::routes;
 pub(crate) use self::settings::SETTINGS;
-pub use self::vitals::{Vitals, VitalsService};
-pub use self::webhook_trial::webhook_trial_route;
+pub use self::vitals::VitalsService;

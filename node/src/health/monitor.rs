@@ -18,9 +18,9 @@ use super::memory::HealthMemory;
 use super::{actions, vitals};
 use crate::bootstrap::Introductions;
 use crate::gossip::SharedMesh;
-use crate::leader::effort::efforts;
-use crate::leader::overview::overview;
-use crate::leader::round::RoundInput;
+use crate::selfplay::planner::effort::efforts;
+use crate::selfplay::planner::overview::overview;
+use crate::selfplay::planner::round::RoundInput;
 use crate::trust::Expiries;
 
 /// The part of `status` that is about problems.
@@ -130,7 +130,7 @@ impl HealthMonitor {
             .collect()
     }
 
-    pub(super) fn memory(&self) -> MutexGuard<'_, HealthMemory> {
+    pub(crate) fn memory(&self) -> MutexGuard<'_, HealthMemory> {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -21,7 +21,7 @@ use super::vitals::{self, OUTAGE_FILE};
 use super::webhook::{DeliveryFailure, Webhook};
 use super::{HealthMonitor, seal};
 use crate::client::{NodeClient, deadlines};
-use crate::leader::Leadership;
+use crate::tasks::leadership::Leadership;
 use crate::trust::AuthorityRing;
 
 /// The longest pause between attempts at a delivery that definitely failed.

@@ -15,8 +15,8 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 use zeroize::Zeroizing;
 
 use super::webhook::Webhook;
-use crate::http::route::Route;
-use crate::service::AnswerError;
+use crate::httpd::answer::AnswerError;
+use crate::httpd::route::Route;
 use crate::trust::AuthorityRing;
 
 const PREFIX: &str = "sealed1:";

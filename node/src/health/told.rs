@@ -12,7 +12,7 @@ use serde_json::json;
 use super::rules::time_to_find;
 use super::settings::{HealthSettings, leader_write};
 use super::tracker::ProblemKey;
-use super::vitals::Vitals;
+use crate::protocol::Vitals;
 
 /// The prefix of the records' settings. A problem code follows.
 pub const PREFIX: &str = "health.told.";

@@ -8,36 +8,20 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, Role};
 use riftmesh_raft::RaftNode;
 use riftmesh_transport::link::{BoxFuture, Target};
-use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
 use crate::client::{Caller, LocalService, NodeClient};
 use crate::gossip::MeshMember;
+use crate::httpd::certificate_files::ChainValidity;
+use crate::protocol::Vitals;
 use crate::protocol::{Request, Response};
-use crate::trust::{CertificateKeeper, ChainValidity};
+use crate::trust::CertificateKeeper;
 
 /// The empty file in a voter's data directory that exists from telling of a lost quorum until telling of its return.
 pub const OUTAGE_FILE: &str = "outage-told";
 /// The deadline of a request, and so the largest error of a measured clock offset.
 const TIMEOUT: Duration = Duration::from_secs(2);
-
-/// A node's answer to [`Request::Vitals`].
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Vitals {
-    /// The node's wall clock.
-    pub date: Millis,
-    /// The expiry of its certificate.
-    pub certificate: Millis,
-    /// The free space in its data directory, if the file system reports it.
-    pub disk_free_mib: Option<u64>,
-    /// The median of its recent log writes. `None` on a worker.
-    pub sync_median: Option<Millis>,
-    /// True if a quorum has lately confirmed its state.
-    pub has_quorum: bool,
-    /// True if it has told the webhook of a lost quorum, and not yet of its return.
-    pub told_outage: bool,
-}
 
 /// An answer as the asking voter received it.
 #[derive(Debug, Clone, Default)]

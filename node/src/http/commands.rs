@@ -10,14 +10,16 @@ use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_transport::link::BoxFuture;
 use serde::Serialize;
 
+use super::CommandService;
 use super::events::{Lines, Watchers};
-use super::{AnswerError, CommandService, QueryService, to_json};
 use crate::client::NodeClient;
-use crate::leader::jobs::{job_spec, match_payload};
-use crate::leader::list::LearningList;
-use crate::leader::settings::LoopSettings;
-use crate::leader::start::StartOptions;
+use crate::httpd::answer::{AnswerError, to_json};
 use crate::protocol::{Request, Response};
+use crate::selfplay::planner::jobs::{job_spec, match_payload};
+use crate::selfplay::planner::list::LearningList;
+use crate::selfplay::planner::settings::LoopSettings;
+use crate::selfplay::planner::start::StartOptions;
+use crate::service::QueryService;
 use riftmesh_api::answers::{
     Envelope, MatchRequest, MemberChangeAnswer, MemberRequest, Query, ReadMode, ReadWish,
     SettingAnswer, SnapshotAnswer,
@@ -36,7 +38,7 @@ const DEADLINE: std::time::Duration = Millis(1_550).duration();
 const SAVE_MAX: std::time::Duration = Millis::from_secs(30).duration();
 
 /// Returns the error for a configuration that is not on the cluster's list.
-pub(super) fn not_learned(name: &ConfigurationName) -> AnswerError {
+pub(crate) fn not_learned(name: &ConfigurationName) -> AnswerError {
     AnswerError::Invalid(format!(
         "this cluster does not learn {name}; `riftmesh learn add {name}` starts it"
     ))

@@ -8,7 +8,9 @@ use axum::http::request::Parts;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{AnswerError, HttpHandlers, QueryService};
+use super::HttpHandlers;
+use crate::httpd::answer::AnswerError;
+use crate::service::QueryService;
 use riftmesh_api::answers::{Query, ReadWish};
 
 /// An extractor that answers a `GET` at the requested consistency. It removes `read` from the query string, so it must

@@ -22,12 +22,14 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
 use super::HttpHandlers;
-use super::error::accepts;
 use super::events::{DatedLine, Watchers};
 use super::lists::Since;
-use super::route::{EVENT_STREAM, Route};
-use super::routes::{LINES, as_lines, job_id, live_stream};
-use crate::service::{AnswerError, QueryService};
+use super::routes::{as_lines, job_id};
+use crate::httpd::answer::AnswerError;
+use crate::httpd::answer::{LINES, live_stream};
+use crate::httpd::error::accepts;
+use crate::httpd::route::{EVENT_STREAM, Route};
+use crate::service::QueryService;
 
 /// The pause between polls.
 const POLL_EVERY: Duration = Duration::from_millis(250);

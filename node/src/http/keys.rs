@@ -9,9 +9,9 @@ use riftmesh_api::keys::KeyList;
 use riftmesh_base::{NodeId, Scope};
 use riftmesh_statemachine::trust::keys::KeyRecord;
 
-use super::guard::whoami_route;
-use super::route::Route;
-use crate::service::AnswerError;
+use crate::httpd::answer::AnswerError;
+use crate::httpd::guard::whoami_route;
+use crate::httpd::route::Route;
 use crate::trust::{CertificateKeeper, KeySource};
 
 /// The state of this module's routes.

@@ -16,10 +16,10 @@ use serde::Deserialize;
 
 use super::HttpHandlers;
 use super::consistency::{ReadParameter, Reader};
-use super::route::Route;
-use super::routes::json;
+use crate::httpd::answer::json;
+use crate::httpd::answer::{AnswerError, to_json};
+use crate::httpd::route::Route;
 use crate::queries::{JOBS_LISTED_MAX, job_page};
-use crate::service::{AnswerError, to_json};
 
 /// The length of a job list without `limit`.
 const JOBS_LISTED: u32 = 100;

@@ -16,9 +16,9 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use super::events::{Lines, as_line};
-use super::{AnswerError, to_json};
 use crate::gossip::SharedMesh;
 use crate::gossip::event_log::MeshLog;
+use crate::httpd::answer::{AnswerError, to_json};
 use crate::sessions::rule::SILENCE_WITH_EVIDENCE;
 use riftmesh_api::answers::{Envelope, MeshLine, PingAnswer, PingRequest, ReadMode, TimingAnswer};
 

@@ -14,12 +14,12 @@ use riftmesh_base::Scope::{Admin, Read};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::route::{JSON, Route};
 use crate::gossip::MeshMember;
-use crate::inspector::Inspector;
-use crate::metrics::CONTENT_TYPE;
+use crate::httpd::answer::AnswerError;
+use crate::httpd::metrics::exposition::CONTENT_TYPE;
+use crate::httpd::route::{JSON, Route};
 use crate::protocol::Inspection;
-use crate::service::AnswerError;
+use crate::queries::inspector::Inspector;
 
 /// The number of log lines if the request names none.
 const DEFAULT_LINES: u16 = 100;

@@ -17,11 +17,11 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
 
-use super::connections;
-use super::error::{ApiError, with_json_errors};
-use super::route::{Access, Route};
+use crate::httpd::connections;
+use crate::httpd::error::{ApiError, with_json_errors};
+use crate::httpd::route::{Access, Route};
 use crate::service::QueryService;
-use crate::watchdog::Watchdog;
+use crate::tasks::watchdog::Watchdog;
 
 /// The time within which a loop must respond.
 const LOOP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, Query as UrlQuery, State};
 use axum::http::{HeaderMap, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use bytes::Bytes;
 use riftmesh_api::answers::{
     AuthorityAnswer, CertificatesAnswer, Envelope, JobAnswer, LeaderAnswer, LockAnswer,
@@ -24,16 +24,18 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::consistency::{ReadParameter, Reader};
-use super::error::accepts;
 use super::events::Lines;
-use super::route::{JSON, Route};
 use super::{HttpHandlers, submit};
-use crate::service::AnswerError;
+use crate::httpd::answer::AnswerError;
+use crate::httpd::answer::FILE;
+use crate::httpd::answer::LINES;
+use crate::httpd::answer::live_stream;
+use crate::httpd::answer::{file, json};
+use crate::httpd::error::accepts;
+use crate::httpd::route::Route;
 
 /// The body limit for orders: twice the node-to-node message limit, because JSON escapes the quotes in job payloads.
 const ORDER_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
-/// The content type of streams with one JSON value per line.
-pub const LINES: &str = "application/x-ndjson";
 /// The content type of the same lines for clients that do not know [`LINES`], such as generated ones.
 const TEXT: &str = "text/plain";
 
@@ -482,27 +484,4 @@ async fn matches(
 /// Responds with a stream of JSON lines.
 pub(super) fn as_lines(lines: Lines) -> Response {
     live_stream(LINES, Body::from_stream(lines))
-}
-
-/// Responds with a stream whose items must reach the client at once, which nginx would otherwise hold in its buffer.
-pub(super) fn live_stream(content_type: &'static str, body: Body) -> Response {
-    let headers = [
-        ("content-type", content_type),
-        ("cache-control", "no-store"),
-        ("x-accel-buffering", "no"),
-    ];
-    (headers, body).into_response()
-}
-
-/// The content type of binary uploads and downloads.
-pub const FILE: &str = "application/octet-stream";
-
-/// Responds with a binary file.
-pub fn file(bytes: Vec<u8>) -> Response {
-    ([(header::CONTENT_TYPE, FILE)], bytes).into_response()
-}
-
-/// Responds with encoded JSON.
-pub fn json(text: String) -> Response {
-    ([(header::CONTENT_TYPE, JSON)], text).into_response()
 }

@@ -16,10 +16,10 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 
 use super::HttpHandlers;
-use super::error::ApiError;
-use super::route::{JSON, Route};
-use super::routes::LINES;
-use crate::service::AnswerError;
+use crate::httpd::answer::AnswerError;
+use crate::httpd::answer::LINES;
+use crate::httpd::error::ApiError;
+use crate::httpd::route::{JSON, Route};
 
 /// Returns the routes of this module.
 pub fn routes(node: &HttpHandlers) -> Vec<Route> {

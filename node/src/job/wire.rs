@@ -14,7 +14,7 @@ use riftmesh_learning::net::load::EvaluatorStats;
 use serde::{Deserialize, Serialize};
 
 use super::fault::MachineFault;
-use super::replay_check::ReplayCheck;
+use crate::selfplay::runner::replay_check::ReplayCheck;
 use riftmesh_api::payload::Payload;
 
 /// Asks a job to write a checkpoint and send [`ChildLine::Stopped`]. A space and the grant follow, if the job has one.

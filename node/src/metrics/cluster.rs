@@ -15,8 +15,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::jobs::JobMetrics;
-use super::{Exposition, consensus, problems};
+use super::{consensus, problems};
 use crate::health::HealthMonitor;
+use crate::httpd::metrics::exposition::Exposition;
 use crate::service::QueryService;
 
 /// The pause between two samples of the state.

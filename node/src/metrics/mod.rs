@@ -5,14 +5,7 @@
 
 pub(crate) mod cluster;
 pub(crate) mod consensus;
-mod exposition;
-mod http;
 pub(crate) mod job_context;
 pub(crate) mod jobs;
 pub(crate) mod node;
 mod problems;
-mod process;
-
-pub use exposition::{CONTENT_TYPE, Exposition, Family, HistogramFamily};
-pub use http::HttpMetrics;
-pub use process::write_process;

@@ -7,9 +7,11 @@ use riftmesh_api::answers::{DeviceReport, LoadReport};
 use riftmesh_base::NodeId;
 use riftmesh_transport::QuicLink;
 
-use super::{Exposition, HttpMetrics, write_process};
 use crate::gossip::event_log::MeshLog;
 use crate::gossip::{MeshState, SharedMesh};
+use crate::httpd::metrics::exposition::Exposition;
+use crate::httpd::metrics::http::HttpMetrics;
+use crate::httpd::metrics::process::write_process;
 use crate::job::wire::DeviceTotals;
 use crate::trust::CertificateKeeper;
 use crate::worker::WorkerDevices;

@@ -9,11 +9,12 @@ use riftmesh_raft::RaftStatus;
 use riftmesh_statemachine::job::JobPhase;
 use riftmesh_statemachine::query::{RosterRow, StateSummary};
 
-use super::facts::StateFacts;
-use super::{name_of, progress};
+use super::name_of;
 use crate::blobs::BlobAccess;
 use crate::gossip::{MemberMetadata, MeshMember, MeshState};
 use crate::health::HealthReport;
+use crate::selfplay::queries::facts::StateFacts;
+use crate::selfplay::queries::progress;
 use riftmesh_api::answers::{
     Health, JobCounts, LeaderAnswer, MemberAnswer, QuorumAnswer, ReportAnswer, StatusAnswer,
     VoterAnswer,

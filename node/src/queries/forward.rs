@@ -14,8 +14,9 @@ use super::job_page::{JobPage, plain_query};
 use crate::client::{NodeClient, deadlines};
 use crate::gossip::{MeshMember, MeshState, SharedMesh};
 use crate::health::no_voter_answers;
+use crate::httpd::answer::{AnswerError, to_json};
 use crate::protocol::{Request, Response};
-use crate::service::{AnswerError, QueryService, to_json, unconfirmed};
+use crate::service::{QueryService, unconfirmed};
 use riftmesh_api::answers::{
     Envelope, Health, JobCounts, LeaderAnswer, Query, QuorumAnswer, ReadMode, ReadWish,
     StatusAnswer, VoterAnswer, is_confirmed,

@@ -6,7 +6,7 @@ use riftmesh_raft::RaftNode;
 
 use super::records;
 use super::sources::Sources;
-use crate::service::AnswerError;
+use crate::httpd::answer::AnswerError;
 use riftmesh_api::answers::JobAnswer;
 use riftmesh_api::history::{HistoryAnswer, HistoryLook, HistoryQuery};
 

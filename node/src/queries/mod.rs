@@ -6,11 +6,10 @@
 pub mod cluster_view;
 mod coalescer;
 mod event_page;
-mod facts;
 pub mod forward;
 mod history;
+pub mod inspector;
 pub mod job_page;
-pub mod progress;
 mod records;
 mod sources;
 
@@ -27,7 +26,6 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 
 use self::coalescer::Coalescer;
-use self::facts::RatingCache;
 use self::sources::Sources;
 use super::blobs::BlobAccess;
 use super::client::NodeClient;
@@ -35,7 +33,9 @@ use super::gossip::SharedMesh;
 use super::health::HealthMonitor;
 use super::protocol::{Request, Response};
 use super::trust::Expiries;
-use crate::service::{AnswerError, unconfirmed};
+use crate::httpd::answer::AnswerError;
+use crate::selfplay::queries::facts::RatingCache;
+use crate::service::unconfirmed;
 use riftmesh_api::answers::{Query, ReadMode, ReadWish, is_confirmed};
 
 /// The timeout for the linearizable read barrier.

@@ -11,14 +11,16 @@ use riftmesh_statemachine::query::{QueueView, RosterRow};
 use serde::Serialize;
 use tokio::sync::watch;
 
-use super::facts::{RatingCache, StateFacts};
 use super::job_page::JobPage;
-use super::{cluster_view, event_page, job_page, name_of, progress, records, unavailable};
+use super::{cluster_view, event_page, job_page, name_of, records, unavailable};
 use crate::blobs::BlobAccess;
-use crate::data::{self, naming::named};
 use crate::gossip::{MeshMember, SharedMesh};
 use crate::health::HealthMonitor;
-use crate::service::{AnswerError, to_json};
+use crate::httpd::answer::{AnswerError, to_json};
+use crate::selfplay::data;
+use crate::selfplay::data::naming::named;
+use crate::selfplay::queries::facts::{RatingCache, StateFacts};
+use crate::selfplay::queries::progress;
 use riftmesh_api::answers::{
     AuthorityAnswer, CertificatesAnswer, Envelope, JobAnswer, LockAnswer, MemberAnswer,
     ModelAnswer, Query, RaftAnswer, ReadMode, RotationAnswer, SettingAnswer, SettingChangeAnswer,

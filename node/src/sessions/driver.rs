@@ -15,8 +15,8 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::rule::{OpenSessionFact, SessionWatch};
 use crate::gossip::{MeshMember, SharedMesh};
-use crate::leader::Leadership;
-use crate::watchdog::Watchdog;
+use crate::tasks::leadership::Leadership;
+use crate::tasks::watchdog::Watchdog;
 
 /// The interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

@@ -17,8 +17,8 @@ use riftmesh_transport::{
 use tokio::time::{Instant, sleep};
 
 use super::ring::AuthorityRing;
-use crate::NodeConfig;
-use crate::hosts::{HostList, SHORT_TTL};
+use crate::config::NodeConfig;
+use crate::config::hosts::{HostList, SHORT_TTL};
 use crate::protocol::{JoinReply, JoinRequest};
 
 /// The file in the data directory that holds the node's key until it is certified.

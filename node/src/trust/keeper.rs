@@ -15,13 +15,14 @@ use serde::Serialize;
 use tokio::sync::{Mutex, watch};
 use tokio::time::sleep;
 
-use super::ChainValidity;
 use super::join::Identity;
 use super::ring::AuthorityRing;
 use crate::client::NodeClient;
-use crate::http::tls::ServerTls;
+use crate::httpd::answer::AnswerError;
+use crate::httpd::certificate_files::ChainValidity;
+use crate::httpd::tls::ServerTls;
 use crate::protocol::{Request, Response};
-use crate::service::{AnswerError, CertificateService};
+use crate::service::CertificateService;
 use riftmesh_api::answers::{CertificateAnswer, Envelope, ReadMode};
 use riftmesh_api::certificate::NodeCertificates;
 use riftmesh_api::client::CallFailure;

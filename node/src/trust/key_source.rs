@@ -11,10 +11,10 @@ use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use tokio::task::spawn_blocking;
 
-use super::key_file;
-use super::key_ring::{Fetched, KeyRing};
 use super::rights::{keys_are_strict, needs_key};
 use crate::client::NodeClient;
+use crate::httpd::keys::file as key_file;
+use crate::httpd::keys::ring::{Fetched, KeyRing};
 use crate::protocol::{Request, Response};
 
 /// The timeout for reading the keys linearizably.

@@ -1,27 +1,19 @@
 //! Node certificates: joining, issuing, renewal, revocation, authority rotation and authorization by role or key.
 
-mod certificate_files;
 mod issuer;
 mod join;
 mod keeper;
-pub mod key_file;
-mod key_ring;
 mod key_source;
 mod permits;
 pub(crate) mod rights;
 mod ring;
 mod rotation;
 mod server_certificate;
-#[cfg(test)]
-pub(crate) mod test_keys;
 mod watch;
 
-pub(crate) use certificate_files::{ChainValidity, ServerChain, read_pem};
 pub(crate) use issuer::Issuer;
 pub(crate) use join::{obtain, present};
 pub(crate) use keeper::{CertificateKeeper, Expiries};
-pub(crate) use key_ring::KeyRefusal;
-pub use key_ring::KeyRing;
 pub(crate) use key_source::{KeySource, keys_response};
 pub(crate) use permits::permit;
 pub use rights::workers_may_order;

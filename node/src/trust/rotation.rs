@@ -19,8 +19,8 @@ use tokio::time::sleep;
 use super::keeper::{CertificateKeeper, Expiries, Renewal};
 use super::watch::{CHECK_INTERVAL, POLL_INTERVAL, until_stopped};
 use crate::client::{NodeClient, deadlines};
+use crate::httpd::answer::AnswerError;
 use crate::protocol::{AuthorityState, Request, Response};
-use crate::service::AnswerError;
 
 /// The maximum number of trusted authorities.
 const TRUSTED_MAX: usize = 2;

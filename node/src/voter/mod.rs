@@ -4,7 +4,6 @@ mod admission;
 pub mod archive;
 mod authorize;
 pub mod autopilot;
-pub mod replication;
 #[cfg(test)]
 mod tests;
 mod waiting_room;
@@ -27,15 +26,15 @@ use tokio::time::Instant;
 
 use self::admission::{admit, error_bytes_max};
 use self::waiting_room::WaitingRoom;
-use super::blob_gc;
 use super::client::{Caller, LocalService};
 use super::gossip::SharedMesh;
 use super::protocol::{Holder, LOCATE_BLOBS_MAX, Located, Request, Response, WORK_WAIT_MAX};
 use super::queries::QueryHandler;
 use super::trust::{Issuer, authority_state, keys_response};
+use crate::blobs::collector as blob_gc;
 use crate::event_history::key_uses::KeyUses;
-use crate::leader::promotion::lineage;
 use crate::queries::to_response;
+use crate::selfplay::promotion::lineage;
 use crate::sessions::KeepAlives;
 
 /// The timeout for committing a command. The client then retries.
@@ -141,7 +140,7 @@ impl VoterService {
             command.body = command.body.ordered_at(node);
         }
         if self.raft.read(|_, state| state.level() > BASE_LEVEL) {
-            crate::trace::attach(&mut command.body);
+            crate::protocol::trace::attach(&mut command.body);
         }
         let is_claim = matches!(command.body, Body::Claim { .. });
         let outcome = self.raft.propose(command, PROPOSE_TIMEOUT).await;
@@ -150,7 +149,7 @@ impl VoterService {
         }
         match outcome {
             Ok((index, reply)) => {
-                if crate::trace::current().is_some() {
+                if crate::protocol::trace::current().is_some() {
                     tracing::info!(index = index.0, from = %node, "committed");
                 }
                 Response::Applied { index, reply }

@@ -31,14 +31,14 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::VoterService;
-use crate::NodeConfig;
 use crate::blobs::BlobAccess;
 use crate::bootstrap::{self, Introductions};
 use crate::client::{Caller, LocalService as _, NodeClient, VoterDirectory, deadlines};
+use crate::config::NodeConfig;
+use crate::config::reach::NodeAddresses;
 use crate::gossip::{MemberMetadata, MeshMember, MeshView};
 use crate::protocol::{Request, Response};
 use crate::queries::QueryHandler;
-use crate::reach::NodeAddresses;
 use crate::service::QueryService;
 use crate::trust::Expiries;
 use riftmesh_api::answers::{Envelope, Query, ReadWish, is_confirmed};
@@ -79,7 +79,7 @@ fn config(i: u64) -> NodeConfig {
         zone: None,
         health: None,
         kinds: Vec::new(),
-        learning: crate::leader::start::StartOptions::default(),
+        learning: crate::selfplay::planner::start::StartOptions::default(),
     }
 }
 

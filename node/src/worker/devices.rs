@@ -11,7 +11,7 @@ use super::warm::WarmRunner;
 use crate::gossip::metadata::COOLDOWN_REASON_BYTES_MAX;
 use crate::job::fault::MachineFault;
 use crate::job::wire::DeviceTotals;
-use crate::leader::jobs::is_planned;
+use crate::selfplay::planner::jobs::is_planned;
 
 /// The maximum cooldown.
 const COOLDOWN_MAX: Duration = Duration::from_secs(3_600);

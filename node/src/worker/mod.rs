@@ -48,8 +48,8 @@ use self::slicer::TimeSlicer;
 pub use self::warm::WarmRunner;
 use super::blobs::BlobAccess;
 use super::client::{NodeClient, deadlines};
-use super::leader::jobs::is_planned;
 use super::protocol::{Request, Response, WORK_WAIT_MAX};
+use crate::selfplay::planner::jobs::is_planned;
 use riftmesh_api::client::CallFailure;
 
 /// The backoff after an empty or failed claim.

@@ -12,9 +12,9 @@ use riftmesh_statemachine::preemption::JobCheckpoint;
 use super::GrantedJob;
 use super::grant::GrantRunner;
 use crate::client::deadlines;
-use crate::data::fetch::resolve_list;
 use crate::job::wire::Assignment;
 use crate::protocol::{Request, Response};
+use crate::selfplay::data::fetch::resolve_list;
 
 /// The checkpoint interval, which bounds the training lost in a crash.
 const SAVE_EVERY: Millis = Millis::from_secs(120);

@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::runner_output::RunnerOutput;
-use crate::JOIN_VARIABLE;
+use crate::config::JOIN_VARIABLE;
 use crate::job::fault::MachineFault;
 use crate::job::wire::{Addressed, Assignment, ChildLine, JobOutput, SAVE_LINE, Saved};
 

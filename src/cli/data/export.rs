@@ -7,7 +7,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use riftmesh_base::ConfigurationName;
 use riftmesh_learning::export::{ExportProgress, ExportSummary, export};
 use riftmesh_learning::games::replay::GameDefect;
-use riftmesh_node::job::run::REVISION;
+use riftmesh_node::selfplay::runner::run::REVISION;
 use riftmesh_rules::Configuration;
 
 use super::inspect::print_rejected;

@@ -12,7 +12,7 @@ use riftmesh_api::dates::rfc3339;
 use riftmesh_api::diagnosis::NodeDiagnosis;
 use riftmesh_base::NodeId;
 use riftmesh_base::time::wall_clock;
-use riftmesh_node::redact::{REDACTED, redact};
+use riftmesh_node::logging::redact::{REDACTED, redact};
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -4,8 +4,10 @@ use anyhow::ensure;
 use clap::Args;
 use riftmesh_api::orders::Order;
 use riftmesh_base::ConfigurationName;
-use riftmesh_node::leader::keys::{KEYS, ListState, STATE, parse_weight, setting_key, word};
-use riftmesh_node::leader::start::WeightedConfigurations;
+use riftmesh_node::selfplay::planner::keys::{
+    KEYS, ListState, STATE, parse_weight, setting_key, word,
+};
+use riftmesh_node::selfplay::planner::start::WeightedConfigurations;
 use riftmesh_node::settings::check;
 use riftmesh_rules::{Configuration, UnknownConfiguration};
 use riftmesh_statemachine::setting::{Expected, SettingWrite};

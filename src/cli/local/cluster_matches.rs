@@ -13,7 +13,7 @@ use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, NetShape, Seed};
 use riftmesh_learning::matches::arena::seatings;
 use riftmesh_learning::matches::stats::MatchScore;
-use riftmesh_node::job::judge::seating;
+use riftmesh_node::selfplay::runner::judge::seating;
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::Reply;
 use riftmesh_statemachine::job::{JobKind, JobPhase, JobSpec, Output, Player};

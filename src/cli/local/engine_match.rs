@@ -7,8 +7,8 @@ use riftmesh_learning::games::decision::Decision;
 use riftmesh_learning::matches::arena::{MatchSettings, Seating, seatings};
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_learning::{DeviceChoice, NetShape};
-use riftmesh_node::job::judge::seating;
-use riftmesh_node::job::run::ProgressReport;
+use riftmesh_node::selfplay::runner::judge::seating;
+use riftmesh_node::selfplay::runner::run::ProgressReport;
 use riftmesh_rules::{Configuration, Position, RuleOptions};
 use riftmesh_statemachine::job::Player;
 

@@ -6,7 +6,7 @@ use anyhow::Context;
 use clap::Args;
 use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_learning::net::transfer::transfer;
-use riftmesh_node::job::run::REVISION;
+use riftmesh_node::selfplay::runner::run::REVISION;
 use riftmesh_rules::Configuration;
 use riftmesh_userio::output::Replace;
 use riftmesh_userio::path::ShownPaths;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use riftmesh_node::exit_evidence::SupervisedNode;
+use riftmesh_node::compose::exit_evidence::SupervisedNode;
 use serde::Serialize;
 
 use crate::cli::Exit;

@@ -7,10 +7,11 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::{Args, value_parser};
 use riftmesh_base::{HostAddress, Millis, Role, Seed};
-use riftmesh_node::leader::settings::Preset;
-use riftmesh_node::leader::start::{StartOptions, WeightedConfigurations};
-use riftmesh_node::leader::tuning::Tuning;
-use riftmesh_node::{JOBS_PER_GPU, JOIN_VARIABLE, NodeConfig};
+use riftmesh_node::JOBS_PER_GPU;
+use riftmesh_node::config::{JOIN_VARIABLE, NodeConfig};
+use riftmesh_node::selfplay::planner::settings::Preset;
+use riftmesh_node::selfplay::planner::start::{StartOptions, WeightedConfigurations};
+use riftmesh_node::selfplay::planner::tuning::Tuning;
 use riftmesh_statemachine::bounds::{LABELS_MAX, SLOTS_MAX};
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_storage::LogKind;
@@ -258,7 +259,7 @@ pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use riftmesh_node::reach::NodeAddresses;
+    use riftmesh_node::config::reach::NodeAddresses;
 
     use super::*;
     use crate::cli::node::NodeCommand;

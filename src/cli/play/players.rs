@@ -9,7 +9,7 @@ use riftmesh_learning::matches::engine::{Play, Turn, without_noise};
 use riftmesh_learning::net::device::{Backend, DeviceChoice};
 use riftmesh_learning::net::evaluator::NetEvaluator;
 use riftmesh_learning::train::untrained;
-use riftmesh_node::job::run::REVISION;
+use riftmesh_node::selfplay::runner::run::REVISION;
 use riftmesh_rules::{Action, Configuration, Position};
 use riftmesh_search::{Search, heuristic_action, random_action, run};
 

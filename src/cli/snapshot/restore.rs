@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use rand::RngExt;
 use riftmesh_base::{HostAddress, LogIndex, NodeId};
-use riftmesh_node::reach::own_address;
+use riftmesh_node::config::reach::own_address;
 use riftmesh_raft::snapshot_file::SnapshotFile;
 use riftmesh_raft::{RaftStore, epoch, recovery};
 use riftmesh_storage::DataDir;

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::{Path, Request};
 use riftmesh_api::play::ServedModel;
 use riftmesh_learning::matches::analysis::{AnalysisTask, SearchEffort};
-use riftmesh_node::http::error::ApiError;
+use riftmesh_node::httpd::error::ApiError;
 use riftmesh_rules::{Action, Position};
 use schemars::JsonSchema;
 use serde::Deserialize;

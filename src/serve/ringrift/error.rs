@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use riftmesh_node::http::error::ApiError;
+use riftmesh_node::httpd::error::ApiError;
 use schemars::JsonSchema;
 use serde::Serialize;
 

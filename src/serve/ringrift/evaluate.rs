@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::Request;
-use riftmesh_node::http::error::ApiError;
+use riftmesh_node::httpd::error::ApiError;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;

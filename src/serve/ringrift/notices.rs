@@ -5,7 +5,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use riftmesh_node::http::error::ApiError;
+use riftmesh_node::httpd::error::ApiError;
 
 use super::game_state::ServerGame;
 use crate::engine::game::shorten;

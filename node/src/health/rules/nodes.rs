@@ -13,7 +13,7 @@ use crate::health::facts::{HealthFacts, NodeFacts};
 use crate::health::memory::HealthMemory;
 use crate::health::tracker::RuleFinding;
 use crate::health::trends::RECENT;
-use crate::health::vitals::Vitals;
+use crate::protocol::Vitals;
 
 /// Warn below this remaining validity, because renewal was due at half of the lifetime.
 const EXPIRY_WARNING: Millis = Millis(CERTIFICATE_LIFETIME.0 / 4);

@@ -11,8 +11,8 @@ use riftmesh_statemachine::Body;
 
 use self::world::{HealthWorld, board};
 use super::{ExcludedGames, drain_reason};
-use crate::data::window::UsableFiles;
 use crate::gossip::MeshState;
+use crate::selfplay::data::window::UsableFiles;
 
 /// Rentals of unequal speed come, leave and vanish; jobs fail now and then; voters restart and leaders change.
 #[test]

@@ -9,8 +9,8 @@ use riftmesh_statemachine::query::JobFilter;
 
 use super::world::{HealthWorld, board};
 use crate::gossip::MeshState;
-use crate::job::replay_check::ReplayCheck;
-use crate::trust::ChainValidity;
+use crate::httpd::certificate_files::ChainValidity;
+use crate::selfplay::runner::replay_check::ReplayCheck;
 
 /// Applies `trouble` every minute, and expects `code` of `subject` within `minutes`.
 fn plant(

@@ -1,0 +1,161 @@
+//! Lets a supervisor announce that a node's process has exited. It sends a goodbye with the node's own key, so peers
+//! need not wait for failure detection.
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use futures::stream::{self, StreamExt};
+use rand::RngExt;
+use riftmesh_base::NodeId;
+use riftmesh_membership::{GenerationFile, PeerFile, goodbye};
+use riftmesh_storage::DataDir;
+use riftmesh_transport::link::{Lane, Link, Target};
+use riftmesh_transport::{NodeCredential, QuicLink, QuicSettings};
+use tokio::runtime::Builder;
+use tokio::time::timeout;
+
+use super::{GENERATION_FILE, PEERS_FILE};
+use crate::trust;
+
+/// The number of members to notify. One would gossip it to the rest, but might crash first.
+const ACKS_NEEDED: usize = 2;
+/// The number of concurrent notifications.
+const CONCURRENCY: usize = 8;
+/// The total timeout. It is short because the supervisor is about to restart the node, which also ends the old
+/// generation.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A supervisor's description of the node that it runs.
+#[derive(Debug, Clone)]
+pub struct SupervisedNode {
+    /// The node's data directory.
+    pub dir: PathBuf,
+    /// The cluster credential file, if the node is started with one.
+    pub credential: Option<PathBuf>,
+    /// The node's seed addresses.
+    pub seeds: Vec<SocketAddr>,
+}
+
+impl SupervisedNode {
+    /// Announces that the node's last generation has exited. Returns the number of members that acknowledged.
+    ///
+    /// # Errors
+    /// Fails if the node is still running, has never run, or has an unusable data directory.
+    pub fn testify(&self) -> anyhow::Result<usize> {
+        let path = self.dir.join(GENERATION_FILE);
+        ensure!(path.exists(), "no node has run in {}", self.dir.display());
+        // The directory lock proves that the node is not running, and keeps it from starting meanwhile.
+        let mut data = DataDir::open(&self.dir, || NodeId(rand::rng().random()))?;
+        let generation = GenerationFile::new(path).last()?;
+        let credential = trust::present(&mut data, self.credential.as_deref())?;
+        let members = self.members(data.path(), data.node());
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(send_goodbyes(&credential, members, generation))
+    }
+
+    /// Returns the members to notify: known peers with all their addresses, then the remaining seeds.
+    fn members(&self, dir: &Path, own: NodeId) -> Vec<Member> {
+        let mut members: Vec<Member> = Vec::new();
+        for peer in PeerFile::new(dir.join(PEERS_FILE)).read() {
+            match members.iter_mut().find(|member| member.node == peer.node) {
+                Some(member) => member.addresses.push(peer.address),
+                None => members.push(peer.into()),
+            }
+        }
+        for seed in &self.seeds {
+            if !members.iter().any(|member| member.addresses.contains(seed)) {
+                members.push(Target::any_node_at(*seed).into());
+            }
+        }
+        members.retain(|member| member.node != Some(own));
+        members
+    }
+}
+
+/// A member to notify.
+struct Member {
+    node: Option<NodeId>,
+    /// Never empty.
+    addresses: Vec<SocketAddr>,
+}
+
+impl From<Target> for Member {
+    fn from(Target { node, address }: Target) -> Self {
+        let addresses = vec![address];
+        Self { node, addresses }
+    }
+}
+
+async fn send_goodbyes(
+    credential: &NodeCredential,
+    members: Vec<Member>,
+    generation: u64,
+) -> anyhow::Result<usize> {
+    let mut addresses = members.iter().flat_map(|member| &member.addresses);
+    let any = match addresses.any(SocketAddr::is_ipv6) {
+        // An IPv6 socket also reaches IPv4 addresses.
+        true => Ipv6Addr::UNSPECIFIED.into(),
+        false => Ipv4Addr::UNSPECIFIED.into(),
+    };
+    let listen = SocketAddr::new(any, 0);
+    let link = QuicLink::bind(listen, credential, QuicSettings::default())
+        .context("cannot open a socket to announce the exit")?;
+    let calls = members.into_iter().map(|Member { node, addresses }| {
+        let link = Arc::clone(&link);
+        async move {
+            let address = addresses[0];
+            if let Some(node) = node {
+                link.set_addresses(node, addresses);
+            }
+            let member = Target { node, address };
+            let response = link.call(member, Lane::Mesh, goodbye(generation), TIMEOUT);
+            let response = response.await;
+            response.inspect_err(
+                |error| tracing::debug!(%error, "a member did not ack the exit announcement"),
+            )
+        }
+    });
+    let mut calls = stream::iter(calls).buffer_unordered(CONCURRENCY);
+    let mut acks = 0;
+    let enough = async {
+        while acks < ACKS_NEEDED
+            && let Some(response) = calls.next().await
+        {
+            acks += usize::from(response.is_ok());
+        }
+    };
+    // On timeout, return the acks received so far.
+    timeout(TIMEOUT, enough).await.ok();
+    link.close().await;
+    Ok(acks)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// No exit is announced for a node that is running or has never run.
+    #[test]
+    fn exit_is_announced_only_for_a_stopped_node() {
+        let folder = tempfile::tempdir().unwrap();
+        let supervision = SupervisedNode {
+            dir: folder.path().to_owned(),
+            credential: None,
+            seeds: Vec::new(),
+        };
+        let refused = || supervision.testify().unwrap_err().to_string();
+        assert!(refused().contains("no node has run"), "{}", refused());
+        let living = DataDir::open(folder.path(), || NodeId(1)).unwrap();
+        std::fs::write(folder.path().join(GENERATION_FILE), "7\n").unwrap();
+        assert!(
+            refused().contains("another riftmesh process"),
+            "{}",
+            refused()
+        );
+        drop(living);
+        assert!(refused().contains("certificate"), "{}", refused());
+    }
+}

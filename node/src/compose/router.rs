@@ -1,0 +1,104 @@
+//! Routes incoming messages to the node's components.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use riftmesh_base::{BlobHash, Term};
+use riftmesh_membership::Membership;
+use riftmesh_raft::RaftNode;
+use riftmesh_transport::link::{BoxFuture, Handler, JoinHandler, Lane, Peer, Refused};
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+
+use crate::blobs::BlobAccess;
+use crate::client::{Caller, LocalService};
+use crate::protocol::{Request, Response};
+use crate::trust::Issuer;
+
+/// Answers client calls on a node that does not vote.
+pub struct NonVoterService;
+
+impl LocalService for NonVoterService {
+    fn handle(&self, _caller: Caller, _request: Request) -> BoxFuture<'_, Response> {
+        let response = Response::NotLeader {
+            hint: None,
+            term: Term(0),
+        };
+        Box::pin(std::future::ready(response))
+    }
+}
+
+/// The node's transport handler, which dispatches by lane.
+pub struct NodeHandler {
+    pub raft: Option<RaftNode>,
+    pub service: Arc<dyn LocalService>,
+    pub membership: Membership,
+    pub blobs: Arc<BlobAccess>,
+    /// Handles join requests, if this node holds the certificate authority.
+    pub issuer: Option<Arc<Issuer>>,
+    /// The runtime for client requests. They can be slow, and arrive on the threads that carry heartbeats and gossip.
+    pub work: Handle,
+}
+
+impl NodeHandler {
+    async fn answer(&self, from: Peer, request: Bytes) -> Result<Bytes, Refused> {
+        // The `JoinSet` aborts the task if the call is dropped.
+        let mut answering = JoinSet::new();
+        answering.spawn_on(
+            respond(Arc::clone(&self.service), from, request),
+            &self.work,
+        );
+        match answering.join_next().await {
+            Some(Ok(answer)) => answer,
+            Some(Err(_)) | None => Err(Refused("this node is stopping".to_owned())),
+        }
+    }
+}
+
+async fn respond(
+    service: Arc<dyn LocalService>,
+    from: Peer,
+    request: Bytes,
+) -> Result<Bytes, Refused> {
+    let (trace, request) = crate::protocol::trace::split(&request);
+    let request: Request = riftmesh_base::decode(request)
+        .map_err(|error| Refused(format!("malformed request: {error}")))?;
+    let response =
+        crate::protocol::trace::within(trace, service.handle(Caller::Peer(from), request)).await;
+    Ok(riftmesh_base::encode(&response).into())
+}
+
+impl Handler for NodeHandler {
+    fn call(
+        &self,
+        from: Peer,
+        lane: Lane,
+        request: Bytes,
+    ) -> BoxFuture<'_, Result<Bytes, Refused>> {
+        Box::pin(async move {
+            match lane {
+                Lane::Mesh => self.membership.handle_call(from, request).await,
+                Lane::Raft => match &self.raft {
+                    Some(raft) => raft.handle(from.node, request).await,
+                    None => Err(Refused("this node does not vote".to_owned())),
+                },
+                Lane::Client | Lane::Inspect => self.answer(from, request).await,
+            }
+        })
+    }
+
+    fn datagram(&self, from: Peer, payload: Bytes) {
+        self.membership.handle_datagram(from, payload);
+    }
+
+    fn blob(&self, _from: Peer, hash: BlobHash) -> Option<PathBuf> {
+        self.blobs.local(&hash)
+    }
+
+    fn join_handler(&self) -> Option<&dyn JoinHandler> {
+        self.issuer
+            .as_deref()
+            .map(|issuer| issuer as &dyn JoinHandler)
+    }
+}

@@ -1,0 +1,85 @@
+//! A node's startup settings, and the addresses that follow from them.
+
+pub mod hosts;
+pub mod reach;
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use riftmesh_base::HostAddress;
+use riftmesh_base::Millis;
+use riftmesh_base::Role;
+use riftmesh_statemachine::job::JobKind;
+use riftmesh_storage::LogKind;
+use riftmesh_transport::JoinToken;
+
+use self::hosts::HostList;
+use crate::selfplay::planner::start::StartOptions;
+
+/// The environment variable that a join token may come in. Job processes do not inherit it.
+pub const JOIN_VARIABLE: &str = "RIFTMESH_JOIN";
+
+/// A node's startup settings.
+#[derive(Debug, Clone)]
+pub struct NodeConfig {
+    /// The node's data directory.
+    pub dir: PathBuf,
+    /// The node's display name.
+    pub name: String,
+    /// The QUIC listen address. Defaults to the local address that routes to a seed.
+    pub listen: Option<HostAddress>,
+    /// Additional addresses at which peers can reach the node.
+    pub advertise: Vec<HostAddress>,
+    /// True if the node cannot be dialled and must be reached through a relay.
+    pub dial_out: bool,
+    /// The time that a member may be unresponsive before it is declared down.
+    pub pause_tolerance: Millis,
+    /// The listen address of the HTTP API.
+    pub http: SocketAddr,
+    /// True if a proxy or firewall protects the HTTP API, so it may accept remote clients and any host name.
+    pub http_open: bool,
+    /// The listen address for health checks alone.
+    pub health: Option<SocketAddr>,
+    /// The HTTPS listener that asks for keys, if the node has one.
+    pub api: Option<ApiConfig>,
+    /// Voter or worker.
+    pub role: Role,
+    /// The nodes to contact first.
+    pub seeds: HostList,
+    /// Form a cluster of exactly this many voters.
+    pub bootstrap_expect: Option<u16>,
+    /// The cluster's credential, on machines that are trusted with it.
+    pub credential: Option<PathBuf>,
+    /// A join token, for a first start without the credential.
+    pub join: Option<JoinToken>,
+    /// The number of jobs to run at a time.
+    pub slots: u16,
+    /// The kinds of jobs that the node claims.
+    pub kinds: Vec<JobKind>,
+    /// The GPUs for jobs, such as `cuda:0` or `wgpu:0`.
+    pub gpus: Vec<String>,
+    /// The memory in MiB that jobs may reserve on each GPU. Zero asks the driver.
+    pub gpu_memory_mib: u32,
+    /// Labels for jobs that ask for them.
+    pub labels: BTreeSet<String>,
+    /// The minimum time without progress before a job counts as hung.
+    pub job_silence: Millis,
+    /// The storage engine for a voter's log. `None` keeps the current engine.
+    pub log_engine: Option<LogKind>,
+    /// The operator's name for the machine's location.
+    pub zone: Option<String>,
+    /// The cluster's initial learning settings, used if this node is its first leader.
+    pub learning: StartOptions,
+}
+
+/// The settings of the HTTPS listener that always asks for a key.
+#[derive(Debug, Clone)]
+pub struct ApiConfig {
+    /// The listen address.
+    pub address: SocketAddr,
+    /// The PEM files of a certificate chain and its key. `None` uses the cluster's authority.
+    pub files: Option<(PathBuf, PathBuf)>,
+    /// Further host names and addresses for a certificate from the cluster's authority.
+    pub names: Vec<String>,
+}

@@ -1,0 +1,167 @@
+//! Determines a node's listen address and advertised addresses.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use riftmesh_base::{HostAddress, NODE_PORT};
+use riftmesh_membership::{ADVERTISED_MAX, can_advertise};
+use tokio::time::{Instant, sleep};
+
+use super::NodeConfig;
+use super::hosts::{HostList, SHORT_TTL};
+use crate::gossip::address_watch::is_local;
+
+/// The timeout for resolving names at startup. The node then exits, and its supervisor restarts it.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A node's own addresses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeAddresses {
+    /// The listen address, which may be a wildcard.
+    pub listen: SocketAddr,
+    /// The primary address for peers.
+    pub address: SocketAddr,
+    /// Additional addresses for peers.
+    pub advertised: Vec<SocketAddr>,
+}
+
+impl NodeAddresses {
+    /// Returns the addresses to watch: the listen address, or the advertised addresses if it is a wildcard.
+    pub(crate) fn to_watch(&self) -> Vec<SocketAddr> {
+        match self.listen.ip().is_unspecified() {
+            true => [&[self.address], &self.advertised[..]].concat(),
+            false => vec![self.listen],
+        }
+    }
+
+    /// Derives the addresses from `config`. Retries name lookups, because the resolver may start after the node.
+    ///
+    /// # Errors
+    /// Fails if a required name does not resolve in time, or an address cannot be advertised.
+    pub async fn find(config: &NodeConfig) -> anyhow::Result<Self> {
+        let listen = match &config.listen {
+            Some(HostAddress::Ip(address)) => *address,
+            Some(name) => {
+                let found = resolve_all(&[name.clone()].into_iter().collect()).await;
+                own(name, &found.context("--listen")?).context("--listen")?
+            }
+            None => SocketAddr::new(source_address_for_seeds(&config.seeds).await?, NODE_PORT),
+        };
+        if config.dial_out {
+            return Ok(Self {
+                listen,
+                address: listen,
+                advertised: Vec::new(),
+            });
+        }
+        let advertise = config.advertise.iter().cloned().collect();
+        let mut addresses = resolve_all(&advertise).await.context("--advertise")?;
+        // A wildcard cannot be advertised. Without `--advertise`, use the local address that routes to a seed.
+        if !listen.ip().is_unspecified() {
+            addresses.retain(|address| *address != listen);
+            addresses.insert(0, listen);
+        } else if addresses.is_empty() {
+            let ip = source_address_for_seeds(&config.seeds).await?;
+            addresses.push(SocketAddr::new(ip, listen.port()));
+        }
+        let mut seeds = config.seeds.addresses().into_iter();
+        let has_others = seeds.any(|seed| !seed.ip().is_loopback());
+        for address in &addresses {
+            can_advertise(*address).context("--listen or --advertise")?;
+            if has_others && address.ip().is_loopback() {
+                tracing::warn!(
+                    "only this machine reaches the node at {address}: name an address of its network in --listen"
+                );
+            }
+        }
+        let advertised = addresses.split_off(1);
+        ensure!(
+            advertised.len() <= ADVERTISED_MAX,
+            "--advertise takes {ADVERTISED_MAX} addresses at most besides the first one"
+        );
+        Ok(Self {
+            listen,
+            address: addresses[0],
+            advertised,
+        })
+    }
+}
+
+/// Resolves a host that should be this machine. Blocks on the system's resolver.
+///
+/// # Errors
+/// Fails if the name does not resolve to a local address.
+pub fn own_address(host: &HostAddress) -> anyhow::Result<SocketAddr> {
+    let hosts: HostList = [host.clone()].into_iter().collect();
+    match (host, &hosts.look_up_now()[..]) {
+        (HostAddress::Ip(address), _) => Ok(*address),
+        (_, []) => bail!("{}", hosts.missing().join("; ")),
+        (_, found) => own(host, found),
+    }
+}
+
+/// Returns the first local address in `found`.
+fn own(host: &HostAddress, found: &[SocketAddr]) -> anyhow::Result<SocketAddr> {
+    let here = found.iter().copied().find(|address| is_local(*address));
+    here.with_context(|| {
+        let found: Vec<_> = found
+            .iter()
+            .map(|address| address.ip().to_string())
+            .collect();
+        format!(
+            "{host} is {}, which is not this machine",
+            found.join(" and ")
+        )
+    })
+}
+
+/// Waits until all names resolve, and returns their addresses.
+async fn resolve_all(hosts: &HostList) -> anyhow::Result<Vec<SocketAddr>> {
+    let end = Instant::now() + RESOLVE_TIMEOUT;
+    loop {
+        let addresses = hosts.fresh(SHORT_TTL).await;
+        let missing = hosts.missing();
+        if missing.is_empty() {
+            return Ok(addresses);
+        }
+        ensure!(Instant::now() < end, "{}", missing.join("; "));
+        sleep(SHORT_TTL).await;
+    }
+}
+
+/// Returns the local address that routes to the seeds. Sends no packets to them.
+async fn source_address_for_seeds(seeds: &HostList) -> anyhow::Result<IpAddr> {
+    let end = Instant::now() + RESOLVE_TIMEOUT;
+    loop {
+        let mut addresses = seeds.fresh(SHORT_TTL).await;
+        // The machine's own name is often among the seeds, and often a loopback address.
+        addresses.sort_by_key(|seed| seed.ip().is_loopback());
+        let missing = seeds.missing();
+        let is_elsewhere = |seed: &SocketAddr| !seed.ip().is_loopback();
+        if missing.is_empty() || addresses.first().is_some_and(is_elsewhere) {
+            let mut found = addresses.iter().map(|seed| {
+                source_address(*seed).with_context(|| format!("no route to {seed}: give --listen"))
+            });
+            let first = found.next().context("there are no seeds")?;
+            return first.or_else(|error| found.find_map(Result::ok).ok_or(error));
+        }
+        ensure!(
+            Instant::now() < end,
+            "{}; give --listen to start anyway",
+            missing.join("; ")
+        );
+        sleep(SHORT_TTL).await;
+    }
+}
+
+fn source_address(seed: SocketAddr) -> io::Result<IpAddr> {
+    let any: SocketAddr = match seed {
+        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
+        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
+    };
+    let socket = UdpSocket::bind(any)?;
+    socket.connect(seed)?;
+    Ok(socket.local_addr()?.ip())
+}

@@ -1,0 +1,94 @@
+//! Sends a test message, so that a wrong address, proxy or certificate shows before the first real problem.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use riftmesh_api::answers::{Envelope, ReadMode};
+use riftmesh_base::{NodeId, Scope};
+use tokio::sync::Semaphore;
+
+use crate::health::seal;
+use crate::health::settings::HealthSettings;
+use crate::httpd::answer::AnswerError;
+use crate::httpd::route::Route;
+use crate::queries::inspector::Inspector;
+use crate::trust::AuthorityRing;
+
+struct Sender {
+    node: NodeId,
+    name: String,
+    ring: Option<AuthorityRing>,
+    inspector: Arc<Inspector>,
+    turn: Arc<Semaphore>,
+}
+
+/// Returns the route that tests the webhook from this node, with this node's proxy and authorities.
+pub fn webhook_trial_route(
+    node: NodeId,
+    name: &str,
+    ring: Option<AuthorityRing>,
+    inspector: Arc<Inspector>,
+) -> Route {
+    let sender = Sender {
+        node,
+        name: name.to_owned(),
+        ring,
+        inspector,
+        turn: Arc::new(Semaphore::new(1)),
+    };
+    let summary = "Sends a test message from this voter to the webhook.";
+    Route::post(
+        "/v1/webhook/test",
+        Scope::Admin,
+        summary,
+        send,
+        Arc::new(sender),
+    )
+    .body::<()>()
+    .answers::<Envelope<String>>()
+}
+
+/// It asks for a JSON body, because a web page cannot send one to another origin without asking first.
+async fn send(
+    State(sender): State<Arc<Sender>>,
+    Json(()): Json<()>,
+) -> Result<Json<Envelope<String>>, AnswerError> {
+    let name = &sender.name;
+    let voter = sender.inspector.require_voter("tell the webhook")?;
+    let (settings, cluster) = voter
+        .raft
+        .read(|_, state| (HealthSettings::of(state), state.cluster()));
+    let setting = settings.webhook.as_ref().ok_or_else(|| {
+        AnswerError::NotFound(
+            "no webhook is set; `riftmesh config set notify.webhook @FILE` sets one".to_owned(),
+        )
+    })?;
+    let failed =
+        |why: String| AnswerError::Refused(format!("{name} cannot tell the webhook: {why}"));
+    let webhook = seal::open(sender.ring.as_ref(), &setting.value).map_err(failed)?;
+    let turn = Arc::clone(&sender.turn).try_acquire_owned();
+    let turn = turn.map_err(|_| failed("another test is still running".to_owned()))?;
+    let cluster = cluster
+        .map(|cluster| cluster.to_string())
+        .unwrap_or_default();
+    let message = settings
+        .format
+        .unwrap_or_else(|| webhook.format())
+        .render_test(&cluster, name);
+    // A task of its own keeps the turn if the caller hangs up.
+    let delivery = tokio::spawn(async move {
+        let _turn = turn;
+        webhook.deliver(message).await
+    });
+    let delivered = delivery.await.map_err(|error| failed(error.to_string()))?;
+    delivered.map_err(|failure| failed(failure.reason))?;
+    voter.health.memory().webhook_error = None;
+    let said = format!("the webhook accepted a test message from {name}");
+    Ok(Json(Envelope::without_state(
+        sender.node,
+        name,
+        ReadMode::Gossip,
+        said,
+    )))
+}

@@ -1,0 +1,458 @@
+//! The postcard-encoded messages of the client lane (commands, lookups and queries) and of the join endpoint.
+
+pub mod trace;
+
+use std::net::SocketAddr;
+
+use riftmesh_base::{
+    BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, JoinTokenId, LogIndex, Millis,
+    NodeId, SessionId, Term,
+};
+use riftmesh_raft::{MemberOrder, MemberProgress, SeedFact};
+use riftmesh_statemachine::command::Command;
+use riftmesh_statemachine::job::JobKind;
+use riftmesh_statemachine::reply::Reply;
+use riftmesh_statemachine::rotation::RotationPhase;
+use riftmesh_transport::TokenSecret;
+use riftmesh_transport::link::Lane;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use zeroize::Zeroizing;
+
+use crate::httpd::certificate_files::ChainValidity;
+use riftmesh_api::answers::Query;
+use riftmesh_api::filter::JobListQuery;
+use riftmesh_api::keys::{ApiKey, KeyList};
+
+/// A request to a voter. Only the leader answers, unless the variant says otherwise.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Request {
+    /// Proposes a command. Retries are safe, because they are deduplicated by the command's origin.
+    Propose(Command),
+    /// A worker's heartbeat. The leader records it in memory, never in the log.
+    KeepAlive {
+        /// The worker's session.
+        session: SessionId,
+        /// The leases that the worker believes it holds.
+        held: Vec<(JobId, FencingToken)>,
+    },
+    /// Waits until a job of one of these kinds is ready, at most [`WORK_WAIT_MAX`]. Grants nothing.
+    WaitWork {
+        /// Kinds the worker can run now.
+        kinds: Vec<JobKind>,
+        /// The worker's free slots.
+        slots: u16,
+        /// True if the worker has a CUDA device.
+        cuda: bool,
+    },
+    /// Asks for the model that self-play should use now.
+    SelfplayModel { configuration: ConfigurationName },
+    /// Asks for the holders of segments and models. Answered by any voter.
+    Locate {
+        /// The configuration that the blobs belong to.
+        configuration: ConfigurationName,
+        /// At most [`LOCATE_BLOBS_MAX`].
+        blobs: Vec<BlobHash>,
+    },
+    /// A forwarded HTTP query, answered as JSON by any voter.
+    Query(Query),
+    /// Asks for a voter's bootstrap state. Answered even before there is a leader.
+    Introduce,
+    /// Asks for the voter's feature level. Answered by any voter.
+    Level,
+    /// Takes one step of a membership change or leadership transfer. Retries are safe.
+    Members {
+        /// The requested change.
+        order: MemberOrder,
+        /// The log index of the membership that the operator saw. `None` skips the check.
+        expected: Option<LogIndex>,
+    },
+    /// Renews the caller's certificate. Answered by any voter that holds the certificate authority.
+    Renew {
+        /// The output of `NodeCredential::renewal_request`.
+        request: Vec<u8>,
+    },
+    /// Asks for the revoked nodes. Answered by any voter.
+    Revoked,
+    /// Asks for the trusted certificate authorities and the rotation state. Answered by any voter.
+    Authorities,
+    /// The key of an authority, for another voter. Answered by any voter that has it.
+    AuthorityKey {
+        /// The hash of its certificate.
+        authority: BlobHash,
+    },
+    /// Asks which of these blobs the state references.
+    Referenced {
+        /// At most [`LOCATE_BLOBS_MAX`].
+        blobs: Vec<BlobHash>,
+    },
+    /// Asks for one page of a job list that may not fit in one message. Answered as JSON by any voter, except that
+    /// voters of the first release reject it as malformed.
+    JobPage(JobListQuery),
+    /// Asks any node, also a worker, about itself. Only voters may ask. The response is a [`Response::Answer`].
+    Inspect(Inspection),
+    /// Asks for a node's clock and disk. Answered by any node, except that the first release rejects it as malformed.
+    Vitals,
+    /// A change that has the rights of an API key instead of its sender's. Keys exist only from level 8 on.
+    Keyed { key: ApiKey, request: KeyedRequest },
+    /// Asks for the current API keys. Answered by any voter that has a quorum.
+    Keys,
+    /// Asks for a certificate for the caller's HTTPS listener. Answered like [`Request::Renew`].
+    ServerCertificate {
+        /// The output of `NodeKey::request`.
+        request: Vec<u8>,
+    },
+    /// Asks for the validity of a node's `--api-cert`. Answered by any node; older builds reject it as malformed.
+    ApiCertificate,
+}
+
+impl Request {
+    /// Returns the lane of the call. It decides whether a worker may answer.
+    pub fn lane(&self) -> Lane {
+        match self {
+            Self::Inspect(_) | Self::Vitals | Self::ApiCertificate => Lane::Inspect,
+            _ => Lane::Client,
+        }
+    }
+}
+
+/// The subject of a [`Request::Inspect`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Inspection {
+    /// The node's metrics, in the Prometheus text format instead of JSON.
+    Metrics,
+    /// The last lines of its log.
+    Logs { lines: u16 },
+    /// Its state, options and last lines.
+    Diagnosis,
+}
+
+/// The [`Request`]s that can come with an API key. They are a type of their own so that decoding cannot recurse.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeyedRequest {
+    Propose(Command),
+    Members {
+        order: MemberOrder,
+        expected: Option<LogIndex>,
+    },
+}
+
+/// The trusted certificate authorities and the state of their rotation.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuthorityState {
+    /// The DER certificates of the trusted authorities, the current one first. Empty until the first rotation.
+    pub trusted: Vec<Vec<u8>>,
+    /// The fingerprint of the next authority and the rotation's phase.
+    pub rotation: Option<(BlobHash, RotationPhase)>,
+}
+
+/// A string that is redacted in debug output and zeroed on drop.
+#[derive(Clone, PartialEq, Eq)]
+pub struct SecretText(Zeroizing<String>);
+
+impl SecretText {
+    /// Exposes the secret.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl From<String> for SecretText {
+    fn from(text: String) -> Self {
+        Self(Zeroizing::new(text))
+    }
+}
+
+impl std::fmt::Debug for SecretText {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("SecretText(not shown)")
+    }
+}
+
+impl Serialize for SecretText {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.as_str().serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for SecretText {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer).map(Self::from)
+    }
+}
+
+/// Longest wait of one [`Request::WaitWork`].
+pub const WORK_WAIT_MAX: Millis = Millis(2_000);
+/// The maximum number of blobs per [`Request::Locate`] or [`Request::Referenced`].
+pub const LOCATE_BLOBS_MAX: usize = 1_024;
+
+/// The answer to a [`Request`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Response {
+    /// The command was applied at `index`. The reply may be a refusal.
+    Applied {
+        /// Log index of the entry.
+        index: LogIndex,
+        /// The state machine's reply.
+        reply: Reply,
+    },
+    /// The keep-alive was recorded.
+    KeptAlive {
+        /// Jobs that the worker must stop, because they are fenced or being cancelled.
+        stop: Vec<JobId>,
+    },
+    /// The session is not in the state: open a new one.
+    SessionOver,
+    /// The answer to [`Request::WaitWork`].
+    Work {
+        /// A claim would probably be granted.
+        ready: bool,
+    },
+    /// The answer to [`Request::SelfplayModel`].
+    SelfplayModel {
+        /// The model's hash, or `None` while there is no champion.
+        model: Option<BlobHash>,
+    },
+    /// The answer to [`Request::Locate`].
+    Located {
+        /// One location per requested blob. An unknown blob has no holders.
+        blobs: Vec<Located>,
+    },
+    /// The answer to [`Request::Introduce`].
+    Introduction(SeedFact),
+    /// The answer to a query, as JSON text.
+    Answer {
+        /// A serialized `answers::Envelope`.
+        json: String,
+    },
+    /// Not the leader. Nothing was done.
+    NotLeader {
+        /// The current leader, if a quorum confirms one.
+        hint: Option<Holder>,
+        /// Term of the node that answers.
+        term: Term,
+    },
+    /// Nothing was done; try again later.
+    Overloaded {
+        /// The time to wait before retrying.
+        retry_after: Millis,
+    },
+    /// The command may or may not be applied. Retry with the same origin.
+    Unknown { reason: String },
+    /// The request is invalid and had no effect. Retrying will not help.
+    Invalid { reason: String },
+    /// The answer to [`Request::Level`].
+    Level {
+        /// The responding voter.
+        node: NodeId,
+        /// The highest level its build knows.
+        known: u32,
+        /// The level its state is at.
+        at: u32,
+    },
+    /// The answer to [`Request::Members`].
+    Members {
+        /// The progress of the change.
+        progress: MemberProgress,
+        /// The log index of the current membership.
+        members_index: Option<LogIndex>,
+    },
+    /// The answer to [`Request::Renew`].
+    Renewed {
+        /// The new certificate, as DER.
+        certificate: Vec<u8>,
+    },
+    /// The answer to [`Request::Revoked`].
+    Revoked {
+        /// At most `REVOCATIONS_MAX`.
+        nodes: Vec<NodeId>,
+    },
+    /// The answer to [`Request::Authorities`].
+    Authorities {
+        /// The authorities according to this voter's state.
+        authority_state: AuthorityState,
+    },
+    /// The answer to [`Request::AuthorityKey`].
+    AuthorityKey {
+        /// Key and certificate, as `ClusterAuthority::to_pem` writes them.
+        key: SecretText,
+    },
+    /// The answer to [`Request::Referenced`].
+    Referenced {
+        /// The requested blobs that are referenced.
+        blobs: Vec<BlobHash>,
+        /// The retention period for unreferenced blobs.
+        keep: Millis,
+    },
+    /// The key of a [`Request::Keyed`] does not allow it. Nothing was done.
+    Forbidden { reason: String },
+    /// The answer to [`Request::Keys`].
+    Keys {
+        list: KeyList,
+        /// True if the caller needs a key to give orders.
+        needs_key: bool,
+    },
+    /// The answer to [`Request::Vitals`].
+    Vitals(Vitals),
+    /// Like [`Response::KeptAlive`], while time slicing is on. Only workers that announce the ability get it.
+    KeptAliveSlicing { stop: Vec<JobId> },
+    /// The answer to [`Request::ApiCertificate`]. `None` if the node has no `--api-cert`.
+    ApiCertificate(Option<ChainValidity>),
+}
+
+/// The only version of [`JoinRequest`] so far.
+const JOIN_VERSION: u16 = 1;
+
+/// A request for a first certificate, sent to a voter's join endpoint.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JoinRequest {
+    /// The cluster to join.
+    pub cluster: ClusterId,
+    /// The join token's id.
+    pub token: JoinTokenId,
+    /// The join token's secret.
+    pub secret: TokenSecret,
+    /// The joining node's id.
+    pub node: NodeId,
+    /// The certificate signing request, from `NodeKey::request`.
+    pub request: Vec<u8>,
+}
+
+impl JoinRequest {
+    /// Encodes the request with a version prefix.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        riftmesh_base::encode(&(JOIN_VERSION, self))
+    }
+
+    /// Decodes the output of [`JoinRequest::to_bytes`], checking the version first.
+    ///
+    /// # Errors
+    /// Fails if the request is malformed or has another version. The message is logged and sent to the caller.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, String> {
+        let malformed = |error: &dyn std::fmt::Display| format!("malformed request: {error}");
+        let (version, rest) =
+            postcard::take_from_bytes::<u16>(bytes).map_err(|error| malformed(&error))?;
+        if version != JOIN_VERSION {
+            return Err(format!(
+                "request of version {version}: this build answers version {JOIN_VERSION}; upgrade the older one"
+            ));
+        }
+        riftmesh_base::decode(rest).map_err(|error| malformed(&error))
+    }
+}
+
+/// The answer to a [`JoinRequest`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum JoinReply {
+    /// The node was admitted.
+    Certified {
+        /// The node's certificate, as DER.
+        certificate: Vec<u8>,
+        /// The issuing authority's certificate, as DER.
+        authority: Vec<u8>,
+    },
+    /// The request was rejected. Retrying will not help.
+    Rejected { reason: String },
+    /// A temporary failure. Retry, possibly at another voter.
+    RetryLater { reason: String },
+}
+
+/// The location of a segment or of a model's weights.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Located {
+    pub blob: BlobHash,
+    /// The manifest, if the blob is a model. It has the same holders.
+    pub manifest: Option<BlobHash>,
+    /// The nodes that store the blob.
+    pub holders: Vec<Holder>,
+}
+
+/// A node's id and address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Holder {
+    pub node: NodeId,
+    /// Its QUIC endpoint.
+    pub address: SocketAddr,
+}
+
+/// A node's answer to [`Request::Vitals`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Vitals {
+    /// The node's wall clock.
+    pub date: Millis,
+    /// The expiry of its certificate.
+    pub certificate: Millis,
+    /// The free space in its data directory, if the file system reports it.
+    pub disk_free_mib: Option<u64>,
+    /// The median of its recent log writes. `None` on a worker.
+    pub sync_median: Option<Millis>,
+    /// True if a quorum has lately confirmed its state.
+    pub has_quorum: bool,
+    /// True if it has told the webhook of a lost quorum, and not yet of its return.
+    pub told_outage: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn tag(message: &impl Serialize) -> u8 {
+        riftmesh_base::encode(message)[0]
+    }
+
+    /// Postcard numbers variants by position. `Referenced` is the last request of the first release.
+    #[test]
+    fn request_tags_are_stable() {
+        let key = ApiKey::generate();
+        let request = KeyedRequest::Members {
+            order: MemberOrder::Remove { node: NodeId(1) },
+            expected: None,
+        };
+        assert_eq!(tag(&request), 1);
+        assert_eq!(tag(&Inspection::Metrics), 0);
+        assert_eq!(tag(&Inspection::Logs { lines: 9 }), 1);
+        assert_eq!(tag(&Inspection::Diagnosis), 2);
+
+        assert_eq!(tag(&Request::Referenced { blobs: vec![] }), 13);
+        assert_eq!(tag(&Request::JobPage(JobListQuery::default())), 14);
+        assert_eq!(tag(&Request::Inspect(Inspection::Metrics)), 15);
+        assert_eq!(tag(&Request::Vitals), 16);
+        assert_eq!(tag(&Request::Keyed { key, request }), 17);
+        assert_eq!(tag(&Request::Keys), 18);
+        assert_eq!(tag(&Request::ServerCertificate { request: vec![] }), 19);
+        assert_eq!(tag(&Request::ApiCertificate), 20);
+    }
+
+    /// `Referenced` is the last response of the first release.
+    #[test]
+    fn response_tags_are_stable() {
+        let (blobs, keep) = (Vec::new(), Millis(0));
+        assert_eq!(tag(&Response::Referenced { blobs, keep }), 18);
+        let reason = String::new();
+        assert_eq!(tag(&Response::Forbidden { reason }), 19);
+        let (list, needs_key) = (KeyList::default(), false);
+        assert_eq!(tag(&Response::Keys { list, needs_key }), 20);
+        assert_eq!(tag(&Response::Vitals(Vitals::default())), 21);
+        assert_eq!(tag(&Response::ApiCertificate(None)), 23);
+    }
+
+    /// A request round-trips. Truncated requests and newer versions are rejected with a reason.
+    #[test]
+    fn malformed_join_requests_are_rejected() {
+        let request = JoinRequest {
+            cluster: ClusterId([1; 16]),
+            token: JoinTokenId(2),
+            secret: TokenSecret::generate(),
+            node: NodeId(3),
+            request: vec![4; 100],
+        };
+        let bytes = request.to_bytes();
+        assert_eq!(JoinRequest::from_bytes(&bytes).unwrap(), request);
+        for end in 0..bytes.len() {
+            let refused = JoinRequest::from_bytes(&bytes[..end]).unwrap_err();
+            assert!(refused.starts_with("malformed request"), "{end}: {refused}");
+        }
+        let newer = riftmesh_base::encode(&(JOIN_VERSION + 1, &request));
+        let refused = JoinRequest::from_bytes(&newer).unwrap_err();
+        assert!(refused.starts_with("request of version 2"), "{refused}");
+    }
+}

@@ -1,0 +1,294 @@
+//! Answers requests about one node (metrics, log and diagnosis), and passes them to other nodes through the mesh.
+//!
+//! This needs no leader, and reaches nodes behind NAT. Only voters may inspect another node.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use riftmesh_api::answers::{Envelope, ReadMode};
+use riftmesh_api::dates::rfc3339;
+use riftmesh_api::diagnosis::{DiagnosedState, NodeDiagnosis, NodeLogs};
+use riftmesh_base::time::wall_clock;
+use riftmesh_base::{NodeId, Role};
+use riftmesh_raft::RaftNode;
+use riftmesh_transport::link::{BoxFuture, Lane, SharedLink};
+use riftmesh_transport::{CallError, Target};
+use serde::Serialize;
+use serde_json::json;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use crate::client::{Caller, LocalService};
+use crate::config::NodeConfig;
+use crate::event_history::store::{EventSearch, EventStore};
+use crate::gossip::{MeshMember, SharedMesh};
+use crate::health::HealthMonitor;
+use crate::httpd::answer::{AnswerError, to_json};
+use crate::httpd::metrics::exposition::Exposition;
+use crate::logging::recent as recent_log;
+use crate::logging::redact::{REDACTED, redact};
+use crate::metrics::cluster::VoterMetrics;
+use crate::metrics::node::NodeMetrics;
+use crate::protocol::{Inspection, Request, Response};
+use crate::queries::to_response;
+
+/// The time that a node has to answer.
+const DEADLINE: Duration = Duration::from_secs(5);
+/// The number of scrapes, and of other answers, that are built at a time.
+const CONCURRENCY: usize = 2;
+/// The number of log lines in a diagnosis.
+const DIAGNOSIS_LINES: u16 = 1_000;
+
+type Answer = Result<String, AnswerError>;
+
+/// The sources that only voters have.
+pub struct VoterSources {
+    pub raft: RaftNode,
+    pub metrics: Arc<VoterMetrics>,
+    pub events: EventStore,
+    pub health: Arc<HealthMonitor>,
+}
+
+/// Inspects this node and others.
+pub struct Inspector {
+    config: NodeConfig,
+    node: NodeId,
+    link: SharedLink,
+    pub mesh: SharedMesh,
+    pub metrics: NodeMetrics,
+    /// Set when Raft has started.
+    pub voter: OnceLock<VoterSources>,
+    /// Scrapes have their own permits, so that they never wait behind reads of a slow disk.
+    scrapes: Arc<Semaphore>,
+    reads: Arc<Semaphore>,
+}
+
+impl Inspector {
+    /// Creates the inspector of the local node.
+    pub fn new(config: NodeConfig, metrics: NodeMetrics) -> Self {
+        Self {
+            config,
+            node: metrics.node,
+            link: Arc::clone(&metrics.link) as SharedLink,
+            mesh: Arc::clone(&metrics.mesh),
+            metrics,
+            voter: OnceLock::new(),
+            scrapes: Arc::new(Semaphore::new(CONCURRENCY)),
+            reads: Arc::new(Semaphore::new(CONCURRENCY)),
+        }
+    }
+
+    /// Returns the voter's sources, or an error that says that a worker does not do `what`.
+    pub fn require_voter(&self, what: &str) -> Result<&VoterSources, AnswerError> {
+        self.voter.get().ok_or_else(|| {
+            let name = &self.config.name;
+            AnswerError::Invalid(format!("{name} is a worker and cannot {what}; ask a voter"))
+        })
+    }
+
+    /// Inspects this node.
+    pub async fn local(self: &Arc<Self>, what: Inspection) -> Answer {
+        match what {
+            Inspection::Metrics => self.build(&self.scrapes, Self::scrape).await,
+            Inspection::Diagnosis => self.build(&self.reads, Self::diagnosis).await,
+            Inspection::Logs { lines } => self.wrap(NodeLogs {
+                lines: recent_log::last(lines),
+            }),
+        }
+    }
+
+    /// Inspects the member with this name or id.
+    pub async fn member(self: &Arc<Self>, wanted: &str, what: Inspection) -> Answer {
+        let member = find_member(self.mesh.members(), wanted)?;
+        if member.node == self.node {
+            return self.local(what).await;
+        }
+        self.require_voter("inspect other nodes")?;
+        let answer = self.call(&member, what).await;
+        // Not `Unavailable`, which tells clients that this voter is at fault.
+        answer.map_err(|reason| AnswerError::Refused(format!("{} {reason}", member.name)))
+    }
+
+    /// Returns a page of this voter's stored events.
+    pub async fn events(self: &Arc<Self>, search: EventSearch) -> Answer {
+        let page = move |own: &Self| {
+            let page = own.require_voter("list events")?.events.page(&search);
+            own.wrap(page.map_err(|error| unavailable(format!("cannot read events: {error}")))?)
+        };
+        self.build(&self.reads, page).await
+    }
+
+    /// Errors continue a sentence that starts with the member's name.
+    async fn call(&self, member: &MeshMember, what: Inspection) -> Result<String, String> {
+        if member.state.is_gone() {
+            let (state, since) = (member.state.name(), member.since);
+            return Err(format!("is gone ({state} for {since})"));
+        }
+        let target = Target {
+            node: Some(member.node),
+            address: member.address,
+        };
+        let request = riftmesh_base::encode(&Request::Inspect(what)).into();
+        let call = self
+            .link
+            .call_repeatable(target, Lane::Inspect, request, DEADLINE);
+        let reply = call.await.map_err(|error| match error {
+            CallError::Refused(reason) if reason.contains("malformed request") => {
+                "runs a build that is too old for this".to_owned()
+            }
+            CallError::Unknown(_) => format!("did not answer within {DEADLINE:?}"),
+            CallError::Unreachable { reason, .. } => format!("is unreachable: {reason}"),
+            other => format!("did not answer: {other}"),
+        })?;
+        match riftmesh_base::decode(&reply) {
+            Ok(Response::Answer { json }) => Ok(json),
+            Ok(Response::Invalid { reason }) => Err(format!("says: {reason}")),
+            Ok(_) | Err(_) => Err("sent a malformed response".to_owned()),
+        }
+    }
+
+    /// Runs `work` on a blocking thread. The thread holds the permit, so that a hung disk cannot collect threads.
+    async fn build(
+        self: &Arc<Self>,
+        permits: &Arc<Semaphore>,
+        work: impl FnOnce(&Self) -> Answer + Send + 'static,
+    ) -> Answer {
+        let (own, permits) = (Arc::clone(self), Arc::clone(permits));
+        let built = async {
+            let permit = permits.acquire_owned().await.map_err(unavailable)?;
+            let thread = spawn_blocking(move || {
+                let _permit = permit;
+                work(&own)
+            });
+            thread.await.map_err(unavailable)?
+        };
+        let late = |_| unavailable("the node is overloaded, or its disk hangs");
+        timeout(DEADLINE, built).await.map_err(late)?
+    }
+
+    fn scrape(&self) -> Answer {
+        let mut out = Exposition::default();
+        self.metrics.write(&mut out);
+        let text = match self.voter.get() {
+            Some(voter) => voter.metrics.finish(out),
+            None => out.text(),
+        };
+        text.map_err(unavailable)
+    }
+
+    fn diagnosis(&self) -> Answer {
+        let voter = self.voter.get();
+        let mut mesh = BTreeMap::<_, Vec<_>>::new();
+        for member in self.mesh.members() {
+            let state = member.state.name().to_owned();
+            mesh.entry(state).or_default().push(member.name);
+        }
+        let events = voter.map_or(Ok(Vec::new()), |voter| voter.events.last());
+        let json = self.wrap(NodeDiagnosis {
+            state: DiagnosedState {
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+                date: rfc3339(wall_clock()),
+                raft: voter.map(|voter| voter.raft.status()),
+                mesh,
+            },
+            options: options(&self.config),
+            metrics: self.scrape()?,
+            log: recent_log::last(DIAGNOSIS_LINES),
+            events_error: events.as_ref().err().map(ToString::to_string),
+            events: events.unwrap_or_default(),
+        })?;
+        Ok(redact(&json))
+    }
+
+    fn wrap(&self, answer: impl Serialize) -> Answer {
+        let name = &self.config.name;
+        to_json(&Envelope::without_state(
+            self.node,
+            name,
+            ReadMode::Gossip,
+            answer,
+        ))
+    }
+}
+
+/// Lists the options one by one, so that a new option with a secret is not included by accident.
+fn options(config: &NodeConfig) -> serde_json::Value {
+    let advertised: Vec<_> = config.advertise.iter().map(ToString::to_string).collect();
+    json!({
+        "name": config.name,
+        "role": config.role,
+        "dir": config.dir.to_string_lossy(),
+        "listen": config.listen.as_ref().map(ToString::to_string),
+        "advertise": advertised,
+        "dial_out": config.dial_out,
+        "pause_tolerance_ms": config.pause_tolerance,
+        "http": config.http,
+        "http_open": config.http_open,
+        "health": config.health,
+        "api": config.api.as_ref().map(|api| api.address),
+        "api_names": config.api.as_ref().map(|api| &api.names),
+        "seeds": config.seeds.addresses(),
+        "bootstrap_expect": config.bootstrap_expect,
+        "credential": config.credential.as_ref().map(|path| path.to_string_lossy()),
+        "join": config.join.as_ref().map(|_| REDACTED),
+        "slots": config.slots,
+        "kinds": config.kinds,
+        "cuda": config.gpus,
+        "gpu_memory_mib": config.gpu_memory_mib,
+        "labels": config.labels,
+        "job_silence_ms": config.job_silence,
+        "log_engine": config.log_engine.map(|engine| format!("{engine:?}").to_lowercase()),
+        "zone": config.zone,
+        "learning": config.learning,
+    })
+}
+
+/// Finds a member by id or name. A replacement often has the name of a node that is gone, so live members come first.
+fn find_member(mut members: Vec<MeshMember>, wanted: &str) -> Result<MeshMember, AnswerError> {
+    let id = wanted.parse::<NodeId>().ok();
+    // Ids win, or a worker could name itself after another node's id.
+    let is_id = members.iter().any(|member| Some(member.node) == id);
+    members.retain(|member| match is_id {
+        true => Some(member.node) == id,
+        false => member.name == wanted,
+    });
+    members.sort_by_key(|member| member.state.is_gone());
+    match members.as_slice() {
+        [] => Err(AnswerError::NotFound(format!(
+            "the mesh has no node {wanted:?}; `riftmesh members` lists the nodes"
+        ))),
+        [first, second, ..] if !second.state.is_gone() => Err(AnswerError::Invalid(format!(
+            "several nodes are called {wanted:?}; give an id, such as {} or {}",
+            first.node, second.node
+        ))),
+        [first, ..] => Ok(first.clone()),
+    }
+}
+
+fn unavailable(error: impl std::fmt::Display) -> AnswerError {
+    AnswerError::Unavailable(error.to_string())
+}
+
+/// Answers [`Request::Inspect`] on any node, and passes all other requests on.
+pub struct InspectedService {
+    pub inspector: Arc<Inspector>,
+    pub inner: Arc<dyn LocalService>,
+}
+
+impl LocalService for InspectedService {
+    fn handle(&self, caller: Caller, request: Request) -> BoxFuture<'_, Response> {
+        let Request::Inspect(what) = request else {
+            return self.inner.handle(caller, request);
+        };
+        Box::pin(async move {
+            match caller {
+                Caller::Peer(peer) if peer.role != Role::Voter => Response::Invalid {
+                    reason: "only voters may inspect other nodes".to_owned(),
+                },
+                _ => to_response(self.inspector.local(what).await),
+            }
+        })
+    }
+}

@@ -1,0 +1,13 @@
+//! The cluster's games and what is learned from them: training windows, merged files, imports, ratings and curves.
+
+mod curves;
+pub mod fetch;
+pub mod merger;
+pub mod model_copies;
+pub mod naming;
+pub mod queries;
+mod ratings;
+pub mod recorder;
+#[cfg(test)]
+mod tests;
+pub mod window;

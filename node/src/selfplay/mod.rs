@@ -1,0 +1,9 @@
+//! RingRift as a workload of the cluster: the learning loop, its jobs, and playing with its networks.
+
+pub mod board;
+pub mod data;
+pub mod planner;
+pub mod promotion;
+pub mod queries;
+pub mod routes;
+pub mod runner;

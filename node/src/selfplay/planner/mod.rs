@@ -1,0 +1,27 @@
+//! Keeps the queue filled with the learning loops' jobs, and requests promotion verdicts.
+//!
+//! Planning is a pure function. The driver copies its input from the applied state and proposes the result. Losing
+//! leadership during a round is harmless, because unique keys and compare-and-set make rounds idempotent.
+
+pub(crate) mod driver;
+pub mod effort;
+mod facts;
+mod fleet;
+mod guests;
+pub(crate) mod jobs;
+pub mod keys;
+pub mod list;
+pub(crate) mod overview;
+pub(crate) mod plan;
+mod quotas;
+pub(crate) mod round;
+pub mod settings;
+mod shares;
+mod sizing;
+pub mod start;
+mod steps;
+mod transfer;
+pub mod tuning;
+mod usage;
+#[cfg(test)]
+mod virtual_cluster;

@@ -1,0 +1,4 @@
+//! Answers the queries about models, games and progress.
+
+pub mod facts;
+pub mod progress;

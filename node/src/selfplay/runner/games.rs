@@ -1,0 +1,224 @@
+//! Runs self-play jobs.
+
+use std::sync::atomic::AtomicBool;
+
+use anyhow::Context;
+use riftmesh_base::{NetShape, Seed};
+use riftmesh_learning::games::record::GameRecord;
+use riftmesh_learning::games::segment::{Segment, SegmentError, SegmentWriter};
+use riftmesh_learning::games::selfplay::{
+    SelfPlayJob, SelfPlayProgress, SelfPlaySettings, play_on_threads, play_remaining,
+    spread_for_gpu,
+};
+use riftmesh_learning::net::checkpoint::Checkpoint;
+use riftmesh_learning::net::device::Backend;
+use riftmesh_learning::net::evaluator::{CountingEvaluator, NetEvaluator, check_compatible};
+use riftmesh_learning::net::frame::Frame;
+use riftmesh_learning::net::heuristic_evaluator::HeuristicEvaluator;
+use riftmesh_learning::net::infer;
+use riftmesh_learning::net::load::{EvaluatorStats, LoadMeter};
+
+use super::replay_check::{ReplayCheck, Sample};
+use super::run::{
+    JobContext, JobError, JobOutcome, Progress, RemainingWork, ResumePoint, permanent,
+    print_warning,
+};
+use crate::job::wire::{Assignment, JobOutput};
+use riftmesh_api::payload::InitialPlayer;
+
+/// A job's finished games, and the callbacks for new games.
+struct Games<'a> {
+    /// Games finished by an earlier attempt.
+    earlier: Vec<GameRecord>,
+    finished: &'a mut dyn FnMut(GameRecord) -> Result<(), SegmentError>,
+    report: &'a mut dyn FnMut(SelfPlayProgress),
+    stop: &'a AtomicBool,
+}
+
+impl JobContext<'_> {
+    pub(super) fn selfplay(
+        &self,
+        player: Option<&Checkpoint>,
+        settings: SelfPlaySettings,
+        progress: &mut Progress<'_>,
+    ) -> Result<JobOutcome, JobError> {
+        let Assignment {
+            champion,
+            job,
+            seed,
+            ..
+        } = self.assignment;
+        let job = SelfPlayJob {
+            configuration: self.configuration,
+            job: *job,
+            seed: *seed,
+            model: *champion,
+            settings,
+        };
+        if let Some(player) = player {
+            check_compatible(player, self.configuration).map_err(permanent)?;
+        }
+        let earlier = self.earlier_games(&job);
+        let (before, mut sample) = (earlier.len(), Sample::new(&earlier));
+        let file = self.assignment.out.join("games.segment");
+        let mut writer = SegmentWriter::create(&file, &job.header()).context("segment")?;
+        let (stop, meter) = (progress.stop, LoadMeter::start(self.backend));
+        let figures = || player.map(|_| meter.figures());
+        let games = Games {
+            earlier,
+            finished: &mut |game| {
+                sample.see(&job, &game);
+                writer.push(&game)
+            },
+            report: &mut |done| report_progress(progress, done, figures()),
+            stop,
+        };
+        self.play(player, &job, &meter, games)
+            .context("self-play")?;
+        // There are no evaluations if an earlier attempt finished all games.
+        let evaluator = figures().filter(|device| device.evaluations > 0);
+        let summary = writer.finish().context("segment")?;
+        let rows = u32::try_from(summary.rows).map_err(permanent)?;
+        let left = match u64::from(summary.games) {
+            all if all == settings.games => RemainingWork::Nothing,
+            0 => RemainingWork::All,
+            part => RemainingWork::Rest(ResumePoint::Games(part)),
+        };
+        let made = JobOutput::Segment {
+            file,
+            games: summary.games,
+            rows,
+            earlier: summary.games.min(u32::try_from(before).unwrap_or(u32::MAX)),
+            evaluator,
+            again: self.play_sample(player, &job, &sample, progress),
+        };
+        Ok(JobOutcome { made, left })
+    }
+
+    /// Plays the remaining games: on this thread for the CPU, or on enough threads to keep a GPU busy. `player` must
+    /// match the configuration.
+    fn play(
+        &self,
+        player: Option<&Checkpoint>,
+        job: &SelfPlayJob,
+        meter: &LoadMeter,
+        games: Games<'_>,
+    ) -> Result<SelfPlayProgress, SegmentError> {
+        let Some(player) = player else {
+            return games.play(job, &mut HeuristicEvaluator::default());
+        };
+        let (configuration, backend) = (self.configuration, self.backend);
+        let evaluator = || {
+            let net = infer::load(&player.weights, Frame::of(configuration.board()), backend);
+            NetEvaluator::with_inference(meter.on(net), configuration)
+        };
+        match backend {
+            Backend::Cpu => games.play(job, &mut evaluator()),
+            Backend::Gpu(_) => {
+                let (job, threads) = spread_for_gpu(job.clone(), self.assignment.cores);
+                let Games {
+                    earlier,
+                    finished,
+                    report,
+                    stop,
+                } = games;
+                play_on_threads(&job, earlier, threads, evaluator, finished, report, stop)
+            }
+        }
+    }
+
+    /// Replays a sample of the games, unless they were played on a GPU, which is not deterministic.
+    fn play_sample(
+        &self,
+        player: Option<&Checkpoint>,
+        job: &SelfPlayJob,
+        sample: &Sample,
+        progress: &mut Progress<'_>,
+    ) -> ReplayCheck {
+        let evaluator = || -> Box<dyn CountingEvaluator> {
+            match player {
+                None => Box::new(HeuristicEvaluator::default()),
+                Some(player) => Box::new(NetEvaluator::new(
+                    &player.weights,
+                    self.configuration,
+                    self.backend,
+                )),
+            }
+        };
+        match (player, self.backend) {
+            (Some(_), Backend::Gpu(_)) => ReplayCheck::default(),
+            (None, _) | (_, Backend::Cpu) => {
+                let stop = progress.stop;
+                sample.play(job, evaluator, &mut || progress.working(), stop)
+            }
+        }
+    }
+
+    /// The games of an earlier attempt at this job, if it left any.
+    fn earlier_games(&self, job: &SelfPlayJob) -> Vec<GameRecord> {
+        let Some(path) = &self.assignment.resume else {
+            return Vec::new();
+        };
+        match Segment::read(path) {
+            Ok(segment) if segment.header == job.header() => segment.games,
+            Ok(_) => {
+                print_warning("the saved games belong to another job or model; restarting the job");
+                Vec::new()
+            }
+            Err(error) => {
+                print_warning(&format!(
+                    "the saved games cannot be read: {error}; restarting the job"
+                ));
+                Vec::new()
+            }
+        }
+    }
+
+    /// Returns the assigned model, or the `beginner` if there is none. `None` means the heuristic evaluator.
+    pub(super) fn player(
+        &self,
+        beginner: InitialPlayer,
+        shape: NetShape,
+        run_seed: Seed,
+    ) -> Result<Option<Checkpoint>, JobError> {
+        match (&self.assignment.champion, beginner) {
+            (Some(model), _) => self.checkpoint(model).map(Some),
+            // All jobs of a run use the same untrained network.
+            (None, InitialPlayer::Untrained) => Ok(Some(self.untrained(shape, run_seed, 0))),
+            (None, InitialPlayer::Heuristic) => Ok(None),
+        }
+    }
+}
+
+/// Reports self-play progress, and device utilization if a network plays.
+fn report_progress(
+    progress: &mut Progress<'_>,
+    done: SelfPlayProgress,
+    device: Option<EvaluatorStats>,
+) {
+    let (games, planned, rows) = (done.games, done.games_planned, done.rows as f64);
+    match device {
+        None => progress.report(games, planned, [("rows", rows)]),
+        Some(device) => {
+            let figures = [
+                ("rows", rows),
+                ("evaluations/s", device.evaluations_per_second),
+                ("batch", device.batch),
+                ("busy", device.busy),
+            ];
+            progress.report(games, planned, figures);
+        }
+    }
+}
+
+impl Games<'_> {
+    /// Plays the games on the current thread.
+    fn play(
+        self,
+        job: &SelfPlayJob,
+        evaluator: &mut dyn CountingEvaluator,
+    ) -> Result<SelfPlayProgress, SegmentError> {
+        let (finished, report) = (self.finished, self.report);
+        play_remaining(job, self.earlier, evaluator, finished, report, self.stop)
+    }
+}
