@@ -27,12 +27,15 @@ mod sessions;
 pub mod settings;
 pub mod tasks;
 pub mod trust;
+pub mod view;
 mod voter;
 mod worker;
+pub mod workload;
 
 use std::io::{Read, Write};
 use std::path::Path;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -42,12 +45,12 @@ use riftmesh_storage::panic_guard::is_panic_caught;
 use riftmesh_transport::ClusterAuthority;
 use riftmesh_userio::output::{OutputFile, Replace};
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::watch;
 use zeroize::Zeroizing;
 
 use crate::config::NodeConfig;
 pub use crate::event_history::store::{EventSearch, EventStore, RecordedUpTo};
 pub use crate::worker::JOBS_PER_GPU;
+use crate::workload::Workload;
 
 /// The shutdown timeout for each runtime.
 const RUNTIME_END: Duration = Duration::from_secs(2);
@@ -56,7 +59,7 @@ const RUNTIME_END: Duration = Duration::from_secs(2);
 ///
 /// # Errors
 /// Fails if the node cannot start or a component fails. A supervisor should restart it.
-pub fn run(config: NodeConfig, lifeline: bool) -> anyhow::Result<()> {
+pub fn run(config: NodeConfig, workload: Arc<dyn Workload>, lifeline: bool) -> anyhow::Result<()> {
     logging::LogSettings::from_environment()?.start();
     httpd::open_files::raise_limit();
     abort_on_panic();
@@ -67,7 +70,6 @@ pub fn run(config: NodeConfig, lifeline: bool) -> anyhow::Result<()> {
     let consensus = runtime("consensus", 2)?;
     let network = runtime("network", 2)?;
     let work = runtime("work", 2)?;
-    let (stop, stopping) = watch::channel(false);
     let mut end_within = RUNTIME_END;
     let outcome = network.block_on(async {
         // Install signal handlers before slow work, because PID 1 in a container ignores unhandled signals.
@@ -77,7 +79,7 @@ pub fn run(config: NodeConfig, lifeline: bool) -> anyhow::Result<()> {
             work: work.handle().clone(),
         };
         let node = tokio::select! {
-            node = compose::start(config, runtimes, stopping) => node?,
+            node = compose::start(config, workload, runtimes) => node?,
             reason = &mut ending => {
                 tracing::info!(reason, "stopping before the node has started");
                 end_within = Duration::ZERO;
@@ -95,7 +97,6 @@ pub fn run(config: NodeConfig, lifeline: bool) -> anyhow::Result<()> {
                 Ok(())
             }
         };
-        stop.send_replace(true);
         node.stop().await;
         reason
     });

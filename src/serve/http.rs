@@ -56,7 +56,11 @@ pub fn router(state: &Arc<ServeState>, http: &HttpMetrics, guard: &Guard) -> Rou
         )
         .answers_with("text/plain"),
     ]);
-    let routes = openapi::described("riftmesh serve", routes);
+    let routes = openapi::described(
+        "riftmesh serve",
+        Configuration::ALL.map(Into::into).into(),
+        routes,
+    );
     route::router(routes, |spec, handler| {
         http.measure(spec, guard.wrap(spec, handler))
     })

@@ -13,7 +13,6 @@ use riftmesh_base::{BlobHash, Millis};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::archive::ArchiveBatch;
 use riftmesh_storage::{BlobStore, StorageError};
-use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::client::{NodeClient, deadlines};
@@ -64,16 +63,8 @@ struct Classified {
 }
 
 impl BlobCollector {
-    /// Sweeps until `stopping` turns true.
-    pub async fn run(self, mut stopping: watch::Receiver<bool>) {
-        tokio::select! {
-            () = self.rounds() => {}
-            // An error means that the node was dropped, which also counts as a stop.
-            _ = stopping.wait_for(|stop| *stop) => {}
-        }
-    }
-
-    async fn rounds(&self) {
+    /// Sweeps for ever.
+    pub async fn run(self) {
         let mut before = BTreeSet::new();
         loop {
             let keep = match self.sweep(&before).await {

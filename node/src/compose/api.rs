@@ -61,7 +61,16 @@ impl Parts {
             raft: clients.own.as_ref().map(|(_, raft)| raft.clone()),
         };
         let ring = source.clone().ring(self.config.api.is_some());
-        let guard = Guard::counting_in(ring, self.keeper.refusals()).with_rights_of(&source);
+        let mut guard = Guard::counting_in(ring, self.keeper.refusals());
+        if source.raft.is_none() {
+            let source = source.clone();
+            guard = guard.with_worker_rights(move || {
+                let source = source.clone();
+                Box::pin(
+                    async move { source.current().await.is_ok_and(|(_, needs_key)| needs_key) },
+                )
+            });
+        }
         let handler = Arc::new(KeyHandler {
             node: self.node,
             name: self.config.name.clone(),
@@ -77,7 +86,7 @@ impl Parts {
         let advertised = self.reach.advertised.iter();
         api.names
             .extend(advertised.map(|address| address.ip().to_string()));
-        let issued = || ServerTls::from_keeper(Arc::clone(&self.keeper), api.names);
+        let issued = || ServerTls::from_certifier(Arc::clone(&self.keeper), api.names);
         if let Some(own) = &api.own_certificate {
             self.keeper.watch_api_certificate(own);
             self.inspector.metrics.http.watch_certificate(own);

@@ -27,8 +27,12 @@ pub(super) struct TestedDevices {
 ///
 /// # Errors
 /// Fails with the message of the driver or its compiler. Otherwise the node would return every job that it claims.
-pub(super) async fn start(config: NodeConfig, dir: PathBuf) -> anyhow::Result<TestedDevices> {
-    let (program, kernels) = (JobProgram::own(), dir.join(KERNELS));
+pub(super) async fn start(
+    config: NodeConfig,
+    program: JobProgram,
+    dir: PathBuf,
+) -> anyhow::Result<TestedDevices> {
+    let kernels = dir.join(KERNELS);
     let runner = |name: &String| WarmRunner::new(&program, name, &kernels);
     let runners: Vec<_> = config.gpus.iter().map(runner).collect();
     let silence = config.job_silence.duration();

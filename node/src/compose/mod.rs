@@ -25,7 +25,6 @@ use riftmesh_transport::link::SharedLink;
 use riftmesh_transport::{QuicLink, QuicSettings, relayed};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use self::router::{NodeHandler, NonVoterService};
@@ -39,7 +38,7 @@ use super::service::{CertificateService, QueryService};
 use super::trust::{
     self, AuthorityRing, CertificateKeeper, Issuer, poll_authorities, poll_revocations,
 };
-use super::worker::{AgentConfig, JobProgram, WorkerAgent, WorkerDevices};
+use super::worker::{AgentConfig, WorkerAgent, WorkerDevices};
 use crate::blobs::collector::BlobCollector;
 use crate::client::factory::ClientFactory;
 use crate::config::NodeConfig;
@@ -57,9 +56,12 @@ use crate::logging::recent as recent_log;
 use crate::metrics::node::NodeMetrics;
 use crate::queries::forward::QueryForwarder;
 use crate::queries::inspector::{InspectedService, Inspector};
-use crate::selfplay::data::merger::SegmentMerger;
-use crate::selfplay::routes::models::ModelHandler;
-use crate::tasks::watchdog::Watchdog;
+use crate::settings::SettingRegistry;
+use crate::tasks::Tasks;
+use crate::view::VoterServices;
+use crate::workload::NodeServices;
+use crate::workload::Workload;
+use crate::workload::settings_of;
 
 /// The file in the data directory that holds the restart counter.
 pub(super) const GENERATION_FILE: &str = "generation";
@@ -74,10 +76,8 @@ pub struct Node {
     link: SharedLink,
     membership: Membership,
     raft: Option<RaftNode>,
-    /// Tasks that exit on the stop signal.
-    tasks: Vec<Task>,
+    tasks: Tasks,
     leaving: watch::Receiver<bool>,
-    failures: watch::Receiver<Option<String>>,
     /// Holds the directory's lock.
     _data: DataDir,
 }
@@ -111,9 +111,9 @@ pub(super) struct Parts {
     pub devices: Arc<WorkerDevices>,
     pub consensus: Handle,
     pub work: Handle,
-    pub stopping: watch::Receiver<bool>,
-    pub failed: watch::Sender<Option<String>>,
-    pub watchdog: Watchdog,
+    pub tasks: Tasks,
+    pub workload: Arc<dyn Workload>,
+    pub settings: SettingRegistry,
     pub data: DataDir,
 }
 
@@ -123,13 +123,17 @@ pub(super) struct Parts {
 /// Fails if a directory, credential or address is unusable.
 pub async fn start(
     mut config: NodeConfig,
+    workload: Arc<dyn Workload>,
     runtimes: Runtimes,
-    stopping: watch::Receiver<bool>,
 ) -> anyhow::Result<Node> {
     let Runtimes { consensus, work } = runtimes;
     let reach = NodeAddresses::find(&config).await?;
     let mut data = DataDir::open(&config.dir, || NodeId(rand::rng().random()))?;
-    let gpus = gpus::start(config.clone(), data.path().to_owned());
+    let gpus = gpus::start(
+        config.clone(),
+        workload.jobs().program(),
+        data.path().to_owned(),
+    );
     let gpus = work.spawn(gpus).await??;
     config.gpu_memory_mib = gpus.memory_mib;
     let api = work.spawn(api::bind(config.clone())).await??;
@@ -142,7 +146,7 @@ pub async fn start(
     let store = Arc::new(BlobStore::open(&data.blobs())?);
     let blobs = Arc::new(BlobAccess::new(Arc::clone(&store), Arc::clone(&link), node));
     let listener = work.spawn(listener::bind(config.http)).await??;
-    let (failed, failures) = watch::channel(None);
+    let tasks = Tasks::on(work.clone());
     duplicates::ensure_duplicate_gone(data.path(), &link, node, reach.address).await?;
     let membership = start_membership(&config, &reach, &data, &link)?;
     // Sessions need this node's generation, which appears in the view after the mesh's first step.
@@ -177,7 +181,7 @@ pub async fn start(
             client,
         ))
     };
-    work.spawn(Arc::clone(&keeper).run());
+    tasks.spawn(Arc::clone(&keeper).run());
     let cluster = data.cluster().context("the directory has no cluster")?;
     tracing::info!(%node, name = config.name, %cluster, listen = %reach.listen, http = %config.http, "starting the node");
     let devices = gpus.devices;
@@ -192,7 +196,7 @@ pub async fn start(
         http: HttpMetrics::default(),
     };
     let parts = Parts {
-        inspector: Arc::new(Inspector::new(config.clone(), metrics)),
+        inspector: Arc::new(Inspector::new(config.clone(), workload.options(), metrics)),
         config,
         reach,
         node,
@@ -208,9 +212,9 @@ pub async fn start(
         devices,
         consensus,
         work: work.clone(),
-        stopping,
-        failed,
-        watchdog: Watchdog::default(),
+        tasks: tasks.clone(),
+        settings: settings_of(&*workload),
+        workload,
         data,
     };
     let started = match parts.config.role {
@@ -218,13 +222,22 @@ pub async fn start(
         Role::Worker => parts.worker(),
     };
     let Started {
-        raft,
+        voter,
         clients,
         http_handlers,
-        mut tasks,
     } = started;
-    let address = listener.local_addr()?;
-    let routes = parts.routes(&http_handlers, &clients, address).await?;
+    let raft = voter.as_ref().map(|voter| voter.raft.clone());
+    let services = NodeServices {
+        node,
+        name: parts.config.name.clone(),
+        http: listener.local_addr()?,
+        handlers: http_handlers,
+        blobs: Arc::clone(&parts.blobs),
+        clients: clients.clone(),
+        tasks: tasks.clone(),
+        voter,
+    };
+    let routes = parts.routes(&services).await?;
 
     let devices = Arc::clone(&parts.devices);
     let cooldown_reason = move || devices.cooldown_reason(Instant::now().into_std());
@@ -233,52 +246,37 @@ pub async fn start(
         parts.body(),
         gpus.pci_addresses,
         cooldown_reason,
-        parts.stopping.clone(),
     );
-    tasks.push(work.spawn(async move {
-        publishing
-            .await
-            .inspect_err(|error| tracing::error!("stopped publishing this node's load: {error:#}"))
-    }));
-    let (failed, watched) = (parts.failed.clone(), Arc::clone(&store));
-    work.spawn(async move {
+    tasks.spawn(async move {
+        if let Err(error) = publishing.await {
+            tracing::error!("stopped publishing this node's load: {error:#}");
+        }
+    });
+    let watched = Arc::clone(&store);
+    tasks.fail_on(async move {
         while !watched.is_stopped() {
             sleep(BLOB_STORE_CHECK_INTERVAL).await;
         }
-        let reason =
-            "a blob could not be written durably; restart the node to recover the blob store";
-        failed.send_replace(Some(reason.to_owned()));
+        "a blob could not be written durably; restart the node to recover the blob store".to_owned()
     });
     let collector = BlobCollector {
         store,
         client: clients.make(),
     };
-    let sweeping = collector.run(parts.stopping.clone());
-    tasks.push(work.spawn(async move {
-        sweeping.await;
-        Ok(())
-    }));
-    let merger = SegmentMerger {
-        node,
-        blobs: Arc::clone(&parts.blobs),
-        client: clients.make(),
-    };
-    tasks.push(work.spawn(merger.run(parts.stopping.clone())));
-    tasks.extend(parts.agent(clients)?);
-    let (failed, addresses) = (parts.failed.clone(), parts.reach.to_watch());
-    work.spawn(async move {
+    tasks.spawn(collector.run());
+    parts.start_agent(clients)?;
+    let addresses = parts.reach.to_watch();
+    tasks.fail_on(async move {
         address_watch::lost(|| addresses.iter().copied().any(address_watch::is_local)).await;
-        failed.send_replace(Some(address_watch::exit_message(addresses[0])));
+        address_watch::exit_message(addresses[0])
     });
-    let wait_for_duplicate = duplicates::wait_for_duplicate(
+    let dir = parts.data.path().to_owned();
+    tasks.fail_on(duplicates::wait_for_duplicate(
         membership.clone(),
         raft.clone(),
-        parts.data.path().to_owned(),
-    );
-    let failed = parts.failed.clone();
-    work.spawn(async move { failed.send_replace(Some(wait_for_duplicate.await)) });
-    let (failed, deleted) = (parts.failed.clone(), data_watch::deleted(&parts.data));
-    work.spawn(async move { failed.send_replace(Some(deleted.await)) });
+        dir,
+    ));
+    tasks.fail_on(data_watch::deleted(&parts.data));
     parts.serve_http(routes, listener, api);
     Ok(Node {
         link,
@@ -286,7 +284,6 @@ pub async fn start(
         raft,
         tasks,
         leaving: parts.mesh_handler.leaving(),
-        failures,
         _data: parts.data,
     })
 }
@@ -334,15 +331,11 @@ fn start_membership(
     Ok(membership)
 }
 
-/// A task that exits on the node's stop signal.
-pub(super) type Task = JoinHandle<anyhow::Result<()>>;
-
 /// The running components that differ between a voter and a worker.
 pub(super) struct Started {
-    pub raft: Option<RaftNode>,
+    pub voter: Option<VoterServices>,
     pub clients: ClientFactory,
     pub http_handlers: HttpHandlers,
-    pub tasks: Vec<Task>,
 }
 
 impl Parts {
@@ -353,18 +346,10 @@ impl Parts {
             None,
         );
         let clients = self.clients(None);
-        let (client, quic) = (clients.make(), Arc::clone(&self.quic));
-        let revoked = poll_revocations(client, quic, self.stopping.clone());
-        let revoked = self.work.spawn(async move {
-            revoked.await;
-            Ok(())
-        });
-        let keeper = Arc::clone(&self.keeper);
-        let authorities = poll_authorities(keeper, clients.make(), self.stopping.clone());
-        let authorities = self.work.spawn(async move {
-            authorities.await;
-            Ok(())
-        });
+        self.tasks
+            .spawn(poll_revocations(clients.make(), Arc::clone(&self.quic)));
+        self.tasks
+            .spawn(poll_authorities(Arc::clone(&self.keeper), clients.make()));
         let forwarder = QueryForwarder {
             node: self.node,
             name: self.config.name.clone(),
@@ -373,10 +358,9 @@ impl Parts {
         };
         let http_handlers = self.http_handlers(Arc::new(forwarder), &clients);
         Started {
-            raft: None,
+            voter: None,
             clients,
             http_handlers,
-            tasks: vec![revoked, authorities],
         }
     }
 
@@ -424,22 +408,12 @@ impl Parts {
             node: self.node,
             name: self.config.name.clone(),
             client: Arc::new(clients.make()),
-            start: self.config.learning.clone(),
-            queries: Arc::clone(&queries),
+            settings: self.settings.clone(),
             raft: clients.own.as_ref().map(|(_, raft)| raft.clone()),
             watchers: Watchers::default(),
         };
-        let models = ModelHandler {
-            node: self.node,
-            name: self.config.name.clone(),
-            blobs: Arc::clone(&self.blobs),
-            client: Arc::clone(&commands.client),
-            queries: Arc::clone(&queries),
-            learns: commands.start.configurations.names().cloned().collect(),
-        };
         HttpHandlers {
             queries,
-            models: Arc::new(models),
             commands: Arc::new(commands),
             certificates: Arc::clone(&self.keeper) as Arc<dyn CertificateService>,
             mesh: Arc::clone(&self.mesh_handler),
@@ -486,9 +460,9 @@ impl Parts {
     }
 
     /// Starts the worker agent, if the node offers slots.
-    fn agent(&self, clients: ClientFactory) -> anyhow::Result<Option<Task>> {
+    fn start_agent(&self, clients: ClientFactory) -> anyhow::Result<()> {
         if self.config.slots == 0 {
-            return Ok(None);
+            return Ok(());
         }
         let view = self.membership.view();
         let own = view
@@ -503,9 +477,8 @@ impl Parts {
             devices: Arc::clone(&self.devices),
             gpu_memory_mib: self.config.gpu_memory_mib,
             labels: self.config.labels.clone(),
-            work_dir: self.config.dir.join("work"),
-            optimizers: self.config.dir.join("optimizers"),
-            program: JobProgram::own(),
+            dir: self.config.dir.clone(),
+            handler: self.workload.jobs(),
             silence: self.config.job_silence,
         };
         let session = Arc::new(clients.make());
@@ -515,25 +488,20 @@ impl Parts {
             Box::new(move || clients.make()),
             Arc::clone(&self.blobs),
         );
-        let (stopping, failed) = (self.stopping.clone(), self.failed.clone());
-        Ok(Some(self.work.spawn(async move {
-            let outcome = agent.run(stopping).await;
-            if let Err(error) = &outcome {
-                failed.send_replace(Some(format!("the worker agent: {error:#}")));
+        let tasks = self.tasks.clone();
+        self.tasks.spawn_graceful(|stop| async move {
+            if let Err(error) = agent.run(stop).await {
+                tasks.fail(format!("the worker agent: {error:#}"));
             }
-            outcome
-        })))
+        });
+        Ok(())
     }
 }
 
 impl Node {
     /// Waits until a component fails, and returns the reason.
     pub async fn failure(&self) -> String {
-        let mut failures = self.failures.clone();
-        match failures.wait_for(Option::is_some).await {
-            Ok(reason) => reason.clone().unwrap_or_default(),
-            Err(_) => std::future::pending().await,
-        }
+        self.tasks.failure().await
     }
 
     /// Waits until the node is asked to leave.
@@ -546,11 +514,7 @@ impl Node {
 
     /// Stops jobs, then transfers leadership and leaves the mesh.
     pub async fn stop(self) {
-        for task in self.tasks {
-            if let Err(error) = task.await {
-                tracing::warn!(%error, "a task failed during shutdown");
-            }
-        }
+        self.tasks.stop().await;
         if let Some(raft) = &self.raft {
             raft.shutdown().await;
         }

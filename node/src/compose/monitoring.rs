@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use riftmesh_raft::RaftNode;
 
-use super::{Parts, Task};
+use super::Parts;
 use crate::event_history::key_uses::KeyUses;
 use crate::event_history::recorder::EventRecorder;
 use crate::event_history::store::EventStore;
@@ -13,13 +13,13 @@ use crate::queries::QueryHandler;
 use crate::queries::inspector::VoterSources;
 
 impl Parts {
-    /// Returns the recorder's task, which writes its last batch when the node stops.
+    /// The recorder writes its last batch when the node stops.
     pub(super) fn start_monitoring(
         &self,
         raft: &RaftNode,
         queries: Arc<QueryHandler>,
         key_uses: KeyUses,
-    ) -> Task {
+    ) {
         let sources = self.inspector.voter.get_or_init(|| VoterSources {
             raft: raft.clone(),
             metrics: Arc::new(VoterMetrics::new(raft.clone(), queries.health())),
@@ -35,7 +35,12 @@ impl Parts {
             key_uses,
             store: sources.events.clone(),
         };
-        self.work.spawn(Arc::clone(&sources.metrics).run(queries));
-        self.work.spawn(recorder.run(self.stopping.clone()))
+        self.tasks
+            .spawn(Arc::clone(&sources.metrics).run(queries.workload()));
+        self.tasks.spawn_graceful(|stop| async {
+            if let Err(error) = recorder.run(stop).await {
+                tracing::error!("stopped recording events: {error:#}");
+            }
+        });
     }
 }

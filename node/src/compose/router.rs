@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 
 use crate::blobs::BlobAccess;
 use crate::client::{Caller, LocalService};
+use crate::httpd::context::with_trace;
 use crate::protocol::{Request, Response};
 use crate::trust::Issuer;
 
@@ -64,8 +65,7 @@ async fn respond(
     let (trace, request) = crate::protocol::trace::split(&request);
     let request: Request = riftmesh_base::decode(request)
         .map_err(|error| Refused(format!("malformed request: {error}")))?;
-    let response =
-        crate::protocol::trace::within(trace, service.handle(Caller::Peer(from), request)).await;
+    let response = with_trace(trace, service.handle(Caller::Peer(from), request)).await;
     Ok(riftmesh_base::encode(&response).into())
 }
 

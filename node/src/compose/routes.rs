@@ -1,6 +1,5 @@
 //! Assembles a node's routes and serves them on its listeners.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use riftmesh_base::Scope;
@@ -8,12 +7,11 @@ use tokio::net::TcpListener;
 
 use super::Parts;
 use super::api::BoundApi;
-use crate::client::factory::ClientFactory;
-use crate::health;
 use crate::http::{self, HttpHandlers};
 use crate::httpd::guard::Guard;
 use crate::httpd::route::Route;
 use crate::httpd::{listener, openapi, route};
+use crate::workload::NodeServices;
 
 /// All routes of a node, with the guard that its listeners share.
 pub(super) struct GuardedRoutes {
@@ -22,18 +20,14 @@ pub(super) struct GuardedRoutes {
 }
 
 impl Parts {
-    /// Collects the routes and starts the probes. `address` is that of the `--http` listener.
-    pub(super) async fn routes(
-        &self,
-        handlers: &HttpHandlers,
-        clients: &ClientFactory,
-        address: SocketAddr,
-    ) -> anyhow::Result<GuardedRoutes> {
+    /// Collects the routes, and starts the workload and the probes.
+    pub(super) async fn routes(&self, services: &NodeServices) -> anyhow::Result<GuardedRoutes> {
+        let NodeServices {
+            handlers, clients, ..
+        } = services;
         let mut routes = http::routes::routes(handlers);
-        routes.extend(crate::selfplay::routes::data::routes(handlers));
-        routes.extend(crate::selfplay::routes::pages::routes());
-        routes.extend(crate::selfplay::routes::play::routes(address));
-        routes.extend(health::routes(
+        routes.extend(self.workload.start(services));
+        routes.extend(http::webhook::seal_routes(
             self.node,
             &self.config.name,
             self.authority.clone(),
@@ -49,7 +43,7 @@ impl Parts {
         let (guard, key_routes) = self.guard(clients);
         routes.extend(key_routes);
         // Last, so that it describes all routes.
-        let routes = openapi::described("riftmesh", routes);
+        let routes = openapi::described("riftmesh", self.workload.configurations(), routes);
         Ok(GuardedRoutes { routes, guard })
     }
 
@@ -71,10 +65,11 @@ impl Parts {
             self.serve_api(api, mount(&guard));
         }
         let router = mount(&guard.with_anonymous(Scope::Admin));
-        let (failed, is_open) = (self.failed.clone(), self.config.http_open);
+        let (tasks, is_open) = (self.tasks.clone(), self.config.http_open);
+        // The listener outlives the stop signal, so that `/readyz` can say that the node is stopping.
         self.work.spawn(async move {
             if let Err(error) = listener::serve(listener, router, is_open, "--http-open").await {
-                failed.send_replace(Some(format!("HTTP: {error}")));
+                tasks.fail(format!("HTTP: {error}"));
             }
         });
     }
@@ -84,9 +79,7 @@ impl Parts {
             queries: Arc::clone(&handlers.queries),
             membership: self.membership.clone(),
             consensus: self.consensus.clone(),
-            watchdog: self.watchdog.clone(),
-            failures: self.failed.subscribe(),
-            stopping: self.stopping.clone(),
+            tasks: self.tasks.clone(),
         };
         http::probes::start(parts, self.config.health, &self.work).await
     }

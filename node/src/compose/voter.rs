@@ -1,4 +1,4 @@
-//! Starts the components that only voters run: Raft, the client service, the scheduler and model replication.
+//! Starts the components that only voters run: Raft, the client service, the scheduler and the health checks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,19 +7,21 @@ use riftmesh_base::{AwakeClock, SystemClock};
 use riftmesh_membership::Membership;
 use riftmesh_raft::{AutopilotReport, RaftNode, RaftSettings, RaftStore, RaftTimings, ReadError};
 use riftmesh_statemachine::command::Body;
+use riftmesh_statemachine::roster::NodeRecord;
 use tokio::sync::watch;
 
-use super::{Parts, Started, Task};
+use super::{Parts, Started};
 use crate::bootstrap::{self, Introductions};
+use crate::client::NodeClient;
 use crate::client::deadlines;
 use crate::client::factory::ClientFactory;
 use crate::health::{HealthDriver, HealthMonitor, Notifier};
+use crate::leader::scheduler::Scheduler;
 use crate::queries::QueryHandler;
-use crate::selfplay::data::model_copies as replication;
-use crate::selfplay::data::recorder::CurveRecorder;
-use crate::selfplay::planner::driver::Scheduler;
 use crate::sessions::SessionKeeper;
 use crate::trust::{Issuer, watch_authorities, watch_revocations};
+use crate::view::VoterServices;
+use crate::voter::Admission;
 use crate::voter::VoterService;
 use crate::voter::archive::ArchiveKeeper;
 use crate::voter::autopilot::Autopilot;
@@ -46,11 +48,16 @@ impl Parts {
         let raft = self.consensus.spawn(opening).await??;
         let known = self.introductions();
         let report = Arc::new(watch::Sender::new(AutopilotReport::default()));
+        let voter = VoterServices {
+            raft: raft.clone(),
+            mesh: Arc::clone(&self.mesh),
+            blobs: Arc::clone(&self.blobs),
+        };
         let answers = Arc::new(QueryHandler::new(
             self.config.name.clone(),
-            raft.clone(),
-            Arc::clone(&self.mesh),
-            Arc::clone(&self.blobs),
+            voter.clone(),
+            self.workload.view(&voter),
+            self.settings.clone(),
             self.keeper.expires(),
             report.subscribe(),
         ));
@@ -67,6 +74,10 @@ impl Parts {
                 // Exclude suspended time, so that a laptop does not expire all sessions when it wakes.
                 Arc::new(AwakeClock::start()),
                 Arc::clone(&answers),
+                Admission {
+                    settings: self.settings.clone(),
+                    configurations: self.workload.configurations(),
+                },
                 introduction,
             ))
         };
@@ -80,23 +91,20 @@ impl Parts {
         }
         self.serve(Some(raft.clone()), local, issuer);
         self.watch_consensus(&raft, &known);
-        let mut tasks = self.voter_tasks(&raft, &service, &clients);
-        tasks.push(self.watch_health(answers.health(), &clients));
-        let recorder = CurveRecorder {
+        self.start_voter_tasks(&voter, &service, &clients);
+        self.watch_health(answers.health(), &clients);
+        let autopilot = Autopilot {
             raft: raft.clone(),
             mesh: Arc::clone(&self.mesh),
-            blobs: Arc::clone(&self.blobs),
-            client: clients.make(),
+            report,
         };
-        tasks.push(self.work.spawn(recorder.run(self.stopping.clone())));
-        tasks.push(self.autopilot(&raft, report));
-        tasks.push(self.start_monitoring(&raft, Arc::clone(&answers), service.key_uses()));
+        self.tasks.spawn(autopilot.run());
+        self.start_monitoring(&raft, Arc::clone(&answers), service.key_uses());
         let http_handlers = self.http_handlers(answers, &clients);
         Ok(Started {
-            raft: Some(raft),
+            voter: Some(voter),
             clients,
             http_handlers,
-            tasks,
         })
     }
 
@@ -116,82 +124,41 @@ impl Parts {
         Arc::new(known)
     }
 
-    fn voter_tasks(
+    fn start_voter_tasks(
         &self,
-        raft: &RaftNode,
+        voter: &VoterServices,
         service: &VoterService,
         clients: &ClientFactory,
-    ) -> Vec<Task> {
-        let keeper = SessionKeeper {
+    ) {
+        let (tasks, raft) = (&self.tasks, &voter.raft);
+        tasks.spawn(watch_revocations(raft.clone(), Arc::clone(&self.quic)));
+        tasks.spawn(watch_authorities(
+            Arc::clone(&self.keeper),
+            raft.clone(),
+            clients.make(),
+        ));
+        let sessions = SessionKeeper {
             raft: raft.clone(),
             mesh: Arc::clone(&self.mesh),
             keep_alives: service.keep_alives(),
-            watchdog: self.watchdog.clone(),
+            watchdog: tasks.watchdog.clone(),
         };
-        let stopping = self.stopping.clone();
-        let sessions = async move {
-            keeper.run(stopping).await;
-            Ok(())
-        };
-        let scheduler = Scheduler::new(
-            raft.clone(),
-            Arc::clone(&self.mesh),
-            self.cluster,
-            self.config.learning.clone(),
-            Arc::clone(&self.blobs),
-            clients.make(),
-            self.watchdog.clone(),
-        );
-        let stopping = self.stopping.clone();
-        let scheduler = async move {
-            scheduler.run(stopping).await;
-            Ok(())
-        };
-        let keeper = ArchiveKeeper {
-            raft: raft.clone(),
-            mesh: Arc::clone(&self.mesh),
-            blobs: Arc::clone(&self.blobs),
+        tasks.spawn(sessions.run());
+        let (workload, planned) = (Arc::clone(&self.workload), voter.clone());
+        let scheduler = Scheduler::new(raft.clone(), self.cluster, clients.make());
+        tasks.spawn(scheduler.run(tasks.watchdog.clone(), move || workload.planner(&planned)));
+        let VoterServices { raft, mesh, blobs } = voter.clone();
+        let archive = ArchiveKeeper {
+            raft,
+            mesh,
+            blobs,
             client: clients.make(),
         };
-        let stopping = self.stopping.clone();
-        let archive = async move {
-            keeper.run(stopping).await;
-            Ok(())
-        };
-        let (mesh, blobs) = (Arc::clone(&self.mesh), Arc::clone(&self.blobs));
-        let followed = raft.clone();
-        let (client, raft, stopping) = (clients.make(), raft.clone(), self.stopping.clone());
-        let copies = async move {
-            replication::run(raft, mesh, blobs, client, stopping).await;
-            Ok(())
-        };
-        let authorities = watch_authorities(
-            Arc::clone(&self.keeper),
-            followed.clone(),
-            clients.make(),
-            self.stopping.clone(),
-        );
-        let authorities = async move {
-            authorities.await;
-            Ok(())
-        };
-        let revoked = watch_revocations(followed, Arc::clone(&self.quic), self.stopping.clone());
-        let revoked = async move {
-            revoked.await;
-            Ok(())
-        };
-        vec![
-            self.work.spawn(revoked),
-            self.work.spawn(authorities),
-            self.work.spawn(sessions),
-            self.work.spawn(scheduler),
-            self.work.spawn(copies),
-            self.work.spawn(archive),
-            self.work.spawn(self.admit(clients)),
-        ]
+        tasks.spawn(archive.run());
+        tasks.spawn(admit(clients.make(), self.record()));
     }
 
-    fn watch_health(&self, monitor: Arc<HealthMonitor>, clients: &ClientFactory) -> Task {
+    fn watch_health(&self, monitor: Arc<HealthMonitor>, clients: &ClientFactory) {
         let (name, ring) = (self.config.name.clone(), self.authority.clone());
         let notifier = Notifier::new(
             name,
@@ -204,66 +171,27 @@ impl Parts {
             monitor,
             client: clients.make(),
         };
-        self.work.spawn(driver.run(notifier, self.stopping.clone()))
-    }
-
-    fn autopilot(&self, raft: &RaftNode, report: Arc<watch::Sender<AutopilotReport>>) -> Task {
-        let autopilot = Autopilot {
-            raft: raft.clone(),
-            mesh: Arc::clone(&self.mesh),
-            report,
-        };
-        let stopping = self.stopping.clone();
-        self.work.spawn(async move {
-            autopilot.run(stopping).await;
-            Ok(())
-        })
+        driver.start(notifier, &self.tasks);
     }
 
     /// Spawns the tasks that bootstrap the cluster, keep Raft up to date and report a fatal Raft error.
     fn watch_consensus(&self, raft: &RaftNode, known: &Arc<Introductions>) {
-        let (failed, death) = (self.failed.clone(), raft.death());
-        self.work.spawn(async move {
-            let reason = death.await;
-            failed.send_replace(Some(format!("consensus has died: {reason}")));
-        });
+        let death = raft.death();
+        self.tasks
+            .fail_on(async move { format!("consensus has died: {}", death.await) });
+        // Raft needs addresses until it has handed over its leadership, which is after the stop signal.
         self.work
             .spawn(set_addresses(raft.clone(), self.membership.clone()));
-        self.work.spawn(stay_confirmed(raft.clone()));
-        self.work
+        self.tasks.spawn(stay_confirmed(raft.clone()));
+        self.tasks
             .spawn(crate::protocol::trace::log_applied(raft.clone()));
-        let (failed, raft, link, known) = (
-            self.failed.clone(),
-            raft.clone(),
-            Arc::clone(&self.link),
-            Arc::clone(known),
-        );
-        self.work.spawn(async move {
+        let (tasks, raft) = (self.tasks.clone(), raft.clone());
+        let (link, known) = (Arc::clone(&self.link), Arc::clone(known));
+        self.tasks.spawn(async move {
             if let Err(error) = bootstrap::join(&raft, &link, &known).await {
-                failed.send_replace(Some(format!("{error:#}")));
+                tasks.fail(format!("{error:#}"));
             }
         });
-    }
-
-    /// Registers this voter in the roster. Workers register when they open a session.
-    fn admit(&self, clients: &ClientFactory) -> impl Future<Output = anyhow::Result<()>> + use<> {
-        let (client, record, mut stopping) = (clients.make(), self.record(), self.stopping.clone());
-        async move {
-            let admitted = async {
-                while let Err(error) = client
-                    .propose(Body::AdmitNode(record.clone()), deadlines::COMMAND)
-                    .await
-                {
-                    tracing::debug!(%error, "not in the roster yet");
-                    tokio::time::sleep(ADMIT_PAUSE).await;
-                }
-            };
-            tokio::select! {
-                () = admitted => {}
-                _ = stopping.changed() => {}
-            }
-            Ok(())
-        }
     }
 }
 
@@ -285,5 +213,16 @@ async fn stay_confirmed(raft: RaftNode) {
             return;
         }
         tokio::time::sleep(CONFIRM_EVERY).await;
+    }
+}
+
+/// Registers a voter in the roster. Workers register when they open a session.
+async fn admit(client: NodeClient, record: NodeRecord) {
+    while let Err(error) = client
+        .propose(Body::AdmitNode(record.clone()), deadlines::COMMAND)
+        .await
+    {
+        tracing::debug!(%error, "not in the roster yet");
+        tokio::time::sleep(ADMIT_PAUSE).await;
     }
 }

@@ -15,7 +15,6 @@ use riftmesh_storage::LogKind;
 use riftmesh_transport::JoinToken;
 
 use self::hosts::HostList;
-use crate::selfplay::planner::start::StartOptions;
 
 /// The environment variable that a join token may come in. Job processes do not inherit it.
 pub const JOIN_VARIABLE: &str = "RIFTMESH_JOIN";
@@ -69,8 +68,6 @@ pub struct NodeConfig {
     pub log_engine: Option<LogKind>,
     /// The operator's name for the machine's location.
     pub zone: Option<String>,
-    /// The cluster's initial learning settings, used if this node is its first leader.
-    pub learning: StartOptions,
 }
 
 /// The settings of the HTTPS listener that always asks for a key.

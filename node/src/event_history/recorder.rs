@@ -12,9 +12,9 @@ use riftmesh_api::problem::Problem;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, NodeId, Term};
 use riftmesh_raft::{Change, RaftNode, RaftStatus};
-use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
 
 use super::describe;
 use super::key_uses::KeyUses;
@@ -58,11 +58,11 @@ struct Recording {
 
 impl EventRecorder {
     /// Records until the node stops.
-    pub async fn run(self, stopping: watch::Receiver<bool>) -> anyhow::Result<()> {
+    pub async fn run(self, stop: CancellationToken) -> anyhow::Result<()> {
         let raft = self.raft.clone();
         let mut recording = spawn_blocking(|| Recording::resume(self)).await?;
         let mut watch = raft.subscribe(Some(recording.up_to.index));
-        while !*stopping.borrow() {
+        while !stop.is_cancelled() {
             let (mut changes, end) = (Vec::new(), Instant::now() + BATCH_TIME);
             while changes.len() < BATCH_ENTRIES_MAX {
                 match timeout_at(end, watch.next()).await {

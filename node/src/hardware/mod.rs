@@ -10,7 +10,6 @@ use nvml_wrapper::error::NvmlError;
 use nvml_wrapper::{Device, Nvml};
 use riftmesh_membership::Membership;
 use sysinfo::System;
-use tokio::sync::watch;
 use tokio::time::sleep;
 
 use self::cgroup::CpuShare;
@@ -135,7 +134,7 @@ fn percent(value: f64) -> u8 {
     value.round().clamp(0.0, 100.0) as u8
 }
 
-/// Publishes this node's metadata, and republishes it on changes of load or cooldown until the node stops. `gpus`
+/// Publishes this node's metadata, and republishes it on changes of load or cooldown. `gpus`
 /// has the PCI addresses of the node's GPUs.
 ///
 /// # Errors
@@ -145,16 +144,11 @@ pub async fn publish_metadata(
     body: MetadataBody,
     gpus: Vec<String>,
     cooldown_reason: impl Fn() -> Option<String>,
-    mut stopping: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
     body.check().context("invalid node metadata")?;
     membership.publish(body.to_bytes().into()).await?;
     let mut gauges = Gauges::new(gpus)?;
-    tokio::select! {
-        published = publish_changes(membership, body, cooldown_reason, move || gauges.read()) => published,
-        // The sender is dropped with the node.
-        _ = stopping.changed() => Ok(()),
-    }
+    publish_changes(membership, body, cooldown_reason, move || gauges.read()).await
 }
 
 /// Measures periodically and publishes significant changes.

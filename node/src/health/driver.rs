@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
-use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::{HealthMonitor, Notifier, vitals};
 use crate::client::{NodeClient, deadlines};
 use crate::gossip::MeshMember;
+use crate::tasks::Tasks;
 use crate::tasks::leadership::Leadership;
 
 /// The interval between checks.
@@ -29,39 +29,35 @@ pub struct HealthDriver {
 }
 
 impl HealthDriver {
-    /// Runs until `stopping` becomes true.
-    ///
-    /// # Errors
-    /// Fails if the runtime shuts down during a check.
-    pub async fn run(
-        self,
-        notifier: Notifier,
-        mut stopping: watch::Receiver<bool>,
-    ) -> anyhow::Result<()> {
-        tokio::select! {
-            outcome = self.check() => outcome,
-            outcome = self.review() => outcome,
-            () = self.ask_for_vitals() => Ok(()),
-            () = notifier.run() => Ok(()),
-            // An error means that the node was dropped, which also counts as a stop.
-            _ = stopping.wait_for(|stop| *stop) => Ok(()),
-        }
+    /// Starts the loops.
+    pub fn start(self, notifier: Notifier, tasks: &Tasks) {
+        let driver = Arc::new(self);
+        tasks.spawn(Arc::clone(&driver).check());
+        tasks.spawn(Arc::clone(&driver).review());
+        tasks.spawn(async move { driver.ask_for_vitals().await });
+        tasks.spawn(notifier.run());
     }
 
-    async fn check(&self) -> anyhow::Result<()> {
+    async fn check(self: Arc<Self>) {
         loop {
             let monitor = Arc::clone(&self.monitor);
-            spawn_blocking(move || monitor.check()).await?;
+            if spawn_blocking(move || monitor.check()).await.is_err() {
+                // The runtime is shutting down.
+                return;
+            }
             sleep(CHECK_EVERY).await;
         }
     }
 
-    async fn review(&self) -> anyhow::Result<()> {
+    async fn review(self: Arc<Self>) {
         let mut leadership = Leadership::new(self.monitor.raft.clone());
         loop {
             sleep(REVIEW_EVERY).await;
             let (term, monitor) = (leadership.term().await, Arc::clone(&self.monitor));
-            for body in spawn_blocking(move || monitor.review()).await? {
+            let Ok(bodies) = spawn_blocking(move || monitor.review()).await else {
+                return;
+            };
+            for body in bodies {
                 if term.is_none() || leadership.term().await != term {
                     break;
                 }

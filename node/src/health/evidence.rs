@@ -15,8 +15,9 @@ use riftmesh_statemachine::job::{DeviceNeed, JobPhase, StoredJob};
 use riftmesh_statemachine::query::JobFilter;
 
 use super::drains::DrainRecord;
-use crate::selfplay::runner::replay_check::REPLAY_DIFFERS;
 
+/// The start of the error of an attempt whose replay differed. The leader looks for it, so it must not be reworded.
+pub const REPLAY_DIFFERS: &str = "replayed games differ";
 /// The number of jobs that are examined in each state, newest first. They are copied under the state lock.
 const JOBS_MAX: usize = 2_000;
 /// Older attempts are ignored.

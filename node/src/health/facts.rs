@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use riftmesh_api::problem::ProblemCode;
 use riftmesh_base::text::printable;
-use riftmesh_base::{ConfigurationName, JobId, Millis, NodeId, Role};
+use riftmesh_base::{Millis, NodeId, Role};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::attempt::NodeCooldown;
 use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
-use riftmesh_statemachine::models::RejectReason;
 use riftmesh_statemachine::query::{DeadJobs, JobCount, JobFilter, SessionView};
 use riftmesh_statemachine::waiting::UnschedulableJobs;
 
 use super::drains::DrainRecord;
 use super::settings::HealthSettings;
 use super::tracker::ProblemKey;
+use super::tracker::RuleFinding;
 use crate::gossip::MeshState;
 use crate::trust::workers_may_order;
 
@@ -41,8 +41,8 @@ pub struct Surroundings {
     /// A warning if the certificate authority expires soon.
     pub authority: Option<String>,
     pub gossip: BTreeMap<NodeId, GossipFacts>,
-    /// The configurations that should learn now.
-    pub learning: Vec<ConfigurationName>,
+    /// The key and error of each unusable setting. An older build lets those through.
+    pub invalid_settings: Vec<(String, String)>,
 }
 
 /// A node's state according to gossip.
@@ -107,19 +107,6 @@ impl NodeFacts {
     }
 }
 
-/// The progress of a configuration that should learn.
-#[derive(Debug, Clone)]
-pub struct LoopProgress {
-    pub name: ConfigurationName,
-    pub games: u64,
-    /// The newest completed job.
-    pub last_done: Option<JobId>,
-    /// The number of the newest model.
-    pub last_model: Option<u32>,
-    /// The number of candidates that lost their matches since the last promotion.
-    pub rejections: usize,
-}
-
 /// Everything that the rules know about one moment.
 #[derive(Debug, Clone)]
 pub struct HealthFacts {
@@ -137,11 +124,26 @@ pub struct HealthFacts {
     /// Dead jobs with no later success of their kind, and the cluster time at which the newest died.
     pub dead: Vec<(DeadJobs, Millis)>,
     pub unschedulable: Option<UnschedulableJobs>,
-    pub loops: Vec<LoopProgress>,
+    /// The findings of the workload's own rules.
+    pub workload: Vec<RuleFinding>,
 }
 
+/// A workload's own rules.
+pub trait WorkloadRules: Send + Sync + 'static {
+    /// Returns the conditions that hold now. It holds up the log, so it must be quick.
+    fn findings(&self, _state: &State, _facts: &HealthFacts) -> Vec<RuleFinding> {
+        Vec::new()
+    }
+
+    /// Takes slower measurements. It is called every few seconds.
+    fn review(&self) {}
+}
+
+impl WorkloadRules for () {}
+
 impl HealthFacts {
-    pub fn gather(state: &State, around: Surroundings) -> Self {
+    /// Copies the facts from the state, and applies the workload's rules.
+    pub fn gather(state: &State, around: Surroundings, rules: &dyn WorkloadRules) -> Self {
         let dead = state.dead_jobs().into_iter().filter_map(|dead| {
             let died = state.job_record(dead.newest)?.changed;
             Some((dead, died))
@@ -151,7 +153,7 @@ impl HealthFacts {
             limit: usize::MAX,
             ..JobFilter::default()
         };
-        Self {
+        let mut facts = Self {
             now: state.now() + around.time_since_entry,
             cluster: state.cluster().map(|cluster| cluster.to_string()),
             settings: HealthSettings::of(state),
@@ -165,13 +167,11 @@ impl HealthFacts {
             counts: state.job_counts(),
             dead: dead.collect(),
             unschedulable: state.stranded(),
-            loops: around
-                .learning
-                .iter()
-                .map(|name| progress(state, name))
-                .collect(),
+            workload: Vec::new(),
             around,
-        }
+        };
+        facts.workload = rules.findings(state, &facts);
+        facts
     }
 
     /// Counts the jobs of the matching groups.
@@ -230,34 +230,4 @@ fn nodes(state: &State, around: &Surroundings) -> Vec<NodeFacts> {
         }
     });
     nodes.collect()
-}
-
-fn progress(state: &State, name: &ConfigurationName) -> LoopProgress {
-    let done = JobFilter {
-        phase: Some(JobPhase::Done),
-        configuration: Some(name.clone()),
-        limit: 1,
-        ..JobFilter::default()
-    };
-    let champion = state
-        .champion(name)
-        .and_then(|hash| state.model(name, hash));
-    let later = state
-        .models(name)
-        .filter(|model| champion.is_none_or(|champion| model.number > champion.number));
-    LoopProgress {
-        name: name.clone(),
-
-        games: state.ledger(name).games,
-        last_done: state.jobs(&done).first().map(|job| job.id),
-        last_model: state.models(name).map(|model| model.number).max(),
-        rejections: later
-            .filter(|model| {
-                matches!(
-                    model.rejected_for(),
-                    Some(RejectReason::FailedTest | RejectReason::Regressed)
-                )
-            })
-            .count(),
-    }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use riftmesh_api::problem::Problem;
-use riftmesh_base::{ConfigurationName, NodeId, Role};
+use riftmesh_base::{NodeId, Role};
 
 use super::evidence::NodeEvidence;
 use super::facts::{HealthFacts, NodeFacts};
@@ -19,8 +19,6 @@ pub struct HealthMemory {
     pub trends: Trends,
     pub slots: SlotHistory,
     pub evidence: NodeEvidence,
-    /// The configurations that have the rows for their next training.
-    pub trainings_due: Vec<ConfigurationName>,
     /// The latest answer of each member that is not gone.
     pub vitals: BTreeMap<NodeId, VitalsReading>,
     /// The reason why this voter cannot use the webhook.

@@ -6,29 +6,30 @@
 mod actions;
 mod drains;
 mod driver;
-mod evidence;
-mod facts;
+pub mod evidence;
+pub mod facts;
 mod fleet;
 mod memory;
 mod message;
 mod monitor;
 mod notifier;
-mod rules;
+pub mod rules;
 pub(crate) mod seal;
 pub(crate) mod settings;
 #[cfg(test)]
 mod tests;
 mod told;
-mod tracker;
+pub mod tracker;
 mod trends;
 mod vitals;
-mod webhook;
+pub(crate) mod webhook;
+#[cfg(any(test, feature = "simulation"))]
+pub mod world;
 
 pub use self::drains::{ExcludedGames, drain_reason};
 pub use self::driver::HealthDriver;
 pub use self::monitor::{HealthMonitor, HealthReport};
 pub use self::notifier::Notifier;
 pub use self::rules::no_voter_answers;
-pub use self::seal::routes;
 pub(crate) use self::settings::SETTINGS;
 pub use self::vitals::VitalsService;

@@ -1,9 +1,8 @@
 //! A voter's view of the cluster's problems, shared by `status`, the metrics and the background tasks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use riftmesh_api::answers::LearningState;
 use riftmesh_api::problem::{Problem, SilenceAnswer};
 use riftmesh_base::NodeId;
 use riftmesh_base::time::wall_clock;
@@ -13,14 +12,13 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::evidence::RecentAttempts;
+use super::facts::WorkloadRules;
 use super::facts::{GossipFacts, HealthFacts, Surroundings};
 use super::memory::HealthMemory;
 use super::{actions, vitals};
 use crate::bootstrap::Introductions;
 use crate::gossip::SharedMesh;
-use crate::selfplay::planner::effort::efforts;
-use crate::selfplay::planner::overview::overview;
-use crate::selfplay::planner::round::RoundInput;
+use crate::settings::SettingRegistry;
 use crate::trust::Expiries;
 
 /// The part of `status` that is about problems.
@@ -40,6 +38,8 @@ pub struct HealthMonitor {
     pub(super) started: Instant,
     expires: watch::Receiver<Expiries>,
     autopilot: watch::Receiver<AutopilotReport>,
+    settings: SettingRegistry,
+    workload: Arc<dyn WorkloadRules>,
     bootstrap: OnceLock<Arc<Introductions>>,
     memory: Mutex<HealthMemory>,
     current: watch::Sender<Arc<Vec<Problem>>>,
@@ -52,6 +52,8 @@ impl HealthMonitor {
         mesh: SharedMesh,
         expires: watch::Receiver<Expiries>,
         autopilot: watch::Receiver<AutopilotReport>,
+        settings: SettingRegistry,
+        workload: Arc<dyn WorkloadRules>,
     ) -> Self {
         Self {
             raft,
@@ -59,6 +61,8 @@ impl HealthMonitor {
             started: Instant::now(),
             expires,
             autopilot,
+            settings,
+            workload,
             bootstrap: OnceLock::new(),
             memory: Mutex::default(),
             current: watch::Sender::default(),
@@ -110,14 +114,8 @@ impl HealthMonitor {
         let facts = self.facts(vitals::has_quorum(&self.raft));
         let attempts = self.raft.read(|_, state| RecentAttempts::of(state));
         let evidence = attempts.compare(&facts.settings.drained, facts.now);
-        let round = self
-            .raft
-            .read(|_, state| RoundInput::of(state, &BTreeSet::new()));
-        let due = overview(&round)
-            .into_iter()
-            .filter(|(_, one)| one.rows_to_training == Some(0));
+        self.workload.review();
         let mut memory = self.memory();
-        memory.trainings_due = due.map(|(name, _)| name).collect();
         memory.evidence = evidence;
         actions::plan(&facts, &memory)
     }
@@ -152,11 +150,8 @@ impl HealthMonitor {
             ..Surroundings::default()
         };
         self.raft.read(|_, state| {
-            let learning = efforts(state)
-                .into_iter()
-                .filter(|effort| effort.state == LearningState::Learning);
-            around.learning = learning.map(|effort| effort.name).collect();
-            HealthFacts::gather(state, around)
+            around.invalid_settings = self.settings.invalid(state);
+            HealthFacts::gather(state, around, &*self.workload)
         })
     }
 

@@ -3,20 +3,13 @@
 //! The key is derived from the certificate authority's, which every voter has and which is never in the state. A value
 //! is `sealed1:` and then, in Base64, the authority's fingerprint, a nonce and the ChaCha20-Poly1305 ciphertext.
 
-use axum::Json;
-use axum::extract::State;
-use axum::extract::rejection::JsonRejection;
 use data_encoding::BASE64URL_NOPAD;
-use riftmesh_api::answers::{Envelope, ReadMode};
-use riftmesh_api::problem::{SealAnswer, SealRequest};
-use riftmesh_base::{BlobHash, NodeId, Scope};
+use riftmesh_base::BlobHash;
 use riftmesh_transport::ClusterAuthority;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use zeroize::Zeroizing;
 
 use super::webhook::Webhook;
-use crate::httpd::answer::AnswerError;
-use crate::httpd::route::Route;
 use crate::trust::AuthorityRing;
 
 const PREFIX: &str = "sealed1:";
@@ -76,49 +69,6 @@ pub fn open(ring: Option<&AuthorityRing>, value: &str) -> Result<Webhook, String
         Webhook::parse(str::from_utf8(address).ok()?)
     });
     opened.ok_or_else(|| "this voter's credential does not decrypt its address".to_owned())
-}
-
-/// Returns the route that seals an address. It is apart from the order that stores the result, so that a node of an
-/// older build fails instead of storing the address in clear.
-pub fn routes(node: NodeId, name: &str, ring: Option<AuthorityRing>) -> Vec<Route> {
-    let envelope = Envelope::without_state(node, name, ReadMode::Gossip, ());
-    let summary = "Encrypts a webhook's address for the setting notify.webhook.";
-    let route = Route::post(
-        "/v1/webhook/seal",
-        Scope::Admin,
-        summary,
-        answer,
-        (envelope, ring),
-    );
-    vec![
-        route
-            .body::<SealRequest>()
-            .answers::<Envelope<SealAnswer>>(),
-    ]
-}
-
-async fn answer(
-    State((envelope, ring)): State<(Envelope<()>, Option<AuthorityRing>)>,
-    request: Result<Json<SealRequest>, JsonRejection>,
-) -> Result<Json<Envelope<SealAnswer>>, AnswerError> {
-    // The parser's own error would quote the body.
-    let webhook = request
-        .ok()
-        .and_then(|request| Webhook::parse(&request.address))
-        .ok_or_else(|| {
-            AnswerError::Invalid(
-                "expected one address that begins with https:// or http://, of at most 2048 bytes"
-                    .to_owned(),
-            )
-        })?;
-    let sealed = ring
-        .and_then(|ring| seal(&ring.present(), &webhook))
-        .ok_or_else(|| {
-            AnswerError::Invalid(
-                "this node has no credential to encrypt the address with; ask a voter".to_owned(),
-            )
-        })?;
-    Ok(Json(envelope.with(SealAnswer { sealed })))
 }
 
 #[cfg(test)]

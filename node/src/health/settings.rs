@@ -61,8 +61,6 @@ pub struct HealthSettings {
     pub silences: Vec<(ProblemSilence, SettingRecord)>,
     pub drained: BTreeMap<NodeId, DrainRecord>,
     pub told: BTreeMap<ProblemCode, ToldRecord>,
-    /// The key and error of each unusable setting, of any family. An older build lets those through.
-    pub invalid: Vec<(String, String)>,
 }
 
 impl Default for HealthSettings {
@@ -79,19 +77,15 @@ impl Default for HealthSettings {
             silences: Vec::new(),
             drained: BTreeMap::new(),
             told: BTreeMap::new(),
-            invalid: Vec::new(),
         }
     }
 }
 
 impl HealthSettings {
     pub fn of(state: &State) -> Self {
-        let mut settings = Self {
-            invalid: settings::invalid(state),
-            ..Self::default()
-        };
+        let mut settings = Self::default();
         for record in state.settings() {
-            // An invalid setting keeps its default, and is listed above. Other families' keys are not ours to read.
+            // An invalid setting keeps its default, and is a problem. Other families' keys are not ours to read.
             settings.read(record).ok();
         }
         settings
@@ -166,6 +160,7 @@ pub fn leader_write(key: String, value: Option<String>, revision: Option<u64>) -
 
 #[cfg(test)]
 mod tests {
+    use crate::settings::SettingRegistry;
     use super::*;
 
     #[test]
@@ -177,7 +172,9 @@ mod tests {
             "health.told.x",
             "health.drained.x",
         ]) {
-            let error = settings::check(key, "http://127.0.0.1/s3cret").unwrap_err();
+            let error = SettingRegistry::new([SETTINGS].into())
+                .check(key, "http://127.0.0.1/s3cret")
+                .unwrap_err();
             assert!(error.contains(key) && !error.contains("s3cret"), "{error}");
         }
     }

@@ -1,11 +1,9 @@
-//! Handles operators' requests: matches (submitted as jobs), orders, membership changes, snapshots and event streams.
+//! Handles operators' requests: orders, membership changes, snapshots and event streams.
 
 use std::sync::Arc;
 
-use riftmesh_base::limits::SUBMIT_JOBS_MAX;
-use riftmesh_base::{ConfigurationName, LogIndex, Millis, NodeId};
+use riftmesh_base::{LogIndex, Millis, NodeId};
 use riftmesh_raft::{MemberProgress, RaftNode};
-use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_transport::link::BoxFuture;
 use serde::Serialize;
@@ -15,43 +13,23 @@ use super::events::{Lines, Watchers};
 use crate::client::NodeClient;
 use crate::httpd::answer::{AnswerError, to_json};
 use crate::protocol::{Request, Response};
-use crate::selfplay::planner::jobs::{job_spec, match_payload};
-use crate::selfplay::planner::list::LearningList;
-use crate::selfplay::planner::settings::LoopSettings;
-use crate::selfplay::planner::start::StartOptions;
-use crate::service::QueryService;
+use crate::settings::SettingRegistry;
 use riftmesh_api::answers::{
-    Envelope, MatchRequest, MemberChangeAnswer, MemberRequest, Query, ReadMode, ReadWish,
-    SettingAnswer, SnapshotAnswer,
+    Envelope, MemberChangeAnswer, MemberRequest, ReadMode, SnapshotAnswer,
 };
 use riftmesh_api::orders::{Levels, Order, OrderAnswer, OrderMark, OrderRequest, check_jobs};
 
-/// Requested matches run before the learning loop's jobs, because a user is waiting.
-const PRIORITY: u8 = 200;
-/// The maximum number of games per request.
-const GAMES_MAX: u32 = 10_000;
-/// Games per job. Small, so that a match spreads evenly over the slots.
-const GAMES_PER_JOB: u32 = 20;
 /// Leaves time to answer the user within two seconds.
 const DEADLINE: std::time::Duration = Millis(1_550).duration();
 /// The timeout for building a snapshot to download.
 const SAVE_MAX: std::time::Duration = Millis::from_secs(30).duration();
-
-/// Returns the error for a configuration that is not on the cluster's list.
-pub(crate) fn not_learned(name: &ConfigurationName) -> AnswerError {
-    AnswerError::Invalid(format!(
-        "this cluster does not learn {name}; `riftmesh learn add {name}` starts it"
-    ))
-}
 
 /// Turns HTTP requests into commands for the leader. Runs on every node.
 pub struct CommandHandler {
     pub node: NodeId,
     pub name: String,
     pub client: Arc<NodeClient>,
-    /// This node's own options, which count until the cluster has recorded some.
-    pub start: StartOptions,
-    pub queries: Arc<dyn QueryService>,
+    pub settings: SettingRegistry,
     /// The local Raft node, if this node is a voter.
     pub raft: Option<RaftNode>,
     /// The clients of the event stream.
@@ -59,55 +37,6 @@ pub struct CommandHandler {
 }
 
 impl CommandHandler {
-    async fn loop_settings(&self, name: &ConfigurationName) -> Result<LoopSettings, AnswerError> {
-        let settings = self
-            .queries
-            .answer(Query::Settings, ReadWish::default())
-            .await?;
-        let settings: Envelope<Vec<SettingAnswer>> = serde_json::from_str(&settings)
-            .map_err(|error| AnswerError::Unavailable(error.to_string()))?;
-        let list = LearningList::new(settings.answer.iter().map(|setting| &setting.record));
-        let entry = list.or_start(&self.start).entry(name);
-        entry
-            .map(|entry| entry.settings)
-            .ok_or_else(|| not_learned(name))
-    }
-
-    async fn submit_match(&self, request: MatchRequest) -> Result<String, AnswerError> {
-        let settings = &self.loop_settings(&request.configuration).await?;
-        if request.candidate == request.opponent {
-            return Err(AnswerError::Invalid(
-                "a player cannot play against itself".to_owned(),
-            ));
-        }
-        if !(1..=GAMES_MAX).contains(&request.games) {
-            return Err(AnswerError::Invalid(format!(
-                "a match takes 1 to {GAMES_MAX} games, not {}",
-                request.games
-            )));
-        }
-        // Openings are played twice with seats exchanged, so chunks are even.
-        let least = request.games.div_ceil(SUBMIT_JOBS_MAX as u32);
-        let per_job = least.next_multiple_of(2).max(GAMES_PER_JOB);
-        let jobs = (0..request.games.div_ceil(per_job)).map(|chunk| {
-            let left = request.games - chunk * per_job;
-            let games = left.min(per_job).next_multiple_of(2);
-            let key = format!("asked/{}/{chunk}", request.key);
-            let payload = match_payload(
-                settings,
-                request.candidate.clone(),
-                request.opponent.clone(),
-                games,
-            );
-            job_spec(settings, &payload, PRIORITY, key)
-        });
-        let body = Body::submit(jobs.collect());
-        match self.client.propose(body, DEADLINE).await? {
-            Reply::Submitted { jobs } => self.wrap(jobs),
-            other => Err(unexpected(&other)),
-        }
-    }
-
     async fn execute_order(
         &self,
         request: OrderRequest,
@@ -125,7 +54,9 @@ impl CommandHandler {
                 Levels::default()
             }
             Order::WriteSetting(write) => {
-                crate::settings::check_write(write).map_err(AnswerError::Invalid)?;
+                self.settings
+                    .check_write(write)
+                    .map_err(AnswerError::Invalid)?;
                 Levels::default()
             }
             _ => Levels::default(),
@@ -214,10 +145,6 @@ fn unexpected(answer: &dyn std::fmt::Debug) -> AnswerError {
 }
 
 impl CommandService for CommandHandler {
-    fn submit(&self, request: MatchRequest) -> BoxFuture<'_, Result<String, AnswerError>> {
-        Box::pin(self.submit_match(request))
-    }
-
     fn order(
         &self,
         request: OrderRequest,

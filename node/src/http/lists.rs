@@ -3,13 +3,12 @@
 
 use axum::extract::Query as UrlQuery;
 use axum::response::Response;
-use riftmesh_api::answers::{Envelope, JobAnswer, ModelAnswer, Query};
-use riftmesh_api::filter::{JobListQuery, ListFilter, ListedJob, meets};
+use riftmesh_api::answers::{Envelope, JobAnswer, Query};
+use riftmesh_api::filter::{JobListQuery, ListFilter, ListedJob};
 use riftmesh_api::history::{HistoryAnswer, HistoryPlace, HistoryQuery};
 use riftmesh_base::Scope::Read;
-use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis};
+use riftmesh_base::{ConfigurationName, JobId, Millis};
 use riftmesh_statemachine::job::{JobKind, JobPhase};
-use riftmesh_statemachine::models::ModelState;
 use riftmesh_userio::time::parse_query_time;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -17,7 +16,7 @@ use serde::Deserialize;
 use super::HttpHandlers;
 use super::consistency::{ReadParameter, Reader};
 use crate::httpd::answer::json;
-use crate::httpd::answer::{AnswerError, to_json};
+use crate::httpd::answer::AnswerError;
 use crate::httpd::route::Route;
 use crate::queries::{JOBS_LISTED_MAX, job_page};
 
@@ -45,15 +44,6 @@ pub fn routes(node: &HttpHandlers) -> Vec<Route> {
         )
         .query::<HistoryParameters>()
         .answers::<Envelope<HistoryAnswer<JobAnswer>>>(),
-        Route::get(
-            "/v1/models",
-            Read,
-            "Lists models, newest first.",
-            models,
-            node.clone(),
-        )
-        .query::<ModelParameters>()
-        .answers::<Envelope<Vec<ModelAnswer>>>(),
     ];
     routes.map(Route::query::<ReadParameter>).into()
 }
@@ -192,75 +182,4 @@ async fn history(
         false => Query::FilteredHistory(query, Box::new(filter)),
     };
     Ok(json(reader.answer(query).await?))
-}
-
-/// Unknown parameters are ignored, as in the first release.
-#[derive(Debug, Default, PartialEq, Deserialize, JsonSchema)]
-struct ModelParameters {
-    /// Selects only models of this configuration.
-    configuration: Option<ConfigurationName>,
-    /// Selects only models in this state.
-    state: Option<ModelPhase>,
-    /// Selects only models that last changed at or after this RFC 3339 date.
-    since: Option<Since>,
-    /// The cursor: the hash of the last model of the previous page.
-    before: Option<BlobHash>,
-    /// The page size, unlimited by default. A shorter page is the last.
-    limit: Option<usize>,
-}
-
-/// A model's state without its reason.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-enum ModelPhase {
-    Candidate,
-    Promoted,
-    Rejected,
-    Superseded,
-    RolledBack,
-}
-
-impl ModelParameters {
-    fn admits(&self, model: &ModelAnswer) -> bool {
-        let phase = match model.entry.state {
-            ModelState::Candidate => ModelPhase::Candidate,
-            ModelState::Promoted => ModelPhase::Promoted,
-            ModelState::Rejected { .. } => ModelPhase::Rejected,
-            ModelState::Superseded => ModelPhase::Superseded,
-            ModelState::RolledBack { .. } => ModelPhase::RolledBack,
-        };
-        let changed = model
-            .changed_date
-            .clone()
-            .and_then(|date| Since::try_from(date).ok());
-        // Dates in answers are cut to whole seconds.
-        let second = |date: Since| date.0.0 / 1_000;
-        meets(self.state, Some(phase))
-            && meets(self.configuration.as_ref(), Some(&model.configuration))
-            && changed.map(second) >= self.since.map(second)
-    }
-}
-
-/// The registry is bounded and its answer is shared between callers, so it is filtered here and not by the voter.
-async fn models(
-    reader: Reader,
-    UrlQuery(given): UrlQuery<ModelParameters>,
-) -> Result<Response, AnswerError> {
-    let all = reader.answer(Query::Models).await?;
-    if given == ModelParameters::default() {
-        return Ok(json(all));
-    }
-    let mut envelope: Envelope<Vec<ModelAnswer>> =
-        serde_json::from_str(&all).map_err(|error| AnswerError::Unavailable(error.to_string()))?;
-    let mut models = std::mem::take(&mut envelope.answer).into_iter();
-    if let Some(before) = given.before
-        && !models.any(|model| model.entry.record.hash == before)
-    {
-        let reason =
-            format!("before={before}: that model is not listed; start from the first page");
-        return Err(AnswerError::Invalid(reason));
-    }
-    let matching = models.filter(|model| given.admits(model));
-    envelope.answer = matching.take(given.limit.unwrap_or(usize::MAX)).collect();
-    Ok(json(to_json(&envelope)?))
 }

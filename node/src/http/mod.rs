@@ -6,7 +6,7 @@ pub mod consistency;
 mod event_stream;
 pub mod events;
 pub(crate) mod keys;
-mod lists;
+pub mod lists;
 pub(crate) mod mesh;
 pub mod monitoring;
 pub mod probes;
@@ -16,7 +16,7 @@ pub mod webhook;
 
 use std::sync::Arc;
 
-use riftmesh_api::answers::{MatchRequest, MemberRequest};
+use riftmesh_api::answers::MemberRequest;
 use riftmesh_api::orders::{OrderMark, OrderRequest};
 use riftmesh_base::LogIndex;
 use riftmesh_transport::link::BoxFuture;
@@ -25,12 +25,9 @@ use self::events::Lines;
 use self::mesh::MeshHandler;
 use super::service::{CertificateService, QueryService};
 use crate::httpd::answer::AnswerError;
-use crate::selfplay::routes::models::ModelHandler;
 
-/// Serves operators' requests: matches, orders, membership changes, snapshots and event streams.
+/// Serves operators' requests: orders, membership changes, snapshots and event streams.
 pub trait CommandService: Send + Sync + 'static {
-    /// Submits a match. The answer lists its jobs.
-    fn submit(&self, request: MatchRequest) -> BoxFuture<'_, Result<String, AnswerError>>;
     /// Executes an order, deduplicating retries. The answer is an `OrderAnswer`.
     fn order(
         &self,
@@ -52,10 +49,8 @@ pub trait CommandService: Send + Sync + 'static {
 pub struct HttpHandlers {
     /// Answers queries.
     pub queries: Arc<dyn QueryService>,
-    /// Handles orders, matches, membership changes, snapshots and events.
+    /// Handles orders, membership changes, snapshots and events.
     pub commands: Arc<dyn CommandService>,
-    /// Imports and exports models.
-    pub(crate) models: Arc<ModelHandler>,
     /// Shows and renews the node's certificate.
     pub certificates: Arc<dyn CertificateService>,
     /// Handles `/v1/mesh`.

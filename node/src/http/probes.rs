@@ -14,14 +14,14 @@ use riftmesh_base::Millis;
 use riftmesh_membership::Membership;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::httpd::connections;
 use crate::httpd::error::{ApiError, with_json_errors};
 use crate::httpd::route::{Access, Route};
 use crate::service::QueryService;
-use crate::tasks::watchdog::Watchdog;
+use crate::tasks::Tasks;
 
 /// The time within which a loop must respond.
 const LOOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -40,21 +40,15 @@ pub(crate) struct ProbedParts {
     pub queries: Arc<dyn QueryService>,
     pub membership: Membership,
     pub consensus: Handle,
-    pub watchdog: Watchdog,
-    /// The failure of a component. Raft's watchdog reports a stuck core here.
-    pub failures: watch::Receiver<Option<String>>,
-    pub stopping: watch::Receiver<bool>,
+    pub tasks: Tasks,
 }
 
 impl ProbedParts {
     async fn check_loops(&self) -> Finding {
-        if self.failures.borrow().is_some() {
+        if self.tasks.has_failed() {
             return Err("a component has failed; see the node's log".to_owned());
         }
-        // These loops end at the stop signal.
-        if !*self.stopping.borrow() {
-            self.watchdog.check()?;
-        }
+        self.tasks.watchdog.check()?;
         responds("the consensus runtime", async {
             self.consensus.spawn(async {}).await.is_ok()
         })
@@ -170,7 +164,7 @@ async fn healthz(State(probes): State<Arc<Probes>>) -> Result<&'static str, ApiE
 }
 
 async fn readyz(State(probes): State<Arc<Probes>>) -> Result<&'static str, ApiError> {
-    if *probes.parts.stopping.borrow() {
+    if probes.parts.tasks.is_stopping() {
         return Err(failure("not-ready", "this node is stopping"));
     }
     healthz(State(Arc::clone(&probes))).await?;

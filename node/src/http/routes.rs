@@ -1,19 +1,15 @@
-//! The routes for the cluster's state, jobs, models, Raft, the mesh and certificates.
+//! The routes for the cluster's state, jobs, Raft, the mesh and certificates.
 
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, Query as UrlQuery, State};
-use axum::http::{HeaderMap, header};
+use axum::http::HeaderMap;
 use axum::response::Response;
-use bytes::Bytes;
 use riftmesh_api::answers::{
-    AuthorityAnswer, CertificatesAnswer, Envelope, JobAnswer, LeaderAnswer, LockAnswer,
-    MatchRequest, MemberAnswer, MemberChangeAnswer, MemberRequest, MeshLine, ModelAnswer,
-    ModelEnteredAnswer, PingAnswer, PingRequest, ProgressAnswer, Query, QuorumAnswer, RaftAnswer,
+    AuthorityAnswer, CertificatesAnswer, Envelope, JobAnswer, LeaderAnswer, LockAnswer, MemberAnswer, MemberChangeAnswer, MemberRequest, MeshLine, PingAnswer, PingRequest, Query, QuorumAnswer, RaftAnswer,
     SettingAnswer, SettingChangeAnswer, SnapshotAnswer, StatusAnswer, TimingAnswer,
 };
 use riftmesh_api::certificate::NodeCertificates;
-use riftmesh_api::model_bundle::BUNDLE_BYTES_MAX;
 use riftmesh_api::orders::{OrderAnswer, OrderMark, OrderRequest};
 use riftmesh_base::Scope::{self, Admin, Read, Submit};
 use riftmesh_base::limits::MESSAGE_BYTES_MAX;
@@ -46,7 +42,6 @@ pub fn routes(node: &HttpHandlers) -> Vec<Route> {
     let groups = [
         cluster_routes,
         job_routes,
-        model_routes,
         raft_routes,
         mesh_routes,
         trust_routes,
@@ -144,63 +139,6 @@ fn job_routes(node: &HttpHandlers) -> Vec<Route> {
         .query::<OrderMark>()
         .body_limit(ORDER_BYTES_MAX)
         .answers::<Envelope<OrderAnswer>>(),
-        Route::post(
-            "/v1/matches",
-            Submit,
-            "Submits a match.",
-            matches,
-            node.clone(),
-        )
-        .body::<MatchRequest>()
-        .answers::<Envelope<Vec<JobId>>>(),
-    ]
-}
-
-fn model_routes(node: &HttpHandlers) -> Vec<Route> {
-    vec![
-        query_route::<Vec<ProgressAnswer>>(
-            node,
-            "/v1/progress",
-            Read,
-            "Returns the progress of learning.",
-            Query::Progress,
-        ),
-        Route::post(
-            "/v1/models",
-            Admin,
-            "Imports a network.",
-            import_model,
-            node.clone(),
-        )
-        .body_with(FILE)
-        .body_limit(BUNDLE_BYTES_MAX)
-        .answers::<Envelope<ModelEnteredAnswer>>(),
-        Route::get(
-            "/v1/models/{model}",
-            Read,
-            "Returns a model.",
-            model,
-            node.clone(),
-        )
-        .query::<ReadParameter>()
-        .answers::<Envelope<ModelAnswer>>(),
-        Route::get(
-            "/v1/models/{model}/parcel",
-            Read,
-            "Downloads a network.",
-            bundle,
-            node.clone(),
-        )
-        .answers_with(FILE),
-        Route::get(
-            "/v1/models/{model}/lineage",
-            Read,
-            "Lists a model and its ancestors.",
-            lineage,
-            node.clone(),
-        )
-        .query::<ReadParameter>()
-        .answers::<Envelope<Vec<ModelAnswer>>>(),
     ]
 }
 
@@ -359,32 +297,6 @@ pub(super) fn job_id(text: &str) -> Result<JobId, AnswerError> {
         .map_err(|error: riftmesh_base::ParseIdError| AnswerError::Invalid(error.to_string()))
 }
 
-async fn model(reader: Reader, Path(model): Path<String>) -> Result<Response, AnswerError> {
-    Ok(json(reader.answer(Query::Model(model)).await?))
-}
-
-async fn bundle(State(node): Node, Path(model): Path<String>) -> Result<Response, AnswerError> {
-    Ok(file(node.models.export(model).await?))
-}
-
-async fn lineage(reader: Reader, Path(model): Path<String>) -> Result<Response, AnswerError> {
-    Ok(json(reader.answer(Query::Lineage(model)).await?))
-}
-
-/// Requires the binary content type, which cross-origin pages cannot send (CSRF protection).
-async fn import_model(
-    State(node): Node,
-    headers: HeaderMap,
-    bundle: Bytes,
-) -> Result<Response, AnswerError> {
-    let kind = headers.get(header::CONTENT_TYPE);
-    if kind.is_none_or(|kind| kind != FILE) {
-        let reason = format!("a network is sent as {FILE}");
-        return Err(AnswerError::Invalid(reason));
-    }
-    Ok(json(node.models.import(bundle).await?))
-}
-
 /// Query string of `/v1/settings/changes`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -472,13 +384,6 @@ async fn renew_certificate(State(node): Node, Json(()): Json<()>) -> Result<Resp
 /// Requires a JSON body as CSRF protection.
 async fn rotate_authority(State(node): Node, Json(()): Json<()>) -> Result<Response, AnswerError> {
     Ok(json(node.certificates.rotate().await?))
-}
-
-async fn matches(
-    State(node): Node,
-    Json(request): Json<MatchRequest>,
-) -> Result<Response, AnswerError> {
-    Ok(json(node.commands.submit(request).await?))
 }
 
 /// Responds with a stream of JSON lines.

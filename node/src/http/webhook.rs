@@ -1,15 +1,20 @@
-//! Sends a test message, so that a wrong address, proxy or certificate shows before the first real problem.
+//! The routes that encrypt the webhook's address, and that send a test message, so that a wrong address, proxy or
+//! certificate shows before the first real problem.
 
 use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
+use axum::extract::rejection::JsonRejection;
 use riftmesh_api::answers::{Envelope, ReadMode};
+use riftmesh_api::problem::SealAnswer;
+use riftmesh_api::problem::SealRequest;
 use riftmesh_base::{NodeId, Scope};
 use tokio::sync::Semaphore;
 
 use crate::health::seal;
 use crate::health::settings::HealthSettings;
+use crate::health::webhook::Webhook;
 use crate::httpd::answer::AnswerError;
 use crate::httpd::route::Route;
 use crate::queries::inspector::Inspector;
@@ -91,4 +96,47 @@ async fn send(
         ReadMode::Gossip,
         said,
     )))
+}
+
+/// Returns the route that seals an address. It is apart from the order that stores the result, so that a node of an
+/// older build fails instead of storing the address in clear.
+pub fn seal_routes(node: NodeId, name: &str, ring: Option<AuthorityRing>) -> Vec<Route> {
+    let envelope = Envelope::without_state(node, name, ReadMode::Gossip, ());
+    let summary = "Encrypts a webhook's address for the setting notify.webhook.";
+    let route = Route::post(
+        "/v1/webhook/seal",
+        Scope::Admin,
+        summary,
+        answer,
+        (envelope, ring),
+    );
+    vec![
+        route
+            .body::<SealRequest>()
+            .answers::<Envelope<SealAnswer>>(),
+    ]
+}
+
+async fn answer(
+    State((envelope, ring)): State<(Envelope<()>, Option<AuthorityRing>)>,
+    request: Result<Json<SealRequest>, JsonRejection>,
+) -> Result<Json<Envelope<SealAnswer>>, AnswerError> {
+    // The parser's own error would quote the body.
+    let webhook = request
+        .ok()
+        .and_then(|request| Webhook::parse(&request.address))
+        .ok_or_else(|| {
+            AnswerError::Invalid(
+                "expected one address that begins with https:// or http://, of at most 2048 bytes"
+                    .to_owned(),
+            )
+        })?;
+    let sealed = ring
+        .and_then(|ring| seal::seal(&ring.present(), &webhook))
+        .ok_or_else(|| {
+            AnswerError::Invalid(
+                "this node has no credential to encrypt the address with; ask a voter".to_owned(),
+            )
+        })?;
+    Ok(Json(envelope.with(SealAnswer { sealed })))
 }

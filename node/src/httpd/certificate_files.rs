@@ -156,7 +156,7 @@ mod tests {
     use riftmesh_transport::{ClusterAuthority, NodeKey};
 
     use super::*;
-    use crate::trust::certify_server;
+    use crate::httpd::tls::certify_server;
 
     fn pem(label: &str, der: &[u8]) -> Vec<u8> {
         let base64 = data_encoding::BASE64_MIME.encode(der);

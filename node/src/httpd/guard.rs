@@ -16,17 +16,17 @@ use riftmesh_api::keys::{ApiKey, KEY_PREFIX, WhoAmI};
 use riftmesh_base::Scope;
 use riftmesh_statemachine::trust::keys::KeyFault;
 use riftmesh_transport::RejectedPeers;
+use riftmesh_transport::link::BoxFuture;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
+use super::context::with_key;
 use super::error::ApiError;
 use super::keyless::Outsider;
 use super::keys::ring::{KeyRefusal, KeyRing};
 use super::limits::KeyLimits;
 use super::route::{Access, Route, RouteSpec};
 use super::slow_clients::run_with_body_deadline;
-use crate::client::keyed::with_key;
-use crate::trust::KeySource;
 
 /// The interval at which the key of an open stream is checked again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,6 +34,8 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The routes at which a worker has the rights that the cluster gives it. Its other `admin` routes either concern only
 /// its own machine, or send an order that the leader checks.
 const CLUSTER_RIGHTS: [&str; 3] = ["/v1/whoami", "/v1/keys", "/v1/tokens"];
+
+type NeedsKey = Arc<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>;
 
 /// The access rules of a listener. Clones share keys, limits and counters.
 #[derive(Clone)]
@@ -43,8 +45,8 @@ pub struct Guard {
     refusals: Arc<RejectedPeers>,
     /// The scope of requests without a key.
     anonymous: Option<Scope>,
-    /// On a worker, the source that tells whether the cluster asks it for a key.
-    worker: Option<KeySource>,
+    /// Tells whether the cluster asks this server itself for a key.
+    needs_key: Option<NeedsKey>,
 }
 
 impl Guard {
@@ -53,20 +55,25 @@ impl Guard {
         Self::counting_in(keys, Arc::default())
     }
 
-    pub(crate) fn counting_in(keys: KeyRing, refusals: Arc<RejectedPeers>) -> Self {
+    /// Like [`Guard::new`], but counts refused requests in `refusals`.
+    pub fn counting_in(keys: KeyRing, refusals: Arc<RejectedPeers>) -> Self {
         Self {
             keys,
             limits: Arc::default(),
             refusals,
             anonymous: None,
-            worker: None,
+            needs_key: None,
         }
     }
 
-    /// Limits requests without a key to the rights of the node, if it is a worker.
-    pub(crate) fn with_rights_of(self, node: &KeySource) -> Self {
+    /// Limits requests without a key to the rights of a worker, which may only read while it `needs_key`.
+    #[must_use]
+    pub fn with_worker_rights(
+        self,
+        needs_key: impl Fn() -> BoxFuture<'static, bool> + Send + Sync + 'static,
+    ) -> Self {
         Self {
-            worker: node.raft.is_none().then(|| node.clone()),
+            needs_key: Some(Arc::new(needs_key)),
             ..self
         }
     }
@@ -88,7 +95,9 @@ impl Guard {
     /// Puts the checks in front of a route's handler, which can then extract `Extension<WhoAmI>`.
     pub fn wrap(&self, spec: &RouteSpec, handler: MethodRouter) -> MethodRouter {
         let mut guard = self.clone();
-        guard.worker = guard.worker.filter(|_| CLUSTER_RIGHTS.contains(&spec.path));
+        guard.needs_key = guard
+            .needs_key
+            .filter(|_| CLUSTER_RIGHTS.contains(&spec.path));
         let (guard, access) = (Arc::new(guard), spec.access);
         handler.route_layer(middleware::from_fn(move |request: Request, next: Next| {
             let guard = Arc::clone(&guard);
@@ -154,8 +163,8 @@ impl Guard {
             }
             None => caller.scope = self.anonymous,
         }
-        if let Some(worker) = self.worker.as_ref().filter(|_| caller.scope.is_some())
-            && worker.current().await.is_ok_and(|(_, needs_key)| needs_key)
+        if let Some(needs_key) = self.needs_key.as_ref().filter(|_| caller.scope.is_some())
+            && needs_key().await
         {
             caller.scope = Some(Scope::Read);
         }

@@ -3,6 +3,7 @@
 pub mod answer;
 pub mod certificate_files;
 pub mod connections;
+pub mod context;
 pub mod error;
 pub mod guard;
 mod keyless;

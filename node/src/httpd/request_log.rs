@@ -9,8 +9,8 @@ use riftmesh_api::trace::{TRACEPARENT, new_trace, parse_traceparent};
 use riftmesh_base::Scope;
 use tokio::time::Instant;
 
+use super::context::with_trace;
 use super::route::{Access, RouteSpec};
-use crate::protocol::trace;
 
 /// Wraps a route's handler. Changes to the cluster are logged at the level `info`, all else at `debug`.
 pub fn logged(spec: &RouteSpec, handler: MethodRouter) -> MethodRouter {
@@ -47,7 +47,7 @@ async fn log(
         }
         response
     };
-    let mut response = trace::within(Some(id), answer).await;
+    let mut response = with_trace(Some(id), answer).await;
     if let Ok(value) = HeaderValue::try_from(id.to_string()) {
         response.headers_mut().insert("x-trace-id", value);
     }

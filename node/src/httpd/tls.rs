@@ -5,8 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, Millis, encode};
+use riftmesh_transport::CredentialError;
+use riftmesh_transport::KeyRequest;
 use riftmesh_transport::{ClusterAuthority, NodeKey};
 use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -16,7 +19,6 @@ use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
 
 use super::certificate_files::{ChainValidity, ServerChain, read_pem};
-use crate::trust::{CertificateKeeper, certify_server};
 
 /// The interval for checking whether the certificate must be replaced.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,6 +26,18 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const REISSUE_MS: u64 = 24 * 3_600 * 1_000;
 /// The interval between warnings about one expiring certificate.
 const WARN_EVERY: Millis = Millis::from_secs(3_600);
+
+/// A source of certificates from a cluster's authority.
+pub trait ServerCertifier: Send + Sync + 'static {
+    /// Returns a value that changes whenever the listener needs a new certificate.
+    fn version(&self) -> impl Future<Output = BlobHash> + Send;
+    /// Returns a DER certificate for a signing request.
+    fn certify(
+        &self,
+        request: Vec<u8>,
+        names: &[String],
+    ) -> impl Future<Output = anyhow::Result<Vec<u8>>> + Send;
+}
 
 /// A certificate in use.
 #[derive(Clone)]
@@ -79,24 +93,24 @@ impl ServerTls {
         })
     }
 
-    /// Serves certificates that are renewed together with the node's own.
-    pub(crate) fn from_keeper(keeper: Arc<CertificateKeeper>, names: Vec<String>) -> Self {
+    /// Serves certificates for `names` that `certifier` renews.
+    pub fn from_certifier(certifier: Arc<impl ServerCertifier>, names: Vec<String>) -> Self {
         Self::follow(None, move |current| {
-            let (keeper, names) = (Arc::clone(&keeper), names.clone());
+            let (certifier, names) = (Arc::clone(&certifier), names.clone());
             async move {
-                let version = keeper.version().await;
+                let version = certifier.version().await;
                 if current == Some(version) {
                     return Ok(None);
                 }
                 let key = NodeKey::generate()?;
-                let certificate = keeper.server_certificate(key.request()?, &names).await?;
+                let certificate = certifier.certify(key.request()?, &names).await?;
                 load(version, vec![certificate.into()], key.to_der())
             }
         })
     }
 
     /// Returns the validity of the certificate in use, if it comes from files.
-    pub(crate) fn validity(&self) -> Option<ChainValidity> {
+    pub fn validity(&self) -> Option<ChainValidity> {
         self.0.borrow().as_ref()?.validity
     }
 
@@ -225,6 +239,23 @@ pub fn parse_server_name(text: &str) -> Result<String, &'static str> {
         Ok(_) => Ok(text.trim_end_matches('.').to_owned()),
         Err(_) => Err("expected a host name or an IP address, without a port"),
     }
+}
+
+/// Issues a DER certificate for the key in a signing request.
+///
+/// # Errors
+/// Fails if the request or a name is malformed.
+pub fn certify_server(
+    authority: &ClusterAuthority,
+    request: &[u8],
+    names: &[String],
+) -> Result<Vec<u8>, CredentialError> {
+    authority.certify_server(
+        &KeyRequest::read(request)?,
+        names,
+        CERTIFICATE_LIFETIME,
+        wall_clock(),
+    )
 }
 
 #[cfg(test)]

@@ -5,9 +5,6 @@ use std::io::ErrorKind;
 
 use riftmesh_api::client::CallFailure;
 use riftmesh_base::BlobHash;
-use riftmesh_learning::games::segment::SegmentError;
-use riftmesh_learning::net::checkpoint::CheckpointError;
-use riftmesh_learning::train::TrainError;
 use riftmesh_statemachine::command::Loss;
 use riftmesh_storage::StorageError;
 use riftmesh_transport::CallError;
@@ -44,16 +41,7 @@ impl MachineFault {
     /// The fault behind an error, if it is the machine's and not the job's.
     pub fn of(error: &anyhow::Error) -> Option<Self> {
         error.chain().find_map(|cause| {
-            let segment = match cause.downcast_ref() {
-                Some(TrainError::Segment(error)) => Some(error),
-                _ => cause.downcast_ref(),
-            };
-            let io = match (segment, cause.downcast_ref()) {
-                (Some(SegmentError::Io { reason, .. }), _) => Some(reason),
-                (_, Some(CheckpointError::Io { reason, .. })) => Some(reason),
-                _ => cause.downcast_ref::<std::io::Error>(),
-            };
-            if let Some(io) = io {
+            if let Some(io) = cause.downcast_ref() {
                 return Self::of_io(io);
             }
             if let Some(missing) = cause.downcast_ref::<MissingBlob>() {
@@ -77,7 +65,8 @@ impl MachineFault {
         })
     }
 
-    fn of_io(error: &std::io::Error) -> Option<Self> {
+    /// Classifies an error of the operating system.
+    pub fn of_io(error: &std::io::Error) -> Option<Self> {
         let limits = [Errno::AGAIN, Errno::NOMEM, Errno::MFILE, Errno::NFILE];
         let is = |errno: Errno| error.raw_os_error() == Some(errno.raw_os_error());
         match error.kind() {
@@ -129,7 +118,7 @@ impl fmt::Display for MachineFault {
 #[cfg(test)]
 mod tests {
     use std::io;
-    use std::path::PathBuf;
+    
 
     use super::*;
 
@@ -138,13 +127,6 @@ mod tests {
     #[test]
     fn machine_faults_are_distinguished_from_job_errors() {
         let os = |errno: Errno| io::Error::from_raw_os_error(errno.raw_os_error());
-        let games = SegmentError::Io {
-            act: "write",
-            path: PathBuf::from("games"),
-            reason: os(Errno::NOSPC),
-        };
-        let games = anyhow::Error::from(games).context("self-play");
-        assert_eq!(MachineFault::of(&games), Some(MachineFault::NoSpace));
         for (errno, fault) in [
             (Errno::NOSPC, Some(MachineFault::NoSpace)),
             (Errno::DQUOT, Some(MachineFault::NoSpace)),
@@ -161,13 +143,6 @@ mod tests {
             let error = anyhow::Error::from(os(errno)).context("the job's thread");
             assert_eq!(MachineFault::of(&error), fault, "{errno}");
         }
-        let unread = TrainError::Segment(SegmentError::Io {
-            act: "read",
-            path: PathBuf::from("games"),
-            reason: os(Errno::MFILE),
-        });
-        let unread = anyhow::Error::from(unread).context("training");
-        assert_eq!(MachineFault::of(&unread), Some(MachineFault::CannotStart));
         let illegal = anyhow::anyhow!("an illegal move");
         assert_eq!(MachineFault::of(&illegal), None);
     }

@@ -1,4 +1,4 @@
-//! The runner process: its protocol with the node, and the code for each kind of job.
+//! The protocol between a worker and its runners, and the faults that they report.
 
 pub mod fault;
 pub mod wire;

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use riftmesh_api::answers::{Envelope, ProgressAnswer, Query, ReadWish};
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, Term};
 use riftmesh_raft::{RaftNode, RaftStatus};
@@ -18,13 +17,11 @@ use super::jobs::JobMetrics;
 use super::{consensus, problems};
 use crate::health::HealthMonitor;
 use crate::httpd::metrics::exposition::Exposition;
-use crate::service::QueryService;
+use crate::tasks::leadership::Leadership;
+use crate::view::WorkloadView;
 
 /// The pause between two samples of the state.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
-/// The interval at which a follower checks whether it leads.
-const FOLLOWER_INTERVAL: Duration = Duration::from_millis(500);
-
 /// The metrics that only voters have.
 pub struct VoterMetrics {
     raft: RaftNode,
@@ -68,18 +65,22 @@ impl VoterMetrics {
         Ok(out.text()? + sample.as_ref().map_or("", |(_, text)| text))
     }
 
-    /// Samples the state whenever this node leads. Never returns.
-    pub async fn run(self: Arc<Self>, queries: Arc<dyn QueryService>) {
+    /// Samples the state whenever this node leads.
+    pub async fn run(self: Arc<Self>, workload: Arc<dyn WorkloadView>) {
+        let mut leadership = Leadership::new(self.raft.clone());
         loop {
-            if !self.raft.leads() {
-                sleep(FOLLOWER_INTERVAL).await;
-                continue;
-            }
-            let sample = Arc::clone(&self).take_sample(&*queries).await;
-            *self.latest() = sample
-                .inspect_err(|error| tracing::warn!(%error, "cannot sample the cluster's metrics"))
-                .ok();
-            sleep(SAMPLE_INTERVAL).await;
+            let sampling = async {
+                loop {
+                    let sample = Arc::clone(&self).take_sample(Arc::clone(&workload)).await;
+                    *self.latest() = sample
+                        .inspect_err(
+                            |error| tracing::warn!(%error, "cannot sample the cluster's metrics"),
+                        )
+                        .ok();
+                    sleep(SAMPLE_INTERVAL).await;
+                }
+            };
+            leadership.while_leading(sampling).await;
         }
     }
 
@@ -89,15 +90,12 @@ impl VoterMetrics {
 
     async fn take_sample(
         self: Arc<Self>,
-        queries: &dyn QueryService,
+        workload: Arc<dyn WorkloadView>,
     ) -> anyhow::Result<(Term, Arc<str>)> {
-        let progress = queries.answer(Query::Progress, ReadWish::Stale).await?;
         spawn_blocking(move || {
-            let progress: Envelope<Vec<ProgressAnswer>> = serde_json::from_str(&progress)?;
             let (mut out, status) = (Exposition::default(), self.raft.status());
             self.write_state(&mut out, &status);
-            write_learning(&mut out, &progress.answer);
-            write_champions(&mut out, &progress.answer);
+            workload.write_metrics(&mut out);
             self.jobs().write(&mut out);
             Ok((status.term, out.text()?.into()))
         })
@@ -176,46 +174,4 @@ fn write_tenants(
         let kind = kind.to_string();
         family.sample(&[("kind", &kind), ("tenant", tenant)], *jobs as f64);
     }
-}
-
-/// Returns a sample for each configuration that has the value.
-fn each(
-    all: &[ProgressAnswer],
-    read: fn(&ProgressAnswer) -> Option<f64>,
-) -> impl Iterator<Item = (String, f64)> {
-    all.iter()
-        .filter_map(move |of| Some((of.configuration.to_string(), read(of)?)))
-}
-
-fn write_learning(out: &mut Exposition, all: &[ProgressAnswer]) {
-    out.counter("riftmesh_games_total", "Accepted self-play games.")
-        .by("configuration", each(all, |of| Some(of.games as f64)));
-    out.counter("riftmesh_rows_total", "Accepted training rows.")
-        .by("configuration", each(all, |of| Some(of.rows as f64)));
-    let mut family = out.gauge("riftmesh_training_loss", "Losses of the newest network.");
-    for progress in all {
-        let name = progress.configuration.to_string();
-        for (head, loss) in &progress.losses {
-            family.sample(&[("configuration", &name), ("head", head)], *loss);
-        }
-    }
-}
-
-fn write_champions(out: &mut Exposition, all: &[ProgressAnswer]) {
-    let numbers = each(all, |of| Some(f64::from(of.champion.as_ref()?.number)));
-    out.gauge("riftmesh_champion_number", "The champion's model number.")
-        .by("configuration", numbers);
-    let ratings = each(all, |of| {
-        Some(of.champion.as_ref()?.rating_milli_elo? as f64 / 1e3)
-    });
-    out.gauge("riftmesh_champion_elo", "Rating, with random play at 0.")
-        .by("configuration", ratings);
-    let errors = each(all, |of| {
-        Some(of.champion.as_ref()?.standard_error_milli_elo? as f64 / 1e3)
-    });
-    out.gauge(
-        "riftmesh_champion_error_elo",
-        "The rating's standard error.",
-    )
-    .by("configuration", errors);
 }

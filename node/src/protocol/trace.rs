@@ -1,6 +1,4 @@
 //! Carries a request's trace id from HTTP to the leader, and from there through the log to all voters and the worker.
-//!
-//! While a request is handled, its id is a task-local value and the field `trace` of the current log span.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,35 +11,11 @@ use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::submission::JobOption;
 use riftmesh_transport::link::{CallError, Lane, SharedLink, Target};
 use tokio::time::Instant;
-use tracing::Instrument;
+
+use crate::httpd::context::current_trace;
 
 /// The first byte of a client call that starts with a trace id. No variant of `Request` has this number.
 const TRACED: u8 = 0x7f;
-
-tokio::task_local! {
-    static CURRENT: TraceId;
-}
-
-/// Returns the trace of the request that this task is handling.
-pub fn current() -> Option<TraceId> {
-    CURRENT.try_with(|trace| *trace).ok()
-}
-
-/// Runs `work` as part of `trace`.
-pub async fn within<T>(trace: Option<TraceId>, work: impl Future<Output = T>) -> T {
-    match trace {
-        // The span has the highest level, so that warnings name the trace under any log filter.
-        Some(trace) => {
-            CURRENT
-                .scope(
-                    trace,
-                    work.instrument(tracing::error_span!("request", %trace)),
-                )
-                .await
-        }
-        None => work.await,
-    }
-}
 
 /// Sends a client request, with the current trace id if the peer's build knows traces.
 pub async fn call(
@@ -51,7 +25,7 @@ pub async fn call(
     request: &Bytes,
     deadline: Duration,
 ) -> Result<Bytes, CallError> {
-    let Some(trace) = current() else {
+    let Some(trace) = current_trace() else {
         return link.call(target, lane, request.clone(), deadline).await;
     };
     let began = Instant::now();
@@ -84,7 +58,7 @@ pub fn split(call: &[u8]) -> (Option<TraceId>, &[u8]) {
 
 /// Records the current trace in the jobs that `body` submits. Needs level 8.
 pub fn attach(body: &mut Body) {
-    let (Body::Submit(submission), Some(trace)) = (body, current()) else {
+    let (Body::Submit(submission), Some(trace)) = (body, current_trace()) else {
         return;
     };
     for job in &mut submission.jobs {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use riftmesh_api::answers::ProgressAnswer;
 use riftmesh_base::consensus::MemberStatus;
 use riftmesh_base::text::printable;
 use riftmesh_base::{Millis, NodeId};
@@ -10,11 +11,8 @@ use riftmesh_statemachine::job::JobPhase;
 use riftmesh_statemachine::query::{RosterRow, StateSummary};
 
 use super::name_of;
-use crate::blobs::BlobAccess;
 use crate::gossip::{MemberMetadata, MeshMember, MeshState};
 use crate::health::HealthReport;
-use crate::selfplay::queries::facts::StateFacts;
-use crate::selfplay::queries::progress;
 use riftmesh_api::answers::{
     Health, JobCounts, LeaderAnswer, MemberAnswer, QuorumAnswer, ReportAnswer, StatusAnswer,
     VoterAnswer,
@@ -200,20 +198,23 @@ fn rtt_us(member: &MeshMember) -> Option<u64> {
 
 /// The inputs of the `status` query.
 pub struct ClusterView<'a> {
-    pub facts: &'a StateFacts,
+    pub summary: StateSummary,
+    pub roster: Vec<RosterRow>,
+    /// Cluster time, including the time since the last entry.
+    pub now: Millis,
     pub status: &'a RaftStatus,
     pub confirmed: bool,
     pub mesh: &'a [MeshMember],
-    pub blobs: &'a BlobAccess,
+    pub progress: Vec<ProgressAnswer>,
     pub report: HealthReport,
 }
 
 impl ClusterView<'_> {
     /// Answers the `status` query.
     pub fn status(self) -> StatusAnswer {
-        let (facts, status) = (self.facts, self.status);
-        let quorum = quorum(&facts.roster, status, self.confirmed, self.mesh);
-        let mut members = members(&facts.roster, self.mesh, facts.now);
+        let status = self.status;
+        let quorum = quorum(&self.roster, status, self.confirmed, self.mesh);
+        let mut members = members(&self.roster, self.mesh, self.now);
         members.retain(|member| !self.report.forgotten.contains(&member.node));
         let urgent = self
             .report
@@ -231,18 +232,18 @@ impl ClusterView<'_> {
             problems,
             problem_details: self.report.problems,
             silences: self.report.silences,
-            cluster: facts.summary.cluster.map(|cluster| cluster.to_string()),
-            leader: leader(&facts.roster, status, self.confirmed),
+            cluster: self.summary.cluster.map(|cluster| cluster.to_string()),
+            leader: leader(&self.roster, status, self.confirmed),
             quorum,
             members_up: members
                 .iter()
                 .filter(|member| member.state == MeshState::Up.name())
                 .count(),
             members: members.len(),
-            sessions: facts.summary.sessions,
-            slots: facts.summary.slots.try_into().unwrap_or(u32::MAX),
-            jobs: counts(&facts.summary),
-            progress: progress::all(facts, self.blobs),
+            sessions: self.summary.sessions,
+            slots: self.summary.slots.try_into().unwrap_or(u32::MAX),
+            jobs: counts(&self.summary),
+            progress: self.progress,
         }
     }
 }

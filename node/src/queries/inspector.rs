@@ -54,6 +54,8 @@ pub struct VoterSources {
 /// Inspects this node and others.
 pub struct Inspector {
     config: NodeConfig,
+    /// The startup options of the workload.
+    workload_options: Vec<(&'static str, serde_json::Value)>,
     node: NodeId,
     link: SharedLink,
     pub mesh: SharedMesh,
@@ -67,9 +69,14 @@ pub struct Inspector {
 
 impl Inspector {
     /// Creates the inspector of the local node.
-    pub fn new(config: NodeConfig, metrics: NodeMetrics) -> Self {
+    pub fn new(
+        config: NodeConfig,
+        workload_options: Vec<(&'static str, serde_json::Value)>,
+        metrics: NodeMetrics,
+    ) -> Self {
         Self {
             config,
+            workload_options,
             node: metrics.node,
             link: Arc::clone(&metrics.link) as SharedLink,
             mesh: Arc::clone(&metrics.mesh),
@@ -186,6 +193,10 @@ impl Inspector {
             mesh.entry(state).or_default().push(member.name);
         }
         let events = voter.map_or(Ok(Vec::new()), |voter| voter.events.last());
+        let mut options = options(&self.config);
+        for (name, value) in &self.workload_options {
+            options[name] = value.clone();
+        }
         let json = self.wrap(NodeDiagnosis {
             state: DiagnosedState {
                 version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -193,7 +204,7 @@ impl Inspector {
                 raft: voter.map(|voter| voter.raft.status()),
                 mesh,
             },
-            options: options(&self.config),
+            options,
             metrics: self.scrape()?,
             log: recent_log::last(DIAGNOSIS_LINES),
             events_error: events.as_ref().err().map(ToString::to_string),
@@ -241,7 +252,6 @@ fn options(config: &NodeConfig) -> serde_json::Value {
         "job_silence_ms": config.job_silence,
         "log_engine": config.log_engine.map(|engine| format!("{engine:?}").to_lowercase()),
         "zone": config.zone,
-        "learning": config.learning,
     })
 }
 

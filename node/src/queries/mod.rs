@@ -10,7 +10,7 @@ pub mod forward;
 mod history;
 pub mod inspector;
 pub mod job_page;
-mod records;
+pub mod records;
 mod sources;
 
 use std::collections::BTreeMap;
@@ -19,23 +19,23 @@ use std::time::Duration;
 
 use riftmesh_api::filter::JobListQuery;
 use riftmesh_base::{Millis, NodeId};
-use riftmesh_raft::{AutopilotReport, RaftNode};
+use riftmesh_raft::AutopilotReport;
 use riftmesh_statemachine::query::RosterRow;
 use riftmesh_transport::link::{BoxFuture, Target};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 
+use crate::view::VoterServices;
 use self::coalescer::Coalescer;
 use self::sources::Sources;
-use super::blobs::BlobAccess;
 use super::client::NodeClient;
-use super::gossip::SharedMesh;
 use super::health::HealthMonitor;
 use super::protocol::{Request, Response};
 use super::trust::Expiries;
 use crate::httpd::answer::AnswerError;
-use crate::selfplay::queries::facts::RatingCache;
 use crate::service::unconfirmed;
+use crate::settings::SettingRegistry;
+use crate::view::WorkloadView;
 use riftmesh_api::answers::{Query, ReadMode, ReadWish, is_confirmed};
 
 /// The timeout for the linearizable read barrier.
@@ -65,21 +65,27 @@ impl QueryHandler {
     /// Creates the query handler of the voter called `name`.
     pub fn new(
         name: String,
-        raft: RaftNode,
-        mesh: SharedMesh,
-        blobs: Arc<BlobAccess>,
+        VoterServices { raft, mesh, blobs }: VoterServices,
+        workload: Arc<dyn WorkloadView>,
+        settings: SettingRegistry,
         expires: watch::Receiver<Expiries>,
         autopilot: watch::Receiver<AutopilotReport>,
     ) -> Self {
-        let health =
-            HealthMonitor::new(raft.clone(), Arc::clone(&mesh), expires, autopilot.clone());
+        let health = HealthMonitor::new(
+            raft.clone(),
+            Arc::clone(&mesh),
+            expires,
+            autopilot.clone(),
+            settings,
+            workload.clone(),
+        );
         let sources = Sources {
             name,
             raft,
             mesh,
             blobs,
             autopilot,
-            ratings: Arc::new(RatingCache::default()),
+            workload,
             health: Arc::new(health),
         };
         Self {
@@ -93,6 +99,11 @@ impl QueryHandler {
     /// Returns the monitor of problems, which the caller must drive.
     pub fn health(&self) -> Arc<HealthMonitor> {
         Arc::clone(&self.sources.health)
+    }
+
+    /// Returns the view of the workload.
+    pub fn workload(&self) -> Arc<dyn WorkloadView> {
+        Arc::clone(&self.sources.workload)
     }
 
     /// Answers a query from another node, as a JSON envelope.

@@ -11,19 +11,15 @@ use riftmesh_statemachine::query::{QueueView, RosterRow};
 use serde::Serialize;
 use tokio::sync::watch;
 
+use crate::blobs::BlobAccess;
 use super::job_page::JobPage;
 use super::{cluster_view, event_page, job_page, name_of, records, unavailable};
-use crate::blobs::BlobAccess;
 use crate::gossip::{MeshMember, SharedMesh};
 use crate::health::HealthMonitor;
 use crate::httpd::answer::{AnswerError, to_json};
-use crate::selfplay::data;
-use crate::selfplay::data::naming::named;
-use crate::selfplay::queries::facts::{RatingCache, StateFacts};
-use crate::selfplay::queries::progress;
+use crate::view::WorkloadView;
 use riftmesh_api::answers::{
-    AuthorityAnswer, CertificatesAnswer, Envelope, JobAnswer, LockAnswer, MemberAnswer,
-    ModelAnswer, Query, RaftAnswer, ReadMode, RotationAnswer, SettingAnswer, SettingChangeAnswer,
+    AuthorityAnswer, CertificatesAnswer, Envelope, JobAnswer, LockAnswer, MemberAnswer, Query, RaftAnswer, ReadMode, RotationAnswer, SettingAnswer, SettingChangeAnswer,
 };
 use riftmesh_api::filter::{JobListQuery, ListFilter};
 use riftmesh_api::orders::OrderMark;
@@ -37,7 +33,7 @@ pub struct Sources {
     pub blobs: Arc<BlobAccess>,
     /// The status of the local autopilot.
     pub autopilot: watch::Receiver<AutopilotReport>,
-    pub ratings: Arc<RatingCache>,
+    pub workload: Arc<dyn WorkloadView>,
     pub health: Arc<HealthMonitor>,
 }
 
@@ -56,19 +52,20 @@ impl Sources {
         }
         match query {
             Query::Status => {
+                let (summary, roster, now) = self
+                    .raft
+                    .read(|_, state| (state.summary(), state.roster(), state.now()));
                 let view = cluster_view::ClusterView {
-                    facts: &self.facts(),
+                    summary,
+                    roster,
+                    now: now + Millis::from(self.raft.time_since_entry()),
                     status: &status,
                     confirmed,
                     mesh: &self.seen(),
-                    blobs: &self.blobs,
                     report: self.health.report(confirmed),
+                    progress: self.workload.progress(),
                 };
-                self.wrap(
-                    &status,
-                    mode,
-                    progress::with_shares(view.status(), &self.raft),
-                )
+                self.wrap(&status, mode, view.status())
             }
             Query::Leader => {
                 let leader = cluster_view::leader(&self.roster(), &status, confirmed);
@@ -92,17 +89,11 @@ impl Sources {
                 self.wrap(&status, mode, self.history(query, filter)?)
             }
             Query::Job(job) => self.wrap(&status, mode, self.job(*job)?),
-            Query::Models => self.wrap(&status, mode, self.models()),
-            Query::Model(wanted) => self.wrap(&status, mode, self.model(wanted)?),
-            Query::Progress => {
-                let answers = progress::all(&self.facts(), &self.blobs);
-                self.wrap(&status, mode, progress::with_learning(answers, &self.raft))
-            }
-            Query::Data(query) => {
-                let rated = || self.ratings.configurations(&self.raft);
-                let answer = data::queries::answer(query, &self.raft, &self.mesh, rated)?;
-                self.wrap(&status, mode, answer)
-            }
+            Query::Models
+            | Query::Model(_)
+            | Query::Lineage(_)
+            | Query::Progress
+            | Query::Data(_) => self.wrap(&status, mode, self.workload.answer(query)?),
             Query::Queue => self.wrap(&status, mode, self.queue()),
             Query::Locks => self.wrap(&status, mode, self.locks()),
             Query::Settings => self.wrap(&status, mode, self.settings()),
@@ -117,7 +108,6 @@ impl Sources {
                 };
                 self.wrap(&status, mode, answer)
             }
-            Query::Lineage(wanted) => self.wrap(&status, mode, self.lineage(wanted)?),
             Query::Tokens => {
                 let tokens = self.raft.read(|_, state| state.join_tokens());
                 self.wrap(&status, mode, tokens)
@@ -238,33 +228,6 @@ impl Sources {
         })
     }
 
-    /// Returns a model and its known ancestors, including those in the configuration that it was transferred from.
-    fn lineage(&self, wanted: &str) -> Result<Vec<ModelAnswer>, AnswerError> {
-        // List the models only once, because that may fit ratings.
-        let models = self.models();
-        let mut next = Some(named(&models, wanted)?);
-        let mut line: Vec<ModelAnswer> = Vec::new();
-        // Imported manifests name their own parents, so configurations could refer to each other in a cycle.
-        let mut visited = BTreeSet::new();
-        while let Some(model) = next.filter(|model| visited.insert(&model.configuration)) {
-            let name = &model.configuration;
-            let hashes: Vec<_> = self.raft.read(|_, state| {
-                let own = state.lineage(name, model.entry.record.hash);
-                own.into_iter().map(|entry| entry.record.hash).collect()
-            });
-            let with_hash = |hash| {
-                models
-                    .iter()
-                    .filter(move |known| known.entry.record.hash == hash)
-            };
-            let own = |hash| with_hash(hash).find(|known| known.configuration == *name);
-            line.extend(hashes.into_iter().filter_map(own).cloned());
-            let parent = line.last().and_then(|last| last.entry.record.parent);
-            next = parent.and_then(|parent| with_hash(parent).next());
-        }
-        Ok(line)
-    }
-
     fn wrap<T: Serialize>(
         &self,
         status: &RaftStatus,
@@ -281,10 +244,6 @@ impl Sources {
             answer,
         };
         to_json(&envelope)
-    }
-
-    fn facts(&self) -> StateFacts {
-        StateFacts::gather(&self.raft, &self.ratings)
     }
 
     /// Returns the queue view. Ages include the time since the last entry, in which cluster time stands still.
@@ -312,35 +271,5 @@ impl Sources {
                 "there is no job {job} among the unfinished and recently finished jobs; `job history {job}` looks further"
             ))
         })
-    }
-
-    fn models(&self) -> Vec<ModelAnswer> {
-        let views = self.ratings.configurations(&self.raft);
-        let mut models: Vec<_> = views
-            .into_iter()
-            .flat_map(|view| {
-                let configuration = view.name;
-                view.models.into_iter().map(move |model| ModelAnswer {
-                    configuration: configuration.clone(),
-                    champion: model.champion,
-                    rating_milli_elo: model.rating.as_ref().map(|rated| rated.rating.milli_elo),
-                    entry: model.entry,
-                    registered_date: None,
-                    changed_date: None,
-                })
-            })
-            .collect();
-        self.raft.read(|_, state| {
-            for model in &mut models {
-                model.registered_date = records::date(state, model.entry.registered);
-                model.changed_date = records::date(state, model.entry.changed);
-            }
-        });
-        models.reverse();
-        models
-    }
-
-    fn model(&self, wanted: &str) -> Result<ModelAnswer, AnswerError> {
-        named(&self.models(), wanted).cloned()
     }
 }

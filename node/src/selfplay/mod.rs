@@ -3,7 +3,9 @@
 pub mod board;
 pub mod data;
 pub mod planner;
+mod problems;
 pub mod promotion;
 pub mod queries;
 pub mod routes;
 pub mod runner;
+pub mod workload;

@@ -10,7 +10,6 @@ use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::command::{Body, Command, Loss};
 use riftmesh_statemachine::roster::SessionRecord;
 use riftmesh_transport::{Target, relayed};
-use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::rule::{OpenSessionFact, SessionWatch};
@@ -73,25 +72,21 @@ pub struct SessionKeeper {
 }
 
 impl SessionKeeper {
-    /// Works until `stopping` turns true.
-    pub async fn run(self, mut stopping: watch::Receiver<bool>) {
-        tokio::select! {
-            () = self.checks() => {}
-            // An error means that the node was dropped, which also counts as a stop.
-            _ = stopping.wait_for(|stop| *stop) => {}
+    /// Expires sessions whenever this voter leads.
+    pub async fn run(self) {
+        let mut leadership = Leadership::new(self.raft.clone());
+        loop {
+            leadership.while_leading(self.checks()).await;
         }
     }
 
     async fn checks(&self) {
         let mut checks = interval(CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut leadership = Leadership::new(self.raft.clone());
+        let watched = self.watchdog.watch("the expiry of sessions");
         loop {
             checks.tick().await;
-            self.watchdog.record("the expiry of sessions");
-            if leadership.term().await.is_none() {
-                continue;
-            }
+            watched.step();
             let open = self.open_sessions().await;
             // Propose concurrently, so that a mass failure is batched into one entry.
             let ends = self.keep_alives.expire(&open).into_iter();

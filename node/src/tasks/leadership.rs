@@ -4,9 +4,13 @@ use std::time::Duration;
 
 use riftmesh_base::Term;
 use riftmesh_raft::RaftNode;
+use tokio::time::sleep;
 
 /// The timeout for a new leader's read barrier. The next check retries it.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The interval at which a task checks whether this node leads.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// One task's view of this node's leadership.
 pub struct Leadership {
@@ -16,6 +20,7 @@ pub struct Leadership {
 }
 
 impl Leadership {
+    /// Creates a view that has confirmed no term yet.
     pub fn new(raft: RaftNode) -> Self {
         Self {
             raft,
@@ -32,5 +37,24 @@ impl Leadership {
         }
         self.confirmed = term;
         term
+    }
+
+    /// Waits until this node leads, and then runs `work` until it does not. Call it in a loop.
+    ///
+    /// `work` is dropped in the middle of a step, so a command that it has proposed may or may not be applied.
+    pub async fn while_leading(&mut self, work: impl Future<Output = ()>) {
+        while self.term().await.is_none() {
+            sleep(CHECK_INTERVAL).await;
+        }
+        let deposed = async {
+            while self.raft.leads() && self.raft.leader_term() == self.confirmed {
+                sleep(CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = deposed => {}
+            () = work => {}
+        }
     }
 }

@@ -1,4 +1,122 @@
-//! Runs background tasks until the node stops, or while it leads.
+//! Runs a node's background tasks: until the node stops, or while it leads.
 
 pub mod leadership;
 pub mod watchdog;
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use self::watchdog::Watchdog;
+
+/// Starts the background tasks of one node. Clones share them.
+#[derive(Clone)]
+pub struct Tasks {
+    runtime: Handle,
+    stop: CancellationToken,
+    running: Arc<Mutex<Vec<JoinHandle<()>>>>,
+    failure: watch::Sender<Option<String>>,
+    /// Names a periodic task that hangs.
+    pub watchdog: Watchdog,
+}
+
+impl Tasks {
+    /// Creates a set whose tasks run on `runtime`.
+    pub fn on(runtime: Handle) -> Self {
+        Self {
+            runtime,
+            stop: CancellationToken::new(),
+            running: Arc::default(),
+            failure: watch::Sender::default(),
+            watchdog: Watchdog::default(),
+        }
+    }
+
+    /// Runs `work` until it ends or the node stops.
+    pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_graceful(|stop| async move {
+            stop.run_until_cancelled(work).await;
+        });
+    }
+
+    /// Runs work that must tidy up. It ends by itself once its token is cancelled, and the node waits for that.
+    pub fn spawn_graceful<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        work: impl FnOnce(CancellationToken) -> F,
+    ) {
+        let task = self.runtime.spawn(work(self.stop.clone()));
+        self.running
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .push(task);
+    }
+
+    /// Makes the node fail if `reason` ever completes.
+    pub fn fail_on(&self, reason: impl Future<Output = String> + Send + 'static) {
+        let tasks = self.clone();
+        self.spawn(async move { tasks.fail(reason.await) });
+    }
+
+    /// Makes the node stop with an error.
+    pub fn fail(&self, reason: String) {
+        self.failure.send_replace(Some(reason));
+    }
+
+    /// True once a task has made the node fail.
+    pub fn has_failed(&self) -> bool {
+        self.failure.borrow().is_some()
+    }
+
+    /// Waits until a task makes the node fail, and returns the reason.
+    pub async fn failure(&self) -> String {
+        let mut failure = self.failure.subscribe();
+        let reason = failure.wait_for(Option::is_some).await;
+        reason
+            .ok()
+            .and_then(|reason| reason.clone())
+            .unwrap_or_default()
+    }
+
+    /// True once the node is stopping.
+    pub fn is_stopping(&self) -> bool {
+        self.stop.is_cancelled()
+    }
+
+    /// Stops all tasks and waits for them.
+    pub async fn stop(&self) {
+        self.stop.cancel();
+        let running =
+            std::mem::take(&mut *self.running.lock().unwrap_or_else(PoisonError::into_inner));
+        for task in running {
+            if let Err(error) = task.await {
+                tracing::warn!(%error, "a task failed during shutdown");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stop_drops_plain_tasks_and_waits_for_graceful_ones() {
+        let (tasks, begin) = (Tasks::on(Handle::current()), Instant::now());
+        tasks.spawn(sleep(Duration::from_secs(60)));
+        tasks.spawn_graceful(|stop| async move {
+            stop.cancelled().await;
+            sleep(Duration::from_secs(1)).await;
+        });
+        tasks.fail_on(async { "the disk is gone".to_owned() });
+        assert_eq!(tasks.failure().await, "the disk is gone");
+        tasks.stop().await;
+        assert_eq!(begin.elapsed(), Duration::from_secs(1));
+    }
+}

@@ -14,9 +14,14 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 pub struct Watchdog(Arc<Mutex<BTreeMap<&'static str, Instant>>>);
 
 impl Watchdog {
-    /// Records a step of the loop `name`, which is watched from then on.
-    pub fn record(&self, name: &'static str) {
-        self.steps().insert(name, Instant::now());
+    /// Watches the loop `name` until the result is dropped.
+    pub fn watch(&self, name: &'static str) -> WatchedLoop {
+        let watched = WatchedLoop {
+            watchdog: self.clone(),
+            name,
+        };
+        watched.step();
+        watched
     }
 
     /// Checks that every watched loop has made a step recently.
@@ -42,6 +47,26 @@ impl Watchdog {
     }
 }
 
+/// A loop that must make steps.
+#[derive(Debug)]
+pub struct WatchedLoop {
+    watchdog: Watchdog,
+    name: &'static str,
+}
+
+impl WatchedLoop {
+    /// Records a step.
+    pub fn step(&self) {
+        self.watchdog.steps().insert(self.name, Instant::now());
+    }
+}
+
+impl Drop for WatchedLoop {
+    fn drop(&mut self) {
+        self.watchdog.steps().remove(self.name);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::time::advance;
@@ -51,17 +76,23 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_silent_loop_is_named_until_its_next_step() {
         let watchdog = Watchdog::default();
-        watchdog.record("expiry");
-        watchdog.record("planning");
+        let (expiry, planning) = (watchdog.watch("expiry"), watchdog.watch("planning"));
         advance(SILENCE_MAX).await;
         assert_eq!(watchdog.check(), Ok(()));
-        watchdog.record("expiry");
+        expiry.step();
         advance(Duration::from_secs(1)).await;
         assert_eq!(
             watchdog.check(),
             Err("planning has made no progress for 61s".to_owned())
         );
-        watchdog.record("planning");
+        planning.step();
         assert_eq!(watchdog.check(), Ok(()));
+        drop((expiry, planning));
+        advance(2 * SILENCE_MAX).await;
+        assert_eq!(
+            watchdog.check(),
+            Ok(()),
+            "a deposed leader's loops do not hang"
+        );
     }
 }

@@ -20,5 +20,4 @@ pub use rights::workers_may_order;
 pub(crate) use rights::{founding_setting, is_order, permit_key, permit_token_worker};
 pub(crate) use ring::AuthorityRing;
 pub(crate) use rotation::{authority_state, poll_authorities, watch_authorities};
-pub(crate) use server_certificate::certify_server;
 pub(crate) use watch::{poll_revocations, watch_revocations};

@@ -11,9 +11,8 @@ use riftmesh_statemachine::trust::TrustVerb;
 use riftmesh_statemachine::trust::keys::KeyRecord;
 
 use crate::protocol::KeyedRequest;
-use crate::settings::{SettingError, SettingFamily};
+use crate::settings::{MAY_ORDER, SettingError, SettingFamily};
 
-const MAY_ORDER: &str = "workers.may-order";
 const STRICT: &str = "keys.strict";
 
 /// True if workers that joined with a token may give orders without a key, as they could in the first release.
@@ -51,16 +50,6 @@ pub(crate) const SETTINGS: SettingFamily = SettingFamily {
         _ => Err(SettingError::UnknownKey),
     },
 };
-
-/// Refuses a deletion that would widen the workers' rights.
-pub(crate) fn check_deletion(key: &str) -> Result<(), String> {
-    match key {
-        MAY_ORDER => Err(format!(
-            "deleting {MAY_ORDER} would let workers order; set it to true or false"
-        )),
-        _ => Ok(()),
-    }
-}
 
 /// Returns the job and fencing token of a worker's report.
 fn report_of(body: &Body) -> Option<(JobId, FencingToken)> {
@@ -205,6 +194,7 @@ fn describe(tenant: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::settings::SettingRegistry;
 
     use riftmesh_base::LogIndex;
     use riftmesh_statemachine::command::Command;
@@ -326,8 +316,9 @@ mod tests {
         let Body::WriteSetting(mut write) = founding_setting() else {
             panic!("not a setting")
         };
-        assert_eq!(crate::settings::check_write(&write), Ok(()));
+        let settings = SettingRegistry::new([SETTINGS].into());
+        assert_eq!(settings.check_write(&write), Ok(()));
         write.value = None;
-        assert!(crate::settings::check_write(&write).is_err());
+        assert!(settings.check_write(&write).is_err());
     }
 }

@@ -13,11 +13,10 @@ use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::rotation::{AuthorityChange, RotationPhase, RotationVerb};
 use riftmesh_statemachine::trust::TrustVerb;
 use riftmesh_transport::NodeCredential;
-use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::keeper::{CertificateKeeper, Expiries, Renewal};
-use super::watch::{CHECK_INTERVAL, POLL_INTERVAL, until_stopped};
+use super::watch::{CHECK_INTERVAL, POLL_INTERVAL};
 use crate::client::{NodeClient, deadlines};
 use crate::httpd::answer::AnswerError;
 use crate::protocol::{AuthorityState, Request, Response};
@@ -64,51 +63,36 @@ impl AuthorityState {
     }
 }
 
-/// Applies authority changes from a voter's local state until the node stops.
-pub async fn watch_authorities(
-    keeper: Arc<CertificateKeeper>,
-    raft: RaftNode,
-    client: NodeClient,
-    stopping: watch::Receiver<bool>,
-) {
-    until_stopped(stopping, async {
-        // Catch up first, because the state may be outdated after a restart.
-        while raft.linearizable(CURRENT_MAX).await.is_err() {
-            sleep(CHECK_INTERVAL).await;
-        }
-        loop {
-            let authority_state = raft.read(|_, state| authority_state(state));
-            keeper.reconcile(&authority_state, &client).await;
-            sleep(CHECK_INTERVAL).await;
-        }
-    })
-    .await;
+/// Applies authority changes from a voter's local state.
+pub async fn watch_authorities(keeper: Arc<CertificateKeeper>, raft: RaftNode, client: NodeClient) {
+    // Catch up first, because the state may be outdated after a restart.
+    while raft.linearizable(CURRENT_MAX).await.is_err() {
+        sleep(CHECK_INTERVAL).await;
+    }
+    loop {
+        let authority_state = raft.read(|_, state| authority_state(state));
+        keeper.reconcile(&authority_state, &client).await;
+        sleep(CHECK_INTERVAL).await;
+    }
 }
 
-/// Polls the voters for authority changes until the node stops.
-pub async fn poll_authorities(
-    keeper: Arc<CertificateKeeper>,
-    client: NodeClient,
-    stopping: watch::Receiver<bool>,
-) {
-    until_stopped(stopping, async {
-        loop {
-            match client
-                .ask_any(Request::Authorities, deadlines::COMMAND)
-                .await
-            {
-                Ok(Response::Authorities { authority_state }) => {
-                    keeper.reconcile(&authority_state, &client).await
-                }
-                Ok(other) => {
-                    tracing::warn!(?other, "unexpected response to a request for authorities")
-                }
-                Err(error) => tracing::debug!(%error, "cannot fetch the trusted authorities"),
+/// Polls the voters for authority changes.
+pub async fn poll_authorities(keeper: Arc<CertificateKeeper>, client: NodeClient) {
+    loop {
+        match client
+            .ask_any(Request::Authorities, deadlines::COMMAND)
+            .await
+        {
+            Ok(Response::Authorities { authority_state }) => {
+                keeper.reconcile(&authority_state, &client).await
             }
-            sleep(POLL_INTERVAL).await;
+            Ok(other) => {
+                tracing::warn!(?other, "unexpected response to a request for authorities")
+            }
+            Err(error) => tracing::debug!(%error, "cannot fetch the trusted authorities"),
         }
-    })
-    .await;
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 impl CertificateKeeper {

@@ -2,31 +2,14 @@
 
 use anyhow::bail;
 use riftmesh_base::BlobHash;
-use riftmesh_base::limits::CERTIFICATE_LIFETIME;
-use riftmesh_base::time::wall_clock;
-use riftmesh_transport::{ClusterAuthority, CredentialError, KeyRequest, Peer};
+use riftmesh_transport::Peer;
 
 use super::keeper::Renewal;
 use super::{CertificateKeeper, Issuer};
 use crate::client::deadlines;
+use crate::httpd::tls::ServerCertifier;
+use crate::httpd::tls::certify_server;
 use crate::protocol::{Request, Response};
-
-/// Issues a DER certificate for the key in a signing request.
-///
-/// # Errors
-/// Fails if the request or a name is malformed.
-pub fn certify_server(
-    authority: &ClusterAuthority,
-    request: &[u8],
-    names: &[String],
-) -> Result<Vec<u8>, CredentialError> {
-    authority.certify_server(
-        &KeyRequest::read(request)?,
-        names,
-        CERTIFICATE_LIFETIME,
-        wall_clock(),
-    )
-}
 
 impl Issuer {
     /// Certifies a worker's listener for the address from which it connects. If the worker could choose its names, it
@@ -43,15 +26,15 @@ impl Issuer {
 }
 
 impl CertificateKeeper {
-    /// Returns a DER certificate for a signing request. `names` count only on a node that holds the authority.
-    ///
-    /// # Errors
-    /// Fails if the node needs a voter and none issues the certificate.
-    pub async fn server_certificate(
-        &self,
-        request: Vec<u8>,
-        names: &[String],
-    ) -> anyhow::Result<Vec<u8>> {
+    /// Returns the public certificates of the trusted authorities as PEM.
+    pub async fn authorities_pem(&self) -> String {
+        self.credential.lock().await.authorities_pem()
+    }
+}
+
+impl ServerCertifier for CertificateKeeper {
+    /// `names` count only on a node that holds the authority. Others ask a voter.
+    async fn certify(&self, request: Vec<u8>, names: &[String]) -> anyhow::Result<Vec<u8>> {
         let client = match &self.renewal {
             Renewal::Own(ring) => return Ok(certify_server(&ring.present(), &request, names)?),
             Renewal::Voters(client) => client,
@@ -66,16 +49,11 @@ impl CertificateKeeper {
     }
 
     /// Returns a value that changes whenever the node's certificate is renewed or its authorities change.
-    pub async fn version(&self) -> BlobHash {
+    async fn version(&self) -> BlobHash {
         let credential = self.credential.lock().await;
         BlobHash::of(&riftmesh_base::encode(&(
             credential.expires(),
             credential.authorities(),
         )))
-    }
-
-    /// Returns the public certificates of the trusted authorities as PEM.
-    pub async fn authorities_pem(&self) -> String {
-        self.credential.lock().await.authorities_pem()
     }
 }

@@ -8,7 +8,6 @@ use riftmesh_base::NodeId;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::bounds::REVOCATIONS_MAX;
 use riftmesh_transport::QuicLink;
-use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::client::{NodeClient, deadlines};
@@ -19,44 +18,28 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which a worker polls the voters.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Reads the revocations in a voter's state until the node stops.
-pub async fn watch_revocations(
-    raft: RaftNode,
-    link: Arc<QuicLink>,
-    stopping: watch::Receiver<bool>,
-) {
-    until_stopped(stopping, async {
-        loop {
-            link.revoke(
-                raft.read(|_, state| state.revocations().map(|known| known.node).collect()),
-            );
-            sleep(CHECK_INTERVAL).await;
-        }
-    })
-    .await;
+/// Reads the revocations in a voter's state.
+pub async fn watch_revocations(raft: RaftNode, link: Arc<QuicLink>) {
+    loop {
+        link.revoke(raft.read(|_, state| state.revocations().map(|known| known.node).collect()));
+        sleep(CHECK_INTERVAL).await;
+    }
 }
 
-/// Polls the voters for revocations until the node stops. The last list stays in force while no voter responds.
-pub async fn poll_revocations(
-    client: NodeClient,
-    link: Arc<QuicLink>,
-    stopping: watch::Receiver<bool>,
-) {
-    until_stopped(stopping, async {
-        let mut known = BTreeSet::new();
-        loop {
-            match client.ask_any(Request::Revoked, deadlines::COMMAND).await {
-                Ok(Response::Revoked { nodes }) if nodes.len() <= REVOCATIONS_MAX => {
-                    merge_revocations(&mut known, nodes);
-                    link.revoke(known.clone());
-                }
-                Ok(other) => tracing::warn!(?other, "unexpected list of revoked nodes"),
-                Err(error) => tracing::debug!(%error, "cannot fetch the revocation list"),
+/// Polls the voters for revocations. The last list stays in force while no voter responds.
+pub async fn poll_revocations(client: NodeClient, link: Arc<QuicLink>) {
+    let mut known = BTreeSet::new();
+    loop {
+        match client.ask_any(Request::Revoked, deadlines::COMMAND).await {
+            Ok(Response::Revoked { nodes }) if nodes.len() <= REVOCATIONS_MAX => {
+                merge_revocations(&mut known, nodes);
+                link.revoke(known.clone());
             }
-            sleep(POLL_INTERVAL).await;
+            Ok(other) => tracing::warn!(?other, "unexpected list of revoked nodes"),
+            Err(error) => tracing::debug!(%error, "cannot fetch the revocation list"),
         }
-    })
-    .await;
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Merges an answer into `known`, because revocations are permanent and the voter may be stale. If the union exceeds
@@ -65,18 +48,6 @@ fn merge_revocations(known: &mut BTreeSet<NodeId>, nodes: Vec<NodeId>) {
     known.extend(&nodes);
     if known.len() > REVOCATIONS_MAX {
         *known = nodes.into_iter().collect();
-    }
-}
-
-/// Runs `work` until the node stops.
-pub(super) async fn until_stopped(
-    mut stopping: watch::Receiver<bool>,
-    work: impl Future<Output = ()>,
-) {
-    tokio::select! {
-        () = work => {}
-        // The sender is dropped with the node.
-        _ = stopping.changed() => {}
     }
 }
 

@@ -4,80 +4,103 @@
 //! limits that it lacks are enforced here. Without them, one worker could grow the state, or the time to apply an
 //! entry, without bound.
 
-use std::collections::BTreeSet;
 
 use riftmesh_base::ConfigurationName;
 use riftmesh_base::limits::NOTE_BYTES_MAX;
-use riftmesh_rules::Configuration;
 use riftmesh_statemachine::cause::NameKind;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::{JobKind, JobPhase};
 use riftmesh_statemachine::lock::LockVerb;
 use riftmesh_statemachine::{State, check_name};
 
+use crate::settings::SettingRegistry;
+
 /// The total size limit for the errors of unfinished jobs. The queue's own limit excludes them, and in a full queue of
 /// failing jobs they would fill most of a snapshot.
 const ERRORS_BYTES_MAX: usize = 32 << 20;
-
-/// Validates a command, and truncates the error of a `Fail` to `error_bytes_max()`. Does not repeat the state machine's
-/// checks.
-///
-/// # Errors
-/// Returns the reason why the command is invalid. Retrying will not help.
-pub fn admit(body: &mut Body, error_bytes_max: impl FnOnce() -> usize) -> Result<(), String> {
-    match body {
-        Body::Lock(
-            LockVerb::Acquire { name, .. }
-            | LockVerb::Renew { name, .. }
-            | LockVerb::Release { name, .. },
-        ) => check_lock(name),
-        Body::WriteSetting(write) => {
-            crate::settings::check_write(write)?;
-            let guard = write.guard.as_ref();
-            guard.map_or(Ok(()), |guard| check_lock(&guard.name))
-        }
-        Body::Claim { kinds, .. } if kinds.len() > JobKind::ALL.len() => Err(format!(
-            "a claim of {} kinds of jobs: there are {}",
-            kinds.len(),
-            JobKind::ALL.len()
-        )),
-        Body::Fail { error, .. } => {
-            error.truncate(error.floor_char_boundary(error_bytes_max()));
-            Ok(())
-        }
-        Body::Submit(submission) if submission.jobs.iter().any(|job| job.purpose.is_some()) => {
-            Err("only the scheduler can set the purpose of a job".to_owned())
-        }
-        Body::RejectModel { reason, .. } | Body::Rollback { reason, .. }
-            if reason.value().is_some() =>
-        {
-            Err("the reason must be text".to_owned())
-        }
-        Body::Submit(submission) => {
-            let jobs = submission.jobs.iter();
-            check_configurations(jobs.map(|job| &job.request.spec.configuration))
-        }
-        Body::RegisterModel { configuration, .. } | Body::ReportMatch { configuration, .. } => {
-            check_configurations([&*configuration])
-        }
-        _ => Ok(()),
-    }
-}
 
 /// Limits lock names, because refusals quote them and are stored in the deduplication table.
 fn check_lock(name: &str) -> Result<(), String> {
     check_name(NameKind::Lock, name).map_err(|refusal| refusal.to_string())
 }
 
-/// Rejects unknown configurations, because the state has room for only a few and never removes any.
-fn check_configurations<'n>(
-    names: impl IntoIterator<Item = &'n ConfigurationName>,
-) -> Result<(), String> {
-    let names: BTreeSet<_> = names.into_iter().collect();
-    names.into_iter().try_for_each(|name| {
-        let known = Configuration::try_from(name);
-        known.map(drop).map_err(|unknown| unknown.to_string())
-    })
+/// The names that a cluster's commands may use.
+pub struct Admission {
+    pub settings: SettingRegistry,
+    pub configurations: Vec<ConfigurationName>,
+}
+
+impl Admission {
+    /// Validates a command, and truncates the error of a `Fail` to `error_bytes_max()`. Does not repeat the state machine's
+    /// checks.
+    ///
+    /// # Errors
+    /// Returns the reason why the command is invalid. Retrying will not help.
+    pub fn admit(
+        &self,
+        body: &mut Body,
+        error_bytes_max: impl FnOnce() -> usize,
+    ) -> Result<(), String> {
+        match body {
+            Body::Lock(
+                LockVerb::Acquire { name, .. }
+                | LockVerb::Renew { name, .. }
+                | LockVerb::Release { name, .. },
+            ) => check_lock(name),
+            Body::WriteSetting(write) => {
+                self.settings.check_write(write)?;
+                let guard = write.guard.as_ref();
+                guard.map_or(Ok(()), |guard| check_lock(&guard.name))
+            }
+            Body::Claim { kinds, .. } if kinds.len() > JobKind::ALL.len() => Err(format!(
+                "a claim of {} kinds of jobs: there are {}",
+                kinds.len(),
+                JobKind::ALL.len()
+            )),
+            Body::Fail { error, .. } => {
+                error.truncate(error.floor_char_boundary(error_bytes_max()));
+                Ok(())
+            }
+            Body::Submit(submission) if submission.jobs.iter().any(|job| job.purpose.is_some()) => {
+                Err("only the scheduler can set the purpose of a job".to_owned())
+            }
+            Body::RejectModel { reason, .. } | Body::Rollback { reason, .. }
+                if reason.value().is_some() =>
+            {
+                Err("the reason must be text".to_owned())
+            }
+            Body::Submit(submission) => {
+                let jobs = submission.jobs.iter();
+                self.check_configurations(jobs.map(|job| &job.request.spec.configuration))
+            }
+            Body::RegisterModel { configuration, .. } | Body::ReportMatch { configuration, .. } => {
+                self.check_configurations([&*configuration])
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Rejects unknown configurations, because the state has room for only a few and never removes any.
+    fn check_configurations<'n>(
+        &self,
+        names: impl IntoIterator<Item = &'n ConfigurationName>,
+    ) -> Result<(), String> {
+        let Some(unknown) = names
+            .into_iter()
+            .find(|name| !self.configurations.contains(name))
+        else {
+            return Ok(());
+        };
+        let known: Vec<_> = self
+            .configurations
+            .iter()
+            .map(ConfigurationName::as_str)
+            .collect();
+        Err(format!(
+            "`{unknown}` is not a configuration: expected one of {}",
+            known.join(", ")
+        ))
+    }
 }
 
 /// Returns the current size limit for one attempt's error.
@@ -103,8 +126,15 @@ mod tests {
 
     const TOKEN: FencingToken = FencingToken(1 << 16);
 
+    fn admission() -> Admission {
+        Admission {
+            settings: SettingRegistry::new([].into()),
+            configurations: vec!["hex8_2p".parse().unwrap()],
+        }
+    }
+
     fn is_admitted(mut body: Body) -> bool {
-        admit(&mut body, || NOTE_BYTES_MAX).is_ok()
+        admission().admit(&mut body, || NOTE_BYTES_MAX).is_ok()
     }
 
     fn job(configuration: &str) -> JobSpec {
@@ -205,7 +235,9 @@ mod tests {
                 error: "é".repeat(NOTE_BYTES_MAX),
                 retry: true,
             };
-            admit(&mut fail, || error_bytes_max(&state)).unwrap();
+            admission()
+                .admit(&mut fail, || error_bytes_max(&state))
+                .unwrap();
             let Body::Fail { error, .. } = fail else {
                 panic!("{fail}");
             };

@@ -10,7 +10,6 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::archive::{ArchiveLink, walk};
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::roster::Role;
-use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::blobs::BlobAccess;
@@ -41,16 +40,8 @@ struct Known {
 }
 
 impl ArchiveKeeper {
-    /// Runs until `stopping` becomes true.
-    pub async fn run(self, mut stopping: watch::Receiver<bool>) {
-        tokio::select! {
-            () = self.keep() => {}
-            // An error means that the node was dropped, which also counts as a stop.
-            _ = stopping.wait_for(|stop| *stop) => {}
-        }
-    }
-
-    async fn keep(&self) {
+    /// Stores batches for ever.
+    pub async fn run(self) {
         let mut checks = interval(INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut known = Known::default();

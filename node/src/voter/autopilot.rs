@@ -45,16 +45,8 @@ pub struct Autopilot {
 }
 
 impl Autopilot {
-    /// Runs until `stopping` becomes true.
-    pub async fn run(self, mut stopping: watch::Receiver<bool>) {
-        tokio::select! {
-            () = self.rounds() => {}
-            // An error means that the node was dropped, which also counts as a stop.
-            _ = stopping.wait_for(|stop| *stop) => {}
-        }
-    }
-
-    async fn rounds(&self) {
+    /// Checks the voters for ever. A follower only reports.
+    pub async fn run(self) {
         let mut checks = interval(INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut silences = SilenceTimers::default();

@@ -24,7 +24,8 @@ use riftmesh_statemachine::waiting::IdleWorker;
 use riftmesh_transport::link::BoxFuture;
 use tokio::time::Instant;
 
-use self::admission::{admit, error_bytes_max};
+pub use self::admission::Admission;
+use self::admission::error_bytes_max;
 use self::waiting_room::WaitingRoom;
 use super::client::{Caller, LocalService};
 use super::gossip::SharedMesh;
@@ -33,8 +34,8 @@ use super::queries::QueryHandler;
 use super::trust::{Issuer, authority_state, keys_response};
 use crate::blobs::collector as blob_gc;
 use crate::event_history::key_uses::KeyUses;
+use crate::httpd::context::current_trace;
 use crate::queries::to_response;
-use crate::selfplay::promotion::lineage;
 use crate::sessions::KeepAlives;
 
 /// The timeout for committing a command. The client then retries.
@@ -47,6 +48,7 @@ pub struct VoterService {
     raft: RaftNode,
     mesh: SharedMesh,
     answers: Arc<QueryHandler>,
+    admission: Admission,
     keep_alives: Arc<KeepAlives>,
     waiting: Arc<WaitingRoom>,
     key_uses: KeyUses,
@@ -63,6 +65,7 @@ impl VoterService {
         mesh: SharedMesh,
         clock: Arc<dyn Clock>,
         answers: Arc<QueryHandler>,
+        admission: Admission,
         introduction: Box<dyn Fn() -> SeedFact + Send + Sync>,
     ) -> Self {
         Self {
@@ -72,6 +75,7 @@ impl VoterService {
             raft,
             mesh,
             answers,
+            admission,
             introduction,
             issuer: OnceLock::new(),
         }
@@ -108,7 +112,7 @@ impl VoterService {
 
     async fn propose(&self, caller: Caller, mut command: Command) -> Response {
         let error_bytes_max = || self.raft.read(|_, state| error_bytes_max(state));
-        if let Err(reason) = admit(&mut command.body, error_bytes_max) {
+        if let Err(reason) = self.admission.admit(&mut command.body, error_bytes_max) {
             return Response::Invalid { reason };
         }
         // Applying an unsupported level would halt this node.
@@ -149,7 +153,7 @@ impl VoterService {
         }
         match outcome {
             Ok((index, reply)) => {
-                if crate::protocol::trace::current().is_some() {
+                if current_trace().is_some() {
                     tracing::info!(index = index.0, from = %node, "committed");
                 }
                 Response::Applied { index, reply }
@@ -301,15 +305,8 @@ impl VoterService {
         if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
             return self.not_leader();
         }
-        let members = self.raft.status().members.into_iter();
-        let voters = members.filter(|member| member.voter);
-        let voters: Vec<_> = voters.map(|member| member.node).collect();
-        let (models, champion) = self.raft.read(|_, state| {
-            let models = state.models(configuration).cloned();
-            (models.collect::<Vec<_>>(), state.champion(configuration))
-        });
         Response::SelfplayModel {
-            model: lineage::selfplay_model(&models, champion, &voters),
+            model: self.answers.workload().selfplay_model(configuration),
         }
     }
 

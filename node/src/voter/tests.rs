@@ -30,7 +30,9 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
+use crate::view::VoterServices;
 use super::VoterService;
+use super::admission::Admission;
 use crate::blobs::BlobAccess;
 use crate::bootstrap::{self, Introductions};
 use crate::client::{Caller, LocalService as _, NodeClient, VoterDirectory, deadlines};
@@ -40,6 +42,7 @@ use crate::gossip::{MemberMetadata, MeshMember, MeshView};
 use crate::protocol::{Request, Response};
 use crate::queries::QueryHandler;
 use crate::service::QueryService;
+use crate::settings::SettingRegistry;
 use crate::trust::Expiries;
 use riftmesh_api::answers::{Envelope, Query, ReadWish, is_confirmed};
 use riftmesh_api::client::CallFailure;
@@ -79,7 +82,6 @@ fn config(i: u64) -> NodeConfig {
         zone: None,
         health: None,
         kinds: Vec::new(),
-        learning: crate::selfplay::planner::start::StartOptions::default(),
     }
 }
 
@@ -218,12 +220,20 @@ impl Machines {
             certificate: Millis(u64::MAX),
             authority: Millis(u64::MAX),
         };
-        let blobs = BlobAccess::new(Arc::clone(&self.blobs), shared.clone(), NodeId(i));
+        let settings = SettingRegistry::new([].into());
         let answers = Arc::new(QueryHandler::new(
             i.to_string(),
-            raft.clone(),
-            Arc::new(EmptyMesh),
-            Arc::new(blobs),
+            VoterServices {
+                raft: raft.clone(),
+                mesh: Arc::new(EmptyMesh),
+                blobs: Arc::new(BlobAccess::new(
+                    Arc::clone(&self.blobs),
+                    shared.clone(),
+                    NodeId(i),
+                )),
+            },
+            Arc::new(()),
+            settings.clone(),
             watch::Sender::new(expires).subscribe(),
             watch::Sender::new(AutopilotReport::default()).subscribe(),
         ));
@@ -245,6 +255,10 @@ impl Machines {
             Arc::new(EmptyMesh),
             self.clock.clone(),
             answers.clone(),
+            Admission {
+                settings,
+                configurations: vec!["hex8_2p".parse().unwrap()],
+            },
             introduction,
         );
         let voter = Arc::new(Voter {

@@ -11,7 +11,6 @@ use super::warm::WarmRunner;
 use crate::gossip::metadata::COOLDOWN_REASON_BYTES_MAX;
 use crate::job::fault::MachineFault;
 use crate::job::wire::DeviceTotals;
-use crate::selfplay::planner::jobs::is_planned;
 
 /// The maximum cooldown.
 const COOLDOWN_MAX: Duration = Duration::from_secs(3_600);
@@ -105,6 +104,7 @@ impl WorkerDevices {
         self: &Arc<Self>,
         token: FencingToken,
         spec: &JobSpec,
+        is_planned: bool,
         now: Instant,
     ) -> BoundDevice {
         let (kind, needs) = (spec.kind, spec.needs);
@@ -127,7 +127,7 @@ impl WorkerDevices {
             BoundJob {
                 kind,
                 needs,
-                is_planned: is_planned(spec),
+                is_planned,
                 left: None,
             },
         );
@@ -334,7 +334,6 @@ mod tests {
     fn spec(kind: JobKind, device: DeviceNeed) -> JobSpec {
         JobSpec {
             needs: Needs { slots: 1, device },
-            unique_key: Some("train/hex8_2p/1".to_owned()),
             ..JobSpec::plain(kind, "hex8_2p".parse().unwrap(), "{}")
         }
     }
@@ -366,7 +365,7 @@ mod tests {
         for token in 0..3 {
             assert!(has_room());
             let games = spec(JobKind::Selfplay, DeviceNeed::Cuda);
-            let job = devices.bind(FencingToken(token), &games, now);
+            let job = devices.bind(FencingToken(token), &games, true, now);
             for (done, total) in [(0, 10), (1, 5_000)] {
                 job.advance(done, total);
                 assert!(!has_room());
@@ -385,10 +384,9 @@ mod tests {
     fn a_persons_job_keeps_no_other_from_a_gpu() {
         let (devices, now) = (gpus(&["cuda:0"]), Instant::now());
         let own = |kind| JobSpec {
-            unique_key: None,
             ..spec(kind, DeviceNeed::Cuda)
         };
-        let bind = |(token, kind)| devices.bind(FencingToken(token), &own(kind), now);
+        let bind = |(token, kind)| devices.bind(FencingToken(token), &own(kind), false, now);
         let _jobs: Vec<_> = (1..).zip(JobKind::ALL).map(bind).collect();
         assert_eq!(devices.kinds_with_room(&JobKind::ALL, now), JobKind::ALL);
     }
@@ -396,8 +394,14 @@ mod tests {
     #[test]
     fn a_full_gpu_claims_every_kind_after_a_preemption() {
         let (devices, now) = (gpus(&["cuda:0"]), Instant::now());
-        let bind =
-            |token, kind| devices.bind(FencingToken(token), &spec(kind, DeviceNeed::Cuda), now);
+        let bind = |token, kind| {
+            devices.bind(
+                FencingToken(token),
+                &spec(kind, DeviceNeed::Cuda),
+                true,
+                now,
+            )
+        };
         let kinds = || devices.kinds_with_room(&JobKind::ALL, now);
         let (_games, training) = (bind(1, JobKind::Selfplay), bind(2, JobKind::Train));
         assert_eq!(kinds(), [JobKind::Evaluate]);
@@ -411,8 +415,14 @@ mod tests {
     #[test]
     fn a_gpu_trains_once_at_a_time() {
         let (devices, now) = (two(), Instant::now());
-        let bind =
-            |token, kind| devices.bind(FencingToken(token), &spec(kind, DeviceNeed::Cuda), now);
+        let bind = |token, kind| {
+            devices.bind(
+                FencingToken(token),
+                &spec(kind, DeviceNeed::Cuda),
+                true,
+                now,
+            )
+        };
         let first = bind(1, JobKind::Train);
         let busier = bind(2, JobKind::Selfplay);
         let second = bind(3, JobKind::Train);
@@ -424,7 +434,7 @@ mod tests {
     #[test]
     fn jobs_are_spread_over_the_devices() {
         let (devices, now) = (two(), Instant::now());
-        let bind = |job, device| devices.bind(FencingToken(job), &needs(device), now);
+        let bind = |job, device| devices.bind(FencingToken(job), &needs(device), true, now);
         let any: Vec<_> = (0..4).map(|job| bind(job, DeviceNeed::Any)).collect();
         let names: Vec<_> = any.iter().map(BoundDevice::name).collect();
         assert_eq!(names, ["cuda:0", "cuda:1", "cuda:0", "cuda:1"]);
@@ -439,7 +449,7 @@ mod tests {
         assert!(devices.jobs().iter().all(|(_, jobs)| *jobs == 0));
         let cpu = Arc::new(WorkerDevices::new(&[]));
         assert_eq!(
-            cpu.bind(FencingToken(1), &needs(DeviceNeed::Any), now)
+            cpu.bind(FencingToken(1), &needs(DeviceNeed::Any), true, now)
                 .name(),
             "cpu"
         );
@@ -450,7 +460,7 @@ mod tests {
     fn failed_device_enters_cooldown() {
         const FIRST: Duration = Duration::from_secs(60);
         let (devices, now) = (two(), Instant::now());
-        let bind = |now| devices.bind(FencingToken(1), &needs(DeviceNeed::Any), now);
+        let bind = |now| devices.bind(FencingToken(1), &needs(DeviceNeed::Any), true, now);
         let fail = |device: &BoundDevice, now| device.fail(MachineFault::NoDevice, "gone", now);
         let first = bind(now);
         assert_eq!(fail(&first, now), FIRST);
@@ -480,13 +490,13 @@ mod tests {
     fn success_of_an_older_job_keeps_the_cooldown() {
         let (devices, now) = (Arc::new(WorkerDevices::new(&[])), Instant::now());
         let later = now + Duration::from_secs(1);
-        let older = devices.bind(FencingToken(1), &needs(DeviceNeed::Any), now);
-        let newer = devices.bind(FencingToken(2), &needs(DeviceNeed::Any), later);
+        let older = devices.bind(FencingToken(1), &needs(DeviceNeed::Any), true, now);
+        let newer = devices.bind(FencingToken(2), &needs(DeviceNeed::Any), true, later);
         newer.fail(MachineFault::CannotStart, "too many processes", later);
         older.worked();
         assert!(!devices.any_available(later));
         devices
-            .bind(FencingToken(3), &needs(DeviceNeed::Any), later)
+            .bind(FencingToken(3), &needs(DeviceNeed::Any), true, later)
             .worked();
         assert!(devices.any_available(later));
     }
@@ -496,7 +506,7 @@ mod tests {
     fn long_cooldown_reason_is_truncated() {
         let devices = Arc::new(WorkerDevices::new(&[]));
         let now = Instant::now();
-        let job = devices.bind(FencingToken(1), &needs(DeviceNeed::Any), now);
+        let job = devices.bind(FencingToken(1), &needs(DeviceNeed::Any), true, now);
         job.fail(MachineFault::NoSpace, &"é".repeat(500), now);
         assert!(devices.cooldown_reason(now).unwrap().len() <= COOLDOWN_REASON_BYTES_MAX);
     }

@@ -1,41 +1,48 @@
-//! Runs one grant. `prepare` downloads the inputs, `supervise` monitors the job process, and `report` stores the output
-//! and proposes the result.
+//! Runs one grant. The workload's handler downloads the inputs and stores the output, `supervise` monitors the job
+//! process, and `report` proposes the result.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use riftmesh_api::payload::Payload;
 use riftmesh_base::{FencingToken, Millis, NodeId};
 use riftmesh_statemachine::command::Loss;
+use riftmesh_statemachine::job::Grant;
+use riftmesh_statemachine::preemption::JobCheckpoint;
+use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::GrantedJob;
 use super::devices::BoundDevice;
-use super::process::{ChildEnd, JobProgram, RunnerProcess, RunnerUse, RunningJob, STOP_WAIT};
-use super::report::{GrantEnd, report};
+use super::handler::InvalidJob;
+use super::handler::JobHandler;
+use super::handler::LocalJob;
+use super::handler::PreparedJob;
+use super::process::{ChildEnd, RunnerProcess, RunnerUse, RunningJob, STOP_WAIT};
+use super::report::GrantEnd;
 use super::slicer::TimeSlicer;
 use super::supervise::SupervisionEnd;
 use super::suspend::SuspendableProcess;
 use crate::blobs::BlobAccess;
 use crate::client::NodeClient;
 use crate::job::fault::MachineFault;
-use crate::job::wire::Assignment;
-use crate::job::wire::JobOutput;
 
 /// The time left for reporting a job's result once the session starts to close.
 pub const FINAL_REPORT_TIMEOUT: Duration = Duration::from_millis(700);
+
+/// The folder in the data directory that holds the scratch directories of jobs.
+pub const WORK_DIR: &str = "work";
 
 /// Runs a single grant.
 pub struct GrantRunner {
     pub client: Arc<NodeClient>,
     pub blobs: Arc<BlobAccess>,
     pub node: NodeId,
-    pub program: JobProgram,
-    pub work_dir: PathBuf,
-    pub optimizers: PathBuf,
+    pub handler: Arc<dyn JobHandler>,
+    /// The node's data directory.
+    pub dir: PathBuf,
     /// The device assigned to this job.
     pub device: BoundDevice,
     /// The minimum time without output before the job counts as hung.
@@ -70,7 +77,7 @@ impl GrantRunner {
     pub async fn run(self, granted: GrantedJob, mut signal: watch::Receiver<GrantSignal>) {
         let (job, token) = (granted.grant.job, granted.grant.token);
         self.client.observe(token.index()).await;
-        let scratch = self.work_dir.join(format!("{job}-{token}"));
+        let scratch = self.dir.join(WORK_DIR).join(format!("{job}-{token}"));
         let executed = self.execute(&granted, &scratch, &mut signal).await;
         let end = executed.unwrap_or_else(|error| {
             let text = format!("{error:#}");
@@ -78,7 +85,7 @@ impl GrantRunner {
                 Some(fault) => self.cannot_run(fault, text),
                 None => GrantEnd::Fail {
                     error: text,
-                    retry: true,
+                    retry: !error.is::<InvalidJob>(),
                 },
             }
         });
@@ -98,17 +105,18 @@ impl GrantRunner {
         scratch: &Path,
         signal: &mut watch::Receiver<GrantSignal>,
     ) -> anyhow::Result<GrantEnd> {
-        let payload = match Payload::from_json(&granted.grant.spec.payload) {
-            Ok(payload) => payload,
-            Err(error) => {
-                return Ok(GrantEnd::Fail {
-                    error: format!("payload: {error}"),
-                    retry: false,
-                });
-            }
+        let job = LocalJob {
+            grant: &granted.grant,
+            node: self.node,
+            client: &self.client,
+            blobs: &self.blobs,
+            dir: &self.dir,
+            scratch,
+            device: self.device.name(),
+            cores: self.device.cores(),
         };
         let prepared = tokio::select! {
-            prepared = self.prepare(granted, payload, scratch) => prepared?,
+            prepared = self.prepare(job, granted.from.as_ref()) => prepared?,
             _ = signal.changed() => return Ok(signal.borrow().end()),
         };
         let assignment = &prepared.assignment;
@@ -141,7 +149,7 @@ impl GrantRunner {
         }
         let is_hung = matches!(supervised, SupervisionEnd::Stalled(_));
         let end = match supervised {
-            SupervisionEnd::Ended(end) => return self.conclude(granted, assignment, end).await,
+            SupervisionEnd::Ended(end) => return self.conclude(job, prepared, end).await,
             SupervisionEnd::GrantOver => signal.borrow().end(),
             SupervisionEnd::Overdue => GrantEnd::Release(
                 Loss::Process,
@@ -159,16 +167,48 @@ impl GrantRunner {
         Ok(end)
     }
 
-    /// Gives the job to its GPU's warm runner, or to a new process on the CPU.
-    async fn start(
+    async fn prepare(
         &self,
-        token: FencingToken,
-        assignment: &Assignment,
-    ) -> anyhow::Result<RunningJob> {
+        job: LocalJob<'_>,
+        from: Option<&JobCheckpoint>,
+    ) -> anyhow::Result<PreparedJob> {
+        std::fs::create_dir_all(job.scratch)
+            .with_context(|| format!("cannot make {}", job.scratch.display()))?;
+        let checkpoint = match from {
+            Some(from) => self.fetch_checkpoint(job.grant, from).await,
+            None => None,
+        };
+        self.handler.prepare(job, checkpoint).await
+    }
+
+    /// Downloads the checkpoint. Returns `None` if it is unavailable, and the job then starts from scratch.
+    async fn fetch_checkpoint(&self, grant: &Grant, from: &JobCheckpoint) -> Option<PathBuf> {
+        let (job, configuration) = (grant.job, &grant.spec.configuration);
+        let wanted = [from.blob];
+        let obtained = self
+            .blobs
+            .obtain(&self.client, configuration, &wanted)
+            .await;
+        match obtained {
+            Ok(mut obtained) => {
+                tracing::info!(%job, %from, "resuming the job from a checkpoint");
+                obtained.files.remove(&from.blob)
+            }
+            Err(error) => {
+                tracing::warn!(%job, %error, "the checkpoint is unavailable; starting from scratch");
+                None
+            }
+        }
+    }
+
+    /// Gives the job to its GPU's warm runner, or to a new process on the CPU.
+    async fn start(&self, token: FencingToken, assignment: &Value) -> anyhow::Result<RunningJob> {
         let runner = match (self.device.runner(), &self.slicer) {
             (Some(warm), _) => warm.process().await?,
-            (None, Some(_)) => RunnerProcess::start(&self.program, RunnerUse::OneSlicedJob)?,
-            (None, None) => RunnerProcess::start(&self.program, RunnerUse::OneJob)?,
+            (None, Some(_)) => {
+                RunnerProcess::start(&self.handler.program(), RunnerUse::OneSlicedJob)?
+            }
+            (None, None) => RunnerProcess::start(&self.handler.program(), RunnerUse::OneJob)?,
         };
         runner.run(token, assignment).await
     }
@@ -176,33 +216,22 @@ impl GrantRunner {
     /// Converts the way the job ended into the grant's outcome.
     async fn conclude(
         &self,
-        granted: &GrantedJob,
-        assignment: &Assignment,
+        job: LocalJob<'_>,
+        prepared: PreparedJob,
         end: ChildEnd,
     ) -> anyhow::Result<GrantEnd> {
         Ok(match end {
             ChildEnd::Done(made) => {
-                report(&granted.grant, &made);
-                if let JobOutput::Segment { again, .. } = &made
-                    && let Some(error) = again.error()
-                {
-                    return Ok(GrantEnd::Fail { error, retry: true });
-                }
-                let output = self.store(assignment, made).await?;
+                let outputs = self.handler.finish(job, prepared.assignment, made).await?;
                 self.device.worked();
-                GrantEnd::Outputs(vec![output])
+                GrantEnd::Outputs(outputs)
             }
             ChildEnd::Stopped(saved) => GrantEnd::Preempted(match saved {
                 Some(saved) => Some(self.keep(saved).await?),
                 None => None,
             }),
             ChildEnd::Failed { error, retry } => {
-                // Drop only corrupt models, which voters can resupply. A segment may be the only copy, and training
-                // skips corrupt ones.
-                let (inputs, manifests) = (&assignment.inputs, &assignment.manifests);
-                let weights = manifests.keys().filter_map(|model| inputs.get(model));
-                let networks = weights.chain(manifests.values()).cloned().collect();
-                match self.blobs.drop_damaged(networks).await {
+                match self.blobs.drop_damaged(prepared.replaceable).await {
                     0 => GrantEnd::Fail { error, retry },
                     damaged => GrantEnd::Release(
                         Loss::Process,

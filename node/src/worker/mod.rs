@@ -6,9 +6,9 @@
 
 mod devices;
 mod grant;
+pub mod handler;
 mod job_trace;
 pub mod offer;
-mod prepare;
 mod process;
 mod report;
 mod runner_output;
@@ -38,10 +38,12 @@ use riftmesh_statemachine::terms::Offer;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 pub use self::devices::{JOBS_PER_GPU, MATCHES_PER_GPU, WorkerDevices};
 use self::grant::{FINAL_REPORT_TIMEOUT, GrantRunner, GrantSignal};
+use self::handler::JobHandler;
 pub use self::offer::WARM_GPU_LABEL;
 pub use self::process::JobProgram;
 use self::slicer::TimeSlicer;
@@ -49,7 +51,6 @@ pub use self::warm::WarmRunner;
 use super::blobs::BlobAccess;
 use super::client::{NodeClient, deadlines};
 use super::protocol::{Request, Response, WORK_WAIT_MAX};
-use crate::selfplay::planner::jobs::is_planned;
 use riftmesh_api::client::CallFailure;
 
 /// The backoff after an empty or failed claim.
@@ -83,12 +84,10 @@ pub struct AgentConfig {
     pub cuda: bool,
     /// The devices that run jobs.
     pub devices: Arc<WorkerDevices>,
-    /// Scratch space, emptied at start.
-    pub work_dir: PathBuf,
-    /// Optimiser states, kept from one training to the next.
-    pub optimizers: PathBuf,
-    /// The program to start for each job.
-    pub program: JobProgram,
+    /// The node's data directory.
+    pub dir: PathBuf,
+    /// The workload's part of each job.
+    pub handler: Arc<dyn JobHandler>,
     /// The minimum time without output before a job counts as hung.
     pub silence: Millis,
 }
@@ -147,21 +146,21 @@ impl WorkerAgent {
         }
     }
 
-    /// Runs until `stopping` becomes true. On return all jobs have ended.
+    /// Runs until `stop` is cancelled. On return all jobs have ended.
     ///
     /// # Errors
     /// Fails if the scratch directory is unusable.
-    pub async fn run(self, mut stopping: watch::Receiver<bool>) -> anyhow::Result<()> {
-        grant::clear_work_dir(&self.config.work_dir)?;
-        while !*stopping.borrow() {
+    pub async fn run(self, stop: CancellationToken) -> anyhow::Result<()> {
+        grant::clear_work_dir(&self.config.dir.join(grant::WORK_DIR))?;
+        while !stop.is_cancelled() {
             let opened = tokio::select! {
                 opened = self.open_session() => opened,
-                _ = stopping.changed() => return Ok(()),
+                () = stop.cancelled() => return Ok(()),
             };
             match opened {
                 Ok(session) => {
                     tracing::info!(session = %session.id, slots = self.config.slots, "session open");
-                    if let SessionEnd::Stopping = self.serve(session, &mut stopping).await {
+                    if let SessionEnd::Stopping = self.serve(session, &stop).await {
                         return Ok(());
                     }
                 }
@@ -169,7 +168,7 @@ impl WorkerAgent {
                     tracing::warn!(%error, "no session yet");
                     tokio::select! {
                         () = sleep(Duration::from_secs(1)) => {}
-                        _ = stopping.changed() => {}
+                        () = stop.cancelled() => {}
                     }
                 }
             }
@@ -222,11 +221,7 @@ impl WorkerAgent {
         }
     }
 
-    async fn serve(
-        &self,
-        mut session: Session,
-        stopping: &mut watch::Receiver<bool>,
-    ) -> SessionEnd {
+    async fn serve(&self, mut session: Session, stop: &CancellationToken) -> SessionEnd {
         let mut beat = interval(KEEPALIVE_EVERY.duration());
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut beats: JoinSet<(Instant, Result<Response, CallFailure>)> = JoinSet::new();
@@ -245,7 +240,7 @@ impl WorkerAgent {
                 claims.spawn(self.claim(&session));
             }
             tokio::select! {
-                _ = stopping.changed() => break SessionEnd::Stopping,
+                () = stop.cancelled() => break SessionEnd::Stopping,
                 _ = beat.tick() => {
                     if beats.is_empty() {
                         beats.spawn(keep_alive(Arc::clone(&self.session_client), session.request()));
@@ -349,10 +344,14 @@ impl WorkerAgent {
     fn launch(&self, session: &mut Session, granted: GrantedJob) {
         let grant = &granted.grant;
         let now = Instant::now().into_std();
-        let device = self.config.devices.bind(grant.token, &grant.spec, now);
+        let is_planned = self.config.handler.is_planned(&grant.spec);
+        let device = self
+            .config
+            .devices
+            .bind(grant.token, &grant.spec, is_planned, now);
         tracing::info!(job = %grant.job, kind = %grant.spec.kind, token = %grant.token, device = device.name(), "granted");
         let (signal, signalled) = watch::channel(GrantSignal::Continue);
-        let is_sliced = !self.config.cuda && is_planned(&grant.spec) && grant.spec.needs.slots <= 1;
+        let is_sliced = !self.config.cuda && is_planned && grant.spec.needs.slots <= 1;
         session.held.insert(
             grant.job,
             Held {
@@ -366,9 +365,8 @@ impl WorkerAgent {
             client: Arc::new((self.job_clients)()),
             blobs: Arc::clone(&self.blobs),
             node: self.config.record.id,
-            program: self.config.program.clone(),
-            work_dir: self.config.work_dir.clone(),
-            optimizers: self.config.optimizers.clone(),
+            handler: Arc::clone(&self.config.handler),
+            dir: self.config.dir.clone(),
             device,
             silence: self.config.silence,
             slicer: is_sliced.then(|| Arc::clone(&session.slicer)),

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use riftmesh_base::FencingToken;
+use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::{Mutex, mpsc};
@@ -19,7 +20,7 @@ use tokio::time::timeout;
 use super::runner_output::RunnerOutput;
 use crate::config::JOIN_VARIABLE;
 use crate::job::fault::MachineFault;
-use crate::job::wire::{Addressed, Assignment, ChildLine, JobOutput, SAVE_LINE, Saved};
+use crate::job::wire::{Addressed, ChildLine, SAVE_LINE, Saved};
 
 /// The number of trailing stderr bytes kept for the error message.
 const STDERR_KEPT: usize = 2_000;
@@ -64,7 +65,7 @@ impl JobProgram {
 #[derive(Debug, Clone)]
 pub enum ChildEnd {
     /// The job completed.
-    Done(JobOutput),
+    Done(Value),
     /// The process reported a failure or exited without a result.
     Failed {
         error: String,
@@ -194,7 +195,7 @@ impl RunnerProcess {
     pub async fn run(
         self: Arc<Self>,
         token: FencingToken,
-        assignment: &Assignment,
+        assignment: &Value,
     ) -> anyhow::Result<RunningJob> {
         let line = serde_json::to_string(&Addressed {
             grant: Some(token.0),

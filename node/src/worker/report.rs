@@ -1,16 +1,14 @@
-//! Stores a job's output and reports the outcome of its grant to the leader.
+//! Reports the outcome of a grant to the leader.
 
 use riftmesh_api::client::CallFailure;
-use riftmesh_api::payload::Payload;
 use riftmesh_base::Millis;
 use riftmesh_statemachine::command::{Body, Loss};
-use riftmesh_statemachine::job::{Grant, MatchRecord, ModelRecord, Output, SegmentRecord};
+use riftmesh_statemachine::job::{Grant, Output};
 use riftmesh_statemachine::preemption::JobCheckpoint;
 use riftmesh_statemachine::reply::{Refusal, Reply};
 
 use super::grant::GrantRunner;
 use crate::client::deadlines;
-use crate::job::wire::{Assignment, JobOutput};
 
 /// The outcome of a grant.
 pub enum GrantEnd {
@@ -33,67 +31,6 @@ pub enum GrantEnd {
 }
 
 impl GrantRunner {
-    /// Stores the job's output files as blobs and returns their record.
-    pub(super) async fn store(
-        &self,
-        assignment: &Assignment,
-        made: JobOutput,
-    ) -> anyhow::Result<Output> {
-        match made {
-            JobOutput::Segment {
-                file, games, rows, ..
-            } => {
-                let (hash, bytes) = self.blobs.keep(file).await?;
-                Ok(Output::Segment(SegmentRecord {
-                    hash,
-                    bytes,
-                    games,
-                    rows,
-                    model: assignment.champion,
-                    holder: self.node,
-                }))
-            }
-            JobOutput::Model {
-                weights,
-                manifest,
-                steps,
-                ..
-            } => {
-                let Payload::Train(order) = &assignment.payload else {
-                    anyhow::bail!("a job that does not train made a model");
-                };
-                let (manifest, _) = self.blobs.keep(manifest).await?;
-                let (hash, bytes) = self.blobs.keep(weights).await?;
-                Ok(Output::Model(ModelRecord {
-                    hash,
-                    bytes,
-                    manifest,
-                    parent: order.parent,
-                    shape: order.shape.to_string(),
-                    rows: order.rows,
-                    steps,
-                    holder: self.node,
-                }))
-            }
-            JobOutput::Match { wins, losses } => {
-                let Payload::Evaluate {
-                    candidate,
-                    opponent,
-                    ..
-                } = &assignment.payload
-                else {
-                    anyhow::bail!("a job that does not evaluate reported a match");
-                };
-                Ok(Output::Match(MatchRecord {
-                    candidate: candidate.clone(),
-                    opponent: opponent.clone(),
-                    wins,
-                    losses,
-                }))
-            }
-        }
-    }
-
     pub(super) async fn report_end(&self, grant: &Grant, end: GrantEnd) {
         let job = grant.job;
         if let GrantEnd::Preempted(Some(checkpoint)) = &end {
@@ -207,34 +144,6 @@ pub fn final_command(grant: &Grant, end: GrantEnd) -> Body {
         }
         // A cancellation waits for this release. If the grant was fenced, the release is refused harmlessly.
         GrantEnd::Stopped(reason) => Body::Release { job, token, reason },
-    }
-}
-
-/// Logs a finished job's device utilization and check results.
-pub fn report(grant: &Grant, made: &JobOutput) {
-    let job = grant.job;
-    match made {
-        JobOutput::Segment { evaluator, .. } => {
-            if let Some(device) = evaluator {
-                tracing::info!(
-                    %job,
-                    evaluations = device.evaluations,
-                    evaluations_per_second = device.evaluations_per_second.round(),
-                    batch = device.batch,
-                    batch_fill = device.batch_fill,
-                    queue_wait_ms = device.queue_wait_ms,
-                    busy = device.busy,
-                    "device utilization"
-                );
-            }
-        }
-        JobOutput::Model { gate, missing, .. } if !gate.is_clean() => {
-            tracing::warn!(%job, %gate, missing_segments = missing, "the training data failed validation checks");
-        }
-        JobOutput::Model { gate, missing, .. } => {
-            tracing::info!(%job, %gate, missing_segments = missing, "trained");
-        }
-        JobOutput::Match { .. } => {}
     }
 }
 

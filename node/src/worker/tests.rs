@@ -6,15 +6,20 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
-use riftmesh_api::payload::{Payload, TrainParameters};
-use riftmesh_base::{BlobHash, LogIndex, NetShape, NodeId, Seed};
+use riftmesh_base::{BlobHash, LogIndex, NodeId, Seed};
 use riftmesh_statemachine::job::{Grant, JobSpec, MatchRecord, Output, Player};
 use riftmesh_statemachine::roster::Role;
 use riftmesh_storage::BlobStore;
 use riftmesh_transport::MemoryNetwork;
 use riftmesh_transport::link::{BoxFuture, Handler, Lane, Link as _, Peer, Refused, Target};
 use rustix::process::{Pid, test_kill_process};
+use serde_json::Value;
+use serde_json::json;
+use tokio_util::sync::CancellationToken;
 
+use super::handler::JobHandler;
+use super::handler::LocalJob;
+use super::handler::PreparedJob;
 use super::*;
 use crate::client::{Caller, LocalService, VoterDirectory};
 use crate::job::fault::MachineFault;
@@ -79,7 +84,6 @@ impl LocalService for Leader {
                 }
                 Request::KeepAlive { .. } => Response::KeptAlive { stop: Vec::new() },
                 Request::WaitWork { .. } => Response::Work { ready: true },
-                Request::SelfplayModel { .. } => Response::SelfplayModel { model: None },
                 Request::Locate { blobs, .. } => {
                     let located = blobs.into_iter().map(|blob| {
                         let node = self.segments.get(&blob);
@@ -156,44 +160,33 @@ impl Fixture {
     }
 
     /// Runs a job with `script` as its process. Returns the last proposed command.
-    async fn run(&self, payload: &Payload, script: &str) -> Body {
+    async fn run(&self, script: &str) -> Body {
         let shell = JobProgram::new("/bin/sh", ["-c", script]);
-        self.run_with(payload, shell, None).await
+        self.run_with(shell, None).await
     }
 
-    async fn run_with(
-        &self,
-        payload: &Payload,
-        program: JobProgram,
-        time_limit: Option<Millis>,
-    ) -> Body {
-        self.run_grant(payload, program, time_limit, FencingToken(3), None)
+    async fn run_with(&self, handler: impl JobHandler, time_limit: Option<Millis>) -> Body {
+        self.run_grant(handler, time_limit, FencingToken(3), None)
             .await;
         self.leader.proposed().pop().unwrap()
     }
 
     async fn run_grant(
         &self,
-        payload: &Payload,
-        program: JobProgram,
+        handler: impl JobHandler,
         time_limit: Option<Millis>,
         token: FencingToken,
         slicer: Option<Arc<TimeSlicer>>,
     ) {
-        let spec = JobSpec::plain(
-            payload.kind(),
-            "hex8_2p".parse().unwrap(),
-            payload.to_json(),
-        );
+        let spec = JobSpec::plain(JobKind::Evaluate, "test".parse().unwrap(), "{}");
         let now = Instant::now().into_std();
         let runner = GrantRunner {
             client: Arc::new(self.client()),
             blobs: Arc::clone(&self.blobs),
             node: WORKER,
-            program,
-            work_dir: self.folder.path().join("work"),
-            optimizers: self.folder.path().join("optimizers"),
-            device: self.devices.bind(token, &spec, now),
+            handler: Arc::new(handler),
+            dir: self.folder.path().to_owned(),
+            device: self.devices.bind(token, &spec, false, now),
             silence: Millis(300),
             slicer,
         };
@@ -217,13 +210,60 @@ impl Fixture {
     }
 }
 
-fn a_match() -> Payload {
-    Payload::Evaluate {
-        seed: Seed(7),
-        shape: NetShape::Tiny,
-        candidate: Player::Heuristic,
-        opponent: Player::Random,
-        games: 4,
+/// A workload whose jobs read `inputs` and report wins and losses.
+struct Matches {
+    program: JobProgram,
+    inputs: Vec<BlobHash>,
+}
+
+impl Matches {
+    fn new(script: &str, inputs: &[BlobHash]) -> Self {
+        Self {
+            program: JobProgram::new("/bin/sh", ["-c", script]),
+            inputs: inputs.to_vec(),
+        }
+    }
+}
+
+impl JobHandler for Matches {
+    fn program(&self) -> JobProgram {
+        self.program.clone()
+    }
+
+    fn prepare<'a>(
+        &'a self,
+        job: LocalJob<'a>,
+        _: Option<PathBuf>,
+    ) -> BoxFuture<'a, anyhow::Result<PreparedJob>> {
+        Box::pin(async move {
+            let obtained = job
+                .blobs
+                .obtain(job.client, &job.grant.spec.configuration, &self.inputs)
+                .await?;
+            Ok(PreparedJob {
+                assignment: json!({}),
+                unlisted: obtained.unlisted.into_iter().collect(),
+                replaceable: Vec::new(),
+            })
+        })
+    }
+
+    fn finish<'a>(
+        &'a self,
+        _: LocalJob<'a>,
+        _: Value,
+        made: Value,
+    ) -> BoxFuture<'a, anyhow::Result<Vec<Output>>> {
+        Box::pin(async move {
+            let (wins, losses) = serde_json::from_value(json!([made["wins"], made["losses"]]))?;
+            let (candidate, opponent) = (Player::Heuristic, Player::Random);
+            Ok(vec![Output::Match(MatchRecord {
+                candidate,
+                opponent,
+                wins,
+                losses,
+            })])
+        })
     }
 }
 
@@ -239,7 +279,7 @@ async fn job_output_is_reported() {
         read job
         echo '{"say":"progress","done":1,"total":4}'
         echo '{"say":"done","made":{"made":"match","wins":3,"losses":1}}'"#;
-    let proposed = fixture.run(&a_match(), script).await;
+    let proposed = fixture.run_with(Matches::new(script, &[]), None).await;
     let made = MatchRecord {
         candidate: Player::Heuristic,
         opponent: Player::Random,
@@ -289,8 +329,7 @@ async fn only_a_lost_lease_stops_a_job_that_reports_progress() {
             }
             std::fs::write(&mark, "").unwrap();
         };
-        let payload = a_match();
-        let both = futures::future::join(fixture.run(&payload, &script), marking);
+        let both = futures::future::join(fixture.run(&script), marking);
         timeout(Duration::from_secs(60), both).await.unwrap().0
     };
     let (invalid, fenced) = tokio::join!(
@@ -307,7 +346,7 @@ async fn only_a_lost_lease_stops_a_job_that_reports_progress() {
 async fn a_process_that_cannot_start_costs_no_attempt() {
     let fixture = Fixture::new(Leader::default());
     let gone = JobProgram::new(fixture.folder.path().join("deleted"), []);
-    let proposed = fixture.run_with(&a_match(), gone, None).await;
+    let proposed = fixture.run_with(gone, None).await;
     assert!(
         is_released(&proposed, MachineFault::CannotStart),
         "{proposed:?}"
@@ -323,7 +362,7 @@ async fn a_process_that_cannot_start_costs_no_attempt() {
     );
     // The dynamic loader exits like this when a library is missing.
     let fixture = Fixture::new(Leader::default());
-    let proposed = fixture.run(&a_match(), "exit 127").await;
+    let proposed = fixture.run("exit 127").await;
     assert!(
         is_released(&proposed, MachineFault::CannotStart),
         "{proposed:?}"
@@ -334,14 +373,14 @@ async fn a_process_that_cannot_start_costs_no_attempt() {
 async fn a_job_that_fails_uses_an_attempt() {
     let fixture = Fixture::new(Leader::default());
     let script = r#"read job; echo '{"say":"failed","error":"an illegal move","retry":true}'"#;
-    let proposed = fixture.run(&a_match(), script).await;
+    let proposed = fixture.run(script).await;
     let failed =
         matches!(&proposed, Body::Fail { error, retry: true, .. } if error == "an illegal move");
     assert!(failed, "{proposed:?}");
     assert!(!fixture.is_in_cooldown());
     let full =
         r#"read job; echo '{"say":"failed","error":"full","retry":true,"machine":"no-space"}'"#;
-    let proposed = fixture.run(&a_match(), full).await;
+    let proposed = fixture.run(full).await;
     assert!(
         is_released(&proposed, MachineFault::NoSpace),
         "{proposed:?}"
@@ -354,7 +393,7 @@ async fn hung_process_is_killed_and_its_job_released() {
     let fixture = Fixture::new(Leader::default());
     let pid = fixture.folder.path().join("pid");
     let script = format!("read job; echo $$ > {}; kill -STOP $$", pid.display());
-    let proposed = fixture.run(&a_match(), &script).await;
+    let proposed = fixture.run(&script).await;
     assert!(
         is_released(&proposed, MachineFault::Stalled),
         "{proposed:?}"
@@ -368,7 +407,7 @@ async fn hung_process_is_killed_and_its_job_released() {
 async fn a_job_that_waits_for_its_turn_is_neither_running_nor_hung() {
     let fixture = Fixture::new(Leader::default());
     let slicer = Arc::new(TimeSlicer::new(SessionId(1), fixture.client()));
-    let (payload, mark) = (a_match(), fixture.folder.path().join("first is done"));
+    let mark = fixture.folder.path().join("first is done");
     let job = |token, steps: u32, last: &str| {
         let script = format!(
             r#"read job
@@ -377,13 +416,7 @@ async fn a_job_that_waits_for_its_turn_is_neither_running_nor_hung() {
             mark.display()
         );
         let shell = JobProgram::new("/bin/sh", ["-c", &script]);
-        fixture.run_grant(
-            &payload,
-            shell,
-            None,
-            FencingToken(token),
-            Some(Arc::clone(&slicer)),
-        )
+        fixture.run_grant(shell, None, FencingToken(token), Some(Arc::clone(&slicer)))
     };
     tokio::select! {
         () = slicer.run() => unreachable!(),
@@ -412,7 +445,7 @@ async fn a_job_ends_at_its_time_limit() {
     let busy = r#"read job; while sleep 0.1; do echo '{"say":"working"}'; done"#;
     let shell = JobProgram::new("/bin/sh", ["-c", busy]);
     let limit = Millis::from_secs(2);
-    let proposed = fixture.run_with(&a_match(), shell, Some(limit)).await;
+    let proposed = fixture.run_with(shell, Some(limit)).await;
     let (job, token) = (JobId(7), FencingToken(3));
     assert_eq!(proposed, Body::TimedOut { job, token });
     assert!(!fixture.is_in_cooldown());
@@ -453,7 +486,7 @@ async fn gather_reports_missing_and_unlisted_segments() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn trainer_registers_as_a_segment_holder() {
+async fn a_worker_registers_as_a_holder_of_its_inputs() {
     let theirs = tempfile::tempdir().unwrap();
     let store = BlobStore::open(theirs.path()).unwrap();
     let kept = store.put(b"games").unwrap();
@@ -463,19 +496,8 @@ async fn trainer_registers_as_a_segment_holder() {
     });
     let server = fixture.network.link(GIVER, address(GIVER));
     server.serve(Arc::new(BlobServer(store)));
-    let training = Payload::Train(TrainParameters {
-        seed: Seed(7),
-        shape: NetShape::Tiny,
-        parent: None,
-        segments: vec![kept],
-        list: None,
-        rate: None,
-        steps: 1,
-        batch: 1,
-        rows: 1,
-    });
     let script = r#"read job; sleep 0.2; echo '{"say":"stopped","saved":null}'"#;
-    fixture.run(&training, script).await;
+    fixture.run_with(Matches::new(script, &[kept]), None).await;
     let holder = Body::AddHolder {
         blob: kept,
         node: WORKER,
@@ -504,23 +526,22 @@ async fn a_worker_leaves_within_a_second() {
         labels: BTreeSet::new(),
         cuda: false,
         devices: Arc::clone(&fixture.devices),
-        work_dir: fixture.folder.path().join("work"),
-        optimizers: fixture.folder.path().join("optimizers"),
-        program: JobProgram::own(),
+        dir: fixture.folder.path().to_owned(),
+        handler: Arc::new(JobProgram::own()),
         silence: Millis::from_secs(900),
     };
     let client = Arc::new(fixture.client());
     let unused = Fixture::new(Leader::default());
     let blobs = Arc::clone(&fixture.blobs);
     let agent = WorkerAgent::new(config, client, Box::new(move || unused.client()), blobs);
-    let (stop, stopping) = watch::channel(false);
-    let agent = tokio::spawn(agent.run(stopping));
+    let stop = CancellationToken::new();
+    let agent = tokio::spawn(agent.run(stop.clone()));
     let claims = |body: &Body| matches!(body, Body::Claim { .. });
     while !fixture.leader.proposed().iter().any(claims) {
         sleep(Duration::from_millis(10)).await;
     }
     let begin = Instant::now();
-    stop.send_replace(true);
+    stop.cancel();
     agent.await.unwrap().unwrap();
     assert!(begin.elapsed() <= LEAVE_MAX, "{:?}", begin.elapsed());
     let last = fixture.leader.proposed().pop().unwrap();

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::process::{ChildEnd, JobProgram, RunningJob};
 use super::warm::WarmRunner;
 use crate::job::fault::MachineFault;
-use crate::job::wire::{ChildLine, JobOutput};
+use crate::job::wire::ChildLine;
 
 const PATIENT: Duration = Duration::from_secs(60);
 
@@ -25,14 +25,7 @@ fn runner(script: &str) -> Arc<WarmRunner> {
 }
 
 async fn start(runner: &WarmRunner, grant: u64) -> RunningJob {
-    let assignment = json!({
-        "job": "j3", "configuration": "hex8_2p", "seed": 11, "champion": null, "inputs": {}, "manifests": {},
-        "out": "out", "optimizers": "optimizers", "device": "cuda:0",
-        "payload": {
-            "do": "evaluate", "seed": 7, "shape": "tiny", "candidate": "heuristic", "opponent": "random", "games": 4,
-        },
-    });
-    let assignment = serde_json::from_value(assignment).unwrap();
+    let assignment = json!({"job": "j3"});
     let process = runner.process().await.unwrap();
     process.run(FencingToken(grant), &assignment).await.unwrap()
 }
@@ -46,9 +39,9 @@ async fn end(job: &mut RunningJob) -> ChildEnd {
     }
 }
 
-async fn wins(job: &mut RunningJob) -> u32 {
+async fn wins(job: &mut RunningJob) -> u64 {
     match end(job).await {
-        ChildEnd::Done(JobOutput::Match { wins, .. }) => wins,
+        ChildEnd::Done(made) => made["wins"].as_u64().unwrap(),
         other => panic!("{other:?}"),
     }
 }

@@ -6,7 +6,6 @@ use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use riftmesh_api::orders::Order;
 use riftmesh_api::problem::WEBHOOK_SETTING;
-use riftmesh_node::settings::probably_meant;
 use riftmesh_statemachine::lock::LockGuard;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 
@@ -79,7 +78,7 @@ pub fn run(
         ),
         None => None,
     };
-    if let Some(meant) = probably_meant(&key).filter(|_| value.is_some()) {
+    if let Some(meant) = settings().probably_meant(&key).filter(|_| value.is_some()) {
         // Under any other key, the secret address would be stored in clear.
         ensure!(
             meant != WEBHOOK_SETTING,

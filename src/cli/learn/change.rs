@@ -8,7 +8,6 @@ use riftmesh_node::selfplay::planner::keys::{
     KEYS, ListState, STATE, parse_weight, setting_key, word,
 };
 use riftmesh_node::selfplay::planner::start::WeightedConfigurations;
-use riftmesh_node::settings::check;
 use riftmesh_rules::{Configuration, UnknownConfiguration};
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 
@@ -180,7 +179,7 @@ impl Writer {
         for (key, value) in &settings {
             value
                 .iter()
-                .try_for_each(|value| check(key, value))
+                .try_for_each(|value| settings().check(key, value))
                 .map_err(anyhow::Error::msg)?;
         }
         let mut written = Vec::new();

@@ -8,7 +8,7 @@ use riftmesh_api::payload::Payload;
 use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_learning::NetShape;
 use riftmesh_learning::matches::stats::MatchScore;
-use riftmesh_node::job::wire::JobOutput;
+use riftmesh_node::selfplay::runner::assignment::JobOutput;
 use riftmesh_node::selfplay::runner::judge::seating;
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::job::Player;

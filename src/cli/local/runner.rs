@@ -12,7 +12,7 @@ use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, Seed};
 use riftmesh_learning::Backend;
 use riftmesh_learning::net::checkpoint::Manifest;
 use riftmesh_node::job::fault::MachineFault;
-use riftmesh_node::job::wire::{Assignment, JobOutput};
+use riftmesh_node::selfplay::runner::assignment::{Assignment, JobOutput};
 use riftmesh_node::selfplay::runner::run;
 use riftmesh_node::selfplay::runner::training::TrainTuning;
 

@@ -13,7 +13,7 @@ use riftmesh_learning::games::segment::Segment;
 use riftmesh_learning::net::checkpoint::Manifest;
 use riftmesh_learning::train::optimizer::OptimizerSettings;
 use riftmesh_learning::{Backend, NetShape};
-use riftmesh_node::job::wire::JobOutput;
+use riftmesh_node::selfplay::runner::assignment::JobOutput;
 use riftmesh_node::selfplay::runner::run::ProgressReport;
 use riftmesh_node::selfplay::runner::training::TrainTuning;
 use riftmesh_userio::path::ShownPaths;

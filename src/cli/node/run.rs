@@ -157,7 +157,7 @@ impl RunArgs {
         format!("no seed nodes: give --seeds, or `seeds = [\"10.0.0.1:7700\"]` in {file}")
     }
 
-    pub(super) fn check(self) -> anyhow::Result<NodeConfig> {
+    pub(super) fn check(self) -> anyhow::Result<(NodeConfig, Selfplay)> {
         let no_seeds = self.no_seeds();
         let role = match (self.role, &self.credential) {
             (Some(RoleArg::Voter), _) | (None, Some(_)) => Role::Voter,
@@ -211,7 +211,7 @@ impl RunArgs {
             tuning: self.tuning,
             seed: Seed(self.seed),
         };
-        Ok(NodeConfig {
+        let config = NodeConfig {
             dir: self.dir,
             name,
             listen: self.listen,
@@ -235,8 +235,8 @@ impl RunArgs {
             job_silence: self.job_silence,
             log_engine: self.log_engine.map(LogKind::from),
             zone: self.zone,
-            learning,
-        })
+        };
+        Ok((config, Selfplay { start: learning }))
     }
 }
 
@@ -244,7 +244,7 @@ impl RunArgs {
 pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
     let lifeline = args.lifeline;
     let has_default_slots = args.slots.is_none();
-    let mut config = args.check()?;
+    let (mut config, workload) = args.check()?;
     config.gpus = find_devices(&config.gpus)?;
     if has_default_slots && config.slots > 0 {
         let gpus = u16::try_from(config.gpus.len()).unwrap_or(u16::MAX);
@@ -252,7 +252,7 @@ pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
             .slots
             .max(gpus.saturating_mul(JOBS_PER_GPU).min(SLOTS_MAX));
     }
-    riftmesh_node::run(config, lifeline)?;
+    riftmesh_node::run(config, Arc::new(workload), lifeline)?;
     Ok(Exit::Ok)
 }
 
@@ -268,7 +268,7 @@ mod tests {
     fn run(options: &str) -> anyhow::Result<NodeConfig> {
         let line = format!("riftmesh node run --name n --seeds 127.0.0.1:7700 {options}");
         match Cli::try_parse_from(line.split_whitespace())?.command {
-            Command::Node(NodeCommand::Run(args)) => args.check(),
+            Command::Node(NodeCommand::Run(args)) => Ok(args.check()?.0),
             other => panic!("{other:?}"),
         }
     }

@@ -77,7 +77,7 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
 
 fn blocked_autopilot(facts: &HealthFacts) -> Option<RuleFinding> {
     let summary = format!("voters: {}", facts.around.autopilot.as_ref()?);
-    let mut invalid = facts.settings.invalid.iter();
+    let mut invalid = facts.around.invalid_settings.iter();
     let advice = match invalid.any(|(key, _)| key.starts_with("autopilot.")) {
         true => {
             "first correct or unset its invalid setting; `riftmesh raft status` shows what autopilot does"
@@ -91,7 +91,7 @@ fn blocked_autopilot(facts: &HealthFacts) -> Option<RuleFinding> {
 }
 
 fn invalid_settings(facts: &HealthFacts) -> Vec<RuleFinding> {
-    let invalid = facts.settings.invalid.iter().map(|(key, error)| {
+    let invalid = facts.around.invalid_settings.iter().map(|(key, error)| {
         let advice = "correct or unset it; `riftmesh config history` shows who wrote it";
         RuleFinding::new(
             Code::SettingInvalid,

@@ -31,6 +31,7 @@ pub fn apply(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> {
     groups
         .iter()
         .flat_map(|group| group(facts, memory))
+        .chain(facts.workload.iter().cloned())
         .collect()
 }
 

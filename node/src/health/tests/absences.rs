@@ -5,8 +5,8 @@ use riftmesh_base::NodeId;
 use riftmesh_statemachine::Body;
 use serde_json::json;
 
-use super::world::HealthWorld;
 use crate::gossip::MeshState;
+use crate::health::world::HealthWorld;
 
 fn urgent(world: &HealthWorld) -> Vec<Code> {
     let urgent = world.problems.iter().filter(|one| one.needs_attention());

@@ -2,57 +2,15 @@
 
 mod absences;
 mod troubles;
-mod world;
 
 use riftmesh_api::problem::{ProblemCode as Code, ProblemSilence};
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
-use riftmesh_base::{Millis, NodeId, Seed};
+use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::Body;
 
-use self::world::{HealthWorld, board};
 use super::{ExcludedGames, drain_reason};
 use crate::gossip::MeshState;
-use crate::selfplay::data::window::UsableFiles;
-
-/// Rentals of unequal speed come, leave and vanish; jobs fail now and then; voters restart and leaders change.
-#[test]
-fn ten_healthy_hours_send_no_message() {
-    let mut world = HealthWorld::new(5);
-    let mut rented: Vec<u64> = (11..16).collect();
-    for round in 0..60 {
-        let draw = |what, below: u64| Seed(1).derive(what, round).0 % below;
-        let gone = rented.remove(draw("rental", 5) as usize);
-        world.give_back(
-            gone,
-            [MeshState::Down, MeshState::Left][draw("manner", 2) as usize],
-        );
-        world.run(4);
-        world.rent(16 + round);
-        world.node(16 + round).job_minutes = 2 + draw("speed", 20);
-        rented.push(16 + round);
-        let unlucky = [1 + draw("voter", 3), rented[0]];
-        match draw("mishap", 4) {
-            0 => world.node(unlucky[0]).gossip.state = Some(MeshState::Down),
-            1 => world.node(unlucky[1]).gossip.state = Some(MeshState::Suspect),
-            2 => world.node(unlucky[1]).error = Some("bad luck".to_owned()),
-            _ => world.elect(draw("restart", 4) == 0),
-        }
-        world.run(1);
-        unlucky.into_iter().for_each(|n| world.repair(n));
-        world.run(5);
-        assert!(
-            world
-                .problems
-                .iter()
-                .all(|problem| problem.code == Code::WorkerGone),
-            "{:?}",
-            world.problems
-        );
-    }
-    assert_eq!(world.messages, []);
-    assert_eq!(world.problems.len(), 60);
-    assert!(world.state.ledger(&board()).segments > 300);
-}
+use crate::health::world::{HealthWorld, board};
 
 #[test]
 fn a_rental_that_left_is_forgotten() {
@@ -167,12 +125,6 @@ fn only_the_faulty_day_of_a_drained_node_does_not_train() {
         })
         .collect();
     verdicts.dedup();
-    let usable = UsableFiles::of(&world.state, &[].into());
-    assert!(
-        segments
-            .iter()
-            .all(|one| usable.contains(one) != excluded.contains(one))
-    );
     assert_eq!(verdicts, [(false, false), (true, true), (false, false)]);
     world.set(&format!("health.drained.{}", NodeId(11)), "trusted");
     assert!(

@@ -3,73 +3,15 @@
 use riftmesh_api::problem::ProblemCode as Code;
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::Body;
-use riftmesh_statemachine::job::JobPhase;
-use riftmesh_statemachine::note::{ModelReason, Note};
-use riftmesh_statemachine::query::JobFilter;
 
-use super::world::{HealthWorld, board};
 use crate::gossip::MeshState;
+use crate::health::evidence::REPLAY_DIFFERS;
+use crate::health::world::plant_in;
+use crate::health::world::HealthWorld;
 use crate::httpd::certificate_files::ChainValidity;
-use crate::selfplay::runner::replay_check::ReplayCheck;
 
-/// Applies `trouble` every minute, and expects `code` of `subject` within `minutes`.
-fn plant(
-    workers: u64,
-    (code, subject): (Code, &str),
-    minutes: u64,
-    trouble: impl Fn(&mut HealthWorld),
-) {
-    let mut world = HealthWorld::new(workers);
-    let go_on = |world: &mut HealthWorld, minutes| {
-        for _ in 0..minutes {
-            trouble(world);
-            world.run(1);
-        }
-    };
-    go_on(&mut world, minutes);
-    let problem = world
-        .problem(code)
-        .unwrap_or_else(|| panic!("no {code} in {:?}", world.problems));
-    assert!(
-        problem.subject.starts_with(subject) && problem.advice.contains('`'),
-        "{problem:?}"
-    );
-    go_on(&mut world, 3);
-    assert_eq!(world.told(code), (1, 0), "{code}");
-    let first = world
-        .messages
-        .iter()
-        .flat_map(|news| &news.firing)
-        .find(|problem| problem.code == code);
-    assert_eq!(first.unwrap().age_ms, 120_000, "{code}");
-    for restarted in [false, true] {
-        world.elect(restarted);
-        go_on(&mut world, if restarted { minutes + 3 } else { 3 });
-    }
-    assert_eq!(world.told(code), (1, 0), "{code} after two elections");
-    mend(&mut world);
-    world.run(25);
-    assert_eq!(world.told(code), (1, 1), "{code} after its end");
-    assert_eq!(world.problems, [], "{code}");
-}
-
-fn mend(world: &mut HealthWorld) {
-    for n in world.nodes.clone().into_keys() {
-        world.repair(n);
-        world.apply(Body::UndrainNode { node: NodeId(n) });
-        world.set(&format!("health.drained.{}", NodeId(n)), "trusted");
-    }
-    let ready = JobFilter {
-        phase: Some(JobPhase::Ready),
-        limit: usize::MAX,
-        ..JobFilter::default()
-    };
-    for job in world.state.shared_jobs(&ready) {
-        world.apply(Body::cancel(job.id));
-    }
-    (world.plans, world.trains) = (true, true);
-    (world.around.authority, world.around.autopilot) = (None, None);
-    world.set("notify.after", "2m");
+fn plant(workers: u64, problem: (Code, &str), minutes: u64, trouble: impl Fn(&mut HealthWorld)) {
+    plant_in(HealthWorld::new(workers), problem, minutes, trouble);
 }
 
 #[test]
@@ -135,13 +77,8 @@ fn troubles_of_the_cluster() {
 fn faulty_machines() {
     let fails =
         |world: &mut HealthWorld| world.node(11).error = Some("illegal instruction".to_owned());
-    let differs = |world: &mut HealthWorld| {
-        world.node(11).error = ReplayCheck {
-            games: 9,
-            differed: 1,
-        }
-        .error()
-    };
+    let differs =
+        |world: &mut HealthWorld| world.node(11).error = Some(format!("{REPLAY_DIFFERS} (1 of 9)"));
     plant(5, (Code::NodeDrained, "n11"), 20, fails);
     plant(5, (Code::NodeDrained, "n11"), 2, differs);
     plant(4, (Code::NodeFailing, "n11"), 20, fails);
@@ -160,42 +97,4 @@ fn standing_still() {
     plant(2, (Code::QueueGrowing, "cluster"), 35, |world| {
         world.submit(2, |_| ())
     });
-    plant(5, (Code::NothingPlanned, "hex8_2p"), 25, |world| {
-        (world.plans, world.trains) = (false, false)
-    });
-    plant(1, (Code::NothingFinished, "hex8_2p"), 61, |world| {
-        (world.node(11).job_minutes, world.trains) = (900, false)
-    });
-    plant(2, (Code::NothingLearned, "hex8_2p"), 61, |world| {
-        world.trains = false
-    });
-}
-
-#[test]
-fn lost_matches_in_a_row_are_a_problem_until_learning_is_paused() {
-    let mut world = HealthWorld::new(2);
-    for (reason, told) in [
-        (ModelReason::PassedOver, 0),
-        (
-            ModelReason::Tested {
-                wins: 1,
-                losses: 99,
-            },
-            1,
-        ),
-    ] {
-        for _ in 0..20 {
-            let model = world.train();
-            world.apply(Body::RejectModel {
-                configuration: board(),
-                model,
-                reason: Note::Value(reason.clone()),
-            });
-        }
-        world.run(30);
-        assert_eq!(world.told(Code::NothingLearned), (told, 0));
-    }
-    world.around.learning.clear();
-    world.run(2);
-    assert_eq!(world.told(Code::NothingLearned), (1, 1));
 }

@@ -2,5 +2,6 @@
 
 pub mod file;
 pub mod ring;
+mod sources;
 #[cfg(test)]
 pub(crate) mod test_keys;

@@ -9,7 +9,6 @@ use std::sync::{Arc, LazyLock};
 use axum::http::header;
 use bytes::Bytes;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId};
-use riftmesh_rules::Configuration;
 use schemars::generate::SchemaSettings;
 use schemars::transform::{RecursiveTransform, ReplaceBoolSchemas};
 use schemars::{Schema, SchemaGenerator};
@@ -60,19 +59,27 @@ const TAGS: [(&str, &[&str]); 7] = [
     ("pages", &["", "play", "assets"]),
 ];
 
-/// Adds `/v1/openapi.json`, which describes `routes` and itself.
-pub fn described(title: &'static str, mut routes: Vec<Route>) -> Vec<Route> {
+/// Adds `/v1/openapi.json`, which describes `routes` and itself. `names` are the configurations that the server knows.
+pub fn described(
+    title: &'static str,
+    names: Vec<ConfigurationName>,
+    mut routes: Vec<Route>,
+) -> Vec<Route> {
     let specs = routes.iter().map(|route| route.spec.clone());
     let specs = specs
-        .chain([description_route(title, Vec::new()).spec])
+        .chain([description_route(title, Vec::new(), Vec::new()).spec])
         .collect();
-    routes.push(description_route(title, specs));
+    routes.push(description_route(title, names, specs));
     routes
 }
 
-fn description_route(title: &'static str, specs: Vec<RouteSpec>) -> Route {
+fn description_route(
+    title: &'static str,
+    names: Vec<ConfigurationName>,
+    specs: Vec<RouteSpec>,
+) -> Route {
     let text = Arc::new(LazyLock::new(move || {
-        Bytes::from(document(title, &specs).to_string())
+        Bytes::from(document(title, &names, &specs).to_string())
     }));
     let handler = move || async move { ([(header::CONTENT_TYPE, JSON)], Bytes::clone(&text)) };
     Route::get(
@@ -85,7 +92,7 @@ fn description_route(title: &'static str, specs: Vec<RouteSpec>) -> Route {
     .answers::<Map<String, Value>>()
 }
 
-fn document(title: &str, specs: &[RouteSpec]) -> Value {
+fn document(title: &str, names: &[ConfigurationName], specs: &[RouteSpec]) -> Value {
     let mut settings = SchemaSettings::draft2020_12();
     settings.definitions_path = "/components/schemas".into();
     // Client generators reject the schema `true`, so it is written as `{}`.
@@ -111,7 +118,7 @@ fn document(title: &str, specs: &[RouteSpec]) -> Value {
         "tags": tags,
         "paths": paths,
         "components": {
-            "schemas": schemas(&mut generator),
+            "schemas": schemas(&mut generator, names),
             "responses": {"Error": error},
             "securitySchemes": {"key": {"type": "http", "scheme": "bearer", "description": key}},
         },
@@ -127,11 +134,10 @@ fn drop_unusable_default(schema: &mut Schema) {
     }
 }
 
-fn schemas(generator: &mut SchemaGenerator) -> Map<String, Value> {
+fn schemas(generator: &mut SchemaGenerator, names: &[ConfigurationName]) -> Map<String, Value> {
     let mut schemas = generator.take_definitions(true);
     // The type's own crate does not know which configurations there are.
     if let Some(schema) = schemas.get_mut("ConfigurationName") {
-        let names = Configuration::ALL.map(ConfigurationName::from);
         *schema = json!({"description": "A board and a number of players.", "type": "string", "enum": names});
     }
     variants::name_variants(&mut schemas);

@@ -14,7 +14,6 @@ use riftmesh_learning::games::segment::merge;
 use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
 use riftmesh_statemachine::level::BASE_LEVEL;
 use riftmesh_statemachine::{Body, State};
-use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -79,16 +78,8 @@ pub struct SegmentMerger {
 }
 
 impl SegmentMerger {
-    /// Runs until `stopping` turns true.
-    pub async fn run(self, mut stopping: watch::Receiver<bool>) -> anyhow::Result<()> {
-        tokio::select! {
-            () = self.rounds() => {}
-            _ = stopping.wait_for(|stop| *stop) => {}
-        }
-        Ok(())
-    }
-
-    async fn rounds(&self) {
+    /// Merges for ever.
+    pub async fn run(self) {
         loop {
             sleep(INTERVAL).await;
             match ask(&self.client, DataQuery::Mergeable(self.node)).await {

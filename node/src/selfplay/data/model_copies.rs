@@ -9,7 +9,6 @@ use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::models::ModelState;
-use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::blobs::{BlobAccess, TooLarge};
@@ -36,22 +35,8 @@ struct Wanted {
     holders: Vec<(NodeId, Option<String>)>,
 }
 
-/// Keeps copies until `stopping` turns true.
-pub async fn run(
-    raft: RaftNode,
-    mesh: SharedMesh,
-    blobs: Arc<BlobAccess>,
-    client: NodeClient,
-    mut stopping: watch::Receiver<bool>,
-) {
-    tokio::select! {
-        () = keep(&raft, &mesh, &blobs, &client) => {}
-        // An error means that the node was dropped, which also counts as a stop.
-        _ = stopping.wait_for(|stop| *stop) => {}
-    }
-}
-
-async fn keep(raft: &RaftNode, mesh: &SharedMesh, blobs: &BlobAccess, client: &NodeClient) {
+/// Copies models for ever.
+pub async fn run(raft: RaftNode, mesh: SharedMesh, blobs: Arc<BlobAccess>, client: NodeClient) {
     let mut checks = interval(INTERVAL);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Remember oversized models, so that they are not downloaded again.
@@ -80,7 +65,7 @@ async fn keep(raft: &RaftNode, mesh: &SharedMesh, blobs: &BlobAccess, client: &N
                 })
             };
             let holders: Vec<_> = wanted.holders.iter().filter_map(holder).collect();
-            if let Err(error) = copy(&wanted, &holders, blobs, client, raft.node()).await {
+            if let Err(error) = copy(&wanted, &holders, &blobs, &client, raft.node()).await {
                 let model = wanted.weights.short();
                 if error.is::<TooLarge>() {
                     tracing::error!(model, "a model is not copied: {error:#}");

@@ -19,7 +19,6 @@ use riftmesh_statemachine::job::Player;
 use riftmesh_statemachine::level::BASE_LEVEL;
 use riftmesh_statemachine::query::{ConfigurationView, PairView, RatingVersion};
 use riftmesh_statemachine::{Body, State};
-use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -28,6 +27,7 @@ use super::ratings::results;
 use crate::blobs::BlobAccess;
 use crate::client::{NodeClient, deadlines};
 use crate::gossip::SharedMesh;
+use crate::tasks::leadership::Leadership;
 
 /// A new model or champion gets a point after at most this time.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -77,17 +77,16 @@ pub struct CurveRecorder {
 }
 
 impl CurveRecorder {
-    /// Runs until `stopping` turns true.
-    pub async fn run(self, mut stopping: watch::Receiver<bool>) -> anyhow::Result<()> {
-        tokio::select! {
-            () = self.rounds() => {}
-            _ = stopping.wait_for(|stop| *stop) => {}
+    /// Records whenever this voter leads.
+    pub async fn run(self) {
+        let mut leadership = Leadership::new(self.raft.clone());
+        let mut recorded = BTreeMap::new();
+        loop {
+            leadership.while_leading(self.rounds(&mut recorded)).await;
         }
-        Ok(())
     }
 
-    async fn rounds(&self) {
-        let mut recorded = BTreeMap::new();
+    async fn rounds(&self, recorded: &mut BTreeMap<ConfigurationName, (Marks, Instant)>) {
         loop {
             sleep(INTERVAL).await;
             let marks: Vec<_> = self.raft.read(|_, state| {
@@ -99,7 +98,7 @@ impl CurveRecorder {
                     .collect()
             });
             for (name, marks) in marks {
-                if !self.raft.leads() || !marks.is_due(recorded.get(&name)) {
+                if !marks.is_due(recorded.get(&name)) {
                     continue;
                 }
                 match self.record(name.clone()).await {

@@ -363,7 +363,7 @@ fn engines(text: &str) -> Result<EngineMix, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::check;
+    use crate::selfplay::workload::settings;
 
     #[test]
     fn errors_name_the_key_and_the_allowed_values() {
@@ -380,7 +380,7 @@ mod tests {
             ("learning.hex8_2p.state", "on", "learning, paused"),
             (START, "{}", "missing field"),
         ] {
-            let error = check(key, value).unwrap_err();
+            let error = settings().check(key, value).unwrap_err();
             assert!(error.contains(key) && error.contains(reason), "{error}");
         }
     }

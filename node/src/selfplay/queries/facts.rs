@@ -1,4 +1,4 @@
-//! Copies the data for status and progress queries out of the state, holding the lock only briefly.
+//! Copies the data for progress queries out of the state, holding the lock only briefly.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,17 +8,13 @@ use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
 use riftmesh_statemachine::query::{
-    ConfigurationView, JobFilter, RatingVersion, Ratings, RosterRow, StateSummary,
+    ConfigurationView, JobFilter, RatingVersion, Ratings,
 };
 
-/// The parts of the state that status and progress queries need.
+/// The parts of the state that progress queries need.
 pub struct StateFacts {
-    /// Counts of jobs, sessions and slots.
-    pub summary: StateSummary,
     /// Cluster time, including the time since the last entry.
     pub now: Millis,
-    /// Nodes and sessions.
-    pub roster: Vec<RosterRow>,
     /// Configurations with their models and ratings.
     pub configurations: Vec<ConfigurationView>,
     /// The newest leased jobs.
@@ -32,9 +28,7 @@ impl StateFacts {
     pub fn gather(raft: &RaftNode, ratings: &RatingCache) -> Self {
         let time_since_entry = Millis::from(raft.time_since_entry());
         let mut facts = raft.read(|_, state| Self {
-            summary: state.summary(),
             now: state.now() + time_since_entry,
-            roster: state.roster(),
             configurations: Vec::new(),
             running: newest(state, JobPhase::Leased, None, 64),
             matches: newest(state, JobPhase::Done, Some(JobKind::Evaluate), 16),

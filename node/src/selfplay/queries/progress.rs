@@ -15,7 +15,7 @@ use crate::blobs::BlobAccess;
 use crate::selfplay::planner::overview::overview;
 use crate::selfplay::planner::round::RoundInput;
 use riftmesh_api::answers::{
-    ChampionAnswer, ProgressAnswer, RunningAnswer, StatusAnswer, VerdictAnswer,
+    ChampionAnswer, ProgressAnswer, RunningAnswer, VerdictAnswer,
 };
 
 /// The prefix of the manifest metrics to show: each head's mean loss over the last training steps.
@@ -48,17 +48,6 @@ pub fn with_learning(mut answers: Vec<ProgressAnswer>, raft: &RaftNode) -> Vec<P
     }
     answers.sort_by(|a, b| a.configuration.cmp(&b.configuration));
     answers
-}
-
-/// Adds the scheduler's view to a status, without the long lists of values.
-pub fn with_shares(mut status: StatusAnswer, raft: &RaftNode) -> StatusAnswer {
-    status.progress = with_learning(status.progress, raft);
-    let learning = status
-        .progress
-        .iter_mut()
-        .filter_map(|answer| answer.learning.as_mut());
-    learning.for_each(|learning| learning.values.clear());
-    status
 }
 
 fn not_started(configuration: ConfigurationName, now_ms: u64) -> ProgressAnswer {

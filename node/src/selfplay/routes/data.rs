@@ -44,11 +44,8 @@ const CHUNK_BYTES: usize = 256 << 10;
 type Answer = Result<Response, AnswerError>;
 
 /// Returns the routes of this module.
-pub fn routes(node: &HttpHandlers) -> Vec<Route> {
-    let importer = (
-        Arc::clone(&node.models),
-        Arc::new(Semaphore::new(CHECKS_MAX)),
-    );
+pub fn routes(node: &HttpHandlers, models: &Arc<ModelHandler>) -> Vec<Route> {
+    let importer = (Arc::clone(models), Arc::new(Semaphore::new(CHECKS_MAX)));
     let queries = [
         Route::get(
             "/v1/data",
@@ -91,7 +88,7 @@ pub fn routes(node: &HttpHandlers) -> Vec<Route> {
             Read,
             "Downloads a file of games.",
             download,
-            Arc::clone(&node.models),
+            Arc::clone(models),
         )
         .answers_with(FILE),
         Route::post(

@@ -11,18 +11,19 @@ use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::ModelRecord;
 use riftmesh_statemachine::reply::Reply;
 
+use super::matches::not_learned;
 use crate::blobs::BlobAccess;
 use crate::client::NodeClient;
-use crate::http::commands::not_learned;
 use crate::httpd::answer::{AnswerError, to_json};
+use crate::selfplay::planner::start::StartOptions;
 use crate::service::QueryService;
 use riftmesh_api::answers::{
     Envelope, ModelAnswer, ModelEnteredAnswer, ProgressAnswer, Query, ReadMode, ReadWish,
 };
 use riftmesh_api::model_bundle::{BUNDLE_BYTES_MAX, pack, unpack};
 
-/// The timeout for registering a model once its files are stored.
-const DEADLINE: std::time::Duration = Millis(1_550).duration();
+/// The timeout for registering a model once its files are stored, or for submitting a match.
+pub const DEADLINE: std::time::Duration = Millis(1_550).duration();
 
 /// Handles model import and export on any node.
 pub struct ModelHandler {
@@ -31,8 +32,8 @@ pub struct ModelHandler {
     pub blobs: Arc<BlobAccess>,
     pub client: Arc<NodeClient>,
     pub queries: Arc<dyn QueryService>,
-    /// The configurations that this node was started with.
-    pub learns: Vec<ConfigurationName>,
+    /// This node's own options, which count until the cluster has recorded some.
+    pub start: StartOptions,
 }
 
 impl ModelHandler {
@@ -118,8 +119,15 @@ impl ModelHandler {
         let learned = learned.find(|learned| learned.configuration == *configuration);
         // This node's own options count only until the cluster has recorded its list.
         let rows = learned.map(|learned| learned.rows);
-        let rows =
-            rows.or_else(|| (!is_listed && self.learns.contains(configuration)).then_some(0));
+        let rows = rows.or_else(|| {
+            (!is_listed
+                && self
+                    .start
+                    .configurations
+                    .names()
+                    .any(|name| name == configuration))
+            .then_some(0)
+        });
         rows.ok_or_else(|| not_learned(configuration))
     }
 

@@ -12,12 +12,13 @@ use std::time::Duration;
 use anyhow::Context;
 use riftmesh_learning::net::device::keep_kernels_in;
 
+use super::assignment::{Assignment, JobOutput};
 use super::run;
 use super::run::{RemainingWork, ResumePoint};
 use super::save::{CHECKPOINT_FILE, write_checkpoint};
 use super::warm::{GpuWatch, WarmSettings, self_test};
 use crate::job::fault::MachineFault;
-use crate::job::wire::{Addressed, Assignment, ChildLine, JobOutput, SAVE_LINE, Saved};
+use crate::job::wire::{Addressed, ChildLine, SAVE_LINE, Saved};
 
 /// Jobs run at low priority, so that heartbeats and interactive programs go first.
 const NICE: i32 = 10;
@@ -162,7 +163,10 @@ fn raise_oom_score() -> std::io::Result<()> {
 /// Returns the final message to the node. Writes a checkpoint only if training was interrupted.
 fn last_line(outcome: run::JobOutcome, out: &Path) -> anyhow::Result<ChildLine> {
     let saved = match (outcome.left, &outcome.made) {
-        (RemainingWork::Nothing, _) => return Ok(ChildLine::Done { made: outcome.made }),
+        (RemainingWork::Nothing, _) => {
+            let made = serde_json::to_value(outcome.made)?;
+            return Ok(ChildLine::Done { made });
+        }
         (RemainingWork::Rest(ResumePoint::Games(done)), JobOutput::Segment { file, .. }) => {
             Some(Saved {
                 file: file.clone(),

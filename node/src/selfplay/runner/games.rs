@@ -18,12 +18,12 @@ use riftmesh_learning::net::heuristic_evaluator::HeuristicEvaluator;
 use riftmesh_learning::net::infer;
 use riftmesh_learning::net::load::{EvaluatorStats, LoadMeter};
 
+use super::assignment::{Assignment, JobOutput};
 use super::replay_check::{ReplayCheck, Sample};
 use super::run::{
     JobContext, JobError, JobOutcome, Progress, RemainingWork, ResumePoint, permanent,
     print_warning,
 };
-use crate::job::wire::{Assignment, JobOutput};
 use riftmesh_api::payload::InitialPlayer;
 
 /// A job's finished games, and the callbacks for new games.

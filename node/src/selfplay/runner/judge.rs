@@ -13,10 +13,10 @@ use riftmesh_learning::net::evaluator::check_compatible;
 use riftmesh_search::SearchSettings;
 use riftmesh_statemachine::job::Player;
 
+use super::assignment::JobOutput;
 use super::run::{
     CONCURRENT, JobContext, JobError, JobOutcome, Progress, RemainingWork, permanent,
 };
-use crate::job::wire::JobOutput;
 
 /// The number of games per untrained network. Their strength varies widely with the seed: on square8 with 16
 /// simulations, one candidate won 46, 55, 57 and 89 of 100 games against four of them. So a match uses many.
@@ -177,7 +177,7 @@ mod tests {
     use riftmesh_base::JobId;
 
     use super::*;
-    use crate::job::wire::Assignment;
+    use crate::selfplay::runner::assignment::Assignment;
     use crate::selfplay::runner::run::run;
     use riftmesh_api::payload::Payload;
 

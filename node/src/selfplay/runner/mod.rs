@@ -1,7 +1,10 @@
 //! The runner process, and the code for each kind of job.
 
+pub mod assignment;
 pub mod exec;
+mod fault;
 mod games;
+pub mod handler;
 pub mod judge;
 pub mod replay_check;
 pub mod run;

@@ -10,11 +10,10 @@ use riftmesh_learning::games::selfplay::{SelfPlayJob, play_single_game};
 use riftmesh_learning::net::evaluator::CountingEvaluator;
 use serde::{Deserialize, Serialize};
 
+use crate::health::evidence::REPLAY_DIFFERS;
+
 /// One in this many games is replayed.
 const ONE_IN: u64 = 100;
-
-/// The start of the error of an attempt whose replay differed. The leader looks for it, so it must not be reworded.
-pub(crate) const REPLAY_DIFFERS: &str = "replayed games differ";
 
 /// The result of replaying a sample of games.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]

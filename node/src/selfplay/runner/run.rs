@@ -19,10 +19,12 @@ use riftmesh_learning::train::resume::TrainResumeState;
 use riftmesh_learning::train::{TrainError, untrained};
 use riftmesh_rules::Configuration;
 
+use super::assignment::{Assignment, JobOutput};
+use super::fault::machine_fault;
 use super::judge::Pairing;
 use super::training::TrainTuning;
 use crate::job::fault::MachineFault;
-use crate::job::wire::{Assignment, JobOutput, Saved};
+use crate::job::wire::Saved;
 use riftmesh_api::payload::Payload;
 
 /// Games in play at a time: one batch of the evaluator.
@@ -56,7 +58,7 @@ pub enum FailureCause {
 
 impl From<anyhow::Error> for JobError {
     fn from(error: anyhow::Error) -> Self {
-        let cause = MachineFault::of(&error).map_or(FailureCause::Unknown, FailureCause::Machine);
+        let cause = machine_fault(&error).map_or(FailureCause::Unknown, FailureCause::Machine);
         Self { error, cause }
     }
 }

@@ -9,8 +9,9 @@ use riftmesh_learning::net::checkpoint::write_atomically;
 use riftmesh_learning::train::resume::TrainResumeState;
 use riftmesh_learning::train::{TrainControl, TrainObserver, TrainProgress};
 
+use super::assignment::Assignment;
 use super::run::Progress;
-use crate::job::wire::{Assignment, Saved};
+use crate::job::wire::Saved;
 
 /// The checkpoint file of a run that was asked to stop.
 pub const CHECKPOINT_FILE: &str = "pause";

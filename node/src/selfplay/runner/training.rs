@@ -13,12 +13,12 @@ use riftmesh_learning::train::resume::TrainResumeState;
 use riftmesh_learning::train::window::WindowSettings;
 use riftmesh_learning::train::{TrainError, TrainJob, TrainSettings, train_resumable};
 
+use super::assignment::JobOutput;
 use super::run::{
     JobContext, JobError, JobOutcome, Progress, REVISION, RemainingWork, ResumePoint, permanent,
     print_warning,
 };
 use super::save::Saver;
-use crate::job::wire::JobOutput;
 use riftmesh_api::payload::TrainParameters;
 
 /// The number of recent optimiser states that a worker keeps.
@@ -195,7 +195,7 @@ mod tests {
     use riftmesh_base::{EngineMix, JobId, NetShape, Seed};
 
     use super::*;
-    use crate::job::wire::Assignment;
+    use crate::selfplay::runner::assignment::Assignment;
     use crate::selfplay::runner::run::{FailureCause, ProgressReport, run};
 
     fn assignment(out: &Path, payload: Payload) -> Assignment {

@@ -1,19 +1,24 @@
 //! A cluster in virtual time: the real state machine and three voters' health checks, with modelled workers, gossip and
 //! scheduler.
 
+#![expect(missing_docs, clippy::unwrap_used, reason = "a fixture of tests")]
+
 use std::collections::BTreeMap;
 
 use riftmesh_api::problem::{Problem, ProblemCode};
+use riftmesh_base::Seed;
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, LogIndex, Millis, NodeId, Role};
 use riftmesh_statemachine::command::{Batch, Loss};
 use riftmesh_statemachine::job::{JobKind, JobPhase, JobSpec, ModelRecord, Output, SegmentRecord};
+use riftmesh_statemachine::query::JobFilter;
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::roster::NodeRecord;
 use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::{Body, Command, State};
 
+use super::facts::WorkloadRules;
 use crate::gossip::MeshState;
 use crate::health::actions;
 use crate::health::evidence::RecentAttempts;
@@ -22,6 +27,7 @@ use crate::health::memory::HealthMemory;
 use crate::health::settings::leader_write;
 use crate::health::told::{NewsPlanner, ProblemNews};
 use crate::health::vitals::VitalsReading;
+use crate::settings::SettingRegistry;
 
 const STEP: Millis = Millis::from_secs(20);
 const STEPS_PER_MINUTE: u64 = 3;
@@ -50,6 +56,8 @@ pub struct HealthWorld {
     pub around: Surroundings,
     /// Nodes 1 to 3 vote. Node 11 is the first worker.
     pub nodes: BTreeMap<u64, SimulatedNode>,
+    /// The rules of a workload, if there is one.
+    pub rules: Option<Box<dyn WorkloadRules>>,
     pub plans: bool,
     pub trains: bool,
     /// The leader's current problems.
@@ -84,7 +92,6 @@ impl HealthWorld {
         };
         (world.around.has_quorum, world.around.term) = (true, Some(1));
         world.around.voters = (1..=3).map(NodeId).collect();
-        world.around.learning = vec![board()];
         world.set("workers.may-order", "false");
         (1..=3).for_each(|n| world.admit(n, Role::Voter));
         (11..11 + workers).for_each(|n| world.rent(n));
@@ -317,9 +324,10 @@ impl HealthWorld {
             uptime,
             date: self.now,
             gossip,
+            invalid_settings: SettingRegistry::new([super::SETTINGS].into()).invalid(&self.state),
             ..self.around.clone()
         };
-        HealthFacts::gather(&self.state, around)
+        HealthFacts::gather(&self.state, around, self.rules.as_deref().unwrap_or(&()))
     }
 
     fn check(&mut self, voter: usize, reviews: bool) {
@@ -330,7 +338,6 @@ impl HealthWorld {
             .iter()
             .map(|(n, node)| (NodeId(*n), node.reading.clone()))
             .collect();
-        memory.trainings_due = vec![board()];
         let mut bodies = Vec::new();
         if reviews && voter == self.leader {
             memory.evidence =
@@ -351,4 +358,102 @@ impl HealthWorld {
         self.problems = problems;
         bodies.into_iter().for_each(|body| self.apply(body));
     }
+}
+
+/// Applies `trouble` every minute, and expects `code` of `subject` within `minutes`. Then mends it.
+pub fn plant_in(
+    mut world: HealthWorld,
+    (code, subject): (ProblemCode, &str),
+    minutes: u64,
+    trouble: impl Fn(&mut HealthWorld),
+) {
+    let go_on = |world: &mut HealthWorld, minutes| {
+        for _ in 0..minutes {
+            trouble(world);
+            world.run(1);
+        }
+    };
+    go_on(&mut world, minutes);
+    let problem = world
+        .problem(code)
+        .unwrap_or_else(|| panic!("no {code} in {:?}", world.problems));
+    assert!(
+        problem.subject.starts_with(subject) && problem.advice.contains('`'),
+        "{problem:?}"
+    );
+    go_on(&mut world, 3);
+    assert_eq!(world.told(code), (1, 0), "{code}");
+    let first = world
+        .messages
+        .iter()
+        .flat_map(|news| &news.firing)
+        .find(|problem| problem.code == code);
+    assert_eq!(first.unwrap().age_ms, 120_000, "{code}");
+    for restarted in [false, true] {
+        world.elect(restarted);
+        go_on(&mut world, if restarted { minutes + 3 } else { 3 });
+    }
+    assert_eq!(world.told(code), (1, 0), "{code} after two elections");
+    mend(&mut world);
+    world.run(25);
+    assert_eq!(world.told(code), (1, 1), "{code} after its end");
+    assert_eq!(world.problems, [], "{code}");
+}
+
+fn mend(world: &mut HealthWorld) {
+    for n in world.nodes.clone().into_keys() {
+        world.repair(n);
+        world.apply(Body::UndrainNode { node: NodeId(n) });
+        world.set(&format!("health.drained.{}", NodeId(n)), "trusted");
+    }
+    let ready = JobFilter {
+        phase: Some(JobPhase::Ready),
+        limit: usize::MAX,
+        ..JobFilter::default()
+    };
+    for job in world.state.shared_jobs(&ready) {
+        world.apply(Body::cancel(job.id));
+    }
+    (world.plans, world.trains) = (true, true);
+    (world.around.authority, world.around.autopilot) = (None, None);
+    world.set("notify.after", "2m");
+}
+
+/// Rentals of unequal speed come, leave and vanish; jobs fail now and then; voters restart and leaders change.
+/// `world` has five workers.
+pub fn spend_ten_healthy_hours(mut world: HealthWorld) {
+    let mut rented: Vec<u64> = (11..16).collect();
+    for round in 0..60 {
+        let draw = |what, below: u64| Seed(1).derive(what, round).0 % below;
+        let gone = rented.remove(draw("rental", 5) as usize);
+        world.give_back(
+            gone,
+            [MeshState::Down, MeshState::Left][draw("manner", 2) as usize],
+        );
+        world.run(4);
+        world.rent(16 + round);
+        world.node(16 + round).job_minutes = 2 + draw("speed", 20);
+        rented.push(16 + round);
+        let unlucky = [1 + draw("voter", 3), rented[0]];
+        match draw("mishap", 4) {
+            0 => world.node(unlucky[0]).gossip.state = Some(MeshState::Down),
+            1 => world.node(unlucky[1]).gossip.state = Some(MeshState::Suspect),
+            2 => world.node(unlucky[1]).error = Some("bad luck".to_owned()),
+            _ => world.elect(draw("restart", 4) == 0),
+        }
+        world.run(1);
+        unlucky.into_iter().for_each(|n| world.repair(n));
+        world.run(5);
+        assert!(
+            world
+                .problems
+                .iter()
+                .all(|problem| problem.code == ProblemCode::WorkerGone),
+            "{:?}",
+            world.problems
+        );
+    }
+    assert_eq!(world.messages, []);
+    assert_eq!(world.problems.len(), 60);
+    assert!(world.state.ledger(&board()).segments > 300);
 }

@@ -1,0 +1,191 @@
+//! The scheduler's loop: reads the state and proposes the commands that are due, while this voter leads.
+
+use std::time::Duration;
+
+use riftmesh_base::time::wall_clock;
+use riftmesh_base::{ClusterId, NodeId, Role};
+use riftmesh_raft::RaftNode;
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::command::{Body, Command};
+use riftmesh_statemachine::level::BASE_LEVEL;
+use riftmesh_statemachine::reply::Reply;
+use riftmesh_statemachine::rotation::RotationVerb;
+use riftmesh_statemachine::trust::TrustVerb;
+use riftmesh_transport::link::BoxFuture;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::roster;
+use crate::client::NodeClient;
+use crate::tasks::leadership::Leadership;
+use crate::tasks::watchdog::Watchdog;
+use crate::tasks::watchdog::WatchedLoop;
+
+/// The minimum interval between rounds.
+const ROUND: Duration = Duration::from_millis(250);
+/// The maximum wait on an idle log, because certificate expiry and gossip can also make work due.
+const ROUND_MAX: Duration = Duration::from_secs(2);
+/// The timeout for a proposal. The next round sees whether it was applied.
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Submits a workload's own jobs. It lives for as long as its voter leads.
+pub trait Planner: Send {
+    /// Proposes the commands that are due. It is called soon after every change of the state, and every two seconds.
+    fn round<'a>(&'a mut self, proposer: &'a Proposer) -> BoxFuture<'a, ()>;
+}
+
+/// Proposes commands as the leader, with no check of rights.
+pub struct Proposer {
+    raft: RaftNode,
+    watched: WatchedLoop,
+}
+
+impl Proposer {
+    /// Proposes a command. Returns true if it was committed, even if it was refused.
+    pub async fn propose(&self, body: Body) -> bool {
+        // A round with many proposals can be long without hanging.
+        self.watched.step();
+        let words = format!("{body:?}");
+        match self
+            .raft
+            .propose(Command { origin: None, body }, PROPOSE_TIMEOUT)
+            .await
+        {
+            Ok((_, Reply::Refused(refusal))) => {
+                tracing::warn!(%refusal, command = words, "a scheduler command was refused")
+            }
+            Ok((_, Reply::Judged { verdict, .. })) => tracing::info!(?verdict, "judged"),
+            Ok(_) => {}
+            Err(error) => {
+                tracing::info!(%error, "a scheduler command failed; retrying in the next round");
+                return false;
+            }
+        }
+        true
+    }
+}
+
+/// Founds and maintains the cluster, and runs the workload's [`Planner`].
+pub(crate) struct Scheduler {
+    raft: RaftNode,
+    cluster: ClusterId,
+    client: NodeClient,
+    /// True if this voter founded the cluster and has yet to raise it to the voters' feature level.
+    founding: bool,
+}
+
+impl Scheduler {
+    pub fn new(raft: RaftNode, cluster: ClusterId, client: NodeClient) -> Self {
+        Self {
+            raft,
+            cluster,
+            client,
+            founding: false,
+        }
+    }
+
+    /// Schedules whenever this voter leads. `workload` makes a planner each time.
+    pub async fn run(
+        mut self,
+        watchdog: Watchdog,
+        workload: impl Fn() -> Option<Box<dyn Planner>> + Sync,
+    ) {
+        let mut leadership = Leadership::new(self.raft.clone());
+        loop {
+            let rounds = async {
+                let proposer = Proposer {
+                    raft: self.raft.clone(),
+                    watched: watchdog.watch("the scheduler"),
+                };
+                self.rounds(&proposer, workload()).await;
+            };
+            leadership.while_leading(rounds).await;
+        }
+    }
+
+    async fn rounds(&mut self, proposer: &Proposer, mut planner: Option<Box<dyn Planner>>) {
+        tracing::info!(term = %self.raft.status().term, "became leader; starting the scheduler");
+        let mut applied = self.raft.applied();
+        loop {
+            let begun = Instant::now();
+            proposer.watched.step();
+            applied.mark_unchanged();
+            if self.founding {
+                self.raise_level(proposer).await;
+            }
+            let (bodies, rest) = self.maintenance();
+            for body in bodies {
+                proposer.propose(body).await;
+            }
+            if let Some(planner) = &mut planner {
+                planner.round(proposer).await;
+            }
+            sleep_until(begun + ROUND).await;
+            tokio::select! {
+                Ok(()) = applied.changed() => {}
+                () = sleep(rest) => {}
+            }
+        }
+    }
+
+    /// Raises a new cluster to the highest feature level that all voters support, so that it needs no `cluster
+    /// upgrade`. This is safe because it has no older nodes yet. If the leader fails meanwhile, the level stays as it
+    /// is.
+    async fn raise_level(&mut self, proposer: &Proposer) {
+        let members = self.raft.status().members;
+        let voters = members.iter().filter(|member| member.voter);
+        let voters: Vec<NodeId> = voters.map(|member| member.node).collect();
+        let (level, is_listed) = self.raft.read(|_, state| {
+            let listed = |voter: &NodeId| state.node(*voter).is_some();
+            (state.level(), voters.iter().all(listed))
+        });
+        let levels = self.client.levels().await;
+        let known = |voter: &NodeId| levels.known.iter().find(|(node, _)| node == voter);
+        let known: Option<Vec<u32>> = voters.iter().map(|v| Some(known(v)?.1)).collect();
+        match known.and_then(|known| known.into_iter().min()) {
+            Some(known) if known <= level => self.founding = false,
+            Some(_) if is_listed => drop(proposer.propose(levels.raise()).await),
+            Some(_) | None => {}
+        }
+    }
+
+    /// Returns the maintenance commands that are due, and the time until the next check.
+    fn maintenance(&mut self) -> (Vec<Body>, Duration) {
+        let time_since_entry = self.raft.time_since_entry();
+        self.raft.read(|_, state| {
+            let mut bodies = Vec::new();
+            if state.cluster().is_none() {
+                let cluster = self.cluster;
+                bodies.push(crate::trust::founding_setting());
+                bodies.push(Body::FoundCluster { cluster });
+                self.founding = true;
+            }
+            bodies.extend(raise_to_base_level(state));
+            // Cluster time advances only with entries, so an idle log needs a tick for delayed jobs and lock expiry.
+            let due = state.next_deadline().map(|at| at.since(state.now()));
+            let due = due.map(|due| due.duration().saturating_sub(time_since_entry));
+            bodies.extend(due.filter(Duration::is_zero).map(|_| Body::Tick));
+            bodies.extend(next_phase(state));
+            bodies.extend(roster::evict_absent_workers(state, wall_clock()));
+            let rest = due.filter(|due| !due.is_zero());
+            (bodies, rest.map_or(ROUND_MAX, |due| due.min(ROUND_MAX)))
+        })
+    }
+}
+
+/// Advances a certificate authority rotation once all nodes have completed the current phase.
+fn next_phase(state: &State) -> Option<Body> {
+    let rotation = state.rotation(wall_clock())?;
+    let is_over = rotation.awaited.is_empty() && !rotation.done.is_empty();
+    let (phase, force, at) = (rotation.phase, false, wall_clock());
+    let advance = RotationVerb::Advance { phase, force, at };
+    is_over.then_some(Body::Trust(TrustVerb::Rotate(advance)))
+}
+
+/// Returns the commands that count a new log up to the level that every build supports.
+fn raise_to_base_level(state: &State) -> impl Iterator<Item = Body> {
+    (state.level() + 1..=BASE_LEVEL).filter_map(|level| {
+        let voters = state.nodes().filter(|node| node.record.role == Role::Voter);
+        let advertised: Vec<_> = voters.map(|node| node.record.id).collect();
+        (!advertised.is_empty()).then_some(Body::UpgradeTo { level, advertised })
+    })
+}

@@ -1,0 +1,104 @@
+//! The input and the output of a job in a runner.
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use riftmesh_api::payload::Payload;
+use riftmesh_base::BlobHash;
+use riftmesh_base::ConfigurationName;
+use riftmesh_base::JobId;
+use riftmesh_base::Millis;
+use riftmesh_base::Seed;
+use riftmesh_learning::games::game_validation::GameValidationReport;
+use riftmesh_learning::net::load::EvaluatorStats;
+use serde::Deserialize;
+use serde::Serialize;
+
+use super::replay_check::ReplayCheck;
+
+/// The line that starts a job.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Assignment {
+    /// The job's id.
+    pub job: JobId,
+    /// The board and number of players.
+    pub configuration: ConfigurationName,
+    /// The kind of job and its parameters.
+    pub payload: Payload,
+    /// The job's own seed.
+    pub seed: Seed,
+    /// The model for self-play: usually the champion's newest descendant.
+    pub champion: Option<BlobHash>,
+    /// Verified files of the segments and weights the job needs.
+    pub inputs: BTreeMap<BlobHash, PathBuf>,
+    /// Verified manifests, by the model they belong to.
+    pub manifests: BTreeMap<BlobHash, PathBuf>,
+    /// Segments that the job names and that no node has any more.
+    #[serde(default)]
+    pub missing: BTreeSet<BlobHash>,
+    /// An earlier attempt's checkpoint, as reported by its runner.
+    #[serde(default)]
+    pub resume: Option<PathBuf>,
+    /// An empty directory for the job's output.
+    pub out: PathBuf,
+    /// The directory in which this worker keeps optimiser states between training jobs.
+    pub optimizers: PathBuf,
+    /// The device to bind to, such as `cpu` or `cuda:0`.
+    pub device: String,
+    /// The cores that a job on a GPU may use: those of its node, divided by the GPUs. Zero means all.
+    #[serde(default)]
+    pub cores: usize,
+    /// The interval between training checkpoints. `None` disables periodic checkpoints.
+    #[serde(default)]
+    pub save_every: Option<Millis>,
+}
+
+/// A job's output. Paths are inside [`Assignment::out`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", tag = "made")]
+pub enum JobOutput {
+    /// A replay segment.
+    Segment {
+        /// The segment file.
+        file: PathBuf,
+        /// The number of games in the segment.
+        games: u32,
+        /// The number of training rows in the segment.
+        rows: u32,
+        /// The number of those games that earlier attempts played.
+        #[serde(default)]
+        earlier: u32,
+        /// Device utilization, or `None` if no network was evaluated.
+        #[serde(default)]
+        evaluator: Option<EvaluatorStats>,
+        /// The result of the determinism check.
+        #[serde(default)]
+        again: ReplayCheck,
+    },
+    /// A trained network.
+    Model {
+        /// The weights file, in safetensors format.
+        weights: PathBuf,
+        /// The JSON manifest file.
+        manifest: PathBuf,
+        /// Optimiser steps since the weights were initialized.
+        steps: u64,
+        /// Steps of this run that an earlier attempt had taken.
+        #[serde(default)]
+        earlier: u64,
+        /// Segments that were left out because no node has them any more.
+        #[serde(default)]
+        missing: usize,
+        /// The games that data validation rejected or flagged, by reason.
+        #[serde(default)]
+        gate: GameValidationReport,
+    },
+    /// A match result, from the candidate's side.
+    Match {
+        /// Games the candidate won.
+        wins: u32,
+        /// Games the opponent won.
+        losses: u32,
+    },
+}

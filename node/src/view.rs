@@ -1,0 +1,55 @@
+//! What a voter shows of its workload: answers, problems and metrics.
+
+use std::sync::Arc;
+
+use riftmesh_raft::RaftNode;
+use riftmesh_api::answers::ProgressAnswer;
+use riftmesh_api::answers::Query;
+use riftmesh_base::BlobHash;
+use riftmesh_base::ConfigurationName;
+use serde_json::value::RawValue;
+
+use crate::gossip::SharedMesh;
+use crate::blobs::BlobAccess;
+use crate::health::facts::WorkloadRules;
+use crate::httpd::answer::AnswerError;
+use crate::httpd::metrics::exposition::Exposition;
+
+/// Reads a workload's part of a voter's state.
+pub trait WorkloadView: WorkloadRules {
+    /// Answers a query about models, games or progress, as JSON. It is called on a blocking thread.
+    ///
+    /// # Errors
+    /// Fails if the item does not exist or the query is invalid.
+    fn answer(&self, _query: &Query) -> Result<Box<RawValue>, AnswerError> {
+        Err(AnswerError::NotFound(
+            "this cluster does not learn".to_owned(),
+        ))
+    }
+
+    /// Returns the progress that `status` shows.
+    fn progress(&self) -> Vec<ProgressAnswer> {
+        Vec::new()
+    }
+
+    /// Returns the model that new self-play jobs of a configuration use.
+    fn selfplay_model(&self, _configuration: &ConfigurationName) -> Option<BlobHash> {
+        None
+    }
+
+    /// Adds the workload's metrics to the leader's sample.
+    fn write_metrics(&self, _out: &mut Exposition) {}
+}
+
+impl WorkloadView for () {}
+
+/// The parts of a voter that a workload may use.
+#[derive(Clone)]
+pub struct VoterServices {
+    /// The replicated state.
+    pub raft: RaftNode,
+    /// The members according to gossip.
+    pub mesh: SharedMesh,
+    /// The voter's files.
+    pub blobs: Arc<BlobAccess>,
+}

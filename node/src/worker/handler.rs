@@ -1,0 +1,95 @@
+//! The steps of a job that depend on its workload.
+
+use std::path::Path;
+use std::path::PathBuf;
+
+use riftmesh_base::BlobHash;
+use riftmesh_base::NodeId;
+use riftmesh_statemachine::job::Grant;
+use riftmesh_statemachine::job::JobSpec;
+use riftmesh_statemachine::job::Output;
+use riftmesh_transport::link::BoxFuture;
+use serde_json::{Value, json};
+
+use super::process::JobProgram;
+use crate::blobs::BlobAccess;
+use crate::client::NodeClient;
+
+/// A granted job, and the means to fetch and store its files.
+#[derive(Clone, Copy)]
+pub struct LocalJob<'a> {
+    /// The job and its fencing token.
+    pub grant: &'a Grant,
+    /// This node.
+    pub node: NodeId,
+    /// The job's own client.
+    pub client: &'a NodeClient,
+    /// This node's files.
+    pub blobs: &'a BlobAccess,
+    /// The node's data directory.
+    pub dir: &'a Path,
+    /// An empty directory, which is removed after the job.
+    pub scratch: &'a Path,
+    /// The device that the job is bound to, such as `cpu` or `cuda:0`.
+    pub device: &'a str,
+    /// The node's cores divided by its devices.
+    pub cores: usize,
+}
+
+/// A job whose inputs are stored locally.
+#[derive(Debug, Default)]
+pub struct PreparedJob {
+    /// The JSON object that the runner reads.
+    pub assignment: Value,
+    /// Local blobs for which this node has yet to register as a holder.
+    pub unlisted: Vec<BlobHash>,
+    /// Inputs that other nodes can supply again. If the job fails, those that are damaged are dropped.
+    pub replaceable: Vec<PathBuf>,
+}
+
+/// The error of a job that no attempt can run.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidJob(pub String);
+
+/// Runs a workload's jobs on a worker. The defaults are for jobs without files.
+pub trait JobHandler: Send + Sync + 'static {
+    /// Returns the program that runs jobs.
+    fn program(&self) -> JobProgram;
+
+    /// True if the workload's planner submitted the job. Such jobs take turns on a CPU.
+    fn is_planned(&self, _spec: &JobSpec) -> bool {
+        false
+    }
+
+    /// Downloads the job's inputs and builds its assignment. An [`InvalidJob`] ends the job, and a
+    /// [fault of the machine](crate::job::fault::MachineFault) costs no attempt.
+    fn prepare<'a>(
+        &'a self,
+        job: LocalJob<'a>,
+        _checkpoint: Option<PathBuf>,
+    ) -> BoxFuture<'a, anyhow::Result<PreparedJob>> {
+        let assignment = json!({"job": job.grant.job, "payload": job.grant.spec.payload});
+        Box::pin(std::future::ready(Ok(PreparedJob {
+            assignment,
+            ..PreparedJob::default()
+        })))
+    }
+
+    /// Stores what the runner has `made` of its `assignment`, and returns the job's outputs. An error fails the attempt.
+    fn finish<'a>(
+        &'a self,
+        _job: LocalJob<'a>,
+        _assignment: Value,
+        _made: Value,
+    ) -> BoxFuture<'a, anyhow::Result<Vec<Output>>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+}
+
+/// A program is all that jobs without files need.
+impl JobHandler for JobProgram {
+    fn program(&self) -> JobProgram {
+        self.clone()
+    }
+}

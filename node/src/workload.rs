@@ -1,0 +1,92 @@
+//! The seam between the cluster and the work that it does.
+//!
+//! A node elects leaders, grants jobs, moves files and watches its own health. What the jobs are, who submits them and
+//! what their results mean is up to a [`Workload`].
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use riftmesh_base::ConfigurationName;
+use riftmesh_base::NodeId;
+use serde_json::Value;
+
+use crate::view::VoterServices;
+use crate::blobs::BlobAccess;
+use crate::blobs::collector;
+use crate::client::factory::ClientFactory;
+use crate::health;
+use crate::http::HttpHandlers;
+use crate::httpd::route::Route;
+use crate::leader::scheduler::Planner;
+use crate::settings::SettingFamily;
+use crate::settings::SettingRegistry;
+use crate::tasks::Tasks;
+use crate::trust::rights;
+use crate::view::WorkloadView;
+use crate::voter::autopilot;
+use crate::worker::handler::JobHandler;
+
+/// The work that a cluster does. All its nodes must have the same.
+pub trait Workload: Send + Sync + 'static {
+    /// Returns the configurations that jobs may name. The state has room for only a few, and never removes any.
+    fn configurations(&self) -> Vec<ConfigurationName>;
+
+    /// Returns the worker's part of each job.
+    fn jobs(&self) -> Arc<dyn JobHandler>;
+
+    /// Returns the settings that the workload reads.
+    fn settings(&self) -> Vec<SettingFamily> {
+        Vec::new()
+    }
+
+    /// Returns its startup options for a node's diagnosis, by name. They must hold no secret.
+    fn options(&self) -> Vec<(&'static str, Value)> {
+        Vec::new()
+    }
+
+    /// Returns its answers, problems and metrics on a voter.
+    fn view(&self, _voter: &VoterServices) -> Arc<dyn WorkloadView> {
+        Arc::new(())
+    }
+
+    /// Returns a planner for a voter that has become the leader.
+    fn planner(&self, _voter: &VoterServices) -> Option<Box<dyn Planner>> {
+        None
+    }
+
+    /// Starts its background tasks on a node, and returns its routes.
+    fn start(&self, _node: &NodeServices) -> Vec<Route> {
+        Vec::new()
+    }
+}
+
+/// The parts of any node that a workload may use.
+pub struct NodeServices {
+    /// The node's id.
+    pub node: NodeId,
+    /// The node's name.
+    pub name: String,
+    /// The address of its listener without keys.
+    pub http: SocketAddr,
+    /// The handlers behind the cluster's own routes.
+    pub handlers: HttpHandlers,
+    /// The node's files.
+    pub blobs: Arc<BlobAccess>,
+    /// Makes clients that call the voters.
+    pub clients: ClientFactory,
+    /// The node's background tasks.
+    pub tasks: Tasks,
+    /// `None` on a worker.
+    pub voter: Option<VoterServices>,
+}
+
+/// Returns the settings of a cluster that runs `workload`.
+pub fn settings_of(workload: &dyn Workload) -> SettingRegistry {
+    let own = [
+        autopilot::SETTINGS,
+        collector::SETTINGS,
+        health::SETTINGS,
+        rights::SETTINGS,
+    ];
+    SettingRegistry::new(own.into_iter().chain(workload.settings()).collect())
+}
