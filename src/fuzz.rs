@@ -4,10 +4,10 @@ use std::io::Cursor;
 
 use riftmesh_learning::Backend;
 
-use crate::engine::command::EngineCommand;
-use crate::engine::models::ModelSet;
-use crate::engine::session::EngineSession;
-pub use crate::serve::ringrift::legal_answers as game_server_request;
+use riftmesh_selfplay::engine::command::EngineCommand;
+use riftmesh_selfplay::engine::models::ModelSet;
+use riftmesh_selfplay::engine::session::EngineSession;
+pub use riftmesh_selfplay::serve::ringrift::legal_answers as game_server_request;
 
 /// Executes `input` as the commands of `riftmesh engine`. A `go` is parsed, but not searched.
 ///

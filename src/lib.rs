@@ -5,12 +5,10 @@
 //! Programs that talk to a cluster use [`client`], and can depend on `riftmesh-api` alone.
 
 pub mod cli;
-mod engine;
 #[doc(hidden)]
 pub mod fuzz;
 mod interrupt;
 mod output;
-mod serve;
 mod up;
 
 pub use riftmesh_api::{answers, client, dates, history, orders};

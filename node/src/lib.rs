@@ -4,24 +4,22 @@
 //! endpoint, which carries the heartbeats. The third runs client requests, queries, HTTP, the worker agent and blob
 //! transfers. Jobs run in child processes.
 
-mod blobs;
+pub mod blobs;
 mod bootstrap;
-mod client;
+pub mod client;
 pub mod compose;
 pub mod config;
 mod event_history;
-mod gossip;
+pub mod gossip;
 pub mod hardware;
-mod health;
+pub mod health;
 pub mod http;
-pub mod httpd;
 pub mod job;
 pub mod leader;
 pub mod logging;
 pub mod metrics;
-mod protocol;
-mod queries;
-pub mod selfplay;
+pub mod protocol;
+pub mod queries;
 pub mod service;
 mod sessions;
 pub mod settings;
@@ -29,7 +27,7 @@ pub mod tasks;
 pub mod trust;
 pub mod view;
 mod voter;
-mod worker;
+pub mod worker;
 pub mod workload;
 
 use std::io::{Read, Write};
@@ -61,7 +59,7 @@ const RUNTIME_END: Duration = Duration::from_secs(2);
 /// Fails if the node cannot start or a component fails. A supervisor should restart it.
 pub fn run(config: NodeConfig, workload: Arc<dyn Workload>, lifeline: bool) -> anyhow::Result<()> {
     logging::LogSettings::from_environment()?.start();
-    httpd::open_files::raise_limit();
+    riftmesh_httpd::open_files::raise_limit();
     abort_on_panic();
     #[cfg(feature = "mutants")]
     if let Ok(name) = std::env::var("RIFTMESH_MUTANT") {

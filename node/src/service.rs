@@ -3,7 +3,7 @@
 use riftmesh_api::answers::{Query, ReadWish};
 use riftmesh_transport::link::BoxFuture;
 
-use crate::httpd::answer::AnswerError;
+use riftmesh_httpd::answer::AnswerError;
 
 /// Answers queries for the HTTP API.
 pub trait QueryService: Send + Sync + 'static {

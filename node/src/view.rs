@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use riftmesh_raft::RaftNode;
 use riftmesh_api::answers::ProgressAnswer;
 use riftmesh_api::answers::Query;
 use riftmesh_base::BlobHash;
 use riftmesh_base::ConfigurationName;
+use riftmesh_raft::RaftNode;
 use serde_json::value::RawValue;
 
-use crate::gossip::SharedMesh;
 use crate::blobs::BlobAccess;
+use crate::gossip::SharedMesh;
 use crate::health::facts::WorkloadRules;
-use crate::httpd::answer::AnswerError;
-use crate::httpd::metrics::exposition::Exposition;
+use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::metrics::exposition::Exposition;
 
 /// Reads a workload's part of a voter's state.
 pub trait WorkloadView: WorkloadRules {

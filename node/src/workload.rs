@@ -10,21 +10,21 @@ use riftmesh_base::ConfigurationName;
 use riftmesh_base::NodeId;
 use serde_json::Value;
 
-use crate::view::VoterServices;
 use crate::blobs::BlobAccess;
 use crate::blobs::collector;
 use crate::client::factory::ClientFactory;
 use crate::health;
 use crate::http::HttpHandlers;
-use crate::httpd::route::Route;
 use crate::leader::scheduler::Planner;
 use crate::settings::SettingFamily;
 use crate::settings::SettingRegistry;
 use crate::tasks::Tasks;
 use crate::trust::rights;
+use crate::view::VoterServices;
 use crate::view::WorkloadView;
 use crate::voter::autopilot;
 use crate::worker::handler::JobHandler;
+use riftmesh_httpd::route::Route;
 
 /// The work that a cluster does. All its nodes must have the same.
 pub trait Workload: Send + Sync + 'static {

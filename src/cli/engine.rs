@@ -7,8 +7,8 @@ use riftmesh_learning::{Backend, DeviceChoice};
 
 use crate::cli::Exit;
 use crate::cli::common::model_set::load_models;
-use crate::engine::session::EngineSession;
 use crate::output::print_line;
+use riftmesh_selfplay::engine::session::EngineSession;
 
 /// Options of `engine`.
 #[derive(Debug, Args)]

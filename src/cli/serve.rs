@@ -11,16 +11,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use clap::{Args, value_parser};
 use riftmesh_base::Scope;
+use riftmesh_httpd::connections;
+use riftmesh_httpd::guard::Guard;
+use riftmesh_httpd::keys::ring::KeyRing;
+use riftmesh_httpd::metrics::http::HttpMetrics;
+use riftmesh_httpd::tls::ServerTls;
 use riftmesh_learning::gpu::{DeviceFault, fault_of};
 use riftmesh_learning::{Backend, DeviceChoice};
-use riftmesh_node::httpd::connections;
-use riftmesh_node::httpd::guard::Guard;
-use riftmesh_node::httpd::keys::ring::KeyRing;
-use riftmesh_node::httpd::metrics::http::HttpMetrics;
-use riftmesh_node::httpd::tls::ServerTls;
 use riftmesh_node::logging::LogSettings;
-use riftmesh_node::selfplay::runner::exec::lower_priority;
 use riftmesh_search::parse_budget;
+use riftmesh_selfplay::runner::exec::lower_priority;
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -30,11 +30,11 @@ use crate::cli::common::model_set::load_models;
 use crate::cli::common::query::AskArgs;
 use crate::interrupt::interrupts;
 use crate::output::print_line;
-use crate::serve::champions::ChampionFollower;
-use crate::serve::http;
-use crate::serve::pool::{ANSWER_DEADLINE, SearchPool};
-use crate::serve::ringrift::GameNotices;
-use crate::serve::state::ServeState;
+use riftmesh_selfplay::serve::champions::ChampionFollower;
+use riftmesh_selfplay::serve::http;
+use riftmesh_selfplay::serve::pool::{ANSWER_DEADLINE, SearchPool};
+use riftmesh_selfplay::serve::ringrift::GameNotices;
+use riftmesh_selfplay::serve::state::ServeState;
 
 /// The model that stands for a cluster's champions.
 const CHAMPION: &str = "champion";
@@ -236,7 +236,7 @@ async fn listen(args: &ServeArgs, state: &Arc<ServeState>) -> anyhow::Result<Lis
     let listener = bind(args.listen, "--listen").await?;
     let url = format!("http://{}", listener.local_addr()?);
     let router = http::router(state, &metrics, &guard.with_anonymous(Scope::Admin));
-    tokio::spawn(riftmesh_node::httpd::listener::serve(
+    tokio::spawn(riftmesh_httpd::listener::serve(
         listener, router, args.open, "--open",
     ));
     Ok(Listeners { url, api_url })

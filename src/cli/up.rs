@@ -6,9 +6,9 @@ use std::time::Duration;
 use clap::Args;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_learning::net::device::DeviceChoice;
-use riftmesh_node::selfplay::planner::settings::Preset;
-use riftmesh_node::selfplay::planner::start::WeightedConfigurations;
-use riftmesh_node::selfplay::planner::tuning::Tuning;
+use riftmesh_selfplay::planner::settings::Preset;
+use riftmesh_selfplay::planner::start::WeightedConfigurations;
+use riftmesh_selfplay::planner::tuning::Tuning;
 
 use crate::cli::Exit;
 use crate::cli::common::values::check_job_folder;

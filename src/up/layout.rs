@@ -9,9 +9,9 @@ use anyhow::{Context, bail, ensure};
 use riftmesh_base::Seed;
 use riftmesh_learning::net::device::{Backend, DeviceChoice};
 use riftmesh_node::JOBS_PER_GPU;
-use riftmesh_node::selfplay::planner::settings::Preset;
-use riftmesh_node::selfplay::planner::start::{StartOptions, WeightedConfigurations};
-use riftmesh_node::selfplay::planner::tuning::Tuning;
+use riftmesh_selfplay::planner::settings::Preset;
+use riftmesh_selfplay::planner::start::{StartOptions, WeightedConfigurations};
+use riftmesh_selfplay::planner::tuning::Tuning;
 use riftmesh_storage::format::is_user_file;
 use serde::{Deserialize, Serialize};
 

@@ -25,9 +25,9 @@ use riftmesh_api::client::Asker;
 use riftmesh_learning::net::device::{Backend, DeviceChoice};
 use riftmesh_node::compose::exit_evidence::SupervisedNode;
 use riftmesh_node::logging::LogSettings;
-use riftmesh_node::selfplay::planner::settings::Preset;
-use riftmesh_node::selfplay::planner::start::WeightedConfigurations;
-use riftmesh_node::selfplay::planner::tuning::Tuning;
+use riftmesh_selfplay::planner::settings::Preset;
+use riftmesh_selfplay::planner::start::WeightedConfigurations;
+use riftmesh_selfplay::planner::tuning::Tuning;
 
 use self::layout::{NodeLayout, Prepared};
 use self::report::Report;

@@ -4,9 +4,9 @@
 use riftmesh_api::answers::SettingAnswer;
 use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::orders::Order;
-use riftmesh_node::selfplay::planner::keys::START;
-use riftmesh_node::selfplay::planner::list::LearningList;
-use riftmesh_node::selfplay::planner::start::StartOptions;
+use riftmesh_selfplay::planner::keys::START;
+use riftmesh_selfplay::planner::list::LearningList;
+use riftmesh_selfplay::planner::start::StartOptions;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 
 /// Fetches the learning settings. `start` counts until the cluster has recorded its start options.

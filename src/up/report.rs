@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use riftmesh_api::answers::{MatchRequest, ProgressAnswer, StatusAnswer};
 use riftmesh_api::client::{AskError, Asker};
-use riftmesh_node::selfplay::planner::keys::ListState;
-use riftmesh_node::selfplay::planner::settings::LoopSettings;
-use riftmesh_node::selfplay::planner::start::StartOptions;
-use riftmesh_node::selfplay::runner::judge::seating;
 use riftmesh_rules::Configuration;
+use riftmesh_selfplay::planner::keys::ListState;
+use riftmesh_selfplay::planner::settings::LoopSettings;
+use riftmesh_selfplay::planner::start::StartOptions;
+use riftmesh_selfplay::runner::judge::seating;
 use riftmesh_statemachine::job::Player;
 
 use super::matches::Match;

@@ -2,9 +2,8 @@
 
 use std::borrow::Cow;
 
-
-use crate::httpd::context::current_key;
 use crate::protocol::{KeyedRequest, Request};
+use riftmesh_httpd::context::current_key;
 
 /// Attaches the current key, if there is one, to a request that changes the cluster.
 pub(super) fn attach(request: &Request) -> Cow<'_, Request> {

@@ -11,11 +11,11 @@ use crate::client::factory::ClientFactory;
 use crate::config::ApiConfig;
 use crate::config::NodeConfig;
 use crate::http::keys::{self, KeyHandler};
-use crate::httpd::connections;
-use crate::httpd::guard::Guard;
-use crate::httpd::route::Route;
-use crate::httpd::tls::{ServerTls, local_names};
 use crate::trust::KeySource;
+use riftmesh_httpd::connections;
+use riftmesh_httpd::guard::Guard;
+use riftmesh_httpd::route::Route;
+use riftmesh_httpd::tls::{ServerTls, local_names};
 
 /// The `--api` listener before it serves.
 pub(super) struct BoundApi {

@@ -50,8 +50,6 @@ use crate::health::VitalsService;
 use crate::http::commands::CommandHandler;
 use crate::http::events::Watchers;
 use crate::http::mesh::MeshHandler;
-use crate::httpd::listener;
-use crate::httpd::metrics::http::HttpMetrics;
 use crate::logging::recent as recent_log;
 use crate::metrics::node::NodeMetrics;
 use crate::queries::forward::QueryForwarder;
@@ -62,6 +60,8 @@ use crate::view::VoterServices;
 use crate::workload::NodeServices;
 use crate::workload::Workload;
 use crate::workload::settings_of;
+use riftmesh_httpd::listener;
+use riftmesh_httpd::metrics::http::HttpMetrics;
 
 /// The file in the data directory that holds the restart counter.
 pub(super) const GENERATION_FILE: &str = "generation";

@@ -13,9 +13,9 @@ use tokio::task::JoinSet;
 
 use crate::blobs::BlobAccess;
 use crate::client::{Caller, LocalService};
-use crate::httpd::context::with_trace;
 use crate::protocol::{Request, Response};
 use crate::trust::Issuer;
+use riftmesh_httpd::context::with_trace;
 
 /// Answers client calls on a node that does not vote.
 pub struct NonVoterService;

@@ -8,10 +8,10 @@ use tokio::net::TcpListener;
 use super::Parts;
 use super::api::BoundApi;
 use crate::http::{self, HttpHandlers};
-use crate::httpd::guard::Guard;
-use crate::httpd::route::Route;
-use crate::httpd::{listener, openapi, route};
 use crate::workload::NodeServices;
+use riftmesh_httpd::guard::Guard;
+use riftmesh_httpd::route::Route;
+use riftmesh_httpd::{listener, openapi, route};
 
 /// All routes of a node, with the guard that its listeners share.
 pub(super) struct GuardedRoutes {

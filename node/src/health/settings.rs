@@ -160,8 +160,8 @@ pub fn leader_write(key: String, value: Option<String>, revision: Option<u64>) -
 
 #[cfg(test)]
 mod tests {
-    use crate::settings::SettingRegistry;
     use super::*;
+    use crate::settings::SettingRegistry;
 
     #[test]
     fn an_address_in_clear_is_refused_under_every_key_and_never_quoted() {

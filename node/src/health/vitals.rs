@@ -13,10 +13,10 @@ use tokio::task::spawn_blocking;
 
 use crate::client::{Caller, LocalService, NodeClient};
 use crate::gossip::MeshMember;
-use crate::httpd::certificate_files::ChainValidity;
 use crate::protocol::Vitals;
 use crate::protocol::{Request, Response};
 use crate::trust::CertificateKeeper;
+use riftmesh_httpd::certificate_files::ChainValidity;
 
 /// The empty file in a voter's data directory that exists from telling of a lost quorum until telling of its return.
 pub const OUTAGE_FILE: &str = "outage-told";

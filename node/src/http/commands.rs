@@ -11,13 +11,13 @@ use serde::Serialize;
 use super::CommandService;
 use super::events::{Lines, Watchers};
 use crate::client::NodeClient;
-use crate::httpd::answer::{AnswerError, to_json};
 use crate::protocol::{Request, Response};
 use crate::settings::SettingRegistry;
 use riftmesh_api::answers::{
     Envelope, MemberChangeAnswer, MemberRequest, ReadMode, SnapshotAnswer,
 };
 use riftmesh_api::orders::{Levels, Order, OrderAnswer, OrderMark, OrderRequest, check_jobs};
+use riftmesh_httpd::answer::{AnswerError, to_json};
 
 /// Leaves time to answer the user within two seconds.
 const DEADLINE: std::time::Duration = Millis(1_550).duration();

@@ -9,9 +9,9 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::HttpHandlers;
-use crate::httpd::answer::AnswerError;
 use crate::service::QueryService;
 use riftmesh_api::answers::{Query, ReadWish};
+use riftmesh_httpd::answer::AnswerError;
 
 /// An extractor that answers a `GET` at the requested consistency. It removes `read` from the query string, so it must
 /// precede extractors that parse the rest.

@@ -25,11 +25,11 @@ use super::HttpHandlers;
 use super::events::{DatedLine, Watchers};
 use super::lists::Since;
 use super::routes::{as_lines, job_id};
-use crate::httpd::answer::AnswerError;
-use crate::httpd::answer::{LINES, live_stream};
-use crate::httpd::error::accepts;
-use crate::httpd::route::{EVENT_STREAM, Route};
 use crate::service::QueryService;
+use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::answer::{LINES, live_stream};
+use riftmesh_httpd::error::accepts;
+use riftmesh_httpd::route::{EVENT_STREAM, Route};
 
 /// The pause between polls.
 const POLL_EVERY: Duration = Duration::from_millis(250);

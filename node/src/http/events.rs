@@ -14,7 +14,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::httpd::answer::AnswerError;
+use riftmesh_httpd::answer::AnswerError;
 
 /// The maximum number of concurrent event streams per node.
 const WATCHERS_MAX: usize = 64;

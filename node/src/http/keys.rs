@@ -9,10 +9,10 @@ use riftmesh_api::keys::KeyList;
 use riftmesh_base::{NodeId, Scope};
 use riftmesh_statemachine::trust::keys::KeyRecord;
 
-use crate::httpd::answer::AnswerError;
-use crate::httpd::guard::whoami_route;
-use crate::httpd::route::Route;
 use crate::trust::{CertificateKeeper, KeySource};
+use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::guard::whoami_route;
+use riftmesh_httpd::route::Route;
 
 /// The state of this module's routes.
 pub struct KeyHandler {

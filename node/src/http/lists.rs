@@ -15,10 +15,10 @@ use serde::Deserialize;
 
 use super::HttpHandlers;
 use super::consistency::{ReadParameter, Reader};
-use crate::httpd::answer::json;
-use crate::httpd::answer::AnswerError;
-use crate::httpd::route::Route;
 use crate::queries::{JOBS_LISTED_MAX, job_page};
+use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::answer::json;
+use riftmesh_httpd::route::Route;
 
 /// The length of a job list without `limit`.
 const JOBS_LISTED: u32 = 100;

@@ -18,9 +18,9 @@ use tokio::time::Instant;
 use super::events::{Lines, as_line};
 use crate::gossip::SharedMesh;
 use crate::gossip::event_log::MeshLog;
-use crate::httpd::answer::{AnswerError, to_json};
 use crate::sessions::rule::SILENCE_WITH_EVIDENCE;
 use riftmesh_api::answers::{Envelope, MeshLine, PingAnswer, PingRequest, ReadMode, TimingAnswer};
+use riftmesh_httpd::answer::{AnswerError, to_json};
 
 /// The maximum ping timeout, which leaves time to answer the user within two seconds.
 const PING_MAX: Duration = Duration::from_millis(1_400);

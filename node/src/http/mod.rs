@@ -24,7 +24,7 @@ use riftmesh_transport::link::BoxFuture;
 use self::events::Lines;
 use self::mesh::MeshHandler;
 use super::service::{CertificateService, QueryService};
-use crate::httpd::answer::AnswerError;
+use riftmesh_httpd::answer::AnswerError;
 
 /// Serves operators' requests: orders, membership changes, snapshots and event streams.
 pub trait CommandService: Send + Sync + 'static {

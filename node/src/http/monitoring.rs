@@ -15,11 +15,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::gossip::MeshMember;
-use crate::httpd::answer::AnswerError;
-use crate::httpd::metrics::exposition::CONTENT_TYPE;
-use crate::httpd::route::{JSON, Route};
 use crate::protocol::Inspection;
 use crate::queries::inspector::Inspector;
+use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::metrics::exposition::CONTENT_TYPE;
+use riftmesh_httpd::route::{JSON, Route};
 
 /// The number of log lines if the request names none.
 const DEFAULT_LINES: u16 = 100;

@@ -17,11 +17,11 @@ use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-use crate::httpd::connections;
-use crate::httpd::error::{ApiError, with_json_errors};
-use crate::httpd::route::{Access, Route};
 use crate::service::QueryService;
 use crate::tasks::Tasks;
+use riftmesh_httpd::connections;
+use riftmesh_httpd::error::{ApiError, with_json_errors};
+use riftmesh_httpd::route::{Access, Route};
 
 /// The time within which a loop must respond.
 const LOOP_TIMEOUT: Duration = Duration::from_secs(2);

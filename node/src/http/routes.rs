@@ -6,8 +6,10 @@ use axum::extract::{Path, Query as UrlQuery, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
 use riftmesh_api::answers::{
-    AuthorityAnswer, CertificatesAnswer, Envelope, JobAnswer, LeaderAnswer, LockAnswer, MemberAnswer, MemberChangeAnswer, MemberRequest, MeshLine, PingAnswer, PingRequest, Query, QuorumAnswer, RaftAnswer,
-    SettingAnswer, SettingChangeAnswer, SnapshotAnswer, StatusAnswer, TimingAnswer,
+    AuthorityAnswer, CertificatesAnswer, Envelope, JobAnswer, LeaderAnswer, LockAnswer,
+    MemberAnswer, MemberChangeAnswer, MemberRequest, MeshLine, PingAnswer, PingRequest, Query,
+    QuorumAnswer, RaftAnswer, SettingAnswer, SettingChangeAnswer, SnapshotAnswer, StatusAnswer,
+    TimingAnswer,
 };
 use riftmesh_api::certificate::NodeCertificates;
 use riftmesh_api::orders::{OrderAnswer, OrderMark, OrderRequest};
@@ -22,13 +24,13 @@ use serde::Deserialize;
 use super::consistency::{ReadParameter, Reader};
 use super::events::Lines;
 use super::{HttpHandlers, submit};
-use crate::httpd::answer::AnswerError;
-use crate::httpd::answer::FILE;
-use crate::httpd::answer::LINES;
-use crate::httpd::answer::live_stream;
-use crate::httpd::answer::{file, json};
-use crate::httpd::error::accepts;
-use crate::httpd::route::Route;
+use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::answer::FILE;
+use riftmesh_httpd::answer::LINES;
+use riftmesh_httpd::answer::live_stream;
+use riftmesh_httpd::answer::{file, json};
+use riftmesh_httpd::error::accepts;
+use riftmesh_httpd::route::Route;
 
 /// The body limit for orders: twice the node-to-node message limit, because JSON escapes the quotes in job payloads.
 const ORDER_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;

@@ -16,10 +16,10 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 
 use super::HttpHandlers;
-use crate::httpd::answer::AnswerError;
-use crate::httpd::answer::LINES;
-use crate::httpd::error::ApiError;
-use crate::httpd::route::{JSON, Route};
+use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::answer::LINES;
+use riftmesh_httpd::error::ApiError;
+use riftmesh_httpd::route::{JSON, Route};
 
 /// Returns the routes of this module.
 pub fn routes(node: &HttpHandlers) -> Vec<Route> {

@@ -15,10 +15,10 @@ use tokio::sync::Semaphore;
 use crate::health::seal;
 use crate::health::settings::HealthSettings;
 use crate::health::webhook::Webhook;
-use crate::httpd::answer::AnswerError;
-use crate::httpd::route::Route;
 use crate::queries::inspector::Inspector;
 use crate::trust::AuthorityRing;
+use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::route::Route;
 
 struct Sender {
     node: NodeId,

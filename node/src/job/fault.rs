@@ -118,7 +118,6 @@ impl fmt::Display for MachineFault {
 #[cfg(test)]
 mod tests {
     use std::io;
-    
 
     use super::*;
 

@@ -16,9 +16,9 @@ use tokio::time::sleep;
 use super::jobs::JobMetrics;
 use super::{consensus, problems};
 use crate::health::HealthMonitor;
-use crate::httpd::metrics::exposition::Exposition;
 use crate::tasks::leadership::Leadership;
 use crate::view::WorkloadView;
+use riftmesh_httpd::metrics::exposition::Exposition;
 
 /// The pause between two samples of the state.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);

@@ -2,7 +2,7 @@
 
 use riftmesh_raft::{RaftNode, RaftStatus};
 
-use crate::httpd::metrics::exposition::{Exposition, LATENCIES};
+use riftmesh_httpd::metrics::exposition::{Exposition, LATENCIES};
 
 /// Adds the metrics to a scrape, without reading the log or the state.
 pub fn write(out: &mut Exposition, raft: &RaftNode, status: &RaftStatus, leader_changes: u64) {

@@ -11,7 +11,7 @@ use riftmesh_statemachine::command::Loss;
 use riftmesh_statemachine::job::{JobKind, JobPhase};
 
 use super::job_context::JobContext;
-use crate::httpd::metrics::exposition::Exposition;
+use riftmesh_httpd::metrics::exposition::Exposition;
 
 /// The number of waiting-time histograms with a tenant's name. Tenants come and go, so later ones share a label.
 const NAMED_WAITS_MAX: usize = 64;

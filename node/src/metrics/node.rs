@@ -9,12 +9,12 @@ use riftmesh_transport::QuicLink;
 
 use crate::gossip::event_log::MeshLog;
 use crate::gossip::{MeshState, SharedMesh};
-use crate::httpd::metrics::exposition::Exposition;
-use crate::httpd::metrics::http::HttpMetrics;
-use crate::httpd::metrics::process::write_process;
 use crate::job::wire::DeviceTotals;
 use crate::trust::CertificateKeeper;
 use crate::worker::WorkerDevices;
+use riftmesh_httpd::metrics::exposition::Exposition;
+use riftmesh_httpd::metrics::http::HttpMetrics;
+use riftmesh_httpd::metrics::process::write_process;
 
 const MIB: f64 = 1_048_576.0;
 

@@ -2,7 +2,7 @@
 
 use riftmesh_api::problem::{Problem, ProblemCode, Severity};
 
-use crate::httpd::metrics::exposition::Exposition;
+use riftmesh_httpd::metrics::exposition::Exposition;
 
 /// The problems that every voter exports, because they may leave the cluster without a leader.
 const WITHOUT_LEADER: [ProblemCode; 2] = [ProblemCode::NoQuorum, ProblemCode::ConsensusFailed];

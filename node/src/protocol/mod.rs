@@ -18,10 +18,10 @@ use riftmesh_transport::link::Lane;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::Zeroizing;
 
-use crate::httpd::certificate_files::ChainValidity;
 use riftmesh_api::answers::Query;
 use riftmesh_api::filter::JobListQuery;
 use riftmesh_api::keys::{ApiKey, KeyList};
+use riftmesh_httpd::certificate_files::ChainValidity;
 
 /// A request to a voter. Only the leader answers, unless the variant says otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,7 +12,7 @@ use riftmesh_statemachine::submission::JobOption;
 use riftmesh_transport::link::{CallError, Lane, SharedLink, Target};
 use tokio::time::Instant;
 
-use crate::httpd::context::current_trace;
+use riftmesh_httpd::context::current_trace;
 
 /// The first byte of a client call that starts with a trace id. No variant of `Request` has this number.
 const TRACED: u8 = 0x7f;

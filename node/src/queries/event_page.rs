@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::unavailable;
 use crate::event_history::describe::effect_text;
-use crate::httpd::answer::AnswerError;
+use riftmesh_httpd::answer::AnswerError;
 
 /// The number of effects examined for one page, which bounds its size and the time to build it.
 const EFFECTS_MAX: usize = 512;

@@ -14,7 +14,6 @@ use super::job_page::{JobPage, plain_query};
 use crate::client::{NodeClient, deadlines};
 use crate::gossip::{MeshMember, MeshState, SharedMesh};
 use crate::health::no_voter_answers;
-use crate::httpd::answer::{AnswerError, to_json};
 use crate::protocol::{Request, Response};
 use crate::service::{QueryService, unconfirmed};
 use riftmesh_api::answers::{
@@ -22,6 +21,7 @@ use riftmesh_api::answers::{
     StatusAnswer, VoterAnswer, is_confirmed,
 };
 use riftmesh_api::client::CallFailure;
+use riftmesh_httpd::answer::{AnswerError, to_json};
 
 /// The [`QueryService`] of a node that has no replicated state.
 pub struct QueryForwarder {

@@ -6,9 +6,9 @@ use riftmesh_raft::RaftNode;
 
 use super::records;
 use super::sources::Sources;
-use crate::httpd::answer::AnswerError;
 use riftmesh_api::answers::JobAnswer;
 use riftmesh_api::history::{HistoryAnswer, HistoryLook, HistoryQuery};
+use riftmesh_httpd::answer::AnswerError;
 
 impl Sources {
     /// Looks up finished jobs in the state and in the locally stored archive batches.

@@ -25,14 +25,14 @@ use crate::config::NodeConfig;
 use crate::event_history::store::{EventSearch, EventStore};
 use crate::gossip::{MeshMember, SharedMesh};
 use crate::health::HealthMonitor;
-use crate::httpd::answer::{AnswerError, to_json};
-use crate::httpd::metrics::exposition::Exposition;
 use crate::logging::recent as recent_log;
 use crate::logging::redact::{REDACTED, redact};
 use crate::metrics::cluster::VoterMetrics;
 use crate::metrics::node::NodeMetrics;
 use crate::protocol::{Inspection, Request, Response};
 use crate::queries::to_response;
+use riftmesh_httpd::answer::{AnswerError, to_json};
+use riftmesh_httpd::metrics::exposition::Exposition;
 
 /// The time that a node has to answer.
 const DEADLINE: Duration = Duration::from_secs(5);

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::{JOBS_LISTED_MAX, records};
-use crate::httpd::answer::AnswerError;
+use riftmesh_httpd::answer::AnswerError;
 
 /// A page ends with the job that reaches this size.
 const PAGE_BYTES: usize = MESSAGE_BYTES_MAX / 4;

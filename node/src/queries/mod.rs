@@ -25,18 +25,18 @@ use riftmesh_transport::link::{BoxFuture, Target};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 
-use crate::view::VoterServices;
 use self::coalescer::Coalescer;
 use self::sources::Sources;
 use super::client::NodeClient;
 use super::health::HealthMonitor;
 use super::protocol::{Request, Response};
 use super::trust::Expiries;
-use crate::httpd::answer::AnswerError;
 use crate::service::unconfirmed;
 use crate::settings::SettingRegistry;
+use crate::view::VoterServices;
 use crate::view::WorkloadView;
 use riftmesh_api::answers::{Query, ReadMode, ReadWish, is_confirmed};
+use riftmesh_httpd::answer::AnswerError;
 
 /// The timeout for the linearizable read barrier.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(700);

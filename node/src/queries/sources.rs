@@ -11,18 +11,19 @@ use riftmesh_statemachine::query::{QueueView, RosterRow};
 use serde::Serialize;
 use tokio::sync::watch;
 
-use crate::blobs::BlobAccess;
 use super::job_page::JobPage;
 use super::{cluster_view, event_page, job_page, name_of, records, unavailable};
+use crate::blobs::BlobAccess;
 use crate::gossip::{MeshMember, SharedMesh};
 use crate::health::HealthMonitor;
-use crate::httpd::answer::{AnswerError, to_json};
 use crate::view::WorkloadView;
 use riftmesh_api::answers::{
-    AuthorityAnswer, CertificatesAnswer, Envelope, JobAnswer, LockAnswer, MemberAnswer, Query, RaftAnswer, ReadMode, RotationAnswer, SettingAnswer, SettingChangeAnswer,
+    AuthorityAnswer, CertificatesAnswer, Envelope, JobAnswer, LockAnswer, MemberAnswer, Query,
+    RaftAnswer, ReadMode, RotationAnswer, SettingAnswer, SettingChangeAnswer,
 };
 use riftmesh_api::filter::{JobListQuery, ListFilter};
 use riftmesh_api::orders::OrderMark;
+use riftmesh_httpd::answer::{AnswerError, to_json};
 
 /// Shared handles to the data behind a voter's answers.
 #[derive(Clone)]

@@ -18,14 +18,14 @@ use tokio::time::sleep;
 use super::join::Identity;
 use super::ring::AuthorityRing;
 use crate::client::NodeClient;
-use crate::httpd::answer::AnswerError;
-use crate::httpd::certificate_files::ChainValidity;
-use crate::httpd::tls::ServerTls;
 use crate::protocol::{Request, Response};
 use crate::service::CertificateService;
 use riftmesh_api::answers::{CertificateAnswer, Envelope, ReadMode};
 use riftmesh_api::certificate::NodeCertificates;
 use riftmesh_api::client::CallFailure;
+use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::certificate_files::ChainValidity;
+use riftmesh_httpd::tls::ServerTls;
 
 /// Warn when the certificate authority expires within this time.
 const AUTHORITY_WARNING: Millis = Millis::from_secs(180 * 24 * 3_600);

@@ -11,8 +11,8 @@ use riftmesh_statemachine::State;
 
 use super::rights::{keys_are_strict, needs_key};
 use crate::client::NodeClient;
-use crate::httpd::keys::ring::{Fetched, KeyRing};
 use crate::protocol::{Request, Response};
+use riftmesh_httpd::keys::ring::{Fetched, KeyRing};
 
 /// The timeout for reading the keys linearizably.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);

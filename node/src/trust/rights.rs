@@ -202,7 +202,7 @@ mod tests {
     use riftmesh_statemachine::script::Script;
     use riftmesh_statemachine::terms::Terms;
 
-    use crate::httpd::keys::test_keys;
+    use riftmesh_httpd::keys::test_keys;
 
     /// Nodes 5 and 6 joined with a token. Node 6 runs job 1 of tenant `a`, and job 2 of tenant `b` waits.
     fn cluster() -> Script {

@@ -18,8 +18,8 @@ use tokio::time::sleep;
 use super::keeper::{CertificateKeeper, Expiries, Renewal};
 use super::watch::{CHECK_INTERVAL, POLL_INTERVAL};
 use crate::client::{NodeClient, deadlines};
-use crate::httpd::answer::AnswerError;
 use crate::protocol::{AuthorityState, Request, Response};
+use riftmesh_httpd::answer::AnswerError;
 
 /// The maximum number of trusted authorities.
 const TRUSTED_MAX: usize = 2;

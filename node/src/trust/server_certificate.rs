@@ -7,9 +7,9 @@ use riftmesh_transport::Peer;
 use super::keeper::Renewal;
 use super::{CertificateKeeper, Issuer};
 use crate::client::deadlines;
-use crate::httpd::tls::ServerCertifier;
-use crate::httpd::tls::certify_server;
 use crate::protocol::{Request, Response};
+use riftmesh_httpd::tls::ServerCertifier;
+use riftmesh_httpd::tls::certify_server;
 
 impl Issuer {
     /// Certifies a worker's listener for the address from which it connects. If the worker could choose its names, it

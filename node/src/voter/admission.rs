@@ -4,7 +4,6 @@
 //! limits that it lacks are enforced here. Without them, one worker could grow the state, or the time to apply an
 //! entry, without bound.
 
-
 use riftmesh_base::ConfigurationName;
 use riftmesh_base::limits::NOTE_BYTES_MAX;
 use riftmesh_statemachine::cause::NameKind;

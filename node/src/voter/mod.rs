@@ -34,9 +34,9 @@ use super::queries::QueryHandler;
 use super::trust::{Issuer, authority_state, keys_response};
 use crate::blobs::collector as blob_gc;
 use crate::event_history::key_uses::KeyUses;
-use crate::httpd::context::current_trace;
 use crate::queries::to_response;
 use crate::sessions::KeepAlives;
+use riftmesh_httpd::context::current_trace;
 
 /// The timeout for committing a command. The client then retries.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);

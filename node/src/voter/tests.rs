@@ -30,7 +30,6 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::view::VoterServices;
 use super::VoterService;
 use super::admission::Admission;
 use crate::blobs::BlobAccess;
@@ -44,6 +43,7 @@ use crate::queries::QueryHandler;
 use crate::service::QueryService;
 use crate::settings::SettingRegistry;
 use crate::trust::Expiries;
+use crate::view::VoterServices;
 use riftmesh_api::answers::{Envelope, Query, ReadWish, is_confirmed};
 use riftmesh_api::client::CallFailure;
 

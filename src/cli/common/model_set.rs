@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 
 use super::model_files::ModelFiles;
-use crate::engine::models::{LoadedModel, ModelSet};
+use riftmesh_selfplay::engine::models::{LoadedModel, ModelSet};
 
 /// Loads the models at `paths`. The word `heuristic` stands for all configurations that have no network.
 ///

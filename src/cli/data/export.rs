@@ -7,8 +7,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 use riftmesh_base::ConfigurationName;
 use riftmesh_learning::export::{ExportProgress, ExportSummary, export};
 use riftmesh_learning::games::replay::GameDefect;
-use riftmesh_node::selfplay::runner::run::REVISION;
 use riftmesh_rules::Configuration;
+use riftmesh_selfplay::runner::run::REVISION;
 
 use super::inspect::print_rejected;
 use crate::cli::Exit;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use riftmesh_learning::DeviceChoice;
 use riftmesh_learning::net::device::Gpu;
-use riftmesh_node::selfplay::runner::warm::WarmSettings;
+use riftmesh_selfplay::runner::warm::WarmSettings;
 
 use crate::cli::Exit;
 
@@ -33,11 +33,9 @@ fn parse_gpu(text: &str) -> Result<Gpu, String> {
 pub fn run(args: ExecArgs) -> anyhow::Result<Exit> {
     let warm = args.gpu.zip(args.kernels);
     let warm = warm.map(|(gpu, kernels)| WarmSettings { gpu, kernels });
-    Ok(
-        if riftmesh_node::selfplay::runner::exec::run(warm.as_ref()) {
-            Exit::Ok
-        } else {
-            Exit::Failed
-        },
-    )
+    Ok(if riftmesh_selfplay::runner::exec::run(warm.as_ref()) {
+        Exit::Ok
+    } else {
+        Exit::Failed
+    })
 }

@@ -2,7 +2,7 @@
 
 use riftmesh_base::Millis;
 use riftmesh_base::time::wall_clock;
-use riftmesh_node::httpd::keys::file as key_file;
+use riftmesh_httpd::keys::file as key_file;
 use riftmesh_statemachine::trust::keys::KeyRecord;
 
 use super::store::KeyStore;

@@ -7,7 +7,7 @@ use clap::Args;
 use riftmesh_api::client::AskError;
 use riftmesh_api::keys::ApiKey;
 use riftmesh_api::orders::Order;
-use riftmesh_node::httpd::keys::file as key_file;
+use riftmesh_httpd::keys::file as key_file;
 use riftmesh_statemachine::trust::keys::{KeyRecord, KeyVerb};
 
 use crate::cli::common::order::send_order;

@@ -4,11 +4,9 @@ use anyhow::ensure;
 use clap::Args;
 use riftmesh_api::orders::Order;
 use riftmesh_base::ConfigurationName;
-use riftmesh_node::selfplay::planner::keys::{
-    KEYS, ListState, STATE, parse_weight, setting_key, word,
-};
-use riftmesh_node::selfplay::planner::start::WeightedConfigurations;
 use riftmesh_rules::{Configuration, UnknownConfiguration};
+use riftmesh_selfplay::planner::keys::{KEYS, ListState, STATE, parse_weight, setting_key, word};
+use riftmesh_selfplay::planner::start::WeightedConfigurations;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 
 use super::list::listed;

@@ -6,7 +6,7 @@ mod show;
 
 use clap::Subcommand;
 use riftmesh_base::ConfigurationName;
-use riftmesh_node::selfplay::planner::keys::ListState;
+use riftmesh_selfplay::planner::keys::ListState;
 
 use self::change::{ListChangeArgs, SetValueArgs, UnsetValueArgs};
 use crate::cli::Exit;

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use riftmesh_node::selfplay::runner::run::ProgressReport;
+use riftmesh_selfplay::runner::run::ProgressReport;
 
 /// A progress bar for one or more concurrent jobs.
 pub struct Bar {

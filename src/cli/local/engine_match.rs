@@ -7,16 +7,16 @@ use riftmesh_learning::games::decision::Decision;
 use riftmesh_learning::matches::arena::{MatchSettings, Seating, seatings};
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_learning::{DeviceChoice, NetShape};
-use riftmesh_node::selfplay::runner::judge::seating;
-use riftmesh_node::selfplay::runner::run::ProgressReport;
 use riftmesh_rules::{Configuration, Position, RuleOptions};
+use riftmesh_selfplay::runner::judge::seating;
+use riftmesh_selfplay::runner::run::ProgressReport;
 use riftmesh_statemachine::job::Player;
 
 use super::bar::Bar;
 use super::runner::LocalRunner;
 use crate::cli::common::player::{PlayerArg, PlayerIdentity};
 use crate::cli::play::players::Opponent;
-use crate::engine::game::legal_moves;
+use riftmesh_selfplay::engine::game::legal_moves;
 
 /// The number of games after which `untrained` gets a new network.
 const GAMES_PER_UNTRAINED: u32 = 10;

@@ -8,9 +8,9 @@ use riftmesh_api::payload::Payload;
 use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_learning::NetShape;
 use riftmesh_learning::matches::stats::MatchScore;
-use riftmesh_node::selfplay::runner::assignment::JobOutput;
-use riftmesh_node::selfplay::runner::judge::seating;
 use riftmesh_rules::Configuration;
+use riftmesh_selfplay::runner::assignment::JobOutput;
+use riftmesh_selfplay::runner::judge::seating;
 use riftmesh_statemachine::job::Player;
 use serde::Serialize;
 

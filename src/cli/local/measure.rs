@@ -15,9 +15,9 @@ use riftmesh_learning::measure::{NetBenchmark, SelfPlayRate, TrainingRate, matri
 use riftmesh_learning::net::device::{Backend, DeviceChoice, GpuKind, Precision};
 use riftmesh_learning::net::load::EvaluatorStats;
 use riftmesh_node::hardware;
-use riftmesh_node::selfplay::runner::run::REVISION;
 use riftmesh_rules::Configuration;
 use riftmesh_search::parse_budget;
+use riftmesh_selfplay::runner::run::REVISION;
 use riftmesh_userio::output::{Replace, check_output, write_file};
 use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use riftmesh_base::{BlobHash, JobId, Seed};
 use riftmesh_learning::net::checkpoint::Manifest;
-use riftmesh_node::selfplay::runner::assignment::JobOutput;
-use riftmesh_node::selfplay::runner::run::{JobOutcome, RemainingWork, ResumePoint};
-use riftmesh_node::selfplay::runner::save::{CHECKPOINT_FILE, latest_checkpoint, write_checkpoint};
+use riftmesh_selfplay::runner::assignment::JobOutput;
+use riftmesh_selfplay::runner::run::{JobOutcome, RemainingWork, ResumePoint};
+use riftmesh_selfplay::runner::save::{CHECKPOINT_FILE, latest_checkpoint, write_checkpoint};
 use riftmesh_userio::output::{OutputFile, Replace};
 
 use crate::cli::common::model_files::ModelFiles;

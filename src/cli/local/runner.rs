@@ -12,9 +12,9 @@ use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, Seed};
 use riftmesh_learning::Backend;
 use riftmesh_learning::net::checkpoint::Manifest;
 use riftmesh_node::job::fault::MachineFault;
-use riftmesh_node::selfplay::runner::assignment::{Assignment, JobOutput};
-use riftmesh_node::selfplay::runner::run;
-use riftmesh_node::selfplay::runner::training::TrainTuning;
+use riftmesh_selfplay::runner::assignment::{Assignment, JobOutput};
+use riftmesh_selfplay::runner::run;
+use riftmesh_selfplay::runner::training::TrainTuning;
 
 use super::LocalArgs;
 use super::bar::Bar;
@@ -278,7 +278,7 @@ mod tests {
     use riftmesh_base::EngineMix;
     use riftmesh_learning::games::segment::{Segment, SegmentWriter};
     use riftmesh_learning::{DeviceChoice, NetShape};
-    use riftmesh_node::selfplay::runner::save::CHECKPOINT_FILE;
+    use riftmesh_selfplay::runner::save::CHECKPOINT_FILE;
 
     use super::*;
 

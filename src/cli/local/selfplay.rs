@@ -8,9 +8,9 @@ use riftmesh_api::payload::{InitialPlayer, Payload};
 use riftmesh_base::{ConfigurationName, EngineMix};
 use riftmesh_learning::net::load::EvaluatorStats;
 use riftmesh_learning::{Backend, NetShape};
-use riftmesh_node::selfplay::runner::assignment::JobOutput;
-use riftmesh_node::selfplay::runner::replay_check::ReplayCheck;
 use riftmesh_search::{TemperatureSchedule, parse_budget};
+use riftmesh_selfplay::runner::assignment::JobOutput;
+use riftmesh_selfplay::runner::replay_check::ReplayCheck;
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 

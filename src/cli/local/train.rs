@@ -13,9 +13,9 @@ use riftmesh_learning::games::segment::Segment;
 use riftmesh_learning::net::checkpoint::Manifest;
 use riftmesh_learning::train::optimizer::OptimizerSettings;
 use riftmesh_learning::{Backend, NetShape};
-use riftmesh_node::selfplay::runner::assignment::JobOutput;
-use riftmesh_node::selfplay::runner::run::ProgressReport;
-use riftmesh_node::selfplay::runner::training::TrainTuning;
+use riftmesh_selfplay::runner::assignment::JobOutput;
+use riftmesh_selfplay::runner::run::ProgressReport;
+use riftmesh_selfplay::runner::training::TrainTuning;
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 

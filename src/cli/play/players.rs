@@ -9,13 +9,13 @@ use riftmesh_learning::matches::engine::{Play, Turn, without_noise};
 use riftmesh_learning::net::device::{Backend, DeviceChoice};
 use riftmesh_learning::net::evaluator::NetEvaluator;
 use riftmesh_learning::train::untrained;
-use riftmesh_node::selfplay::runner::run::REVISION;
 use riftmesh_rules::{Action, Configuration, Position};
 use riftmesh_search::{Search, heuristic_action, random_action, run};
+use riftmesh_selfplay::runner::run::REVISION;
 
 use crate::cli::common::model_files::ModelFiles;
 use crate::cli::common::player::{PlayerArg, PlayerIdentity};
-use crate::engine::external::ExternalEngine;
+use riftmesh_selfplay::engine::external::ExternalEngine;
 
 /// A computer player.
 pub enum Opponent {

@@ -6,9 +6,9 @@ use riftmesh_statemachine::Body;
 
 use crate::gossip::MeshState;
 use crate::health::evidence::REPLAY_DIFFERS;
-use crate::health::world::plant_in;
 use crate::health::world::HealthWorld;
-use crate::httpd::certificate_files::ChainValidity;
+use crate::health::world::plant_in;
+use riftmesh_httpd::certificate_files::ChainValidity;
 
 fn plant(workers: u64, problem: (Code, &str), minutes: u64, trouble: impl Fn(&mut HealthWorld)) {
     plant_in(HealthWorld::new(workers), problem, minutes, trouble);

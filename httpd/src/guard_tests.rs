@@ -1,0 +1,224 @@
+//! Each limit refuses its offender and serves the others. The clock is virtual.
+
+use std::convert::Infallible;
+
+use axum::Router;
+use bytes::Bytes;
+use hyper::service::Service;
+use hyper_util::service::TowerToHyperService;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use riftmesh_api::keys::KeyList;
+use riftmesh_statemachine::trust::rate::RequestRate;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::*;
+use crate::keys::test_keys;
+use crate::limits::PARALLEL_MAX;
+use crate::route;
+
+const BODY_BYTES_MAX: usize = 1 << 20;
+
+struct Server {
+    router: Router,
+    source: watch::Sender<KeyList>,
+    /// The key that meets a limit. It is the first in `source`.
+    offender: ApiKey,
+    other: ApiKey,
+}
+
+impl Server {
+    fn new() -> Self {
+        let [(offender, first), (other, second)] = [Scope::Read; 2].map(test_keys::key);
+        let (ring, source) = test_keys::ring(true, vec![first, second]);
+        let endless =
+            || async { Body::from_stream(stream::pending::<Result<Bytes, Infallible>>()) };
+        let routes = vec![
+            Route::post("/echo", Scope::Read, "", |body: Bytes| async { body }, ())
+                .body_limit(BODY_BYTES_MAX),
+            Route::post("/stream", Scope::Read, "", endless, ()),
+        ];
+        let guard = Guard::new(ring);
+        let router = route::router(routes, |spec, handler| guard.wrap(spec, handler));
+        Self {
+            router,
+            source,
+            offender,
+            other,
+        }
+    }
+
+    async fn post(&self, key: &ApiKey, path: &str, body: impl Into<Body>) -> Response {
+        let request = axum::http::Request::post(path)
+            .header(header::AUTHORIZATION, format!("Bearer {}", key.to_text()));
+        let request: Request = request.body(body.into()).unwrap();
+        TowerToHyperService::new(self.router.clone())
+            .call(request)
+            .await
+            .unwrap()
+    }
+
+    async fn status(&self, key: &ApiKey, body: impl Into<Body>) -> StatusCode {
+        self.post(key, "/echo", body).await.status()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_over_its_rate_is_told_when_to_retry() {
+    let server = Server::new();
+    server.source.send_modify(|list| {
+        list.keys
+            .iter_mut()
+            .for_each(|key| key.rate = "3/m".parse().ok())
+    });
+    for (allowed, pause) in [(3, 20), (1, 600), (3, 0)] {
+        for _ in 0..allowed {
+            assert_eq!(server.status(&server.offender, ()).await, 200);
+        }
+        let refused = server.post(&server.offender, "/echo", ()).await;
+        assert_eq!(refused.status(), 429);
+        assert_eq!(refused.headers()[header::RETRY_AFTER], "20");
+        assert_eq!(server.status(&server.other, ()).await, 200);
+        sleep(Duration::from_secs(pause)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn open_streams_count_as_parallel_requests() {
+    let server = Server::new();
+    let mut open = Vec::new();
+    for _ in 0..PARALLEL_MAX {
+        open.push(server.post(&server.offender, "/stream", ()).await);
+    }
+    let refused = server.post(&server.offender, "/echo", ()).await;
+    assert_eq!(refused.status(), 429);
+    assert_eq!(refused.headers()[header::RETRY_AFTER], "1");
+    assert_eq!(server.status(&server.other, ()).await, 200);
+    open.pop();
+    assert_eq!(server.status(&server.offender, ()).await, 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_body_is_refused() {
+    let server = Server::new();
+    assert_eq!(
+        server
+            .status(&server.offender, vec![0; BODY_BYTES_MAX + 1])
+            .await,
+        413
+    );
+    assert_eq!(
+        server.status(&server.other, vec![0; BODY_BYTES_MAX]).await,
+        200
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_trickling_body_is_refused_and_a_steady_one_is_not() {
+    let server = Server::new();
+    let for_a_minute = |bytes_per_second: usize| {
+        Body::from_stream(stream::iter(0..60).then(move |_| async move {
+            sleep(Duration::from_secs(1)).await;
+            Ok::<_, Infallible>(vec![0_u8; bytes_per_second])
+        }))
+    };
+    let slow = server.status(&server.offender, for_a_minute(1));
+    let steady = server.status(&server.other, for_a_minute(8 << 10));
+    assert_eq!(
+        tokio::join!(slow, steady),
+        (StatusCode::REQUEST_TIMEOUT, StatusCode::OK)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_ends_with_its_key() {
+    let server = Server::new();
+    let revoked = server.post(&server.offender, "/stream", ()).await;
+    let kept = server.post(&server.other, "/stream", ()).await;
+    server
+        .source
+        .send_modify(|list| list.keys[0].revoked = true);
+    let read = |response: Response| {
+        timeout(
+            Duration::from_secs(15),
+            axum::body::to_bytes(response.into_body(), 1),
+        )
+    };
+    assert!(
+        read(revoked)
+            .await
+            .unwrap()
+            .unwrap_err()
+            .to_string()
+            .contains("revoked")
+    );
+    read(kept).await.expect_err("the other stream stays open");
+}
+
+#[tokio::test]
+async fn an_open_listener_ignores_only_foreign_credentials() {
+    let (guard, key) = (Guard::new(KeyRing::empty()), ApiKey::generate());
+    let open = guard.with_anonymous(Scope::Admin);
+    let headers =
+        |value: &str| HeaderMap::from_iter([(header::AUTHORIZATION, value.parse().unwrap())]);
+    let basic = data_encoding::BASE64.encode(format!("x:{}", key.to_text()).as_bytes());
+    for sent in [
+        format!("bearer  {}", key.to_text()),
+        format!("Basic {basic}"),
+    ] {
+        assert_eq!(open.key_in(&headers(&sent)), Ok(Some(key.clone())));
+    }
+    assert_eq!(open.key_in(&headers("Bearer of-a-proxy")), Ok(None));
+    assert!(open.key_in(&headers("Bearer rmk_damaged")).is_err());
+    assert!(guard.key_in(&headers("Bearer of-a-proxy")).is_err());
+}
+
+#[test]
+fn damaged_keys_and_rates_are_rejected_or_read_as_written() {
+    let mut random = StdRng::seed_from_u64(1);
+    let alphabet: Vec<_> = "0af9_/mé-\0".chars().collect();
+    let mut damage = |text: &str| {
+        let mut chars: Vec<_> = text.chars().collect();
+        for _ in 0..random.random_range(0..3) {
+            chars.remove(random.random_range(0..chars.len()));
+        }
+        chars.insert(
+            random.random_range(0..=chars.len()),
+            alphabet[random.random_range(0..alphabet.len())],
+        );
+        String::from_iter(chars)
+    };
+    for _ in 0..5_000 {
+        let text = damage(&format!("rmk_{}_{}", "1b".repeat(8), "c7".repeat(32)));
+        assert!(
+            text.parse::<ApiKey>()
+                .ok()
+                .is_none_or(|key| key.to_text() == text),
+            "{text}"
+        );
+        let text = damage("120/m");
+        assert!(
+            text.parse::<RequestRate>()
+                .ok()
+                .is_none_or(|rate| rate.to_string() == text.trim_start_matches('0')),
+            "{text}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_web_servers_account_may_only_read_and_play() {
+    let (ring, _source) = test_keys::ring(true, Vec::new());
+    let guard = Guard::new(ring).with_anonymous(Scope::Admin);
+    for (may_read_and_play, allowed) in [(true, &[Scope::Read, Scope::Play][..]), (false, &[])] {
+        for scope in Scope::ALL {
+            let outsider = Outsider {
+                reason: String::new(),
+                may_read_and_play,
+            };
+            let caller = guard.keyless_caller(scope.into(), Some(outsider)).await;
+            assert_eq!(caller.is_ok(), allowed.contains(&scope), "{scope}");
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! A server's copy of the API keys, so that checking a key needs neither the leader nor the state's lock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use riftmesh_api::keys::{ApiKey, KeyList};
+use riftmesh_base::Scope;
+use riftmesh_base::time::wall_clock;
+use riftmesh_statemachine::trust::keys::{KeyFault, KeyRecord, KeyTable};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+/// The interval between fetches.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The least pause between fetches, which bounds the load that unknown keys can put on the voters.
+const FETCH_PAUSE: Duration = Duration::from_millis(100);
+/// The longest time that a request waits for a fetch.
+const FETCH_WAIT: Duration = Duration::from_millis(1_300);
+/// A request waits for a fetch if none began within this time.
+const IDLE_AFTER: Duration = Duration::from_secs(7);
+/// The time for which a copy counts as current. It outlasts an election, and keeps a revocation within 15 s.
+const CURRENT_FOR: Duration = Duration::from_secs(12);
+
+/// The result of one attempt to fetch the keys.
+pub enum Fetched {
+    Current(KeyList),
+    /// The source is away. `stored` is a list of unknown age, for a server that has had no current one yet.
+    Failed {
+        reason: String,
+        stored: Option<KeyList>,
+    },
+    /// The source will not tell of revocations until someone repairs it, so the copy must go.
+    Denied(String),
+}
+
+/// The reason why a ring does not accept a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyRefusal {
+    Fault(KeyFault),
+    /// The copy is too old to decide.
+    Unconfirmed,
+}
+
+#[derive(Default)]
+struct Held {
+    table: KeyTable,
+    is_strict: bool,
+    /// The start of the last fetch that has ended.
+    attempted: Option<Instant>,
+    /// The start of the last fetch that succeeded.
+    confirmed: Option<Instant>,
+}
+
+impl Held {
+    fn take(&mut self, fetched: Fetched, began: Instant) {
+        if let Fetched::Failed { reason, .. } | Fetched::Denied(reason) = &fetched
+            && self.attempted == self.confirmed
+        {
+            tracing::warn!(reason, "cannot fetch the API keys; retrying");
+        }
+        self.attempted = Some(began);
+        let (list, confirmed) = match fetched {
+            Fetched::Current(list) => (list, Some(began)),
+            Fetched::Failed {
+                stored: Some(list), ..
+            } if self.confirmed.is_none() => (list, None),
+            Fetched::Failed { .. } => return,
+            Fetched::Denied(_) => (KeyList::default(), None),
+        };
+        self.table = list.keys.into();
+        self.is_strict = list.strict;
+        self.confirmed = confirmed;
+    }
+
+    fn verify(&self, key: &ApiKey, needed: Scope) -> Result<KeyRecord, KeyRefusal> {
+        let is_current = self.confirmed.is_some_and(|at| at.elapsed() < CURRENT_FOR);
+        // Operators must be able to look at a cluster that has lost its quorum, and players to finish their games.
+        let may_be_old = !self.is_strict && matches!(needed, Scope::Read | Scope::Play);
+        match self.table.verify(key.id(), key.hash(), wall_clock()) {
+            Ok(record) if is_current || may_be_old => Ok(record.clone()),
+            Ok(_) => Err(KeyRefusal::Unconfirmed),
+            Err(KeyFault::Unknown(_)) if !is_current => Err(KeyRefusal::Unconfirmed),
+            Err(fault) => Err(KeyRefusal::Fault(fault)),
+        }
+    }
+}
+
+/// The API keys that a server accepts. A task on the current runtime refreshes them until the last clone is dropped.
+#[derive(Clone)]
+pub struct KeyRing {
+    held: watch::Receiver<Held>,
+    wanted: Arc<Notify>,
+}
+
+impl KeyRing {
+    pub fn follow<F: Future<Output = Fetched> + Send>(
+        polls: bool,
+        fetch: impl Fn() -> F + Send + 'static,
+    ) -> Self {
+        let (sender, held) = watch::channel(Held::default());
+        let wanted = Arc::new(Notify::new());
+        let ring = Self {
+            held,
+            wanted: Arc::clone(&wanted),
+        };
+        if polls {
+            wanted.notify_one();
+        }
+        tokio::spawn(async move {
+            loop {
+                tokio::select! {
+                    () = wanted.notified() => {}
+                    () = sleep(POLL_INTERVAL), if polls => {}
+                    () = sender.closed() => return,
+                }
+                let began = Instant::now();
+                let fetching = fetch();
+                let fetched = fetching.await;
+                sender.send_modify(|held| held.take(fetched, began));
+                sleep(FETCH_PAUSE).await;
+            }
+        });
+        ring
+    }
+
+    /// Returns the record of a key that is in force, for a request that needs the scope `needed`. An unknown key causes
+    /// a fetch, so that a new key works everywhere at once.
+    pub async fn verify(&self, key: &ApiKey, needed: Scope) -> Result<KeyRecord, KeyRefusal> {
+        let attempted = self.held.borrow().attempted;
+        if attempted.is_some_and(|at| at.elapsed() < IDLE_AFTER) {
+            match self.held.borrow().verify(key, needed) {
+                Err(KeyRefusal::Unconfirmed | KeyRefusal::Fault(KeyFault::Unknown(_))) => {}
+                verdict => return verdict,
+            }
+        }
+        let (asked, mut held) = (Some(Instant::now()), self.held.clone());
+        self.wanted.notify_one();
+        if timeout(FETCH_WAIT, held.wait_for(|held| held.attempted >= asked))
+            .await
+            .is_err()
+        {
+            tracing::debug!("the API keys were not fetched in time");
+        }
+        self.held.borrow().verify(key, needed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use crate::keys::test_keys::{key, ring};
+
+    const PROMISED: Duration = Duration::from_secs(15);
+
+    #[tokio::test(start_paused = true)]
+    async fn new_keys_work_at_once_and_revoked_keys_end_in_time() {
+        for polls in [true, false] {
+            let (ring, source) = ring(polls, Vec::new());
+            let (key, record) = key(Scope::Read);
+            assert_eq!(
+                ring.verify(&key, Scope::Read).await,
+                Err(KeyRefusal::Fault(KeyFault::Unknown(key.id())))
+            );
+            source.send_modify(|list| list.keys.push(record.clone()));
+            sleep(Duration::from_millis(1)).await;
+            assert_eq!(ring.verify(&key, Scope::Read).await, Ok(record));
+            source.send_modify(|list| list.keys[0].revoked = true);
+            sleep(PROMISED).await;
+            assert_eq!(
+                ring.verify(&key, Scope::Read).await,
+                Err(KeyRefusal::Fault(KeyFault::Revoked(key.id())))
+            );
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_server_that_is_cut_off_at_most_reads_and_plays() {
+        for (strict, expected) in [(false, [true, true, false, false]), (true, [false; 4])] {
+            let (key, record) = key(Scope::Admin);
+            let (ring, source) = ring(true, vec![record]);
+            source.send_modify(|list| list.strict = strict);
+            ring.verify(&key, Scope::Admin).await.unwrap();
+            drop(source);
+            sleep(PROMISED).await;
+            for (needed, expected) in Scope::ALL.into_iter().zip(expected) {
+                assert_eq!(
+                    ring.verify(&key, needed).await.is_ok(),
+                    expected,
+                    "{needed}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_source_that_denies_the_server_takes_its_keys_away() {
+        let (key, record) = key(Scope::Play);
+        let mut held = Held::default();
+        held.take(
+            Fetched::Current(KeyList {
+                keys: vec![record],
+                strict: false,
+            }),
+            Instant::now(),
+        );
+        held.take(Fetched::Denied(String::new()), Instant::now());
+        assert_eq!(held.verify(&key, Scope::Play), Err(KeyRefusal::Unconfirmed));
+    }
+}

@@ -1,7 +1,0 @@
-//! The API keys that a server accepts, and their sources.
-
-pub mod file;
-pub mod ring;
-mod sources;
-#[cfg(test)]
-pub(crate) mod test_keys;

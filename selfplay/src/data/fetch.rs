@@ -1,0 +1,52 @@
+//! Finds the files of a segment list, and their holders.
+
+use riftmesh_api::answers::{Envelope, Query};
+use riftmesh_api::client::CallFailure;
+use riftmesh_api::data::{DataQuery, GameFile, SegmentList};
+use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
+use serde::de::DeserializeOwned;
+
+use riftmesh_node::client::{NodeClient, deadlines};
+use riftmesh_node::gossip::SharedMesh;
+use riftmesh_node::protocol::{Holder, Request, Response};
+
+/// Asks any voter.
+pub(super) async fn ask<T: DeserializeOwned>(
+    client: &NodeClient,
+    query: DataQuery,
+) -> Result<T, CallFailure> {
+    let request = Request::Query(Query::Data(query));
+    match client.ask_any(request, deadlines::COMMAND).await? {
+        Response::Answer { json } => serde_json::from_str::<Envelope<T>>(&json)
+            .map(|envelope| envelope.answer)
+            .map_err(|error| CallFailure::Unavailable(format!("malformed answer: {error}"))),
+        other => Err(CallFailure::Unavailable(format!(
+            "unexpected answer {other:?}"
+        ))),
+    }
+}
+
+/// Returns the addresses of those `nodes` that are up.
+pub(super) fn reachable(mesh: &SharedMesh, nodes: &[NodeId]) -> Vec<Holder> {
+    let members = mesh.members().into_iter();
+    let members = members.filter(|member| nodes.contains(&member.node) && !member.state.is_gone());
+    members
+        .map(|member| Holder {
+            node: member.node,
+            address: member.address,
+        })
+        .collect()
+}
+
+/// Returns the hashes of the files that `list` names, oldest first.
+///
+/// # Errors
+/// Fails if no voter answers.
+pub async fn resolve_list(
+    client: &NodeClient,
+    name: &ConfigurationName,
+    list: SegmentList,
+) -> Result<Vec<BlobHash>, CallFailure> {
+    let files: Vec<GameFile> = ask(client, DataQuery::Files(name.clone(), list)).await?;
+    Ok(files.iter().map(|file| file.hash).collect())
+}

@@ -1,0 +1,163 @@
+//! Merges a node's small segments, so that the ledger's 8,192 entries can hold a large window.
+//!
+//! Each node merges only what it played or imported. That needs no transfer, and the games of a faulty node can still
+//! be told apart. Garbage collection removes the originals.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use riftmesh_api::client::CallFailure;
+use riftmesh_api::data::{DataQuery, GameFile};
+use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
+use riftmesh_learning::games::segment::merge;
+use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
+use riftmesh_statemachine::level::BASE_LEVEL;
+use riftmesh_statemachine::{Body, State};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use super::fetch::ask;
+use super::window::UsableFiles;
+use riftmesh_node::blobs::BlobAccess;
+use riftmesh_node::client::{NodeClient, deadlines};
+
+const INTERVAL: Duration = Duration::from_secs(10);
+/// The pause after a voter of the first release has rejected the query.
+const REFUSED_PAUSE: Duration = Duration::from_secs(600);
+/// The newest files stay as they are, because waiting jobs may name them by hash.
+const NEWEST_KEPT: usize = 1_024;
+/// A group is merged once it has this many bytes or [`PARTS_MAX`] files. Files of half this size are left alone.
+const MERGED_BYTES: u64 = 4 << 20;
+const PARTS_MAX: usize = 32;
+/// The files per configuration in one answer, which keeps it within one message.
+const OFFERED_MAX: usize = 1_024;
+
+type Mergeable = Vec<(ConfigurationName, Vec<GameFile>)>;
+
+/// Returns the files that `node` may merge, oldest first.
+pub(super) fn mergeable(state: &State, node: NodeId) -> Mergeable {
+    let usable = UsableFiles::of(state, &BTreeSet::new());
+    let names = state
+        .configurations()
+        .filter(|_| state.level() > BASE_LEVEL);
+    let files = names.map(|name| {
+        let older = state.segments(name).skip(NEWEST_KEPT);
+        let own = older.filter(|entry| entry.record.holder == node && usable.contains(entry));
+        let small: Vec<_> = own
+            .filter(|entry| entry.record.bytes < MERGED_BYTES / 2)
+            .collect();
+        let oldest = small.into_iter().rev().take(OFFERED_MAX);
+        (
+            name.clone(),
+            oldest.map(|entry| usable.describe(entry)).collect(),
+        )
+    });
+    files.collect()
+}
+
+/// Returns the full groups among files with these sizes. The rest waits for more files.
+fn groups<T>(files: impl Iterator<Item = (T, u64)>) -> Vec<Vec<T>> {
+    let (mut full, mut group, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for (file, size) in files {
+        group.push(file);
+        bytes += size;
+        if bytes >= MERGED_BYTES || group.len() == PARTS_MAX {
+            full.push(std::mem::take(&mut group));
+            bytes = 0;
+        }
+    }
+    full
+}
+
+/// The task that merges one node's files.
+pub struct SegmentMerger {
+    pub node: NodeId,
+    pub blobs: Arc<BlobAccess>,
+    pub client: NodeClient,
+}
+
+impl SegmentMerger {
+    /// Merges for ever.
+    pub async fn run(self) {
+        loop {
+            sleep(INTERVAL).await;
+            match ask(&self.client, DataQuery::Mergeable(self.node)).await {
+                Ok(mergeable) => {
+                    if let Err(error) = self.merge_all(mergeable).await {
+                        tracing::warn!("cannot merge segments; retrying: {error:#}");
+                    }
+                }
+                Err(CallFailure::Refused(_)) => sleep(REFUSED_PAUSE).await,
+                Err(error) => tracing::debug!(%error, "cannot ask for segments to merge"),
+            }
+        }
+    }
+
+    async fn merge_all(&self, mergeable: Mergeable) -> anyhow::Result<()> {
+        for (name, mut files) in mergeable {
+            files.retain(|file| self.blobs.local(&file.hash).is_some());
+            let groups = groups(files.iter().map(|file| (file.hash, file.bytes)));
+            for group in groups {
+                self.merge_group(name.clone(), group).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn merge_group(
+        &self,
+        configuration: ConfigurationName,
+        group: Vec<BlobHash>,
+    ) -> anyhow::Result<()> {
+        let blobs = Arc::clone(&self.blobs);
+        let merging = spawn_blocking(move || {
+            // A damaged file keeps its own entry, because another node may have a good copy.
+            let intact = group
+                .into_iter()
+                .filter_map(|hash| Some((hash, blobs.read(&hash, MERGED_BYTES)?)));
+            let (parts, files): (Vec<_>, Vec<_>) = intact.unzip();
+            merge(&files).map(|merged| (parts, merged))
+        });
+        let (parts, merged) = merging.await??;
+        if parts.len() < 2 {
+            return Ok(());
+        }
+        let bytes = merged.len() as u64;
+        let hash = self.blobs.put_bytes(merged).await?;
+        let verb = DataVerb::Merge(SegmentMerge {
+            parts,
+            hash,
+            bytes,
+            holder: self.node,
+        });
+        self.client
+            .propose(
+                Body::Data {
+                    configuration,
+                    verb,
+                },
+                deadlines::COMMAND,
+            )
+            .await?;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_is_full_by_size_or_by_count() {
+        let sizes = |files: usize, bytes: u64| -> Vec<usize> {
+            groups((0..files).map(|file| (file, bytes)))
+                .iter()
+                .map(Vec::len)
+                .collect()
+        };
+        assert_eq!(sizes(9, 1 << 20), [4, 4]);
+        assert_eq!(sizes(70, 5_000), [32, 32]);
+        assert!(sizes(31, 5_000).is_empty());
+    }
+}

@@ -1,0 +1,87 @@
+//! Answers a [`DataQuery`] from a voter's state.
+
+use riftmesh_api::data::{DataQuery, DataSummary, RatingsAnswer};
+use riftmesh_base::ConfigurationName;
+use riftmesh_raft::RaftNode;
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::query::{ConfigurationView, SegmentEntry};
+use serde_json::value::{RawValue, to_raw_value};
+
+use super::window::UsableFiles;
+use super::{curves, merger, ratings};
+use riftmesh_httpd::answer::AnswerError;
+use riftmesh_node::gossip::SharedMesh;
+
+/// Returns the answer as JSON. `rated` fits the ratings. A configuration without data has an empty answer.
+pub fn answer(
+    query: &DataQuery,
+    raft: &RaftNode,
+    mesh: &SharedMesh,
+    rated: impl FnOnce() -> Vec<ConfigurationView>,
+) -> Result<Box<RawValue>, AnswerError> {
+    let gone = mesh
+        .members()
+        .into_iter()
+        .filter(|member| member.state.is_gone());
+    let gone = gone.map(|member| member.node).collect();
+    let json = match query {
+        DataQuery::Summary => to_raw_value(&raft.read(|_, state| {
+            let usable = UsableFiles::of(state, &gone);
+            Vec::from_iter(
+                state
+                    .configurations()
+                    .map(|name| summary(state, name, &usable)),
+            )
+        })),
+        DataQuery::Files(name, list) => to_raw_value(&raft.read(|_, state| {
+            let usable = UsableFiles::of(state, &gone);
+            Vec::from_iter(
+                usable
+                    .listed(name, *list)
+                    .into_iter()
+                    .map(|entry| usable.describe(entry)),
+            )
+        })),
+        DataQuery::Mergeable(node) => {
+            to_raw_value(&raft.read(|_, state| merger::mergeable(state, *node)))
+        }
+        DataQuery::Ratings(name) => {
+            to_raw_value(&match rated().iter().find(|view| view.name == *name) {
+                Some(view) => ratings::table(view, &raft.read(|_, state| state.pairs(name))),
+                None => RatingsAnswer {
+                    configuration: name.clone(),
+                    players: Vec::new(),
+                },
+            })
+        }
+        DataQuery::Curves(wanted) => {
+            let mut names: Vec<_> = raft.read(|_, state| state.configurations().cloned().collect());
+            names.retain(|name| wanted.as_ref().is_none_or(|wanted| wanted == name));
+            to_raw_value(&Vec::from_iter(
+                names.into_iter().map(|name| curves::answer(raft, name)),
+            ))
+        }
+    };
+    json.map_err(|error| AnswerError::Unavailable(error.to_string()))
+}
+
+fn summary(state: &State, name: &ConfigurationName, usable: &UsableFiles<'_>) -> DataSummary {
+    let totals = state.ledger(name);
+    let rows = |entry: &SegmentEntry| u64::from(entry.record.rows);
+    DataSummary {
+        configuration: name.clone(),
+        games: totals.games,
+        rows: totals.rows,
+        files: state.segments(name).count(),
+        rows_listed: state.segments(name).map(rows).sum(),
+        rows_available: state
+            .segments(name)
+            .filter(|entry| usable.contains(entry))
+            .map(rows)
+            .sum(),
+        bytes_listed: state
+            .segments(name)
+            .map(|entry| entry.record.bytes)
+            .fold(0, u64::saturating_add),
+    }
+}

@@ -1,0 +1,231 @@
+//! Records the learning curves while this voter leads.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use riftmesh_base::limits::MANIFEST_BYTES_MAX;
+use riftmesh_base::{BlobHash, ConfigurationName};
+use riftmesh_learning::games::replay::replay;
+use riftmesh_learning::games::segment::SegmentIndex;
+use riftmesh_learning::net::checkpoint::Manifest;
+use riftmesh_raft::RaftNode;
+use riftmesh_rules::{Configuration, RuleOptions, VictoryRule};
+use riftmesh_statemachine::curves::{CURVE_LOSSES, CurveSample, GameTally};
+use riftmesh_statemachine::data::DataVerb;
+use riftmesh_statemachine::job::Player;
+use riftmesh_statemachine::level::BASE_LEVEL;
+use riftmesh_statemachine::query::{ConfigurationView, PairView, RatingVersion};
+use riftmesh_statemachine::{Body, State};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::fetch::reachable;
+use super::ratings::results;
+use riftmesh_node::blobs::BlobAccess;
+use riftmesh_node::client::{NodeClient, deadlines};
+use riftmesh_node::gossip::SharedMesh;
+use riftmesh_node::tasks::leadership::Leadership;
+
+/// A new model or champion gets a point after at most this time.
+const INTERVAL: Duration = Duration::from_secs(3);
+/// New games and matches get a point after at most this time.
+const SLOW_INTERVAL: Duration = Duration::from_secs(30);
+/// The time for downloading the files of one point. Without them it lacks losses or game statistics.
+const FETCH_MAX: Duration = Duration::from_secs(10);
+/// Larger files are not downloaded for a sample.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+/// A sample is taken from this many of the newest files, until it has [`SAMPLE_GAMES`] games.
+const SAMPLE_FILES: usize = 4;
+const SAMPLE_GAMES: usize = 64;
+
+/// The values whose change makes a point due.
+#[derive(Clone, Copy, PartialEq)]
+struct Marks {
+    models: [Option<BlobHash>; 2],
+    games: u64,
+    ratings: RatingVersion,
+}
+
+impl Marks {
+    fn of(state: &State, name: &ConfigurationName) -> Self {
+        Self {
+            models: [state.latest(name), state.champion(name)],
+            games: state.ledger(name).games,
+            ratings: state.rating_version(name),
+        }
+    }
+
+    fn is_due(&self, last: Option<&(Self, Instant)>) -> bool {
+        match last {
+            Some((last, at)) => {
+                last.models != self.models || (last != self && at.elapsed() >= SLOW_INTERVAL)
+            }
+            None => self.games > 0 || self.models != [None, None],
+        }
+    }
+}
+
+/// The task that measures all configurations.
+pub struct CurveRecorder {
+    pub raft: RaftNode,
+    pub mesh: SharedMesh,
+    pub blobs: Arc<BlobAccess>,
+    pub client: NodeClient,
+}
+
+impl CurveRecorder {
+    /// Records whenever this voter leads.
+    pub async fn run(self) {
+        let mut leadership = Leadership::new(self.raft.clone());
+        let mut recorded = BTreeMap::new();
+        loop {
+            leadership.while_leading(self.rounds(&mut recorded)).await;
+        }
+    }
+
+    async fn rounds(&self, recorded: &mut BTreeMap<ConfigurationName, (Marks, Instant)>) {
+        loop {
+            sleep(INTERVAL).await;
+            let marks: Vec<_> = self.raft.read(|_, state| {
+                let names = state
+                    .configurations()
+                    .filter(|_| state.level() > BASE_LEVEL);
+                names
+                    .map(|name| (name.clone(), Marks::of(state, name)))
+                    .collect()
+            });
+            for (name, marks) in marks {
+                if !marks.is_due(recorded.get(&name)) {
+                    continue;
+                }
+                match self.record(name.clone()).await {
+                    Ok(()) => recorded.extend([(name, (marks, Instant::now()))]),
+                    Err(error) => {
+                        tracing::info!(%name, "cannot extend the curves; retrying: {error:#}")
+                    }
+                }
+            }
+        }
+    }
+
+    async fn record(&self, configuration: ConfigurationName) -> anyhow::Result<()> {
+        let name = &configuration;
+        let (copy, input, pairs) = self.raft.read(|_, state| {
+            (
+                state.configuration_copy(name),
+                state.rating_input(name),
+                state.pairs(name),
+            )
+        });
+        let copy = copy.context("the configuration is unknown")?;
+        let view = spawn_blocking(move || copy.rated(&input.fit())).await?;
+        let mut sample = strength(&view, &pairs);
+        sample.losses = if_available("losses", self.losses(&view)).await;
+        sample.recent = if_available("game statistics", self.recent_games(name)).await;
+        let verb = DataVerb::Record(Box::new(sample));
+        self.client
+            .propose(
+                Body::Data {
+                    configuration,
+                    verb,
+                },
+                deadlines::COMMAND,
+            )
+            .await?;
+        Ok(())
+    }
+
+    async fn losses(&self, view: &ConfigurationView) -> anyhow::Result<[Option<u32>; 4]> {
+        let Some(latest) = view.models.last() else {
+            return Ok([None; 4]);
+        };
+        let hash = latest.entry.record.manifest;
+        self.blobs
+            .fetch_manifest(hash, &reachable(&self.mesh, &latest.entry.holders))
+            .await?;
+        let bytes = self.blobs.read(&hash, MANIFEST_BYTES_MAX as u64);
+        let manifest: Manifest =
+            serde_json::from_slice(&bytes.context("the manifest is damaged")?)?;
+        Ok(CURVE_LOSSES.map(|name| manifest.metrics.get(name).map(|loss| (loss * 1e6) as u32)))
+    }
+
+    async fn recent_games(&self, name: &ConfigurationName) -> anyhow::Result<GameTally> {
+        let newest: Vec<_> = self
+            .raft
+            .read(|_, state| state.segments(name).take(SAMPLE_FILES).cloned().collect());
+        let (configuration, mut tally) = (Configuration::try_from(name)?, GameTally::default());
+        for entry in newest {
+            if entry.record.bytes > FILE_BYTES_MAX || tally.games as usize >= SAMPLE_GAMES {
+                continue;
+            }
+            let holders = reachable(&self.mesh, &entry.holders);
+            let blob = self.blobs.borrow_blob(entry.record.hash, &holders).await?;
+            tally = spawn_blocking(move || add_games(tally, blob.path(), configuration)).await??;
+        }
+        Ok(tally)
+    }
+}
+
+/// Returns a part of a sample, or its empty value if the files for it cannot be had in time.
+async fn if_available<T: Default>(
+    part: &str,
+    reading: impl Future<Output = anyhow::Result<T>>,
+) -> T {
+    let read = timeout(FETCH_MAX, reading).await;
+    read.unwrap_or_else(|late| Err(late.into()))
+        .unwrap_or_else(|error| {
+            tracing::info!("a point of the curves has no {part}: {error:#}");
+            T::default()
+        })
+}
+
+/// Returns the part of a sample that follows from the state.
+fn strength(view: &ConfigurationView, pairs: &[PairView]) -> CurveSample {
+    let latest = view.models.last().map(|model| &model.entry);
+    let champion = view.models.iter().find(|model| model.champion);
+    let rated = champion.and_then(|model| model.rating.as_ref());
+    let against = |opponent| rated.map_or((0, 0), |rated| results(pairs, &rated.player, &opponent));
+    CurveSample {
+        model: latest.map(|entry| entry.number),
+        steps: latest.map_or(0, |entry| entry.record.steps),
+        champion: champion.map(|model| model.entry.number),
+        rating: rated.map(|rated| (rated.rating.milli_elo, rated.rating.standard_error)),
+        against_random: against(Player::Random),
+        against_heuristic: against(Player::Heuristic),
+        ..CurveSample::default()
+    }
+}
+
+/// Adds games of a file's newest segment. They are spread over it, because short games finish first.
+fn add_games(
+    mut tally: GameTally,
+    path: &Path,
+    configuration: Configuration,
+) -> anyhow::Result<GameTally> {
+    // The size in the ledger comes from a worker.
+    anyhow::ensure!(
+        path.metadata()?.len() <= FILE_BYTES_MAX,
+        "the file is larger than its record says"
+    );
+    let segment = SegmentIndex::of_file(path)?
+        .pop()
+        .context("the file is empty")?;
+    let options = RuleOptions {
+        swap: segment.header.swap,
+    };
+    let stride = segment.games().div_ceil(SAMPLE_GAMES);
+    for game in segment.read_games(|position| position.is_multiple_of(stride))? {
+        let game = game?;
+        let outcome = replay(configuration, options, &game)?.outcome;
+        tally.games += 1;
+        tally.moves += game.moves.len() as u64;
+        tally.wins[outcome.winner.index()] += 1;
+        for (games, rule) in tally.endings.iter_mut().zip(VictoryRule::ALL) {
+            *games += u32::from(rule == outcome.rule);
+        }
+    }
+    Ok(tally)
+}

@@ -1,0 +1,152 @@
+//! Selects the files of a training window.
+
+use std::collections::BTreeSet;
+
+use riftmesh_api::data::{GameFile, SegmentList};
+use riftmesh_base::limits::JOB_PAYLOAD_BYTES_MAX;
+use riftmesh_base::{BlobHash, ConfigurationName, NodeId, Role};
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::data::NO_JOB;
+use riftmesh_statemachine::job::JobKind;
+use riftmesh_statemachine::level::BASE_LEVEL;
+use riftmesh_statemachine::query::SegmentEntry;
+use riftmesh_statemachine::roster::abilities::LISTS_LABEL;
+
+use riftmesh_node::health::ExcludedGames;
+
+/// The number of hashes that fit a training payload. Each takes 64 digits, quotes and a comma.
+const NAMED_MAX: usize = (JOB_PAYLOAD_BYTES_MAX - 512) / 67;
+/// The holders listed per file, which keeps a whole ledger within one message.
+const HOLDERS_LISTED: usize = 4;
+
+/// Decides which of the ledger's files can be trained on.
+pub struct UsableFiles<'a> {
+    state: &'a State,
+    running: BTreeSet<NodeId>,
+    excluded: ExcludedGames,
+}
+
+impl<'a> UsableFiles<'a> {
+    /// `gone` holds the nodes that gossip reports as down or left.
+    pub fn of(state: &'a State, gone: &BTreeSet<NodeId>) -> Self {
+        let nodes = state
+            .nodes()
+            .filter(|node| node.record.role == Role::Voter || node.session.is_some());
+        let running = nodes
+            .map(|node| node.record.id)
+            .filter(|node| !gone.contains(node));
+        Self {
+            state,
+            running: running.collect(),
+            excluded: ExcludedGames::of(state),
+        }
+    }
+
+    /// Returns true if a running node has the file and its games are trusted.
+    pub fn contains(&self, entry: &SegmentEntry) -> bool {
+        entry.holders.iter().any(|node| self.running.contains(node))
+            && !self.excluded.contains(entry)
+    }
+
+    /// Returns the files that `list` names, oldest first.
+    pub fn listed(&self, name: &'a ConfigurationName, list: SegmentList) -> Vec<&'a SegmentEntry> {
+        self.newest(name, list.rows, |entry| entry.serial <= list.last)
+    }
+
+    /// Returns the newest usable files that `admits` and that together have `wanted` rows, oldest first.
+    fn newest(
+        &self,
+        name: &'a ConfigurationName,
+        wanted: u64,
+        admits: impl Fn(&SegmentEntry) -> bool,
+    ) -> Vec<&'a SegmentEntry> {
+        let mut rows = 0;
+        let entries = self.state.segments(name);
+        let usable = entries.filter(|entry| admits(entry) && self.contains(entry));
+        let newest = usable.take_while(|entry| {
+            let is_needed = rows < wanted;
+            rows += u64::from(entry.record.rows);
+            is_needed
+        });
+        let mut entries: Vec<_> = newest.collect();
+        entries.reverse();
+        entries
+    }
+
+    /// Describes a file for clients.
+    pub fn describe(&self, entry: &SegmentEntry) -> GameFile {
+        let holders = entry
+            .holders
+            .iter()
+            .filter(|node| self.running.contains(node));
+        GameFile {
+            hash: entry.record.hash,
+            serial: entry.serial,
+            games: entry.record.games,
+            rows: entry.record.rows,
+            bytes: entry.record.bytes,
+            model: entry.record.model,
+            origin: entry.record.holder,
+            holders: holders.take(HOLDERS_LISTED).copied().collect(),
+        }
+    }
+}
+
+/// The games of a training job: either `segments` or `list`. Both are empty if no game can be used.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TrainingInputs {
+    pub segments: Vec<BlobHash>,
+    pub list: Option<SegmentList>,
+    /// The labels that the job must require.
+    pub labels: Vec<String>,
+}
+
+/// Returns the inputs for training on the newest `rows` rows.
+///
+/// A window that fits the payload is named file by file, which every release can train on. A larger one is named as a
+/// list, or sampled evenly if the cluster cannot read lists yet.
+pub fn training_inputs(
+    state: &State,
+    name: &ConfigurationName,
+    rows: u64,
+    gone: &BTreeSet<NodeId>,
+) -> TrainingInputs {
+    let list = SegmentList {
+        last: state.ledger(name).segments,
+        rows,
+    };
+    let usable = UsableFiles::of(state, gone);
+    let is_plain = |entry: &SegmentEntry| entry.job != NO_JOB;
+    let (window, plain) = (
+        usable.listed(name, list),
+        usable.newest(name, rows, is_plain),
+    );
+    let fits = window.len() <= NAMED_MAX && window.into_iter().all(is_plain);
+    if !fits && (plain.is_empty() || reads_lists(state)) {
+        return TrainingInputs {
+            segments: Vec::new(),
+            list: Some(list),
+            labels: vec![LISTS_LABEL.to_owned()],
+        };
+    }
+    let named = plain.len().min(NAMED_MAX);
+    let segments = (1..=named).map(|i| plain[i * plain.len() / named - 1].record.hash);
+    TrainingInputs {
+        segments: segments.collect(),
+        ..TrainingInputs::default()
+    }
+}
+
+/// True if all voters can resolve a list and some worker can train on it. If any trainer has a GPU, the job may require
+/// one, so only those count.
+fn reads_lists(state: &State) -> bool {
+    let trainers = || {
+        state
+            .sessions()
+            .filter(|session| session.takes(JobKind::Train))
+    };
+    let has_gpu = trainers().any(|session| session.cuda);
+    let mut suited = trainers().filter(|session| session.cuda == has_gpu);
+    state.level() > BASE_LEVEL
+        && suited.any(|session| session.labels.iter().any(|label| label == LISTS_LABEL))
+}

@@ -1,0 +1,110 @@
+//! Runs the planner on the leader: copies its input from the state, and proposes its commands.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use riftmesh_base::BlobHash;
+use riftmesh_base::ConfigurationName;
+use riftmesh_base::LogIndex;
+use riftmesh_base::NodeId;
+use riftmesh_raft::RaftNode;
+use riftmesh_statemachine::command::Body;
+use riftmesh_transport::link::BoxFuture;
+
+use super::list::LearningList;
+use super::round::{RoundInput, record_start};
+use super::start::StartOptions;
+use super::steps::{Judged, judged_by};
+use super::transfer::due_transfers;
+use riftmesh_node::blobs::BlobAccess;
+use riftmesh_node::gossip::SharedMesh;
+use riftmesh_node::leader::scheduler::Planner;
+use riftmesh_node::leader::scheduler::Proposer;
+use riftmesh_node::view::VoterServices;
+
+/// The planner of all learning loops, for one period of leadership.
+pub struct LoopPlanner {
+    raft: RaftNode,
+    mesh: SharedMesh,
+    blobs: Arc<BlobAccess>,
+    start: StartOptions,
+    judged: Judged,
+    /// The sources and receivers of the transfers so far, so that a failed or refused one is not repeated.
+    transfers: BTreeSet<(BlobHash, ConfigurationName)>,
+    /// The applied index of the last plan.
+    planned: LogIndex,
+}
+
+impl LoopPlanner {
+    /// Creates a planner. `start` counts only if the cluster has not recorded start options yet.
+    pub fn new(voter: &VoterServices, start: &StartOptions) -> Self {
+        let recorded = voter.raft.read(|_, state| LearningList::of(state)).start();
+        if let Some(recorded) = recorded.filter(|recorded| recorded != start) {
+            tracing::warn!(%recorded, own = %start, "this node's learning options are ignored; see `riftmesh learn`");
+        }
+        Self {
+            raft: voter.raft.clone(),
+            mesh: Arc::clone(&voter.mesh),
+            blobs: Arc::clone(&voter.blobs),
+            start: start.clone(),
+            judged: Judged::new(),
+            transfers: BTreeSet::new(),
+            planned: LogIndex(0),
+        }
+    }
+
+    /// Returns the commands for the learning loops, if the state has changed since the last plan.
+    async fn plan(&mut self, proposer: &Proposer) -> Vec<Body> {
+        let (index, start) = self
+            .raft
+            .read(|index, state| (index, record_start(state, &self.start)));
+        if start.is_some() || index == self.planned {
+            return start.into_iter().collect();
+        }
+        self.planned = index;
+        let members = self.mesh.members().into_iter();
+        let gone = members.filter(|member| member.state.is_gone());
+        let gone: BTreeSet<NodeId> = gone.map(|member| member.node).collect();
+        let mut round = self.raft.read(|_, state| RoundInput::of(state, &gone));
+        if self.transfer(&round, proposer).await {
+            round = self.raft.read(|_, state| RoundInput::of(state, &gone));
+        }
+        round.commands(&mut self.judged)
+    }
+
+    /// Makes the transfers that are due. Returns true if the state may have changed.
+    async fn transfer(&mut self, round: &RoundInput, proposer: &Proposer) -> bool {
+        let mut has_changed = false;
+        for due in due_transfers(round) {
+            let (source, to) = (due.source.hash, due.to.clone());
+            if !due.is_possible(&self.blobs) || !self.transfers.insert((source, to.clone())) {
+                continue;
+            }
+            tracing::info!(source = source.short(), %to, "transferring the two-player champion");
+            match due.run(&self.blobs, self.raft.node()).await {
+                Ok(register) => has_changed |= proposer.propose(register).await,
+                Err(error) => {
+                    tracing::warn!(source = source.short(), %to, "the transfer failed: {error:#}");
+                }
+            }
+        }
+        has_changed
+    }
+}
+
+impl Planner for LoopPlanner {
+    fn round<'a>(&'a mut self, proposer: &'a Proposer) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            for body in self.plan(proposer).await {
+                let judged = judged_by(&body);
+                if !proposer.propose(body).await {
+                    if let Some(model) = judged {
+                        self.judged.remove(&model);
+                    }
+                    // Force a new plan, because the applied index may not change by itself.
+                    self.planned = LogIndex(0);
+                }
+            }
+        })
+    }
+}

@@ -1,0 +1,342 @@
+//! The planner's input: a copy of the relevant state, and the facts derived from it.
+//!
+//! Reading the state blocks applying. So a round copies what it needs, which is little however long the queue is, and
+//! derives the facts outside the lock.
+
+use super::plan::{LoopFacts, ModelFact, SegmentFact, training_bytes};
+use super::settings::LoopSettings;
+use super::sizing::Sizing;
+use super::transfer::transferred_models;
+use crate::data::window::{TrainingInputs, UsableFiles, training_inputs};
+use crate::promotion::baseline::{BaselineStatus, score};
+use crate::promotion::gate::regression;
+use crate::promotion::lineage;
+use crate::promotion::lineage::Lineage;
+use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, NodeId};
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase, Player};
+use riftmesh_statemachine::models::{Evidence, ModelState, StoredModel};
+use riftmesh_statemachine::purpose::JobPurpose;
+use riftmesh_statemachine::query::{LedgerTotals, PairView};
+use riftmesh_statemachine::roster::Role;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// An unfinished job that the scheduler submitted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OwnJob {
+    pub job: JobId,
+    pub purpose: JobPurpose,
+    pub phase: JobPhase,
+    pub kind: JobKind,
+    pub device: DeviceNeed,
+    pub gpu_memory_mib: u32,
+    pub labels: Vec<String>,
+    pub submitted: Millis,
+    /// The cluster time of its grant, while it runs.
+    pub leased: Option<Millis>,
+    /// The time for which it has waited for its turns since then.
+    pub suspended: Millis,
+    /// The node that runs it.
+    pub holder: Option<NodeId>,
+    /// True if it needs no slot of its own.
+    pub is_guest: bool,
+    /// The expected memory of a training.
+    pub training_bytes: Option<u64>,
+    pub has_checkpoint: bool,
+}
+
+/// The part of the state that decides what the loop of one configuration needs.
+#[derive(Debug, Clone)]
+pub struct LoopCopy {
+    /// The loop's unfinished jobs, newest first.
+    pub own_jobs: Vec<OwnJob>,
+    /// All games ever accepted, including lost ones.
+    pub ledger: LedgerTotals,
+    /// The newest available segments that fill the window, oldest first.
+    pub segments: Vec<SegmentFact>,
+    /// The games that a training would read now.
+    pub window: TrainingInputs,
+    /// The registered models, oldest first.
+    pub models: Vec<StoredModel>,
+    /// The models that were adapted from a two-player network.
+    pub transferred: BTreeSet<BlobHash>,
+    /// Candidates that a verdict would promote now.
+    pub favoured: BTreeSet<BlobHash>,
+    /// Voters, and workers with a session. Blobs on these nodes are not lost.
+    pub keepers: BTreeSet<NodeId>,
+    pub pairs: Vec<PairView>,
+    pub champion: Option<BlobHash>,
+    pub previous_champion: Option<BlobHash>,
+    /// The number of consecutive dead jobs among the most recently finished, by kind.
+    pub deaths: BTreeMap<JobKind, u32>,
+    /// The current cluster time.
+    pub now: Millis,
+    /// The last entry applied.
+    pub serial: u64,
+}
+
+impl LoopCopy {
+    /// Copies the inputs of the loop with these settings. Segments held only by nodes in `gone`, which gossip reports
+    /// as down or left, are skipped.
+    pub fn of(state: &State, settings: &LoopSettings, gone: &BTreeSet<NodeId>) -> Self {
+        let name = &settings.configuration;
+        let keepers = state.nodes().filter(|node| {
+            let votes = node.record.role == Role::Voter;
+            votes || node.session.is_some()
+        });
+        let keepers: BTreeSet<_> = keepers.map(|node| node.record.id).collect();
+        let rows = state.ledger(name).rows;
+        // A window smaller than the rows that a training waits for must not hide them.
+        let wanted = settings
+            .window(rows)
+            .max(settings.rows_first)
+            .max(settings.rows_step);
+        let segments = segments(state, name, wanted, &UsableFiles::of(state, gone));
+        let candidates = state.candidates(name).map(|model| model.record.hash);
+        let favoured = candidates.filter(|model| state.passes_promotion_test(name, *model));
+        let deaths = JobKind::ALL.map(|kind| {
+            let deaths = state.deaths_in_a_row(name, kind);
+            (kind, u32::try_from(deaths).unwrap_or(u32::MAX))
+        });
+        Self {
+            own_jobs: own_jobs(state, name),
+            ledger: state.ledger(name),
+            window: training_inputs(state, name, settings.window(rows), gone),
+            segments,
+            models: state.models(name).cloned().collect(),
+            transferred: transferred_models(state, name),
+            favoured: favoured.collect(),
+            pairs: state.pairs(name),
+            champion: state.champion(name),
+            previous_champion: state.previous_champion(name),
+            deaths: deaths.into(),
+            now: state.now(),
+            serial: state.applied().0,
+            keepers,
+        }
+    }
+}
+
+/// Returns the newest segments with an available holder, up to `window` rows, oldest first.
+fn segments(
+    state: &State,
+    name: &ConfigurationName,
+    window: u64,
+    usable: &UsableFiles<'_>,
+) -> Vec<SegmentFact> {
+    let (mut end, mut covered) = (state.ledger(name).rows, 0);
+    let mut segments = Vec::new();
+    for entry in state.segments(name) {
+        if covered >= window {
+            break;
+        }
+        let rows = entry.record.rows;
+        if usable.contains(entry) {
+            covered += u64::from(rows);
+            segments.push(SegmentFact { rows, end });
+        }
+        end = end.saturating_sub(u64::from(rows));
+    }
+    segments.reverse();
+    segments
+}
+
+fn own_jobs(state: &State, name: &ConfigurationName) -> Vec<OwnJob> {
+    let jobs = state
+        .scheduled_jobs()
+        .filter(|(job, _)| job.spec.configuration == *name);
+    let mut jobs: Vec<_> = jobs
+        .map(|(job, purpose)| OwnJob {
+            job: job.id,
+            purpose,
+            phase: job.state.phase(),
+            kind: job.spec.kind,
+            device: job.spec.needs.device,
+            gpu_memory_mib: job.terms.gpu_memory_mib,
+            labels: job.terms.labels.clone(),
+            submitted: job.submitted,
+            leased: job.state.lease().map(|lease| lease.since),
+            suspended: state.time_suspended(job.id),
+            holder: job.state.lease().map(|lease| lease.node),
+            is_guest: job.spec.needs.slots == 0,
+            training_bytes: training_bytes(&job.spec),
+            has_checkpoint: state.checkpoint(job.id).is_some(),
+        })
+        .collect();
+    jobs.sort_unstable_by_key(|job| std::cmp::Reverse(job.job));
+    jobs
+}
+
+/// A model older than this with no live holder is lost, because voters normally copy it within seconds.
+const LOST_AFTER: Millis = Millis::from_secs(60);
+
+/// The facts of one configuration.
+pub fn of(copy: &LoopCopy, sizing: &Sizing<'_>) -> LoopFacts {
+    let (settings, fleet) = (sizing.settings, sizing.fleet);
+    let judges = fleet.capacity(JobKind::Evaluate, sizing.match_device());
+    let lineages = lineage::lineages(&copy.models);
+    let models = copy.models.iter().filter_map(|entry| {
+        let lineage = *lineages.get(&entry.record.hash)?;
+        Some(model(copy, settings, entry, lineage))
+    });
+    LoopFacts {
+        // Without a suitable worker, operators should see a job that waits for one.
+        slots: judges.max(u32::from(!fleet.is_empty())),
+        match_games: sizing.match_games(),
+        verdict_rows: sizing.verdict_rows(),
+        live: copy
+            .own_jobs
+            .iter()
+            .map(|job| job.purpose.clone())
+            .collect(),
+        rows: copy.ledger.rows,
+        segments: copy.segments.clone(),
+        window: copy.window.clone(),
+        models: models.collect(),
+        champion: copy.champion,
+        now: copy.now,
+        deaths: copy.deaths.clone(),
+        serial: copy.serial,
+        judging: Vec::new(),
+    }
+}
+
+fn model(
+    copy: &LoopCopy,
+    settings: &LoopSettings,
+    entry: &StoredModel,
+    lineage: Lineage,
+) -> ModelFact {
+    let (hash, champion) = (entry.record.hash, copy.champion);
+    let evidence = match entry.evidence {
+        current if current.opponent == champion => current,
+        // Discard games against a former champion, but keep the budget: games with a smaller one do not count.
+        past => Evidence {
+            opponent: champion,
+            simulations: past.simulations,
+            ..Evidence::default()
+        },
+    };
+    let passes_promotion_test = copy.favoured.contains(&hash);
+    let beaten_champion = champion.filter(|_| passes_promotion_test);
+    // Only the champion and candidates need baseline results, and each lookup scans all pairs.
+    let is_candidate = entry.state == ModelState::Candidate;
+    let is_measured = is_candidate || champion == Some(hash);
+    let baselines = settings
+        .baselines
+        .iter()
+        .filter(|_| is_measured)
+        .map(|baseline| {
+            let opponent = baseline.against.player();
+            let simulations = settings.match_simulations;
+            let score = score(hash, simulations, &opponent, &copy.pairs);
+            // Jobs may be short, but the regression check needs a full match.
+            match score.games() < settings.games_per_match.min(baseline.games_max) {
+                true => BaselineStatus::Open,
+                false => baseline.status(score),
+            }
+        });
+    let bare_match = is_measured && score(hash, 0, &Player::Random, &copy.pairs).games() > 0;
+    let has_live_holder = entry.holders.iter().any(|node| copy.keepers.contains(node));
+    ModelFact {
+        hash,
+        is_candidate,
+        is_lost: !has_live_holder && copy.now.since(entry.registered) > LOST_AFTER,
+        was_promoted: matches!(entry.state, ModelState::Promoted | ModelState::Superseded),
+        is_transferred: copy.transferred.contains(&hash),
+        shape: entry.record.shape.clone(),
+        rows: entry.record.rows,
+        lineage,
+        evidence,
+        bare_match,
+        passes_promotion_test,
+        baselines: baselines.collect(),
+        regression: beaten_champion.and_then(|champion| {
+            regression(hash, champion, settings.match_simulations, &copy.pairs)
+        }),
+    }
+}
+
+/// Returns the facts as they are before any speed is known.
+#[cfg(test)]
+pub fn unmeasured(state: &State, copy: &LoopCopy, settings: &LoopSettings) -> LoopFacts {
+    let fleet = &super::fleet::Fleet::of(state, &BTreeSet::new(), &BTreeMap::new());
+    let usage = &super::usage::LoopUsage::default();
+    of(
+        copy,
+        &Sizing {
+            settings,
+            share: 1.0,
+            usage,
+            ledger: copy.ledger,
+            fleet,
+        },
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use riftmesh_base::{ConfigurationName, NodeId, Seed};
+    use riftmesh_statemachine::script::Script;
+
+    use super::*;
+    use crate::planner::settings::Preset;
+
+    fn settings() -> LoopSettings {
+        let name: ConfigurationName = "hex8_2p".parse().unwrap();
+        LoopSettings::preset(Preset::Tiny, name, Seed(7))
+    }
+
+    /// Games whose worker is gone cannot be trained on. A network that only such a worker has is lost after a while.
+    #[test]
+    fn blobs_without_a_live_holder_are_unavailable() {
+        let settings = settings();
+        let mut script = Script::new();
+        let mut after = |line: &str| {
+            script.line(line).unwrap();
+            let copy = LoopCopy::of(script.state(), &settings, &BTreeSet::new());
+            let facts = unmeasured(script.state(), &copy, &settings);
+            let lost = facts.models.iter().filter(|model| model.is_lost).count();
+            (facts.segments.len(), lost)
+        };
+        after("admit n1 worker ; open n1 slots=2");
+        after("submit self-play hex8_2p ; submit train hex8_2p");
+        after("claim s1 2");
+        assert_eq!(after("complete j1 3.0 segment=aa:2:90"), (1, 0));
+        assert_eq!(after("complete j2 3.1 model=bb"), (1, 0));
+        after("at 20000s");
+        assert_eq!(after("tick"), (1, 0));
+        assert_eq!(after("expire s1 silent"), (0, 1));
+        assert_eq!(after("open n1 slots=1"), (1, 0));
+    }
+
+    /// Row offsets include lost segments. A node that is down serves no segments, even while its session is open.
+    #[test]
+    fn row_offsets_include_lost_segments() {
+        let settings = settings();
+        let mut script = Script::new();
+        for line in [
+            "admit n1 worker ; open n1 slots=2 ; admit n2 worker ; open n2 slots=1",
+            "submit self-play hex8_2p x=3",
+            "claim s1 2 ; claim s2 1",
+            "complete j1 3.0 segment=aa:2:90",
+            "complete j3 3.2 segment=bb:2:50",
+            "complete j2 3.1 segment=cc:2:70",
+            "holder bb n2",
+        ] {
+            script.line(line).unwrap();
+        }
+        let ends = |script: &Script, gone: &[u64]| {
+            let gone = gone.iter().map(|node| NodeId(*node)).collect();
+            let copy = LoopCopy::of(script.state(), &settings, &gone);
+            let segments = copy.segments.iter();
+            segments.map(|segment| segment.end).collect::<Vec<_>>()
+        };
+        assert_eq!(ends(&script, &[]), [90, 140, 210]);
+        assert_eq!(ends(&script, &[1]), [140]);
+        script.line("expire s1 silent").unwrap();
+        assert_eq!(ends(&script, &[]), [140]);
+    }
+}

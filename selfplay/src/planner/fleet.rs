@@ -1,0 +1,271 @@
+//! Decides on which devices and nodes the learning loops' jobs run.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use riftmesh_base::NodeId;
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::job::{DeviceNeed, JobKind};
+use riftmesh_statemachine::roster::SessionRecord;
+use riftmesh_statemachine::roster::abilities::{CPU_LABEL, LISTS_LABEL, node_label};
+
+use super::facts::OwnJob;
+use super::jobs::is_planned;
+use super::settings::DevicePolicy;
+use riftmesh_node::worker::{JOBS_PER_GPU, MATCHES_PER_GPU, WARM_GPU_LABEL};
+
+/// A training is tied to a node only if another trainer is slower by this factor. Smaller differences may be noise, and
+/// a tied training cannot resume elsewhere.
+const CLEARLY_FASTER: f64 = 1.3;
+
+/// A worker with a session.
+#[derive(Debug, Clone)]
+pub struct FleetWorker {
+    pub session: SessionRecord,
+    /// False while the node is draining, down or failing its jobs.
+    pub is_reliable: bool,
+    /// False while the node is draining, down or in a cooldown.
+    gets_jobs: bool,
+    free_slots: u32,
+    /// The slots that other people's jobs neither hold nor are about to get.
+    pub learning_slots: u32,
+    /// The trainings that it runs or that are tied to it.
+    trainings: u32,
+    speed: f64,
+}
+
+impl FleetWorker {
+    /// Returns the number of such jobs that the worker can run at once, without self-play that is ending.
+    fn capacity(&self, kind: JobKind, device: DeviceNeed) -> u32 {
+        let slots = match device {
+            DeviceNeed::Any => self.session.slots,
+            DeviceNeed::Cuda => {
+                let each = match kind {
+                    JobKind::Evaluate if self.is_warm() => MATCHES_PER_GPU,
+                    JobKind::Selfplay | JobKind::Train | JobKind::Evaluate => 1,
+                };
+                let gpus = self.session.gpus();
+                gpus.saturating_mul(each).min(self.session.slots)
+            }
+        };
+        u32::from(slots) * u32::from(self.session.takes(kind))
+    }
+
+    /// True if each of its GPUs runs several jobs in one process.
+    fn is_warm(&self) -> bool {
+        (self.session.labels.iter()).any(|label| label == WARM_GPU_LABEL)
+    }
+
+    /// Returns the GPU memory in MiB that leaves room for all its jobs, or zero if each needs a whole GPU. The state
+    /// wants the reservations of all its GPUs to fit one.
+    fn gpu_share_mib(&self) -> u32 {
+        let jobs = u32::from(self.session.gpus()) * u32::from(JOBS_PER_GPU);
+        match self.is_warm() {
+            true => self.session.gpu_memory_mib / jobs,
+            false => 0,
+        }
+    }
+
+    /// True if the worker has all these labels.
+    pub fn offers(&self, labels: &[String]) -> bool {
+        let own = node_label(self.session.node);
+        labels
+            .iter()
+            .all(|label| *label == own || self.session.labels.contains(label))
+    }
+}
+
+/// The workers with a session.
+#[derive(Debug, Clone)]
+pub struct Fleet {
+    workers: Vec<FleetWorker>,
+    /// True if the state machine knows the labels that sessions imply.
+    has_implied_labels: bool,
+}
+
+impl Fleet {
+    /// Copies the sessions. `gone` has the nodes that gossip reports as down or left.
+    pub fn of(state: &State, gone: &BTreeSet<NodeId>, speeds: &BTreeMap<NodeId, f64>) -> Self {
+        let jobs = state.scheduled_jobs().map(|(job, _)| job);
+        let trainings: Vec<_> = jobs.filter(|job| job.spec.kind == JobKind::Train).collect();
+        let workers = state.roster().into_iter().filter_map(|row| {
+            let (node, session) = (row.node.record.id, row.session?);
+            let is_failing = state
+                .node_record(node)
+                .is_some_and(|record| !record.consecutive_faults.is_empty());
+            let label = node_label(node);
+            let own = trainings
+                .iter()
+                .filter(|job| session.jobs.contains(&job.id) || job.terms.labels.contains(&label));
+            let is_present = !row.node.draining && !gone.contains(&node);
+            let held = session.jobs.iter().filter_map(|job| state.job_record(*job));
+            let foreign = held
+                .chain(state.work_for(node, &JobKind::ALL))
+                .filter(|job| !is_planned(&job.spec));
+            let foreign_slots = foreign.map(|job| u32::from(job.spec.needs.slots)).sum();
+            Some(FleetWorker {
+                is_reliable: is_present && !is_failing,
+                gets_jobs: is_present && state.node_cooldown(node).is_none(),
+                free_slots: session
+                    .record
+                    .slots
+                    .saturating_sub(session.slots_used)
+                    .into(),
+                learning_slots: u32::from(session.record.slots).saturating_sub(foreign_slots),
+                trainings: own.count() as u32,
+                speed: speeds.get(&node).copied().unwrap_or(1.0),
+                session: session.record,
+            })
+        });
+        Self {
+            workers: workers.collect(),
+            has_implied_labels: state.level() >= 8,
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.workers.is_empty()
+    }
+
+    /// Returns the number of such jobs that can run at once.
+    pub fn capacity(&self, kind: JobKind, device: DeviceNeed) -> u32 {
+        self.workers
+            .iter()
+            .map(|worker| worker.capacity(kind, device))
+            .sum()
+    }
+
+    fn reliable(&self, kind: JobKind, device: DeviceNeed) -> impl Iterator<Item = &FleetWorker> {
+        self.workers
+            .iter()
+            .filter(move |worker| worker.is_reliable && worker.capacity(kind, device) > 0)
+    }
+
+    /// Returns the device for a training or a match.
+    pub fn device(&self, kind: JobKind, policy: DevicePolicy) -> DeviceNeed {
+        let has_gpu = self.reliable(kind, DeviceNeed::Cuda).next().is_some();
+        match (policy, has_gpu) {
+            (DevicePolicy::Cuda, _) | (DevicePolicy::Auto, true) => DeviceNeed::Cuda,
+            (DevicePolicy::Any, _) | (DevicePolicy::Auto, false) => DeviceNeed::Any,
+        }
+    }
+
+    /// Returns the number of self-play jobs that should run at once on `device`.
+    pub fn selfplay_slots(&self, policy: DevicePolicy, device: DeviceNeed) -> u32 {
+        let all = self.capacity(JobKind::Selfplay, device);
+        match (policy, device) {
+            (DevicePolicy::Auto, DeviceNeed::Any) => {
+                let cpus = self.workers.iter().filter(|worker| !worker.session.cuda);
+                cpus.map(|worker| worker.capacity(JobKind::Selfplay, device))
+                    .sum()
+            }
+            (DevicePolicy::Auto, DeviceNeed::Cuda) | (DevicePolicy::Any, DeviceNeed::Any) => all,
+            // Without a GPU, operators should see a job that waits for one.
+            (DevicePolicy::Cuda, DeviceNeed::Cuda) => all.max(u32::from(!self.is_empty())),
+            (DevicePolicy::Any, DeviceNeed::Cuda) | (DevicePolicy::Cuda, DeviceNeed::Any) => 0,
+        }
+    }
+
+    /// Returns the number of self-play jobs that may be playing their last games beside those that fill the batches.
+    pub fn draining_jobs(&self, device: DeviceNeed) -> u32 {
+        let warm = self.workers.iter().filter(|worker| worker.is_warm());
+        match device {
+            DeviceNeed::Any => 0,
+            DeviceNeed::Cuda => warm
+                .map(|worker| worker.capacity(JobKind::Selfplay, device))
+                .sum(),
+        }
+    }
+
+    /// Returns the memory that a job reserves on a GPU, so that it can share any of them with the loop's other jobs.
+    /// Zero reserves a whole GPU.
+    pub fn gpu_share_mib(&self) -> u32 {
+        let shares = self.with_gpu().map(FleetWorker::gpu_share_mib);
+        shares.min().unwrap_or(0)
+    }
+
+    fn with_gpu(&self) -> impl Iterator<Item = &FleetWorker> {
+        (self.workers.iter()).filter(|worker| worker.session.cuda && worker.gets_jobs)
+    }
+
+    /// Returns the label that keeps self-play sized for a CPU away from GPUs, if there are any.
+    pub fn selfplay_label(&self, policy: DevicePolicy, device: DeviceNeed) -> Option<String> {
+        let is_mixed =
+            device == DeviceNeed::Any && self.selfplay_slots(policy, DeviceNeed::Cuda) > 0;
+        (is_mixed && self.has_implied_labels).then(|| CPU_LABEL.to_owned())
+    }
+
+    /// Returns the free slots for such jobs that self-play cannot use.
+    pub fn idle_slots(&self, kind: JobKind, device: DeviceNeed) -> u32 {
+        let idle = self
+            .reliable(kind, device)
+            .filter(|worker| !worker.session.takes(JobKind::Selfplay));
+        idle.map(|worker| worker.free_slots).sum()
+    }
+
+    fn slicing(&self) -> impl Iterator<Item = &FleetWorker> {
+        let players = self
+            .workers
+            .iter()
+            .filter(|worker| worker.session.takes(JobKind::Selfplay));
+        players.filter(|worker| self.has_implied_labels && worker.session.slices_time())
+    }
+
+    /// Returns the slots for self-play on workers that slice time.
+    pub fn sliced_slots(&self) -> u32 {
+        self.slicing()
+            .map(|worker| u32::from(worker.session.slots))
+            .sum()
+    }
+
+    /// Returns the workers that can take guests now.
+    pub fn hosts(&self) -> impl Iterator<Item = &FleetWorker> {
+        self.slicing()
+            .filter(|worker| worker.gets_jobs && worker.learning_slots > 0)
+    }
+
+    /// Reserves the fastest worker with room for a training and returns its label, or `None` if any worker will do.
+    /// Self-play does not count as occupying a worker. One that never plays goes first, because it would be idle.
+    pub fn reserve_trainer(&mut self, device: DeviceNeed, labels: &[String]) -> Option<String> {
+        let trainers = || {
+            self.reliable(JobKind::Train, device)
+                .filter(|worker| worker.offers(labels))
+        };
+        let free = || {
+            trainers().filter(|worker| worker.trainings < worker.capacity(JobKind::Train, device))
+        };
+        let by_speed = |a: &&FleetWorker, b: &&FleetWorker| a.speed.total_cmp(&b.speed);
+        let idle = free().filter(|worker| !worker.session.takes(JobKind::Selfplay));
+        let best = idle.max_by(by_speed).or_else(|| free().max_by(by_speed))?;
+        let slowest = trainers().min_by(by_speed)?;
+        if !self.has_implied_labels || best.speed < CLEARLY_FASTER * slowest.speed {
+            return None;
+        }
+        let node = best.session.node;
+        self.workers
+            .iter_mut()
+            .find(|worker| worker.session.node == node)?
+            .trainings += 1;
+        Some(node_label(node))
+    }
+
+    /// True if a queued job waits for workers that are gone, while a job planned now would find one.
+    pub fn is_misplaced(&self, job: &OwnJob, policy: DevicePolicy) -> bool {
+        let able = self
+            .with_gpu()
+            .filter(|worker| worker.session.takes(job.kind));
+        let largest = able.map(|worker| worker.session.gpu_memory_mib).max();
+        if largest.is_some_and(|largest| largest < job.gpu_memory_mib) {
+            return true;
+        }
+        if job.kind == JobKind::Selfplay && !job.is_guest {
+            let has_players = self.capacity(job.kind, DeviceNeed::Any) > 0;
+            return has_players && self.selfplay_slots(policy, job.device) == 0;
+        }
+        let mut suited = self.reliable(job.kind, job.device);
+        let device = self.device(job.kind, policy);
+        let is_tied = job.labels.iter().any(|label| label != LISTS_LABEL);
+        (is_tied || device != job.device)
+            && !suited.any(|worker| worker.offers(&job.labels))
+            && self.reliable(job.kind, device).next().is_some()
+    }
+}

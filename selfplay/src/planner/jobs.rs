@@ -1,0 +1,165 @@
+//! Builds the jobs that the scheduler submits.
+
+use std::fmt::Display;
+
+use riftmesh_api::payload::Payload;
+use riftmesh_base::limits::SUBMIT_JOBS_MAX;
+use riftmesh_base::{ConfigurationName, Millis};
+use riftmesh_statemachine::Body;
+use riftmesh_statemachine::job::{DeviceNeed, JobSpec, Needs, Player, RetryPolicy};
+use riftmesh_statemachine::purpose::JobPurpose;
+use riftmesh_statemachine::submission::{NewJob, Submission};
+use riftmesh_statemachine::terms::{JobRequest, Terms};
+
+use super::settings::{DevicePolicy, LoopSettings};
+use crate::runner::run::CONCURRENT;
+
+/// A job that the learning loop needs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PlannedJob {
+    pub spec: JobSpec,
+    pub purpose: JobPurpose,
+    /// The labels that its worker must offer, sorted.
+    pub labels: Vec<String>,
+    pub is_preemptible: bool,
+}
+
+impl PlannedJob {
+    /// Creates a job. `serial` makes its key unique among the jobs with the same purpose.
+    pub fn new(
+        settings: &LoopSettings,
+        purpose: JobPurpose,
+        payload: &Payload,
+        priority: u8,
+        serial: impl Display,
+    ) -> Self {
+        let key = unique_key(&settings.configuration, &purpose, serial);
+        Self {
+            spec: job_spec(settings, payload, priority, key),
+            purpose,
+            labels: Vec::new(),
+            is_preemptible: is_preemptible(payload),
+        }
+    }
+
+    /// Ties the job to the worker with the label `host`, where it holds no slot.
+    pub fn make_guest(&mut self, host: &str) {
+        self.spec.needs.slots = 0;
+        self.is_preemptible = false;
+        self.labels.push(host.to_owned());
+        self.labels.sort();
+        self.labels.dedup();
+    }
+}
+
+/// Returns the commands that submit `jobs`. Those that need a GPU reserve `gpu_share_mib` of it, or all for zero.
+pub fn submissions(jobs: &[PlannedJob], gpu_share_mib: u32) -> Vec<Body> {
+    let mut bodies = Vec::new();
+    for yielding in [false, true] {
+        let jobs = jobs.iter().filter(|job| job.is_preemptible == yielding);
+        let jobs: Vec<_> = jobs
+            .map(|job| NewJob {
+                request: JobRequest {
+                    spec: job.spec.clone(),
+                    terms: Terms {
+                        labels: job.labels.clone(),
+                        gpu_memory_mib: match job.spec.needs.device {
+                            DeviceNeed::Cuda => gpu_share_mib,
+                            DeviceNeed::Any => 0,
+                        },
+                        ..Terms::default()
+                    },
+                },
+                options: Vec::new(),
+                purpose: Some(job.purpose.clone()),
+            })
+            .collect();
+        bodies.extend(jobs.chunks(SUBMIT_JOBS_MAX).map(|jobs| {
+            Body::Submit(Submission {
+                jobs: jobs.to_vec(),
+                yielding,
+                ordered_at: None,
+            })
+        }));
+    }
+    bodies
+}
+
+/// The form of these keys is fixed, because a cluster at level 7 stores no purposes and parses them out of the keys.
+fn unique_key(name: &ConfigurationName, purpose: &JobPurpose, serial: impl Display) -> String {
+    match purpose {
+        JobPurpose::Selfplay => format!("selfplay/{name}/{serial}"),
+        JobPurpose::Training => format!("train/{name}/{serial}"),
+        JobPurpose::Promotion {
+            candidate,
+            champion,
+        } => {
+            let champion = champion.map_or_else(|| "untrained".to_owned(), |model| model.short());
+            format!("match/{}/{champion}/{serial}", candidate.short())
+        }
+        JobPurpose::Baseline { model, opponent } => {
+            format!("floor/{opponent}/{}/{serial}", model.short())
+        }
+        JobPurpose::PolicyRating { model } => format!("yardstick/bare/{}", model.short()),
+    }
+}
+
+/// True if the job has a key from [`unique_key`]. The state keeps no purposes of finished jobs.
+pub fn is_planned(spec: &JobSpec) -> bool {
+    let parts = spec
+        .unique_key
+        .as_deref()
+        .and_then(|key| key.split_once('/'));
+    matches!(parts, Some(("selfplay" | "train" | "match" | "floor" | "yardstick", rest)) if rest.contains('/'))
+}
+
+/// True if the job loses little when it is preempted. Training resumes from a checkpoint. Self-play keeps finished
+/// games, but finishes none early if all run concurrently. A match would restart while the loop waits for it.
+fn is_preemptible(payload: &Payload) -> bool {
+    match payload {
+        Payload::Train(_) => true,
+        Payload::Selfplay { games, .. } => *games as usize > CONCURRENT,
+        Payload::Evaluate { .. } => false,
+    }
+}
+
+/// Returns the payload of a match between any two players.
+pub fn match_payload(
+    settings: &LoopSettings,
+    candidate: Player,
+    opponent: Player,
+    games: u32,
+) -> Payload {
+    Payload::Evaluate {
+        seed: settings.seed,
+        shape: settings.shape,
+        candidate,
+        opponent,
+        games,
+    }
+}
+
+/// Returns a job with the device and the retry policy of the learning loop.
+pub fn job_spec(settings: &LoopSettings, payload: &Payload, priority: u8, key: String) -> JobSpec {
+    JobSpec {
+        priority,
+        unique_key: Some(key),
+        needs: Needs {
+            slots: 1,
+            device: match settings.device(payload.kind()) {
+                DevicePolicy::Cuda => DeviceNeed::Cuda,
+                DevicePolicy::Auto | DevicePolicy::Any => DeviceNeed::Any,
+            },
+        },
+        retry: RetryPolicy {
+            attempts_max: 5,
+            backoff: Millis(2_000),
+            backoff_max: Millis(30_000),
+        },
+        ..JobSpec::plain(
+            payload.kind(),
+            settings.configuration.clone(),
+            payload.to_json(),
+        )
+    }
+}

@@ -1,0 +1,399 @@
+//! The keys of the learning settings, and the values that they take.
+//!
+//! `learning.KEY` holds a value for all configurations and `learning.CONFIGURATION.KEY` a value for one.
+
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+
+use clap::ValueEnum;
+use riftmesh_base::duration::parse_duration;
+use riftmesh_base::{ConfigurationName, Engine, EngineMix, Millis, Seed};
+use riftmesh_rules::Configuration;
+
+use super::settings::{LoopSettings, Preset};
+use super::start::StartOptions;
+use super::tuning::{rows, simulations};
+use riftmesh_node::settings::{SettingError, SettingFamily};
+
+pub(super) const PREFIX: &str = "learning.";
+/// The setting that holds the cluster's [`StartOptions`].
+pub const START: &str = "learning.start";
+/// The setting in which the leader records the shares. Time is accounted from its last change.
+pub const SHARES: &str = "learning.shares";
+/// The key of a configuration's [`ListState`].
+pub const STATE: &str = "state";
+
+pub(super) const AUTO: &str = "auto";
+const OFF: &str = "off";
+pub(super) const GAMES_MAX: u32 = 100_000;
+const ROWS_MAX: u64 = 1_000_000_000;
+/// Twelve floors must fit into 100 percent.
+const FLOOR_MAX: u32 = 8;
+
+/// An operator's decision about a configuration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum ListState {
+    /// The configuration gets jobs.
+    Learning,
+    /// Its running jobs finish, and it gets no more.
+    Paused,
+    /// All its jobs are cancelled.
+    Removed,
+}
+
+/// A parameter that operators can set.
+pub struct LearningKey {
+    /// The last part of the setting's key.
+    pub name: &'static str,
+    /// The meaning and the allowed values.
+    pub help: &'static str,
+    pub(super) read: fn(&LoopSettings) -> String,
+    pub(super) write: fn(&mut LoopSettings, &str) -> Result<(), String>,
+}
+
+/// All parameters, in the order in which they are shown.
+pub const KEYS: &[LearningKey] = &[
+    LearningKey {
+        name: "weight",
+        help: "relative share of time, 1 to 1000",
+        read: |of| of.effort.weight.to_string(),
+        write: |to, text| store(&mut to.effort.weight, parse_weight(text)),
+    },
+    LearningKey {
+        name: "shape",
+        help: "tiny, small, parity, medium or large",
+        read: |of| of.shape.to_string(),
+        write: |to, text| store(&mut to.shape, parsed(text)),
+    },
+    LearningKey {
+        name: "budget",
+        help: "simulations per decision, from 2",
+        read: |of| of.selfplay_simulations.to_string(),
+        write: |to, text| {
+            let budget = simulations(text)?;
+            (to.selfplay_simulations, to.match_simulations) = (budget, budget);
+            Ok(())
+        },
+    },
+    LearningKey {
+        name: "batch",
+        help: "rows per training step, 16 to 8192",
+        read: |of| of.batch.to_string(),
+        write: |to, text| store(&mut to.batch, rows(text)),
+    },
+    LearningKey {
+        name: "rate",
+        help: "peak learning rate, or auto",
+        read: |of| or_word(of.rate, AUTO),
+        write: |to, text| {
+            store(
+                &mut to.rate,
+                unless(AUTO, text, |text| within(text, 1e-6..=1.0)),
+            )
+        },
+    },
+    LearningKey {
+        name: "window",
+        help: "rows above which the window grows more slowly than the data",
+        read: |of| of.window_floor.to_string(),
+        write: |to, text| store(&mut to.window_floor, within(text, 100..=ROWS_MAX)),
+    },
+    LearningKey {
+        name: "games",
+        help: "games per self-play job, or auto",
+        read: |of| or_word(of.games_per_job, AUTO),
+        write: |to, text| {
+            store(
+                &mut to.games_per_job,
+                unless(AUTO, text, |text| within(text, 1..=GAMES_MAX)),
+            )
+        },
+    },
+    LearningKey {
+        name: "job-time",
+        help: "intended length of a job, 1s to 1h, or auto",
+        read: |of| or_word(of.job_time, AUTO),
+        write: |to, text| store(&mut to.job_time, unless(AUTO, text, job_time)),
+    },
+    LearningKey {
+        name: "temperature",
+        help: "schedule in self-play, such as step:1:15, or auto",
+        read: |of| or_word(of.temperature, AUTO),
+        write: |to, text| store(&mut to.temperature, unless(AUTO, text, parsed)),
+    },
+    LearningKey {
+        name: "engines",
+        help: "engines in self-play, such as gumbel=9,random=1",
+        read: |of| of.engines.to_string(),
+        write: |to, text| store(&mut to.engines, engines(text)),
+    },
+    LearningKey {
+        name: "pie-rule",
+        help: "on or off; counts for two players only",
+        read: |of| on_or_off(of.pie_rule),
+        write: |to, text| store(&mut to.pie_rule, switch(text)),
+    },
+    LearningKey {
+        name: "training-rows",
+        help: "new rows between trainings",
+        read: |of| of.rows_step.to_string(),
+        write: |to, text| {
+            let rows = within(text, 1..=ROWS_MAX)?;
+            (to.rows_first, to.rows_step) = (rows, rows);
+            Ok(())
+        },
+    },
+    LearningKey {
+        name: "verdict-rows",
+        help: "new rows between verdicts, or auto",
+        read: |of| or_word((!of.spaces_verdicts).then_some(of.rows_judged), AUTO),
+        write: |to, text| {
+            let rows = unless(AUTO, text, |text| within(text, 1..=ROWS_MAX))?;
+            to.spaces_verdicts = rows.is_none();
+            to.rows_judged = rows.unwrap_or(to.rows_judged);
+            Ok(())
+        },
+    },
+    LearningKey {
+        name: "selfplay-device",
+        help: "auto, any or cuda",
+        read: |of| word(&of.selfplay_device),
+        write: |to, text| store(&mut to.selfplay_device, choice(text)),
+    },
+    LearningKey {
+        name: "train-device",
+        help: "auto, any or cuda",
+        read: |of| word(&of.train_device),
+        write: |to, text| store(&mut to.train_device, choice(text)),
+    },
+    LearningKey {
+        name: "match-device",
+        help: "auto, any or cuda",
+        read: |of| word(&of.match_device),
+        write: |to, text| store(&mut to.match_device, choice(text)),
+    },
+    LearningKey {
+        name: "transfer",
+        help: "on or off: try the two-player champion of the board",
+        read: |of| on_or_off(of.transfer),
+        write: |to, text| store(&mut to.transfer, switch(text)),
+    },
+    LearningKey {
+        name: "target",
+        help: "percent of wins against the heuristic, or off",
+        read: |of| or_word(of.effort.target, OFF),
+        write: |to, text| {
+            store(
+                &mut to.effort.target,
+                unless(OFF, text, |text| within(text, 1..=100)),
+            )
+        },
+    },
+    LearningKey {
+        name: "at-target",
+        help: "slow (a quarter of the weight) or stop",
+        read: |of| word(&of.effort.at_target),
+        write: |to, text| store(&mut to.effort.at_target, choice(text)),
+    },
+    LearningKey {
+        name: "stall-after",
+        help: "rejections in a row that halve the weight, or off",
+        read: |of| or_word(of.effort.stall_after, OFF),
+        write: |to, text| {
+            store(
+                &mut to.effort.stall_after,
+                unless(OFF, text, |text| within(text, 1..=100)),
+            )
+        },
+    },
+    LearningKey {
+        name: "floor",
+        help: "least percent of the time, 1 to 8, or off",
+        read: |of| or_word(of.effort.floor, OFF),
+        write: |to, text| {
+            store(
+                &mut to.effort.floor,
+                unless(OFF, text, |text| within(text, 1..=FLOOR_MAX)),
+            )
+        },
+    },
+];
+
+/// Returns the setting that holds `key` for one configuration, or for all.
+pub fn setting_key(configuration: Option<&ConfigurationName>, key: &str) -> String {
+    match configuration {
+        Some(name) => format!("{PREFIX}{name}.{key}"),
+        None => format!("{PREFIX}{key}"),
+    }
+}
+
+/// The settings under `learning.`.
+pub(crate) const SETTINGS: SettingFamily = SettingFamily {
+    prefixes: &[PREFIX],
+    keys: all_keys,
+    check: check_value,
+};
+
+fn all_keys() -> Vec<String> {
+    let names = || KEYS.iter().map(|known| known.name);
+    let mut keys: Vec<_> = names().map(|name| setting_key(None, name)).collect();
+    for configuration in Configuration::ALL.map(ConfigurationName::from) {
+        keys.extend(
+            names()
+                .chain([STATE])
+                .map(|name| setting_key(Some(&configuration), name)),
+        );
+    }
+    keys
+}
+
+fn check_value(key: &str, value: &str) -> Result<(), SettingError> {
+    let rest = key.strip_prefix(PREFIX).ok_or(SettingError::UnknownKey)?;
+    let (configuration, name) = match rest.split_once('.') {
+        Some((configuration, name)) => (Some(parsed::<Configuration>(configuration)?), name),
+        None => (None, rest),
+    };
+    let checked = match KEYS.iter().find(|known| known.name == name) {
+        Some(known) => {
+            let any = configuration.unwrap_or(Configuration::ALL[0]).into();
+            (known.write)(&mut LoopSettings::preset(Preset::Tiny, any, Seed(0)), value)
+        }
+        None if name == STATE && configuration.is_some() => choice::<ListState>(value).map(drop),
+        None if key == START => value.parse::<StartOptions>().map(drop),
+        None if key == SHARES => Ok(()),
+        None => return Err(SettingError::UnknownKey),
+    };
+    Ok(checked?)
+}
+
+/// Parses a configuration's weight.
+///
+/// # Errors
+/// Fails unless `text` is a whole number from 1 to 1000.
+pub fn parse_weight(text: &str) -> Result<u32, String> {
+    within(text, 1..=1_000)
+        .map_err(|_| format!("`{text}` is not a weight: expected a whole number from 1 to 1000"))
+}
+
+/// Returns the word for a choice, as settings hold it.
+pub fn word(choice: &impl ValueEnum) -> String {
+    let value = choice.to_possible_value();
+    value.map_or_else(String::new, |value| value.get_name().to_owned())
+}
+
+pub(super) fn choice<T: ValueEnum>(text: &str) -> Result<T, String> {
+    T::from_str(text, false).map_err(|_| {
+        let words: Vec<_> = T::value_variants().iter().map(word).collect();
+        format!("`{text}` is not one of {}", words.join(", "))
+    })
+}
+
+fn store<T>(field: &mut T, value: Result<T, String>) -> Result<(), String> {
+    *field = value?;
+    Ok(())
+}
+
+fn parsed<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
+    text.parse::<T>().map_err(|error| error.to_string())
+}
+
+fn within<T: FromStr + PartialOrd + Display>(
+    text: &str,
+    range: RangeInclusive<T>,
+) -> Result<T, String> {
+    let number = text
+        .parse::<T>()
+        .ok()
+        .filter(|number| range.contains(number));
+    number.ok_or_else(|| {
+        format!(
+            "`{text}` is not a number from {} to {}",
+            range.start(),
+            range.end()
+        )
+    })
+}
+
+/// Parses `text`, or returns `None` if it is the word `none`.
+fn unless<T>(
+    none: &str,
+    text: &str,
+    parse: impl Fn(&str) -> Result<T, String>,
+) -> Result<Option<T>, String> {
+    let value = (text != none).then(|| parse(text)).transpose();
+    value.map_err(|reason| format!("{reason} (`{none}` is allowed too)"))
+}
+
+fn or_word(value: Option<impl Display>, none: &str) -> String {
+    value.map_or_else(|| none.to_owned(), |value| value.to_string())
+}
+
+fn switch(text: &str) -> Result<bool, String> {
+    match text {
+        "on" => Ok(true),
+        OFF => Ok(false),
+        _ => Err(format!("`{text}` is neither on nor off")),
+    }
+}
+
+fn on_or_off(is_on: bool) -> String {
+    or_word(is_on.then_some("on"), OFF)
+}
+
+fn job_time(text: &str) -> Result<Millis, String> {
+    let time = parse_duration(text)?;
+    match (1_000..=3_600_000).contains(&time.as_millis()) {
+        true => Ok(time.into()),
+        false => Err(format!("`{text}` is not a time from 1s to 1h")),
+    }
+}
+
+fn engines(text: &str) -> Result<EngineMix, String> {
+    let engines: EngineMix = parsed(text)?;
+    let searches = engines.shares().any(|(engine, _)| engine >= Engine::Mcts);
+    match searches {
+        true => Ok(engines),
+        false => Err(format!(
+            "`{text}` yields no training rows: add an engine that searches, such as gumbel"
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::workload::settings;
+
+    #[test]
+    fn errors_name_the_key_and_the_allowed_values() {
+        for (key, value, reason) in [
+            ("learning.shape", "huge", "expected tiny, small"),
+            ("learning.budget", "plenty", "throughput (64)"),
+            ("learning.budget", "1", "2 simulations at least"),
+            ("learning.batch", "9000", "16 to 8192"),
+            ("learning.shapes", "tiny", "the nearest is learning.shape"),
+            ("learning.hex9_2p.weight", "1", "hex8"),
+            ("learning.hex8_2p.weight", "0", "1 to 1000"),
+            ("learning.hex8_2p.rate", "NaN", "0.000001 to 1"),
+            ("learning.hex8_2p.engines", "random", "no training rows"),
+            ("learning.hex8_2p.state", "on", "learning, paused"),
+            (START, "{}", "missing field"),
+        ] {
+            let error = settings().check(key, value).unwrap_err();
+            assert!(error.contains(key) && error.contains(reason), "{error}");
+        }
+    }
+
+    #[test]
+    fn every_shown_value_can_be_set() {
+        for preset in Preset::value_variants() {
+            let mut settings = LoopSettings::preset(*preset, "hex8_2p".parse().unwrap(), Seed(1));
+            for key in KEYS {
+                let shown = (key.read)(&settings);
+                (key.write)(&mut settings, &shown).unwrap();
+                assert_eq!((key.read)(&settings), shown, "{}", key.name);
+            }
+        }
+    }
+}

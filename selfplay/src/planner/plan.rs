@@ -1,0 +1,435 @@
+//! Plans the learning loop's next jobs, as a pure function of [`LoopFacts`].
+
+use std::collections::BTreeMap;
+
+use riftmesh_base::{BlobHash, ConfigurationName, Millis, NetShape};
+use riftmesh_rules::Configuration;
+use riftmesh_statemachine::job::{JobKind, JobSpec, Player};
+use riftmesh_statemachine::models::Evidence;
+use riftmesh_statemachine::note::Regression;
+use riftmesh_statemachine::purpose::JobPurpose;
+
+use super::jobs::{PlannedJob, match_payload};
+use super::settings::LoopSettings;
+use crate::data::window::TrainingInputs;
+use crate::promotion::baseline::BaselineStatus;
+use crate::promotion::lineage::{Ancestry, Lineage};
+use riftmesh_api::payload::{Payload, TrainParameters};
+
+/// Training runs first, because all self-play is better after it.
+const PRIORITY_TRAIN: u8 = 170;
+/// Matches that decide a promotion run before baseline matches and self-play.
+const PRIORITY_MATCH: u8 = 150;
+/// The champion's baseline matches run before self-play, but after jobs that the loop waits for.
+const PRIORITY_BASELINE: u8 = 120;
+/// Self-play fills whatever is left.
+const PRIORITY_SELFPLAY: u8 = 100;
+/// Time-sliced self-play may hold a slot for minutes. Jobs of the default priority preempt it until it is 200 s old.
+pub const PRIORITY_SLICED_SELFPLAY: u8 = 80;
+
+/// The memory for the rows that one training draws, which it keeps until it ends.
+pub const TRAINING_BYTES_MAX: u64 = 2_000_000_000;
+/// A row takes about 1.5 kB on the 61 cells of hex8.
+const ROW_BYTES_PER_CELL: u64 = 25;
+/// The number of games after which the promotion rule always reaches a verdict.
+pub const EVIDENCE_GAMES_MAX: u32 = 400;
+
+/// The number of consecutive dead jobs of one kind at which backoff starts.
+const DEATHS_BEFORE_BACKOFF: u32 = 3;
+/// The maximum backoff after consecutive dead jobs.
+const BACKOFF_MAX: Millis = Millis::from_secs(60);
+
+/// The planner's input.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LoopFacts {
+    /// Evaluation jobs that can run at once. Zero only without workers.
+    pub slots: u32,
+    /// Games per evaluation job.
+    pub match_games: u32,
+    /// New rows between two verdicts.
+    pub verdict_rows: u64,
+    /// The purposes of this configuration's unfinished jobs.
+    pub live: Vec<JobPurpose>,
+    /// Rows accepted so far.
+    pub rows: u64,
+    /// The newest available segments that fill the window, oldest first.
+    pub segments: Vec<SegmentFact>,
+    /// The games that a training would read now.
+    pub window: TrainingInputs,
+    /// Models, oldest first.
+    pub models: Vec<ModelFact>,
+    pub champion: Option<BlobHash>,
+    /// The current cluster time.
+    pub now: Millis,
+    /// The number of consecutive dead jobs among the most recently finished, by kind.
+    pub deaths: BTreeMap<JobKind, u32>,
+    /// The applied index, which makes the keys of repeated jobs unique.
+    pub serial: u64,
+    /// Candidates with a pending verdict. They get no new matches, because the verdict may be final.
+    pub judging: Vec<BlobHash>,
+}
+
+/// An available replay segment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SegmentFact {
+    pub rows: u32,
+    /// The ledger's row count after this segment, including lost segments, as in [`ModelFact::rows`].
+    pub end: u64,
+}
+
+/// A model in the registry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ModelFact {
+    pub hash: BlobHash,
+    /// True if the model has no verdict yet.
+    pub is_candidate: bool,
+    /// True if no live node holds the weights.
+    pub is_lost: bool,
+    /// True if the model is or was the champion.
+    pub was_promoted: bool,
+    /// True if the model is an adapted two-player network that has not been trained here.
+    pub is_transferred: bool,
+    /// The network architecture.
+    pub shape: String,
+    /// Ledger rows when its training was planned.
+    pub rows: u64,
+    /// The model's place in its lineage.
+    pub lineage: Lineage,
+    /// Results against the current champion. Games with a smaller budget do not count.
+    pub evidence: Evidence,
+    /// True if the model has played against random without search.
+    pub bare_match: bool,
+    /// True if the model has beaten the champion.
+    pub passes_promotion_test: bool,
+    /// The model's status for each baseline requirement.
+    pub baselines: Vec<BaselineStatus>,
+    /// The scores, if the model beats the champion but does clearly worse against a baseline.
+    pub regression: Option<Box<Regression>>,
+}
+
+impl ModelFact {
+    /// Returns the number of games against the current champion.
+    pub fn evidence_games(&self) -> u32 {
+        self.evidence.wins.saturating_add(self.evidence.losses)
+    }
+
+    /// True if more games against the champion are needed for a verdict.
+    fn is_contested(&self) -> bool {
+        self.is_candidate && !self.passes_promotion_test
+    }
+
+    /// True if a promotion match has been submitted or played.
+    fn was_tried(&self, facts: &LoopFacts) -> bool {
+        let is_tested = |purpose: &JobPurpose| matches!(purpose, JobPurpose::Promotion { candidate, .. } if *candidate == self.hash);
+        self.evidence.simulations > 0 || facts.live.iter().any(is_tested)
+    }
+}
+
+/// Returns the trainings and matches that are due.
+pub fn plan(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> {
+    if facts.slots == 0 {
+        return Vec::new();
+    }
+    let mut jobs = Vec::new();
+    jobs.extend(match_jobs(facts, settings));
+    jobs.extend(train_job(facts, settings));
+    jobs.extend(bare_job(facts, settings));
+    jobs.extend(baseline_jobs(facts, settings));
+    for job in &mut jobs {
+        job.spec.not_before = backoff_until(&facts.deaths, facts.now, job.spec.kind);
+    }
+    jobs
+}
+
+/// Returns the earliest start time for a new job. A kind that keeps dying gets exponential backoff, which avoids a
+/// flood but still notices a fix.
+pub fn backoff_until(deaths: &BTreeMap<JobKind, u32>, now: Millis, kind: JobKind) -> Millis {
+    let deaths = deaths.get(&kind).copied().unwrap_or(0);
+    if deaths < DEATHS_BEFORE_BACKOFF {
+        return Millis(0);
+    }
+    let doublings = (deaths - DEATHS_BEFORE_BACKOFF).min(10);
+    Millis(now.0 + (1_000u64 << doublings).min(BACKOFF_MAX.0))
+}
+
+/// Returns a self-play job. `serial` makes its key unique.
+pub fn selfplay_job(settings: &LoopSettings, games: u32, serial: &str) -> PlannedJob {
+    let has_two_players =
+        Configuration::try_from(&settings.configuration).is_ok_and(|known| known.players() == 2);
+    let payload = Payload::Selfplay {
+        beginner: settings.beginner,
+        seed: settings.seed,
+        games,
+        simulations: settings.selfplay_simulations,
+        full_percent: settings.full_percent,
+        shape: settings.shape,
+        engine: settings.engines,
+        temperature: settings.temperature,
+        progress_percent: 0,
+        pie_rule: settings.pie_rule && has_two_players,
+    };
+    PlannedJob::new(
+        settings,
+        JobPurpose::Selfplay,
+        &payload,
+        PRIORITY_SELFPLAY,
+        serial,
+    )
+}
+
+/// Returns the rows that are missing for the next training. The first network of a shape has no parent, so all rows
+/// count as new.
+pub fn rows_to_training(facts: &LoopFacts, settings: &LoopSettings) -> u64 {
+    let last = of_shape(facts, settings.shape).next_back();
+    let needed = last.map_or(settings.rows_first, |_| settings.rows_step);
+    needed.saturating_sub(rows_since(facts, last))
+}
+
+/// Returns the next training job, once enough new rows have arrived.
+fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
+    if facts.live.contains(&JobPurpose::Training) || rows_to_training(facts, settings) > 0 {
+        return None;
+    }
+    let parent = parent(facts, settings.shape);
+    // An older parent has not seen the rows that later networks were trained on.
+    let unseen = rows_since(facts, parent);
+    let order = TrainParameters {
+        seed: settings.seed,
+        shape: settings.shape,
+        parent: parent.map(|model| model.hash),
+        segments: facts.window.segments.clone(),
+        list: facts.window.list,
+        steps: (unseen * settings.reuse_percent / 100 / u64::from(settings.batch))
+            .clamp(1, steps_max(settings, facts.rows)),
+        batch: settings.batch,
+        rows: facts.rows,
+        rate: settings.rate,
+    };
+    let payload = Payload::Train(order);
+    let job = PlannedJob::new(
+        settings,
+        JobPurpose::Training,
+        &payload,
+        PRIORITY_TRAIN,
+        facts.models.len(),
+    );
+    Some(PlannedJob {
+        labels: facts.window.labels.clone(),
+        ..job
+    })
+}
+
+/// Returns the most steps of a training. The limit grows with the window as far as memory allows, or most of what many
+/// workers play would never be read.
+fn steps_max(settings: &LoopSettings, rows: u64) -> u64 {
+    let (window, batch) = (settings.window(rows), u64::from(settings.batch));
+    let rows_max = TRAINING_BYTES_MAX / row_bytes(&settings.configuration);
+    match window > rows_max {
+        true => rows_max / batch,
+        false => settings.steps_max.max(window / batch),
+    }
+}
+
+fn row_bytes(name: &ConfigurationName) -> u64 {
+    ROW_BYTES_PER_CELL
+        * Configuration::try_from(name).map_or(1, |known| known.board().cells() as u64)
+}
+
+/// Returns the memory for the rows that a training draws, or `None` for other jobs.
+pub fn training_bytes(spec: &JobSpec) -> Option<u64> {
+    let payload = (spec.kind == JobKind::Train).then(|| Payload::from_json(&spec.payload))?;
+    let Ok(Payload::Train(order)) = payload else {
+        return None;
+    };
+    let rows = order
+        .steps
+        .saturating_mul(order.batch.into())
+        .min(order.rows);
+    Some(
+        rows.saturating_mul(row_bytes(&spec.configuration))
+            .min(TRAINING_BYTES_MAX),
+    )
+}
+
+/// Returns the available rows added since `model`'s training was planned, or all of them for `None`. Lost segments do
+/// not count, because training cannot use them.
+fn rows_since(facts: &LoopFacts, model: Option<&ModelFact>) -> u64 {
+    let begin = model.map_or(0, |model| model.rows);
+    let segments = facts.segments.iter();
+    let newer = segments.filter(|segment| segment.end > begin);
+    newer
+        .map(|segment| u64::from(segment.rows).min(segment.end - begin))
+        .sum()
+}
+
+/// Returns the models of this shape, oldest first.
+fn of_shape(facts: &LoopFacts, shape: NetShape) -> impl DoubleEndedIterator<Item = &ModelFact> {
+    let models = facts.models.iter();
+    models.filter(move |model| model.shape == shape.name())
+}
+
+/// Returns the model to continue training from: the latest available model of this shape whose ancestry is not
+/// rejected. A transferred model would replace all training so far, so it must have won its match first. `None` starts
+/// from random weights.
+fn parent(facts: &LoopFacts, shape: NetShape) -> Option<&ModelFact> {
+    of_shape(facts, shape)
+        .filter(|model| model.was_promoted || !model.is_transferred)
+        .rfind(|model| !model.is_lost && model.lineage.ancestry != Ancestry::Rejected)
+}
+
+fn champion(facts: &LoopFacts) -> Option<&ModelFact> {
+    let mut models = facts.models.iter();
+    models.find(|model| Some(model.hash) == facts.champion)
+}
+
+/// True if the champion clears the baseline requirement at index `at`, which makes it binding for candidates.
+pub fn is_binding(facts: &LoopFacts, at: usize) -> bool {
+    champion(facts).is_some_and(|model| model.baselines.get(at) == Some(&BaselineStatus::Clear))
+}
+
+/// Returns baseline matches for the champion, and for a candidate that has beaten it.
+fn baseline_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> {
+    let mut models = facts.models.iter();
+    let winner = models.find(|model| model.is_candidate && model.passes_promotion_test);
+    let mut jobs = Vec::new();
+    for (at, baseline) in settings.baselines.iter().enumerate() {
+        let winner = winner.filter(|_| is_binding(facts, at));
+        let asked = [
+            (champion(facts), PRIORITY_BASELINE),
+            (winner, PRIORITY_MATCH),
+        ];
+        for (model, priority) in asked {
+            let Some(model) = model.filter(|m| m.baselines.get(at) == Some(&BaselineStatus::Open))
+            else {
+                continue;
+            };
+            let opponent = baseline.against.player();
+            let purpose = JobPurpose::Baseline {
+                model: model.hash,
+                opponent: opponent.clone(),
+            };
+            if !facts.live.contains(&purpose) {
+                let player = Player::Model {
+                    model: model.hash,
+                    simulations: settings.match_simulations,
+                };
+                let payload = match_payload(settings, player, opponent, facts.match_games);
+                jobs.push(PlannedJob::new(
+                    settings,
+                    purpose,
+                    &payload,
+                    priority,
+                    facts.serial,
+                ));
+            }
+        }
+    }
+    jobs
+}
+
+/// Returns the candidate to evaluate: the oldest that has started its match or starts a new lineage, or else the newest
+/// once enough rows have arrived since the last evaluation. Not all are evaluated, because a verdict costs hundreds of
+/// games that yield no training data.
+fn next_candidate(facts: &LoopFacts) -> Option<&ModelFact> {
+    let candidates = || facts.models.iter().filter(|model| model.is_candidate);
+    let first =
+        candidates().find(|model| !model.lineage.continues_parent || model.was_tried(facts));
+    let tried = || facts.models.iter().filter(|model| model.was_tried(facts));
+    let seen = tried().map(|model| model.rows).max().unwrap_or(0);
+    // A transferred champion has never seen these games, so the first training can gain as much as from nothing.
+    let is_first_training = tried()
+        .next_back()
+        .is_some_and(|last| last.is_transferred && Some(last.hash) == facts.champion);
+    let is_due = |model: &&ModelFact| {
+        facts.champion.is_none()
+            || is_first_training
+            || model.rows >= seen.saturating_add(facts.verdict_rows)
+    };
+    first.or_else(|| candidates().next_back().filter(is_due))
+}
+
+/// True if this candidate will never be evaluated, because a newer network was already trained from it or an ancestor
+/// was rejected.
+pub fn is_passed_over(facts: &LoopFacts, model: &ModelFact) -> bool {
+    let is_over = model.lineage.has_successor || model.lineage.ancestry == Ancestry::Rejected;
+    model.is_candidate && model.lineage.continues_parent && is_over && !model.was_tried(facts)
+}
+
+/// Returns the next chunks of the promotion match. They use half of the slots, so that self-play continues, and no more
+/// games than the promotion rule considers.
+fn match_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> {
+    let is_open = |model: &&ModelFact| model.is_contested() && !facts.judging.contains(&model.hash);
+    let Some(candidate) = next_candidate(facts).filter(is_open) else {
+        return Vec::new();
+    };
+    // A started match keeps its budget, even if the setting has changed.
+    let games = candidate.evidence_games();
+    let simulations = match games {
+        0 => settings
+            .match_simulations
+            .max(candidate.evidence.simulations),
+        _ => candidate.evidence.simulations,
+    };
+    let opponent = match facts.champion {
+        Some(model) => Player::Model { model, simulations },
+        None => Player::Untrained { simulations },
+    };
+    let purpose = JobPurpose::Promotion {
+        candidate: candidate.hash,
+        champion: facts.champion,
+    };
+    let live = count_live(facts, &purpose);
+    let missing = EVIDENCE_GAMES_MAX.saturating_sub(games);
+    let missing = missing.div_ceil(facts.match_games.max(1));
+    // At least one, because a verdict is requested only after new results.
+    let wanted = (facts.slots / 2).min(missing).max(1) as usize;
+    (live..wanted)
+        .enumerate()
+        .map(|(i, _)| {
+            let player = Player::Model {
+                model: candidate.hash,
+                simulations,
+            };
+            let payload = match_payload(settings, player, opponent.clone(), facts.match_games);
+            let serial = format!("{}.{i}", facts.serial);
+            PlannedJob::new(settings, purpose.clone(), &payload, PRIORITY_MATCH, serial)
+        })
+        .collect()
+}
+
+/// True for a promotion match whose candidate has a verdict or has already won, or whose champion was replaced.
+pub fn is_settled(facts: &LoopFacts, purpose: &JobPurpose) -> bool {
+    let JobPurpose::Promotion {
+        candidate,
+        champion,
+    } = purpose
+    else {
+        return false;
+    };
+    let candidate = facts.models.iter().find(|model| model.hash == *candidate);
+    candidate.is_some_and(|model| !model.is_contested() || *champion != facts.champion)
+}
+
+/// Returns a match of the champion, without search, against random play.
+fn bare_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
+    let champion = champion(facts).filter(|model| !model.bare_match)?;
+    let purpose = JobPurpose::PolicyRating {
+        model: champion.hash,
+    };
+    let player = Player::Model {
+        model: champion.hash,
+        simulations: 0,
+    };
+    let payload = match_payload(settings, player, Player::Random, settings.bare_games);
+    let is_live = facts.live.contains(&purpose);
+    (!is_live)
+        .then(|| PlannedJob::new(settings, purpose, &payload, PRIORITY_BASELINE, facts.serial))
+}
+
+fn count_live(facts: &LoopFacts, purpose: &JobPurpose) -> usize {
+    facts.live.iter().filter(|live| *live == purpose).count()
+}
+
+#[cfg(test)]
+#[path = "plan_tests.rs"]
+mod tests;

@@ -1,0 +1,424 @@
+//! Tests of the planner in virtual time.
+
+use riftmesh_api::payload::Payload;
+use riftmesh_base::BlobHash;
+use riftmesh_rules::Configuration;
+use riftmesh_statemachine::job::{DeviceNeed, JobSpec, ModelRecord, Needs};
+use riftmesh_statemachine::submission::{NewJob, Submission};
+use riftmesh_statemachine::terms::{JobRequest, Offer, Terms};
+
+use super::*;
+use crate::planner::overview::overview;
+use crate::planner::transfer::due_transfers;
+use crate::planner::virtual_cluster::VirtualCluster;
+use riftmesh_node::worker::offer::with_abilities;
+
+pub const THREE: &str = "hex8_2p=3,square8_2p,hexagonal_4p";
+
+pub fn assert_shares(cluster: &VirtualCluster, seconds: u64, shares: [f64; 3], tolerance: f64) {
+    let found = ["hex8_2p", "square8_2p", "hexagonal_4p"].map(|name| cluster.share(name, seconds));
+    let is_close = |(found, share): (&f64, f64)| (found - share).abs() <= tolerance * share;
+    assert!(
+        found.iter().zip(shares).all(is_close),
+        "{found:?} instead of {shares:?}"
+    );
+}
+
+#[test]
+fn weights_are_shares_of_time_whatever_a_game_costs() {
+    for (slots, slices_time, tolerance) in [(1, true, 0.01), (1, false, 0.1), (4, false, 0.1)] {
+        let mut cluster = VirtualCluster::new(THREE);
+        cluster.slices_time = slices_time;
+        let mut cluster = cluster.cpu(slots, 1.0);
+        cluster.run(1_200);
+        assert_shares(&cluster, 1_200, [0.6, 0.2, 0.2], tolerance);
+        assert!(
+            cluster
+                .state
+                .champion(&"square8_2p".parse().unwrap())
+                .is_some()
+        );
+    }
+}
+
+#[test]
+fn a_new_leader_with_other_options_plans_the_same_jobs() {
+    let other = StartOptions {
+        configurations: "square19_2p".parse().unwrap(),
+        ..StartOptions::default()
+    };
+    let [kept, replaced] = [false, true].map(|is_replaced| {
+        let mut cluster = VirtualCluster::new(THREE).cpu(1, 1.0);
+        for _ in 0..4 {
+            cluster.run(50);
+            if is_replaced {
+                cluster.judged.clear();
+                assert_eq!(record_start(&cluster.state, &other), None);
+            }
+        }
+        let runs = cluster.runs.into_iter();
+        runs.map(|run| {
+            (
+                run.began,
+                run.grant.spec.configuration,
+                run.grant.spec.payload,
+            )
+        })
+        .collect::<Vec<_>>()
+    });
+    assert_eq!(kept, replaced);
+}
+
+#[test]
+fn among_twelve_every_training_starts_within_seconds() {
+    let mut cluster = VirtualCluster::new("all").cpu(2, 1.0);
+    cluster.set("training-rows", "2000");
+    cluster.run(900);
+    let trainings = cluster.of_kind(JobKind::Train);
+    let trained: BTreeSet<_> = trainings
+        .iter()
+        .map(|run| &run.grant.spec.configuration)
+        .collect();
+    assert_eq!(trained.len(), 12);
+    for training in trainings {
+        let start = training
+            .slices
+            .first()
+            .copied()
+            .unwrap_or(cluster.state.now());
+        assert!(
+            training.waited + start.since(training.began) < Millis::from_secs(3),
+            "{training:?}"
+        );
+    }
+    for name in Configuration::ALL {
+        let share = 12.0 * cluster.share(&name.to_string(), 900);
+        assert!((0.98..1.02).contains(&share), "{name}: {share}");
+    }
+}
+
+#[test]
+fn pausing_lets_jobs_finish_and_removing_ends_them() {
+    let name = "hex8_2p".parse().unwrap();
+    let mut cluster = VirtualCluster::new("hex8_2p").cpu(1, 1.0);
+    cluster.run(70);
+    cluster.set("training-rows", "1000000");
+    cluster.set("job-time", "10m");
+    cluster.run(60);
+    let kept = (
+        cluster.state.ledger(&name),
+        cluster.state.latest(&name).unwrap(),
+    );
+    for (state, left) in [
+        ("paused", JobPhase::Leased),
+        ("removed", JobPhase::Cancelling),
+    ] {
+        cluster.set("hex8_2p.state", state);
+        cluster.run(1);
+        let phases: Vec<_> = cluster
+            .state
+            .scheduled_jobs()
+            .map(|(job, _)| job.state.phase())
+            .collect();
+        assert_eq!(phases, [left]);
+    }
+    assert_eq!(
+        (
+            cluster.state.ledger(&name),
+            cluster.state.latest(&name).unwrap()
+        ),
+        kept
+    );
+}
+
+#[test]
+fn an_invalid_or_failing_configuration_leaves_its_time_to_the_others() {
+    let mut cluster = VirtualCluster::new(THREE).cpu(1, 1.0);
+    cluster.set("square8_2p.shape", "huge");
+    cluster.broken = "hexagonal_4p";
+    cluster.run(200);
+    assert!(cluster.share("hex8_2p", 200) > 0.99);
+    assert!(
+        cluster
+            .state
+            .champion(&"hex8_2p".parse().unwrap())
+            .is_some()
+    );
+    assert!(cluster.state.jobs_in(JobPhase::Dead) < 25);
+}
+
+#[test]
+fn values_reach_the_jobs() {
+    let mut cluster = VirtualCluster::new("hex8_2p").cpu(1, 1.0);
+    for (key, value) in [
+        ("games", "500"),
+        ("engines", "mcts"),
+        ("temperature", "step:1:9"),
+        ("pie-rule", "on"),
+        ("rate", "0.5"),
+        ("window", "100"),
+    ] {
+        cluster.set(key, value);
+    }
+    cluster.run(90);
+    let payload = |kind| &cluster.of_kind(kind)[0].grant.spec.payload;
+    for part in [r#""games":500"#, "mcts", "step:1:9", r#""pie_rule":true"#] {
+        assert!(payload(JobKind::Selfplay).contains(part), "{part}");
+    }
+    let Ok(Payload::Train(order)) = Payload::from_json(payload(JobKind::Train)) else {
+        panic!("no training")
+    };
+    assert_eq!(order.segments.len(), 1);
+    assert!(payload(JobKind::Train).contains(r#""rate":0.5"#));
+}
+
+#[test]
+fn cpus_and_gpus_get_jobs_of_their_size_and_cpus_take_over() {
+    let mut cluster =
+        VirtualCluster::new("hexagonal_2p")
+            .cpu(2, 1.0)
+            .worker(4, 20.0, 2, &JobKind::ALL);
+    cluster.set("job-time", "20s");
+    cluster.run(200);
+    for run in &cluster.runs {
+        assert_eq!(
+            run.node == NodeId(2),
+            run.grant.spec.needs.device == DeviceNeed::Cuda,
+            "{run:?}"
+        );
+        assert!(
+            run.node == NodeId(2) || run.grant.spec.kind == JobKind::Selfplay,
+            "{run:?}"
+        );
+    }
+    for node in [NodeId(1), NodeId(2)] {
+        let last = cluster
+            .of_kind(JobKind::Selfplay)
+            .into_iter()
+            .rfind(|run| run.node == node)
+            .unwrap();
+        assert!((13..28).contains(&(last.length.0 / 1_000)), "{last:?}");
+    }
+    cluster.lose(NodeId(2));
+    cluster.run(400);
+    assert_eq!(cluster.state.stranded(), None);
+    assert_eq!(
+        cluster.of_kind(JobKind::Train).last().unwrap().node,
+        NodeId(1)
+    );
+}
+
+fn warm_gpu(gpu_memory_mib: u32) -> Offer {
+    let given = Offer {
+        gpu_memory_mib,
+        ..Offer::plain(8, true)
+    };
+    with_abilities(given, &JobKind::ALL, 1)
+}
+
+/// Returns the GPU memory that each job on `node` has reserved.
+fn reserved_on(cluster: &VirtualCluster, node: u64) -> Vec<u32> {
+    let row = cluster.state.roster().into_iter();
+    let sessions = row.filter_map(|row| row.session);
+    let held = sessions.filter(|session| session.record.node == NodeId(node));
+    held.flat_map(|session| session.jobs)
+        .map(|job| cluster.state.job_record(job).unwrap().terms.gpu_memory_mib)
+        .collect()
+}
+
+/// Submits a long and urgent job that needs a GPU, and returns all reservations two minutes later.
+fn beside_a_persons_job(gpu_memory_mib: u32) -> Vec<u32> {
+    let mut cluster = VirtualCluster::new("hex8_2p").offering(warm_gpu(24_000), 5.0);
+    cluster.run(1);
+    let payload = r#"{"do":"selfplay","seed":7,"games":1000000,"simulations":4,"shape":"tiny"}"#;
+    let spec = JobSpec {
+        priority: 255,
+        needs: Needs {
+            slots: 1,
+            device: DeviceNeed::Cuda,
+        },
+        ..JobSpec::plain(JobKind::Selfplay, "hex8_2p".parse().unwrap(), payload)
+    };
+    let terms = Terms {
+        gpu_memory_mib,
+        ..Terms::default()
+    };
+    cluster.apply(Body::Submit(Submission {
+        jobs: vec![NewJob {
+            request: JobRequest { spec, terms },
+            options: Vec::new(),
+            purpose: None,
+        }],
+        yielding: false,
+        ordered_at: None,
+    }));
+    cluster.run(120);
+    reserved_on(&cluster, 1)
+}
+
+#[test]
+fn the_loop_leaves_a_persons_job_what_it_has_reserved() {
+    assert_eq!(beside_a_persons_job(0), [0]);
+    assert_eq!(beside_a_persons_job(21_000), [21_000]);
+    assert_eq!(beside_a_persons_job(20_000), [20_000, 4_000]);
+}
+
+#[test]
+fn the_loops_share_of_a_gpu_suits_every_worker() {
+    let mut cluster = VirtualCluster::new("hex8_2p").offering(warm_gpu(24_000), 5.0);
+    cluster.run(1);
+    assert_eq!(reserved_on(&cluster, 1), [4_000; 3]);
+    cluster.lose(NodeId(1));
+    // This GPU's memory is unknown.
+    cluster = cluster.offering(warm_gpu(0), 5.0);
+    cluster.run(5);
+    assert_eq!(reserved_on(&cluster, 2), [1; 3]);
+    cluster.lose(NodeId(2));
+    // This worker is of a release that starts a process per job.
+    cluster = cluster.worker(8, 5.0, 1, &JobKind::ALL);
+    cluster.run(5);
+    assert_eq!(reserved_on(&cluster, 3), [0]);
+    assert_eq!(cluster.state.stranded(), None);
+}
+
+#[test]
+fn a_slow_job_on_a_gpu_shrinks_no_other() {
+    let mut cluster = VirtualCluster::new("hex8_2p").offering(warm_gpu(0), 0.5);
+    cluster.run(200);
+    let jobs = cluster.of_kind(JobKind::Selfplay);
+    assert!(jobs.len() > 4, "{jobs:?}");
+    for job in jobs {
+        assert!(
+            job.grant.spec.payload.contains(r#""games":1024"#),
+            "{job:?}"
+        );
+    }
+}
+
+#[test]
+fn the_fastest_machine_trains_until_it_is_gone() {
+    let mut cluster = VirtualCluster::new("hex8_2p").cpu(2, 0.5).cpu(1, 2.0);
+    cluster.run(120);
+    let trainers = |cluster: &VirtualCluster| {
+        cluster
+            .of_kind(JobKind::Train)
+            .iter()
+            .map(|run| run.node.0)
+            .collect::<Vec<_>>()
+    };
+    let before = trainers(&cluster);
+    assert!(
+        before.len() > 3 && before.iter().all(|node| *node == 2),
+        "{before:?}"
+    );
+    while !cluster
+        .state
+        .scheduled_jobs()
+        .any(|(job, _)| job.spec.kind == JobKind::Train)
+    {
+        cluster.run(1);
+    }
+    cluster.lose(NodeId(2));
+    cluster.run(120);
+    assert_eq!(trainers(&cluster).last(), Some(&1));
+}
+
+#[test]
+fn a_machine_that_only_trains_adds_nothing_to_the_backlog() {
+    let plays = [JobKind::Selfplay, JobKind::Evaluate];
+    let mut cluster = VirtualCluster::new("hex8_2p")
+        .worker(8, 1.0, 0, &[JobKind::Train])
+        .worker(2, 1.0, 0, &plays);
+    cluster.run(1);
+    assert_eq!(cluster.state.scheduled_jobs().count(), 3);
+    cluster.run(120);
+    assert!(
+        cluster
+            .state
+            .champion(&"hex8_2p".parse().unwrap())
+            .is_some()
+    );
+}
+
+#[test]
+fn verdicts_on_a_large_board_are_further_apart() {
+    let mut cluster = VirtualCluster::new("hex8_2p,hexagonal_2p").cpu(1, 1.0);
+    cluster.run(30);
+    let round = cluster.input();
+    let rows: Vec<_> = round
+        .learning()
+        .map(|input| input.sizing(&round.fleet).verdict_rows())
+        .collect();
+    assert_eq!(rows[0], 48_000);
+    assert!(rows[1].abs_diff(168_000) <= 1, "{rows:?}");
+}
+
+#[test]
+fn level_7_learns_all_configurations() {
+    let mut cluster = VirtualCluster::at_level(THREE, 7).cpu(1, 1.0);
+    cluster.run(300);
+    assert_shares(&cluster, 300, [0.6, 0.2, 0.2], 0.4);
+}
+
+#[test]
+fn the_two_player_champion_is_offered_once_and_training_continues_from_it() {
+    let mut cluster = VirtualCluster::new("hex8_2p=50,hex8_3p,hex8_4p,square8_3p").cpu(1, 1.0);
+    cluster.set("transfer", "on");
+    cluster.set("hex8_4p.transfer", "off");
+    assert!(due_transfers(&cluster.input()).is_empty());
+    cluster.run(120);
+    cluster.set("hex8_2p.state", "paused");
+    let [due] = <[_; 1]>::try_from(due_transfers(&cluster.input())).unwrap();
+    assert_eq!(due.to.as_str(), "hex8_3p");
+    let (hash, parent) = (BlobHash([7; 32]), Some(due.source.hash));
+    let model = ModelRecord {
+        hash,
+        parent,
+        rows: 0,
+        ..due.source
+    };
+    cluster.apply(Body::RegisterModel {
+        configuration: due.to.clone(),
+        model,
+    });
+    cluster.run(300);
+    assert!(due_transfers(&cluster.input()).is_empty());
+    assert_eq!(
+        cluster.state.models(&due.to).nth(1).unwrap().record.parent,
+        Some(hash)
+    );
+    assert_eq!(overview(&cluster.input())[&due.to].transferred_from, parent);
+}
+
+#[test]
+fn a_window_of_many_files_is_named_as_a_list_or_sampled_at_level_7() {
+    for level in [7, 8] {
+        let mut cluster = VirtualCluster::at_level("hex8_2p", level).cpu(1, 1.0);
+        cluster.set("games", "3");
+        cluster.run(60);
+        let payload = &cluster.of_kind(JobKind::Train)[0].grant.spec.payload;
+        let Ok(Payload::Train(order)) = Payload::from_json(payload) else {
+            panic!("{payload}")
+        };
+        let expected = if level == 7 { (false, 236) } else { (true, 0) };
+        assert_eq!((order.list.is_some(), order.segments.len()), expected);
+    }
+}
+
+#[test]
+fn different_device_policies_starve_nobody() {
+    let mut cluster = VirtualCluster::new("hex8_2p,square8_2p")
+        .cpu(1, 1.0)
+        .worker(4, 1.0, 1, &JobKind::ALL);
+    cluster.set("square8_2p.selfplay-device", "any");
+    cluster.run(200);
+    let late = cluster
+        .runs
+        .iter()
+        .filter(|run| run.node == NodeId(1) && run.began > Millis::from_secs(100));
+    assert!(
+        late.filter(|run| run.grant.spec.configuration.as_str() == "hex8_2p")
+            .count()
+            > 3
+    );
+}

@@ -1,0 +1,237 @@
+//! The parameters of the learning loop, and their presets.
+
+use riftmesh_base::{ConfigurationName, EngineMix, Millis, NetShape, Seed};
+use riftmesh_learning::train::window::WindowSettings;
+use riftmesh_rules::{Board, Configuration};
+use riftmesh_search::TemperatureSchedule;
+use riftmesh_statemachine::job::JobKind;
+use serde::{Deserialize, Serialize};
+
+use super::effort::EffortRules;
+use crate::promotion::baseline::BaselineRequirement;
+use riftmesh_api::payload::InitialPlayer;
+
+/// The parameters of one configuration's learning loop.
+#[derive(Debug, Clone, PartialEq)]
+pub struct LoopSettings {
+    /// The board and number of players.
+    pub configuration: ConfigurationName,
+    /// The run's seed.
+    pub seed: Seed,
+    /// The network architecture. A new shape starts its own lineage from random weights and the existing games.
+    pub shape: NetShape,
+    /// The weight, and the rules that adjust it.
+    pub effort: EffortRules,
+    /// The devices that play self-play games.
+    pub selfplay_device: DevicePolicy,
+    /// The devices that train.
+    pub train_device: DevicePolicy,
+    /// The devices that play matches.
+    pub match_device: DevicePolicy,
+    /// True if the two-player champion of the board is entered as a candidate.
+    pub transfer: bool,
+    /// The engines that choose moves in self-play.
+    pub engines: EngineMix,
+    /// The temperature in self-play. `None` uses the board's default.
+    pub temperature: Option<TemperatureSchedule>,
+    /// True if two-player self-play offers the swap after the first turn.
+    pub pie_rule: bool,
+    /// The peak learning rate. `None` uses the shape's default.
+    pub rate: Option<f32>,
+    /// The self-play player until there is a champion.
+    pub beginner: InitialPlayer,
+    /// Games of one self-play job. `None` sizes jobs by their measured speed.
+    pub games_per_job: Option<u32>,
+    /// The time that a job should take. `None` chooses it by the size of the cluster.
+    pub job_time: Option<Millis>,
+    /// Games of a self-play job on a CPU, until its speed is known.
+    pub first_games: u32,
+    /// Games of a self-play job on a GPU until its speed is known, and the fewest unless a job time is set.
+    pub first_games_gpu: u32,
+    /// Simulations per decision in self-play.
+    pub selfplay_simulations: u32,
+    /// Simulations per decision in the matches that decide promotion.
+    pub match_simulations: u32,
+    /// The most games of an evaluation job, and the fewest that settle a baseline. Must be even.
+    pub games_per_match: u32,
+    /// Rows in the ledger before the first training.
+    pub rows_first: u64,
+    /// New rows before each further training.
+    pub rows_step: u64,
+    /// New rows between two evaluated candidates. Networks in between are used without a verdict.
+    pub rows_judged: u64,
+    /// True if `rows_judged` is raised where verdicts are expensive.
+    pub spaces_verdicts: bool,
+    /// The percentage of decisions that get the full budget and become rows; the others get a quarter of the budget.
+    /// All rows of a game share one outcome, so the value head learns more from many games with few rows each.
+    pub full_percent: u32,
+    /// Rows trained on per hundred new rows. On hex8 the held-out value loss rises once a game has been sampled about
+    /// 50 times (`cargo run --example fit`).
+    pub reuse_percent: u64,
+    /// The maximum optimiser steps per training job while the window is small, which keeps rounds short.
+    pub steps_max: u64,
+    /// Rows in one optimiser step.
+    pub batch: u32,
+    /// The window never shrinks below this many rows.
+    pub window_floor: u64,
+    /// Games that each new champion plays against random without search.
+    pub bare_games: u32,
+    /// Minimum win rates, which become binding for candidates once the champion clears them.
+    pub baselines: Vec<BaselineRequirement>,
+}
+
+/// The choice of workers for one kind of job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum DevicePolicy {
+    /// Self-play runs on both kinds of device, sized for each. Other jobs get a GPU if there is one.
+    Auto,
+    /// Any free slot.
+    Any,
+    /// Only a GPU.
+    Cuda,
+}
+
+/// Names of presets for `--preset`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Preset {
+    /// The tiny network: learns hex8 and square8 on two CPU cores. Search over a heuristic plays the first games.
+    Tiny,
+    /// As tiny, but from nothing: the untrained network plays the first games.
+    Scratch,
+    /// The 96x6 network with 64 simulations, in rounds of thousands of games, from nothing. Only workers with a GPU
+    /// train it.
+    Gpu,
+    /// The tiny network in very short rounds with very few simulations: for trying things and for tests.
+    Smoke,
+}
+
+impl LoopSettings {
+    /// Returns the parameters of `preset`, adjusted to the board.
+    pub fn preset(preset: Preset, configuration: ConfigurationName, seed: Seed) -> Self {
+        let board = Configuration::try_from(&configuration).map(Configuration::board);
+        let mut settings = Self::for_small_boards(preset, configuration, seed);
+        if matches!(board, Ok(Board::Square19 | Board::Hexagonal)) && preset != Preset::Smoke {
+            // A game takes about 50 times as long here and has five times the rows, which all share one outcome.
+            settings.first_games = 1;
+            settings.first_games_gpu /= 16;
+            settings.window_floor *= 5;
+        }
+        settings
+    }
+
+    /// Returns the device policy for a kind of job.
+    pub fn device(&self, kind: JobKind) -> DevicePolicy {
+        match kind {
+            JobKind::Selfplay => self.selfplay_device,
+            JobKind::Train => self.train_device,
+            JobKind::Evaluate => self.match_device,
+        }
+    }
+
+    pub(super) fn for_small_boards(
+        preset: Preset,
+        configuration: ConfigurationName,
+        seed: Seed,
+    ) -> Self {
+        // No games are played for an unknown configuration, so it needs no baselines.
+        let known = configuration.as_str().parse().ok();
+        let baselines =
+            known.map(|known: Configuration| BaselineRequirement::defaults(known.players()));
+        let tiny = Self {
+            configuration,
+            seed,
+            shape: NetShape::Tiny,
+            effort: EffortRules::default(),
+            selfplay_device: DevicePolicy::Auto,
+            train_device: DevicePolicy::Auto,
+            match_device: DevicePolicy::Auto,
+            transfer: false,
+            engines: EngineMix::default(),
+            temperature: None,
+            pie_rule: false,
+            rate: None,
+            beginner: InitialPlayer::Heuristic,
+            games_per_job: None,
+            job_time: None,
+            first_games: 32,
+            first_games_gpu: 1_024,
+            selfplay_simulations: 16,
+            match_simulations: 16,
+            games_per_match: 40,
+            rows_first: 14_000,
+            rows_step: 12_000,
+            rows_judged: 48_000,
+            spaces_verdicts: true,
+            full_percent: 25,
+            reuse_percent: 300,
+            steps_max: 3_000,
+            batch: 64,
+            window_floor: 20_000,
+            bare_games: 40,
+            baselines: baselines.unwrap_or_default(),
+        };
+        let short = |baseline: &BaselineRequirement| BaselineRequirement {
+            games_max: 10,
+            ..*baseline
+        };
+        match preset {
+            Preset::Tiny => tiny,
+            Preset::Scratch => Self {
+                beginner: InitialPlayer::Untrained,
+                ..tiny
+            },
+            // One job has enough games to keep a GPU busy, at about 17 rows each on hex8. The untrained network plays
+            // first, because heuristic search would run on a single CPU thread.
+            Preset::Gpu => Self {
+                shape: NetShape::Parity,
+                train_device: DevicePolicy::Cuda,
+                beginner: InitialPlayer::Untrained,
+                first_games: 2,
+                first_games_gpu: 2_048,
+                selfplay_simulations: 64,
+                match_simulations: 64,
+                games_per_match: 120,
+                rows_first: 140_000,
+                rows_step: 140_000,
+                rows_judged: 560_000,
+                reuse_percent: 200,
+                steps_max: 1_000,
+                batch: 1_024,
+                window_floor: 250_000,
+                bare_games: 120,
+                ..tiny
+            },
+            Preset::Smoke => Self {
+                beginner: InitialPlayer::Untrained,
+                games_per_job: Some(2),
+                selfplay_simulations: 4,
+                match_simulations: 2,
+                games_per_match: 10,
+                rows_first: 60,
+                rows_step: 100,
+                rows_judged: 100,
+                spaces_verdicts: false,
+                full_percent: 100,
+                reuse_percent: 200,
+                steps_max: 20,
+                batch: 32,
+                window_floor: 500,
+                bare_games: 4,
+                // Only the first, which is random play.
+                baselines: tiny.baselines.iter().take(1).map(short).collect(),
+                ..tiny
+            },
+        }
+    }
+
+    /// Returns the size of the training window for a ledger of `rows` rows. Floating point is safe here, because only
+    /// the leader computes it and the job lists the resulting segments.
+    pub fn window(&self, rows: u64) -> u64 {
+        let window = WindowSettings {
+            floor_rows: self.window_floor,
+            ..WindowSettings::default()
+        };
+        window.rows(rows)
+    }
+}

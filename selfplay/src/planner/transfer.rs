@@ -1,0 +1,230 @@
+//! Enters the two-player champion of a board as a candidate for three and four players.
+//!
+//! The usual promotion match then measures whether it is better than what the configuration has.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use anyhow::Context;
+use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
+use riftmesh_learning::net::checkpoint::Checkpoint;
+use riftmesh_learning::net::transfer::transfer;
+use riftmesh_rules::Configuration;
+use riftmesh_statemachine::job::{JobKind, ModelRecord};
+use riftmesh_statemachine::{Body, State};
+
+use super::round::{LoopInput, RoundInput};
+use crate::runner::run::REVISION;
+use riftmesh_node::blobs::BlobAccess;
+
+/// A champion is transferred only if it has this many times the training steps of every network of the receiver. The
+/// result inherits the steps, so a transfer is not repeated until the source has pulled as far ahead again.
+const STEPS_AHEAD: u64 = 2;
+
+/// A transfer that is due.
+#[derive(Debug, Clone)]
+pub struct DueTransfer {
+    pub source: ModelRecord,
+    pub to: ConfigurationName,
+    /// The rows at the receiver's last training, so that the transfer does not postpone the next one.
+    rows: u64,
+}
+
+/// Returns the two-player configuration of the same board, unless that is `name` itself.
+fn source_name(name: &ConfigurationName) -> Option<ConfigurationName> {
+    let own = Configuration::try_from(name)
+        .ok()
+        .filter(|own| own.players() > 2)?;
+    Some(Configuration::new(own.board(), 2)?.into())
+}
+
+fn source_of<'a>(round: &'a RoundInput, input: &LoopInput) -> Option<&'a LoopInput> {
+    let name = source_name(&input.effort.name)?;
+    round.loops.iter().find(|other| other.effort.name == name)
+}
+
+/// Returns the models of `name` whose parent is a two-player network, as far as the registries remember.
+pub fn transferred_models(state: &State, name: &ConfigurationName) -> BTreeSet<BlobHash> {
+    let Some(source) = source_name(name) else {
+        return BTreeSet::new();
+    };
+    let sources: BTreeSet<_> = state
+        .models(&source)
+        .map(|model| model.record.hash)
+        .collect();
+    let records = state.models(name).map(|model| &model.record);
+    records
+        .filter(|record| {
+            record
+                .parent
+                .is_some_and(|parent| sources.contains(&parent))
+        })
+        .map(|record| record.hash)
+        .collect()
+}
+
+/// Returns the transfers that are due.
+pub fn due_transfers(round: &RoundInput) -> Vec<DueTransfer> {
+    let due = round.learning().filter_map(|input| {
+        let (settings, from) = (input.settings(), &source_of(round, input)?.copy);
+        let source = &from
+            .models
+            .iter()
+            .find(|model| Some(model.record.hash) == from.champion)?
+            .record;
+        let own = || {
+            input
+                .copy
+                .models
+                .iter()
+                .map(|model| &model.record)
+                .filter(|own| own.shape == source.shape)
+        };
+        let is_ahead = own().all(|own| {
+            own.parent != Some(source.hash) && own.steps.saturating_mul(STEPS_AHEAD) <= source.steps
+        });
+        // The result of a running training would be newer, and training would continue from that.
+        let is_training = input
+            .copy
+            .own_jobs
+            .iter()
+            .any(|job| job.kind == JobKind::Train);
+        let is_due =
+            settings.transfer && source.shape == settings.shape.name() && is_ahead && !is_training;
+        is_due.then(|| DueTransfer {
+            source: source.clone(),
+            to: input.effort.name.clone(),
+            rows: own().next_back().map_or(0, |own| own.rows),
+        })
+    });
+    due.collect()
+}
+
+/// Returns the two-player network from which the champion descends, as far as the registries remember.
+pub fn transferred_from(round: &RoundInput, input: &LoopInput) -> Option<BlobHash> {
+    let mut ancestor = input.copy.champion?;
+    for model in input.copy.models.iter().rev() {
+        if model.record.hash == ancestor {
+            ancestor = model.record.parent?;
+        }
+    }
+    let mut sources = source_of(round, input)?.copy.models.iter();
+    sources
+        .any(|model| model.record.hash == ancestor)
+        .then_some(ancestor)
+}
+
+impl DueTransfer {
+    /// True once this voter has copied the source.
+    pub fn is_possible(&self, blobs: &BlobAccess) -> bool {
+        [self.source.hash, self.source.manifest]
+            .iter()
+            .all(|hash| blobs.local(hash).is_some())
+    }
+
+    /// Stores the adapted network on this node, `holder`, and returns the command that registers it.
+    pub async fn run(self, blobs: &Arc<BlobAccess>, holder: NodeId) -> anyhow::Result<Body> {
+        let (store, source) = (Arc::clone(blobs), self.source.clone());
+        let to = Configuration::try_from(&self.to)?;
+        let adapting = tokio::task::spawn_blocking(move || {
+            let read = |hash| store.read_whole(hash).map_err(anyhow::Error::msg);
+            let parent = Checkpoint::from_bytes(&read(&source.manifest)?, &read(&source.hash)?)?;
+            let child = transfer(&parent, to, REVISION)?;
+            anyhow::Ok((child.manifest_bytes(), child.weights_bytes()))
+        });
+        let (manifest, weights) = adapting.await?.context("adapting the network")?;
+        let model = ModelRecord {
+            bytes: weights.len() as u64,
+            hash: blobs.put_bytes(weights).await?,
+            manifest: blobs.put_bytes(manifest).await?,
+            parent: Some(self.source.hash),
+            rows: self.rows,
+            holder,
+            ..self.source
+        };
+        Ok(Body::RegisterModel {
+            configuration: self.to,
+            model,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_api::payload::Payload;
+    use riftmesh_base::Seed;
+    use riftmesh_statemachine::job::Player;
+    use riftmesh_statemachine::script::Script;
+
+    use super::*;
+    use crate::planner::facts::{LoopCopy, unmeasured};
+    use crate::planner::plan::{SegmentFact, plan};
+    use crate::planner::settings::{LoopSettings, Preset};
+
+    const OWN_CHAMPION: &str = "register hex8_3p b1 ; match hex8_3p 01 b1@16:40-0:untrained@16 ; \
+                                promote hex8_3p b1 over=none";
+    const TRANSFER: &str = "register hex8_3p c1:a1";
+
+    /// Returns the first hash byte of the next training's parent and of the candidate that is judged, for hex8_3p.
+    /// There are enough rows for a training, but not for a regular verdict.
+    fn parent_and_candidate(lines: &[&str]) -> (Option<u8>, Option<u8>) {
+        let mut script = Script::new();
+        let start = ["admit n1 worker ; open n1 slots=2 ; register hex8_2p a1"];
+        for line in start.iter().chain(lines) {
+            script.line(line).unwrap();
+        }
+        let settings = LoopSettings::preset(Preset::Tiny, "hex8_3p".parse().unwrap(), Seed(1));
+        let copy = LoopCopy::of(script.state(), &settings, &BTreeSet::new());
+        let mut facts = unmeasured(script.state(), &copy, &settings);
+        facts.segments = vec![SegmentFact {
+            rows: 20_000,
+            end: 20_000,
+        }];
+        let (mut parent, mut judged) = (None, None);
+        for job in plan(&facts, &settings) {
+            match Payload::from_json(&job.spec.payload).unwrap() {
+                Payload::Train(order) => parent = order.parent,
+                Payload::Evaluate {
+                    candidate: Player::Model { model, .. },
+                    opponent: Player::Model { .. } | Player::Untrained { .. },
+                    ..
+                } => judged = Some(model),
+                _ => {}
+            }
+        }
+        (parent.map(|hash| hash.0[0]), judged.map(|hash| hash.0[0]))
+    }
+
+    #[test]
+    fn training_continues_from_a_transferred_network_only_after_its_promotion() {
+        let after = |score: &str| {
+            let verdict =
+                format!("match hex8_3p 02 c1@16:{score}:b1@16 ; promote hex8_3p c1 over=b1");
+            parent_and_candidate(&[OWN_CHAMPION, TRANSFER, &verdict])
+        };
+        assert_eq!(
+            parent_and_candidate(&[OWN_CHAMPION, TRANSFER]),
+            (Some(0xb1), Some(0xc1))
+        );
+        assert_eq!(after("190-210"), (Some(0xb1), None));
+        assert_eq!(after("200-200"), (Some(0xb1), None));
+        assert_eq!(after("70-24"), (Some(0xc1), None));
+    }
+
+    #[test]
+    fn only_the_first_training_of_a_transferred_champion_is_judged_at_once() {
+        let mut lines = vec![
+            TRANSFER,
+            "match hex8_3p 01 c1@16:40-0:untrained@16 ; promote hex8_3p c1 over=none",
+            "register hex8_3p c2:c1",
+        ];
+        assert_eq!(parent_and_candidate(&lines), (Some(0xc2), Some(0xc2)));
+        lines.push("match hex8_3p 02 c2@16:200-200:c1@16 ; promote hex8_3p c2 over=c1");
+        lines.push("register hex8_3p c3:c2");
+        assert_eq!(parent_and_candidate(&lines), (Some(0xc3), None));
+        assert_eq!(
+            parent_and_candidate(&[OWN_CHAMPION, "register hex8_3p b2:b1"]),
+            (Some(0xb2), None)
+        );
+    }
+}

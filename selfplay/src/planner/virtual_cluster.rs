@@ -1,0 +1,426 @@
+//! Runs the planner against the real state machine, with workers that only pretend to work, in virtual time.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use riftmesh_api::payload::Payload;
+use riftmesh_base::{BlobHash, LogIndex, Millis, NodeId, Seed};
+use riftmesh_statemachine::command::{Batch, Command, Loss};
+use riftmesh_statemachine::job::{Grant, JobKind, MatchRecord, ModelRecord, Output, SegmentRecord};
+use riftmesh_statemachine::reply::Reply;
+use riftmesh_statemachine::roster::SessionRecord;
+use riftmesh_statemachine::roster::abilities::{SLICING_LABEL, ability_labels};
+use riftmesh_statemachine::script::Script;
+use riftmesh_statemachine::setting::{Expected, SettingWrite};
+use riftmesh_statemachine::slicing::{AttemptTime, TimeAccounts};
+use riftmesh_statemachine::terms::Offer;
+use riftmesh_statemachine::{Body, State};
+
+use super::jobs::is_planned;
+use super::keys::setting_key;
+use super::round::{RoundInput, record_start};
+use super::start::StartOptions;
+use super::steps::Judged;
+use riftmesh_node::worker::slicer::REPORT_INTERVAL;
+use riftmesh_node::worker::turns::{Contender, SLICE, next_to_run};
+
+/// A job that a worker has started.
+#[derive(Debug, Clone)]
+pub struct VirtualRun {
+    pub grant: Grant,
+    pub node: NodeId,
+    pub waited: Millis,
+    pub began: Millis,
+    /// The processor time that the job needs.
+    pub length: Millis,
+    /// The start of each time slice in which it ran.
+    pub slices: Vec<Millis>,
+    reported: Millis,
+    /// `None` once the attempt is over.
+    output: Option<Output>,
+}
+
+impl VirtualRun {
+    fn worked(&self) -> Millis {
+        Millis(self.slices.len() as u64 * SLICE.0)
+    }
+}
+
+/// Workers are the nodes 1, 2, ... in the order in which they are added.
+pub struct VirtualCluster {
+    pub state: State,
+    pub runs: Vec<VirtualRun>,
+    /// The only thing that a leader keeps in memory.
+    pub judged: Judged,
+    /// The configuration whose jobs fail.
+    pub broken: &'static str,
+    /// False if the workers that are added from now on cannot slice time.
+    pub slices_time: bool,
+    now: Millis,
+    speeds: Vec<f64>,
+    /// The accounts as each worker last saw them.
+    accounts: BTreeMap<NodeId, TimeAccounts>,
+}
+
+impl VirtualCluster {
+    pub fn new(configurations: &str) -> Self {
+        Self::at_level(configurations, 8)
+    }
+
+    pub fn at_level(configurations: &str, level: u32) -> Self {
+        let mut script = Script::new();
+        script
+            .line("admit n9 voter ; admit n1 worker ; admit n2 worker ; admit n3 worker")
+            .unwrap();
+        for level in 2..=level {
+            script.line(&format!("upgrade {level} n9")).unwrap();
+        }
+        let state = script.state().clone();
+        let mut cluster = Self {
+            now: state.now(),
+            state,
+            runs: Vec::new(),
+            judged: Judged::new(),
+            broken: "",
+            speeds: Vec::new(),
+            slices_time: true,
+            accounts: BTreeMap::new(),
+        };
+        let start = StartOptions {
+            configurations: configurations.parse().unwrap(),
+            ..StartOptions::default()
+        };
+        match record_start(&cluster.state, &start) {
+            Some(record) => drop(cluster.apply(record)),
+            None => cluster.set("start", &start.to_string()),
+        }
+        cluster
+    }
+
+    /// Adds a worker that takes all kinds of jobs.
+    pub fn cpu(self, slots: u16, speed: f64) -> Self {
+        self.worker(slots, speed, 0, &JobKind::ALL)
+    }
+
+    /// Adds a worker that runs one job at a time on each of its GPUs.
+    pub fn worker(self, slots: u16, speed: f64, gpus: usize, kinds: &[JobKind]) -> Self {
+        let offer = Offer {
+            labels: ability_labels(kinds, gpus),
+            ..Offer::plain(slots, gpus > 0)
+        };
+        self.offering(offer, speed)
+    }
+
+    pub fn offering(mut self, mut offer: Offer, speed: f64) -> Self {
+        self.speeds.push(speed);
+        offer
+            .labels
+            .retain(|label| self.slices_time || label != SLICING_LABEL);
+        offer.labels.sort();
+        self.apply(Body::OpenSession {
+            node: NodeId(self.speeds.len() as u64),
+            generation: 1,
+            offer,
+        });
+        self
+    }
+
+    pub fn lose(&mut self, node: NodeId) {
+        let session = self.state.node(node).unwrap().session.unwrap();
+        self.apply(Body::ExpireSession {
+            session,
+            reason: Loss::Down,
+        });
+    }
+
+    pub fn set(&mut self, key: &str, value: &str) {
+        self.apply(Body::WriteSetting(SettingWrite {
+            key: setting_key(None, key),
+            value: Some(value.to_owned()),
+            expected: Expected::Any,
+            author: "test".to_owned(),
+            guard: None,
+        }));
+    }
+
+    pub fn apply(&mut self, body: Body) -> Reply {
+        let batch = Batch::new(self.now, vec![Command { origin: None, body }]);
+        let reply = self
+            .state
+            .apply(LogIndex(self.state.applied().0 + 1), &batch)
+            .0
+            .remove(0);
+        assert!(!matches!(reply, Reply::Refused(_)), "{reply} for {batch:?}");
+        reply
+    }
+
+    pub fn input(&self) -> RoundInput {
+        RoundInput::of(&self.state, &BTreeSet::new())
+    }
+
+    /// Lets time pass. As in a real cluster, a worker claims its next job before the leader has seen the last result.
+    pub fn run(&mut self, seconds: u64) {
+        let end = self.now + Millis::from_secs(seconds);
+        let mut has_changed = true;
+        while self.now < end {
+            if has_changed {
+                self.claim();
+                self.plan();
+                self.claim();
+            }
+            let sessions: Vec<_> = self.state.sessions().cloned().collect();
+            sessions.iter().for_each(|session| self.run_slice(session));
+            self.now += SLICE;
+            has_changed = self.state.next_deadline().is_some_and(|at| at <= self.now);
+            if has_changed {
+                self.apply(Body::Tick);
+            }
+            for session in &sessions {
+                has_changed |= self.report_time(session);
+            }
+            has_changed |= self.release_preempted();
+            has_changed |= self.finish();
+        }
+    }
+
+    fn running_on(&mut self, node: NodeId) -> impl Iterator<Item = &mut VirtualRun> {
+        self.runs
+            .iter_mut()
+            .filter(move |run| run.output.is_some() && run.node == node)
+    }
+
+    fn run_slice(&mut self, session: &SessionRecord) {
+        let (sliced, others): (Vec<_>, Vec<_>) = self
+            .running_on(session.node)
+            .partition(|run| is_planned(&run.grant.spec));
+        let slots = session.slots.saturating_sub(others.len() as u16).max(1);
+        let contenders = sliced.iter().map(|run| Contender {
+            token: run.grant.token,
+            configuration: run.grant.spec.configuration.clone(),
+            kind: run.grant.spec.kind,
+            unreported: run.worked().since(run.reported),
+        });
+        let running = next_to_run(
+            contenders.collect(),
+            self.accounts.entry(session.node).or_default(),
+            slots,
+        );
+        let now = self.now;
+        for run in self.running_on(session.node) {
+            if running.contains(&run.grant.token) || !is_planned(&run.grant.spec) {
+                run.slices.push(now);
+            }
+        }
+    }
+
+    /// Returns true if a report was due.
+    fn report_time(&mut self, session: &SessionRecord) -> bool {
+        let now = self.now;
+        let is_due = now.0 % REPORT_INTERVAL.0 < SLICE.0
+            || self
+                .running_on(session.node)
+                .any(|run| run.worked() >= run.length);
+        if !is_due || !session.slices_time() || self.state.time_accounts().is_empty() {
+            return false;
+        }
+        let sliced = self
+            .running_on(session.node)
+            .filter(|run| is_planned(&run.grant.spec));
+        let attempts = sliced.map(|run| {
+            run.reported = run.worked();
+            AttemptTime {
+                job: run.grant.job,
+                token: run.grant.token,
+                processor: run.worked(),
+                suspended: now.since(run.began + run.worked()),
+            }
+        });
+        let attempts = attempts.collect();
+        self.apply(Body::ReportTime {
+            session: session.id,
+            attempts,
+        });
+        self.accounts
+            .insert(session.node, self.state.time_accounts().clone());
+        true
+    }
+
+    /// Returns a configuration's share of the work in the last `seconds`.
+    pub fn share(&self, name: &str, seconds: u64) -> f64 {
+        let from = self.now.since(Millis::from_secs(seconds));
+        let time = |run: &VirtualRun| run.slices.iter().filter(|at| **at >= from).count() as f64;
+        let own = self
+            .runs
+            .iter()
+            .filter(|run| run.grant.spec.configuration.as_str() == name);
+        own.map(time).sum::<f64>() / self.runs.iter().map(time).sum::<f64>()
+    }
+
+    pub fn of_kind(&self, kind: JobKind) -> Vec<&VirtualRun> {
+        self.runs
+            .iter()
+            .filter(|run| run.grant.spec.kind == kind)
+            .collect()
+    }
+
+    fn plan(&mut self) {
+        for _ in 0..8 {
+            let commands = self.input().commands(&mut self.judged);
+            if commands.is_empty() {
+                return;
+            }
+            commands.into_iter().for_each(|body| drop(self.apply(body)));
+        }
+        panic!("the planner does not come to rest");
+    }
+
+    fn claim(&mut self) {
+        for session in self.state.sessions().cloned().collect::<Vec<_>>() {
+            let kinds = JobKind::ALL
+                .into_iter()
+                .filter(|kind| session.takes(*kind))
+                .collect();
+            let reply = self.apply(Body::Claim {
+                session: session.id,
+                kinds,
+                jobs_max: 64,
+            });
+            for grant in reply.granted().unwrap().into_iter().map(|job| job.grant) {
+                let (node, began) = (session.node, self.now);
+                let (millis, output) = self.work(&grant, node);
+                let noise = 0.8 + (Seed(1).derive("noise", grant.job.0).0 % 400) as f64 / 1_000.0;
+                let length = match grant.spec.configuration.as_str() == self.broken {
+                    true => 0.0,
+                    false => millis * noise / self.speeds[node.0 as usize - 1],
+                };
+                let waited = began.since(self.state.job_record(grant.job).unwrap().submitted);
+                self.runs.push(VirtualRun {
+                    grant,
+                    node,
+                    waited,
+                    began,
+                    length: Millis(length as u64),
+                    slices: Vec::new(),
+                    reported: Millis(0),
+                    output: Some(output),
+                });
+            }
+        }
+    }
+
+    /// Returns a job's milliseconds and result. The costs are about those of the tiny network on one core.
+    fn work(&self, grant: &Grant, holder: NodeId) -> (f64, Output) {
+        let name = &grant.spec.configuration;
+        let (game, rows, step) = if name.as_str().contains('8') {
+            (50.0, 17, 15.0)
+        } else {
+            (2_000.0, 84, 90.0)
+        };
+        let hash = BlobHash::of(&grant.job.0.to_le_bytes());
+        match Payload::from_json(&grant.spec.payload).unwrap() {
+            Payload::Selfplay { games, .. } => {
+                let segment = SegmentRecord {
+                    hash,
+                    bytes: 5_000 * u64::from(games),
+                    games,
+                    rows: rows * games,
+                    model: self.state.champion(name),
+                    holder,
+                };
+                (game * f64::from(games), Output::Segment(segment))
+            }
+            Payload::Train(order) => {
+                let inherited = order
+                    .parent
+                    .and_then(|parent| self.state.model(name, parent));
+                let steps = order.steps + inherited.map_or(0, |parent| parent.record.steps);
+                let model = ModelRecord {
+                    hash,
+                    bytes: 1,
+                    manifest: hash,
+                    parent: order.parent,
+                    shape: order.shape.to_string(),
+                    rows: order.rows,
+                    steps,
+                    holder,
+                };
+                (step * order.steps as f64, Output::Model(model))
+            }
+            Payload::Evaluate {
+                candidate,
+                opponent,
+                games,
+                ..
+            } => {
+                let searching =
+                    u32::from(candidate.simulations() > 0) + u32::from(opponent.simulations() > 0);
+                let losses = games / 3;
+                let played = MatchRecord {
+                    candidate,
+                    opponent,
+                    wins: games - losses,
+                    losses,
+                };
+                (
+                    1.25 * game * f64::from(games * searching),
+                    Output::Match(played),
+                )
+            }
+        }
+    }
+
+    /// Returns true if a job was asked to give up its slot.
+    fn release_preempted(&mut self) -> bool {
+        let Some((job, token)) = self
+            .state
+            .yielding()
+            .map(|request| (request.job, request.token))
+        else {
+            return false;
+        };
+        self.apply(Body::Release {
+            job,
+            token,
+            reason: Loss::Left,
+        });
+        true
+    }
+
+    /// Returns true if an attempt has ended.
+    fn finish(&mut self) -> bool {
+        for run in self.runs.iter_mut().filter(|run| run.output.is_some()) {
+            let lease = self.state.job_record(run.grant.job).unwrap().state.lease();
+            run.output
+                .take_if(|_| lease.is_none_or(|lease| lease.token != run.grant.token));
+        }
+        let ended = self
+            .runs
+            .iter_mut()
+            .filter(|run| run.worked() >= run.length);
+        let ended: Vec<_> = ended
+            .filter_map(|run| Some((run.output.take()?, run.grant.clone())))
+            .collect();
+        let has_ended = !ended.is_empty();
+        for (
+            output,
+            Grant {
+                job, token, spec, ..
+            },
+        ) in ended
+        {
+            self.apply(match spec.configuration.as_str() == self.broken {
+                true => Body::Fail {
+                    job,
+                    token,
+                    error: "broken".to_owned(),
+                    retry: false,
+                },
+                false => Body::Complete {
+                    job,
+                    token,
+                    outputs: vec![output],
+                },
+            });
+        }
+        has_ended
+    }
+}

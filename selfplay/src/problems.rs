@@ -1,0 +1,267 @@
+//! Rules about learning that stands still.
+
+use riftmesh_api::problem::ProblemCode as Code;
+use riftmesh_base::ConfigurationName;
+use riftmesh_base::JobId;
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::job::JobKind;
+use riftmesh_statemachine::job::JobPhase;
+use riftmesh_statemachine::models::RejectReason;
+use riftmesh_statemachine::query::JobCount;
+use riftmesh_statemachine::query::JobFilter;
+
+use riftmesh_node::health::facts::HealthFacts;
+use riftmesh_node::health::facts::NodeFacts;
+use riftmesh_node::health::rules::time_to_find;
+use riftmesh_node::health::tracker::RuleFinding;
+
+/// Learning stands still after this many rejections in a row.
+const REJECTIONS_MAX: usize = 20;
+
+/// The progress of a configuration that should learn.
+struct LoopProgress {
+    name: ConfigurationName,
+    games: u64,
+    /// The newest completed job.
+    last_done: Option<JobId>,
+    /// The number of the newest model.
+    last_model: Option<u32>,
+    /// The number of candidates that lost their matches since the last promotion.
+    rejections: usize,
+}
+
+/// Returns the findings about one configuration that should learn now.
+pub fn findings(
+    state: &State,
+    facts: &HealthFacts,
+    name: &ConfigurationName,
+    is_training_due: bool,
+) -> Vec<RuleFinding> {
+    // Without workers, these would only repeat `no-workers`.
+    if !facts.nodes.iter().any(NodeFacts::takes_jobs) {
+        return Vec::new();
+    }
+    let progress = progress(state, name);
+    let found = [
+        nothing_done(facts, &progress),
+        nothing_learned(facts, &progress, is_training_due),
+    ];
+    found.into_iter().flatten().collect()
+}
+
+fn progress(state: &State, name: &ConfigurationName) -> LoopProgress {
+    let done = JobFilter {
+        phase: Some(JobPhase::Done),
+        configuration: Some(name.clone()),
+        limit: 1,
+        ..JobFilter::default()
+    };
+    let champion = state
+        .champion(name)
+        .and_then(|hash| state.model(name, hash));
+    let later = state
+        .models(name)
+        .filter(|model| champion.is_none_or(|champion| model.number > champion.number));
+    LoopProgress {
+        name: name.clone(),
+
+        games: state.ledger(name).games,
+        last_done: state.jobs(&done).first().map(|job| job.id),
+        last_model: state.models(name).map(|model| model.number).max(),
+        rejections: later
+            .filter(|model| {
+                matches!(
+                    model.rejected_for(),
+                    Some(RejectReason::FailedTest | RejectReason::Regressed)
+                )
+            })
+            .count(),
+    }
+}
+
+/// Describes the matching unfinished jobs, if there are any.
+fn unfinished(facts: &HealthFacts, matches: impl Fn(&JobCount) -> bool) -> Option<String> {
+    let all = facts.jobs(|count| matches(count) && !count.phase.is_final());
+    let running = facts.jobs(|count| matches(count) && count.phase == JobPhase::Leased);
+    (all > 0).then(|| format!("{running} running, {} waiting to start", all - running))
+}
+
+fn nothing_done(facts: &HealthFacts, progress: &LoopProgress) -> Option<RuleFinding> {
+    let (name, (used, slots)) = (progress.name.to_string(), facts.slots());
+    let working = facts.nodes.iter().filter(|node| node.takes_jobs());
+    let has_player = working
+        .flat_map(|node| &node.session)
+        .any(|session| session.record.takes(JobKind::Selfplay));
+    let (code, verb, why, advice) = match unfinished(facts, |count| {
+        count.configuration == progress.name
+    }) {
+        Some(jobs) => (
+            Code::NothingFinished,
+            "completed",
+            jobs,
+            "`riftmesh job list` shows them",
+        ),
+        None if !has_player => (
+            Code::NothingPlanned,
+            "been given",
+            "no worker takes self-play".to_owned(),
+            "start one with `riftmesh node run --kinds selfplay`",
+        ),
+        None if used < slots => (
+            Code::NothingPlanned,
+            "been given",
+            format!(
+                "the leader submits none although {} slot(s) are free",
+                slots - used
+            ),
+            "check its devices with `riftmesh learn show`, and limits with `riftmesh queue status`",
+        ),
+        // It is the turn of other configurations.
+        None => return None,
+    };
+    let after = time_to_find(code, &facts.settings);
+    let finding = RuleFinding::new(
+        code,
+        &name,
+        format!("{name} has {verb} no job for over {after}: {why}"),
+        advice,
+    );
+    Some(finding.unless_moving(
+        (progress.games, progress.last_done, progress.last_model),
+        after,
+    ))
+}
+
+fn nothing_learned(
+    facts: &HealthFacts,
+    progress: &LoopProgress,
+    is_training_due: bool,
+) -> Option<RuleFinding> {
+    let (code, name) = (Code::NothingLearned, progress.name.to_string());
+    if progress.rejections >= REJECTIONS_MAX {
+        let summary = format!(
+            "{name} gets no stronger: {} candidates in a row were rejected",
+            progress.rejections
+        );
+        let advice = format!("raise its budget or shape, or `riftmesh learn pause {name}`");
+        return Some(RuleFinding::new(code, &name, summary, advice));
+    }
+    let why = match unfinished(facts, |count| {
+        count.configuration == progress.name && count.kind == JobKind::Train
+    }) {
+        Some(jobs) => format!("its training does not finish ({jobs})"),
+        None if is_training_due => "a training is due, but none is queued".to_owned(),
+        None => return None,
+    };
+    let after = time_to_find(code, &facts.settings);
+    let summary = format!("{name} has had no new model for over {after}: {why}");
+    let finding = RuleFinding::new(code, &name, summary, "`riftmesh job list --kind train`");
+    Some(finding.unless_moving(progress.last_model, after))
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_base::NodeId;
+    use riftmesh_statemachine::Body;
+    use riftmesh_statemachine::note::{ModelReason, Note};
+
+    use super::*;
+    use crate::data::window::UsableFiles;
+    use riftmesh_node::health::ExcludedGames;
+    use riftmesh_node::health::facts::WorkloadRules;
+    use riftmesh_node::health::world::{HealthWorld, board, plant_in, spend_ten_healthy_hours};
+
+    struct TrainingIsDue;
+
+    impl WorkloadRules for TrainingIsDue {
+        fn findings(&self, state: &State, facts: &HealthFacts) -> Vec<RuleFinding> {
+            findings(state, facts, &board(), true)
+        }
+    }
+
+    fn learning(workers: u64) -> HealthWorld {
+        let mut world = HealthWorld::new(workers);
+        world.rules = Some(Box::new(TrainingIsDue));
+        world
+    }
+
+    #[test]
+    fn ten_healthy_hours_send_no_message() {
+        spend_ten_healthy_hours(learning(5));
+    }
+
+    #[test]
+    fn learning_that_stands_still_is_a_problem() {
+        plant_in(
+            learning(5),
+            (Code::NothingPlanned, "hex8_2p"),
+            25,
+            |world| (world.plans, world.trains) = (false, false),
+        );
+        plant_in(
+            learning(1),
+            (Code::NothingFinished, "hex8_2p"),
+            61,
+            |world| (world.node(11).job_minutes, world.trains) = (900, false),
+        );
+        plant_in(
+            learning(2),
+            (Code::NothingLearned, "hex8_2p"),
+            61,
+            |world| world.trains = false,
+        );
+    }
+
+    #[test]
+    fn lost_matches_in_a_row_are_a_problem_until_learning_is_paused() {
+        let mut world = learning(2);
+        for (reason, told) in [
+            (ModelReason::PassedOver, 0),
+            (
+                ModelReason::Tested {
+                    wins: 1,
+                    losses: 99,
+                },
+                1,
+            ),
+        ] {
+            for _ in 0..20 {
+                let model = world.train();
+                world.apply(Body::RejectModel {
+                    configuration: board(),
+                    model,
+                    reason: Note::Value(reason.clone()),
+                });
+            }
+            world.run(30);
+            assert_eq!(world.told(Code::NothingLearned), (told, 0));
+        }
+        world.rules = None;
+        world.run(2);
+        assert_eq!(world.told(Code::NothingLearned), (1, 1));
+    }
+
+    #[test]
+    fn the_games_of_a_drained_node_do_not_train() {
+        let mut world = learning(5);
+        world.node(11).error = Some("illegal instruction".to_owned());
+        world.run(30);
+        let (usable, excluded) = (
+            UsableFiles::of(&world.state, &[].into()),
+            ExcludedGames::of(&world.state),
+        );
+        let name = board();
+        assert!(
+            world
+                .state
+                .segments(&name)
+                .any(|segment| excluded.contains(segment))
+        );
+        for segment in world.state.segments(&name) {
+            assert_eq!(
+                usable.contains(segment),
+                segment.record.holder != NodeId(11)
+            );
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Answers the queries about models, games and progress, from a voter's state.
+
+mod facts;
+mod metrics;
+mod progress;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::{Mutex, PoisonError};
+
+use riftmesh_api::answers::LearningState;
+use riftmesh_api::answers::ModelAnswer;
+use riftmesh_api::answers::ProgressAnswer;
+use riftmesh_api::answers::Query;
+use riftmesh_base::BlobHash;
+use riftmesh_base::ConfigurationName;
+use riftmesh_raft::RaftNode;
+use riftmesh_statemachine::State;
+use serde_json::value::{RawValue, to_raw_value};
+
+use self::facts::RatingCache;
+use self::facts::StateFacts;
+use super::data::{self, naming::named};
+use super::planner::effort::efforts;
+use super::planner::overview::overview;
+use super::planner::round::RoundInput;
+use super::problems;
+use super::promotion::lineage;
+use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::metrics::exposition::Exposition;
+use riftmesh_node::blobs::BlobAccess;
+use riftmesh_node::gossip::SharedMesh;
+use riftmesh_node::health::facts::HealthFacts;
+use riftmesh_node::health::facts::WorkloadRules;
+use riftmesh_node::health::tracker::RuleFinding;
+use riftmesh_node::queries::records;
+use riftmesh_node::view::VoterServices;
+use riftmesh_node::view::WorkloadView;
+
+/// A voter's view of the learning loops.
+pub struct LearningView {
+    raft: RaftNode,
+    mesh: SharedMesh,
+    blobs: Arc<BlobAccess>,
+    ratings: RatingCache,
+    /// The configurations that had the rows for their next training at the last review.
+    trainings_due: Mutex<Vec<ConfigurationName>>,
+}
+
+impl LearningView {
+    pub fn new(VoterServices { raft, mesh, blobs }: VoterServices) -> Self {
+        Self {
+            raft,
+            mesh,
+            blobs,
+            ratings: RatingCache::default(),
+            trainings_due: Mutex::default(),
+        }
+    }
+
+    fn all_progress(&self) -> Vec<ProgressAnswer> {
+        let facts = StateFacts::gather(&self.raft, &self.ratings);
+        progress::with_learning(progress::all(&facts, &self.blobs), &self.raft)
+    }
+
+    fn models(&self) -> Vec<ModelAnswer> {
+        let views = self.ratings.configurations(&self.raft);
+        let mut models: Vec<_> = views
+            .into_iter()
+            .flat_map(|view| {
+                let configuration = view.name;
+                view.models.into_iter().map(move |model| ModelAnswer {
+                    configuration: configuration.clone(),
+                    champion: model.champion,
+                    rating_milli_elo: model.rating.as_ref().map(|rated| rated.rating.milli_elo),
+                    entry: model.entry,
+                    registered_date: None,
+                    changed_date: None,
+                })
+            })
+            .collect();
+        self.raft.read(|_, state| {
+            for model in &mut models {
+                model.registered_date = records::date(state, model.entry.registered);
+                model.changed_date = records::date(state, model.entry.changed);
+            }
+        });
+        models.reverse();
+        models
+    }
+
+    /// Returns a model and its known ancestors, including those in the configuration that it was transferred from.
+    fn lineage(&self, wanted: &str) -> Result<Vec<ModelAnswer>, AnswerError> {
+        // List the models only once, because that may fit ratings.
+        let models = self.models();
+        let mut next = Some(named(&models, wanted)?);
+        let mut line: Vec<ModelAnswer> = Vec::new();
+        // Imported manifests name their own parents, so configurations could refer to each other in a cycle.
+        let mut visited = BTreeSet::new();
+        while let Some(model) = next.filter(|model| visited.insert(&model.configuration)) {
+            let name = &model.configuration;
+            let hashes: Vec<_> = self.raft.read(|_, state| {
+                let own = state.lineage(name, model.entry.record.hash);
+                own.into_iter().map(|entry| entry.record.hash).collect()
+            });
+            let with_hash = |hash| {
+                models
+                    .iter()
+                    .filter(move |known| known.entry.record.hash == hash)
+            };
+            let own = |hash| with_hash(hash).find(|known| known.configuration == *name);
+            line.extend(hashes.into_iter().filter_map(own).cloned());
+            let parent = line.last().and_then(|last| last.entry.record.parent);
+            next = parent.and_then(|parent| with_hash(parent).next());
+        }
+        Ok(line)
+    }
+}
+
+impl WorkloadView for LearningView {
+    fn answer(&self, query: &Query) -> Result<Box<RawValue>, AnswerError> {
+        let json = match query {
+            Query::Models => to_raw_value(&self.models()),
+            Query::Model(wanted) => to_raw_value(named(&self.models(), wanted)?),
+            Query::Lineage(wanted) => to_raw_value(&self.lineage(wanted)?),
+            Query::Progress => to_raw_value(&self.all_progress()),
+            Query::Data(query) => {
+                let rated = || self.ratings.configurations(&self.raft);
+                return data::queries::answer(query, &self.raft, &self.mesh, rated);
+            }
+            other => {
+                return Err(AnswerError::Invalid(format!(
+                    "{other:?} is not about learning"
+                )));
+            }
+        };
+        json.map_err(|error| AnswerError::Unavailable(error.to_string()))
+    }
+
+    /// Leaves out the long lists of values.
+    fn progress(&self) -> Vec<ProgressAnswer> {
+        let mut answers = self.all_progress();
+        let learning = answers
+            .iter_mut()
+            .filter_map(|answer| answer.learning.as_mut());
+        learning.for_each(|learning| learning.values.clear());
+        answers
+    }
+
+    fn selfplay_model(&self, configuration: &ConfigurationName) -> Option<BlobHash> {
+        let members = self.raft.status().members.into_iter();
+        let voters = members.filter(|member| member.voter);
+        let voters: Vec<_> = voters.map(|member| member.node).collect();
+        let (models, champion) = self.raft.read(|_, state| {
+            let models = state.models(configuration).cloned();
+            (models.collect::<Vec<_>>(), state.champion(configuration))
+        });
+        lineage::selfplay_model(&models, champion, &voters)
+    }
+
+    fn write_metrics(&self, out: &mut Exposition) {
+        let progress = self.all_progress();
+        metrics::write_learning(out, &progress);
+        metrics::write_champions(out, &progress);
+    }
+}
+
+impl WorkloadRules for LearningView {
+    fn findings(&self, state: &State, facts: &HealthFacts) -> Vec<RuleFinding> {
+        let due = self
+            .trainings_due
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let learning = efforts(state)
+            .into_iter()
+            .filter(|effort| effort.state == LearningState::Learning);
+        learning
+            .flat_map(|effort| {
+                problems::findings(state, facts, &effort.name, due.contains(&effort.name))
+            })
+            .collect()
+    }
+
+    fn review(&self) {
+        let round = self
+            .raft
+            .read(|_, state| RoundInput::of(state, &BTreeSet::new()));
+        let due = overview(&round)
+            .into_iter()
+            .filter(|(_, one)| one.rows_to_training == Some(0));
+        *self
+            .trainings_due
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = due.map(|(name, _)| name).collect();
+    }
+}

@@ -1,0 +1,296 @@
+//! The routes for games, ratings and curves.
+
+use std::sync::Arc;
+
+use axum::body::Body as HttpBody;
+use axum::extract::{Path, Query as UrlQuery, State};
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use riftmesh_api::answers::{Envelope, Query, ReadMode};
+use riftmesh_api::data::{
+    CurveAnswer, DataQuery, DataSummary, GameFile, PUSH_BYTES_MAX, PushAnswer, RatingsAnswer,
+    SegmentList,
+};
+use riftmesh_base::Scope::{Admin, Read};
+use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
+use riftmesh_learning::games::game_validation::GameValidator;
+use riftmesh_learning::games::segment::Segment;
+use riftmesh_rules::Configuration;
+use riftmesh_statemachine::Body;
+use riftmesh_statemachine::data::DataVerb;
+use riftmesh_statemachine::job::SegmentRecord;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tokio::io::AsyncReadExt;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::models::ModelHandler;
+use riftmesh_httpd::answer::{AnswerError, to_json};
+use riftmesh_httpd::answer::{FILE, json};
+use riftmesh_httpd::route::Route;
+use riftmesh_node::client::deadlines;
+use riftmesh_node::http::HttpHandlers;
+use riftmesh_node::http::consistency::{ReadParameter, Reader};
+use riftmesh_node::protocol::Located;
+
+/// The uploads that are replayed at a time.
+const CHECKS_MAX: usize = 2;
+/// The size of the pieces in which a file is sent.
+const CHUNK_BYTES: usize = 256 << 10;
+
+type Answer = Result<Response, AnswerError>;
+
+/// Returns the routes of this module.
+pub fn routes(node: &HttpHandlers, models: &Arc<ModelHandler>) -> Vec<Route> {
+    let importer = (Arc::clone(models), Arc::new(Semaphore::new(CHECKS_MAX)));
+    let queries = [
+        Route::get(
+            "/v1/data",
+            Read,
+            "Counts the games of each configuration.",
+            summary,
+            node.clone(),
+        )
+        .answers::<Envelope<Vec<DataSummary>>>(),
+        Route::get(
+            "/v1/data/{configuration}",
+            Read,
+            "Lists the newest files of games, oldest first.",
+            files,
+            node.clone(),
+        )
+        .query::<NewestRows>()
+        .answers::<Envelope<Vec<GameFile>>>(),
+        Route::get(
+            "/v1/ratings/{configuration}",
+            Read,
+            "Lists the rated players, best first.",
+            ratings,
+            node.clone(),
+        )
+        .answers::<Envelope<RatingsAnswer>>(),
+        Route::get(
+            "/v1/curves",
+            Read,
+            "Returns the learning curves.",
+            curves,
+            node.clone(),
+        )
+        .query::<CurvesOf>()
+        .answers::<Envelope<Vec<CurveAnswer>>>(),
+    ];
+    let transfers = [
+        Route::get(
+            "/v1/data/{configuration}/{hash}",
+            Read,
+            "Downloads a file of games.",
+            download,
+            Arc::clone(models),
+        )
+        .answers_with(FILE),
+        Route::post(
+            "/v1/data",
+            Admin,
+            "Checks a segment against the rules and imports it.",
+            import,
+            importer,
+        )
+        .body_with(FILE)
+        .body_limit(PUSH_BYTES_MAX)
+        .answers::<Envelope<PushAnswer>>(),
+    ];
+    queries
+        .into_iter()
+        .map(Route::query::<ReadParameter>)
+        .chain(transfers)
+        .collect()
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct NewestRows {
+    /// Lists only the newest files that together have this many rows.
+    rows: Option<u64>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct CurvesOf {
+    /// Selects one configuration, such as `hex8_2p`.
+    configuration: Option<String>,
+}
+
+fn invalid(error: impl std::fmt::Display) -> AnswerError {
+    AnswerError::Invalid(format!("{error:#}"))
+}
+
+fn unavailable(error: impl std::fmt::Display) -> AnswerError {
+    AnswerError::Unavailable(format!("{error:#}"))
+}
+
+fn configuration(text: &str) -> Result<ConfigurationName, AnswerError> {
+    Ok(text.parse::<Configuration>().map_err(invalid)?.into())
+}
+
+async fn answer(reader: Reader, query: DataQuery) -> Answer {
+    reader.answer(Query::Data(query)).await.map(json)
+}
+
+async fn summary(reader: Reader) -> Answer {
+    answer(reader, DataQuery::Summary).await
+}
+
+async fn files(
+    reader: Reader,
+    Path(name): Path<String>,
+    UrlQuery(newest): UrlQuery<NewestRows>,
+) -> Answer {
+    let list = SegmentList {
+        last: u64::MAX,
+        rows: newest.rows.unwrap_or(u64::MAX),
+    };
+    answer(reader, DataQuery::Files(configuration(&name)?, list)).await
+}
+
+async fn ratings(reader: Reader, Path(name): Path<String>) -> Answer {
+    answer(reader, DataQuery::Ratings(configuration(&name)?)).await
+}
+
+async fn curves(reader: Reader, UrlQuery(of): UrlQuery<CurvesOf>) -> Answer {
+    let name = of.configuration.as_deref().map(configuration).transpose()?;
+    answer(reader, DataQuery::Curves(name)).await
+}
+
+/// Returns the holders of a file of games, or `None` if the state lists none.
+async fn locate(
+    node: &ModelHandler,
+    name: &ConfigurationName,
+    hash: BlobHash,
+) -> Result<Option<Located>, AnswerError> {
+    let mut places = node
+        .client
+        .locate(name, vec![hash], deadlines::COMMAND)
+        .await
+        .map_err(unavailable)?;
+    Ok(places
+        .pop()
+        .filter(|place| place.manifest.is_none() && !place.holders.is_empty()))
+}
+
+async fn download(
+    State(node): State<Arc<ModelHandler>>,
+    Path((name, hash)): Path<(String, String)>,
+) -> Answer {
+    let (name, hash) = (
+        configuration(&name)?,
+        hash.parse::<BlobHash>().map_err(invalid)?,
+    );
+    let place = locate(&node, &name, hash).await?.ok_or_else(|| {
+        AnswerError::NotFound(format!(
+            "{name} has no file {}; if it was merged, list the files again",
+            hash.short()
+        ))
+    })?;
+    let blob = node
+        .blobs
+        .borrow_blob(hash, &place.holders)
+        .await
+        .map_err(unavailable)?;
+    // The open file outlives its name.
+    let file = tokio::fs::File::open(blob.path())
+        .await
+        .map_err(unavailable)?;
+    let chunks = futures::stream::try_unfold(file, |mut file| async move {
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+        let read = file.read_buf(&mut chunk).await;
+        read.map(|bytes| (bytes > 0).then_some((chunk, file)))
+    });
+    Ok((
+        [(header::CONTENT_TYPE, FILE)],
+        HttpBody::from_stream(chunks),
+    )
+        .into_response())
+}
+
+async fn import(
+    State((node, checks)): State<(Arc<ModelHandler>, Arc<Semaphore>)>,
+    headers: HeaderMap,
+    file: Bytes,
+) -> Answer {
+    // A web page cannot send this type to another origin without asking first.
+    if headers
+        .get(header::CONTENT_TYPE)
+        .is_none_or(|kind| kind != FILE)
+    {
+        return Err(invalid(format!("a segment is sent as {FILE}")));
+    }
+    let permit = timeout(deadlines::COMMAND, checks.acquire_owned()).await;
+    let permit =
+        permit.map_err(|_| unavailable("this node is busy checking other games; try again"))?;
+    let (bytes, holder) = (file.clone(), node.node);
+    let checking = spawn_blocking(move || {
+        let _permit = permit;
+        check(&bytes, holder)
+    });
+    let (configuration, record) = checking.await.map_err(unavailable)?.map_err(invalid)?;
+    let answer = PushAnswer {
+        is_new: locate(&node, &configuration, record.hash).await?.is_none(),
+        configuration: configuration.clone(),
+        hash: node
+            .blobs
+            .put_bytes(file.into())
+            .await
+            .map_err(unavailable)?,
+        games: record.games,
+        rows: record.rows,
+    };
+    let verb = DataVerb::Import(record);
+    node.client
+        .propose(
+            Body::Data {
+                configuration,
+                verb,
+            },
+            deadlines::COMMAND,
+        )
+        .await?;
+    to_json(&Envelope::without_state(
+        node.node,
+        &node.name,
+        ReadMode::Linearizable,
+        answer,
+    ))
+    .map(json)
+}
+
+/// Replays every game of a segment and returns its record. One bad game refuses the segment.
+fn check(bytes: &[u8], holder: NodeId) -> anyhow::Result<(ConfigurationName, SegmentRecord)> {
+    let segment = Segment::from_bytes(bytes)?;
+    let configuration = Configuration::try_from(&segment.header.configuration)?;
+    let mut validator = GameValidator::new();
+    if let Err(defect) =
+        validator.admit_segment(&segment.header, segment.games.len(), configuration)
+    {
+        anyhow::bail!("the segment does not fit this build: {defect}");
+    }
+    for game in &segment.games {
+        if let Err(defect) = validator.admit_game(&segment.header, configuration, game) {
+            anyhow::bail!(
+                "game {} is refused as {defect}; `riftmesh data inspect` checks all games",
+                game.number
+            );
+        }
+    }
+    let record = SegmentRecord {
+        hash: BlobHash::of(bytes),
+        bytes: bytes.len() as u64,
+        games: segment.games.len().try_into()?,
+        rows: segment.rows().try_into()?,
+        model: segment.header.model,
+        holder,
+    };
+    Ok((configuration.into(), record))
+}

@@ -1,0 +1,91 @@
+//! Submits a match that a person asks for, as jobs.
+
+use riftmesh_api::answers::Envelope;
+use riftmesh_api::answers::MatchRequest;
+use riftmesh_api::answers::Query;
+use riftmesh_api::answers::ReadMode;
+use riftmesh_api::answers::ReadWish;
+use riftmesh_api::answers::SettingAnswer;
+use riftmesh_base::ConfigurationName;
+use riftmesh_base::limits::SUBMIT_JOBS_MAX;
+use riftmesh_statemachine::command::Body;
+use riftmesh_statemachine::reply::Reply;
+
+use super::models::{DEADLINE, ModelHandler};
+use crate::planner::jobs::job_spec;
+use crate::planner::jobs::match_payload;
+use crate::planner::list::LearningList;
+use crate::planner::settings::LoopSettings;
+use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::answer::to_json;
+
+/// Requested matches run before the learning loop's jobs, because a user is waiting.
+const PRIORITY: u8 = 200;
+/// The maximum number of games per request.
+const GAMES_MAX: u32 = 10_000;
+/// Games per job. Small, so that a match spreads evenly over the slots.
+const GAMES_PER_JOB: u32 = 20;
+
+/// Returns the error for a configuration that is not on the cluster's list.
+pub(crate) fn not_learned(name: &ConfigurationName) -> AnswerError {
+    AnswerError::Invalid(format!(
+        "this cluster does not learn {name}; `riftmesh learn add {name}` starts it"
+    ))
+}
+
+impl ModelHandler {
+    async fn loop_settings(&self, name: &ConfigurationName) -> Result<LoopSettings, AnswerError> {
+        let settings = self
+            .queries
+            .answer(Query::Settings, ReadWish::default())
+            .await?;
+        let settings: Envelope<Vec<SettingAnswer>> = serde_json::from_str(&settings)
+            .map_err(|error| AnswerError::Unavailable(error.to_string()))?;
+        let list = LearningList::new(settings.answer.iter().map(|setting| &setting.record));
+        let entry = list.or_start(&self.start).entry(name);
+        entry
+            .map(|entry| entry.settings)
+            .ok_or_else(|| not_learned(name))
+    }
+
+    /// Submits a match. The answer lists its jobs.
+    pub async fn submit_match(&self, request: MatchRequest) -> Result<String, AnswerError> {
+        let settings = &self.loop_settings(&request.configuration).await?;
+        if request.candidate == request.opponent {
+            return Err(AnswerError::Invalid(
+                "a player cannot play against itself".to_owned(),
+            ));
+        }
+        if !(1..=GAMES_MAX).contains(&request.games) {
+            return Err(AnswerError::Invalid(format!(
+                "a match takes 1 to {GAMES_MAX} games, not {}",
+                request.games
+            )));
+        }
+        // Openings are played twice with seats exchanged, so chunks are even.
+        let least = request.games.div_ceil(SUBMIT_JOBS_MAX as u32);
+        let per_job = least.next_multiple_of(2).max(GAMES_PER_JOB);
+        let jobs = (0..request.games.div_ceil(per_job)).map(|chunk| {
+            let left = request.games - chunk * per_job;
+            let games = left.min(per_job).next_multiple_of(2);
+            let key = format!("asked/{}/{chunk}", request.key);
+            let payload = match_payload(
+                settings,
+                request.candidate.clone(),
+                request.opponent.clone(),
+                games,
+            );
+            job_spec(settings, &payload, PRIORITY, key)
+        });
+        let body = Body::submit(jobs.collect());
+        match self.client.propose(body, DEADLINE).await? {
+            Reply::Submitted { jobs } => to_json(&Envelope::without_state(
+                self.node,
+                &self.name,
+                ReadMode::Linearizable,
+                jobs,
+            )),
+            other => Err(AnswerError::Unknown(format!("unexpected answer {other:?}"))),
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! The routes for games, models, matches and moves, and the pages.
+
+mod data;
+mod matches;
+mod models;
+pub mod pages;
+pub mod play;
+mod registry;
+
+use std::sync::Arc;
+
+use self::models::ModelHandler;
+use super::planner::start::StartOptions;
+use riftmesh_httpd::route::Route;
+use riftmesh_node::workload::NodeServices;
+
+/// Returns the routes that the workload adds to a node.
+pub(crate) fn all(node: &NodeServices, start: &StartOptions) -> Vec<Route> {
+    let models = Arc::new(ModelHandler {
+        node: node.node,
+        name: node.name.clone(),
+        blobs: Arc::clone(&node.blobs),
+        client: Arc::new(node.clients.make()),
+        queries: Arc::clone(&node.handlers.queries),
+        start: start.clone(),
+    });
+    let groups = [
+        registry::routes(&node.handlers, &models),
+        data::routes(&node.handlers, &models),
+        pages::routes(),
+        play::routes(node.http),
+    ];
+    groups.concat()
+}

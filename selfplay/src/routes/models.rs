@@ -1,0 +1,158 @@
+//! Imports models that were trained outside the cluster, and exports registered models.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use riftmesh_base::{BlobHash, ConfigurationName, Millis, NodeId};
+use riftmesh_learning::net::checkpoint::{Checkpoint, Manifest};
+use riftmesh_learning::net::evaluator::check_compatible;
+use riftmesh_rules::Configuration;
+use riftmesh_statemachine::command::Body;
+use riftmesh_statemachine::job::ModelRecord;
+use riftmesh_statemachine::reply::Reply;
+
+use super::matches::not_learned;
+use crate::planner::start::StartOptions;
+use riftmesh_api::answers::{
+    Envelope, ModelAnswer, ModelEnteredAnswer, ProgressAnswer, Query, ReadMode, ReadWish,
+};
+use riftmesh_api::model_bundle::{BUNDLE_BYTES_MAX, pack, unpack};
+use riftmesh_httpd::answer::{AnswerError, to_json};
+use riftmesh_node::blobs::BlobAccess;
+use riftmesh_node::client::NodeClient;
+use riftmesh_node::service::QueryService;
+
+/// The timeout for registering a model once its files are stored, or for submitting a match.
+pub const DEADLINE: std::time::Duration = Millis(1_550).duration();
+
+/// Handles model import and export on any node.
+pub struct ModelHandler {
+    pub node: NodeId,
+    pub name: String,
+    pub blobs: Arc<BlobAccess>,
+    pub client: Arc<NodeClient>,
+    pub queries: Arc<dyn QueryService>,
+    /// This node's own options, which count until the cluster has recorded some.
+    pub start: StartOptions,
+}
+
+impl ModelHandler {
+    /// Validates a model bundle, stores its files and registers it as a candidate. An already registered model keeps
+    /// its state. The answer is a [`ModelEnteredAnswer`].
+    pub async fn import(&self, bundle: Bytes) -> Result<String, AnswerError> {
+        let (manifest_file, weights) = unpack(&bundle).map_err(AnswerError::Invalid)?;
+        let files = [manifest_file, weights].map(|file| bundle.slice_ref(file));
+        let checking = tokio::task::spawn_blocking(move || check(&files[0], &files[1]));
+        let manifest = checking.await.map_err(unavailable)??;
+        let (model, configuration) = (manifest.weights, manifest.configuration.clone());
+        let rows = self.rows(&configuration).await?;
+        let is_new = self.is_new(model).await?;
+        let keep = async |file: &[u8]| {
+            let kept = self.blobs.put_bytes(file.to_vec()).await;
+            kept.map_err(unavailable)
+        };
+        let record = ModelRecord {
+            hash: keep(weights).await?,
+            bytes: weights.len() as u64,
+            manifest: keep(manifest_file).await?,
+            parent: manifest.parent,
+            shape: manifest.shape.to_string(),
+            rows,
+            steps: manifest.steps,
+            holder: self.node,
+        };
+        let register = Body::RegisterModel {
+            configuration: configuration.clone(),
+            model: record,
+        };
+        match self.client.propose(register, DEADLINE).await? {
+            Reply::Done => to_json(&Envelope::without_state(
+                self.node,
+                &self.name,
+                ReadMode::Linearizable,
+                ModelEnteredAnswer {
+                    model,
+                    configuration,
+                    is_new,
+                },
+            )),
+            other => Err(AnswerError::Unknown(format!("unexpected answer {other:?}"))),
+        }
+    }
+
+    /// Returns a model as a bundle, fetching its files if necessary. `wanted` is resolved as in [`Query::Model`].
+    pub async fn export(&self, wanted: String) -> Result<Vec<u8>, AnswerError> {
+        let away =
+            |why: String| AnswerError::Unavailable(format!("the network is unavailable: {why}"));
+        let found = Query::Model(wanted);
+        let found = self.queries.answer(found, ReadWish::default()).await?;
+        let found: Envelope<ModelAnswer> =
+            serde_json::from_str(&found).map_err(|error| away(error.to_string()))?;
+        let (of, record) = (found.answer.configuration, found.answer.entry.record);
+        if record.bytes > BUNDLE_BYTES_MAX as u64 {
+            return Err(AnswerError::Invalid(format!(
+                "the network has {} bytes, over the download limit of {BUNDLE_BYTES_MAX}",
+                record.bytes
+            )));
+        }
+        let obtained = self.blobs.obtain(&self.client, &of, &[record.hash]).await;
+        obtained.map_err(|error| away(format!("{error:#}")))?;
+        let blobs = Arc::clone(&self.blobs);
+        let read = tokio::task::spawn_blocking(move || {
+            // Limit the read, because the recorded size comes from an untrusted worker.
+            let read = |blob| blobs.read(blob, BUNDLE_BYTES_MAX as u64);
+            let files = read(&record.manifest).zip(read(&record.hash));
+            let (manifest, weights) = files.ok_or("its files are damaged or too large")?;
+            Ok::<_, String>(pack(&manifest, &weights))
+        });
+        let read = read.await.map_err(|error| away(error.to_string()))?;
+        read.map_err(away)
+    }
+
+    /// Returns the current row count. Training continues from an imported model once enough rows are added to it.
+    async fn rows(&self, configuration: &ConfigurationName) -> Result<u64, AnswerError> {
+        let progress = self.queries.answer(Query::Progress, ReadWish::default());
+        let progress: Envelope<Vec<ProgressAnswer>> =
+            serde_json::from_str(&progress.await?).map_err(unavailable)?;
+        let is_listed = progress.answer.iter().any(|known| known.learning.is_some());
+        let mut learned = progress.answer.into_iter();
+        let learned = learned.find(|learned| learned.configuration == *configuration);
+        // This node's own options count only until the cluster has recorded its list.
+        let rows = learned.map(|learned| learned.rows);
+        let rows = rows.or_else(|| {
+            (!is_listed
+                && self
+                    .start
+                    .configurations
+                    .names()
+                    .any(|name| name == configuration))
+            .then_some(0)
+        });
+        rows.ok_or_else(|| not_learned(configuration))
+    }
+
+    async fn is_new(&self, model: BlobHash) -> Result<bool, AnswerError> {
+        let query = Query::Model(model.to_string());
+        match self.queries.answer(query, ReadWish::default()).await {
+            Ok(_) => Ok(false),
+            Err(AnswerError::NotFound(_)) => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Validates a model's files and returns the manifest.
+fn check(manifest: &[u8], weights: &[u8]) -> Result<Manifest, AnswerError> {
+    let invalid = |reason: String| AnswerError::Invalid(reason);
+    let checkpoint =
+        Checkpoint::from_bytes(manifest, weights).map_err(|error| invalid(error.to_string()))?;
+    let configuration = Configuration::try_from(&checkpoint.manifest.configuration)
+        .map_err(|error| invalid(error.to_string()))?;
+    check_compatible(&checkpoint, configuration).map_err(|error| invalid(error.to_string()))?;
+    Ok(checkpoint.manifest)
+}
+
+/// Returns the error for an import that failed without effect, for a reason other than the model.
+fn unavailable(error: impl std::fmt::Display) -> AnswerError {
+    AnswerError::Unavailable(format!("the network could not be imported: {error:#}"))
+}

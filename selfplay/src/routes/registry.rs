@@ -1,0 +1,211 @@
+//! The routes for models, matches and progress.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Path, Query as UrlQuery, State};
+use axum::http::HeaderMap;
+use axum::http::header;
+use axum::response::Response;
+use bytes::Bytes;
+use riftmesh_api::answers::Envelope;
+use riftmesh_api::answers::MatchRequest;
+use riftmesh_api::answers::ModelAnswer;
+use riftmesh_api::answers::ModelEnteredAnswer;
+use riftmesh_api::answers::ProgressAnswer;
+use riftmesh_api::answers::Query;
+use riftmesh_api::filter::meets;
+use riftmesh_api::model_bundle::BUNDLE_BYTES_MAX;
+use riftmesh_base::BlobHash;
+use riftmesh_base::ConfigurationName;
+use riftmesh_base::JobId;
+use riftmesh_base::Scope::{Admin, Read, Submit};
+use riftmesh_statemachine::models::ModelState;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::models::ModelHandler;
+use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::answer::to_json;
+use riftmesh_httpd::answer::{FILE, file, json};
+use riftmesh_httpd::route::Route;
+use riftmesh_node::http::HttpHandlers;
+use riftmesh_node::http::consistency::ReadParameter;
+use riftmesh_node::http::consistency::Reader;
+use riftmesh_node::http::lists::Since;
+use riftmesh_node::http::routes::query_route;
+
+/// Returns the routes of this module.
+pub fn routes(node: &HttpHandlers, models: &Arc<ModelHandler>) -> Vec<Route> {
+    vec![
+        query_route::<Vec<ProgressAnswer>>(
+            node,
+            "/v1/progress",
+            Read,
+            "Returns the progress of learning.",
+            Query::Progress,
+        ),
+        Route::post(
+            "/v1/models",
+            Admin,
+            "Imports a network.",
+            import_model,
+            Arc::clone(models),
+        )
+        .body_with(FILE)
+        .body_limit(BUNDLE_BYTES_MAX)
+        .answers::<Envelope<ModelEnteredAnswer>>(),
+        Route::get(
+            "/v1/models/{model}",
+            Read,
+            "Returns a model.",
+            model,
+            node.clone(),
+        )
+        .query::<ReadParameter>()
+        .answers::<Envelope<ModelAnswer>>(),
+        Route::get(
+            "/v1/models/{model}/parcel",
+            Read,
+            "Downloads a network.",
+            bundle,
+            Arc::clone(models),
+        )
+        .answers_with(FILE),
+        Route::get(
+            "/v1/models/{model}/lineage",
+            Read,
+            "Lists a model and its ancestors.",
+            lineage,
+            node.clone(),
+        )
+        .query::<ReadParameter>()
+        .answers::<Envelope<Vec<ModelAnswer>>>(),
+        Route::get(
+            "/v1/models",
+            Read,
+            "Lists models, newest first.",
+            list,
+            node.clone(),
+        )
+        .query::<ModelParameters>()
+        .query::<ReadParameter>()
+        .answers::<Envelope<Vec<ModelAnswer>>>(),
+        Route::post(
+            "/v1/matches",
+            Submit,
+            "Submits a match.",
+            matches,
+            Arc::clone(models),
+        )
+        .body::<MatchRequest>()
+        .answers::<Envelope<Vec<JobId>>>(),
+    ]
+}
+
+async fn model(reader: Reader, Path(model): Path<String>) -> Result<Response, AnswerError> {
+    Ok(json(reader.answer(Query::Model(model)).await?))
+}
+
+async fn bundle(
+    State(models): State<Arc<ModelHandler>>,
+    Path(model): Path<String>,
+) -> Result<Response, AnswerError> {
+    Ok(file(models.export(model).await?))
+}
+
+async fn lineage(reader: Reader, Path(model): Path<String>) -> Result<Response, AnswerError> {
+    Ok(json(reader.answer(Query::Lineage(model)).await?))
+}
+
+/// Requires the binary content type, which cross-origin pages cannot send (CSRF protection).
+async fn import_model(
+    State(models): State<Arc<ModelHandler>>,
+    headers: HeaderMap,
+    bundle: Bytes,
+) -> Result<Response, AnswerError> {
+    let kind = headers.get(header::CONTENT_TYPE);
+    if kind.is_none_or(|kind| kind != FILE) {
+        let reason = format!("a network is sent as {FILE}");
+        return Err(AnswerError::Invalid(reason));
+    }
+    Ok(json(models.import(bundle).await?))
+}
+
+async fn matches(
+    State(models): State<Arc<ModelHandler>>,
+    Json(request): Json<MatchRequest>,
+) -> Result<Response, AnswerError> {
+    Ok(json(models.submit_match(request).await?))
+}
+
+/// Unknown parameters are ignored, as in the first release.
+#[derive(Debug, Default, PartialEq, Deserialize, JsonSchema)]
+struct ModelParameters {
+    /// Selects only models of this configuration.
+    configuration: Option<ConfigurationName>,
+    /// Selects only models in this state.
+    state: Option<ModelPhase>,
+    /// Selects only models that last changed at or after this RFC 3339 date.
+    since: Option<Since>,
+    /// The cursor: the hash of the last model of the previous page.
+    before: Option<BlobHash>,
+    /// The page size, unlimited by default. A shorter page is the last.
+    limit: Option<usize>,
+}
+
+/// A model's state without its reason.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+enum ModelPhase {
+    Candidate,
+    Promoted,
+    Rejected,
+    Superseded,
+    RolledBack,
+}
+
+impl ModelParameters {
+    fn admits(&self, model: &ModelAnswer) -> bool {
+        let phase = match model.entry.state {
+            ModelState::Candidate => ModelPhase::Candidate,
+            ModelState::Promoted => ModelPhase::Promoted,
+            ModelState::Rejected { .. } => ModelPhase::Rejected,
+            ModelState::Superseded => ModelPhase::Superseded,
+            ModelState::RolledBack { .. } => ModelPhase::RolledBack,
+        };
+        let changed = model
+            .changed_date
+            .clone()
+            .and_then(|date| Since::try_from(date).ok());
+        // Dates in answers are cut to whole seconds.
+        let second = |date: Since| date.0.0 / 1_000;
+        meets(self.state, Some(phase))
+            && meets(self.configuration.as_ref(), Some(&model.configuration))
+            && changed.map(second) >= self.since.map(second)
+    }
+}
+
+/// The registry is bounded and its answer is shared between callers, so it is filtered here and not by the voter.
+async fn list(
+    reader: Reader,
+    UrlQuery(given): UrlQuery<ModelParameters>,
+) -> Result<Response, AnswerError> {
+    let all = reader.answer(Query::Models).await?;
+    if given == ModelParameters::default() {
+        return Ok(json(all));
+    }
+    let mut envelope: Envelope<Vec<ModelAnswer>> =
+        serde_json::from_str(&all).map_err(|error| AnswerError::Unavailable(error.to_string()))?;
+    let mut models = std::mem::take(&mut envelope.answer).into_iter();
+    if let Some(before) = given.before
+        && !models.any(|model| model.entry.record.hash == before)
+    {
+        let reason =
+            format!("before={before}: that model is not listed; start from the first page");
+        return Err(AnswerError::Invalid(reason));
+    }
+    let matching = models.filter(|model| given.admits(model));
+    envelope.answer = matching.take(given.limit.unwrap_or(usize::MAX)).collect();
+    Ok(json(to_json(&envelope)?))
+}

@@ -1,0 +1,266 @@
+//! The runner process. It runs one assignment and exits, or stays warm on a GPU and runs each assignment that it is
+//! given on a thread of its own. It never outlives its node.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, Write};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use anyhow::Context;
+use riftmesh_learning::net::device::keep_kernels_in;
+
+use super::assignment::{Assignment, JobOutput};
+use super::run;
+use super::run::{RemainingWork, ResumePoint};
+use super::save::{CHECKPOINT_FILE, write_checkpoint};
+use super::warm::{GpuWatch, WarmSettings, self_test};
+use riftmesh_node::job::fault::MachineFault;
+use riftmesh_node::job::wire::{Addressed, ChildLine, SAVE_LINE, Saved};
+
+/// Jobs run at low priority, so that heartbeats and interactive programs go first.
+const NICE: i32 = 10;
+
+/// The OOM score adjustment, from -1,000 to 1,000. It is above the node's default of 0, because a job is cheaper to
+/// lose than a voter.
+const OOM_SCORE: i32 = 500;
+const OOM_SCORE_FILE: &str = "/proc/self/oom_score_adj";
+
+/// The longest time between two looks at the GPU.
+const WATCH_INTERVAL: Duration = Duration::from_millis(250);
+/// The events that may wait for the main thread.
+const EVENTS_MAX: usize = 16;
+
+/// A message to the main thread.
+enum Event {
+    Run(Box<Addressed<Assignment>>),
+    Save(Option<u64>),
+    /// The last line of a job.
+    Ended(Option<u64>, ChildLine),
+    /// The result of the self-test.
+    Tested(ChildLine),
+    Malformed(anyhow::Error),
+    NodeGone,
+}
+
+/// Runs the assignment on stdin, or with `warm` all assignments until stdin closes. True if a single job was done.
+///
+/// All work has threads of its own, so the main thread always notices the end of stdin. Returning from it ends the
+/// process.
+pub fn run(warm: Option<&WarmSettings>) -> bool {
+    if let Some(warm) = warm {
+        keep_kernels_in(&warm.kernels);
+    }
+    let node = ToNode {
+        grant: None,
+        is_warm: warm.is_some(),
+    };
+    let last = serve(warm, node).unwrap_or_else(|error| Some(failed(&error.into())));
+    if let Some(last) = &last {
+        node.send(last);
+    }
+    matches!(last, Some(ChildLine::Done { .. }))
+}
+
+/// Makes a node's child process yield the processor to the node, and die first when memory runs out.
+///
+/// # Errors
+/// Fails if the priority cannot be set.
+pub fn lower_priority() -> std::io::Result<()> {
+    rustix::process::nice(NICE)?;
+    if let Err(error) = raise_oom_score() {
+        run::print_warning(&format!("cannot write {OOM_SCORE_FILE}: {error}"));
+    }
+    Ok(())
+}
+
+/// Handles events. Returns the runner's last line, or `None` if the node is gone.
+fn serve(warm: Option<&WarmSettings>, node: ToNode) -> anyhow::Result<Option<ChildLine>> {
+    // In addition to watching stdin, have the kernel kill this process when its parent thread exits.
+    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
+    lower_priority()?;
+    let (sender, events) = sync_channel(EVENTS_MAX);
+    watch_stdin(sender.clone())?;
+    let mut watch = warm.map(GpuWatch::new);
+    let tested = Arc::new(OnceLock::new());
+    match warm.map(|warm| warm.gpu) {
+        Some(gpu) => spawn("self-test", &sender, move || Event::Tested(self_test(gpu)))?,
+        None => *tested.get_or_init(|| ()),
+    }
+    let mut stops = BTreeMap::<_, Arc<AtomicBool>>::new();
+    loop {
+        match events.recv_timeout(WATCH_INTERVAL).ok() {
+            Some(Event::Run(order)) => {
+                let (grant, tested) = (order.grant, Arc::clone(&tested));
+                let stop = Arc::clone(stops.entry(grant).or_default());
+                let started = spawn("job", &sender, move || {
+                    tested.wait();
+                    Event::Ended(grant, work(&order.line, ToNode { grant, ..node }, &stop))
+                });
+                started.context("cannot start the job's thread")?;
+            }
+            Some(Event::Save(grant)) => {
+                if let Some(stop) = stops.get(&grant) {
+                    stop.store(true, Ordering::Relaxed);
+                }
+            }
+            // A GPU that has failed cannot be trusted, so all jobs go back with this one.
+            Some(Event::Ended(_, line)) if !node.is_warm || is_device_failure(&line) => {
+                return Ok(Some(line));
+            }
+            Some(Event::Ended(grant, line)) => {
+                stops.remove(&grant);
+                ToNode { grant, ..node }.send(&line);
+            }
+            Some(Event::Tested(line)) if line.is_last() => return Ok(Some(line)),
+            Some(Event::Tested(line)) => {
+                node.send(&line);
+                tested.get_or_init(|| ());
+            }
+            Some(Event::Malformed(error)) => return Err(error),
+            Some(Event::NodeGone) => return Ok(None),
+            None => {}
+        }
+        if let Some(watch) = &mut watch {
+            watch.news().iter().for_each(|line| node.send(line));
+            if let Some(line) = watch.failure() {
+                return Ok(Some(line));
+            }
+        }
+    }
+}
+
+fn is_device_failure(line: &ChildLine) -> bool {
+    matches!(line, ChildLine::Failed { machine, .. } if *machine == Some(MachineFault::NoDevice))
+}
+
+fn failed(error: &run::JobError) -> ChildLine {
+    ChildLine::Failed {
+        error: format!("{:#}", error.error),
+        retry: error.cause != run::FailureCause::Job,
+        machine: match error.cause {
+            run::FailureCause::Machine(fault) => Some(fault),
+            run::FailureCause::Unknown | run::FailureCause::Job => None,
+        },
+    }
+}
+
+/// Makes the OOM killer prefer this process to its node. Never lowers the score, which would need privileges.
+fn raise_oom_score() -> std::io::Result<()> {
+    let score = std::fs::read_to_string(OOM_SCORE_FILE)?;
+    if score
+        .trim()
+        .parse()
+        .is_ok_and(|score: i32| score >= OOM_SCORE)
+    {
+        return Ok(());
+    }
+    std::fs::write(OOM_SCORE_FILE, OOM_SCORE.to_string())
+}
+
+/// Returns the final message to the node. Writes a checkpoint only if training was interrupted.
+fn last_line(outcome: run::JobOutcome, out: &Path) -> anyhow::Result<ChildLine> {
+    let saved = match (outcome.left, &outcome.made) {
+        (RemainingWork::Nothing, _) => {
+            let made = serde_json::to_value(outcome.made)?;
+            return Ok(ChildLine::Done { made });
+        }
+        (RemainingWork::Rest(ResumePoint::Games(done)), JobOutput::Segment { file, .. }) => {
+            Some(Saved {
+                file: file.clone(),
+                done,
+            })
+        }
+        (RemainingWork::Rest(ResumePoint::Training(pause)), _) => {
+            Some(write_checkpoint(&pause, out.join(CHECKPOINT_FILE))?)
+        }
+        (RemainingWork::Rest(ResumePoint::Games(_)) | RemainingWork::All, _) => None,
+    };
+    Ok(ChildLine::Stopped { saved })
+}
+
+fn watch_stdin(sender: SyncSender<Event>) -> std::io::Result<()> {
+    spawn("lifeline", &sender.clone(), move || {
+        for line in std::io::stdin().lock().lines().map_while(Result::ok) {
+            if sender
+                .send(parse(&line).unwrap_or_else(Event::Malformed))
+                .is_err()
+            {
+                break;
+            }
+        }
+        Event::NodeGone
+    })
+}
+
+fn parse(line: &str) -> anyhow::Result<Event> {
+    Ok(match line.strip_prefix(SAVE_LINE).map(str::trim) {
+        Some("") => Event::Save(None),
+        Some(grant) => Event::Save(Some(grant.parse().context("the grant is malformed")?)),
+        None => Event::Run(serde_json::from_str(line).context("the assignment is malformed")?),
+    })
+}
+
+/// Runs `task` on a new thread and sends its result to the main thread.
+fn spawn(
+    name: &str,
+    sender: &SyncSender<Event>,
+    task: impl FnOnce() -> Event + Send + 'static,
+) -> std::io::Result<()> {
+    let sender = sender.clone();
+    // Search, training and the kernel compiler recurse and keep arrays on the stack; be generous.
+    let thread = std::thread::Builder::new()
+        .name(name.to_owned())
+        .stack_size(64 << 20);
+    // The main thread may already be exiting.
+    thread.spawn(move || drop(sender.send(task()))).map(drop)
+}
+
+/// Runs a job and returns its last line.
+fn work(assignment: &Assignment, mut node: ToNode, stop: &AtomicBool) -> ChildLine {
+    run::run(assignment, &mut node, stop)
+        .and_then(|outcome| Ok(last_line(outcome, &assignment.out)?))
+        .unwrap_or_else(|error| failed(&error))
+}
+
+/// Writes the lines of one job, or of the runner itself, to the node.
+#[derive(Clone, Copy)]
+struct ToNode {
+    grant: Option<u64>,
+    is_warm: bool,
+}
+
+impl ToNode {
+    /// Errors are ignored, because a dead node is detected through stdin.
+    fn send(self, line: &ChildLine) {
+        // A GPU's driver may have left an unfinished line of its own on stdout.
+        let start = if self.is_warm { "\n" } else { "" };
+        let grant = self.grant;
+        let written = serde_json::to_string(&Addressed { grant, line }).map(|text| {
+            let mut stdout = std::io::stdout().lock();
+            stdout
+                .write_all(format!("{start}{text}\n").as_bytes())
+                .and_then(|()| stdout.flush())
+        });
+        if !matches!(written, Ok(Ok(()))) {
+            tracing::debug!("cannot write to the node");
+        }
+    }
+}
+
+impl run::JobListener for ToNode {
+    fn advance(&mut self, advance: run::ProgressReport) {
+        let run::ProgressReport { done, total, .. } = advance;
+        self.send(&ChildLine::Progress { done, total });
+    }
+
+    fn saved(&mut self, saved: Saved) {
+        self.send(&ChildLine::Saved { saved });
+    }
+
+    fn working(&mut self) {
+        self.send(&ChildLine::Working);
+    }
+}

@@ -1,0 +1,263 @@
+//! A worker's steps before and after a job: it downloads networks and games, and stores the result.
+
+use std::path::Path;
+use std::path::PathBuf;
+
+use anyhow::Context;
+use riftmesh_api::payload::Payload;
+use riftmesh_base::BlobHash;
+use riftmesh_base::Millis;
+use riftmesh_learning::games::segment::Segment;
+use riftmesh_statemachine::job::Grant;
+use riftmesh_statemachine::job::JobSpec;
+use riftmesh_statemachine::job::MatchRecord;
+use riftmesh_statemachine::job::ModelRecord;
+use riftmesh_statemachine::job::Output;
+use riftmesh_statemachine::job::SegmentRecord;
+use riftmesh_transport::link::BoxFuture;
+use serde_json::Value;
+
+use super::assignment::Assignment;
+use super::assignment::JobOutput;
+use crate::data::fetch::resolve_list;
+use crate::planner::jobs::is_planned;
+use riftmesh_node::client::deadlines;
+use riftmesh_node::protocol::Request;
+use riftmesh_node::protocol::Response;
+use riftmesh_node::worker::JobProgram;
+use riftmesh_node::worker::handler::InvalidJob;
+use riftmesh_node::worker::handler::JobHandler;
+use riftmesh_node::worker::handler::LocalJob;
+use riftmesh_node::worker::handler::PreparedJob;
+
+/// The checkpoint interval, which bounds the training lost in a crash.
+const SAVE_EVERY: Millis = Millis::from_secs(120);
+/// The folder in the data directory that keeps optimiser states from one training to the next.
+const OPTIMIZERS: &str = "optimizers";
+
+/// Runs self-play, training and matches in this binary.
+pub struct LearningJobs;
+
+impl JobHandler for LearningJobs {
+    fn program(&self) -> JobProgram {
+        JobProgram::own()
+    }
+
+    fn is_planned(&self, spec: &JobSpec) -> bool {
+        is_planned(spec)
+    }
+
+    fn prepare<'a>(
+        &'a self,
+        job: LocalJob<'a>,
+        checkpoint: Option<PathBuf>,
+    ) -> BoxFuture<'a, anyhow::Result<PreparedJob>> {
+        Box::pin(prepare(job, checkpoint))
+    }
+
+    fn finish<'a>(
+        &'a self,
+        job: LocalJob<'a>,
+        assignment: Value,
+        made: Value,
+    ) -> BoxFuture<'a, anyhow::Result<Vec<Output>>> {
+        Box::pin(async move {
+            let made = serde_json::from_value(made).context("the runner's result is malformed")?;
+            log_output(job.grant, &made);
+            if let JobOutput::Segment { again, .. } = &made
+                && let Some(error) = again.error()
+            {
+                anyhow::bail!(error);
+            }
+            Ok(vec![
+                store(job, &serde_json::from_value(assignment)?, made).await?,
+            ])
+        })
+    }
+}
+
+async fn prepare(job: LocalJob<'_>, checkpoint: Option<PathBuf>) -> anyhow::Result<PreparedJob> {
+    let (id, spec) = (job.grant.job, &job.grant.spec);
+    let mut payload = Payload::from_json(&spec.payload)
+        .map_err(|error| InvalidJob(format!("payload: {error}")))?;
+    let (resume, champion) = match (&payload, checkpoint) {
+        (Payload::Train(_) | Payload::Evaluate { .. }, resume) => (resume, None),
+        (Payload::Selfplay { .. }, Some(file)) => match player_of(job, &file).await {
+            Ok(model) => (Some(file), model),
+            Err(error) => {
+                tracing::warn!(job = %id, %error, "cannot resume self-play; starting from scratch");
+                (None, selfplay_model(job).await?)
+            }
+        },
+        (Payload::Selfplay { .. }, None) => (None, selfplay_model(job).await?),
+    };
+    if let Payload::Train(order) = &mut payload
+        && let Some(list) = order.list.take()
+    {
+        order
+            .segments
+            .extend(resolve_list(job.client, &spec.configuration, list).await?);
+    }
+    let (mut needed, games) = match &payload {
+        Payload::Train(order) => (order.parent.into_iter().collect(), &order.segments[..]),
+        Payload::Selfplay { .. } | Payload::Evaluate { .. } => (payload.inputs(), &[][..]),
+    };
+    needed.extend(champion);
+    let obtained = job
+        .blobs
+        .gather(job.client, &spec.configuration, &needed, games)
+        .await?;
+    if !obtained.missing.is_empty() {
+        let missing = obtained.missing.len();
+        tracing::warn!(job = %id, missing, "some segments are unavailable; training without them");
+    }
+    // Voters can resupply networks. A segment may be the only copy, and training skips corrupt ones.
+    let weights = obtained
+        .manifests
+        .keys()
+        .filter_map(|model| obtained.files.get(model));
+    let replaceable = weights
+        .chain(obtained.manifests.values())
+        .cloned()
+        .collect();
+    let assignment = Assignment {
+        job: id,
+        configuration: spec.configuration.clone(),
+        seed: payload.job_seed(id),
+        payload,
+        champion,
+        inputs: obtained.files,
+        manifests: obtained.manifests,
+        missing: obtained.missing,
+        resume,
+        out: job.scratch.to_owned(),
+        optimizers: job.dir.join(OPTIMIZERS),
+        device: job.device.to_owned(),
+        cores: job.cores,
+        save_every: Some(SAVE_EVERY),
+    };
+    Ok(PreparedJob {
+        assignment: serde_json::to_value(assignment)?,
+        unlisted: obtained.unlisted.into_iter().collect(),
+        replaceable,
+    })
+}
+
+/// Downloads the model that played a partial segment. A resumed job must keep it, because a segment holds one
+/// model's games.
+async fn player_of(job: LocalJob<'_>, games: &Path) -> anyhow::Result<Option<BlobHash>> {
+    let model = segment_model(games.to_owned()).await?;
+    let wanted: Vec<_> = model.into_iter().collect();
+    job.blobs
+        .obtain(job.client, &job.grant.spec.configuration, &wanted)
+        .await?;
+    Ok(model)
+}
+
+/// Asks the leader for the current self-play model. Running jobs keep the model that they started with.
+async fn selfplay_model(job: LocalJob<'_>) -> anyhow::Result<Option<BlobHash>> {
+    let request = Request::SelfplayModel {
+        configuration: job.grant.spec.configuration.clone(),
+    };
+    match job.client.ask_leader(request, deadlines::COMMAND).await? {
+        Response::SelfplayModel { model } => Ok(model),
+        other => {
+            anyhow::bail!("unexpected response to the request for the self-play model: {other:?}")
+        }
+    }
+}
+
+/// Returns the model that played a segment. This reads the whole file.
+async fn segment_model(file: PathBuf) -> anyhow::Result<Option<BlobHash>> {
+    let read = tokio::task::spawn_blocking(move || Segment::read(&file)).await?;
+    Ok(read.context("the games so far")?.header.model)
+}
+
+/// Stores the job's output files as blobs and returns their record.
+async fn store(
+    job: LocalJob<'_>,
+    assignment: &Assignment,
+    made: JobOutput,
+) -> anyhow::Result<Output> {
+    match made {
+        JobOutput::Segment {
+            file, games, rows, ..
+        } => {
+            let (hash, bytes) = job.blobs.keep(file).await?;
+            Ok(Output::Segment(SegmentRecord {
+                hash,
+                bytes,
+                games,
+                rows,
+                model: assignment.champion,
+                holder: job.node,
+            }))
+        }
+        JobOutput::Model {
+            weights,
+            manifest,
+            steps,
+            ..
+        } => {
+            let Payload::Train(order) = &assignment.payload else {
+                anyhow::bail!("a job that does not train made a model");
+            };
+            let (manifest, _) = job.blobs.keep(manifest).await?;
+            let (hash, bytes) = job.blobs.keep(weights).await?;
+            Ok(Output::Model(ModelRecord {
+                hash,
+                bytes,
+                manifest,
+                parent: order.parent,
+                shape: order.shape.to_string(),
+                rows: order.rows,
+                steps,
+                holder: job.node,
+            }))
+        }
+        JobOutput::Match { wins, losses } => {
+            let Payload::Evaluate {
+                candidate,
+                opponent,
+                ..
+            } = &assignment.payload
+            else {
+                anyhow::bail!("a job that does not evaluate reported a match");
+            };
+            Ok(Output::Match(MatchRecord {
+                candidate: candidate.clone(),
+                opponent: opponent.clone(),
+                wins,
+                losses,
+            }))
+        }
+    }
+}
+
+/// Logs a finished job's device utilization and check results.
+fn log_output(grant: &Grant, made: &JobOutput) {
+    let job = grant.job;
+    match made {
+        JobOutput::Segment { evaluator, .. } => {
+            if let Some(device) = evaluator {
+                tracing::info!(
+                    %job,
+                    evaluations = device.evaluations,
+                    evaluations_per_second = device.evaluations_per_second.round(),
+                    batch = device.batch,
+                    batch_fill = device.batch_fill,
+                    queue_wait_ms = device.queue_wait_ms,
+                    busy = device.busy,
+                    "device utilization"
+                );
+            }
+        }
+        JobOutput::Model { gate, missing, .. } if !gate.is_clean() => {
+            tracing::warn!(%job, %gate, missing_segments = missing, "the training data failed validation checks");
+        }
+        JobOutput::Model { gate, missing, .. } => {
+            tracing::info!(%job, %gate, missing_segments = missing, "trained");
+        }
+        JobOutput::Match { .. } => {}
+    }
+}

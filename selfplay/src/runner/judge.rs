@@ -1,0 +1,275 @@
+//! Matches between two players.
+
+use std::cmp::min;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use riftmesh_base::{NetShape, Seed};
+use riftmesh_learning::matches::arena::{
+    MatchEntrant, MatchSettings, Seating, play_match_on, seatings,
+};
+use riftmesh_learning::matches::engine::Play;
+use riftmesh_learning::matches::stats::MatchScore;
+use riftmesh_learning::net::evaluator::check_compatible;
+use riftmesh_search::SearchSettings;
+use riftmesh_statemachine::job::Player;
+
+use super::assignment::JobOutput;
+use super::run::{
+    CONCURRENT, JobContext, JobError, JobOutcome, Progress, RemainingWork, permanent,
+};
+
+/// The number of games per untrained network. Their strength varies widely with the seed: on square8 with 16
+/// simulations, one candidate won 46, 55, 57 and 89 of 100 games against four of them. So a match uses many.
+const DRAW_GAMES: u32 = 10;
+
+/// Returns the seating for a match. A network takes one seat against copies of a baseline player; otherwise each side
+/// gets half of the seats. So baselines are always measured the same way, as [ratings](riftmesh_learning::matches::ratings)
+/// require, and equal players score 50 % in a promotion match.
+pub fn seating(candidate: &Player, opponent: &Player) -> Seating {
+    let never_changes = |player: &Player| matches!(player, Player::Random | Player::Heuristic);
+    match (never_changes(candidate), never_changes(opponent)) {
+        (false, true) => Seating::Single,
+        (true, false) => Seating::Crowd,
+        (true, true) | (false, false) => Seating::Balanced,
+    }
+}
+
+/// The two players of a match.
+pub(super) struct Pairing<'a> {
+    /// The seed of the learning run.
+    pub run_seed: Seed,
+    /// Shape of untrained networks.
+    pub shape: NetShape,
+    /// The player whose wins are counted.
+    pub candidate: &'a Player,
+    pub opponent: &'a Player,
+}
+
+impl Pairing<'_> {
+    fn has_untrained(&self) -> bool {
+        let mut players = [self.candidate, self.opponent].into_iter();
+        players.any(|player| {
+            matches!(
+                player,
+                Player::Untrained { .. } | Player::Engine { model: None, .. }
+            )
+        })
+    }
+}
+
+impl JobContext<'_> {
+    /// Plays a match. A match with an untrained player is split into rounds, each with a new network.
+    pub(super) fn judge(
+        &self,
+        pairing: &Pairing<'_>,
+        games: u32,
+        progress: &mut Progress<'_>,
+    ) -> Result<JobOutcome, JobError> {
+        // Every opening is played in all seatings.
+        let seating = seating(pairing.candidate, pairing.opponent);
+        let group = seatings(self.configuration.players(), seating).len() as u32;
+        let games = games.div_ceil(group).saturating_mul(group);
+        let round_games = match pairing.has_untrained() {
+            true => DRAW_GAMES,
+            false => games,
+        };
+        let stop = progress.stop;
+        let mut played = MatchScore::default();
+        for round in 0.. {
+            let left = games.saturating_sub(played.games());
+            if left == 0 || stop.load(Ordering::Relaxed) {
+                break;
+            }
+            let seed = match round {
+                0 => self.assignment.seed,
+                _ => self.assignment.seed.derive("round", round),
+            };
+            let mut report = |score: MatchScore| {
+                let score = played.with(score);
+                let figures = [("wins", score.wins.into()), ("losses", score.losses.into())];
+                progress.report(score.games().into(), games.into(), figures);
+            };
+            let settings = MatchSettings {
+                games: min(left, round_games),
+                concurrent: CONCURRENT.min(min(left, round_games) as usize),
+                seating,
+                seed,
+                ..MatchSettings::default()
+            };
+            let score = self.play_round(pairing, &settings, &mut report, stop)?;
+            played = played.with(score);
+        }
+        let made = JobOutput::Match {
+            wins: played.wins,
+            losses: played.losses,
+        };
+        // Matches are short, so a partial result is not worth a checkpoint.
+        let left = match played.games() < games {
+            true => RemainingWork::All,
+            false => RemainingWork::Nothing,
+        };
+        Ok(JobOutcome { made, left })
+    }
+
+    fn play_round(
+        &self,
+        pairing: &Pairing<'_>,
+        settings: &MatchSettings,
+        report: &mut dyn FnMut(MatchScore),
+        stop: &AtomicBool,
+    ) -> Result<MatchScore, JobError> {
+        let draw = settings.seed.0;
+        let entrants = [
+            self.entrant(pairing.candidate, pairing, draw)?,
+            self.entrant(pairing.opponent, pairing, draw)?,
+        ];
+        let result = play_match_on(
+            self.backend,
+            self.assignment.cores,
+            self.configuration,
+            &entrants,
+            settings,
+            report,
+            stop,
+        );
+        Ok(result.score)
+    }
+
+    /// Finds the network and the search behind a player.
+    fn entrant(
+        &self,
+        player: &Player,
+        pairing: &Pairing<'_>,
+        draw: u64,
+    ) -> Result<MatchEntrant, JobError> {
+        let gumbel = |simulations| Play::from(SearchSettings::gumbel(simulations));
+        let (model, play) = match *player {
+            Player::Random => return Ok(MatchEntrant::Random),
+            Player::Heuristic => return Ok(MatchEntrant::Heuristic),
+            Player::Untrained { simulations } => (None, gumbel(simulations)),
+            Player::Model { model, simulations } => (Some(model), gumbel(simulations)),
+            Player::Engine {
+                engines,
+                model,
+                simulations,
+            } => (
+                model,
+                Play::Mix {
+                    engines,
+                    simulations,
+                },
+            ),
+        };
+        let checkpoint = match model {
+            None => self.untrained(pairing.shape, pairing.run_seed, draw),
+            Some(model) => self.checkpoint(&model)?,
+        };
+        check_compatible(&checkpoint, self.configuration).map_err(permanent)?;
+        let weights = checkpoint.weights;
+        Ok(MatchEntrant::Network { weights, play })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use riftmesh_base::JobId;
+
+    use super::*;
+    use crate::runner::assignment::Assignment;
+    use crate::runner::run::run;
+    use riftmesh_api::payload::Payload;
+
+    /// Returns the reported (games, wins) of a match. The last pair is the result.
+    fn scores(
+        configuration: &str,
+        candidate: Player,
+        opponent: Player,
+        games: u32,
+    ) -> Vec<(u64, f64)> {
+        let assignment = Assignment {
+            job: JobId(1),
+            configuration: configuration.parse().unwrap(),
+            payload: Payload::Evaluate {
+                seed: Seed(1),
+                shape: NetShape::Tiny,
+                candidate,
+                opponent,
+                games,
+            },
+            seed: Seed(2),
+            champion: None,
+            inputs: BTreeMap::new(),
+            manifests: BTreeMap::new(),
+            missing: BTreeSet::new(),
+            resume: None,
+            out: "unused".into(),
+            optimizers: "unused".into(),
+            device: "cpu".to_owned(),
+            cores: 0,
+            save_every: None,
+        };
+        let mut reports = Vec::new();
+        let mut print_warning = |advance: crate::runner::run::ProgressReport| {
+            assert!(advance.done <= advance.total, "{advance:?}");
+            reports.push((advance.done, advance.figures[0].1));
+        };
+        let outcome = run(&assignment, &mut print_warning, &AtomicBool::new(false)).unwrap();
+        let JobOutput::Match { wins, losses } = outcome.made else {
+            panic!("{outcome:?}");
+        };
+        assert!(matches!(outcome.left, RemainingWork::Nothing));
+        reports.push((u64::from(wins + losses), wins.into()));
+        reports
+    }
+
+    /// A match against untrained networks sums all rounds and is deterministic.
+    #[test]
+    fn rounds_add_up() {
+        let bare = Player::Untrained { simulations: 0 };
+        let scores = |games| scores("hex8_2p", bare.clone(), Player::Random, games);
+        let short = scores(10);
+        let long = scores(30);
+        assert_eq!(short.last().unwrap().0, 10);
+        assert_eq!(long.last().unwrap().0, 30);
+        assert_eq!(scores(30).last(), long.last());
+        assert!(long.last().unwrap().1 >= short.last().unwrap().1);
+        // Progress does not reset between rounds.
+        assert!(long.is_sorted_by_key(|reports| reports.0));
+    }
+
+    #[test]
+    fn the_total_counts_whole_seatings() {
+        let bare = Player::Untrained { simulations: 0 };
+        for (configuration, asked, played) in [("hex8_3p", 2, 6), ("hex8_4p", 13, 18)] {
+            let reports = scores(configuration, bare.clone(), bare.clone(), asked);
+            let (reported, result) = (reports[reports.len() - 2], reports[reports.len() - 1]);
+            assert_eq!((reported.0, result.0), (played, played));
+        }
+    }
+
+    /// Among random players, each side's win rate equals its share of the seats.
+    #[test]
+    fn random_win_rate_equals_the_share_of_seats() {
+        let network = Player::Engine {
+            engines: "random".parse().unwrap(),
+            model: None,
+            simulations: 0,
+        };
+        for (configuration, players) in [("hex8_2p", 2), ("hex8_3p", 3), ("hex8_4p", 4)] {
+            for (candidate, opponent) in [(&network, &Player::Random), (&Player::Random, &network)]
+            {
+                let reports = scores(configuration, candidate.clone(), opponent.clone(), 400);
+                let (games, wins) = *reports.last().unwrap();
+                let chance = seating(candidate, opponent).chance(players);
+                let deviation = (chance * (1.0 - chance) / games as f64).sqrt();
+                let share = wins / games as f64;
+                assert!(
+                    (share - chance).abs() < 3.0 * deviation,
+                    "{configuration}: {wins} of {games}, not {chance:.2}"
+                );
+            }
+        }
+    }
+}

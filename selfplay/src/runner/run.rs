@@ -1,0 +1,380 @@
+//! The three runners: self-play, training, evaluation. Each turns an assignment into calls of the learning crate and
+//! its result into files.
+
+use std::io::Write;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use riftmesh_base::{BlobHash, Seed};
+use riftmesh_learning::games::selfplay::{SelfPlaySettings, opening_temperature};
+use riftmesh_learning::gpu::{DeviceFault, fault_of};
+use riftmesh_learning::matches::engine::Play;
+use riftmesh_learning::net::checkpoint::Checkpoint;
+use riftmesh_learning::net::device::{Backend, DeviceChoice, Gpu, panic_text};
+use riftmesh_learning::net::weights::NetShape;
+use riftmesh_learning::train::resume::TrainResumeState;
+use riftmesh_learning::train::{TrainError, untrained};
+use riftmesh_rules::Configuration;
+
+use super::assignment::{Assignment, JobOutput};
+use super::fault::machine_fault;
+use super::judge::Pairing;
+use super::training::TrainTuning;
+use riftmesh_api::payload::Payload;
+use riftmesh_node::job::fault::MachineFault;
+use riftmesh_node::job::wire::Saved;
+
+/// Games in play at a time: one batch of the evaluator.
+pub const CONCURRENT: usize = 32;
+/// The minimum interval between progress reports.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval between heartbeats when there is no progress to report.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
+/// The program name and version recorded in model manifests.
+pub const REVISION: &str = concat!("riftmesh ", env!("CARGO_PKG_VERSION"));
+
+/// The error of a failed job.
+#[derive(Debug)]
+pub struct JobError {
+    /// The underlying error.
+    pub error: anyhow::Error,
+    /// The cause, which decides whether the job is retried.
+    pub cause: FailureCause,
+}
+
+/// The cause of a job's failure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FailureCause {
+    /// The cause is unknown, so a retry may help.
+    Unknown,
+    /// The job itself is invalid, so a retry cannot help.
+    Job,
+    /// This machine cannot run the job. The job is released without using up an attempt.
+    Machine(MachineFault),
+}
+
+impl From<anyhow::Error> for JobError {
+    fn from(error: anyhow::Error) -> Self {
+        let cause = machine_fault(&error).map_or(FailureCause::Unknown, FailureCause::Machine);
+        Self { error, cause }
+    }
+}
+
+/// Marks an error as not retryable.
+pub(super) fn permanent(error: impl Into<anyhow::Error>) -> JobError {
+    JobError {
+        error: error.into(),
+        cause: FailureCause::Job,
+    }
+}
+
+fn no_device(error: anyhow::Error) -> JobError {
+    JobError {
+        error,
+        cause: FailureCause::Machine(MachineFault::NoDevice),
+    }
+}
+
+/// The device that the node has chosen for the job. The caller has run its self-test.
+fn device(name: &str) -> anyhow::Result<Backend> {
+    Ok(Backend::resolve(name.parse::<DeviceChoice>()?)?)
+}
+
+/// Describes the failure of a GPU in the words of its driver.
+pub(super) fn gpu_failure(gpu: Gpu, fault: &DeviceFault) -> String {
+    format!("{gpu} failed: {}", fault.reason)
+}
+
+/// Replaces an error with the failure of the GPU, if that is its cause.
+fn blame_gpu(error: JobError, backend: Backend) -> JobError {
+    let Backend::Gpu(gpu) = backend else {
+        return error;
+    };
+    let named = error
+        .error
+        .chain()
+        .find_map(|cause| match cause.downcast_ref() {
+            Some(TrainError::Device(fault)) => Some(fault),
+            _ => cause.downcast_ref::<DeviceFault>(),
+        });
+    match named.cloned().or_else(|| fault_of(gpu)) {
+        Some(fault) => no_device(anyhow::Error::msg(gpu_failure(gpu, &fault))),
+        None => error,
+    }
+}
+
+fn panicked(text: &str) -> JobError {
+    JobError {
+        error: anyhow::anyhow!("the job panicked: {text}"),
+        cause: MachineFault::of_panic(text).map_or(FailureCause::Unknown, FailureCause::Machine),
+    }
+}
+
+/// A progress report, in games or training steps.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ProgressReport {
+    /// The games or steps completed.
+    pub done: u64,
+    /// The games or steps planned.
+    pub total: u64,
+    /// Named statistics, such as training losses, self-play rows or match wins.
+    pub figures: Vec<(&'static str, f64)>,
+}
+
+/// Receives the events of a running job.
+pub trait JobListener {
+    /// Called with each progress report.
+    fn advance(&mut self, advance: ProgressReport);
+    /// Called after the job has written a checkpoint.
+    fn saved(&mut self, saved: Saved);
+    /// Called as a heartbeat when there is no progress to report.
+    fn working(&mut self) {}
+}
+
+/// For jobs that are not asked to save; see [`Assignment::save_every`].
+impl<F: FnMut(ProgressReport)> JobListener for F {
+    fn advance(&mut self, advance: ProgressReport) {
+        self(advance);
+    }
+
+    fn saved(&mut self, _saved: Saved) {}
+}
+
+/// Rate-limits the reports to a [`JobListener`].
+pub(super) struct Progress<'a> {
+    pub(super) listener: &'a mut dyn JobListener,
+    last_report: Option<Instant>,
+    /// The time of the last report or heartbeat.
+    last_heartbeat: Instant,
+    pub(super) stop: &'a AtomicBool,
+}
+
+impl Progress<'_> {
+    /// Sends a rate-limited heartbeat. Call it during work that can take minutes between progress reports.
+    pub(super) fn working(&mut self) {
+        if self.last_heartbeat.elapsed() >= HEARTBEAT_INTERVAL {
+            self.last_heartbeat = Instant::now();
+            self.listener.working();
+        }
+    }
+
+    pub(super) fn report<const N: usize>(
+        &mut self,
+        done: u64,
+        total: u64,
+        figures: [(&'static str, f64); N],
+    ) {
+        if done == total
+            || self
+                .last_report
+                .is_none_or(|at| at.elapsed() >= REPORT_INTERVAL)
+        {
+            self.last_heartbeat = Instant::now();
+            self.last_report = Some(self.last_heartbeat);
+            let figures = figures.to_vec();
+            self.listener.advance(ProgressReport {
+                done,
+                total,
+                figures,
+            });
+        }
+    }
+}
+
+/// The context shared by all job runners.
+pub(super) struct JobContext<'a> {
+    pub(super) assignment: &'a Assignment,
+    pub(super) configuration: Configuration,
+    pub(super) backend: Backend,
+    pub(super) tuning: TrainTuning,
+}
+
+/// The result of a job that finished or was stopped.
+#[derive(Debug)]
+pub struct JobOutcome {
+    /// The output, which is partial if the job was stopped.
+    pub made: JobOutput,
+    /// The work that remains.
+    pub left: RemainingWork,
+}
+
+/// The work that remains after a run.
+#[derive(Debug)]
+pub enum RemainingWork {
+    /// The job is complete.
+    Nothing,
+    /// Another attempt can resume from this point.
+    Rest(ResumePoint),
+    /// Another attempt must start from scratch.
+    All,
+}
+
+/// The point at which a job was stopped.
+#[derive(Debug)]
+pub enum ResumePoint {
+    /// The output segment holds this many finished games.
+    Games(u64),
+    /// A training run between two steps.
+    Training(Box<TrainResumeState>),
+}
+
+/// Runs an assignment. When `stop` is set, returns soon with the partial output: finished games, the current network,
+/// or finished pairs of match games.
+///
+/// # Errors
+/// See [`JobError`]; a panic becomes one too. Files may be left in the scratch directory.
+pub fn run(
+    assignment: &Assignment,
+    listener: &mut dyn JobListener,
+    stop: &AtomicBool,
+) -> Result<JobOutcome, JobError> {
+    run_tuned(assignment, TrainTuning::default(), listener, stop)
+}
+
+/// Like [`run`], with overrides for training.
+///
+/// # Errors
+/// See [`run`].
+pub fn run_tuned(
+    assignment: &Assignment,
+    tuning: TrainTuning,
+    listener: &mut dyn JobListener,
+    stop: &AtomicBool,
+) -> Result<JobOutcome, JobError> {
+    let backend = catch_unwind(|| device(&assignment.device).map_err(no_device))
+        .unwrap_or_else(|panic| Err(panicked(&panic_text(panic.as_ref()))))?;
+    let work = AssertUnwindSafe(|| run_on(backend, assignment, tuning, listener, stop));
+    catch_unwind(work)
+        .unwrap_or_else(|panic| Err(panicked(&panic_text(panic.as_ref()))))
+        .map_err(|error| blame_gpu(error, backend))
+}
+
+fn run_on(
+    backend: Backend,
+    assignment: &Assignment,
+    tuning: TrainTuning,
+    listener: &mut dyn JobListener,
+    stop: &AtomicBool,
+) -> Result<JobOutcome, JobError> {
+    let configuration = Configuration::try_from(&assignment.configuration).map_err(permanent)?;
+    let context = JobContext {
+        assignment,
+        configuration,
+        backend,
+        tuning,
+    };
+    let mut progress = Progress {
+        listener,
+        last_report: None,
+        last_heartbeat: Instant::now(),
+        stop,
+    };
+    match &assignment.payload {
+        Payload::Selfplay {
+            beginner,
+            seed,
+            games,
+            simulations,
+            full_percent,
+            shape,
+            engine,
+            temperature,
+            progress_percent,
+            pie_rule,
+        } => {
+            let player = context.player(*beginner, *shape, *seed)?;
+            let settings = SelfPlaySettings {
+                games: (*games).into(),
+                concurrent: CONCURRENT.min(*games as usize),
+                play: Play::Mix {
+                    engines: *engine,
+                    simulations: *simulations,
+                },
+                full_share: f64::from(*full_percent) / 100.0,
+                temperature: temperature
+                    .unwrap_or_else(|| opening_temperature(configuration.board())),
+                progress: f64::from((*progress_percent).min(100)) / 100.0,
+                swap: *pie_rule && configuration.players() == 2,
+            };
+            context.selfplay(player.as_ref(), settings, &mut progress)
+        }
+        Payload::Train(order) => context.train(order, &mut progress),
+        Payload::Evaluate {
+            seed,
+            shape,
+            candidate,
+            opponent,
+            games,
+        } => {
+            let pairing = Pairing {
+                run_seed: *seed,
+                shape: *shape,
+                candidate,
+                opponent,
+            };
+            context.judge(&pairing, *games, &mut progress)
+        }
+    }
+}
+
+impl JobContext<'_> {
+    /// One of a run's untrained networks.
+    pub(super) fn untrained(&self, shape: NetShape, run_seed: Seed, draw: u64) -> Checkpoint {
+        untrained(
+            self.configuration,
+            shape,
+            run_seed.derive("untrained", draw),
+            REVISION,
+        )
+    }
+
+    pub(super) fn checkpoint(&self, model: &BlobHash) -> Result<Checkpoint, JobError> {
+        let manifest = self.assignment.manifests.get(model);
+        let manifest =
+            manifest.with_context(|| format!("model {} has no manifest", model.short()))?;
+        Ok(Checkpoint::read(manifest, &self.input(model)?)
+            .with_context(|| format!("model {}", model.short()))?)
+    }
+
+    pub(super) fn input(&self, hash: &BlobHash) -> Result<PathBuf, JobError> {
+        let path = self.assignment.inputs.get(hash);
+        Ok(path
+            .with_context(|| format!("the job is missing its input {}", hash.short()))?
+            .clone())
+    }
+}
+
+/// Writes a line to stderr. The parent node includes the end of stderr in its error if this process crashes.
+pub(super) fn print_warning(text: &str) {
+    if let Err(error) = writeln!(std::io::stderr(), "{text}") {
+        tracing::debug!(%error, "stderr");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_learning::net::device::GpuKind;
+
+    use super::*;
+
+    #[test]
+    fn only_a_fault_of_the_gpu_is_blamed_on_it() {
+        let backend = Backend::Gpu(Gpu {
+            number: 902,
+            ..Gpu::first(GpuKind::Simulated)
+        });
+        let reason = "out of memory".to_owned();
+        let training = anyhow::Error::from(TrainError::Device(DeviceFault { reason }));
+        let blamed = blame_gpu(permanent(training.context("training")), backend);
+        assert_eq!(blamed.cause, FailureCause::Machine(MachineFault::NoDevice));
+        assert_eq!(
+            blamed.error.to_string(),
+            "simulated:902 failed: out of memory"
+        );
+        let other = blame_gpu(panicked("index out of bounds"), backend);
+        assert_eq!(other.cause, FailureCause::Unknown);
+    }
+}

@@ -1,0 +1,284 @@
+//! Runs training jobs.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use riftmesh_base::BlobHash;
+use riftmesh_learning::net::checkpoint::{Checkpoint, optimizer_from_bytes, write_atomically};
+use riftmesh_learning::net::evaluator::dims_of;
+use riftmesh_learning::net::weights::Layout;
+use riftmesh_learning::train::optimizer::{OptimizerSettings, OptimizerState};
+use riftmesh_learning::train::resume::TrainResumeState;
+use riftmesh_learning::train::window::WindowSettings;
+use riftmesh_learning::train::{TrainError, TrainJob, TrainSettings, train_resumable};
+
+use super::assignment::JobOutput;
+use super::run::{
+    JobContext, JobError, JobOutcome, Progress, REVISION, RemainingWork, ResumePoint, permanent,
+    print_warning,
+};
+use super::save::Saver;
+use riftmesh_api::payload::TrainParameters;
+
+/// The number of recent optimiser states that a worker keeps.
+const OPTIMIZERS_KEPT: usize = 8;
+
+/// Overrides for manual training. The learning loop uses the defaults.
+#[derive(Debug, Clone, Copy, PartialEq, Default)]
+pub struct TrainTuning {
+    /// The peak learning rate. `None` uses the default for the network's shape.
+    pub rate: Option<f32>,
+    /// Limits training to the newest segments with this many rows in total. `None` uses all segments.
+    pub window_rows: Option<u64>,
+}
+
+impl TrainTuning {
+    fn settings(&self, order: &TrainParameters) -> TrainSettings {
+        let usual = OptimizerSettings::of(order.shape);
+        TrainSettings {
+            batch: order.batch as usize,
+            steps_max: order.steps,
+            // The submitter has already limited row reuse through `steps`. The job sees only part of the ledger.
+            reuse_max: None,
+            window: self.window_rows.map(|floor_rows| WindowSettings {
+                floor_rows,
+                power: 0.0,
+            }),
+            optimizer: OptimizerSettings {
+                rate: self.rate.or(order.rate).unwrap_or(usual.rate),
+                ..usual
+            },
+            ..TrainSettings::default()
+        }
+    }
+}
+
+impl JobContext<'_> {
+    pub(super) fn train(
+        &self,
+        order: &TrainParameters,
+        progress: &mut Progress<'_>,
+    ) -> Result<JobOutcome, JobError> {
+        let named = order.segments.len();
+        let missing = self.assignment.missing.len();
+        if 2 * missing > named {
+            return Err(permanent(anyhow::anyhow!(
+                "{missing} of the {named} segments of this training are lost, and it needs at least half of \
+                 them; train on newer ones"
+            )));
+        }
+        let parent = order
+            .parent
+            .map(|model| self.checkpoint(&model))
+            .transpose()?;
+        let optimizer = parent.as_ref().and_then(|parent| self.optimizer(parent));
+        let job = TrainJob {
+            configuration: self.configuration,
+            shape: order.shape,
+            segments: order
+                .segments
+                .iter()
+                .filter(|hash| !self.assignment.missing.contains(*hash))
+                .map(|hash| self.input(hash))
+                .collect::<Result<_, _>>()?,
+            parent,
+            optimizer,
+            seed: self.assignment.seed,
+            settings: self.tuning.settings(order),
+            revision: REVISION.to_owned(),
+        };
+        let pause = self.paused_training(&job);
+        let mut earlier = pause.as_ref().map_or(0, TrainResumeState::steps);
+        let mut follower = Saver::new(progress, self.assignment);
+        let outcome = match train_resumable(&job, pause, self.backend, &mut follower) {
+            Err(error @ TrainError::ResumeMismatch(_)) => {
+                print_warning(&format!("{error}; training starts from scratch"));
+                earlier = 0;
+                train_resumable(&job, None, self.backend, &mut follower)
+            }
+            outcome => outcome,
+        };
+        let mut outcome = outcome.context("training")?;
+        if missing > 0 {
+            let metrics = &mut outcome.checkpoint.manifest.metrics;
+            metrics.insert("missing_segments".to_owned(), missing as f64);
+        }
+        let (weights, manifest) = (
+            self.assignment.out.join("weights"),
+            self.assignment.out.join("manifest"),
+        );
+        outcome
+            .checkpoint
+            .write(&manifest, &weights)
+            .context("checkpoint")?;
+        self.keep_optimizer(
+            outcome.checkpoint.manifest.weights,
+            &outcome.optimizer_bytes(),
+        )?;
+        let made = JobOutput::Model {
+            weights,
+            manifest,
+            steps: outcome.checkpoint.manifest.steps,
+            earlier,
+            missing,
+            gate: outcome.gate,
+        };
+        let left = match outcome.pause.take() {
+            None => RemainingWork::Nothing,
+            Some(pause) if pause.steps() == 0 => RemainingWork::All,
+            Some(pause) => RemainingWork::Rest(ResumePoint::Training(Box::new(pause))),
+        };
+        Ok(JobOutcome { made, left })
+    }
+
+    /// Loads the checkpoint of an earlier attempt, if there is one.
+    fn paused_training(&self, job: &TrainJob) -> Option<TrainResumeState> {
+        let path = self.assignment.resume.as_ref()?;
+        let parameters = Layout::new(dims_of(job.shape, job.configuration)).len();
+        let pause = fs::read(path)
+            .map_err(anyhow::Error::from)
+            .and_then(|bytes| Ok(TrainResumeState::from_bytes(&bytes, parameters)?));
+        pause
+            .map_err(|error| {
+                print_warning(&format!(
+                    "the checkpoint cannot be read: {error:#}; training starts from scratch"
+                ))
+            })
+            .ok()
+    }
+
+    /// Loads the parent's optimiser state, if the parent was trained on this worker. Otherwise the optimiser is reset,
+    /// which only costs some steps.
+    fn optimizer(&self, parent: &Checkpoint) -> Option<OptimizerState> {
+        let model = parent.manifest.weights;
+        let bytes = fs::read(self.optimizer_path(model)).ok()?;
+        let state = optimizer_from_bytes(&bytes, parent.weights.values.len(), model);
+        state
+            .map_err(|error| print_warning(&format!("the optimiser starts from scratch: {error}")))
+            .ok()
+    }
+
+    fn keep_optimizer(&self, model: BlobHash, bytes: &[u8]) -> Result<(), JobError> {
+        let dir = &self.assignment.optimizers;
+        fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+        write_atomically(&self.optimizer_path(model), bytes).context("optimiser state")?;
+        Ok(forget_old(dir).with_context(|| format!("cannot tidy {}", dir.display()))?)
+    }
+
+    fn optimizer_path(&self, model: BlobHash) -> PathBuf {
+        self.assignment
+            .optimizers
+            .join(format!("{model}.safetensors"))
+    }
+}
+
+/// Removes all but the newest states.
+fn forget_old(dir: &Path) -> std::io::Result<()> {
+    let mut files = fs::read_dir(dir)?
+        .map(|entry| entry.and_then(|entry| Ok((entry.metadata()?.modified()?, entry.path()))))
+        .collect::<std::io::Result<Vec<_>>>()?;
+    files.sort();
+    let excess = files.len().saturating_sub(OPTIMIZERS_KEPT);
+    files
+        .iter()
+        .take(excess)
+        .try_for_each(|(_, path)| fs::remove_file(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+    use std::sync::atomic::AtomicBool;
+
+    use riftmesh_api::payload::{InitialPlayer, Payload};
+    use riftmesh_base::{EngineMix, JobId, NetShape, Seed};
+
+    use super::*;
+    use crate::runner::assignment::Assignment;
+    use crate::runner::run::{FailureCause, ProgressReport, run};
+
+    fn assignment(out: &Path, payload: Payload) -> Assignment {
+        Assignment {
+            job: JobId(1),
+            configuration: "hex8_2p".parse().unwrap(),
+            payload,
+            seed: Seed(2),
+            champion: None,
+            inputs: BTreeMap::new(),
+            manifests: BTreeMap::new(),
+            missing: BTreeSet::new(),
+            resume: None,
+            out: out.to_owned(),
+            optimizers: out.join("optimizers"),
+            device: "cpu".to_owned(),
+            cores: 0,
+            save_every: None,
+        }
+    }
+
+    fn made(assignment: &Assignment) -> Result<JobOutput, JobError> {
+        let outcome = run(
+            assignment,
+            &mut |_: ProgressReport| {},
+            &AtomicBool::new(false),
+        );
+        outcome.map(|outcome| outcome.made)
+    }
+
+    /// Training tolerates lost segments as long as at least half remain.
+    #[test]
+    fn training_skips_lost_segments() {
+        let folder = tempfile::tempdir().unwrap();
+        let games = Payload::Selfplay {
+            beginner: InitialPlayer::Heuristic,
+            seed: Seed(7),
+            games: 8,
+            simulations: 4,
+            full_percent: 100,
+            shape: NetShape::Tiny,
+            engine: EngineMix::default(),
+            temperature: None,
+            progress_percent: 0,
+            pie_rule: false,
+        };
+        let JobOutput::Segment { file, .. } = made(&assignment(folder.path(), games)).unwrap()
+        else {
+            panic!("no games");
+        };
+        let [kept, lost, also] =
+            ["kept", "lost", "also lost"].map(|name| BlobHash::of(name.as_bytes()));
+        let train = |missing: &[BlobHash]| {
+            let mut segments = vec![kept];
+            segments.extend(missing);
+            let order = TrainParameters {
+                list: None,
+                rate: None,
+                seed: Seed(7),
+                shape: NetShape::Tiny,
+                parent: None,
+                segments,
+                steps: 2,
+                batch: 4,
+                rows: 1,
+            };
+            let mut assignment = assignment(folder.path(), Payload::Train(order));
+            assignment.inputs.insert(kept, file.clone());
+            assignment.missing.extend(missing);
+            made(&assignment)
+        };
+        let JobOutput::Model {
+            missing, manifest, ..
+        } = train(&[lost]).unwrap()
+        else {
+            panic!("no model");
+        };
+        assert_eq!(missing, 1);
+        let manifest = fs::read_to_string(manifest).unwrap();
+        assert!(manifest.contains("missing_segments"), "{manifest}");
+        let refused = train(&[lost, also]).unwrap_err();
+        assert_eq!(refused.cause, FailureCause::Job);
+        let why = refused.error.to_string();
+        assert!(why.starts_with("2 of the 3 segments"), "{why}");
+    }
+}

@@ -1,0 +1,140 @@
+//! A warm runner tests its GPU, and watches the GPU's load and the kernel cache.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, SystemTime};
+
+use riftmesh_learning::gpu::{fault_of, load_of};
+use riftmesh_learning::net::device::{Backend, DeviceChoice, DeviceError, Gpu};
+
+use riftmesh_node::job::fault::MachineFault;
+use riftmesh_node::job::wire::{ChildLine, DeviceTotals};
+
+/// The interval between two looks at the kernel cache.
+const CACHE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The settings of a runner that stays alive between jobs.
+#[derive(Debug, Clone)]
+pub struct WarmSettings {
+    /// The GPU that it owns.
+    pub gpu: Gpu,
+    /// The folder for compiled and tuned kernels.
+    pub kernels: PathBuf,
+}
+
+/// Opens and tests the GPU. Returns the line that tells the node the result.
+pub(super) fn self_test(gpu: Gpu) -> ChildLine {
+    let test = || -> Result<_, DeviceError> {
+        let backend = Backend::resolve(DeviceChoice::Gpu(gpu))?.self_test()?;
+        Ok(backend.pci_address())
+    };
+    let tested = std::panic::catch_unwind(test).unwrap_or_else(|panic| {
+        let reason = riftmesh_learning::net::device::panic_text(panic.as_ref());
+        Err(DeviceError::Broken {
+            device: gpu,
+            reason,
+        })
+    });
+    match tested {
+        Ok(pci_address) => ChildLine::Ready { pci_address },
+        Err(error) => no_device(error.to_string()),
+    }
+}
+
+fn no_device(error: String) -> ChildLine {
+    ChildLine::Failed {
+        error,
+        retry: true,
+        machine: Some(MachineFault::NoDevice),
+    }
+}
+
+/// Notices what the node should hear about a GPU.
+pub(super) struct GpuWatch<'a> {
+    settings: &'a WarmSettings,
+    totals: DeviceTotals,
+    cache_seen: Instant,
+    cache_written: Option<SystemTime>,
+}
+
+impl<'a> GpuWatch<'a> {
+    pub(super) fn new(settings: &'a WarmSettings) -> Self {
+        Self {
+            settings,
+            totals: DeviceTotals::default(),
+            cache_seen: Instant::now(),
+            cache_written: last_write(&settings.kernels),
+        }
+    }
+
+    /// Returns the runner's last line if the GPU has failed.
+    pub(super) fn failure(&self) -> Option<ChildLine> {
+        let gpu = self.settings.gpu;
+        fault_of(gpu).map(|fault| no_device(super::run::gpu_failure(gpu, &fault)))
+    }
+
+    /// Returns a line for each thing that has changed since the last call.
+    pub(super) fn news(&mut self) -> Vec<ChildLine> {
+        let mut lines = Vec::new();
+        let load = load_of(self.settings.gpu);
+        let totals = DeviceTotals {
+            busy_seconds: load.busy.as_secs_f64(),
+            batches: load.batches,
+            positions: load.positions,
+            padded_positions: load.padded_positions,
+        };
+        if std::mem::replace(&mut self.totals, totals) != totals {
+            lines.push(ChildLine::Load { totals });
+        }
+        // The compiler gives no sign of life, but each kernel that it finishes goes into the cache.
+        if self.cache_seen.elapsed() >= CACHE_INTERVAL {
+            self.cache_seen = Instant::now();
+            let written = last_write(&self.settings.kernels);
+            if std::mem::replace(&mut self.cache_written, written) != written {
+                lines.push(ChildLine::Compiling);
+            }
+        }
+        lines
+    }
+}
+
+/// Returns the time at which a file below `folder` was last written.
+fn last_write(folder: &Path) -> Option<SystemTime> {
+    let entries = std::fs::read_dir(folder).ok()?.flatten();
+    let times = entries.filter_map(|entry| {
+        let metadata = entry.metadata().ok()?;
+        match metadata.is_dir() {
+            true => last_write(&entry.path()),
+            false => metadata.modified().ok(),
+        }
+    });
+    times.max()
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_learning::net::device::GpuKind;
+
+    use super::*;
+
+    #[test]
+    fn a_new_kernel_in_the_cache_is_reported_once() {
+        let folder = tempfile::tempdir().unwrap();
+        let settings = WarmSettings {
+            gpu: Gpu {
+                number: 901,
+                ..Gpu::first(GpuKind::Simulated)
+            },
+            kernels: folder.path().join("kernels"),
+        };
+        let mut watch = GpuWatch::new(&settings);
+        let mut news = || {
+            watch.cache_seen -= CACHE_INTERVAL;
+            watch.news()
+        };
+        assert_eq!(news(), []);
+        std::fs::create_dir_all(settings.kernels.join("tuned")).unwrap();
+        std::fs::write(settings.kernels.join("tuned/product"), "").unwrap();
+        assert_eq!(news(), [ChildLine::Compiling]);
+        assert_eq!(news(), []);
+    }
+}

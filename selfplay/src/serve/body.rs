@@ -1,0 +1,111 @@
+//! Reads JSON bodies, with errors that start with the place of the mistake.
+
+use axum::extract::Request;
+use axum::http::{StatusCode, header};
+use futures::StreamExt;
+use riftmesh_httpd::error::ApiError;
+use riftmesh_httpd::route::JSON;
+use serde::de::DeserializeOwned;
+
+use crate::engine::game::shorten;
+
+/// Larger bodies take long enough to parse that other requests would notice.
+const SMALL_BYTES: usize = 32 << 10;
+
+/// Reads the body of a route whose limit is `bytes_max`.
+///
+/// # Errors
+/// 400 for malformed JSON or fields, 413 for a body over the limit, and 415 for another content type.
+pub async fn read_json<T: DeserializeOwned>(
+    request: Request,
+    bytes_max: usize,
+) -> Result<T, ApiError> {
+    read_filtered(request, bytes_max, bytes_max, Vec::extend_from_slice).await
+}
+
+/// Reads a body of up to `sent_max` bytes, of which `append` may keep `kept_max` as the JSON to be parsed.
+///
+/// # Errors
+/// See [`read_json`].
+pub async fn read_filtered<T: DeserializeOwned>(
+    request: Request,
+    sent_max: usize,
+    kept_max: usize,
+    mut append: impl FnMut(&mut Vec<u8>, &[u8]),
+) -> Result<T, ApiError> {
+    // Pages of other origins cannot send this content type, and so cannot keep the server busy.
+    let kind = request.headers().get(header::CONTENT_TYPE);
+    if !kind.is_some_and(|kind| {
+        kind.as_bytes()
+            .to_ascii_lowercase()
+            .starts_with(JSON.as_bytes())
+    }) {
+        return Err(ApiError::new(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            "invalid",
+            "body: send it with `Content-Type: application/json`",
+        ));
+    }
+    let (mut pieces, mut sent, mut kept) = (request.into_body().into_data_stream(), 0, Vec::new());
+    while let Some(piece) = pieces.next().await {
+        let piece = piece.map_err(|error| invalid(format!("body: {error}")))?;
+        sent += piece.len();
+        check_size(sent, sent_max)?;
+        append(&mut kept, &piece);
+        check_size(kept.len(), kept_max)?;
+    }
+    blocking_if(kept.len() > SMALL_BYTES, || parse(&kept)).map_err(invalid)
+}
+
+fn check_size(bytes: usize, limit: usize) -> Result<(), ApiError> {
+    if bytes <= limit {
+        return Ok(());
+    }
+    let message = format!("body: it is over the limit of {limit} bytes");
+    Err(ApiError::new(
+        StatusCode::PAYLOAD_TOO_LARGE,
+        "too-large",
+        message,
+    ))
+}
+
+/// Parses a whole body. The error starts with the place of the mistake.
+pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
+    let text = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    let mut json = serde_json::Deserializer::from_slice(text);
+    let value = serde_path_to_error::deserialize(&mut json).map_err(|error| {
+        match error.path().to_string().as_str() {
+            "." | "?" => format!("body: {}", error.inner()),
+            path => format!("{path}: {}", error.inner()),
+        }
+    })?;
+    json.end().map_err(|error| format!("body: {error}"))?;
+    Ok(value)
+}
+
+/// Runs `work`. If it `is_long`, another thread serves this thread's connections meanwhile.
+pub fn blocking_if<T>(is_long: bool, work: impl FnOnce() -> T) -> T {
+    if is_long {
+        tokio::task::block_in_place(work)
+    } else {
+        work()
+    }
+}
+
+/// Returns the error for a malformed request.
+pub fn invalid(message: impl AsRef<str>) -> ApiError {
+    ApiError::new(
+        StatusCode::BAD_REQUEST,
+        "invalid",
+        shorten(message.as_ref()),
+    )
+}
+
+/// Returns the error for a position or move that breaks the rules.
+pub fn invalid_position(message: impl AsRef<str>) -> ApiError {
+    ApiError::new(
+        StatusCode::UNPROCESSABLE_ENTITY,
+        "invalid-position",
+        shorten(message.as_ref()),
+    )
+}

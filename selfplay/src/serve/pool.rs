@@ -1,0 +1,178 @@
+//! The bounded queue in front of the search threads.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::mpsc::{Sender, channel};
+use std::time::{Duration, Instant};
+
+use crate::routes::play::try_later;
+use axum::http::StatusCode;
+use riftmesh_httpd::error::ApiError;
+use riftmesh_learning::Backend;
+use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisTask};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+
+use super::worker;
+use crate::engine::models::LoadedModel;
+
+/// The time within which every request is answered. RingRift's game server waits for 30 s.
+pub const ANSWER_DEADLINE: Duration = Duration::from_secs(25);
+/// A request takes one place in the queue for this many positions.
+const POSITIONS_PER_PLACE: usize = 16;
+
+/// The work of all threads since the start.
+#[derive(Debug, Default)]
+pub struct PoolCounters {
+    /// Positions that a model evaluated.
+    pub evaluations: AtomicU64,
+    /// The batches that these positions were in.
+    pub batches: AtomicU64,
+    /// Positions answered from a cache.
+    pub cache_hits: AtomicU64,
+}
+
+/// The threads that search. They end when the pool is dropped.
+pub struct SearchPool {
+    threads: Vec<ThreadHandle>,
+    places: Arc<Semaphore>,
+    capacity: u32,
+    /// The device that evaluates positions.
+    pub backend: Backend,
+    /// The work done so far.
+    pub counters: Arc<PoolCounters>,
+}
+
+struct ThreadHandle {
+    /// Bounded by the places that the tasks hold.
+    queue: Sender<(AnalysisTask, TaskContext)>,
+    load: Arc<AtomicUsize>,
+}
+
+/// A task's model, arrival time, reply channel and place in the queue.
+pub(super) struct TaskContext {
+    /// The model at the request's arrival. A new champion does not affect a running search.
+    pub model: Arc<LoadedModel>,
+    pub arrived: Instant,
+    pub reply: oneshot::Sender<AnalysisResult>,
+    pub reservation: Reservation,
+}
+
+/// A task's share of the queue and of its thread's load, released on drop.
+pub(super) struct Reservation {
+    load: Arc<AtomicUsize>,
+    /// The size of the task's tree, in simulations times cells.
+    pub cells: usize,
+    _places: Arc<OwnedSemaphorePermit>,
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.load.fetch_sub(self.cells, Ordering::Relaxed);
+    }
+}
+
+impl SearchPool {
+    /// Starts `threads` threads, at least one, for `capacity` waiting and running requests.
+    ///
+    /// # Errors
+    /// Fails if a thread cannot start.
+    pub fn start(threads: usize, capacity: u32, backend: Backend) -> std::io::Result<Self> {
+        let counters = Arc::<PoolCounters>::default();
+        let start = |_| {
+            let ((queue, tasks), counters) = (channel(), Arc::clone(&counters));
+            std::thread::Builder::new()
+                .name("search".to_owned())
+                .spawn(move || worker::run(&tasks, backend, &counters))?;
+            Ok(ThreadHandle {
+                queue,
+                load: Arc::default(),
+            })
+        };
+        let threads = (0..threads).map(start).collect::<std::io::Result<_>>()?;
+        Ok(Self {
+            threads,
+            places: Arc::new(Semaphore::new(capacity as usize)),
+            capacity,
+            backend,
+            counters,
+        })
+    }
+
+    /// Returns the results of one request's tasks, in order. Dropping the future abandons them.
+    ///
+    /// # Errors
+    /// 503 if the queue is full or the deadline passes, and 500 if an evaluation fails.
+    pub async fn analyse(
+        &self,
+        tasks: Vec<(Arc<LoadedModel>, AnalysisTask)>,
+        arrived: Instant,
+    ) -> Result<Vec<AnalysisResult>, ApiError> {
+        let needed = self
+            .capacity
+            .min(tasks.len().div_ceil(POSITIONS_PER_PLACE) as u32);
+        let places = Arc::clone(&self.places)
+            .try_acquire_many_owned(needed)
+            .map_err(|_| {
+                try_later(
+                    "busy",
+                    format!("the queue of {} requests is full; try again", self.capacity),
+                )
+            })?;
+        let places = Arc::new(places);
+        let mut replies = Vec::with_capacity(tasks.len());
+        for (model, task) in tasks {
+            let thread = self
+                .threads
+                .iter()
+                .min_by_key(|thread| thread.load.load(Ordering::Relaxed))
+                .ok_or_else(failed)?;
+            let cells = (task.effort.simulations as usize + 1) * task.position.geometry().cells();
+            thread.load.fetch_add(cells, Ordering::Relaxed);
+            let reservation = Reservation {
+                load: Arc::clone(&thread.load),
+                cells,
+                _places: Arc::clone(&places),
+            };
+            let (reply, result) = oneshot::channel();
+            thread
+                .queue
+                .send((
+                    task,
+                    TaskContext {
+                        model,
+                        arrived,
+                        reply,
+                        reservation,
+                    },
+                ))
+                .map_err(|_| failed())?;
+            replies.push(result);
+        }
+        let results = tokio::time::timeout_at(
+            (arrived + ANSWER_DEADLINE).into(),
+            futures::future::try_join_all(replies),
+        )
+        .await;
+        results
+            .map_err(|_| {
+                try_later(
+                    "busy",
+                    "the server is too busy to answer in time; try again",
+                )
+            })?
+            .map_err(|_| failed())
+    }
+
+    /// The number of places in the queue that are taken.
+    pub fn queued(&self) -> usize {
+        self.capacity as usize - self.places.available_permits()
+    }
+}
+
+fn failed() -> ApiError {
+    ApiError::new(
+        StatusCode::INTERNAL_SERVER_ERROR,
+        "search-failed",
+        "the search failed; the server's log has the reason",
+    )
+}

@@ -1,0 +1,171 @@
+//! The state that all requests share.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use crate::routes::play::{SIMULATIONS_HEADER, try_later};
+use axum::extract::FromRequestParts;
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use riftmesh_api::keys::WhoAmI;
+use riftmesh_api::play::ServedModel;
+use riftmesh_httpd::error::ApiError;
+use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisTask, SearchEffort};
+use riftmesh_rules::Position;
+use tokio::sync::watch;
+
+use super::pool::SearchPool;
+use super::ringrift::GameNotices;
+use crate::engine::models::{LoadedModel, ModelSet};
+
+/// The time after which any search plays its best move so far.
+pub const SEARCH_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// The state of a server.
+pub struct ServeState {
+    /// The current models. `None` until the cluster has named its champions.
+    pub models: watch::Sender<Option<Arc<ModelSet>>>,
+    /// The threads that search.
+    pub pool: SearchPool,
+    /// The most simulations of a request, whatever its key.
+    pub simulations_max: u32,
+    /// True once the server only finishes what it has accepted.
+    pub is_stopping: AtomicBool,
+    /// True if the last attempt to fetch the champions failed.
+    pub is_stale: AtomicBool,
+    /// The number of requests being handled.
+    pub calls: AtomicUsize,
+    /// The counts and logged warnings about the games of RingRift's game server.
+    pub notices: GameNotices,
+}
+
+impl ServeState {
+    /// Returns the current models.
+    ///
+    /// # Errors
+    /// 503 if the server is not ready for requests.
+    pub fn ready_models(&self) -> Result<Arc<ModelSet>, ApiError> {
+        if self.is_stopping.load(Ordering::Relaxed) {
+            return Err(try_later("stopping", "the server is stopping"));
+        }
+        self.models.borrow().clone().ok_or_else(|| {
+            try_later(
+                "not-ready",
+                "the champions have not been fetched yet; the server's log has the reason",
+            )
+        })
+    }
+}
+
+/// One request's view of the server. Its models do not change.
+pub struct ServeCall {
+    state: Arc<ServeState>,
+    /// The models at the request's arrival.
+    pub models: Arc<ModelSet>,
+    /// The lower of the server's and the key's limit.
+    pub simulations_max: u32,
+    arrived: Instant,
+}
+
+impl FromRequestParts<Arc<ServeState>> for ServeCall {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(
+        request: &mut Parts,
+        state: &Arc<ServeState>,
+    ) -> Result<Self, ApiError> {
+        let forwarded = request
+            .headers
+            .get(SIMULATIONS_HEADER)
+            .and_then(|value| value.to_str().ok()?.parse().ok());
+        let of_key = request
+            .extensions
+            .get::<WhoAmI>()
+            .and_then(|caller| caller.simulations);
+        let limits = [forwarded, of_key].into_iter().flatten();
+        let models = state.ready_models()?;
+        state.calls.fetch_add(1, Ordering::Relaxed);
+        Ok(Self {
+            state: Arc::clone(state),
+            models,
+            simulations_max: limits.fold(state.simulations_max, u32::min),
+            arrived: Instant::now(),
+        })
+    }
+}
+
+impl Drop for ServeCall {
+    fn drop(&mut self) {
+        self.state.calls.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl ServeCall {
+    /// Searches one position.
+    ///
+    /// # Errors
+    /// 403 if the effort exceeds the limit, 404 without a model, and those of [`SearchPool::analyse`].
+    pub async fn search(
+        &self,
+        mut task: AnalysisTask,
+    ) -> Result<(AnalysisResult, ServedModel), ApiError> {
+        let (needed, limit) = (task.effort.simulations, self.simulations_max);
+        if needed > limit {
+            let message = format!(
+                "this needs {needed} simulations, and your limit is {limit}; ask for fewer or a lower level"
+            );
+            return Err(ApiError::new(
+                StatusCode::FORBIDDEN,
+                "too-many-simulations",
+                message,
+            ));
+        }
+        task.effort.time.get_or_insert(SEARCH_TIME_MAX);
+        let model = self.model(&task.position)?;
+        let mut results = self
+            .state
+            .pool
+            .analyse(vec![(Arc::clone(model), task)], self.arrived)
+            .await?;
+        Ok((results.remove(0), model.label.clone()))
+    }
+
+    /// Evaluates positions without a search.
+    ///
+    /// # Errors
+    /// 404 without a model, and those of [`SearchPool::analyse`].
+    pub async fn evaluate(&self, positions: &[Position]) -> Result<Vec<AnalysisResult>, ApiError> {
+        let task = |position: &Position| {
+            Ok((
+                Arc::clone(self.model(position)?),
+                AnalysisTask::new(position.clone(), SearchEffort::default(), 0),
+            ))
+        };
+        let tasks = positions
+            .iter()
+            .map(task)
+            .collect::<Result<_, ApiError>>()?;
+        self.state.pool.analyse(tasks, self.arrived).await
+    }
+
+    /// Returns the model that plays `position`.
+    ///
+    /// # Errors
+    /// 404 if there is none.
+    pub fn model(&self, position: &Position) -> Result<&Arc<LoadedModel>, ApiError> {
+        self.models
+            .get(position.configuration())
+            .map_err(|message| ApiError::new(StatusCode::NOT_FOUND, "no-model", message))
+    }
+
+    /// The notices about the games of RingRift's game server.
+    pub fn notices(&self) -> &GameNotices {
+        &self.state.notices
+    }
+
+    /// The milliseconds since the request arrived.
+    pub fn elapsed_ms(&self) -> u64 {
+        self.arrived.elapsed().as_millis() as u64
+    }
+}

@@ -1,0 +1,162 @@
+//! Hands the learning loop to a node.
+
+use std::sync::Arc;
+
+use riftmesh_base::ConfigurationName;
+use riftmesh_rules::Configuration;
+use serde_json::{Value, json};
+
+use super::data::merger::SegmentMerger;
+use super::data::model_copies;
+use super::data::recorder::CurveRecorder;
+use super::planner::driver::LoopPlanner;
+use super::planner::keys;
+use super::planner::start::StartOptions;
+use super::queries::LearningView;
+use super::runner::handler::LearningJobs;
+use riftmesh_httpd::route::Route;
+use riftmesh_node::leader::scheduler::Planner;
+use riftmesh_node::settings::SettingFamily;
+use riftmesh_node::settings::SettingRegistry;
+use riftmesh_node::view::VoterServices;
+use riftmesh_node::view::WorkloadView;
+use riftmesh_node::worker::handler::JobHandler;
+use riftmesh_node::workload::NodeServices;
+use riftmesh_node::workload::Workload;
+use riftmesh_node::workload::settings_of;
+
+/// RingRift's learning loop.
+#[derive(Debug, Clone, Default)]
+pub struct Selfplay {
+    /// The cluster's first learning settings, used if this node is its first leader.
+    pub start: StartOptions,
+}
+
+/// Returns the settings of a cluster that learns.
+pub fn settings() -> SettingRegistry {
+    settings_of(&Selfplay::default())
+}
+
+impl Workload for Selfplay {
+    fn configurations(&self) -> Vec<ConfigurationName> {
+        Configuration::ALL.map(ConfigurationName::from).into()
+    }
+
+    fn jobs(&self) -> Arc<dyn JobHandler> {
+        Arc::new(LearningJobs)
+    }
+
+    fn settings(&self) -> Vec<SettingFamily> {
+        vec![keys::SETTINGS]
+    }
+
+    fn options(&self) -> Vec<(&'static str, Value)> {
+        vec![("learning", json!(self.start))]
+    }
+
+    fn view(&self, voter: &VoterServices) -> Arc<dyn WorkloadView> {
+        Arc::new(LearningView::new(voter.clone()))
+    }
+
+    fn planner(&self, voter: &VoterServices) -> Option<Box<dyn Planner>> {
+        Some(Box::new(LoopPlanner::new(voter, &self.start)))
+    }
+
+    fn start(&self, node: &NodeServices) -> Vec<Route> {
+        let merger = SegmentMerger {
+            node: node.node,
+            blobs: Arc::clone(&node.blobs),
+            client: node.clients.make(),
+        };
+        node.tasks.spawn(merger.run());
+        if let Some(voter) = &node.voter {
+            let VoterServices { raft, mesh, blobs } = voter.clone();
+            node.tasks
+                .spawn(model_copies::run(raft, mesh, blobs, node.clients.make()));
+            let VoterServices { raft, mesh, blobs } = voter.clone();
+            let recorder = CurveRecorder {
+                raft,
+                mesh,
+                blobs,
+                client: node.clients.make(),
+            };
+            node.tasks.spawn(recorder.run());
+        }
+        super::routes::all(node, &self.start)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_statemachine::script::Script;
+
+    use super::*;
+
+    #[test]
+    fn every_reserved_key_refuses_nonsense() {
+        for key in settings().keys() {
+            let error = settings().check(&key, "2 hours x").unwrap_err();
+            assert!(
+                error.contains(&key) && !error.contains("no such"),
+                "{error}"
+            );
+        }
+        for (key, value) in [
+            ("autopilot.enabled", "False"),
+            ("autopilot.voters", "9000"),
+            ("blobs.keep-unnamed", "1ms"),
+        ] {
+            assert!(settings().check(key, value).is_err(), "{key}");
+        }
+        for key in [
+            "blobs.keep-unnamed",
+            "autopilot.remove-after",
+            "health.forget-after",
+            "window",
+        ] {
+            assert_eq!(settings().check(key, "7d"), Ok(()));
+        }
+        assert_eq!(settings().check("health.disk-reserve-mib", "2 GiB"), Ok(()));
+    }
+
+    #[test]
+    fn an_unknown_key_of_a_reserved_family_is_refused_with_the_nearest() {
+        for (typed, meant) in [
+            ("autopilot.enable", "autopilot.enabled"),
+            ("blobs.keep-unamed", "blobs.keep-unnamed"),
+            ("health.drian", "health.drain"),
+            ("notify.stalled-after", "health.stalled-after"),
+            ("keys.Strict", "keys.strict"),
+            ("workers.may_order", "workers.may-order"),
+            ("learning.shapes", "learning.shape"),
+            ("learning.hex8_2p.wieght", "learning.hex8_2p.weight"),
+        ] {
+            let error = settings().check(typed, "false").unwrap_err();
+            assert!(error.ends_with(&format!("nearest is {meant}")), "{error}");
+        }
+        assert_eq!(
+            settings().probably_meant("autopilt.voters").unwrap(),
+            "autopilot.voters"
+        );
+        assert_eq!(settings().probably_meant("autopilot.voters"), None);
+        assert_eq!(settings().probably_meant("window"), None);
+    }
+
+    #[test]
+    fn stored_settings_that_cannot_be_used_are_found() {
+        let mut script = Script::new();
+        for line in [
+            "set blobs.keep-unnamed to soon",
+            "set autopilot.enable to false",
+            "set autopilot.voters to 3",
+            "set window to open",
+        ] {
+            script.line(line).unwrap();
+        }
+        let keys = settings()
+            .invalid(script.state())
+            .into_iter()
+            .map(|(key, _)| key);
+        assert!(keys.eq(["autopilot.enable", "blobs.keep-unnamed"]));
+    }
+}
