@@ -2,12 +2,12 @@
 
 use riftmesh_base::LogIndex;
 
-use crate::attempt::AttemptEnd;
 use crate::cause::Cause;
-use crate::clients::{Seen, StoredReply};
+use crate::cluster::clients::{Seen, StoredReply};
 use crate::command::{Batch, Body, Command};
 use crate::effect::Effect;
 use crate::outcome::Outcome;
+use crate::queue::attempt::AttemptEnd;
 use crate::reply::{Refusal, Reply};
 use crate::state::{ApplyContext, State};
 

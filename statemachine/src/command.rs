@@ -8,23 +8,23 @@ use riftmesh_base::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::data::DataVerb;
-use crate::job::{JobKind, MatchRecord, ModelRecord, Output};
-use crate::lock::LockVerb;
+use crate::cluster::lock::LockVerb;
+use crate::cluster::roster::NodeRecord;
+use crate::cluster::setting::SettingWrite;
+use crate::cluster::trust::TrustVerb;
+use crate::learning::data::DataVerb;
 use crate::note::{ModelReason, Note};
-use crate::preemption::JobCheckpoint;
-use crate::roster::NodeRecord;
-use crate::setting::SettingWrite;
-use crate::slicing::{AttemptTime, TimeQuotas};
-use crate::submission::Submission;
-use crate::terms::{Offer, TenantShare};
-use crate::trust::TrustVerb;
+use crate::queue::job::{JobKind, MatchRecord, ModelRecord, Output};
+use crate::queue::preemption::JobCheckpoint;
+use crate::queue::slicing::{AttemptTime, TimeQuotas};
+use crate::queue::submission::Submission;
+use crate::queue::terms::{Offer, TenantShare};
 
 mod encoding;
 
 use encoding::EncodedBody;
 
-pub use crate::origin::{Origin, Sequence};
+pub use crate::cluster::origin::{Origin, Sequence};
 
 /// The newest entry encoding that this build reads. It increases when the encoding changes, and old versions stay
 /// readable.

@@ -8,8 +8,10 @@ use riftmesh_base::{BlobHash, FencingToken, NodeId};
 
 use crate::command::{Body, Command, Origin};
 use crate::effect::Effect;
-use crate::job::{Grant, JobSpec, JobState, MatchRecord, ModelRecord, Output, SegmentRecord};
-use crate::models::{ModelState, Verdict};
+use crate::learning::models::{ModelState, Verdict};
+use crate::queue::job::{
+    Grant, JobSpec, JobState, MatchRecord, ModelRecord, Output, SegmentRecord,
+};
 use crate::reply::Reply;
 
 /// Formats a token as `entry.ordinal`.

@@ -9,10 +9,10 @@ use riftmesh_base::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::archive::ArchiveLink;
+use crate::cluster::trust::TrustEvent;
 use crate::command::Loss;
-use crate::order::Ordered;
-use crate::trust::TrustEvent;
+use crate::queue::archive::ArchiveLink;
+use crate::queue::order::Ordered;
 
 /// An event that a log entry caused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -7,12 +7,12 @@ use riftmesh_base::{
 };
 
 use crate::bounds::CANCEL_GRACE;
-use crate::curves::CURVE_POINTS_MAX;
-use crate::job::queue::key_of;
-use crate::job::{DeviceNeed, JobState, StoredJob};
-use crate::models::ModelState;
+use crate::learning::curves::CURVE_POINTS_MAX;
+use crate::learning::models::ModelState;
+use crate::queue::job::table::key_of;
+use crate::queue::job::{DeviceNeed, JobState, StoredJob};
+use crate::queue::terms::AfterPolicy;
 use crate::state::{Configuration, State};
-use crate::terms::AfterPolicy;
 
 mod attempts;
 mod services;

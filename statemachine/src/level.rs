@@ -12,13 +12,13 @@ use riftmesh_base::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::cause::Cause;
+use crate::cluster::roster::Role;
+use crate::cluster::trust::TrustVerb;
 use crate::command::{Batch, BatchError, Body, Loss};
 use crate::effect::Effect;
-use crate::level7;
+use crate::legacy::level7;
 use crate::note::{JobEvent, Note};
 use crate::reply::Reply;
-use crate::roster::Role;
-use crate::trust::TrustVerb;
 
 use crate::state::{ApplyContext, State};
 

@@ -12,51 +12,38 @@
 //! - A *join token* is unrelated to fencing: it admits a worker to the cluster.
 
 mod apply;
-pub mod archive;
-pub mod attempt;
 pub mod bounds;
 pub mod cause;
-mod clients;
+mod cluster;
 pub mod command;
-pub mod curves;
-pub mod data;
-mod dates;
 mod display;
 pub mod effect;
 pub mod invariants;
-pub mod job;
-mod ledger;
+mod learning;
+mod legacy;
 pub mod level;
-mod level7;
-pub mod lock;
-pub mod models;
 pub mod note;
-pub mod order;
-mod origin;
 mod outcome;
-pub mod preemption;
-pub mod purpose;
 pub mod query;
+mod queue;
 pub mod reply;
-pub mod roster;
-pub mod rotation;
 pub mod script;
-pub mod setting;
-pub mod slicing;
 mod snapshot;
 mod state;
-pub mod submission;
-mod tenants;
-pub mod terms;
-pub mod trust;
-pub mod waiting;
+
+// The folders are private, because released programs name these modules at the top.
+pub use cluster::{lock, roster, rotation, setting, trust};
+pub use learning::{curves, data, models};
+pub use queue::{
+    archive, attempt, job, order, preemption, purpose, slicing, submission, terms, waiting,
+};
 
 pub use bounds::Bounds;
 pub use command::{Batch, Body, Command, Loss, Origin, Sequence};
 pub use effect::Effect;
 pub use invariants::Violation;
-pub use job::lifecycle::{check_job, check_name};
+pub use queue::job::lifecycle::{check_job, check_name};
+pub use queue::tenants::check_label;
 pub use reply::{Refusal, Reply};
 pub use snapshot::{FrozenState, RestoreError};
 pub use state::State;
-pub use tenants::check_label;

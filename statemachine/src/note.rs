@@ -8,14 +8,14 @@ use riftmesh_base::{BlobHash, JobId, decode, encode};
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::attempt::AttemptEnd;
 use crate::command::Loss;
-use crate::job::lifecycle::truncate_note;
-use crate::job::{JobPhase, Player};
-use crate::level7;
-use crate::models::RejectReason;
-use crate::models::{rating, sprt};
-use crate::order::Ordered;
+use crate::learning::models::RejectReason;
+use crate::learning::models::{rating, sprt};
+use crate::legacy::level7;
+use crate::queue::attempt::AttemptEnd;
+use crate::queue::job::lifecycle::truncate_note;
+use crate::queue::job::{JobPhase, Player};
+use crate::queue::order::Ordered;
 use crate::state::State;
 
 /// The first byte of an encoded value. It never occurs in UTF-8, so text needs no tag and is encoded like a `String`.

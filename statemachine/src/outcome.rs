@@ -4,9 +4,9 @@ use riftmesh_base::BlobHash;
 use serde::{Deserialize, Serialize};
 
 use crate::cause::Cause;
+use crate::learning::models::sprt;
+use crate::legacy::level7;
 use crate::level::BASE_LEVEL;
-use crate::level7;
-use crate::models::sprt;
 use crate::note::ModelReason;
 use crate::reply::Reply;
 

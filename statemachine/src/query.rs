@@ -8,20 +8,22 @@ use riftmesh_base::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::archive::ArchiveLink;
-pub use crate::job::groups::DeadJobs;
-use crate::job::{JobKind, JobPhase, Player, StoredJob};
-pub use crate::ledger::{LedgerTotals, SegmentEntry};
-use crate::lock::LockRecord;
-pub use crate::models::overview::{ConfigurationCopy, RatingInput, RatingVersion, Ratings};
-pub use crate::models::rating::Rating;
-use crate::models::{Evidence, ModelEntry, ModelState, RejectReason, StoredModel};
-use crate::preemption::{JobCheckpoint, PreemptionRequest};
-use crate::roster::table::Session;
-use crate::roster::{NodeEntry, SessionRecord};
-use crate::setting::{SettingChange, SettingRecord};
+use crate::cluster::lock::LockRecord;
+use crate::cluster::roster::table::Session;
+use crate::cluster::roster::{NodeEntry, SessionRecord};
+use crate::cluster::setting::{SettingChange, SettingRecord};
+pub use crate::learning::ledger::{LedgerTotals, SegmentEntry};
+pub use crate::learning::models::overview::{
+    ConfigurationCopy, RatingInput, RatingVersion, Ratings,
+};
+pub use crate::learning::models::rating::Rating;
+use crate::learning::models::{Evidence, ModelEntry, ModelState, RejectReason, StoredModel};
+use crate::queue::archive::ArchiveLink;
+pub use crate::queue::job::groups::DeadJobs;
+use crate::queue::job::{JobKind, JobPhase, Player, StoredJob};
+use crate::queue::preemption::{JobCheckpoint, PreemptionRequest};
+use crate::queue::terms::TenantShare;
 use crate::state::{Configuration, State};
-use crate::terms::TenantShare;
 
 /// A filter for listing jobs. A field that is `None` matches every job.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -496,16 +498,16 @@ impl State {
                 .get(blob)
                 .map(|m| m.holders.as_slice());
             let both = segment.into_iter().chain(model).flatten();
-            both.for_each(|node| crate::ledger::add_holder(&mut holders, *node));
+            both.for_each(|node| crate::learning::ledger::add_holder(&mut holders, *node));
         }
         let checkpoints = self.preemptions.checkpoints().values();
         let of_blob = checkpoints.filter(|checkpoint| checkpoint.blob == blob);
-        of_blob.for_each(|known| crate::ledger::add_holder(&mut holders, known.holder));
+        of_blob.for_each(|known| crate::learning::ledger::add_holder(&mut holders, known.holder));
         holders
     }
 
     /// Returns the `blobs` that the state references as a segment, weights, a manifest or a checkpoint. Archive batches
-    /// are not included; see [`ArchiveBatch::magic`](crate::archive::ArchiveBatch::magic).
+    /// are not included; see [`ArchiveBatch::magic`](crate::queue::archive::ArchiveBatch::magic).
     pub fn named(&self, blobs: &[BlobHash]) -> BTreeSet<BlobHash> {
         let mut named: BTreeSet<_> = blobs.iter().copied().collect();
         let models = self.configurations.values();

@@ -6,12 +6,12 @@ use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, Millis, SessionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::job::Grant;
-use crate::models::Verdict;
-use crate::preemption::JobCheckpoint;
-use crate::slicing::TimeAccounts;
-use crate::submission::{JobOption, time_limit};
-use crate::trust::JoinFault;
+use crate::cluster::trust::JoinFault;
+use crate::learning::models::Verdict;
+use crate::queue::job::Grant;
+use crate::queue::preemption::JobCheckpoint;
+use crate::queue::slicing::TimeAccounts;
+use crate::queue::submission::{JobOption, time_limit};
 
 /// The answer to a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

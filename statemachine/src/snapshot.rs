@@ -10,15 +10,15 @@ use riftmesh_base::{BlobHash, DecodeError, codec, decode, encode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::attempt::table::Attempts;
-use crate::dates::Dates;
+use crate::cluster::dates::Dates;
+use crate::cluster::trust::keys::KeyTable;
 use crate::invariants::Violation;
 use crate::level::LEVEL;
-use crate::slicing::Slicing;
-use crate::trust::keys::KeyTable;
+use crate::queue::attempt::table::Attempts;
+use crate::queue::slicing::Slicing;
 
+use crate::queue::submission::JobOptions;
 use crate::state::State;
-use crate::submission::JobOptions;
 
 const MAGIC: [u8; 4] = *b"RMst";
 /// The newest format version. It increases when the encoding or meaning of a section changes.

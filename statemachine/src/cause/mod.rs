@@ -16,10 +16,10 @@ use riftmesh_base::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::job::{JobKind, JobPhase, Player};
-use crate::rotation::RotationPhase;
-use crate::trust::JoinFault;
-use crate::trust::keys::KeyFault;
+use crate::cluster::rotation::RotationPhase;
+use crate::cluster::trust::JoinFault;
+use crate::cluster::trust::keys::KeyFault;
+use crate::queue::job::{JobKind, JobPhase, Player};
 
 pub use quantity::Quantity;
 

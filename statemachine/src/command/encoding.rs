@@ -9,17 +9,17 @@ use riftmesh_base::{
 use serde::{Deserialize, Serialize};
 
 use super::{Body, Loss};
-use crate::data::DataVerb;
-use crate::job::{JobKind, JobSpec, MatchRecord, ModelRecord, Output};
-use crate::lock::LockVerb;
+use crate::cluster::lock::LockVerb;
+use crate::cluster::roster::NodeRecord;
+use crate::cluster::setting::SettingWrite;
+use crate::cluster::trust::TrustVerb;
+use crate::learning::data::DataVerb;
 use crate::note::{ModelReason, Note};
-use crate::preemption::JobCheckpoint;
-use crate::roster::NodeRecord;
-use crate::setting::SettingWrite;
-use crate::slicing::{AttemptTime, TimeQuotas};
-use crate::submission::Submission;
-use crate::terms::{JobRequest, Offer, TenantShare, Terms};
-use crate::trust::TrustVerb;
+use crate::queue::job::{JobKind, JobSpec, MatchRecord, ModelRecord, Output};
+use crate::queue::preemption::JobCheckpoint;
+use crate::queue::slicing::{AttemptTime, TimeQuotas};
+use crate::queue::submission::Submission;
+use crate::queue::terms::{JobRequest, Offer, TenantShare, Terms};
 
 /// A variant's position is its tag on disk, so new variants go to the end.
 #[derive(Serialize, Deserialize)]

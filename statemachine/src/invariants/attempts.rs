@@ -1,14 +1,14 @@
 //! The invariants of attempts, options, purposes and dates.
 
 use super::Violation;
-use crate::attempt::table::Attempts;
 use crate::bounds::ATTEMPTS_KEPT;
-use crate::dates::Dates;
-use crate::job::JobPhase;
-use crate::slicing::Slicing;
+use crate::cluster::dates::Dates;
+use crate::queue::attempt::table::Attempts;
+use crate::queue::job::JobPhase;
+use crate::queue::slicing::Slicing;
 
+use crate::queue::submission::JobOptions;
 use crate::state::State;
-use crate::submission::JobOptions;
 
 impl State {
     pub(super) fn check_attempts(&self, found: &mut Vec<Violation>) {

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use riftmesh_base::{FencingToken, LogIndex};
 
 use super::Violation;
-use crate::archive::{ArchiveBatch, ArchiveLink};
 use crate::bounds::{
     ARCHIVE_BATCH_JOBS, ARCHIVE_OUTBOX_MAX, CERTIFICATES_MAX, DATE_MARKS_MAX, LOCKS_MAX,
     REVOCATIONS_MAX, SETTING_CHANGES_KEPT, SETTINGS_MAX, TENANTS_MAX, TOKENS_MAX,
 };
-use crate::job::{JobState, StoredJob};
+use crate::queue::archive::{ArchiveBatch, ArchiveLink};
+use crate::queue::job::{JobState, StoredJob};
 use crate::state::State;
 
 impl State {

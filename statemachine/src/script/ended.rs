@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use riftmesh_base::{BlobHash, JobId, LogIndex, Millis, NodeId};
 
 use crate::bounds::Bounds;
+use crate::cluster::roster::{NodeRecord, Role};
 use crate::command::{Batch, Body, Command};
-use crate::job::{JobKind, JobSpec};
+use crate::queue::job::{JobKind, JobSpec};
 use crate::reply::Reply;
-use crate::roster::{NodeRecord, Role};
 use crate::state::State;
 
 /// The archive's batches as a voter has them on its disk.

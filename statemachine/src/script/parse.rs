@@ -7,10 +7,10 @@ use riftmesh_base::{
     NodeId, SessionId,
 };
 
+use crate::cluster::roster::{NodeRecord, Role};
 use crate::command::{Body, Loss};
-use crate::job::{JobKind, MatchRecord, ModelRecord, Output, Player, SegmentRecord};
 use crate::note::Note;
-use crate::roster::{NodeRecord, Role};
+use crate::queue::job::{JobKind, MatchRecord, ModelRecord, Output, Player, SegmentRecord};
 
 use super::services::parse_service;
 use super::trust::parse_trust;

@@ -1,8 +1,8 @@
 //! Parses commands about locks and settings.
 
+use crate::cluster::lock::{LockGuard, LockVerb};
+use crate::cluster::setting::{Expected, SettingWrite};
 use crate::command::Body;
-use crate::lock::{LockGuard, LockVerb};
-use crate::setting::{Expected, SettingWrite};
 
 use super::parse::{Words, parse, parse_time, parse_token};
 

@@ -2,10 +2,10 @@
 
 use riftmesh_base::{BlobHash, JoinTokenId, Millis, Role};
 
+use crate::cluster::rotation::{AuthorityChange, RotationPhase, RotationVerb};
+use crate::cluster::trust::{NewToken, Spend, TrustVerb};
 use crate::command::Body;
-use crate::rotation::{AuthorityChange, RotationPhase, RotationVerb};
 use crate::state::State;
-use crate::trust::{NewToken, Spend, TrustVerb};
 
 use super::parse::{Words, parse, parse_hash, parse_time};
 

@@ -1,10 +1,10 @@
 //! Parses commands about jobs, sessions, shares and levels.
 
 use crate::command::Body;
-use crate::job::{DeviceNeed, JobSpec};
-use crate::preemption::JobCheckpoint;
-use crate::submission::{JobOption, NewJob, Submission};
-use crate::terms::{AfterPolicy, JobRequest, KeyScope, Offer, TenantShare, Terms};
+use crate::queue::job::{DeviceNeed, JobSpec};
+use crate::queue::preemption::JobCheckpoint;
+use crate::queue::submission::{JobOption, NewJob, Submission};
+use crate::queue::terms::{AfterPolicy, JobRequest, KeyScope, Offer, TenantShare, Terms};
 
 use super::parse::{Words, parse, parse_time};
 

@@ -1,0 +1,176 @@
+//! The table of locks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use riftmesh_base::{FencingToken, Millis};
+use serde::{Deserialize, Serialize};
+
+use crate::bounds::LOCKS_MAX;
+use crate::cause::{Capacity, Cause, NameKind, Quantity};
+use crate::cluster::lock::{LockGuard, LockRecord, LockVerb};
+use crate::effect::Effect;
+use crate::queue::job::lifecycle::{check_full, check_name};
+use crate::reply::Reply;
+use crate::state::{ApplyContext, State};
+
+/// The locks that are held. A free lock has no entry: its next token is higher anyway, since log positions rise.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Locks {
+    held: BTreeMap<String, LockRecord>,
+    #[serde(skip)]
+    expiring: BTreeSet<(Millis, String)>,
+}
+
+impl Locks {
+    pub fn records(&self) -> impl ExactSizeIterator<Item = &LockRecord> {
+        self.held.values()
+    }
+
+    pub fn get(&self, name: &str) -> Option<&LockRecord> {
+        self.held.get(name)
+    }
+
+    /// Returns the earliest time at which a lock runs out.
+    pub fn next_deadline(&self) -> Option<Millis> {
+        self.expiring.first().map(|(until, _)| *until)
+    }
+
+    fn put(&mut self, record: LockRecord) {
+        self.expiring.insert((record.until, record.name.clone()));
+        self.held.insert(record.name.clone(), record);
+    }
+
+    fn take(&mut self, name: &str) -> Option<LockRecord> {
+        let record = self.held.remove(name)?;
+        self.expiring.remove(&(record.until, record.name.clone()));
+        Some(record)
+    }
+
+    fn take_expired(&mut self, now: Millis) -> Option<LockRecord> {
+        let (_, name) = self.expiring.first().filter(|(until, _)| *until <= now)?;
+        let name = name.clone();
+        self.take(&name)
+    }
+
+    pub fn derived_index(&self) -> BTreeSet<(Millis, String)> {
+        let records = self.held.values();
+        records.map(|r| (r.until, r.name.clone())).collect()
+    }
+
+    pub fn index(&self) -> &BTreeSet<(Millis, String)> {
+        &self.expiring
+    }
+
+    /// Rebuilds the index, which snapshots do not store.
+    pub fn rebuild(&mut self) {
+        self.expiring = self.derived_index();
+    }
+}
+
+impl State {
+    pub(crate) fn lock(
+        &mut self,
+        context: &mut ApplyContext,
+        verb: &LockVerb,
+    ) -> Result<Reply, Cause> {
+        match verb {
+            LockVerb::Acquire { name, owner, ttl } => self.acquire(context, name, owner, *ttl),
+            LockVerb::Renew { name, token, ttl } => self.renew(context, name, *token, *ttl),
+            LockVerb::Release { name, token } => self.unlock(context, name, *token),
+        }
+    }
+
+    fn acquire(
+        &mut self,
+        context: &mut ApplyContext,
+        name: &str,
+        owner: &str,
+        ttl: Millis,
+    ) -> Result<Reply, Cause> {
+        check_name(NameKind::Lock, name)?;
+        check_name(NameKind::LockOwner, owner)?;
+        Quantity::LockTtl.check(ttl.0)?;
+        if let Some(held) = self.locks.get(name) {
+            return Err(Cause::LockHeld {
+                name: name.to_owned(),
+                owner: held.owner.clone(),
+                retry_after: held.until.since(context.now),
+            });
+        }
+        let after = self.locks.held.len() + 1;
+        check_full(Capacity::Locks, after as u64, LOCKS_MAX as u64)?;
+        let ordinal = u16::try_from(context.grants).map_err(|_| Cause::TooManyGrants)?;
+        context.grants += 1;
+        let token = FencingToken::new(context.index, ordinal);
+        let until = context.now + ttl;
+        self.locks.put(LockRecord {
+            name: name.to_owned(),
+            owner: owner.to_owned(),
+            token,
+            since: context.now,
+            until,
+        });
+        context.emit(Effect::LockAcquired {
+            name: name.to_owned(),
+            token,
+        });
+        Ok(Reply::Locked { token, until })
+    }
+
+    fn renew(
+        &mut self,
+        context: &ApplyContext,
+        name: &str,
+        token: FencingToken,
+        ttl: Millis,
+    ) -> Result<Reply, Cause> {
+        Quantity::LockTtl.check(ttl.0)?;
+        self.check_held(name, token)?;
+        let mut until = context.now + ttl;
+        if let Some(mut record) = self.locks.take(name) {
+            until = until.max(record.until);
+            record.until = until;
+            self.locks.put(record);
+        }
+        Ok(Reply::Locked { token, until })
+    }
+
+    fn unlock(
+        &mut self,
+        context: &mut ApplyContext,
+        name: &str,
+        token: FencingToken,
+    ) -> Result<Reply, Cause> {
+        self.check_held(name, token)?;
+        self.locks.take(name);
+        context.emit(Effect::LockReleased {
+            name: name.to_owned(),
+            token,
+        });
+        Ok(Reply::Done)
+    }
+
+    /// Checks that `token` is the fencing token of the lock's current holder.
+    fn check_held(&self, name: &str, token: FencingToken) -> Result<(), Cause> {
+        match self.locks.get(name) {
+            Some(record) if record.token == token => Ok(()),
+            Some(_) | None => Err(Cause::LockLost {
+                name: name.to_owned(),
+            }),
+        }
+    }
+
+    pub(crate) fn check_guard(&self, guard: Option<&LockGuard>) -> Result<(), Cause> {
+        guard.map_or(Ok(()), |guard| self.check_held(&guard.name, guard.token))
+    }
+
+    /// Frees the expired locks. Runs before the first command of an entry.
+    pub(crate) fn expire_locks(&mut self, context: &mut ApplyContext) {
+        while let Some(record) = self.locks.take_expired(context.now) {
+            context.emit(Effect::LockExpired {
+                name: record.name,
+                token: record.token,
+            });
+        }
+    }
+}

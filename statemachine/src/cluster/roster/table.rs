@@ -1,0 +1,306 @@
+//! The roster and the sessions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use riftmesh_base::limits::SESSION_TTL;
+use riftmesh_base::{ClusterId, JobId, NodeId, SessionId};
+use serde::{Deserialize, Serialize};
+
+use crate::cause::{Capacity, Cause, Quantity};
+use crate::cluster::roster::abilities::Abilities;
+use crate::cluster::roster::{NodeEntry, NodeRecord, SessionRecord};
+use crate::command::Loss;
+use crate::effect::Effect;
+use crate::queue::job::{DeviceNeed, Needs};
+use crate::queue::tenants::check_labels;
+use crate::queue::terms::{Offer, Terms};
+use crate::reply::Reply;
+use crate::state::{ApplyContext, State};
+
+/// The admitted nodes and their open sessions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Nodes {
+    pub roster: BTreeMap<NodeId, NodeEntry>,
+    pub sessions: BTreeMap<SessionId, Session>,
+    /// The number of sessions opened so far.
+    pub opened: u64,
+}
+
+/// A session and its reservations. The reservations are derived from the leases and not stored in snapshots.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Session {
+    pub record: SessionRecord,
+    #[serde(skip)]
+    pub held: BTreeSet<JobId>,
+    #[serde(skip)]
+    pub slots_used: u16,
+    #[serde(skip)]
+    pub abilities: Abilities,
+    /// The number of jobs that have a device, or a part of one.
+    #[serde(skip)]
+    pub cuda_jobs: u32,
+    /// Memory of the device that is reserved, in MiB.
+    #[serde(skip)]
+    pub gpu_memory_used: u64,
+    /// The number of jobs that share the device.
+    #[serde(skip)]
+    pub sharers: u32,
+}
+
+impl Session {
+    pub fn new(record: SessionRecord) -> Self {
+        Self {
+            record,
+            held: BTreeSet::new(),
+            slots_used: 0,
+            abilities: Abilities::default(),
+            cuda_jobs: 0,
+            gpu_memory_used: 0,
+            sharers: 0,
+        }
+    }
+
+    pub fn slots_free(&self) -> u16 {
+        self.record.slots - self.slots_used
+    }
+
+    /// Reserves the resources of `job`, which the caller has found free. The sums saturate, so that a damaged snapshot
+    /// fails validation instead of overflowing.
+    pub fn reserve(&mut self, job: JobId, needs: Needs, terms: &Terms) {
+        self.held.insert(job);
+        self.slots_used = self.slots_used.saturating_add(needs.slots);
+        if needs.device == DeviceNeed::Cuda {
+            self.cuda_jobs += 1;
+            self.gpu_memory_used = self
+                .gpu_memory_used
+                .saturating_add(terms.gpu_memory_mib.into());
+            self.sharers += u32::from(terms.gpu_memory_mib > 0);
+        }
+    }
+
+    pub fn give_back(&mut self, job: JobId, needs: Needs, terms: &Terms) {
+        self.held.remove(&job);
+        self.slots_used -= needs.slots;
+        if needs.device == DeviceNeed::Cuda {
+            self.gpu_memory_used -= u64::from(terms.gpu_memory_mib);
+            self.sharers -= u32::from(terms.gpu_memory_mib > 0);
+            self.cuda_jobs -= 1;
+        }
+    }
+
+    /// Returns true if a CUDA device has this much memory free. Zero asks for a whole device.
+    ///
+    /// The worker gives a job an idle device if it has one. Otherwise the state cannot know which device is shared, so
+    /// all jobs together must fit one.
+    pub fn device_free(&self, gpu_memory_mib: u32) -> bool {
+        if self.cuda_jobs <= self.abilities.further_gpus {
+            return gpu_memory_mib <= self.record.gpu_memory_mib;
+        }
+        let all_share = gpu_memory_mib > 0 && self.sharers == self.cuda_jobs;
+        all_share
+            && self.gpu_memory_used + u64::from(gpu_memory_mib)
+                <= u64::from(self.record.gpu_memory_mib)
+    }
+
+    pub fn has_label(&self, label: &str) -> bool {
+        let mut labels = self
+            .record
+            .labels
+            .iter()
+            .chain(&self.abilities.implied_labels);
+        labels.any(|known| known == label)
+    }
+}
+
+impl State {
+    /// Reads the sessions' abilities from their labels, after a restore or an upgrade.
+    pub(crate) fn derive_abilities(&mut self) {
+        if self.has_level_8() {
+            for session in self.nodes.sessions.values_mut() {
+                session.abilities = Abilities::of(&session.record);
+            }
+        }
+    }
+
+    pub(crate) fn found(
+        &mut self,
+        context: &mut ApplyContext,
+        cluster: ClusterId,
+    ) -> Result<Reply, Cause> {
+        match self.head.cluster {
+            Some(known) if known == cluster => Ok(Reply::Done),
+            Some(known) => Err(Cause::AlreadyFounded { cluster: known }),
+            None => {
+                self.head.cluster = Some(cluster);
+                context.emit(Effect::ClusterFounded { cluster });
+                Ok(Reply::Done)
+            }
+        }
+    }
+
+    pub(crate) fn admit(
+        &mut self,
+        context: &mut ApplyContext,
+        record: &NodeRecord,
+    ) -> Result<Reply, Cause> {
+        Quantity::NodeNameBytes.check(record.name.len())?;
+        Quantity::AddressBytes.check(record.address.len())?;
+        self.trust
+            .check_not_revoked(record.id)
+            .map_err(Cause::NotWelcome)?;
+        let nodes_max = self.head.bounds.nodes_max;
+        if let Some(entry) = self.nodes.roster.get_mut(&record.id) {
+            entry.record = record.clone();
+        } else if self.nodes.roster.len() >= nodes_max {
+            return Err(Cause::Full {
+                table: Capacity::Roster,
+                max: nodes_max as u64,
+            });
+        } else {
+            let entry = NodeEntry {
+                record: record.clone(),
+                admitted: context.now,
+                generation: 0,
+                draining: false,
+                session: None,
+            };
+            self.nodes.roster.insert(record.id, entry);
+        }
+        context.emit(Effect::NodeAdmitted { node: record.id });
+        Ok(Reply::Done)
+    }
+
+    fn node_mut(&mut self, node: NodeId) -> Result<&mut NodeEntry, Cause> {
+        self.nodes
+            .roster
+            .get_mut(&node)
+            .ok_or(Cause::NotInRoster { node })
+    }
+
+    pub(crate) fn drain(
+        &mut self,
+        context: &mut ApplyContext,
+        node: NodeId,
+        drain: bool,
+    ) -> Result<Reply, Cause> {
+        let entry = self.node_mut(node)?;
+        if entry.draining != drain {
+            entry.draining = drain;
+            context.emit(Effect::NodeDraining { node, drain });
+        }
+        // A new drain replaces any earlier deadline.
+        self.drains.clear(node);
+        Ok(Reply::Done)
+    }
+
+    pub(crate) fn forget(
+        &mut self,
+        context: &mut ApplyContext,
+        node: NodeId,
+    ) -> Result<Reply, Cause> {
+        if let Some(session) = self.node_mut(node)?.session {
+            return Err(Cause::SessionOpen { node, session });
+        }
+        self.nodes.roster.remove(&node);
+        self.drains.clear(node);
+        self.attempts.forget_node(node);
+        self.forget_reports();
+        for configuration in self.configurations.values_mut() {
+            configuration.ledger.drop_holder(node);
+            configuration.registry.drop_holder(node);
+        }
+        self.drop_archive_holder(context, node);
+        context.emit(Effect::NodeForgotten { node });
+        Ok(Reply::Done)
+    }
+
+    pub(crate) fn open_session(
+        &mut self,
+        context: &mut ApplyContext,
+        node: NodeId,
+        generation: u64,
+        offer: &Offer,
+    ) -> Result<Reply, Cause> {
+        let slots = offer.slots;
+        Quantity::OfferedSlots.check(slots)?;
+        check_labels(&offer.labels)?;
+        self.trust
+            .check_not_revoked(node)
+            .map_err(Cause::NotWelcome)?;
+        let entry = self.node_mut(node)?;
+        if generation < entry.generation {
+            return Err(Cause::StaleGeneration {
+                node,
+                generation,
+                last: entry.generation,
+            });
+        }
+        if let Some(older) = entry.session {
+            self.end_session(context, older, Loss::Replaced);
+        }
+        self.nodes.opened += 1;
+        let id = SessionId(self.nodes.opened);
+        let entry = self.node_mut(node)?;
+        entry.generation = generation;
+        entry.session = Some(id);
+        let record = SessionRecord {
+            id,
+            node,
+            generation,
+            slots,
+            cuda: offer.cuda,
+            opened: context.now,
+            gpu_memory_mib: offer.gpu_memory_mib,
+            labels: offer.labels.clone(),
+        };
+        let mut session = Session::new(record);
+        if self.has_level_8() {
+            session.abilities = Abilities::of(&session.record);
+        }
+        self.nodes.sessions.insert(id, session);
+        context.emit(Effect::SessionOpened { session: id, node });
+        Ok(Reply::Session {
+            session: id,
+            ttl: SESSION_TTL,
+        })
+    }
+
+    pub(crate) fn expire(
+        &mut self,
+        context: &mut ApplyContext,
+        session: SessionId,
+        reason: Loss,
+    ) -> Result<Reply, Cause> {
+        if !self.nodes.sessions.contains_key(&session) {
+            return Err(Cause::SessionOver(session));
+        }
+        self.end_session(context, session, reason);
+        Ok(Reply::Done)
+    }
+
+    /// Ends a session and loses its jobs, in the order of their ids.
+    pub(crate) fn end_session(
+        &mut self,
+        context: &mut ApplyContext,
+        session: SessionId,
+        reason: Loss,
+    ) {
+        let Some(ended) = self.nodes.sessions.get(&session) else {
+            return;
+        };
+        let node = ended.record.node;
+        let held = ended.held.clone();
+        context.emit(Effect::SessionEnded {
+            session,
+            node,
+            reason,
+        });
+        for job in held {
+            self.lose(context, job, reason);
+        }
+        self.nodes.sessions.remove(&session);
+        if let Some(entry) = self.nodes.roster.get_mut(&node) {
+            entry.session = None;
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! Stores the certificate authorities and applies rotation commands.
+
+use std::collections::BTreeMap;
+
+use riftmesh_base::{BlobHash, Millis, NodeId, Role};
+use serde::{Deserialize, Serialize};
+
+use crate::cause::{Cause, Quantity};
+use crate::cluster::rotation::{
+    AuthorityChange, AuthorityRecord, RotationEvent, RotationPhase, RotationVerb, RotationView,
+};
+use crate::cluster::trust::TrustEvent;
+use crate::effect::Effect;
+use crate::reply::Reply;
+use crate::state::{ApplyContext, State};
+
+/// The current certificate authority and the rotation in progress.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Authorities {
+    /// `None` before the first rotation, when nodes trust the authority that they were set up with.
+    present: Option<AuthorityRecord>,
+    rotation: Option<Rotation>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Rotation {
+    /// The authority that is being replaced.
+    present: AuthorityRecord,
+    next: AuthorityRecord,
+    phase: RotationPhase,
+    begun: Millis,
+    /// The last phase that each node has completed. Contains only known nodes, which bounds its size.
+    adopted: BTreeMap<NodeId, RotationPhase>,
+}
+
+impl Authorities {
+    /// Returns the nodes whose reports are kept.
+    pub fn reports(&self) -> impl Iterator<Item = NodeId> {
+        let rotation = self.rotation.iter();
+        rotation.flat_map(|rotation| rotation.adopted.keys().copied())
+    }
+}
+
+fn emit(context: &mut ApplyContext, event: RotationEvent) {
+    context.emit(Effect::Trust(TrustEvent::Rotation(event)));
+}
+
+impl State {
+    pub(crate) fn rotate(
+        &mut self,
+        context: &mut ApplyContext,
+        verb: &RotationVerb,
+    ) -> Result<Reply, Cause> {
+        match verb {
+            RotationVerb::Begin(change) => self.begin_rotation(context, change),
+            RotationVerb::Adopt {
+                node,
+                authority,
+                step,
+            } => self.adopt(context, *node, *authority, *step),
+            RotationVerb::Advance { phase, force, at } => {
+                self.advance_rotation(context, *phase, *force, *at)
+            }
+            RotationVerb::Abort => self.abort_rotation(context),
+        }
+    }
+
+    fn begin_rotation(
+        &mut self,
+        context: &mut ApplyContext,
+        change: &AuthorityChange,
+    ) -> Result<Reply, Cause> {
+        check_certificates(change)?;
+        let present = AuthorityRecord::new(&change.present);
+        let next = AuthorityRecord::new(&change.next);
+        if let Some(rotation) = &self.authorities.rotation {
+            if (&rotation.present, &rotation.next) == (&present, &next) {
+                return Ok(Reply::Done);
+            }
+            return Err(Cause::RotationRunning {
+                authority: rotation.next.fingerprint,
+            });
+        }
+        if let Some(known) = self.authorities.present.as_ref()
+            && *known != present
+        {
+            return Err(Cause::AuthorityChanged {
+                authority: known.fingerprint,
+                expected: present.fingerprint,
+            });
+        }
+        emit(
+            context,
+            RotationEvent::Began {
+                next: next.fingerprint,
+            },
+        );
+        self.authorities.rotation = Some(Rotation {
+            present,
+            next,
+            phase: RotationPhase::Trusting,
+            begun: change.at,
+            adopted: BTreeMap::new(),
+        });
+        Ok(Reply::Done)
+    }
+
+    fn adopt(
+        &mut self,
+        context: &mut ApplyContext,
+        node: NodeId,
+        authority: BlobHash,
+        step: RotationPhase,
+    ) -> Result<Reply, Cause> {
+        if !self.nodes.roster.contains_key(&node) && !self.trust.is_certified(node) {
+            return Err(Cause::UnknownNode { node });
+        }
+        let rotation = self.authorities.rotation.as_mut();
+        let rotation = rotation.filter(|rotation| rotation.next.fingerprint == authority);
+        let Some(rotation) = rotation else {
+            return Err(Cause::NoRotation { authority });
+        };
+        if step > rotation.phase {
+            return Err(Cause::RotationStepTooEarly {
+                current: rotation.phase,
+                step,
+            });
+        }
+        if rotation.adopted.get(&node).is_none_or(|had| *had < step) {
+            rotation.adopted.insert(node, step);
+            emit(context, RotationEvent::Adopted { node, step });
+        }
+        Ok(Reply::Done)
+    }
+
+    fn advance_rotation(
+        &mut self,
+        context: &mut ApplyContext,
+        phase: RotationPhase,
+        force: bool,
+        at: Millis,
+    ) -> Result<Reply, Cause> {
+        let under_way = self.authorities.rotation.as_ref();
+        if under_way.is_none_or(|rotation| rotation.phase > phase) {
+            return Ok(Reply::Done);
+        }
+        let awaited = self.awaited(at);
+        let Some(rotation) = self.authorities.rotation.as_mut() else {
+            return Ok(Reply::Done);
+        };
+        if rotation.phase < phase {
+            return Err(Cause::RotationPhaseDiffers {
+                current: rotation.phase,
+                phase,
+            });
+        }
+        if let (false, Some(first)) = (force, awaited.first()) {
+            return Err(Cause::RotationWaiting {
+                nodes: awaited.len(),
+                first: *first,
+            });
+        }
+        // A voter must have the new key, or no certificate could be issued after the rotation.
+        let roster = &self.nodes.roster;
+        let votes = |node| roster.get(node).map(|entry| entry.record.role) == Some(Role::Voter);
+        let done = rotation.adopted.iter().filter(|(_, step)| **step >= phase);
+        if !done.clone().any(|(node, _)| votes(node)) {
+            return Err(Cause::NoVoterHasKey);
+        }
+        match phase {
+            RotationPhase::Trusting => {
+                rotation.phase = RotationPhase::Renewing;
+                let next = rotation.next.fingerprint;
+                emit(context, RotationEvent::Renewing { next });
+            }
+            RotationPhase::Renewing => {
+                let present = rotation.next.clone();
+                let ended = RotationEvent::Ended {
+                    present: present.fingerprint,
+                    retired: rotation.present.fingerprint,
+                };
+                self.authorities = Authorities {
+                    present: Some(present),
+                    rotation: None,
+                };
+                emit(context, ended);
+            }
+        }
+        Ok(Reply::Done)
+    }
+
+    fn abort_rotation(&mut self, context: &mut ApplyContext) -> Result<Reply, Cause> {
+        match &self.authorities.rotation {
+            None => Ok(Reply::Done),
+            Some(rotation) if rotation.phase > RotationPhase::Trusting => {
+                Err(Cause::RotationNotAbortable {
+                    authority: rotation.next.fingerprint,
+                })
+            }
+            Some(rotation) => {
+                let next = rotation.next.fingerprint;
+                self.authorities.rotation = None;
+                emit(context, RotationEvent::Aborted { next });
+                Ok(Reply::Done)
+            }
+        }
+    }
+
+    /// Drops the reports of nodes that the cluster has forgotten.
+    pub(crate) fn forget_reports(&mut self) {
+        let (roster, trust) = (&self.nodes.roster, &self.trust);
+        if let Some(rotation) = &mut self.authorities.rotation {
+            rotation
+                .adopted
+                .retain(|node, _| roster.contains_key(node) || trust.is_certified(*node));
+        }
+    }
+
+    /// Returns the nodes that have not completed the current phase, among roster members and nodes with a certificate
+    /// that is valid at `at`. Revoked nodes and nodes whose recorded certificate has expired are skipped.
+    fn awaited(&self, at: Millis) -> Vec<NodeId> {
+        let Some(rotation) = &self.authorities.rotation else {
+            return Vec::new();
+        };
+        let certified = self.trust.certificates().filter(|known| known.expires > at);
+        let mut nodes: Vec<_> = certified.map(|known| known.node).collect();
+        let roster = self.nodes.roster.keys().copied();
+        nodes.extend(roster.filter(|node| !self.trust.is_certified(*node)));
+        nodes.sort_unstable();
+        nodes.retain(|node| {
+            self.trust.check_not_revoked(*node).is_ok()
+                && rotation.adopted.get(node) < Some(&rotation.phase)
+        });
+        nodes
+    }
+
+    /// Returns the rotation under way; `at` is wall-clock time.
+    pub fn rotation(&self, at: Millis) -> Option<RotationView> {
+        let rotation = self.authorities.rotation.as_ref()?;
+        let done = rotation.adopted.iter();
+        let done = done.filter(|(_, step)| **step >= rotation.phase);
+        Some(RotationView {
+            present: rotation.present.clone(),
+            next: rotation.next.clone(),
+            phase: rotation.phase,
+            begun: rotation.begun,
+            done: done.map(|(node, _)| *node).collect(),
+            awaited: self.awaited(at),
+        })
+    }
+
+    /// Returns the trusted authorities, the current authority first. Empty before the first rotation, when nodes trust
+    /// the authority that they were set up with.
+    pub fn authorities(&self) -> Vec<&AuthorityRecord> {
+        match &self.authorities.rotation {
+            Some(rotation) => vec![&rotation.present, &rotation.next],
+            None => self.authorities.present.iter().collect(),
+        }
+    }
+}
+
+fn check_certificates(change: &AuthorityChange) -> Result<(), Cause> {
+    Quantity::AuthorityBytes.check(change.present.len())?;
+    Quantity::AuthorityBytes.check(change.next.len())?;
+    if change.present == change.next {
+        return Err(Cause::SameAuthority);
+    }
+    Ok(())
+}

@@ -1,0 +1,315 @@
+//! Stores join tokens, certificates and revocations, and applies the commands that change them.
+
+use std::collections::BTreeMap;
+
+use riftmesh_base::limits::CERTIFICATE_LIFETIME;
+use riftmesh_base::{BlobHash, JoinTokenId, Millis, NodeId, Role};
+use serde::{Deserialize, Serialize};
+
+use crate::bounds::{CERTIFICATES_MAX, REVOCATIONS_MAX, TOKENS_MAX};
+use crate::cause::{Capacity, Cause, Quantity};
+use crate::cluster::trust::{
+    CertificateRecord, JoinFault, JoinTokenView, NewToken, Revocation, Spend, TrustEvent, TrustVerb,
+};
+use crate::command::Loss;
+use crate::effect::Effect;
+use crate::queue::job::lifecycle::check_full;
+use crate::reply::Reply;
+use crate::state::{ApplyContext, State};
+
+/// The tables of trust. An expired entry is evicted only when its table is full, because a voter's clock may be wrong.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Trust {
+    tokens: BTreeMap<JoinTokenId, TokenRecord>,
+    certificates: BTreeMap<NodeId, CertificateRecord>,
+    revoked: BTreeMap<NodeId, Revocation>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TokenRecord {
+    pub new: NewToken,
+    pub revoked: bool,
+    /// The admitted nodes, with the hashes of their keys.
+    pub spent: BTreeMap<NodeId, BlobHash>,
+}
+
+impl TokenRecord {
+    fn view(&self) -> JoinTokenView {
+        JoinTokenView {
+            id: self.new.id,
+            role: self.new.role,
+            uses: self.new.uses,
+            nodes: self.spent.keys().copied().collect(),
+            created: self.new.at,
+            expires: self.new.expires,
+            revoked: self.revoked,
+        }
+    }
+}
+
+impl Trust {
+    pub fn tokens(&self) -> impl ExactSizeIterator<Item = &TokenRecord> {
+        self.tokens.values()
+    }
+
+    pub fn certificates(&self) -> impl ExactSizeIterator<Item = &CertificateRecord> {
+        self.certificates.values()
+    }
+
+    pub fn revocations(&self) -> impl ExactSizeIterator<Item = &Revocation> {
+        self.revoked.values()
+    }
+
+    /// Returns true if the node joined with a token and its certificate is recorded.
+    pub fn is_certified(&self, node: NodeId) -> bool {
+        self.certificates.contains_key(&node)
+    }
+
+    /// Fails if the node was revoked.
+    pub fn check_not_revoked(&self, node: NodeId) -> Result<(), JoinFault> {
+        if self.revoked.contains_key(&node) {
+            return Err(JoinFault::NodeRevoked);
+        }
+        Ok(())
+    }
+}
+
+/// Makes room for one more in a full table, by forgetting the entry that expired first.
+fn make_room<K: Ord + Copy, V>(
+    table: &mut BTreeMap<K, V>,
+    max: usize,
+    now: Millis,
+    expires: impl Fn(&V) -> Millis,
+) {
+    if table.len() < max {
+        return;
+    }
+    let first = table.iter().min_by_key(|(_, entry)| expires(entry));
+    let expired = first.filter(|(_, entry)| expires(entry) <= now);
+    if let Some(key) = expired.map(|(key, _)| *key) {
+        table.remove(&key);
+    }
+}
+
+impl State {
+    pub(crate) fn change_trust(
+        &mut self,
+        context: &mut ApplyContext,
+        verb: &TrustVerb,
+    ) -> Result<Reply, Cause> {
+        match verb {
+            TrustVerb::CreateToken(new) => self.create_token(context, new),
+            TrustVerb::RevokeToken { id } => self.revoke_token(context, *id),
+            TrustVerb::SpendToken(spend) => self.spend_token(context, spend),
+            TrustVerb::RenewCertificate { node, key, at } => {
+                self.renew_certificate(context, *node, *key, *at)
+            }
+            TrustVerb::RevokeCertificate { node, reason, at } => {
+                self.revoke_node(context, *node, reason, *at)
+            }
+            TrustVerb::Rotate(verb) => self.rotate(context, verb),
+            TrustVerb::Key(verb) => self.change_keys(context, verb),
+        }
+    }
+
+    fn create_token(&mut self, context: &mut ApplyContext, new: &NewToken) -> Result<Reply, Cause> {
+        check_token(new)?;
+        if let Some(known) = self.trust.tokens.get(&new.id) {
+            if known.new == *new {
+                return Ok(Reply::Done);
+            }
+            return Err(Cause::JoinTokenExists { id: new.id });
+        }
+        let tokens = &mut self.trust.tokens;
+        make_room(tokens, TOKENS_MAX, new.at, |token| token.new.expires);
+        let after = tokens.len() as u64 + 1;
+        check_full(Capacity::JoinTokens, after, TOKENS_MAX as u64)?;
+        let record = TokenRecord {
+            new: new.clone(),
+            revoked: false,
+            spent: BTreeMap::new(),
+        };
+        tokens.insert(new.id, record);
+        context.emit(Effect::Trust(TrustEvent::TokenCreated { id: new.id }));
+        Ok(Reply::Done)
+    }
+
+    fn revoke_token(
+        &mut self,
+        context: &mut ApplyContext,
+        id: JoinTokenId,
+    ) -> Result<Reply, Cause> {
+        let token = self.trust.tokens.get_mut(&id);
+        let token = token.ok_or(Cause::UnknownJoinToken { id })?;
+        if !token.revoked {
+            token.revoked = true;
+            context.emit(Effect::Trust(TrustEvent::TokenRevoked { id }));
+        }
+        Ok(Reply::Done)
+    }
+
+    /// Checks that a join token would be accepted. A voter calls this before it proposes the command.
+    ///
+    /// # Errors
+    /// Returns the reason why the node may not join.
+    pub fn check_join(&self, spend: &Spend) -> Result<(), JoinFault> {
+        let token = self.trust.tokens.get(&spend.token);
+        let token = token.ok_or(JoinFault::UnknownToken)?;
+        if !same_secret(token.new.secret, spend.secret) {
+            return Err(JoinFault::WrongSecret);
+        }
+        if token.revoked {
+            return Err(JoinFault::TokenRevoked);
+        }
+        if spend.at >= token.new.expires {
+            return Err(JoinFault::TokenExpired);
+        }
+        self.trust.check_not_revoked(spend.node)?;
+        match self.trust.certificates.get(&spend.node) {
+            Some(known) if known.key != spend.key => return Err(JoinFault::NodeTaken),
+            // The id belongs to a node that joined with the cluster's credential.
+            None if self.nodes.roster.contains_key(&spend.node) => {
+                return Err(JoinFault::NodeTaken);
+            }
+            Some(_) | None => {}
+        }
+        let again = token.spent.get(&spend.node) == Some(&spend.key);
+        if !again && token.spent.len() as u64 >= u64::from(token.new.uses) {
+            return Err(JoinFault::TokenUsedUp);
+        }
+        Ok(())
+    }
+
+    fn spend_token(&mut self, context: &mut ApplyContext, spend: &Spend) -> Result<Reply, Cause> {
+        self.check_join(spend).map_err(Cause::NotWelcome)?;
+        let (node, certificates) = (spend.node, &mut self.trust.certificates);
+        if !certificates.contains_key(&node) {
+            make_room(certificates, CERTIFICATES_MAX, spend.at, |known| {
+                known.expires
+            });
+            let after = certificates.len() as u64 + 1;
+            check_full(Capacity::Certificates, after, CERTIFICATES_MAX as u64)?;
+        }
+        let token = self.trust.tokens.get_mut(&spend.token);
+        let token = token.ok_or(Cause::NotWelcome(JoinFault::UnknownToken))?;
+        token.spent.insert(node, spend.key);
+        let record = CertificateRecord {
+            node,
+            role: token.new.role,
+            key: spend.key,
+            token: spend.token,
+            issued: spend.at,
+            expires: spend.at + CERTIFICATE_LIFETIME,
+        };
+        certificates.insert(node, record);
+        self.forget_reports();
+        context.emit(Effect::Trust(TrustEvent::NodeJoined {
+            node,
+            token: spend.token,
+        }));
+        Ok(Reply::Done)
+    }
+
+    /// Checks that a node's certificate would be renewed.
+    ///
+    /// # Errors
+    /// Fails if the node was revoked, has no recorded certificate, or has a different key.
+    pub fn check_renewal(&self, node: NodeId, key: BlobHash) -> Result<(), JoinFault> {
+        self.trust.check_not_revoked(node)?;
+        let record = self.trust.certificates.get(&node);
+        if record.ok_or(JoinFault::NotCertified)?.key != key {
+            return Err(JoinFault::NodeTaken);
+        }
+        Ok(())
+    }
+
+    fn renew_certificate(
+        &mut self,
+        context: &mut ApplyContext,
+        node: NodeId,
+        key: BlobHash,
+        at: Millis,
+    ) -> Result<Reply, Cause> {
+        self.check_renewal(node, key).map_err(Cause::NotWelcome)?;
+        if let Some(record) = self.trust.certificates.get_mut(&node) {
+            record.issued = at;
+            record.expires = at + CERTIFICATE_LIFETIME;
+        }
+        context.emit(Effect::Trust(TrustEvent::CertificateRenewed { node }));
+        Ok(Reply::Done)
+    }
+
+    fn revoke_node(
+        &mut self,
+        context: &mut ApplyContext,
+        node: NodeId,
+        reason: &str,
+        at: Millis,
+    ) -> Result<Reply, Cause> {
+        Quantity::ReasonBytes.check(reason.len())?;
+        let (certified, entry) = (
+            self.trust.certificates.get(&node),
+            self.nodes.roster.get(&node),
+        );
+        if certified.is_none() && entry.is_none() {
+            return Err(Cause::UnknownNode { node });
+        }
+        if entry.is_some_and(|entry| entry.record.role == Role::Voter) {
+            return Err(Cause::VoterNotRevocable { node });
+        }
+        if self.trust.revoked.contains_key(&node) {
+            return Ok(Reply::Done);
+        }
+        let until = certified.map_or(at + CERTIFICATE_LIFETIME, |known| known.expires);
+        let session = entry.and_then(|entry| entry.session);
+        let revoked = &mut self.trust.revoked;
+        make_room(revoked, REVOCATIONS_MAX, at, |known| known.until);
+        let after = revoked.len() as u64 + 1;
+        check_full(Capacity::Revocations, after, REVOCATIONS_MAX as u64)?;
+        let revocation = Revocation {
+            node,
+            at,
+            until,
+            reason: reason.to_owned(),
+        };
+        revoked.insert(node, revocation);
+        context.emit(Effect::Trust(TrustEvent::NodeRevoked { node }));
+        if let Some(session) = session {
+            self.end_session(context, session, Loss::TakenBack);
+        }
+        Ok(Reply::Done)
+    }
+
+    /// Returns the join tokens sorted by id, including expired tokens that have not been evicted.
+    pub fn join_tokens(&self) -> Vec<JoinTokenView> {
+        self.trust.tokens().map(TokenRecord::view).collect()
+    }
+
+    /// Returns true if the node's certificate came with a join token, rather than from the credential.
+    pub fn joined_with_token(&self, node: NodeId) -> bool {
+        self.trust.is_certified(node)
+    }
+
+    /// Returns the certificates issued to nodes that joined with a token, by node.
+    pub fn certificates(&self) -> impl ExactSizeIterator<Item = &CertificateRecord> {
+        self.trust.certificates()
+    }
+
+    /// Returns the revocations, sorted by node.
+    pub fn revocations(&self) -> impl ExactSizeIterator<Item = &Revocation> {
+        self.trust.revocations()
+    }
+}
+
+/// Compares in constant time, which `blake3::Hash` guarantees.
+pub(super) fn same_secret(one: BlobHash, other: BlobHash) -> bool {
+    blake3::Hash::from_bytes(one.0) == blake3::Hash::from_bytes(other.0)
+}
+
+fn check_token(new: &NewToken) -> Result<(), Cause> {
+    if new.role != Role::Worker {
+        return Err(Cause::JoinTokenForVoter);
+    }
+    Quantity::JoinTokenUses.check(new.uses)?;
+    Quantity::JoinTokenLifetime.check(new.expires.since(new.at).0)
+}

@@ -1,0 +1,98 @@
+//! Changes to a configuration's games and curves that no job makes. They need level 8.
+
+use std::fmt;
+
+use riftmesh_base::{BlobHash, ConfigurationName, JobId, NodeId};
+use serde::{Deserialize, Serialize};
+
+use crate::cause::Cause;
+use crate::learning::curves::CurveSample;
+use crate::queue::job::SegmentRecord;
+use crate::reply::Reply;
+use crate::state::{ApplyContext, State};
+
+/// The job of ledger entries that were imported or merged. Real jobs count from 1.
+pub const NO_JOB: JobId = JobId(0);
+
+/// A change to a configuration's data. New variants go to the end and need a new level.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DataVerb {
+    /// Lists a segment that its holder has checked; a listed one only gains the holder. Refused if the segment is
+    /// empty or the holder is not in the roster.
+    Import(SegmentRecord),
+    /// Replaces files by one that contains them. The totals of games and rows stay the same.
+    Merge(SegmentMerge),
+    /// Appends a point to the curve.
+    Record(Box<CurveSample>),
+}
+
+/// Files of one node that it has merged. Refused unless each part is listed, named once and came from that node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SegmentMerge {
+    /// The replaced files, oldest first.
+    pub parts: Vec<BlobHash>,
+    /// The hash of the merged file.
+    pub hash: BlobHash,
+    /// Its size in bytes.
+    pub bytes: u64,
+    /// The node that played or imported the parts, and has the merged file.
+    pub holder: NodeId,
+}
+
+impl DataVerb {
+    /// Returns the node that claims to have a file, or `None` if the change names no file.
+    pub fn holder(&self) -> Option<NodeId> {
+        match self {
+            Self::Import(record) => Some(record.holder),
+            Self::Merge(merge) => Some(merge.holder),
+            Self::Record(_) => None,
+        }
+    }
+}
+
+impl fmt::Display for DataVerb {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Import(record) => write!(f, "import segment {}", record.hash.short()),
+            Self::Merge(merge) => write!(
+                f,
+                "merge {} segments into {}",
+                merge.parts.len(),
+                merge.hash.short()
+            ),
+            Self::Record(_) => f.write_str("extend the curves"),
+        }
+    }
+}
+
+impl State {
+    pub(crate) fn change_data(
+        &mut self,
+        context: &mut ApplyContext,
+        name: &ConfigurationName,
+        verb: &DataVerb,
+    ) -> Result<Reply, Cause> {
+        if let Some(node) = verb.holder().filter(|node| self.node(*node).is_none()) {
+            return Err(Cause::NotInRoster { node });
+        }
+        let unknown = || Cause::UnknownConfiguration {
+            configuration: name.clone(),
+        };
+        match verb {
+            DataVerb::Import(record) if record.games == 0 => return Err(Cause::EmptySegment),
+            DataVerb::Import(record) => {
+                self.configuration_mut(name)?;
+                self.accept(context, name, NO_JOB, record);
+            }
+            DataVerb::Merge(merge) => {
+                let configuration = self.configurations.get_mut(name).ok_or_else(unknown)?;
+                configuration.ledger.merge(merge)?;
+            }
+            DataVerb::Record(sample) => {
+                self.configurations.get(name).ok_or_else(unknown)?;
+                self.record_sample(name, sample);
+            }
+        }
+        Ok(Reply::Done)
+    }
+}

@@ -1,0 +1,153 @@
+//! The model registry: candidates, evidence, the promotion rule and the champion pointer.
+
+mod elo_table;
+pub(crate) mod overview;
+pub(crate) mod pairs;
+pub(crate) mod rating;
+pub(crate) mod registry;
+pub(crate) mod sprt;
+
+use riftmesh_base::{BlobHash, Millis, NodeId};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::legacy::level7;
+use crate::note::{ModelReason, Note};
+use crate::queue::job::ModelRecord;
+
+/// The category of a candidate's rejection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RejectReason {
+    /// The candidate failed the promotion test against the champion.
+    FailedTest,
+    /// A newer candidate was promoted first, which made this candidate's games obsolete.
+    Overtaken,
+    /// The candidate was skipped in favour of a newer model.
+    PassedOver,
+    /// No node has the candidate's weights.
+    WeightsLost,
+    /// The candidate beats the champion, but does worse against a baseline.
+    Regressed,
+    /// An operator rejected the candidate.
+    Ordered,
+}
+
+/// The status of a model in the registry.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum ModelState<N = String> {
+    /// Waiting for evidence.
+    Candidate,
+    /// The model is the current champion.
+    Promoted,
+    /// The candidate was rejected.
+    Rejected {
+        /// The reason for the rejection.
+        reason: N,
+    },
+    /// The model was champion until another model was promoted.
+    Superseded,
+    /// The model was champion until an operator or the scheduler rolled it back.
+    RolledBack {
+        /// The reason for the rollback.
+        reason: N,
+    },
+}
+
+/// A model in the registry. Its rating is not part of the state, but computed from the matches.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ModelEntry<N = String> {
+    /// The model as it was registered.
+    pub record: ModelRecord,
+    /// The model's sequence number within its configuration, from 1.
+    pub number: u32,
+    /// The model's current status.
+    pub state: ModelState<N>,
+    /// Games won and lost against the champion it challenges, the evidence of the promotion rule.
+    pub evidence: Evidence,
+    /// The explanation of the latest verdict. Empty before the first verdict.
+    pub verdict: N,
+    /// Nodes known to have the weights, at most `HOLDERS_MAX`, oldest first.
+    pub holders: Vec<NodeId>,
+    /// Cluster time of registration.
+    pub registered: Millis,
+    /// Cluster time of the last change of state.
+    pub changed: Millis,
+}
+
+/// A model as the state stores it, with its verdict as a value.
+pub type StoredModel = ModelEntry<Note<ModelReason>>;
+
+impl StoredModel {
+    /// Returns the kind of rejection, if the model was rejected.
+    pub fn rejected_for(&self) -> Option<RejectReason> {
+        let ModelState::Rejected { reason } = &self.state else {
+            return None;
+        };
+        Some(match reason {
+            Note::Value(reason) => reason.kind(),
+            Note::Text(text) => level7::reject_reason(text, self.evidence),
+        })
+    }
+
+    /// Returns the model as clients see it, with its verdict as a sentence.
+    pub fn rendered(self) -> ModelEntry {
+        let state = match self.state {
+            ModelState::Candidate => ModelState::Candidate,
+            ModelState::Promoted => ModelState::Promoted,
+            ModelState::Superseded => ModelState::Superseded,
+            ModelState::Rejected { reason } => ModelState::Rejected {
+                reason: reason.to_string(),
+            },
+            ModelState::RolledBack { reason } => ModelState::RolledBack {
+                reason: reason.to_string(),
+            },
+        };
+        ModelEntry {
+            record: self.record,
+            number: self.number,
+            state,
+            evidence: self.evidence,
+            verdict: self.verdict.to_string(),
+            holders: self.holders,
+            registered: self.registered,
+            changed: self.changed,
+        }
+    }
+}
+
+/// Games of a candidate against one opponent.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Evidence {
+    /// The champion against which the games were played, or `None` for the untrained network.
+    pub opponent: Option<BlobHash>,
+    /// Simulations per decision on both sides, or zero before the first game. The first counted match sets the budget,
+    /// and games at other budgets do not count.
+    pub simulations: u32,
+    /// The number of games that the candidate won.
+    pub wins: u32,
+    /// The number of games that the candidate lost.
+    pub losses: u32,
+}
+
+/// The result of the promotion test.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Verdict {
+    /// The champion pointer moved to the candidate.
+    Promoted {
+        /// An explanation, such as `+133 Elo after 92 games (63-29), SPRT 2.95 of 2.94`.
+        reason: String,
+    },
+    /// The candidate was rejected.
+    Rejected {
+        /// An explanation, such as `-98 Elo after 97 games (35-62), SPRT -3.21 of 2.94`.
+        reason: String,
+    },
+    /// More games are needed.
+    Undecided {
+        /// The score and the test statistic so far.
+        reason: String,
+    },
+}

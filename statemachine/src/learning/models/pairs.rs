@@ -1,0 +1,171 @@
+//! Match results, summed per pair of players.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use riftmesh_base::{BlobHash, ConfigurationName};
+use serde::{Deserialize, Serialize};
+
+use crate::cause::{Cause, Quantity};
+use crate::effect::Effect;
+use crate::queue::job::{MatchRecord, Player};
+use crate::reply::Reply;
+use crate::state::{ApplyContext, State};
+
+/// The maximum number of games in one match record.
+pub(crate) const MATCH_GAMES_MAX: u32 = 1_000_000;
+
+/// The scores of a configuration. When the table is full, the pair that played least recently is evicted.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Pairs {
+    /// The smaller player of a pair comes first.
+    scores: BTreeMap<(Player, Player), PairScore>,
+    /// The number of matches counted so far.
+    matches: u64,
+}
+
+/// The games between the two players of a pair.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PairScore {
+    /// The wins of the first player.
+    pub first: u64,
+    /// The wins of the second player.
+    pub second: u64,
+    /// Number of the last match between them.
+    last: u64,
+}
+
+impl Pairs {
+    pub fn scores(&self) -> impl Iterator<Item = (&Player, &Player, &PairScore)> {
+        self.scores.iter().map(|((a, b), score)| (a, b, score))
+    }
+
+    pub fn len(&self) -> usize {
+        self.scores.len()
+    }
+
+    /// Returns the matches counted so far.
+    pub fn matches(&self) -> u64 {
+        self.matches
+    }
+
+    fn count(&mut self, result: &MatchRecord, kept: usize) {
+        self.matches += 1;
+        let (wins, losses) = (u64::from(result.wins), u64::from(result.losses));
+        let (a, b) = (result.candidate.clone(), result.opponent.clone());
+        let (pair, first, second) = if a < b {
+            ((a, b), wins, losses)
+        } else {
+            ((b, a), losses, wins)
+        };
+        let score = self.scores.entry(pair).or_default();
+        score.first += first;
+        score.second += second;
+        score.last = self.matches;
+        while self.scores.len() > kept {
+            let idle = self.scores.iter().min_by_key(|(_, score)| score.last);
+            let Some((pair, _)) = idle else { return };
+            let pair = pair.clone();
+            self.scores.remove(&pair);
+        }
+    }
+
+    /// Forgets the games of a model that left the registry.
+    pub fn drop_model(&mut self, model: BlobHash) {
+        self.scores
+            .retain(|(a, b), _| a.model() != Some(model) && b.model() != Some(model));
+    }
+}
+
+/// The ids of the most recently reported matches, for deduplication.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MatchIds {
+    order: VecDeque<BlobHash>,
+    #[serde(skip)]
+    known: BTreeSet<BlobHash>,
+}
+
+impl MatchIds {
+    /// Remembers `id`; false if it was known.
+    fn insert(&mut self, id: BlobHash, kept: usize) -> bool {
+        if !self.known.insert(id) {
+            return false;
+        }
+        self.order.push_back(id);
+        while self.order.len() > kept
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.known.remove(&oldest);
+        }
+        true
+    }
+
+    pub fn len(&self) -> usize {
+        self.order.len()
+    }
+
+    /// Returns a copy without the index.
+    pub fn frozen(&self) -> Self {
+        Self {
+            order: self.order.clone(),
+            known: BTreeSet::new(),
+        }
+    }
+
+    /// Returns true if the index agrees with the list.
+    pub fn is_consistent(&self) -> bool {
+        self.known.len() == self.order.len() && self.order.iter().all(|id| self.known.contains(id))
+    }
+
+    /// Rebuilds the index, which snapshots do not store.
+    pub fn rebuild(&mut self) {
+        self.known = self.order.iter().copied().collect();
+    }
+}
+
+/// Checks that a match has a valid number of games and two different players.
+pub(crate) fn check_match(result: &MatchRecord) -> Result<(), Cause> {
+    let games = u64::from(result.wins) + u64::from(result.losses);
+    Quantity::MatchGames.check(games)?;
+    if result.candidate == result.opponent {
+        return Err(Cause::MatchAgainstSelf {
+            player: result.candidate.clone(),
+        });
+    }
+    Ok(())
+}
+
+impl State {
+    pub(crate) fn report_match(
+        &mut self,
+        context: &mut ApplyContext,
+        id: BlobHash,
+        name: &ConfigurationName,
+        result: &MatchRecord,
+    ) -> Result<Reply, Cause> {
+        check_match(result)?;
+        self.configuration_mut(name)?;
+        if self.matches.insert(id, self.head.bounds.matches_kept) {
+            self.count_match(context, name, result);
+        }
+        Ok(Reply::Done)
+    }
+
+    /// Counts a match for the ratings and, if it qualifies, as evidence for a promotion.
+    pub(crate) fn count_match(
+        &mut self,
+        context: &mut ApplyContext,
+        name: &ConfigurationName,
+        result: &MatchRecord,
+    ) {
+        let kept = self.head.bounds.pairs_kept;
+        let Some(configuration) = self.configurations.get_mut(name) else {
+            return;
+        };
+        configuration.pairs.count(result, kept);
+        configuration.registry.count_evidence(result);
+        context.emit(Effect::MatchCounted {
+            configuration: name.clone(),
+            games: result.wins + result.losses,
+        });
+    }
+}

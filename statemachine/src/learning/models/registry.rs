@@ -1,0 +1,446 @@
+//! The models of a configuration: candidates, evidence and the champion.
+//!
+//! While there is no champion, candidates take the same test against the untrained network at the same budget. So a
+//! model that does not beat random weights never becomes champion.
+
+use std::collections::BTreeMap;
+
+use riftmesh_base::{BlobHash, ConfigurationName, Millis, NodeId};
+use serde::{Deserialize, Serialize};
+
+use crate::cause::{Cause, Quantity};
+use crate::effect::Effect;
+use crate::learning::ledger::add_holder;
+use crate::learning::models::sprt;
+use crate::learning::models::{Evidence, ModelState, StoredModel};
+use crate::note::{ModelReason, Note};
+use crate::outcome::Outcome;
+use crate::queue::job::{MatchRecord, ModelRecord, Player};
+use crate::reply::Reply;
+use crate::state::{ApplyContext, State};
+
+/// Champions remembered for rollback.
+const CHAMPIONS_KEPT: usize = 64;
+
+/// The models of a configuration.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Registry {
+    /// The number of models registered so far.
+    registered: u32,
+    /// The models by sequence number.
+    models: BTreeMap<u32, StoredModel>,
+    /// The last [`CHAMPIONS_KEPT`] champions, oldest first.
+    champions: Vec<BlobHash>,
+    #[serde(skip)]
+    by_hash: BTreeMap<BlobHash, u32>,
+}
+
+impl Registry {
+    /// Returns the models, oldest first.
+    pub fn models(&self) -> impl DoubleEndedIterator<Item = &StoredModel> {
+        self.models.values()
+    }
+
+    pub fn get(&self, model: BlobHash) -> Option<&StoredModel> {
+        self.models.get(self.by_hash.get(&model)?)
+    }
+
+    fn get_mut(&mut self, model: BlobHash) -> Option<&mut StoredModel> {
+        self.models.get_mut(self.by_hash.get(&model)?)
+    }
+
+    pub fn champion(&self) -> Option<BlobHash> {
+        self.champions.last().copied()
+    }
+
+    pub fn champions(&self) -> &[BlobHash] {
+        &self.champions
+    }
+
+    /// Returns the champion that a rollback would restore.
+    pub fn previous(&self) -> Option<BlobHash> {
+        self.champions.iter().rev().nth(1).copied()
+    }
+
+    /// Returns a model followed by its registered ancestors. Parents are not validated, so the walk stops at a cycle.
+    pub fn lineage(&self, model: BlobHash) -> Vec<&StoredModel> {
+        let mut line: Vec<&StoredModel> = Vec::new();
+        let mut next = self.get(model);
+        while let Some(entry) = next {
+            if line.iter().any(|known| known.number == entry.number) {
+                break;
+            }
+            line.push(entry);
+            next = entry.record.parent.and_then(|parent| self.get(parent));
+        }
+        line
+    }
+
+    /// Returns the most recently registered model, in any state.
+    pub fn latest(&self) -> Option<BlobHash> {
+        self.models.values().next_back().map(|m| m.record.hash)
+    }
+
+    pub fn registered(&self) -> u32 {
+        self.registered
+    }
+
+    /// Registers a candidate and returns its number, or `None` if it is already registered.
+    fn enter(&mut self, record: &ModelRecord, now: Millis) -> Option<u32> {
+        if let Some(known) = self.get_mut(record.hash) {
+            add_holder(&mut known.holders, record.holder);
+            return None;
+        }
+        self.registered += 1;
+        let number = self.registered;
+        let entry = StoredModel {
+            record: record.clone(),
+            number,
+            state: ModelState::Candidate,
+            evidence: Evidence::default(),
+            verdict: Note::default(),
+            holders: vec![record.holder],
+            registered: now,
+            changed: now,
+        };
+        self.by_hash.insert(record.hash, number);
+        self.models.insert(number, entry);
+        Some(number)
+    }
+
+    /// Takes the oldest model off the list that is neither champion nor its predecessor nor the latest, if there are
+    /// more than `kept`.
+    fn retire(&mut self, kept: usize) -> Option<BlobHash> {
+        if self.models.len() <= kept {
+            return None;
+        }
+        let spared = [self.champion(), self.previous(), self.latest()];
+        let mut models = self.models.values();
+        let oldest = models.find(|model| !spared.contains(&Some(model.record.hash)))?;
+        let (number, hash) = (oldest.number, oldest.record.hash);
+        self.models.remove(&number);
+        self.by_hash.remove(&hash);
+        self.champions.retain(|champion| *champion != hash);
+        Some(hash)
+    }
+
+    /// Adds a match to a candidate's evidence if it was played against the champion (or the untrained network if there
+    /// is none) with equal budgets. The first such match fixes the budget.
+    pub fn count_evidence(&mut self, result: &MatchRecord) {
+        let Player::Model { model, simulations } = &result.candidate else {
+            return;
+        };
+        let champion = self.champion();
+        let expected = match champion {
+            Some(champion) => Player::Model {
+                model: champion,
+                simulations: *simulations,
+            },
+            None => Player::Untrained {
+                simulations: *simulations,
+            },
+        };
+        let Some(entry) = self.get_mut(*model) else {
+            return;
+        };
+        let judged = entry.state != ModelState::Candidate;
+        if judged || result.opponent != expected || *simulations < entry.evidence.simulations {
+            return;
+        }
+        let Evidence { wins, losses, .. } = entry.evidence;
+        let has_begun = entry.evidence.opponent == champion && wins.saturating_add(losses) > 0;
+        if has_begun && *simulations != entry.evidence.simulations {
+            return;
+        }
+        if entry.evidence.opponent != champion || entry.evidence.simulations != *simulations {
+            entry.evidence = Evidence {
+                opponent: champion,
+                simulations: *simulations,
+                ..Evidence::default()
+            };
+        }
+        entry.evidence.wins = entry.evidence.wins.saturating_add(result.wins);
+        entry.evidence.losses = entry.evidence.losses.saturating_add(result.losses);
+    }
+
+    /// Returns a candidate's games against the current champion, or the games on which a model's verdict was based.
+    pub fn evidence(&self, entry: &StoredModel) -> Evidence {
+        let champion = self.champion();
+        if entry.state != ModelState::Candidate || entry.evidence.opponent == champion {
+            return entry.evidence;
+        }
+        Evidence {
+            opponent: champion,
+            ..Evidence::default()
+        }
+    }
+
+    /// Returns true if a candidate's games against the current champion pass the promotion test.
+    pub fn passes_promotion_test(&self, model: BlobHash) -> bool {
+        let candidate = self.get(model);
+        let candidate = candidate.filter(|entry| entry.state == ModelState::Candidate);
+        candidate.is_some_and(|entry| {
+            let evidence = self.evidence(entry);
+            sprt::decide(evidence.wins, evidence.losses) == Some(true)
+        })
+    }
+
+    fn set_state(&mut self, model: BlobHash, state: ModelState<Note<ModelReason>>, now: Millis) {
+        if let Some(entry) = self.get_mut(model) {
+            entry.state = state;
+            entry.changed = now;
+        }
+    }
+
+    fn set_verdict(&mut self, model: BlobHash, verdict: Note<ModelReason>) {
+        if let Some(entry) = self.get_mut(model) {
+            entry.verdict = verdict;
+        }
+    }
+
+    /// Makes a candidate the champion and supersedes the previous champion.
+    fn make_champion(&mut self, model: BlobHash, now: Millis) {
+        if let Some(before) = self.champion() {
+            self.set_state(before, ModelState::Superseded, now);
+        }
+        self.set_state(model, ModelState::Promoted, now);
+        self.champions.retain(|champion| *champion != model);
+        self.champions.push(model);
+        if self.champions.len() > CHAMPIONS_KEPT {
+            self.champions.remove(0);
+        }
+    }
+
+    /// Returns the candidates registered before `model`, which the promotion of `model` has overtaken.
+    fn overtaken(&self, model: BlobHash) -> Vec<BlobHash> {
+        let before = self.by_hash.get(&model).copied().unwrap_or(0);
+        let older = self.models.range(..before).map(|(_, entry)| entry);
+        older
+            .filter(|entry| entry.state == ModelState::Candidate)
+            .map(|entry| entry.record.hash)
+            .collect()
+    }
+
+    pub fn holders_mut(&mut self, blob: BlobHash) -> Option<&mut Vec<NodeId>> {
+        self.get_mut(blob).map(|entry| &mut entry.holders)
+    }
+
+    pub fn drop_holder(&mut self, node: NodeId) {
+        for entry in self.models.values_mut() {
+            entry.holders.retain(|holder| *holder != node);
+        }
+    }
+
+    pub fn derived_index(&self) -> BTreeMap<BlobHash, u32> {
+        let models = self.models.iter();
+        models.map(|(number, m)| (m.record.hash, *number)).collect()
+    }
+
+    pub fn index(&self) -> &BTreeMap<BlobHash, u32> {
+        &self.by_hash
+    }
+
+    /// Rebuilds the index, which snapshots do not store.
+    pub fn rebuild(&mut self) {
+        self.by_hash = self.derived_index();
+    }
+}
+
+impl State {
+    pub(crate) fn register_model(
+        &mut self,
+        context: &mut ApplyContext,
+        name: &ConfigurationName,
+        record: &ModelRecord,
+    ) -> Result<Reply, Cause> {
+        Quantity::ShapeBytes.check(record.shape.len())?;
+        self.configuration_mut(name)?;
+        self.enter_model(context, name, record);
+        Ok(Reply::Done)
+    }
+
+    /// Registers a model as a candidate, unless it is registered already.
+    pub(crate) fn enter_model(
+        &mut self,
+        context: &mut ApplyContext,
+        name: &ConfigurationName,
+        record: &ModelRecord,
+    ) {
+        let kept = self.head.bounds.models_kept;
+        let Some(configuration) = self.configurations.get_mut(name) else {
+            return;
+        };
+        if let Some(number) = configuration.registry.enter(record, context.now) {
+            context.emit(Effect::ModelRegistered {
+                configuration: name.clone(),
+                model: record.hash,
+                number,
+            });
+        }
+        while let Some(model) = configuration.registry.retire(kept) {
+            configuration.pairs.drop_model(model);
+            context.emit(Effect::ModelRetired {
+                configuration: name.clone(),
+                model,
+            });
+        }
+    }
+
+    fn registry_mut(&mut self, name: &ConfigurationName) -> Result<&mut Registry, Cause> {
+        match self.configurations.get_mut(name) {
+            Some(configuration) => Ok(&mut configuration.registry),
+            None => Err(Cause::UnknownConfiguration {
+                configuration: name.clone(),
+            }),
+        }
+    }
+
+    pub(crate) fn promote(
+        &mut self,
+        context: &mut ApplyContext,
+        name: &ConfigurationName,
+        model: BlobHash,
+        expected: Option<BlobHash>,
+    ) -> Result<Outcome, Cause> {
+        let registry = self.registry_mut(name)?;
+        let entry = registry.get(model).ok_or(Cause::UnknownModel { model })?;
+        check_champion(registry, expected)?;
+        check_candidate(entry)?;
+        let Evidence { wins, losses, .. } = registry.evidence(entry);
+        let verdict = self.model_note(ModelReason::Tested { wins, losses });
+        self.registry_mut(name)?.set_verdict(model, verdict.clone());
+        match sprt::decide(wins, losses) {
+            Some(true) => self.make_champion(context, name, model)?,
+            Some(false) => self.reject(context, name, model, verdict)?,
+            None => {}
+        }
+        Ok(Outcome::Judged {
+            wins,
+            losses,
+            champion: self.champion(name),
+        })
+    }
+
+    fn reject(
+        &mut self,
+        context: &mut ApplyContext,
+        name: &ConfigurationName,
+        model: BlobHash,
+        reason: Note<ModelReason>,
+    ) -> Result<(), Cause> {
+        let registry = self.registry_mut(name)?;
+        registry.set_verdict(model, reason.clone());
+        registry.set_state(model, ModelState::Rejected { reason }, context.now);
+        context.emit(Effect::ModelRejected {
+            configuration: name.clone(),
+            model,
+        });
+        Ok(())
+    }
+
+    pub(crate) fn reject_candidate(
+        &mut self,
+        context: &mut ApplyContext,
+        name: &ConfigurationName,
+        model: BlobHash,
+        reason: &Note<ModelReason>,
+    ) -> Result<Reply, Cause> {
+        let registry = self.registry_mut(name)?;
+        let entry = registry.get(model).ok_or(Cause::UnknownModel { model })?;
+        check_candidate(entry)?;
+        self.reject(context, name, model, self.proposed_note(reason))?;
+        Ok(Reply::Done)
+    }
+
+    /// Makes a candidate the champion and rejects older candidates, because their evidence is obsolete and testing them
+    /// again would delay newer candidates.
+    fn make_champion(
+        &mut self,
+        context: &mut ApplyContext,
+        name: &ConfigurationName,
+        model: BlobHash,
+    ) -> Result<(), Cause> {
+        let registry = self.registry_mut(name)?;
+        let previous = registry.champion();
+        let overtaken = registry.overtaken(model);
+        registry.make_champion(model, context.now);
+        context.emit(Effect::ModelPromoted {
+            configuration: name.clone(),
+            model,
+            previous,
+        });
+        for older in overtaken {
+            let reason = self.model_note(ModelReason::Overtaken { by: model });
+            self.reject(context, name, older, reason)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn roll_back(
+        &mut self,
+        context: &mut ApplyContext,
+        name: &ConfigurationName,
+        model: BlobHash,
+        expected: Option<BlobHash>,
+        reason: &Note<ModelReason>,
+    ) -> Result<Reply, Cause> {
+        let registry = self.registry_mut(name)?;
+        let entry = registry.get(model).ok_or(Cause::UnknownModel { model })?;
+        if expected.is_some() {
+            check_champion(registry, expected)?;
+        }
+        let from = match (&entry.state, registry.champion()) {
+            (ModelState::Superseded | ModelState::RolledBack { .. }, Some(from)) => from,
+            (ModelState::Promoted, _) => {
+                return Err(Cause::AlreadyChampion { model });
+            }
+            (_, _) => {
+                return Err(Cause::NeverChampion {
+                    model,
+                    configuration: name.clone(),
+                });
+            }
+        };
+        let reason = self.proposed_note(reason);
+        self.registry_mut(name)?
+            .restore_champion(model, reason, context.now);
+        context.emit(Effect::ModelRolledBack {
+            configuration: name.clone(),
+            from,
+            to: model,
+        });
+        Ok(Reply::Done)
+    }
+}
+
+impl Registry {
+    /// Restores a former champion and drops its successors from the history.
+    fn restore_champion(&mut self, model: BlobHash, reason: Note<ModelReason>, now: Millis) {
+        if let Some(from) = self.champions.pop() {
+            self.set_state(from, ModelState::RolledBack { reason }, now);
+        }
+        match self.champions.iter().position(|former| *former == model) {
+            Some(position) => self.champions.truncate(position + 1),
+            None => self.champions.push(model),
+        }
+        self.set_state(model, ModelState::Promoted, now);
+    }
+}
+
+fn check_candidate(entry: &StoredModel) -> Result<(), Cause> {
+    if entry.state == ModelState::Candidate {
+        return Ok(());
+    }
+    Err(Cause::NotCandidate {
+        model: entry.record.hash,
+    })
+}
+
+/// Checks that the champion is the model that the proposer expected.
+fn check_champion(registry: &Registry, expected: Option<BlobHash>) -> Result<(), Cause> {
+    let champion = registry.champion();
+    if champion == expected {
+        return Ok(());
+    }
+    Err(Cause::ChampionChanged { champion, expected })
+}

@@ -1,0 +1,3 @@
+//! The frozen forms of older levels, which old logs need to replay to the same bytes.
+
+pub(crate) mod level7;

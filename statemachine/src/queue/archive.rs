@@ -1,0 +1,360 @@
+//! The archive of jobs that have left the ring of finished jobs: a hash chain of batches.
+//!
+//! A batch has the same bytes on every voter. It stays in the state until enough nodes have stored it. After that the
+//! state keeps only the hash of the newest batch, from which the whole chain can be verified.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Display, Formatter};
+
+use riftmesh_base::{BlobHash, ClusterId, DecodeError, Millis, NodeId, codec, decode, encode};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::bounds::{
+    ARCHIVE_BATCH_BYTES, ARCHIVE_BATCH_JOBS, ARCHIVE_COPIES, ARCHIVE_COPY_TIMEOUT,
+    ARCHIVE_OUTBOX_MAX,
+};
+use crate::cluster::roster::Role;
+use crate::effect::Effect;
+use crate::learning::ledger::add_holder;
+use crate::queue::job::StoredJob;
+use crate::queue::job::table::weight;
+use crate::snapshot::open_any;
+use crate::state::{ApplyContext, State};
+
+const MAGIC: [u8; 4] = *b"RMja";
+/// The newest format of a batch, in which the notes of jobs may be values.
+const VERSION: u16 = 2;
+/// The format of a batch whose notes are all text, as at level 7.
+const TEXT_VERSION: u16 = 1;
+
+/// A batch of finished jobs, in the order in which they left the ring.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchiveBatch {
+    /// Counts the batches of a cluster from 1.
+    pub number: u64,
+    /// The hash of the previous batch, or `None` in the first batch.
+    pub previous: Option<BlobHash>,
+    /// The cluster that ran the jobs.
+    pub cluster: Option<ClusterId>,
+    /// Cluster time at which it was closed.
+    pub closed: Millis,
+    /// The archived jobs, oldest first.
+    pub jobs: Vec<StoredJob>,
+}
+
+/// A reference to a batch in the chain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ArchiveLink {
+    /// Number of the batch.
+    pub number: u64,
+    /// The hash of the batch's bytes.
+    pub hash: BlobHash,
+}
+
+/// An error from verifying a batch: its file is damaged or belongs elsewhere.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ArchiveError {
+    /// The bytes do not have the expected hash.
+    #[error(
+        "batch {number} of the archive has the hash {found}, and the chain has {expected} there"
+    )]
+    Hash {
+        /// The batch's number.
+        number: u64,
+        /// The hash that the chain records.
+        expected: BlobHash,
+        /// Hash of the bytes.
+        found: BlobHash,
+    },
+    /// The hash matches, but this build cannot decode the batch.
+    #[error("batch {number} of the archive cannot be read: {error}")]
+    Decode {
+        /// The batch's number.
+        number: u64,
+        /// The decoder's error.
+        error: DecodeError,
+    },
+    /// The batch's number or predecessor does not fit its position in the chain.
+    #[error("batch {number} of the archive says that it is number {found} and follows {previous}")]
+    Order {
+        /// The expected batch number.
+        number: u64,
+        /// The number stored in the batch.
+        found: u64,
+        /// The predecessor stored in the batch.
+        previous: String,
+    },
+}
+
+impl ArchiveBatch {
+    /// Encodes the batch. The hash of these bytes is its name.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let has_values = self.jobs.iter().any(|job| job.note.value().is_some());
+        let version = if has_values { VERSION } else { TEXT_VERSION };
+        codec::seal(MAGIC, version, &encode(self))
+    }
+
+    /// Decodes the batch that `link` refers to.
+    ///
+    /// # Errors
+    /// Fails if the bytes do not match the link or cannot be decoded.
+    pub fn from_bytes(link: &ArchiveLink, bytes: &[u8]) -> Result<Self, ArchiveError> {
+        let ArchiveLink { number, hash } = *link;
+        let found = BlobHash::of(bytes);
+        if found != hash {
+            return Err(ArchiveError::Hash {
+                number,
+                expected: hash,
+                found,
+            });
+        }
+        let unreadable = |error| ArchiveError::Decode { number, error };
+        let (_, payload, rest) =
+            open_any(MAGIC, TEXT_VERSION..=VERSION, bytes).map_err(unreadable)?;
+        if !rest.is_empty() {
+            return Err(unreadable(DecodeError::Trailing(rest.len())));
+        }
+        let batch: Self = decode(payload).map_err(unreadable)?;
+        if batch.number != number || batch.previous.is_none() != (number == 1) {
+            return Err(ArchiveError::Order {
+                number,
+                found: batch.number,
+                previous: batch
+                    .previous
+                    .map_or("none".to_owned(), |hash| hash.short()),
+            });
+        }
+        Ok(batch)
+    }
+
+    /// Returns the time at which an encoded batch was closed, without decoding its jobs.
+    fn closed_in(bytes: &[u8]) -> Option<Millis> {
+        type Head = (u64, Option<BlobHash>, Option<ClusterId>, Millis);
+        let payload = bytes.get(codec::SEAL_BYTES..)?;
+        let ((_, _, _, closed), _) = codec::decode_first::<Head>(payload).ok()?;
+        Some(closed)
+    }
+
+    /// Returns the prefix that distinguishes batches from all other blobs.
+    pub const fn magic() -> &'static [u8] {
+        &MAGIC
+    }
+
+    /// Returns the link to the previous batch, or `None` for the first batch.
+    pub fn before(&self) -> Option<ArchiveLink> {
+        Some(ArchiveLink {
+            number: self.number.checked_sub(1)?,
+            hash: self.previous?,
+        })
+    }
+}
+
+impl Display for ArchiveLink {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "batch {} ({})", self.number, self.hash.short())
+    }
+}
+
+/// The part of the archive that is kept in the state.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Archive {
+    /// The last batch.
+    head: Option<ArchiveLink>,
+    /// The number of jobs in all batches.
+    jobs: u64,
+    /// Jobs that have left the ring since the last batch was closed, oldest first.
+    open: Vec<StoredJob>,
+    /// Batches that too few nodes have stored, by number.
+    outbox: BTreeMap<u64, Outgoing>,
+}
+
+/// A batch that the state still has to keep.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Outgoing {
+    pub hash: BlobHash,
+    pub bytes: Vec<u8>,
+    /// Nodes that have it.
+    pub holders: Vec<NodeId>,
+}
+
+impl Archive {
+    pub fn head(&self) -> Option<ArchiveLink> {
+        self.head
+    }
+
+    pub fn jobs(&self) -> u64 {
+        self.jobs
+    }
+
+    pub fn open(&self) -> &[StoredJob] {
+        &self.open
+    }
+
+    pub fn outbox(&self) -> &BTreeMap<u64, Outgoing> {
+        &self.outbox
+    }
+
+    /// Returns true if jobs may leave the ring. Otherwise the ring exceeds its bound and new jobs are refused.
+    pub fn has_room(&self) -> bool {
+        self.outbox.len() < ARCHIVE_OUTBOX_MAX
+    }
+
+    /// Returns true if the outbox is full and its oldest batch has waited for `ARCHIVE_COPY_TIMEOUT`.
+    fn is_stuck(&self, now: Millis) -> bool {
+        let closed = |outgoing: &Outgoing| ArchiveBatch::closed_in(&outgoing.bytes);
+        let oldest = self.outbox.values().next().and_then(closed);
+        !self.has_room() && oldest.is_some_and(|closed| now.since(closed) >= ARCHIVE_COPY_TIMEOUT)
+    }
+
+    fn is_due(&self) -> bool {
+        let bytes: u64 = self.open.iter().map(weight).sum();
+        self.open.len() >= ARCHIVE_BATCH_JOBS || bytes >= ARCHIVE_BATCH_BYTES
+    }
+
+    /// Closes a batch with the open jobs.
+    fn close(&mut self, cluster: Option<ClusterId>, now: Millis) -> ArchiveLink {
+        let batch = ArchiveBatch {
+            number: self.head.map_or(0, |head| head.number) + 1,
+            previous: self.head.map(|head| head.hash),
+            cluster,
+            closed: now,
+            jobs: std::mem::take(&mut self.open),
+        };
+        let bytes = batch.to_bytes();
+        let link = ArchiveLink {
+            number: batch.number,
+            hash: BlobHash::of(&bytes),
+        };
+        self.head = Some(link);
+        self.jobs += batch.jobs.len() as u64;
+        let outgoing = Outgoing {
+            hash: link.hash,
+            bytes,
+            holders: Vec::new(),
+        };
+        self.outbox.insert(link.number, outgoing);
+        link
+    }
+}
+
+impl State {
+    /// Moves finished jobs to the archive until the ring is within its bounds or the outbox is full.
+    pub(crate) fn trim_ring(&mut self, context: &mut ApplyContext) {
+        while self.queue.is_ring_overfull(&self.head.bounds) {
+            if !self.archive.has_room() {
+                return;
+            }
+            let Some(record) = self.queue.forget_oldest() else {
+                return;
+            };
+            self.preemptions.forget(record.id);
+            self.attempts.forget_job(record.id);
+            self.options.forget(record.id);
+            self.slicing.forget(record.id);
+            self.archive.open.push(record);
+            if self.archive.is_due() {
+                let link = self.archive.close(self.head.cluster, context.now);
+                context.emit(Effect::ArchiveClosed { link });
+            }
+        }
+    }
+
+    /// Records that a node has a batch of the outbox; false if there is no such batch.
+    pub(crate) fn add_archive_holder(
+        &mut self,
+        context: &mut ApplyContext,
+        blob: BlobHash,
+        node: NodeId,
+    ) -> bool {
+        let mut outbox = self.archive.outbox.values_mut();
+        let Some(outgoing) = outbox.find(|known| known.hash == blob) else {
+            return false;
+        };
+        add_holder(&mut outgoing.holders, node);
+        self.settle_outbox(context);
+        true
+    }
+
+    /// Removes a node from the holders of all batches in the outbox.
+    pub(crate) fn drop_archive_holder(&mut self, context: &mut ApplyContext, node: NodeId) {
+        for outgoing in self.archive.outbox.values_mut() {
+            outgoing.holders.retain(|holder| *holder != node);
+        }
+        self.settle_outbox(context);
+    }
+
+    /// Accepts a single copy of each batch if the outbox is stuck.
+    pub(crate) fn end_archive_wait(&mut self, context: &mut ApplyContext) {
+        if self.archive.is_stuck(context.now) {
+            self.settle_outbox(context);
+        }
+    }
+
+    /// Drops the batches that enough nodes have stored, then archives the jobs that waited for room.
+    fn settle_outbox(&mut self, context: &mut ApplyContext) {
+        let voters = self.nodes.roster.values();
+        let voters = voters.filter(|entry| entry.record.role == Role::Voter);
+        let is_stuck = self.archive.is_stuck(context.now);
+        let wanted = if is_stuck { 1 } else { ARCHIVE_COPIES };
+        let enough = voters.count().clamp(1, wanted);
+        self.archive.outbox.retain(|number, outgoing| {
+            let stored = outgoing.holders.len() >= enough;
+            if stored {
+                context.emit(Effect::ArchiveStored {
+                    link: ArchiveLink {
+                        number: *number,
+                        hash: outgoing.hash,
+                    },
+                });
+            }
+            !stored
+        });
+        self.trim_ring(context);
+    }
+}
+
+/// The result of verifying a part of the chain.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ArchiveWalk {
+    /// The verified batches, newest first.
+    pub batches: Vec<ArchiveBatch>,
+    /// The link at which to continue. `None` if the chain has ended or is broken.
+    pub next: Option<ArchiveLink>,
+    /// The first link that is broken, and why.
+    pub broken: Option<(ArchiveLink, String)>,
+}
+
+/// Verifies at most `max` batches, starting at `from`. `read` loads the bytes stored under a hash.
+///
+/// Starting at the state's newest batch and continuing until `next` is `None` visits every archived job.
+pub fn walk(
+    from: Option<ArchiveLink>,
+    max: usize,
+    mut read: impl FnMut(&BlobHash) -> Result<Vec<u8>, String>,
+) -> ArchiveWalk {
+    let mut walk = ArchiveWalk {
+        batches: Vec::new(),
+        next: from,
+        broken: None,
+    };
+    while let Some(link) = walk.next
+        && walk.batches.len() < max
+    {
+        let bytes = read(&link.hash);
+        let batch = bytes.and_then(|bytes| {
+            ArchiveBatch::from_bytes(&link, &bytes).map_err(|error| error.to_string())
+        });
+        match batch {
+            Ok(batch) => {
+                walk.next = batch.before();
+                walk.batches.push(batch);
+            }
+            Err(problem) => {
+                walk.next = None;
+                walk.broken = Some((link, problem));
+            }
+        }
+    }
+    walk
+}

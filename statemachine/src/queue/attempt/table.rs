@@ -1,0 +1,432 @@
+//! Records attempts, and steers retries away from failing nodes.
+//!
+//! A fault (a failure, a timeout or a return) can be caused by the job or by the node, so the retry prefers another
+//! node. A job that fails on several nodes does not count against them. A node on which several jobs in a row have a
+//! fault enters a cooldown.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use riftmesh_base::{FencingToken, JobId, Millis, NodeId};
+use serde::{Deserialize, Serialize};
+
+use crate::bounds::{
+    ATTEMPT_ERROR_BYTES_MAX, ATTEMPT_ERRORS_BYTES_MAX, ATTEMPTS_KEPT, FAULTS_BEFORE_COOLDOWN,
+    NODE_COOLDOWN, PREFER_OTHERS_MAX, RETURN_BACKOFF, RETURN_BACKOFF_MAX,
+};
+use crate::cluster::roster::table::Session;
+use crate::command::Loss;
+use crate::effect::Effect;
+use crate::note::JobEvent;
+use crate::queue::attempt::{AttemptEnd, JobAttempt, NodeCooldown, WorkRecord};
+use crate::queue::job::table::{Class, class};
+use crate::queue::job::{JobKind, JobState};
+use crate::state::{ApplyContext, State};
+
+/// The recent attempts of each job, and the record of each node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Attempts {
+    /// The attempts of the jobs in the queue, oldest first. Shared with frozen copies.
+    jobs: BTreeMap<JobId, Arc<Vec<JobAttempt>>>,
+    /// Jobs that prefer another node after a fault, with the time at which the preference expires.
+    preferences: BTreeMap<JobId, Millis>,
+    nodes: BTreeMap<NodeId, WorkRecord>,
+    #[serde(skip)]
+    index: AttemptIndex,
+}
+
+/// Data that is derived from [`Attempts`] and not stored in snapshots.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct AttemptIndex {
+    preferences: BTreeSet<(Millis, JobId)>,
+    /// Bytes of all errors.
+    error_bytes: u64,
+}
+
+fn error_bytes(attempt: &JobAttempt) -> u64 {
+    match &attempt.end {
+        AttemptEnd::Failed(error) => error.len() as u64,
+        _ => 0,
+    }
+}
+
+impl Attempts {
+    /// Returns the last attempts at a job, the oldest first.
+    pub fn of(&self, job: JobId) -> &[JobAttempt] {
+        self.jobs.get(&job).map_or(&[], |known| known.as_slice())
+    }
+
+    pub fn jobs(&self) -> impl ExactSizeIterator<Item = (JobId, &[JobAttempt])> {
+        let jobs = self.jobs.iter();
+        jobs.map(|(job, attempts)| (*job, attempts.as_slice()))
+    }
+
+    pub fn nodes(&self) -> &BTreeMap<NodeId, WorkRecord> {
+        &self.nodes
+    }
+
+    pub fn preferences(&self) -> &BTreeMap<JobId, Millis> {
+        &self.preferences
+    }
+
+    pub fn index(&self) -> &AttemptIndex {
+        &self.index
+    }
+
+    /// Computes the index from the tables.
+    pub fn derived_index(&self) -> AttemptIndex {
+        let preferences = self.preferences.iter();
+        let attempts = self.jobs.values().flat_map(|known| known.iter());
+        AttemptIndex {
+            preferences: preferences.map(|(job, until)| (*until, *job)).collect(),
+            error_bytes: attempts.map(error_bytes).sum(),
+        }
+    }
+
+    /// Rebuilds the index, which snapshots do not store.
+    pub fn rebuild(&mut self) {
+        self.index = self.derived_index();
+    }
+
+    /// Returns a copy without the index.
+    pub fn frozen(&self) -> Self {
+        Self {
+            jobs: self.jobs.clone(),
+            preferences: self.preferences.clone(),
+            nodes: self.nodes.clone(),
+            index: AttemptIndex::default(),
+        }
+    }
+
+    fn push(&mut self, job: JobId, mut attempt: JobAttempt) {
+        if let AttemptEnd::Failed(error) = &mut attempt.end {
+            let left = ATTEMPT_ERRORS_BYTES_MAX.saturating_sub(self.index.error_bytes);
+            let room = if left < ATTEMPT_ERROR_BYTES_MAX as u64 {
+                0
+            } else {
+                ATTEMPT_ERROR_BYTES_MAX
+            };
+            error.truncate(error.floor_char_boundary(room));
+        }
+        self.index.error_bytes += error_bytes(&attempt);
+        let known = Arc::make_mut(self.jobs.entry(job).or_default());
+        known.push(attempt);
+        if known.len() > ATTEMPTS_KEPT {
+            self.index.error_bytes -= error_bytes(&known.remove(0));
+        }
+    }
+
+    /// Drops the attempts of a job that has left the queue.
+    pub fn forget_job(&mut self, job: JobId) {
+        if let Some(known) = self.jobs.remove(&job) {
+            self.index.error_bytes -= known.iter().map(error_bytes).sum::<u64>();
+        }
+    }
+
+    /// Drops the record of a node that has left the roster.
+    pub fn forget_node(&mut self, node: NodeId) {
+        self.nodes.remove(&node);
+    }
+
+    /// Returns the nodes on which a stored attempt of the job had a fault.
+    fn faulted_on(&self, job: JobId) -> BTreeSet<NodeId> {
+        let wrong = self.of(job).iter().filter(|known| known.end.is_fault());
+        wrong.map(|known| known.node).collect()
+    }
+
+    /// Counts the consecutive returns at the end of the job's stored attempts.
+    fn returns(&self, job: JobId) -> usize {
+        let last = self.of(job).iter().rev();
+        last.take_while(|known| matches!(known.end, AttemptEnd::Returned(_)))
+            .count()
+    }
+
+    fn set_preference(&mut self, job: JobId, until: Millis) {
+        self.drop_preference(job);
+        self.preferences.insert(job, until);
+        self.index.preferences.insert((until, job));
+    }
+
+    pub fn drop_preference(&mut self, job: JobId) {
+        if let Some(until) = self.preferences.remove(&job) {
+            self.index.preferences.remove(&(until, job));
+        }
+    }
+
+    /// Drops the preferences that have expired.
+    pub fn end_preferences(&mut self, now: Millis) {
+        while let Some((until, job)) = self.index.preferences.first().copied()
+            && until <= now
+        {
+            self.drop_preference(job);
+        }
+    }
+
+    /// Returns the next time at which a preference or a cooldown ends.
+    pub fn next_deadline(&self, now: Millis) -> Option<Millis> {
+        let cooldowns = self
+            .nodes
+            .values()
+            .filter_map(|record| record.cooldown_until);
+        let cooldowns = cooldowns.filter(|until| *until > now);
+        let preference = self.index.preferences.first().map(|(until, _)| *until);
+        cooldowns.chain(preference).min()
+    }
+}
+
+impl State {
+    /// Records the outcome of a leased job's attempt. Does nothing below level 8.
+    pub(crate) fn record_attempt(
+        &mut self,
+        context: &mut ApplyContext,
+        job: JobId,
+        end: AttemptEnd,
+    ) {
+        let record = self.queue.get(job).filter(|_| self.has_level_8());
+        let Some(lease) = record.and_then(|record| record.state.lease()) else {
+            return;
+        };
+        let (node, began) = (lease.node, lease.since);
+        self.rate_node(context, node, job, &end);
+        let ended = context.now;
+        let attempt = JobAttempt {
+            node,
+            began,
+            ended,
+            end,
+        };
+        self.attempts.push(job, attempt);
+    }
+
+    /// Counts an attempt for or against the node that made it.
+    fn rate_node(
+        &mut self,
+        context: &mut ApplyContext,
+        node: NodeId,
+        job: JobId,
+        end: &AttemptEnd,
+    ) {
+        if !self.nodes.roster.contains_key(&node) {
+            return;
+        }
+        let record = self.attempts.nodes.entry(node).or_default();
+        match end {
+            AttemptEnd::Done => {
+                record.done += 1;
+                record.consecutive_faults.clear();
+                record.last_fault = None;
+                if record.cooldown_until.take().is_some() {
+                    context.emit(Effect::CooldownEnded { node });
+                }
+            }
+            AttemptEnd::Failed(_) | AttemptEnd::TimedOut => record.failed += 1,
+            AttemptEnd::Returned(reason) => {
+                record.returned += 1;
+                // A missing input is not the node's fault.
+                if *reason != Loss::MissingInput {
+                    self.record_fault(context, node, job, end);
+                }
+            }
+            AttemptEnd::Lost(_) => record.lost += 1,
+            AttemptEnd::Preempted | AttemptEnd::Cancelled => {}
+        }
+        if end.is_failure() && !self.clear_faults_elsewhere(context, node, job) {
+            self.record_fault(context, node, job, end);
+        }
+    }
+
+    /// Clears the job from the records of other nodes on which it failed, because the job itself is the likely cause.
+    /// Returns false if there are no such nodes.
+    fn clear_faults_elsewhere(
+        &mut self,
+        context: &mut ApplyContext,
+        node: NodeId,
+        job: JobId,
+    ) -> bool {
+        let failed = self.attempts.of(job).iter();
+        let failed = failed.filter(|known| known.end.is_failure() && known.node != node);
+        let others: BTreeSet<NodeId> = failed.map(|known| known.node).collect();
+        for other in &others {
+            let Some(record) = self.attempts.nodes.get_mut(other) else {
+                continue;
+            };
+            record.consecutive_faults.retain(|known| *known != job);
+            let is_enough = record.consecutive_faults.len() >= FAULTS_BEFORE_COOLDOWN;
+            if !is_enough && record.cooldown_until.take().is_some() {
+                context.emit(Effect::CooldownEnded { node: *other });
+            }
+        }
+        !others.is_empty()
+    }
+
+    /// Counts a fault against a node. Starts a cooldown at the threshold, provided that another node is healthy.
+    fn record_fault(
+        &mut self,
+        context: &mut ApplyContext,
+        node: NodeId,
+        job: JobId,
+        end: &AttemptEnd,
+    ) {
+        let is_other = |other: &Session| other.record.node != node && other.record.slots > 0;
+        let has_others = self.healthy_sessions().any(is_other);
+        let record = self.attempts.nodes.entry(node).or_default();
+        record.consecutive_faults.retain(|known| *known != job);
+        record.consecutive_faults.push(job);
+        if record.consecutive_faults.len() > FAULTS_BEFORE_COOLDOWN {
+            record.consecutive_faults.remove(0);
+        }
+        let mut end = end.clone();
+        if let AttemptEnd::Failed(error) = &mut end {
+            error.truncate(error.floor_char_boundary(ATTEMPT_ERROR_BYTES_MAX));
+        }
+        record.last_fault = Some(end);
+        let begins = match record.cooldown_until {
+            // A fault of the trial job starts another cooldown.
+            Some(until) => until <= context.now,
+            None => record.consecutive_faults.len() >= FAULTS_BEFORE_COOLDOWN,
+        };
+        if begins && has_others {
+            let until = context.now + NODE_COOLDOWN;
+            record.cooldown_until = Some(until);
+            context.emit(Effect::CooldownStarted { node, until });
+        }
+    }
+
+    /// Returns the sessions of nodes that are neither draining, in a cooldown nor on trial.
+    fn healthy_sessions(&self) -> impl Iterator<Item = &Session> {
+        let sessions = self.nodes.sessions.values();
+        sessions.filter(|session| {
+            let record = self.attempts.nodes.get(&session.record.node);
+            record.is_none_or(|record| record.cooldown_until.is_none())
+                && !self.is_draining(session)
+        })
+    }
+
+    /// Returns the number of jobs that the node's cooldown lets a session claim now.
+    ///
+    /// A cooldown applies only while another node is healthy: if jobs fail everywhere, the nodes are not the cause.
+    pub(crate) fn claim_limit(&self, session: &Session) -> usize {
+        let record = self.attempts.nodes.get(&session.record.node);
+        let Some(until) = record.and_then(|record| record.cooldown_until) else {
+            return usize::MAX;
+        };
+        let mut others = self.healthy_sessions();
+        if !others.any(|other| other.record.slots > 0) {
+            usize::MAX
+        } else if until > self.head.now {
+            0
+        } else {
+            usize::from(session.held.is_empty())
+        }
+    }
+
+    /// Returns true if a healthy node outside `faulted_on` could run a job of `class` when idle.
+    fn has_alternative_node(&self, class: &Class, faulted_on: &BTreeSet<NodeId>) -> bool {
+        let mut fresh = self.healthy_sessions();
+        fresh.any(|session| {
+            !faulted_on.contains(&session.record.node) && class.suits(session, &JobKind::ALL)
+        })
+    }
+
+    /// Returns true if a ready job had a fault on `node` and still waits for another suitable node.
+    pub(crate) fn prefers_other_node(&self, job: JobId, class: &Class, node: NodeId) -> bool {
+        if !self.attempts.preferences.contains_key(&job) {
+            return false;
+        }
+        let faulted_on = self.attempts.faulted_on(job);
+        faulted_on.contains(&node) && self.has_alternative_node(class, &faulted_on)
+    }
+
+    /// Makes a job avoid the nodes of its faults until `PREFER_OTHERS_MAX` after `ready`.
+    pub(crate) fn prefer_others(&mut self, job: JobId, ready: Millis) {
+        if !self.attempts.faulted_on(job).is_empty() {
+            self.attempts.set_preference(job, ready + PREFER_OTHERS_MAX);
+        }
+    }
+
+    /// Returns true if an earlier attempt of the job hung.
+    pub(crate) fn has_stalled(&self, job: JobId) -> bool {
+        self.attempts.of(job).iter().any(|attempt| {
+            matches!(
+                attempt.end,
+                AttemptEnd::Returned(Loss::Stalled) | AttemptEnd::Lost(Loss::Stalled)
+            )
+        })
+    }
+
+    /// Requeues a job that its worker cannot run, without counting a failure or a loss. If no other node can run the
+    /// job, it is delayed with exponential backoff so that the broken worker does not claim it in a loop.
+    pub(crate) fn take_return(
+        &mut self,
+        context: &mut ApplyContext,
+        job: JobId,
+        token: FencingToken,
+        reason: Loss,
+    ) {
+        context.emit(Effect::JobReturned { job, token, reason });
+        self.give_back(context, job, AttemptEnd::Returned(reason));
+        let Some(record) = self.queue.get(job) else {
+            return;
+        };
+        let returns = self.attempts.returns(job);
+        let is_fresh = self.has_alternative_node(&class(record), &self.attempts.faulted_on(job));
+        let wait = if is_fresh && returns < ATTEMPTS_KEPT {
+            Millis(0)
+        } else {
+            let doublings = returns.saturating_sub(1).min(ATTEMPTS_KEPT);
+            Millis(RETURN_BACKOFF.0 << doublings).min(RETURN_BACKOFF_MAX)
+        };
+        let until = context.now + wait;
+        let note = self.job_note(JobEvent::Returned(reason));
+        self.queue.change(job, context.now, |record| {
+            record.note = note;
+            record.state = JobState::Delayed { until };
+        });
+        self.prefer_others(job, until);
+        if until <= context.now {
+            self.make_ready(context, job);
+        }
+    }
+
+    /// Returns the last `ATTEMPTS_KEPT` finished attempts of a job, oldest first. Attempts are recorded from level 8
+    /// on.
+    pub fn attempts(&self, job: JobId) -> &[JobAttempt] {
+        self.attempts.of(job)
+    }
+
+    /// Returns the record of a node, or `None` if it has finished no attempt at level 8.
+    pub fn node_record(&self, node: NodeId) -> Option<&WorkRecord> {
+        self.attempts.nodes.get(&node)
+    }
+
+    /// Returns the cooldown of a node, if it currently gets no jobs or only a trial job.
+    pub fn node_cooldown(&self, node: NodeId) -> Option<NodeCooldown> {
+        let record = self.attempts.nodes.get(&node)?;
+        let left = record.cooldown_until?.since(self.head.now);
+        let session = self.nodes.roster.get(&node)?.session?;
+        let session = self.nodes.sessions.get(&session)?;
+        let reason = record.describe_failures()?;
+        let is_in_cooldown = self.claim_limit(session) < usize::MAX;
+        is_in_cooldown.then_some(NodeCooldown { node, left, reason })
+    }
+
+    /// Returns the cooldowns of all nodes.
+    pub fn node_cooldowns(&self) -> Vec<NodeCooldown> {
+        let nodes = self.attempts.nodes.keys();
+        nodes.filter_map(|node| self.node_cooldown(*node)).collect()
+    }
+}
+
+impl WorkRecord {
+    /// Describes the faults since the node last completed a job, if there were any.
+    pub fn describe_failures(&self) -> Option<String> {
+        let last = self.last_fault.as_ref()?;
+        let job = self.consecutive_faults.last()?;
+        Some(match self.consecutive_faults.len() {
+            1 => format!("{job} failed or was returned: {last}"),
+            jobs => {
+                format!("{jobs} jobs in a row failed or were returned, most recently {job}: {last}")
+            }
+        })
+    }
+}

@@ -1,0 +1,124 @@
+//! Finishes jobs, and updates their dependants and recurring successors.
+
+use std::collections::VecDeque;
+
+use riftmesh_base::{JobId, Millis};
+
+use crate::effect::Effect;
+use crate::note::{JobEvent, Note};
+use crate::queue::job::{JobPhase, JobState, StoredJob};
+use crate::queue::terms::AfterPolicy;
+use crate::state::{ApplyContext, State};
+
+impl State {
+    /// Finishes a job whose reservation has been released. Depending on their policy, its dependants become ready or
+    /// end in the same state. A recurring job gets a successor.
+    pub(crate) fn finish(
+        &mut self,
+        context: &mut ApplyContext,
+        job: JobId,
+        end: JobState,
+        note: Note<JobEvent>,
+    ) {
+        let mut ends = VecDeque::from([(job, end, note)]);
+        while let Some((job, end, note)) = ends.pop_front() {
+            // A job is queued twice if two of its dependencies end together.
+            if !self.queue.is_live(job) {
+                continue;
+            }
+            let effect = match end.phase() {
+                JobPhase::Done => Effect::JobDone { job },
+                JobPhase::Cancelled => Effect::JobCancelled { job },
+                JobPhase::Dead
+                | JobPhase::Waiting
+                | JobPhase::Delayed
+                | JobPhase::Ready
+                | JobPhase::Leased
+                | JobPhase::Cancelling => Effect::JobDead { job },
+            };
+            context.emit(effect);
+            self.queue.change(job, context.now, |record| {
+                record.state = end.clone();
+                record.note = note;
+            });
+            self.drop_checkpoint(context, job);
+            self.attempts.drop_preference(job);
+            self.purposes.remove(&job);
+            let note = self.job_note(JobEvent::DependencyEnded {
+                job,
+                phase: end.phase(),
+            });
+            for dependant in self.queue.dependants(job) {
+                if end != JobState::Done && self.can_never_run(dependant) {
+                    ends.push_back((dependant, end.clone(), note.clone()));
+                } else {
+                    self.wake_dependant(context, dependant);
+                }
+            }
+            if end != JobState::Cancelled {
+                self.recur(context, job);
+            }
+        }
+        self.trim_ring(context);
+    }
+
+    /// Returns true if a waiting job can never run, given that one of its dependencies just died or was cancelled.
+    fn can_never_run(&self, job: JobId) -> bool {
+        let Some(record) = self.queue.get(job) else {
+            return false;
+        };
+        match record.terms.after {
+            AfterPolicy::AllDone => true,
+            AfterPolicy::AnyDone => !self.waits(&record.spec, AfterPolicy::AnyDone),
+            AfterPolicy::AllOver => false,
+        }
+    }
+
+    fn wake_dependant(&mut self, context: &mut ApplyContext, job: JobId) {
+        let Some(record) = self.queue.get(job) else {
+            return;
+        };
+        match self.first_state(&record.spec, record.terms.after, context.now) {
+            JobState::Ready => self.make_ready(context, job),
+            JobState::Waiting => {}
+            state => self
+                .queue
+                .change(job, context.now, |record| record.state = state),
+        }
+    }
+
+    /// Submits the successor of a recurring job. Clears the old job's period, so that requeueing it starts no second
+    /// series.
+    fn recur(&mut self, context: &mut ApplyContext, job: JobId) {
+        let Some((record, every)) = self
+            .queue
+            .get(job)
+            .and_then(|record| Some((record, record.terms.every?)))
+        else {
+            return;
+        };
+        let mut spec = record.spec.clone();
+        let terms = record.terms.clone();
+        spec.not_before = next_time(record, every, context.now);
+        // Dependencies apply only to the first job of a series.
+        spec.after.clear();
+        let known = self.queue.entered();
+        let next = self.enter(context, &spec, &terms);
+        if next.0 > known {
+            if self.preemptions.yields(job) {
+                self.preemptions.set_preemptible(next);
+            }
+            self.options.copy(job, next);
+        }
+        self.queue
+            .change(job, context.now, |record| record.terms.every = None);
+        context.emit(Effect::JobRecurs { job, next });
+    }
+}
+
+/// Returns the first time after `now` that is a whole number of periods after the job's scheduled start.
+fn next_time(record: &StoredJob, every: Millis, now: Millis) -> Millis {
+    let first = record.submitted.max(record.spec.not_before);
+    let periods = now.since(first).0 / every.0.max(1) + 1;
+    first + Millis(every.0.saturating_mul(periods))
+}

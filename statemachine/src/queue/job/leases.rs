@@ -1,0 +1,407 @@
+//! Grants jobs and handles the reports of workers.
+//!
+//! Every report carries a job id and a fencing token. It is refused unless the token matches the job's current lease.
+
+use riftmesh_base::limits::CLAIM_JOBS_MAX;
+use riftmesh_base::{FencingToken, JobId, Millis, NodeId, SessionId};
+
+use crate::cause::{Cause, Quantity};
+use crate::cluster::roster::table::Session;
+use crate::command::Loss;
+use crate::effect::Effect;
+use crate::learning::models::pairs::check_match;
+use crate::note::{JobEvent, Note};
+use crate::queue::attempt::AttemptEnd;
+use crate::queue::job::table::{Class, Head};
+use crate::queue::job::{Grant, JobKind, JobState, Lease, Output, RetryPolicy, StoredJob};
+use crate::queue::order::Ordered;
+use crate::reply::Reply;
+use crate::state::{ApplyContext, State};
+
+impl State {
+    /// Grants up to `jobs_max` jobs, and at most [`CLAIM_JOBS_MAX`]. A node that is draining or in a cooldown gets
+    /// none.
+    ///
+    /// `kinds` is deduplicated first, because it can be very long and is searched for every class and grant.
+    pub(crate) fn claim(
+        &mut self,
+        context: &mut ApplyContext,
+        session: SessionId,
+        kinds: &[JobKind],
+        jobs_max: u16,
+    ) -> Result<Reply, Cause> {
+        let Some(claimant) = self.nodes.sessions.get(&session) else {
+            return Err(Cause::SessionOver(session));
+        };
+        let kinds = &deduplicate(kinds);
+        let node = self.nodes.roster.get(&claimant.record.node);
+        let draining = node.is_none_or(|entry| entry.draining);
+        let jobs_max = usize::from(jobs_max).min(CLAIM_JOBS_MAX);
+        let jobs_max = jobs_max.min(self.claim_limit(claimant));
+        let mut grants = Vec::new();
+        while !draining
+            && grants.len() < jobs_max
+            && let Some(grant) = self.grant_head(context, session, kinds)
+        {
+            grants.push(grant);
+        }
+        let from = grants.iter().filter_map(|grant| {
+            let checkpoint = self.preemptions.checkpoint(grant.job)?;
+            Some((grant.job, checkpoint.clone()))
+        });
+        let checkpoints: Vec<_> = from.collect();
+        let options = grants.iter().filter_map(|grant| {
+            let mut options = self.options.of(grant.job).to_vec();
+            // Workers of the first release cannot decode a grant with options.
+            options.retain(|option| option.trace().is_none());
+            (!options.is_empty()).then_some((grant.job, options))
+        });
+        let options: Vec<_> = options.collect();
+        if !options.is_empty() {
+            return Ok(Reply::GrantedWith {
+                grants,
+                checkpoints,
+                options,
+            });
+        }
+        if checkpoints.is_empty() {
+            return Ok(Reply::Granted { grants });
+        }
+        Ok(Reply::GrantedFrom {
+            grants,
+            checkpoints,
+        })
+    }
+
+    fn grant_head(
+        &mut self,
+        context: &mut ApplyContext,
+        session: SessionId,
+        kinds: &[JobKind],
+    ) -> Option<Grant> {
+        let ordinal = u16::try_from(context.grants).ok()?;
+        let claimant = self.nodes.sessions.get(&session)?;
+        let (job, in_turn) = self.next_for(claimant, kinds)?;
+        let claimant = self.nodes.sessions.get_mut(&session)?;
+        context.grants += 1;
+        let lease = Lease {
+            session,
+            node: claimant.record.node,
+            token: FencingToken::new(context.index, ordinal),
+            since: context.now,
+        };
+        let token = lease.token;
+        let record = self.queue.get(job)?;
+        claimant.reserve(job, record.spec.needs, &record.terms);
+        let (tenant, slots) = (record.terms.tenant.clone(), record.spec.needs.slots);
+        // A guest is granted ahead of the tenant whose turn it is.
+        let in_turn = in_turn && slots > 0;
+        self.tenants.charge(&tenant, slots, in_turn, &self.queue);
+        self.queue.change(job, context.now, |record| {
+            record.state = JobState::Leased(lease);
+            record.last_token = Some(token);
+            record.progress = (0, 0);
+        });
+        context.emit(Effect::JobGranted {
+            job,
+            session,
+            token,
+        });
+        self.attempts.drop_preference(job);
+        let record = self.queue.get(job)?;
+        self.preemptions.grant(record);
+        Some(Grant {
+            job,
+            token,
+            attempt: record.failures + 1,
+            losses: record.losses,
+            spec: record.spec.clone(),
+        })
+    }
+
+    /// Returns the next job for `session`, and true if it was chosen by fair share instead of by reservation.
+    fn next_for(&self, session: &Session, kinds: &[JobKind]) -> Option<(JobId, bool)> {
+        if let Some(job) = self.reserved_for(session, kinds) {
+            return Some((job, false));
+        }
+        let awaiting = self.blocked_by_share();
+        let tenants = &self.tenants;
+        let node = session.record.node;
+        let elsewhere = |job, class: &Class| self.prefers_other_node(job, class, node);
+        let head = self
+            .queue
+            .head_for(session, kinds, tenants, &awaiting, elsewhere);
+        match head {
+            Head::Fits(job) => Some((job, true)),
+            Head::Nothing => None,
+        }
+    }
+
+    /// Returns the job of one of `kinds` that `node` would be granted first if it claimed some now.
+    pub fn work_for(&self, node: NodeId, kinds: &[JobKind]) -> Option<&StoredJob> {
+        let entry = self.nodes.roster.get(&node);
+        let session = entry.filter(|entry| !entry.draining)?.session?;
+        let session = self.nodes.sessions.get(&session)?;
+        if self.claim_limit(session) == 0 {
+            return None;
+        }
+        let (job, _) = self.next_for(session, &deduplicate(kinds))?;
+        self.queue.get(job)
+    }
+
+    /// Checks the fencing token against the job's lease, and returns the status of the lease.
+    pub(crate) fn fence(&self, job: JobId, token: FencingToken) -> Result<Held, Cause> {
+        let state = self.queue.get(job).map(|record| &record.state);
+        match state {
+            Some(JobState::Leased(lease)) if lease.token == token => Ok(Held::Leased),
+            Some(JobState::Cancelling(lease)) if lease.token == token => Ok(Held::Cancelling),
+            Some(_) | None => Err(Cause::Fenced { job }),
+        }
+    }
+
+    /// Takes the reservation of a held job off its session, and notes how the attempt ended.
+    pub(crate) fn give_back(&mut self, context: &mut ApplyContext, job: JobId, end: AttemptEnd) {
+        self.record_attempt(context, job, end);
+        let Some(record) = self.queue.get(job) else {
+            return;
+        };
+        let session = record.state.lease().map(|lease| lease.session);
+        if let Some(session) = session.and_then(|id| self.nodes.sessions.get_mut(&id)) {
+            session.give_back(job, record.spec.needs, &record.terms);
+        }
+        self.preemptions.give_back(record);
+    }
+
+    pub(crate) fn progress(
+        &mut self,
+        job: JobId,
+        token: FencingToken,
+        done: u64,
+        total: u64,
+    ) -> Result<Reply, Cause> {
+        let held = self.fence(job, token)?;
+        if done > total {
+            return Err(Cause::ProgressBeyondTotal { done, total });
+        }
+        self.queue.set_progress(job, (done, total));
+        Ok(self.holder_reply(job, token, held))
+    }
+
+    pub(crate) fn complete(
+        &mut self,
+        context: &mut ApplyContext,
+        job: JobId,
+        token: FencingToken,
+        outputs: &[Output],
+    ) -> Result<Reply, Cause> {
+        if self.is_repeat(job, token, outputs) {
+            return Ok(Reply::Done);
+        }
+        let held = self.fence(job, token)?;
+        let record = self.job(job)?;
+        check_outputs(record.spec.kind, outputs)?;
+        if held == Held::Cancelling {
+            return Ok(self.end_cancelled(context, job));
+        }
+        let configuration = record.spec.configuration.clone();
+        self.give_back(context, job, AttemptEnd::Done);
+        self.queue
+            .change(job, context.now, |record| record.outputs = outputs.to_vec());
+        self.finish(context, job, JobState::Done, Note::default());
+        for output in outputs {
+            match output {
+                Output::Segment(segment) => self.accept(context, &configuration, job, segment),
+                Output::Model(model) => self.enter_model(context, &configuration, model),
+                Output::Match(result) => self.count_match(context, &configuration, result),
+            }
+        }
+        Ok(Reply::Done)
+    }
+
+    /// Returns true if the same completion was already applied. A worker retries when it misses the reply.
+    fn is_repeat(&self, job: JobId, token: FencingToken, outputs: &[Output]) -> bool {
+        self.queue.get(job).is_some_and(|record| {
+            record.state == JobState::Done
+                && record.last_token == Some(token)
+                && record.outputs == outputs
+        })
+    }
+
+    pub(crate) fn fail(
+        &mut self,
+        context: &mut ApplyContext,
+        job: JobId,
+        token: FencingToken,
+        end: AttemptEnd,
+        retry: bool,
+    ) -> Result<Reply, Cause> {
+        if self.fence(job, token)? == Held::Cancelling {
+            return Ok(self.end_cancelled(context, job));
+        }
+        let note = match &end {
+            AttemptEnd::Failed(error) => Note::text(error),
+            _ => self.job_note(JobEvent::TimedOut),
+        };
+        context.emit(Effect::JobFailed { job, token });
+        self.give_back(context, job, end);
+        let record = self.job(job)?;
+        let (failures, policy) = (record.failures + 1, record.spec.retry);
+        let until = context.now + backoff(policy, failures);
+        let again = retry && failures < policy.attempts_max;
+        self.queue.change(job, context.now, |record| {
+            record.failures = failures;
+            record.note = note.clone();
+            record.state = JobState::Delayed { until };
+        });
+        if !again {
+            self.finish(context, job, JobState::Dead, note);
+            return Ok(Reply::Done);
+        }
+        self.prefer_others(job, until);
+        if until <= context.now {
+            self.make_ready(context, job);
+        }
+        Ok(Reply::Done)
+    }
+
+    pub(crate) fn release(
+        &mut self,
+        context: &mut ApplyContext,
+        job: JobId,
+        token: FencingToken,
+        reason: Loss,
+    ) -> Result<Reply, Cause> {
+        let held = self.fence(job, token)?;
+        if self.preempt(context, job, token) {
+            return Ok(Reply::Done);
+        }
+        // Only the first hang is free, so that a job which hangs everywhere is quarantined in the end.
+        let hangs_again = reason == Loss::Stalled && self.has_stalled(job);
+        if held == Held::Leased && reason.is_return() && !hangs_again {
+            self.take_return(context, job, token, reason);
+            return Ok(Reply::Done);
+        }
+        self.lose(context, job, reason);
+        Ok(match held {
+            Held::Leased => Reply::Done,
+            Held::Cancelling => Reply::Cancelled { job },
+        })
+    }
+
+    /// Ends a lease on an operator's order, which needs no fencing token.
+    pub(crate) fn take_back(
+        &mut self,
+        context: &mut ApplyContext,
+        job: JobId,
+        ordered_at: Option<NodeId>,
+    ) -> Result<Reply, Cause> {
+        let record = self.job(job)?;
+        if record.state.lease().is_none() {
+            let phase = record.state.phase();
+            return Err(Cause::NotRunning { job, phase });
+        }
+        self.lose(context, job, Loss::TakenBack);
+        self.record_order(context, ordered_at, Ordered::TakenBack, vec![job]);
+        Ok(Reply::Done)
+    }
+
+    /// Ends a lease as a loss. The job becomes ready, or is quarantined after too many losses.
+    pub(crate) fn lose(&mut self, context: &mut ApplyContext, job: JobId, reason: Loss) {
+        let Some(record) = self.queue.get(job) else {
+            return;
+        };
+        let token = match &record.state {
+            JobState::Leased(lease) => lease.token,
+            JobState::Cancelling(_) => {
+                self.end_cancelled(context, job);
+                return;
+            }
+            JobState::Waiting
+            | JobState::Delayed { .. }
+            | JobState::Ready
+            | JobState::Done
+            | JobState::Cancelled
+            | JobState::Dead => return,
+        };
+        let losses = record.losses + 1;
+        context.emit(Effect::JobLost { job, token, reason });
+        self.give_back(context, job, AttemptEnd::Lost(reason));
+        let note = self.job_note(JobEvent::Lost(reason));
+        self.queue.change(job, context.now, |record| {
+            record.losses = losses;
+            record.note = note;
+            record.state = JobState::Ready;
+        });
+        if losses >= self.head.bounds.losses_max {
+            let note = self.job_note(JobEvent::Quarantined {
+                losses,
+                last: reason,
+            });
+            self.finish(context, job, JobState::Dead, note);
+        } else {
+            self.prefer_others(job, context.now);
+            context.emit(Effect::JobReady { job });
+        }
+    }
+
+    /// Ends a cancelled job whose worker has stopped it or is gone.
+    fn end_cancelled(&mut self, context: &mut ApplyContext, job: JobId) -> Reply {
+        self.stop(context, job, false);
+        Reply::Cancelled { job }
+    }
+
+    /// Ends cancelled jobs whose workers have not answered within the grace period.
+    pub(crate) fn end_cancellations(&mut self, context: &mut ApplyContext) {
+        for job in self.queue.cancelled_too_long(context.now) {
+            self.stop(context, job, true);
+        }
+    }
+
+    fn stop(&mut self, context: &mut ApplyContext, job: JobId, timed_out: bool) {
+        self.give_back(context, job, AttemptEnd::Cancelled);
+        let node = self.cancelled_at(job);
+        let note = self.job_note(JobEvent::Stopped { node, timed_out });
+        self.finish(context, job, JobState::Cancelled, note);
+    }
+}
+
+/// Removes duplicates from a list of kinds.
+fn deduplicate(named: &[JobKind]) -> Vec<JobKind> {
+    let all = JobKind::ALL.into_iter();
+    all.filter(|kind| named.contains(kind)).collect()
+}
+
+/// The status of a valid lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Held {
+    Leased,
+    Cancelling,
+}
+
+/// Returns the wait after the `failures`-th failure: doubled each time, up to the policy's longest.
+fn backoff(policy: RetryPolicy, failures: u32) -> Millis {
+    let doublings = failures.saturating_sub(1).min(63);
+    let wait = policy.backoff.0.saturating_mul(1 << doublings);
+    Millis(wait.min(policy.backoff_max.0))
+}
+
+fn check_outputs(kind: JobKind, outputs: &[Output]) -> Result<(), Cause> {
+    Quantity::Outputs.check(outputs.len())?;
+    outputs
+        .iter()
+        .try_for_each(|output| check_output(kind, output))
+}
+
+fn check_output(kind: JobKind, output: &Output) -> Result<(), Cause> {
+    match (kind, output) {
+        (JobKind::Selfplay, Output::Segment(segment)) if segment.games == 0 => {
+            Err(Cause::EmptySegment)
+        }
+        (JobKind::Selfplay, Output::Segment(_)) => Ok(()),
+        (JobKind::Train, Output::Model(model)) => Quantity::ShapeBytes.check(model.shape.len()),
+        (JobKind::Evaluate, Output::Match(result)) => check_match(result),
+        (JobKind::Selfplay | JobKind::Train | JobKind::Evaluate, _) => {
+            Err(Cause::WrongOutput { kind })
+        }
+    }
+}

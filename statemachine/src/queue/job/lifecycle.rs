@@ -1,0 +1,301 @@
+//! Submits, cancels and requeues jobs.
+
+use std::collections::BTreeSet;
+
+use riftmesh_base::limits::NOTE_BYTES_MAX;
+use riftmesh_base::{ConfigurationName, JobId, Millis, NodeId};
+
+use crate::bounds::ARCHIVE_OUTBOX_MAX;
+use crate::cause::{Capacity, Cause, NameKind, Quantity};
+use crate::effect::Effect;
+use crate::note::JobEvent;
+use crate::queue::job::table::estimated_bytes;
+use crate::queue::job::{JobPhase, JobSpec, JobState, StoredJob};
+use crate::queue::order::Ordered;
+use crate::queue::submission::NewJob;
+use crate::queue::tenants::check_terms;
+use crate::queue::terms::{AfterPolicy, Terms};
+use crate::reply::Reply;
+use crate::state::{ApplyContext, Configuration, State};
+
+impl State {
+    /// Submits all of `specs` or none.
+    pub(crate) fn submit(
+        &mut self,
+        context: &mut ApplyContext,
+        jobs: &[NewJob],
+    ) -> Result<Reply, Cause> {
+        Quantity::SubmittedJobs.check(jobs.len())?;
+        let requests = jobs.iter().map(|job| &job.request);
+        let specs: &Vec<_> = &requests.map(|job| (&job.spec, &job.terms)).collect();
+        for (job, (spec, terms)) in jobs.iter().zip(specs) {
+            check_spec(spec, job.purpose.is_some())?;
+            check_terms(spec, terms)?;
+            self.check_after(spec, terms.after)?;
+        }
+        self.check_room(specs)?;
+        for (spec, _) in specs {
+            self.configuration_mut(&spec.configuration)?;
+        }
+        let jobs = specs
+            .iter()
+            .map(|(spec, terms)| self.enter(context, spec, terms))
+            .collect();
+        Ok(Reply::Submitted { jobs })
+    }
+
+    pub(crate) fn enter(
+        &mut self,
+        context: &mut ApplyContext,
+        spec: &JobSpec,
+        terms: &Terms,
+    ) -> JobId {
+        if let Some(job) = self.queue.by_key(spec, terms) {
+            return job;
+        }
+        let state = self.first_state(spec, terms.after, context.now);
+        let ready = state == JobState::Ready;
+        let (spec, terms) = (spec.clone(), terms.clone());
+        let job = self.queue.enter(spec, terms, state, context.now);
+        if ready {
+            context.emit(Effect::JobReady { job });
+        }
+        job
+    }
+
+    /// Returns the initial state of a job.
+    pub(crate) fn first_state(&self, spec: &JobSpec, policy: AfterPolicy, now: Millis) -> JobState {
+        if self.waits(spec, policy) {
+            JobState::Waiting
+        } else if spec.not_before > now {
+            JobState::Delayed {
+                until: spec.not_before,
+            }
+        } else {
+            JobState::Ready
+        }
+    }
+
+    /// Returns true if a job must wait for its dependencies.
+    pub(crate) fn waits(&self, spec: &JobSpec, policy: AfterPolicy) -> bool {
+        let live = spec.after.iter().any(|job| self.queue.is_live(*job));
+        match policy {
+            AfterPolicy::AllDone | AfterPolicy::AllOver => live,
+            AfterPolicy::AnyDone => live && !spec.after.iter().any(|job| self.is_done(*job)),
+        }
+    }
+
+    pub(crate) fn is_done(&self, job: JobId) -> bool {
+        let record = self.queue.get(job);
+        record.is_some_and(|record| record.state == JobState::Done)
+    }
+
+    /// Checks that the dependencies of a new job exist and can still satisfy its policy.
+    fn check_after(&self, spec: &JobSpec, policy: AfterPolicy) -> Result<(), Cause> {
+        let mut failed = 0;
+        for job in &spec.after {
+            let Some(record) = self.queue.get(*job) else {
+                return Err(Cause::UnknownDependency { job: *job });
+            };
+            let phase = record.state.phase();
+            if matches!(phase, JobPhase::Dead | JobPhase::Cancelled) {
+                failed += 1;
+                let all_failed = failed == spec.after.len();
+                if policy == AfterPolicy::AllDone || policy == AfterPolicy::AnyDone && all_failed {
+                    return Err(Cause::DependencyEnded { job: *job, phase });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn check_room(&self, specs: &[(&JobSpec, &Terms)]) -> Result<(), Cause> {
+        let bounds = &self.head.bounds;
+        let fresh = specs.iter().copied();
+        let fresh = fresh.filter(|(spec, terms)| self.queue.by_key(spec, terms).is_none());
+        let fresh: Vec<_> = fresh.collect();
+        let (mut jobs, mut bytes) = (self.queue.live(), self.queue.live_bytes());
+        let mut configurations: BTreeSet<&ConfigurationName> = self.configurations.keys().collect();
+        for (spec, terms) in &fresh {
+            jobs += 1;
+            bytes += estimated_bytes(spec, terms);
+            configurations.insert(&spec.configuration);
+        }
+        check_full(Capacity::Queue, jobs as u64, bounds.jobs_live_max as u64)?;
+        check_full(Capacity::QueueMemory, bytes, bounds.jobs_live_bytes_max)?;
+        check_full(
+            Capacity::Configurations,
+            configurations.len() as u64,
+            bounds.configurations_max as u64,
+        )?;
+        if !fresh.is_empty() && self.queue.is_ring_overfull(bounds) {
+            return Err(Cause::Full {
+                table: Capacity::ArchiveOutbox,
+                max: ARCHIVE_OUTBOX_MAX as u64,
+            });
+        }
+        self.check_shares(&fresh)
+    }
+
+    /// Returns the configuration, creating it if necessary.
+    pub(crate) fn configuration_mut(
+        &mut self,
+        name: &ConfigurationName,
+    ) -> Result<&mut Configuration, Cause> {
+        let known = self.configurations.contains_key(name);
+        let after = self.configurations.len() + usize::from(!known);
+        let max = self.head.bounds.configurations_max;
+        check_full(Capacity::Configurations, after as u64, max as u64)?;
+        Ok(self.configurations.entry(name.clone()).or_default())
+    }
+
+    /// Makes the jobs whose delay has ended ready.
+    pub(crate) fn wake_delayed(&mut self, context: &mut ApplyContext) {
+        for job in self.queue.due(context.now) {
+            self.make_ready(context, job);
+        }
+    }
+
+    pub(crate) fn make_ready(&mut self, context: &mut ApplyContext, job: JobId) {
+        self.queue
+            .change(job, context.now, |record| record.state = JobState::Ready);
+        context.emit(Effect::JobReady { job });
+    }
+
+    pub(crate) fn cancel(
+        &mut self,
+        context: &mut ApplyContext,
+        job: JobId,
+        ordered_at: Option<NodeId>,
+    ) -> Result<Reply, Cause> {
+        let record = self.job(job)?;
+        match &record.state {
+            JobState::Waiting | JobState::Delayed { .. } | JobState::Ready => {
+                self.finish(
+                    context,
+                    job,
+                    JobState::Cancelled,
+                    self.job_note(JobEvent::Cancelled),
+                );
+            }
+            JobState::Leased(lease) => {
+                let lease = lease.clone();
+                context.emit(Effect::JobCancelling {
+                    job,
+                    session: lease.session,
+                    token: lease.token,
+                });
+                self.preemptions.withdraw(job);
+                self.queue.change(job, context.now, |record| {
+                    record.state = JobState::Cancelling(lease);
+                });
+            }
+            JobState::Cancelling(_) | JobState::Cancelled => return Ok(Reply::Done),
+            JobState::Done | JobState::Dead => {
+                let phase = record.state.phase();
+                return Err(Cause::JobFinished { job, phase });
+            }
+        }
+        self.record_order(context, ordered_at, Ordered::Cancelled, vec![job]);
+        Ok(Reply::Done)
+    }
+
+    pub(crate) fn requeue(
+        &mut self,
+        context: &mut ApplyContext,
+        job: JobId,
+        ordered_at: Option<NodeId>,
+    ) -> Result<Reply, Cause> {
+        let record = self.job(job)?;
+        self.check_requeue(record)?;
+        let mut spec = record.spec.clone();
+        if record.last_token.is_some() {
+            // The job has run before, so its dependencies were satisfied.
+            spec.after.clear();
+        }
+        let state = self.first_state(&spec, record.terms.after, context.now);
+        let ready = state == JobState::Ready;
+        self.queue.change(job, context.now, |record| {
+            record.state = state;
+            record.failures = 0;
+            record.losses = 0;
+            record.progress = (0, 0);
+        });
+        if ready {
+            context.emit(Effect::JobReady { job });
+        }
+        self.record_order(context, ordered_at, Ordered::Requeued, vec![job]);
+        Ok(Reply::Done)
+    }
+
+    fn check_requeue(&self, record: &StoredJob) -> Result<(), Cause> {
+        let (job, phase) = (record.id, record.state.phase());
+        if !matches!(phase, JobPhase::Dead | JobPhase::Cancelled) {
+            return Err(Cause::NotRequeueable { job, phase });
+        }
+        let (spec, terms) = (&record.spec, &record.terms);
+        if let Some(other) = self.queue.by_key(spec, terms) {
+            return Err(Cause::UniqueKeyTaken { job, other });
+        }
+        // A job that was granted before had its dependencies satisfied, even if they have since been archived.
+        if record.last_token.is_none() {
+            let mut spec = spec.clone();
+
+            // Ignore archived dependencies: their outcome is unknown here, and they cannot run again.
+            spec.after
+                .retain(|parent| self.queue.get(*parent).is_some());
+            self.check_after(&spec, terms.after)?;
+        }
+        self.check_room(&[(spec, terms)])
+    }
+
+    pub(crate) fn job(&self, job: JobId) -> Result<&StoredJob, Cause> {
+        self.queue.get(job).ok_or(Cause::UnknownJob { job })
+    }
+}
+
+/// Checks that a table has room for `wanted` entries.
+pub(crate) fn check_full(table: Capacity, wanted: u64, max: u64) -> Result<(), Cause> {
+    if wanted <= max {
+        return Ok(());
+    }
+    Err(Cause::Full { table, max })
+}
+
+/// Checks that a name can be typed on a command line.
+///
+/// # Errors
+/// Fails unless the name is 1 to `NAME_BYTES_MAX` bytes of printable ASCII without spaces.
+pub fn check_name(kind: NameKind, name: &str) -> Result<(), Cause> {
+    Quantity::NameBytes(kind).check(name.len())?;
+    if !name.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(Cause::NameNotPrintable { kind });
+    }
+    Ok(())
+}
+
+/// Runs the checks on a job that do not depend on the state, so that a client can run them before submitting.
+///
+/// # Errors
+/// Fails if a field is invalid or out of range.
+pub fn check_job(spec: &JobSpec, terms: &Terms) -> Result<(), Cause> {
+    check_spec(spec, false)?;
+    check_terms(spec, terms)
+}
+
+fn check_spec(spec: &JobSpec, is_scheduled: bool) -> Result<(), Cause> {
+    let key_bytes = spec.unique_key.as_ref().map_or(0, String::len);
+    Quantity::PayloadBytes.check(spec.payload.len())?;
+    Quantity::UniqueKeyBytes.check(key_bytes)?;
+    Quantity::Dependencies.check(spec.after.len())?;
+    // Only the scheduler may submit a guest, which holds no slot and takes turns with its other jobs.
+    if !(is_scheduled && spec.needs.slots == 0) {
+        Quantity::JobSlots.check(spec.needs.slots)?;
+    }
+    Quantity::Attempts.check(spec.retry.attempts_max)
+}
+
+/// Truncates a note to `NOTE_BYTES_MAX` at a character boundary.
+pub(crate) fn truncate_note(note: &str) -> String {
+    note[..note.floor_char_boundary(NOTE_BYTES_MAX)].to_owned()
+}

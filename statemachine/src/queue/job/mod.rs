@@ -1,0 +1,537 @@
+//! Jobs: the specification that a client submits and the record that the cluster keeps.
+
+mod finish;
+pub(crate) mod groups;
+pub(crate) mod leases;
+pub(crate) mod lifecycle;
+pub(crate) mod table;
+
+use std::fmt;
+use std::str::FromStr;
+
+use riftmesh_base::{
+    BlobHash, ConfigurationName, Engine, EngineMix, FencingToken, JobId, Millis, NodeId, SessionId,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::note::{JobEvent, Note};
+use crate::queue::terms::Terms;
+
+/// The kind of work. The worker agent has one runner for each.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "kebab-case")]
+pub enum JobKind {
+    /// Play games against oneself and record them as one replay segment.
+    #[serde(alias = "self-play")]
+    Selfplay,
+    /// Train a network on a window of segments; its output is a candidate model.
+    Train,
+    /// Play a match between two players.
+    Evaluate,
+}
+
+impl JobKind {
+    /// All job kinds.
+    pub const ALL: [Self; 3] = [Self::Selfplay, Self::Train, Self::Evaluate];
+}
+
+impl fmt::Display for JobKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Selfplay => "self-play",
+            Self::Train => "train",
+            Self::Evaluate => "evaluate",
+        })
+    }
+}
+
+impl FromStr for JobKind {
+    type Err = ParseKindError;
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Self::ALL
+            .into_iter()
+            .find(|kind| kind.to_string() == text)
+            .ok_or_else(|| ParseKindError(text.chars().take(40).collect()))
+    }
+}
+
+/// A text that is not the name of a kind of job.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("`{0}` is not a kind of job: self-play, train or evaluate")]
+pub struct ParseKindError(String);
+
+/// The device a job must be given.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "kebab-case")]
+pub enum DeviceNeed {
+    /// Any device, including the CPU.
+    Any,
+    /// A CUDA device.
+    Cuda,
+}
+
+/// The resources that a claim reserves for the job. A CUDA device is used exclusively unless the job's terms declare
+/// its GPU memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Needs {
+    /// The number of slots (a slot is one core, or one device) the job occupies while it runs. A submitted job needs at
+    /// least 1. A job of the learning loop has 0 if it takes turns with others on their slots.
+    pub slots: u16,
+    /// The device it needs.
+    pub device: DeviceNeed,
+}
+
+/// The number and backoff of retries after a failure. Losing the worker is not a failure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RetryPolicy {
+    /// The total number of attempts, at least 1.
+    pub attempts_max: u32,
+    /// Wait before the second attempt, doubled for each further one.
+    pub backoff: Millis,
+    /// The longest wait.
+    pub backoff_max: Millis,
+}
+
+/// A job as a client submits it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct JobSpec {
+    /// The kind of work.
+    pub kind: JobKind,
+    /// The configuration's name, such as `hex8_2p`.
+    pub configuration: ConfigurationName,
+    /// Parameters of the job as JSON, understood by the kind's runner and opaque here.
+    pub payload: String,
+    /// 0 to 255; higher is granted first. A job overtakes a later one of the next higher priority by waiting
+    /// `AGE_PER_PRIORITY`, so nothing waits for ever.
+    pub priority: u8,
+    /// A deduplication key. While this job is unfinished, a submission with the same key returns this job.
+    pub unique_key: Option<String>,
+    /// The job's dependencies. By default all must be done first, and if one dies or is cancelled, this job ends the
+    /// same way.
+    pub after: Vec<JobId>,
+    /// Cluster time before which it is not granted; zero for at once.
+    pub not_before: Millis,
+    /// The resources that the job needs.
+    pub needs: Needs,
+    /// The policy for retries after a failure.
+    pub retry: RetryPolicy,
+}
+
+impl JobSpec {
+    /// Creates a job with defaults: priority 100, one slot on any device, no delay, and three attempts with a backoff
+    /// that starts at one second.
+    pub fn plain(
+        kind: JobKind,
+        configuration: ConfigurationName,
+        payload: impl Into<String>,
+    ) -> Self {
+        Self {
+            kind,
+            configuration,
+            payload: payload.into(),
+            priority: 100,
+            unique_key: None,
+            after: Vec::new(),
+            not_before: Millis(0),
+            needs: Needs {
+                slots: 1,
+                device: DeviceNeed::Any,
+            },
+            retry: RetryPolicy {
+                attempts_max: 3,
+                backoff: Millis::from_secs(1),
+                backoff_max: Millis::from_secs(60),
+            },
+        }
+    }
+}
+
+/// A grant of a job to a session. Every command of the worker about the job carries the token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Grant {
+    /// The job's id.
+    pub job: JobId,
+    /// The fencing token of this grant.
+    pub token: FencingToken,
+    /// The number of this attempt, from 1. Losses do not count.
+    pub attempt: u32,
+    /// The number of earlier losses of this job.
+    pub losses: u32,
+    /// The job's specification.
+    pub spec: JobSpec,
+}
+
+/// A worker's exclusive right to run a job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Lease {
+    /// The holder's session.
+    pub session: SessionId,
+    /// The node that runs the job.
+    pub node: NodeId,
+    /// The fencing token.
+    pub token: FencingToken,
+    /// Cluster time of the grant.
+    pub since: Millis,
+}
+
+/// The state of a job.
+///
+/// ```text
+/// waiting(after) -> delayed -> ready -> leased(token) -> done
+///                     ^                   |--Fail--> delayed (attempt+1) ... dead
+///                     |                   |--session lost / Release--> ready (losses+1)
+///                     `--- any state --Cancel--> cancelling -> cancelled
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum JobState {
+    /// Other jobs have to be done first.
+    Waiting,
+    /// Not to be granted before this cluster time.
+    Delayed {
+        /// The cluster time at which the job becomes ready.
+        until: Millis,
+    },
+    /// May be granted.
+    Ready,
+    /// A worker holds the job.
+    Leased(Lease),
+    /// The job was cancelled while it was leased, and its worker has not stopped yet.
+    Cancelling(Lease),
+    /// Done; its outputs are visible.
+    Done,
+    /// The job was cancelled and is not running.
+    Cancelled,
+    /// The job failed permanently or was quarantined after too many losses. Its note gives the cause.
+    Dead,
+}
+
+impl JobState {
+    /// Returns the state without its data.
+    pub fn phase(&self) -> JobPhase {
+        match self {
+            Self::Waiting => JobPhase::Waiting,
+            Self::Delayed { .. } => JobPhase::Delayed,
+            Self::Ready => JobPhase::Ready,
+            Self::Leased(_) => JobPhase::Leased,
+            Self::Cancelling(_) => JobPhase::Cancelling,
+            Self::Done => JobPhase::Done,
+            Self::Cancelled => JobPhase::Cancelled,
+            Self::Dead => JobPhase::Dead,
+        }
+    }
+
+    /// Returns the lease, if a worker holds the job.
+    pub fn lease(&self) -> Option<&Lease> {
+        match self {
+            Self::Leased(lease) | Self::Cancelling(lease) => Some(lease),
+            Self::Waiting
+            | Self::Delayed { .. }
+            | Self::Ready
+            | Self::Done
+            | Self::Cancelled
+            | Self::Dead => None,
+        }
+    }
+}
+
+/// A [`JobState`] without its data, for filters and counts.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "kebab-case")]
+pub enum JobPhase {
+    /// Other jobs have to be done first.
+    Waiting,
+    /// Not to be granted yet.
+    Delayed,
+    /// May be granted.
+    Ready,
+    /// A worker holds the job. Filters also take the name `running`.
+    #[serde(alias = "running")]
+    Leased,
+    /// Cancelled, and the holder has not stopped yet.
+    Cancelling,
+    /// The job completed successfully.
+    Done,
+    /// The job was cancelled and is not running.
+    Cancelled,
+    /// The job failed permanently or was quarantined.
+    Dead,
+}
+
+impl JobPhase {
+    /// All phases, in lifecycle order.
+    pub const ALL: [Self; 8] = [
+        Self::Waiting,
+        Self::Delayed,
+        Self::Ready,
+        Self::Leased,
+        Self::Cancelling,
+        Self::Done,
+        Self::Cancelled,
+        Self::Dead,
+    ];
+
+    /// Returns true if the job has ended.
+    pub fn is_final(self) -> bool {
+        match self {
+            Self::Done | Self::Cancelled | Self::Dead => true,
+            Self::Waiting | Self::Delayed | Self::Ready | Self::Leased | Self::Cancelling => false,
+        }
+    }
+
+    /// Returns the name that is used in JSON and on the command line.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Waiting => "waiting",
+            Self::Delayed => "delayed",
+            Self::Ready => "ready",
+            Self::Leased => "leased",
+            Self::Cancelling => "cancelling",
+            Self::Done => "done",
+            Self::Cancelled => "cancelled",
+            Self::Dead => "dead",
+        }
+    }
+}
+
+impl fmt::Display for JobPhase {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+impl FromStr for JobPhase {
+    type Err = ParsePhaseError;
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Self::ALL
+            .into_iter()
+            .find(|phase| phase.as_str() == text)
+            .or((text == "running").then_some(Self::Leased))
+            .ok_or_else(|| ParsePhaseError(text.chars().take(40).collect()))
+    }
+}
+
+/// A text that is not the name of a job state.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "`{0}` is not a job state: waiting, delayed, ready, running (or leased), cancelling, done, cancelled or dead"
+)]
+pub struct ParsePhaseError(String);
+
+/// A result of a job. It becomes visible only when the job's completion is applied.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Output {
+    /// A replay segment.
+    Segment(SegmentRecord),
+    /// A trained network, entered in the registry as a candidate.
+    Model(ModelRecord),
+    /// A played match, counted as evidence for the candidate.
+    Match(MatchRecord),
+}
+
+/// A replay segment in the blob store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SegmentRecord {
+    /// The hash of the segment file.
+    pub hash: BlobHash,
+    /// Length of the bytes.
+    pub bytes: u64,
+    /// The number of games.
+    pub games: u32,
+    /// The number of training rows (decisions with a search target) in it.
+    pub rows: u32,
+    /// The model that played, or `None` for the untrained network.
+    pub model: Option<BlobHash>,
+    /// A node that has the bytes.
+    pub holder: NodeId,
+}
+
+/// A network in the blob store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ModelRecord {
+    /// The hash of the weights file, which is the model's id.
+    pub hash: BlobHash,
+    /// Length of the weights file.
+    pub bytes: u64,
+    /// The hash of the manifest (JSON: shape, codec, encoder, parent, data range, steps, seed, metrics).
+    pub manifest: BlobHash,
+    /// The model it was trained from, `None` for a fresh start.
+    pub parent: Option<BlobHash>,
+    /// Network shape, such as `tiny`.
+    pub shape: String,
+    /// The number of training rows available when it was trained.
+    pub rows: u64,
+    /// Optimiser steps since the fresh start.
+    pub steps: u64,
+    /// A node that has the bytes.
+    pub holder: NodeId,
+}
+
+/// A participant in a match: a network with a search budget, or a baseline.
+#[derive(
+    Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "kebab-case")]
+pub enum Player {
+    /// Uniform choice over legal actions. Its rating is the anchor, 0.
+    Random,
+    /// The one-ply heuristic.
+    Heuristic,
+    /// The freshly initialised network, searched with a budget.
+    Untrained {
+        /// Simulations per decision; 0 plays the bare policy.
+        simulations: u32,
+    },
+    /// A network from the registry, searched with a budget.
+    Model {
+        /// The hash of the model's weights.
+        model: BlobHash,
+        /// Simulations per decision; 0 plays the bare policy.
+        simulations: u32,
+    },
+    /// A network that plays with an engine other than Gumbel search, or with a mix of engines.
+    Engine {
+        /// The engines and their weights.
+        engines: EngineMix,
+        /// A network from the registry, or the freshly initialised one.
+        model: Option<BlobHash>,
+        /// Simulations per decision, for engines that search.
+        simulations: u32,
+    },
+}
+
+impl Player {
+    /// Creates the simplest variant that describes this player. A `model` of `None` is the untrained network.
+    pub fn new(model: Option<BlobHash>, engines: EngineMix, simulations: u32) -> Self {
+        let simulations = match engines.sole() {
+            Some(Engine::Random) => return Self::Random,
+            Some(Engine::Heuristic) => return Self::Heuristic,
+            Some(Engine::PolicyOnly) => 0,
+            Some(Engine::Gumbel) => simulations,
+            Some(Engine::Mcts | Engine::NnueGuided | Engine::NnDescent) | None => {
+                return Self::Engine {
+                    engines,
+                    model,
+                    simulations,
+                };
+            }
+        };
+        match model {
+            Some(model) => Self::Model { model, simulations },
+            None => Self::Untrained { simulations },
+        }
+    }
+
+    /// Returns the simulations per decision; 0 for players that do not search.
+    pub fn simulations(&self) -> u32 {
+        match self {
+            Self::Random | Self::Heuristic => 0,
+            Self::Untrained { simulations }
+            | Self::Model { simulations, .. }
+            | Self::Engine { simulations, .. } => *simulations,
+        }
+    }
+
+    /// Returns the player's model, if it uses one from the registry.
+    pub fn model(&self) -> Option<BlobHash> {
+        match self {
+            Self::Model { model, .. } => Some(*model),
+            Self::Engine { model, .. } => *model,
+            Self::Random | Self::Heuristic | Self::Untrained { .. } => None,
+        }
+    }
+}
+
+impl fmt::Display for Player {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Random => f.write_str("random"),
+            Self::Heuristic => f.write_str("heuristic"),
+            Self::Untrained { simulations } => write!(f, "untrained@{simulations}"),
+            Self::Model { model, simulations } => write!(f, "{}@{simulations}", model.short()),
+            Self::Engine {
+                engines,
+                model,
+                simulations,
+            } => {
+                let name = model.map_or_else(|| "untrained".to_owned(), |model| model.short());
+                write!(f, "{name}@{simulations},{engines}")
+            }
+        }
+    }
+}
+
+/// The result of a match of paired games (same opening, seats exchanged).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MatchRecord {
+    /// The player being judged.
+    pub candidate: Player,
+    /// The player it is judged against.
+    pub opponent: Player,
+    /// The number of games the candidate won. There are no draws.
+    pub wins: u32,
+    /// The number of games the opponent won.
+    pub losses: u32,
+}
+
+/// The cluster's record of a job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct JobRecord<N = String> {
+    /// The job's id.
+    pub id: JobId,
+    /// The token of its last grant, `None` when it was never granted. Kept after the end, so that a repeated
+    /// completion is recognised.
+    pub last_token: Option<FencingToken>,
+    /// The specification as it was submitted.
+    pub spec: JobSpec,
+    /// The job's current state.
+    pub state: JobState,
+    /// The number of attempts that failed.
+    pub failures: u32,
+    /// The number of times that the job lost its worker.
+    pub losses: u32,
+    /// Progress of the current grant: done and total, in the kind's unit (games, steps).
+    pub progress: (u64, u64),
+    /// Cluster time of submission.
+    pub submitted: Millis,
+    /// Cluster time of the last change of state.
+    pub changed: Millis,
+    /// The last error or reason, cut to `NOTE_BYTES_MAX`.
+    pub note: N,
+    /// The job's results, once it is done.
+    pub outputs: Vec<Output>,
+    /// The terms it was submitted on.
+    #[serde(default)]
+    pub terms: Terms,
+}
+
+/// A job as the state stores it, with its note as a value.
+pub type StoredJob = JobRecord<Note<JobEvent>>;
+
+impl StoredJob {
+    /// Returns the job as clients see it, with its note as a sentence.
+    pub fn rendered(&self) -> JobRecord {
+        JobRecord {
+            id: self.id,
+            last_token: self.last_token,
+            spec: self.spec.clone(),
+            state: self.state.clone(),
+            failures: self.failures,
+            losses: self.losses,
+            progress: self.progress,
+            submitted: self.submitted,
+            changed: self.changed,
+            note: self.note.to_string(),
+            outputs: self.outputs.clone(),
+            terms: self.terms.clone(),
+        }
+    }
+}

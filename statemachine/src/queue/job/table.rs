@@ -1,0 +1,596 @@
+//! The table of jobs and its indexes. All state changes go through [`Queue::change`], which updates the indexes.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use riftmesh_base::{JobId, Millis};
+use serde::{Deserialize, Serialize};
+
+use crate::bounds::{AGE_PER_PRIORITY, Bounds, CANCEL_GRACE, SKIPPED_JOBS_MAX};
+use crate::cluster::roster::table::Session;
+use crate::note::Note;
+use crate::queue::job::groups::JobGroups;
+use crate::queue::job::{DeviceNeed, JobKind, JobPhase, JobSpec, JobState, StoredJob};
+use crate::queue::tenants::Tenants;
+use crate::queue::terms::{KeyScope, Terms};
+
+/// The unfinished jobs and a bounded ring of finished jobs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Queue {
+    /// The number of jobs entered so far.
+    entered: u64,
+    /// Records are shared with frozen copies and copied on write.
+    jobs: BTreeMap<JobId, Arc<StoredJob>>,
+    /// The ring of finished jobs, in the order in which they finished.
+    finished: VecDeque<JobId>,
+    #[serde(skip)]
+    index: QueueIndex,
+}
+
+/// Indexes that are derived from the jobs and updated incrementally.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct QueueIndex {
+    ready: BTreeMap<Class, BTreeSet<(Rank, JobId)>>,
+    delayed: BTreeSet<(Millis, JobId)>,
+    /// Cancelled and still held, by the time of the cancellation.
+    cancelling: BTreeSet<(Millis, JobId)>,
+    keys: BTreeMap<Key, JobId>,
+    /// The number of unfinished jobs per class.
+    classes: BTreeMap<Class, u64>,
+    /// The usage of each tenant with unfinished jobs.
+    tenants: BTreeMap<String, TenantUse>,
+    /// Maps a job to the waiting jobs that depend on it.
+    dependants: BTreeMap<JobId, BTreeSet<JobId>>,
+    counts: BTreeMap<JobPhase, u64>,
+    groups: JobGroups,
+    live_bytes: u64,
+    finished_bytes: u64,
+}
+
+/// The requirements and tenant of a job. Jobs of one class can run on the same workers.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Class {
+    kind: JobKind,
+    device: DeviceNeed,
+    slots: u16,
+    gpu_memory_mib: u32,
+    labels: Vec<String>,
+    tenant: String,
+}
+
+impl Class {
+    pub fn of(spec: &JobSpec, terms: &Terms) -> Self {
+        Self {
+            kind: spec.kind,
+            device: spec.needs.device,
+            slots: spec.needs.slots,
+            gpu_memory_mib: terms.gpu_memory_mib,
+            labels: terms.labels.clone(),
+            tenant: terms.tenant.clone(),
+        }
+    }
+
+    pub fn kind(&self) -> JobKind {
+        self.kind
+    }
+
+    pub fn tenant(&self) -> &str {
+        &self.tenant
+    }
+
+    /// Returns true if `session` could run such a job beside what it runs now.
+    pub fn fits(&self, session: &Session) -> bool {
+        self.suits(session, &JobKind::ALL)
+            && self.slots <= session.slots_free()
+            && (self.device == DeviceNeed::Any || session.device_free(self.gpu_memory_mib))
+    }
+
+    /// Returns true if its tenant may hold such a job when it holds nothing else.
+    fn is_within_share(&self, tenants: &Tenants) -> bool {
+        let share = tenants.share(&self.tenant);
+        let max = share.and_then(|share| share.slots_max);
+        max.is_none_or(|max| u32::from(self.slots) <= max)
+    }
+
+    /// Returns true if `session` could run such a job if it had nothing else to do.
+    pub fn suits(&self, session: &Session, kinds: &[JobKind]) -> bool {
+        let offer = &session.record;
+        let device = match self.device {
+            DeviceNeed::Any => true,
+            DeviceNeed::Cuda => offer.cuda && self.gpu_memory_mib <= offer.gpu_memory_mib,
+        };
+        device
+            && kinds.contains(&self.kind)
+            && !session.abilities.refused_kinds.contains(&self.kind)
+            && self.slots <= offer.slots
+            && self.labels.iter().all(|label| session.has_label(label))
+    }
+}
+
+/// A scoped unique key: the scope, the name of the configuration or tenant, and the key.
+pub(crate) type Key = (KeyScope, String, String);
+
+pub(crate) fn key_of(spec: &JobSpec, terms: &Terms) -> Option<Key> {
+    let space = match terms.scope {
+        KeyScope::Cluster => String::new(),
+        KeyScope::Configuration => spec.configuration.to_string(),
+        KeyScope::Tenant => terms.tenant.clone(),
+    };
+    Some((terms.scope, space, spec.unique_key.clone()?))
+}
+
+/// A tenant's usage of the queue.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct TenantUse {
+    /// The number of unfinished jobs.
+    pub jobs: u64,
+    /// The number of slots that its jobs hold.
+    pub slots: u64,
+}
+
+/// The sort key of a ready job. The lowest rank is granted first.
+///
+/// Every job gains one step of priority per [`AGE_PER_PRIORITY`] of waiting. So the relative order of jobs never
+/// changes, and is given by `since - priority * AGE_PER_PRIORITY`.
+pub(crate) type Rank = u64;
+
+pub(crate) fn rank(record: &StoredJob) -> Rank {
+    let since = record.submitted.max(record.spec.not_before);
+    let handicap = u64::from(u8::MAX - record.spec.priority) * AGE_PER_PRIORITY.0;
+    since.0.saturating_add(handicap)
+}
+
+pub(crate) fn class(record: &StoredJob) -> Class {
+    Class::of(&record.spec, &record.terms)
+}
+
+/// Estimates the size of a job in bytes. The estimate decides refusals, so changing it needs a new level.
+pub(crate) fn estimated_bytes(spec: &JobSpec, terms: &Terms) -> u64 {
+    let key = spec.unique_key.as_ref().map_or(0, String::len);
+    let labels: usize = terms.labels.iter().map(|label| 24 + label.len()).sum();
+    (200 + spec.payload.len() + key + 8 * spec.after.len() + labels + terms.tenant.len()) as u64
+}
+
+pub(crate) fn weight(record: &StoredJob) -> u64 {
+    estimated_bytes(&record.spec, &record.terms) + 150 * record.outputs.len() as u64
+}
+
+/// The result of looking for a session's next job.
+pub(crate) enum Head {
+    /// A job the session has room for.
+    Fits(JobId),
+    /// No job suits the session, or the first suitable job needs more slots than are free.
+    Nothing,
+}
+
+impl Queue {
+    pub fn get(&self, job: JobId) -> Option<&StoredJob> {
+        self.jobs.get(&job).map(Arc::as_ref)
+    }
+
+    pub fn shared(&self, job: JobId) -> Option<&Arc<StoredJob>> {
+        self.jobs.get(&job)
+    }
+
+    pub fn records(&self) -> impl DoubleEndedIterator<Item = &StoredJob> {
+        self.jobs.values().map(Arc::as_ref)
+    }
+
+    /// Returns a copy without the indexes. The records are shared.
+    pub fn frozen(&self) -> Self {
+        Self {
+            entered: self.entered,
+            jobs: self.jobs.clone(),
+            finished: self.finished.clone(),
+            index: QueueIndex::default(),
+        }
+    }
+
+    pub fn entered(&self) -> u64 {
+        self.entered
+    }
+
+    pub fn finished(&self) -> &VecDeque<JobId> {
+        &self.finished
+    }
+
+    pub fn index(&self) -> &QueueIndex {
+        &self.index
+    }
+
+    pub fn count(&self, phase: JobPhase) -> u64 {
+        self.index.counts.get(&phase).copied().unwrap_or(0)
+    }
+
+    pub fn groups(&self) -> &JobGroups {
+        &self.index.groups
+    }
+
+    /// Returns the unfinished jobs whose cluster-wide unique key starts with `prefix`.
+    pub fn keyed<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = JobId> + use<'a> {
+        let first = (KeyScope::Cluster, String::new(), prefix.to_owned());
+        let keys = self.index.keys.range(first..);
+        let keyed = keys.take_while(move |((scope, space, key), _)| {
+            *scope == KeyScope::Cluster && space.is_empty() && key.starts_with(prefix)
+        });
+        keyed.map(|(_, job)| *job)
+    }
+
+    /// Returns the ready jobs of each class.
+    pub fn ready_classes(&self) -> impl Iterator<Item = (&Class, &BTreeSet<(Rank, JobId)>)> {
+        self.index.ready.iter()
+    }
+
+    /// Returns the number of ready jobs of a class.
+    pub fn ready_of(&self, class: &Class) -> usize {
+        self.index.ready.get(class).map_or(0, BTreeSet::len)
+    }
+
+    pub fn live(&self) -> usize {
+        self.jobs.len() - self.finished.len()
+    }
+
+    pub fn live_bytes(&self) -> u64 {
+        self.index.live_bytes
+    }
+
+    /// Returns the unfinished job with the same unique key, if any.
+    pub fn by_key(&self, spec: &JobSpec, terms: &Terms) -> Option<JobId> {
+        self.index.keys.get(&key_of(spec, terms)?).copied()
+    }
+
+    pub fn tenant_use(&self, tenant: &str) -> TenantUse {
+        self.index.tenants.get(tenant).copied().unwrap_or_default()
+    }
+
+    /// Returns true if a named tenant has an unfinished job. The default tenant's empty name sorts first.
+    pub fn has_tenants(&self) -> bool {
+        let last = self.index.tenants.last_key_value();
+        last.is_some_and(|(tenant, _)| !tenant.is_empty())
+    }
+
+    /// Returns the number of named tenants with unfinished jobs.
+    pub fn tenants(&self) -> usize {
+        self.index.tenants.len() - usize::from(self.index.tenants.contains_key(""))
+    }
+
+    /// Returns the usage of every tenant with unfinished jobs.
+    pub fn tenant_uses(&self) -> impl Iterator<Item = (&str, TenantUse)> {
+        let uses = self.index.tenants.iter();
+        uses.map(|(tenant, used)| (tenant.as_str(), *used))
+    }
+
+    pub fn classes(&self) -> usize {
+        self.index.classes.len()
+    }
+
+    pub fn has_class(&self, class: &Class) -> bool {
+        self.index.classes.contains_key(class)
+    }
+
+    /// Returns true if `job` is known and not finished.
+    pub fn is_live(&self, job: JobId) -> bool {
+        self.get(job).is_some_and(|r| !r.state.phase().is_final())
+    }
+
+    /// Returns the earliest time a delayed job waits for.
+    pub fn next_deadline(&self) -> Option<Millis> {
+        self.index.delayed.first().map(|(until, _)| *until)
+    }
+
+    /// Returns the delayed jobs whose time has come.
+    pub fn due(&self, now: Millis) -> Vec<JobId> {
+        let due = self.index.delayed.iter();
+        due.take_while(|(until, _)| *until <= now)
+            .map(|(_, job)| *job)
+            .collect()
+    }
+
+    /// Returns the cancelled jobs that are still leased after the grace period.
+    pub fn cancelled_too_long(&self, now: Millis) -> Vec<JobId> {
+        let cancelling = self.index.cancelling.iter();
+        cancelling
+            .take_while(|(since, _)| *since + CANCEL_GRACE <= now)
+            .map(|(_, job)| *job)
+            .collect()
+    }
+
+    /// Returns the earliest time at which the grace of a cancelled job has ended.
+    pub fn next_cancellation(&self) -> Option<Millis> {
+        let first = self.index.cancelling.first();
+        first.map(|(since, _)| *since + CANCEL_GRACE)
+    }
+
+    /// Returns the waiting jobs that depend on `job`, sorted by id.
+    pub fn dependants(&self, job: JobId) -> Vec<JobId> {
+        let waiting = self.index.dependants.get(&job);
+        waiting.into_iter().flatten().copied().collect()
+    }
+
+    /// Adds a job and assigns its id.
+    pub fn enter(&mut self, spec: JobSpec, terms: Terms, state: JobState, now: Millis) -> JobId {
+        self.entered += 1;
+        let id = JobId(self.entered);
+        let record = StoredJob {
+            id,
+            last_token: None,
+            spec,
+            state,
+            failures: 0,
+            losses: 0,
+            progress: (0, 0),
+            submitted: now,
+            changed: now,
+            note: Note::default(),
+            outputs: Vec::new(),
+            terms,
+        };
+        self.index.add(&record);
+        self.jobs.insert(id, Arc::new(record));
+        id
+    }
+
+    /// Applies `change` to a job, and updates the indexes and the ring.
+    ///
+    /// # Panics
+    /// If the job does not exist.
+    pub fn change(&mut self, job: JobId, now: Millis, change: impl FnOnce(&mut StoredJob)) {
+        #[expect(clippy::expect_used, reason = "callers have just looked the job up")]
+        let record = self.jobs.get_mut(&job).expect("a job that was looked up");
+        let record = Arc::make_mut(record);
+        self.index.remove(record);
+        let was_final = record.state.phase().is_final();
+        change(record);
+        record.changed = now;
+        self.index.add(record);
+        match (was_final, record.state.phase().is_final()) {
+            (false, true) => self.finished.push_back(job),
+            (true, false) => self.finished.retain(|id| *id != job),
+            (false, false) | (true, true) => {}
+        }
+    }
+
+    /// Records the progress of a job, which no index depends on.
+    pub fn set_progress(&mut self, job: JobId, progress: (u64, u64)) {
+        if let Some(record) = self.jobs.get_mut(&job) {
+            Arc::make_mut(record).progress = progress;
+        }
+    }
+
+    /// Returns true if the ring holds more than it should.
+    pub fn is_ring_overfull(&self, bounds: &Bounds) -> bool {
+        self.finished.len() > bounds.jobs_finished_kept
+            || self.index.finished_bytes > bounds.jobs_finished_bytes_kept
+    }
+
+    /// Removes and returns the oldest job of the ring.
+    pub fn forget_oldest(&mut self) -> Option<StoredJob> {
+        let job = self.finished.pop_front()?;
+        let record = self.jobs.remove(&job)?;
+        self.index.remove(&record);
+        Some(Arc::unwrap_or_clone(record))
+    }
+
+    /// Returns each tenant's first ready job that a worker `could` run but that must wait for room in the tenant's
+    /// share. The tenant's later jobs wait too, because they would otherwise take every freed slot.
+    pub fn blocked_by_share(
+        &self,
+        tenants: &Tenants,
+        could: impl Fn(&Class) -> bool,
+    ) -> BlockedByShare {
+        let mut awaiting = BlockedByShare::new();
+        for (class, jobs) in &self.index.ready {
+            let is_late = class.is_within_share(tenants) && !self.may_hold(class, tenants);
+            if is_late
+                && could(class)
+                && let Some(first) = jobs.first()
+            {
+                let known = awaiting.entry(class.tenant.clone()).or_insert(*first);
+                *known = *first.min(known);
+            }
+        }
+        awaiting
+    }
+
+    /// Returns the first ready job of each class that ranks before `than` and that a worker `could` run: at most `max`
+    /// jobs, most urgent first. Jobs that wait for their tenant's share are skipped, because preemption would not help.
+    pub fn heads(
+        &self,
+        than: Rank,
+        max: usize,
+        tenants: &Tenants,
+        awaiting: &BlockedByShare,
+        could: impl Fn(&Class) -> bool,
+    ) -> Vec<(Rank, JobId, Class)> {
+        let firsts = self.index.ready.iter();
+        let firsts = firsts.filter_map(|(class, jobs)| Some((jobs.first()?, class)));
+        let mut heads: Vec<_> = firsts
+            .filter(|((rank, _), class)| *rank < than && self.may_hold(class, tenants))
+            .filter(|(first, class)| !is_behind(awaiting, class, first))
+            .filter(|(_, class)| could(class))
+            .collect();
+        heads.sort_unstable_by_key(|(first, _)| **first);
+        let heads = heads.into_iter().take(max);
+        heads
+            .map(|((rank, job), class)| (*rank, *job, class.clone()))
+            .collect()
+    }
+
+    /// Returns the next job of one of `kinds` that `session` can run, ordered by the tenant's pass and then by rank.
+    ///
+    /// If that job needs more slots than are free, no later job is granted, so that small jobs cannot starve it. In the
+    /// same way a job that waits for the device blocks later CUDA jobs, and a job that waits for its tenant's share
+    /// blocks that tenant's later jobs. Guests go first, because they take no slot from anyone.
+    ///
+    /// Up to [`SKIPPED_JOBS_MAX`] jobs per class are skipped because they prefer to run `elsewhere`.
+    pub fn head_for(
+        &self,
+        session: &Session,
+        kinds: &[JobKind],
+        tenants: &Tenants,
+        awaiting: &BlockedByShare,
+        elsewhere: impl Fn(JobId, &Class) -> bool,
+    ) -> Head {
+        let ready = self.index.ready.iter();
+        let suiting = ready.filter(|(class, _)| class.suits(session, kinds));
+        let first = |class: &Class, jobs: &'_ BTreeSet<(Rank, JobId)>| {
+            let mut jobs = jobs.iter().take(SKIPPED_JOBS_MAX + 1);
+            jobs.find(|(_, job)| !elsewhere(*job, class)).copied()
+        };
+        let mut heads: Vec<_> = suiting
+            .filter_map(|(class, jobs)| {
+                Some((tenants.pass(&class.tenant), first(class, jobs)?, class))
+            })
+            .collect();
+        heads.sort_unstable_by_key(|(pass, head, class)| (class.slots > 0, *pass, *head));
+        let mut device = true;
+        for (_, first, class) in heads {
+            if !self.may_hold(class, tenants) || is_behind(awaiting, class, &first) {
+                continue;
+            }
+            if class.device == DeviceNeed::Cuda {
+                device &= session.device_free(class.gpu_memory_mib);
+                if !device {
+                    continue;
+                }
+            }
+            return if class.slots <= session.slots_free() {
+                Head::Fits(first.1)
+            } else {
+                Head::Nothing
+            };
+        }
+        Head::Nothing
+    }
+
+    /// Returns true if a job of `class` would leave its tenant within its share of slots.
+    pub fn may_hold(&self, class: &Class, tenants: &Tenants) -> bool {
+        let share = tenants.share(&class.tenant);
+        share.and_then(|share| share.slots_max).is_none_or(|max| {
+            self.tenant_use(&class.tenant).slots + u64::from(class.slots) <= u64::from(max)
+        })
+    }
+
+    /// Computes the indexes from the jobs.
+    pub fn derived_index(&self) -> QueueIndex {
+        let mut index = QueueIndex::default();
+        self.jobs.values().for_each(|record| index.add(record));
+        index
+    }
+
+    /// Builds the indexes, which are not part of the snapshot.
+    pub fn rebuild(&mut self) {
+        self.index = self.derived_index();
+    }
+}
+
+/// By tenant, the job that waits for room in its share.
+pub(crate) type BlockedByShare = BTreeMap<String, (Rank, JobId)>;
+
+fn is_behind(awaiting: &BlockedByShare, class: &Class, first: &(Rank, JobId)) -> bool {
+    let awaited = awaiting.get(&class.tenant);
+    awaited.is_some_and(|awaited| first >= awaited)
+}
+
+impl QueueIndex {
+    fn add(&mut self, record: &StoredJob) {
+        let phase = record.state.phase();
+        *self.counts.entry(phase).or_default() += 1;
+        self.groups.add(record);
+        if phase.is_final() {
+            self.finished_bytes += weight(record);
+            return;
+        }
+        self.live_bytes += weight(record);
+        if let Some(key) = key_of(&record.spec, &record.terms) {
+            self.keys.insert(key, record.id);
+        }
+        *self.classes.entry(class(record)).or_default() += 1;
+        let tenant = record.terms.tenant.clone();
+        let used = self.tenants.entry(tenant).or_default();
+        used.jobs += 1;
+        used.slots += held_slots(record);
+        match &record.state {
+            JobState::Ready => {
+                let jobs = self.ready.entry(class(record)).or_default();
+                jobs.insert((rank(record), record.id));
+            }
+            JobState::Delayed { until } => {
+                self.delayed.insert((*until, record.id));
+            }
+            JobState::Waiting => {
+                for job in &record.spec.after {
+                    self.dependants.entry(*job).or_default().insert(record.id);
+                }
+            }
+            JobState::Cancelling(_) => {
+                self.cancelling.insert((record.changed, record.id));
+            }
+            JobState::Leased(_) | JobState::Done | JobState::Cancelled | JobState::Dead => {}
+        }
+    }
+
+    /// Undoes [`QueueIndex::add`]. Empty entries are removed, so that equal queues have equal indexes.
+    fn remove(&mut self, record: &StoredJob) {
+        let phase = record.state.phase();
+        drop_one(&mut self.counts, phase);
+        self.groups.remove(record);
+        if phase.is_final() {
+            self.finished_bytes -= weight(record);
+            return;
+        }
+        self.live_bytes -= weight(record);
+        if let Some(key) = key_of(&record.spec, &record.terms) {
+            self.keys.remove(&key);
+        }
+        drop_one(&mut self.classes, class(record));
+        if let Some(used) = self.tenants.get_mut(&record.terms.tenant) {
+            used.jobs -= 1;
+            used.slots -= held_slots(record);
+            if used.jobs == 0 {
+                self.tenants.remove(&record.terms.tenant);
+            }
+        }
+        match &record.state {
+            JobState::Ready => {
+                drop_member(&mut self.ready, class(record), &(rank(record), record.id))
+            }
+            JobState::Delayed { until } => {
+                self.delayed.remove(&(*until, record.id));
+            }
+            JobState::Waiting => {
+                for job in &record.spec.after {
+                    drop_member(&mut self.dependants, *job, &record.id);
+                }
+            }
+            JobState::Cancelling(_) => {
+                self.cancelling.remove(&(record.changed, record.id));
+            }
+            JobState::Leased(_) | JobState::Done | JobState::Cancelled | JobState::Dead => {}
+        }
+    }
+}
+
+/// Returns the slots that a job holds now.
+fn held_slots(record: &StoredJob) -> u64 {
+    let held = record.state.lease().is_some();
+    u64::from(held) * u64::from(record.spec.needs.slots)
+}
+
+fn drop_one<K: Ord>(counts: &mut BTreeMap<K, u64>, key: K) {
+    if let Some(count) = counts.get_mut(&key) {
+        *count -= 1;
+        if *count == 0 {
+            counts.remove(&key);
+        }
+    }
+}
+
+fn drop_member<K: Ord, V: Ord>(sets: &mut BTreeMap<K, BTreeSet<V>>, key: K, member: &V) {
+    if let Some(set) = sets.get_mut(&key) {
+        set.remove(member);
+        if set.is_empty() {
+            sets.remove(&key);
+        }
+    }
+}

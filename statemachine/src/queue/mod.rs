@@ -1,0 +1,13 @@
+//! The queue: jobs from their submission to the archive, and the rules that decide which job runs next.
+
+pub mod archive;
+pub mod attempt;
+pub mod job;
+pub mod order;
+pub mod preemption;
+pub mod purpose;
+pub mod slicing;
+pub mod submission;
+pub(crate) mod tenants;
+pub mod terms;
+pub mod waiting;

@@ -1,0 +1,386 @@
+//! Stores checkpoints and decides which job to preempt.
+//!
+//! At most one preemption is in progress, so that one urgent job never stops several jobs. The freed slots are reserved
+//! for the urgent job. Claims rank tenants before urgency, so without the reservation the next claim could grant the
+//! preempted job again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use riftmesh_base::{FencingToken, JobId, Millis};
+use serde::{Deserialize, Serialize};
+
+use crate::bounds::{PREEMPTION_CLASSES_MAX, PREEMPTION_GRACE};
+use crate::cause::{Cause, Quantity};
+use crate::cluster::roster::table::Session;
+use crate::effect::Effect;
+use crate::note::JobEvent;
+use crate::queue::attempt::AttemptEnd;
+use crate::queue::job::leases::Held;
+use crate::queue::job::table::{BlockedByShare, Class, Rank, class, rank};
+use crate::queue::job::{JobKind, JobState, StoredJob};
+use crate::queue::preemption::{JobCheckpoint, PreemptionRequest};
+use crate::reply::Reply;
+use crate::state::{ApplyContext, State};
+
+/// The checkpoints, the preemptible jobs and the preemption in progress.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Preemptions {
+    /// The latest checkpoint of each unfinished job.
+    checkpoints: BTreeMap<JobId, JobCheckpoint>,
+    /// The preemptible jobs, including finished jobs that are still in the ring.
+    preemptible: BTreeSet<JobId>,
+    phase: PreemptionPhase,
+    /// The leased preemptible jobs, most urgent first. Derived from the leases and not stored in snapshots.
+    #[serde(skip)]
+    held: BTreeSet<(Rank, JobId)>,
+}
+
+/// The progress of the current preemption.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum PreemptionPhase {
+    /// No preemption is in progress.
+    #[default]
+    Idle,
+    /// A worker was asked to release a job.
+    Requested(PreemptionRequest),
+    /// The job was released, and its slots are reserved.
+    Reserved(SlotReservation),
+}
+
+/// A reservation of freed slots for an urgent job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SlotReservation {
+    /// The ready job that is granted before all others on any worker where it fits.
+    pub job: JobId,
+    /// The cluster time at which the reservation expires.
+    pub until: Millis,
+}
+
+impl Preemptions {
+    pub fn checkpoint(&self, job: JobId) -> Option<&JobCheckpoint> {
+        self.checkpoints.get(&job)
+    }
+
+    pub fn checkpoints(&self) -> &BTreeMap<JobId, JobCheckpoint> {
+        &self.checkpoints
+    }
+
+    pub fn yields(&self, job: JobId) -> bool {
+        self.preemptible.contains(&job)
+    }
+
+    pub fn preemptible(&self) -> &BTreeSet<JobId> {
+        &self.preemptible
+    }
+
+    pub fn request(&self) -> Option<&PreemptionRequest> {
+        match &self.phase {
+            PreemptionPhase::Requested(request) => Some(request),
+            PreemptionPhase::Idle | PreemptionPhase::Reserved(_) => None,
+        }
+    }
+
+    pub fn reservation(&self) -> Option<SlotReservation> {
+        match self.phase {
+            PreemptionPhase::Reserved(reservation) => Some(reservation),
+            PreemptionPhase::Idle | PreemptionPhase::Requested(_) => None,
+        }
+    }
+
+    pub fn held(&self) -> &BTreeSet<(Rank, JobId)> {
+        &self.held
+    }
+
+    /// Returns the preemption request for this lease, if there is one.
+    fn request_for(&self, job: JobId, token: FencingToken) -> Option<PreemptionRequest> {
+        let request = self.request().copied();
+        request.filter(|request| (request.job, request.token) == (job, token))
+    }
+
+    pub fn set_preemptible(&mut self, job: JobId) {
+        self.preemptible.insert(job);
+    }
+
+    /// Records that a job was leased, which ends its reservation.
+    pub fn grant(&mut self, record: &StoredJob) {
+        if self
+            .reservation()
+            .is_some_and(|reservation| reservation.job == record.id)
+        {
+            self.phase = PreemptionPhase::Idle;
+        }
+        if self.yields(record.id) {
+            self.held.insert((rank(record), record.id));
+        }
+    }
+
+    /// Records that a job's lease ended, which withdraws its preemption request.
+    pub fn give_back(&mut self, record: &StoredJob) {
+        self.held.remove(&(rank(record), record.id));
+        self.withdraw(record.id);
+    }
+
+    /// Withdraws the preemption request for `job`, if there is one.
+    pub fn withdraw(&mut self, job: JobId) {
+        if self.request().is_some_and(|request| request.job == job) {
+            self.phase = PreemptionPhase::Idle;
+        }
+    }
+
+    /// Drops a job that has left the queue.
+    pub fn forget(&mut self, job: JobId) {
+        self.preemptible.remove(&job);
+    }
+
+    /// Computes `held` from the jobs.
+    pub fn derived<'a>(
+        &self,
+        records: impl Iterator<Item = &'a StoredJob>,
+    ) -> BTreeSet<(Rank, JobId)> {
+        let held =
+            records.filter(|record| record.state.lease().is_some() && self.yields(record.id));
+        held.map(|record| (rank(record), record.id)).collect()
+    }
+
+    /// Rebuilds the index, which snapshots do not store.
+    pub fn rebuild<'a>(&mut self, records: impl Iterator<Item = &'a StoredJob>) {
+        self.held = self.derived(records);
+    }
+}
+
+impl State {
+    pub(crate) fn record_checkpoint(
+        &mut self,
+        context: &mut ApplyContext,
+        job: JobId,
+        token: FencingToken,
+        checkpoint: &JobCheckpoint,
+    ) -> Result<Reply, Cause> {
+        let held = self.fence(job, token)?;
+        Quantity::CheckpointBytes.check(checkpoint.bytes)?;
+        let blob = checkpoint.blob;
+        let before = self.preemptions.checkpoints.insert(job, checkpoint.clone());
+        context.emit(Effect::JobCheckpointed { job, token, blob });
+        if let Some(before) = before.filter(|before| before.blob != blob) {
+            context.emit(Effect::CheckpointRetired {
+                job,
+                blob: before.blob,
+            });
+        }
+        Ok(self.holder_reply(job, token, held))
+    }
+
+    /// Returns the reply to a progress report or a checkpoint.
+    pub(crate) fn holder_reply(&self, job: JobId, token: FencingToken, held: Held) -> Reply {
+        match (held, self.preemptions.request_for(job, token)) {
+            (Held::Cancelling, _) => Reply::Cancelled { job },
+            (Held::Leased, Some(request)) if self.needs_slots(request.urgent) => Reply::Yield {
+                job,
+                until: request.until,
+            },
+            (Held::Leased, _) => Reply::Done,
+        }
+    }
+
+    /// Returns true if the urgent job still waits. A worker that has seen the request may release its job regardless.
+    fn needs_slots(&self, urgent: JobId) -> bool {
+        let record = self.queue.get(urgent);
+        record.is_some_and(|record| record.state == JobState::Ready)
+    }
+
+    /// Retires the checkpoint of a finished job.
+    pub(crate) fn drop_checkpoint(&mut self, context: &mut ApplyContext, job: JobId) {
+        if let Some(checkpoint) = self.preemptions.checkpoints.remove(&job) {
+            context.emit(Effect::CheckpointRetired {
+                job,
+                blob: checkpoint.blob,
+            });
+        }
+    }
+
+    /// Completes a requested preemption: the job becomes ready without a loss. Returns false if none was requested.
+    pub(crate) fn preempt(
+        &mut self,
+        context: &mut ApplyContext,
+        job: JobId,
+        token: FencingToken,
+    ) -> bool {
+        let Some(request) = self.preemptions.request_for(job, token) else {
+            return false;
+        };
+        self.give_back(context, job, AttemptEnd::Preempted);
+
+        self.preemptions.phase = PreemptionPhase::Reserved(SlotReservation {
+            job: request.urgent,
+            until: context.now + PREEMPTION_GRACE,
+        });
+        context.emit(Effect::JobGaveWay { job, token });
+        let note = self.job_note(JobEvent::Preempted { by: request.urgent });
+        self.queue.change(job, context.now, |record| {
+            record.note = note;
+            record.state = JobState::Ready;
+        });
+        context.emit(Effect::JobReady { job });
+        true
+    }
+
+    /// Enforces the deadline of a preemption request or a reservation.
+    pub(crate) fn expire_preemption(&mut self, context: &mut ApplyContext) {
+        match self.preemptions.phase {
+            PreemptionPhase::Requested(request) if request.until <= context.now => {
+                if self.needs_slots(request.urgent) {
+                    self.preempt(context, request.job, request.token);
+                } else {
+                    self.preemptions.phase = PreemptionPhase::Idle;
+                }
+            }
+            PreemptionPhase::Reserved(reservation) if reservation.until <= context.now => {
+                self.preemptions.phase = PreemptionPhase::Idle
+            }
+            PreemptionPhase::Idle
+            | PreemptionPhase::Requested(_)
+            | PreemptionPhase::Reserved(_) => {}
+        }
+    }
+
+    /// Returns the job with the reservation, if `session` can run it now.
+    pub(crate) fn reserved_for(&self, session: &Session, kinds: &[JobKind]) -> Option<JobId> {
+        let record = self.reserved_job()?;
+        let class = class(record);
+        let fits = kinds.contains(&record.spec.kind)
+            && class.fits(session)
+            && !self.prefers_other_node(record.id, &class, session.record.node);
+        fits.then_some(record.id)
+    }
+
+    /// Returns the job with the reservation, if it is ready and within its tenant's share.
+    fn reserved_job(&self) -> Option<&StoredJob> {
+        let reservation = self.preemptions.reservation()?;
+        let record = self.queue.get(reservation.job);
+        let record = record.filter(|record| record.state == JobState::Ready)?;
+        let entitled = self.queue.may_hold(&class(record), &self.tenants);
+        entitled.then_some(record)
+    }
+
+    /// Requests a preemption if an urgent job fits on no worker but would fit in place of a less urgent job.
+    pub(crate) fn request_preemption(&mut self, context: &mut ApplyContext) {
+        if let Some(request) = self.preemptions.request() {
+            // If the urgent job no longer waits, transfer the request to another job that needs the same slots.
+            if !self.needs_slots(request.urgent)
+                && let Some((urgent, _)) = self.next_urgent(|victim| victim == request.job)
+            {
+                self.preemptions.phase =
+                    PreemptionPhase::Requested(PreemptionRequest { urgent, ..*request });
+            }
+            return;
+        }
+        if self.preemptions.reservation().is_some() {
+            // Keep the reservation only while its job can use it, because it blocks other preemptions.
+            if self
+                .reserved_job()
+                .is_some_and(|record| self.fits_somewhere(&class(record)))
+            {
+                return;
+            }
+            self.preemptions.phase = PreemptionPhase::Idle;
+        }
+        let Some((urgent, job)) = self.next_urgent(|_| true) else {
+            return;
+        };
+        let Some(lease) = self.queue.get(job).and_then(|record| record.state.lease()) else {
+            return;
+        };
+        let (session, token) = (lease.session, lease.token);
+        let until = context.now + PREEMPTION_GRACE;
+        self.preemptions.phase = PreemptionPhase::Requested(PreemptionRequest {
+            job,
+            token,
+            urgent,
+            until,
+        });
+        context.emit(Effect::JobYielding {
+            job,
+            session,
+            token,
+            until,
+        });
+    }
+
+    /// Returns the most urgent job that needs a preemption, and its victim, among victims that `accepts` allows.
+    fn next_urgent(&self, accepts: impl Fn(JobId) -> bool) -> Option<(JobId, JobId)> {
+        let (last, _) = self.preemptions.held.last()?;
+        let could = |class: &Class| self.suits_any_worker(class);
+        let (max, awaiting) = (PREEMPTION_CLASSES_MAX, self.blocked_by_share());
+        let heads = self
+            .queue
+            .heads(*last, max, &self.tenants, &awaiting, could);
+        heads.into_iter().find_map(|(rank, urgent, class)| {
+            let victim = self.victim(rank, &class)?;
+            accepts(victim).then_some((urgent, victim))
+        })
+    }
+
+    /// Returns the first job of each tenant that waits for room in the tenant's share.
+    pub(crate) fn blocked_by_share(&self) -> BlockedByShare {
+        let could = |class: &Class| self.suits_any_worker(class);
+        self.queue.blocked_by_share(&self.tenants, could)
+    }
+
+    pub(crate) fn is_draining(&self, session: &Session) -> bool {
+        let entry = self.nodes.roster.get(&session.record.node);
+        entry.is_none_or(|entry| entry.draining)
+    }
+
+    /// Returns true if the session's node is neither draining nor blocked by a cooldown.
+    fn gets_work(&self, session: &Session) -> bool {
+        !self.is_draining(session) && self.claim_limit(session) > 0
+    }
+
+    /// Returns true if an available worker could run a job of `class` when idle.
+    fn suits_any_worker(&self, class: &Class) -> bool {
+        let mut sessions = self.nodes.sessions.values();
+        sessions.any(|session| class.suits(session, &JobKind::ALL) && self.gets_work(session))
+    }
+
+    /// Returns true if an available worker has room for a job of `class` now.
+    fn fits_somewhere(&self, class: &Class) -> bool {
+        let mut sessions = self.nodes.sessions.values();
+        sessions.any(|session| class.fits(session) && self.gets_work(session))
+    }
+
+    /// Returns the least urgent job whose preemption makes room for a job of `class`, unless that already fits.
+    ///
+    /// No job is preempted for a tenant that has received more, because priority would then bypass the shares.
+    fn victim(&self, urgent: Rank, class: &Class) -> Option<JobId> {
+        if self.fits_somewhere(class) {
+            return None;
+        }
+        let urgent_pass = self.tenants.pass(class.tenant());
+        let less_urgent = self.preemptions.held.iter().rev();
+        let mut less_urgent = less_urgent.take_while(|(rank, _)| *rank > urgent);
+        let makes_room = |job: &JobId| {
+            let record = self.queue.get(*job)?;
+            let JobState::Leased(lease) = &record.state else {
+                return None;
+            };
+            if self.tenants.pass(&record.terms.tenant) < urgent_pass {
+                return None;
+            }
+            let session = self.nodes.sessions.get(&lease.session);
+            let session = session.filter(|session| self.gets_work(session))?;
+            let mut without = session.clone();
+            without.give_back(*job, record.spec.needs, &record.terms);
+            class.fits(&without).then_some(*job)
+        };
+        less_urgent.find_map(|(_, job)| makes_room(job))
+    }
+
+    /// Returns the cluster time at which the preemption request or the reservation expires.
+    pub(crate) fn preemption_deadline(&self) -> Option<Millis> {
+        match self.preemptions.phase {
+            PreemptionPhase::Idle => None,
+            PreemptionPhase::Requested(request) => Some(request.until),
+            PreemptionPhase::Reserved(reservation) => Some(reservation.until),
+        }
+    }
+}

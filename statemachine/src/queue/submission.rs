@@ -1,0 +1,206 @@
+//! Submissions and job options. Options extend a job, because the encodings of its specification and terms are fixed.
+
+use std::collections::BTreeMap;
+use std::fmt::{Display, Formatter, Result as Written};
+
+use riftmesh_base::{JobId, Millis, NodeId, TraceId};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::cause::{Cause, Quantity};
+use crate::display::{list, ordered};
+use crate::queue::order::Ordered;
+use crate::queue::purpose::JobPurpose;
+use crate::queue::terms::JobRequest;
+use crate::reply::Reply;
+use crate::state::{ApplyContext, State};
+
+/// Jobs that are submitted atomically.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Submission {
+    /// The jobs to submit, at most `SUBMIT_JOBS_MAX`.
+    pub jobs: Vec<NewJob>,
+    /// True if more urgent jobs may preempt these jobs.
+    pub yielding: bool,
+    /// The node at which an operator gave the order. The leader fills it in.
+    pub ordered_at: Option<NodeId>,
+}
+
+/// A job as a client submits it, with its options.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NewJob {
+    /// The job's specification and terms.
+    pub request: JobRequest,
+    /// The job's options, at most one of each kind.
+    pub options: Vec<JobOption>,
+    /// The job's part in the learning loop. Only the scheduler sets it.
+    #[serde(default)]
+    pub purpose: Option<JobPurpose>,
+}
+
+impl From<JobRequest> for NewJob {
+    fn from(request: JobRequest) -> Self {
+        Self {
+            request,
+            options: Vec::new(),
+            purpose: None,
+        }
+    }
+}
+
+impl Submission {
+    pub(crate) fn needs_level_8(&self) -> bool {
+        self.jobs
+            .iter()
+            .any(|job| !job.options.is_empty() || job.purpose.is_some())
+    }
+}
+
+/// An optional property of a job. New variants go to the end and need a new level.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum JobOption {
+    /// The maximum duration of an attempt, from `TIME_LIMIT_MIN` to `TIME_LIMIT_MAX`. The worker enforces it and
+    /// fails the attempt.
+    TimeLimit(Millis),
+    /// The trace of the request that submitted the job, for logs only. Grants omit it.
+    Trace(TraceId),
+}
+
+impl JobOption {
+    /// Returns the trace id, if this option is one.
+    pub fn trace(&self) -> Option<TraceId> {
+        match self {
+            Self::Trace(trace) => Some(*trace),
+            Self::TimeLimit(_) => None,
+        }
+    }
+
+    fn check(&self) -> Result<(), Cause> {
+        match self {
+            Self::TimeLimit(limit) => Quantity::TimeLimit.check(limit.0),
+            Self::Trace(_) => Ok(()),
+        }
+    }
+}
+
+/// Returns the time limit among some options.
+pub fn time_limit(options: &[JobOption]) -> Option<Millis> {
+    let limits = options.iter().filter_map(|option| match option {
+        JobOption::TimeLimit(limit) => Some(*limit),
+        JobOption::Trace(_) => None,
+    });
+    limits.max()
+}
+
+fn check_options(options: &[JobOption]) -> Result<(), Cause> {
+    let traces = options.iter().filter_map(JobOption::trace).count();
+    if traces > 1 || options.len() - traces > 1 {
+        return Err(Cause::DuplicateOption);
+    }
+    options.iter().try_for_each(JobOption::check)
+}
+
+impl Display for JobOption {
+    fn fmt(&self, f: &mut Formatter<'_>) -> Written {
+        match self {
+            Self::TimeLimit(limit) => write!(f, "within {limit}"),
+            Self::Trace(trace) => write!(f, "in trace {trace}"),
+        }
+    }
+}
+
+impl Display for NewJob {
+    fn fmt(&self, f: &mut Formatter<'_>) -> Written {
+        self.request.fmt(f)?;
+        for option in &self.options {
+            write!(f, " {option}")?;
+        }
+        Ok(())
+    }
+}
+
+impl Display for Submission {
+    fn fmt(&self, f: &mut Formatter<'_>) -> Written {
+        let suffix = if self.yielding { ", preemptible" } else { "" };
+        write!(f, "submit {}{suffix}", list(&self.jobs))?;
+        write!(f, "{}", ordered(self.ordered_at))
+    }
+}
+
+/// The options of the jobs in the queue that have some.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct JobOptions(BTreeMap<JobId, Vec<JobOption>>);
+
+impl JobOptions {
+    pub fn of(&self, job: JobId) -> &[JobOption] {
+        self.0.get(&job).map_or(&[], Vec::as_slice)
+    }
+
+    pub fn jobs(&self) -> impl ExactSizeIterator<Item = JobId> {
+        self.0.keys().copied()
+    }
+
+    fn set(&mut self, job: JobId, options: &[JobOption]) {
+        if !options.is_empty() {
+            self.0.insert(job, options.to_vec());
+        }
+    }
+
+    /// Copies the options of a recurring job to its successor.
+    pub fn copy(&mut self, job: JobId, next: JobId) {
+        let options = self.of(job).to_vec();
+        self.set(next, &options);
+    }
+
+    /// Drops the options of a job that has left the queue.
+    pub fn forget(&mut self, job: JobId) {
+        self.0.remove(&job);
+    }
+}
+
+impl State {
+    /// Submits all jobs or none. An existing job with the same unique key keeps its options.
+    pub(crate) fn submit_jobs(
+        &mut self,
+        context: &mut ApplyContext,
+        submission: &Submission,
+    ) -> Result<Reply, Cause> {
+        for job in &submission.jobs {
+            check_options(&job.options)?;
+        }
+        let entered = self.queue.entered();
+        let reply = self.submit(context, &submission.jobs)?;
+        let Reply::Submitted { jobs: ids } = &reply else {
+            return Ok(reply);
+        };
+        let mut new = Vec::new();
+        for (id, job) in ids.iter().zip(&submission.jobs) {
+            // A job that is found by its key gets the purpose too, or the scheduler would submit it again and again.
+            if let Some(purpose) = &job.purpose {
+                self.purposes.insert(*id, purpose.clone());
+            }
+            // Two jobs of one submission may have the same key: the first one is entered.
+            if *id <= new.last().copied().unwrap_or(JobId(entered)) {
+                continue;
+            }
+            new.push(*id);
+            self.options.set(*id, &job.options);
+            if submission.yielding {
+                self.preemptions.set_preemptible(*id);
+            }
+        }
+        self.record_order(context, submission.ordered_at, Ordered::Submitted, new);
+        Ok(reply)
+    }
+
+    /// Returns the trace of the request that submitted the job.
+    pub fn trace(&self, job: JobId) -> Option<TraceId> {
+        self.options.of(job).iter().find_map(JobOption::trace)
+    }
+
+    /// Returns the maximum duration of an attempt at the job, if it has one.
+    pub fn time_limit(&self, job: JobId) -> Option<Millis> {
+        time_limit(self.options.of(job))
+    }
+}
