@@ -22,6 +22,7 @@ mod monitoring;
 mod operating;
 mod output;
 mod queue;
+mod reference;
 mod serve;
 mod start;
 mod terminal;

@@ -101,10 +101,8 @@ def test_prometheus_watches_a_cluster_learn_and_fail(launcher: Launcher, voters:
     prometheus = start_prometheus(launcher, voters)
     for expression in ['up{instance="hidden"} == 1', "count(riftmesh_games_total > 0) == 1"]:
         wait_for(expression, partial(query, prometheus, expression), 300)
-    manual = (ROOT / "docs/operating/monitoring.md").read_text()
     for text in map(scrape, [*voters, worker]):
         promtool("check", "metrics", text=text)
-        assert [name for name in re.findall(r"# TYPE riftmesh_(\w+)", text) if f"`{name}" not in manual] == []
     wait_for("no alert", lambda: not firing(prometheus))
 
     voters[2].process.kill()

@@ -6,7 +6,7 @@ mod game_server;
 mod gpu_fault;
 mod resources;
 mod ringrift;
-mod server;
+pub mod server;
 
 use riftmesh_learning::games::decision::Decision;
 use riftmesh_learning::{Backend, NetEvaluator};

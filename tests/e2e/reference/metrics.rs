@@ -1,0 +1,105 @@
+//! Renders the metrics. The source names them all, and scrapes give their types and labels.
+
+use std::collections::BTreeMap;
+
+use super::page::{code, prose, table};
+use super::sources;
+use crate::machine::{Machine, wait};
+use crate::serve::server::ServeProcess;
+
+/// The metrics that an idle node may lack, with their labels. A scrape leaves out a metric without samples.
+const RARE: &[(&str, &[&str])] = &[
+    ("riftmesh_api_certificate_expiry_timestamp_seconds", &[]),
+    ("riftmesh_champion_elo", &["configuration"]),
+    ("riftmesh_champion_error_elo", &["configuration"]),
+    ("riftmesh_champion_number", &["configuration"]),
+    ("riftmesh_device_batches_total", &["device"]),
+    ("riftmesh_device_busy_seconds_total", &["device"]),
+    ("riftmesh_device_padded_positions_total", &["device"]),
+    ("riftmesh_device_positions_total", &["device"]),
+    ("riftmesh_games_total", &["configuration"]),
+    ("riftmesh_gpu_busy_ratio", &["gpu", "model"]),
+    ("riftmesh_gpu_memory_bytes", &["gpu", "model"]),
+    ("riftmesh_gpu_memory_used_bytes", &["gpu", "model"]),
+    ("riftmesh_mesh_round_trip_seconds", &["statistic"]),
+    ("riftmesh_refused_total", &["reason"]),
+    ("riftmesh_rows_total", &["configuration"]),
+    ("riftmesh_serve_refused_total", &["reason"]),
+    ("riftmesh_tenant_jobs", &["tenant"]),
+    ("riftmesh_tenant_ready_jobs", &["kind", "tenant"]),
+    ("riftmesh_tenant_slots_used", &["tenant"]),
+    ("riftmesh_training_loss", &["configuration", "head"]),
+];
+
+#[derive(Debug, PartialEq)]
+struct Metric {
+    kind: String,
+    labels: Vec<String>,
+    help: String,
+}
+
+pub fn render(node: &Machine, serve: &ServeProcess) -> String {
+    let source = sources::product();
+    let declared = declarations(&source);
+    let is_rare = |name: &str| RARE.iter().any(|(rare, _)| *rare == name);
+    let mut awaited = None;
+    let mut metrics = wait("every metric that is not in RARE", &[node], || {
+        let mut metrics = parse(&serve.get("/metrics").text);
+        metrics.extend(parse(&node.text("/metrics")?));
+        let mut names = declared.keys();
+        let missing = names.find(|name| !is_rare(name) && !metrics.contains_key(**name));
+        if missing != awaited {
+            eprintln!("the first metric without a sample: {missing:?}");
+            awaited = missing;
+        }
+        missing.is_none().then_some(metrics)
+    });
+    for (name, labels) in RARE {
+        let is_counter = name.ends_with("_total");
+        let metric = Metric {
+            kind: if is_counter { "counter" } else { "gauge" }.to_owned(),
+            labels: labels.iter().map(ToString::to_string).collect(),
+            help: (*declared.get(name).expect(name)).to_owned(),
+        };
+        if let Some(scraped) = metrics.insert((*name).to_owned(), metric) {
+            assert_eq!(scraped, metrics[*name], "{name} in RARE");
+        }
+    }
+    let rows = metrics.into_iter().map(|(name, metric)| {
+        let labels: Vec<_> = metric.labels.iter().map(|label| code(label)).collect();
+        let help = prose(&metric.help);
+        [code(&name), metric.kind, labels.join(", "), help]
+    });
+    table(["Name", "Type", "Labels", "Help"], rows)
+}
+
+/// Finds each string literal that is a metric's name and is followed by a sentence, its help.
+fn declarations(source: &str) -> BTreeMap<&str, &str> {
+    let starts = source.match_indices("\"riftmesh_");
+    let found = starts.filter_map(|(at, _)| {
+        let (name, rest) = source[at + 1..].split_once('"')?;
+        let rest = rest.strip_prefix(',')?.trim_start().strip_prefix('"')?;
+        let (help, _) = rest.split_once('"')?;
+        help.ends_with('.').then_some((name, help))
+    });
+    found.collect()
+}
+
+/// Parses the text format of Prometheus, in which each metric begins with its help.
+fn parse(scrape: &str) -> BTreeMap<String, Metric> {
+    let metrics = scrape.split("# HELP ").skip(1).map(|block| {
+        let mut lines = block.lines();
+        let (name, help) = lines.next().unwrap().split_once(' ').unwrap();
+        let (_, kind) = lines.next().unwrap().rsplit_once(' ').unwrap();
+        let pairs = lines.next().unwrap().split_once('{').unwrap_or_default().1;
+        let labels = pairs.split("\",").filter_map(|pair| pair.split_once('='));
+        let labels = labels.map(|(label, _)| label.to_owned());
+        let metric = Metric {
+            kind: kind.to_owned(),
+            labels: labels.filter(|label| label != "le").collect(),
+            help: help.to_owned(),
+        };
+        (name.to_owned(), metric)
+    });
+    metrics.collect()
+}
