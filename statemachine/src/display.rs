@@ -9,9 +9,7 @@ use riftmesh_base::{BlobHash, FencingToken, NodeId};
 use crate::command::{Body, Command, Origin};
 use crate::effect::Effect;
 use crate::learning::models::{ModelState, Verdict};
-use crate::queue::job::{
-    Grant, JobSpec, JobState, MatchRecord, ModelRecord, Output, SegmentRecord,
-};
+use crate::queue::job::{Grant, JobSpec, JobState};
 use crate::reply::Reply;
 
 /// Formats a token as `entry.ordinal`.
@@ -238,45 +236,6 @@ impl Display for Body {
 impl Display for JobSpec {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         write!(f, "{} for {}", self.kind, self.configuration)
-    }
-}
-
-impl Display for Output {
-    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        match self {
-            Self::Segment(segment) => segment.fmt(f),
-            Self::Model(model) => model.fmt(f),
-            Self::Match(result) => result.fmt(f),
-        }
-    }
-}
-
-impl Display for SegmentRecord {
-    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        let hash = self.hash.short();
-        write!(
-            f,
-            "segment {hash} of {} games, {} rows",
-            self.games, self.rows
-        )
-    }
-}
-
-impl Display for ModelRecord {
-    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        write!(f, "model {} from {}", self.hash.short(), short(self.parent))
-    }
-}
-
-impl Display for MatchRecord {
-    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        let Self {
-            candidate,
-            opponent,
-            wins,
-            losses,
-        } = self;
-        write!(f, "{candidate} {wins}-{losses} {opponent}")
     }
 }
 

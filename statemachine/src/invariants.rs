@@ -7,12 +7,13 @@ use riftmesh_base::{
 };
 
 use crate::bounds::CANCEL_GRACE;
+use crate::learning::configuration::Configuration;
 use crate::learning::curves::CURVE_POINTS_MAX;
 use crate::learning::models::ModelState;
 use crate::queue::job::table::key_of;
 use crate::queue::job::{DeviceNeed, JobState, StoredJob};
 use crate::queue::terms::AfterPolicy;
-use crate::state::{Configuration, State};
+use crate::state::State;
 
 mod attempts;
 mod services;

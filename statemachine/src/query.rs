@@ -10,8 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::lock::LockRecord;
 use crate::cluster::roster::table::Session;
-use crate::cluster::roster::{NodeEntry, SessionRecord};
+use crate::cluster::roster::{NodeEntry, SessionRecord, add_holder};
 use crate::cluster::setting::{SettingChange, SettingRecord};
+use crate::learning::configuration::Configuration;
 pub use crate::learning::ledger::{LedgerTotals, SegmentEntry};
 pub use crate::learning::models::overview::{
     ConfigurationCopy, RatingInput, RatingVersion, Ratings,
@@ -23,7 +24,7 @@ pub use crate::queue::job::groups::DeadJobs;
 use crate::queue::job::{JobKind, JobPhase, Player, StoredJob};
 use crate::queue::preemption::{JobCheckpoint, PreemptionRequest};
 use crate::queue::terms::TenantShare;
-use crate::state::{Configuration, State};
+use crate::state::State;
 
 /// A filter for listing jobs. A field that is `None` matches every job.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -498,11 +499,11 @@ impl State {
                 .get(blob)
                 .map(|m| m.holders.as_slice());
             let both = segment.into_iter().chain(model).flatten();
-            both.for_each(|node| crate::learning::ledger::add_holder(&mut holders, *node));
+            both.for_each(|node| add_holder(&mut holders, *node));
         }
         let checkpoints = self.preemptions.checkpoints().values();
         let of_blob = checkpoints.filter(|checkpoint| checkpoint.blob == blob);
-        of_blob.for_each(|known| crate::learning::ledger::add_holder(&mut holders, known.holder));
+        of_blob.for_each(|known| add_holder(&mut holders, known.holder));
         holders
     }
 

@@ -16,10 +16,9 @@ use crate::cluster::setting::table::Settings;
 use crate::cluster::trust::keys::KeyTable;
 use crate::cluster::trust::table::Trust;
 use crate::effect::Effect;
+use crate::learning::configuration::Configuration;
 use crate::learning::curves::Curves;
-use crate::learning::ledger::Ledger;
-use crate::learning::models::pairs::{MatchIds, Pairs};
-use crate::learning::models::registry::Registry;
+use crate::learning::models::pairs::MatchIds;
 use crate::level::Level;
 use crate::queue::archive::Archive;
 use crate::queue::attempt::table::Attempts;
@@ -69,25 +68,6 @@ pub(crate) struct Head {
     pub now: Millis,
     /// Index of the last entry applied.
     pub applied: LogIndex,
-}
-
-/// The training data, models and scores of one board and player count.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Configuration {
-    pub ledger: Ledger,
-    pub registry: Registry,
-    pub pairs: Pairs,
-}
-
-impl Configuration {
-    /// Returns a copy without the ledger's index.
-    pub fn frozen(&self) -> Self {
-        Self {
-            ledger: self.ledger.frozen(),
-            registry: self.registry.clone(),
-            pairs: self.pairs.clone(),
-        }
-    }
 }
 
 /// The context of the entry that is being applied. It collects the entry's effects.

@@ -13,7 +13,7 @@ use crate::bounds::{
     REPORTED_ATTEMPTS_MAX, SLOTS_MAX, TIME_LIMIT_MAX, TIME_LIMIT_MIN, TOKEN_LIFETIME_MAX,
     TOKEN_USES_MAX, WEIGHT_MAX,
 };
-use crate::learning::models::pairs::MATCH_GAMES_MAX;
+use crate::queue::job::output::MATCH_GAMES_MAX;
 
 /// A count, a length in bytes, or a duration in milliseconds that a command contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::HOLDERS_MAX;
 use crate::cause::Cause;
+use crate::cluster::roster::add_holder;
 use crate::effect::Effect;
 use crate::learning::data::{NO_JOB, SegmentMerge};
 use crate::queue::job::SegmentRecord;
@@ -197,17 +197,6 @@ impl Ledger {
     pub fn rebuild(&mut self) {
         self.by_hash = self.derived_index();
     }
-}
-
-/// Records that `node` holds a blob. A full list evicts its oldest holder.
-pub(crate) fn add_holder(holders: &mut Vec<NodeId>, node: NodeId) {
-    if holders.contains(&node) {
-        return;
-    }
-    if holders.len() >= HOLDERS_MAX {
-        holders.remove(0);
-    }
-    holders.push(node);
 }
 
 impl State {

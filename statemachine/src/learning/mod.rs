@@ -1,5 +1,6 @@
 //! The results of learning for each configuration: its games, models and curves.
 
+pub(crate) mod configuration;
 pub mod curves;
 pub mod data;
 pub(crate) mod ledger;

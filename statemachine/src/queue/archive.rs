@@ -15,8 +15,8 @@ use crate::bounds::{
     ARCHIVE_OUTBOX_MAX,
 };
 use crate::cluster::roster::Role;
+use crate::cluster::roster::add_holder;
 use crate::effect::Effect;
-use crate::learning::ledger::add_holder;
 use crate::queue::job::StoredJob;
 use crate::queue::job::table::weight;
 use crate::snapshot::open_any;

@@ -8,6 +8,8 @@ pub use riftmesh_base::Role;
 use riftmesh_base::{Millis, NodeId, SessionId};
 use serde::{Deserialize, Serialize};
 
+use crate::bounds::HOLDERS_MAX;
+
 /// A node in the roster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
@@ -57,4 +59,15 @@ pub struct SessionRecord {
     /// Labels offered, sorted.
     #[serde(default)]
     pub labels: Vec<String>,
+}
+
+/// Records that `node` holds a blob. A full list evicts its oldest holder.
+pub(crate) fn add_holder(holders: &mut Vec<NodeId>, node: NodeId) {
+    if holders.contains(&node) {
+        return;
+    }
+    if holders.len() >= HOLDERS_MAX {
+        holders.remove(0);
+    }
+    holders.push(node);
 }

@@ -5,14 +5,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use riftmesh_base::{BlobHash, ConfigurationName};
 use serde::{Deserialize, Serialize};
 
-use crate::cause::{Cause, Quantity};
+use crate::cause::Cause;
 use crate::effect::Effect;
+use crate::queue::job::output::check_match;
 use crate::queue::job::{MatchRecord, Player};
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
-
-/// The maximum number of games in one match record.
-pub(crate) const MATCH_GAMES_MAX: u32 = 1_000_000;
 
 /// The scores of a configuration. When the table is full, the pair that played least recently is evicted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,18 +118,6 @@ impl MatchIds {
     pub fn rebuild(&mut self) {
         self.known = self.order.iter().copied().collect();
     }
-}
-
-/// Checks that a match has a valid number of games and two different players.
-pub(crate) fn check_match(result: &MatchRecord) -> Result<(), Cause> {
-    let games = u64::from(result.wins) + u64::from(result.losses);
-    Quantity::MatchGames.check(games)?;
-    if result.candidate == result.opponent {
-        return Err(Cause::MatchAgainstSelf {
-            player: result.candidate.clone(),
-        });
-    }
-    Ok(())
 }
 
 impl State {

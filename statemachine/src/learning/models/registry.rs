@@ -9,8 +9,8 @@ use riftmesh_base::{BlobHash, ConfigurationName, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::cause::{Cause, Quantity};
+use crate::cluster::roster::add_holder;
 use crate::effect::Effect;
-use crate::learning::ledger::add_holder;
 use crate::learning::models::sprt;
 use crate::learning::models::{Evidence, ModelState, StoredModel};
 use crate::note::{ModelReason, Note};

@@ -5,13 +5,13 @@
 use riftmesh_base::limits::CLAIM_JOBS_MAX;
 use riftmesh_base::{FencingToken, JobId, Millis, NodeId, SessionId};
 
-use crate::cause::{Cause, Quantity};
+use crate::cause::Cause;
 use crate::cluster::roster::table::Session;
 use crate::command::Loss;
 use crate::effect::Effect;
-use crate::learning::models::pairs::check_match;
 use crate::note::{JobEvent, Note};
 use crate::queue::attempt::AttemptEnd;
+use crate::queue::job::output::check_outputs;
 use crate::queue::job::table::{Class, Head};
 use crate::queue::job::{Grant, JobKind, JobState, Lease, Output, RetryPolicy, StoredJob};
 use crate::queue::order::Ordered;
@@ -383,25 +383,4 @@ fn backoff(policy: RetryPolicy, failures: u32) -> Millis {
     let doublings = failures.saturating_sub(1).min(63);
     let wait = policy.backoff.0.saturating_mul(1 << doublings);
     Millis(wait.min(policy.backoff_max.0))
-}
-
-fn check_outputs(kind: JobKind, outputs: &[Output]) -> Result<(), Cause> {
-    Quantity::Outputs.check(outputs.len())?;
-    outputs
-        .iter()
-        .try_for_each(|output| check_output(kind, output))
-}
-
-fn check_output(kind: JobKind, output: &Output) -> Result<(), Cause> {
-    match (kind, output) {
-        (JobKind::Selfplay, Output::Segment(segment)) if segment.games == 0 => {
-            Err(Cause::EmptySegment)
-        }
-        (JobKind::Selfplay, Output::Segment(_)) => Ok(()),
-        (JobKind::Train, Output::Model(model)) => Quantity::ShapeBytes.check(model.shape.len()),
-        (JobKind::Evaluate, Output::Match(result)) => check_match(result),
-        (JobKind::Selfplay | JobKind::Train | JobKind::Evaluate, _) => {
-            Err(Cause::WrongOutput { kind })
-        }
-    }
 }

@@ -16,7 +16,7 @@ use crate::queue::submission::NewJob;
 use crate::queue::tenants::check_terms;
 use crate::queue::terms::{AfterPolicy, Terms};
 use crate::reply::Reply;
-use crate::state::{ApplyContext, Configuration, State};
+use crate::state::{ApplyContext, State};
 
 impl State {
     /// Submits all of `specs` or none.
@@ -135,18 +135,6 @@ impl State {
             });
         }
         self.check_shares(&fresh)
-    }
-
-    /// Returns the configuration, creating it if necessary.
-    pub(crate) fn configuration_mut(
-        &mut self,
-        name: &ConfigurationName,
-    ) -> Result<&mut Configuration, Cause> {
-        let known = self.configurations.contains_key(name);
-        let after = self.configurations.len() + usize::from(!known);
-        let max = self.head.bounds.configurations_max;
-        check_full(Capacity::Configurations, after as u64, max as u64)?;
-        Ok(self.configurations.entry(name.clone()).or_default())
     }
 
     /// Makes the jobs whose delay has ended ready.

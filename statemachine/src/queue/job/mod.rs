@@ -4,19 +4,20 @@ mod finish;
 pub(crate) mod groups;
 pub(crate) mod leases;
 pub(crate) mod lifecycle;
+pub(crate) mod output;
 pub(crate) mod table;
 
 use std::fmt;
 use std::str::FromStr;
 
-use riftmesh_base::{
-    BlobHash, ConfigurationName, Engine, EngineMix, FencingToken, JobId, Millis, NodeId, SessionId,
-};
+use riftmesh_base::{ConfigurationName, FencingToken, JobId, Millis, NodeId, SessionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::note::{JobEvent, Note};
 use crate::queue::terms::Terms;
+
+pub use output::{MatchRecord, ModelRecord, Output, Player, SegmentRecord};
 
 /// The kind of work. The worker agent has one runner for each.
 #[derive(
@@ -324,163 +325,6 @@ impl FromStr for JobPhase {
     "`{0}` is not a job state: waiting, delayed, ready, running (or leased), cancelling, done, cancelled or dead"
 )]
 pub struct ParsePhaseError(String);
-
-/// A result of a job. It becomes visible only when the job's completion is applied.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum Output {
-    /// A replay segment.
-    Segment(SegmentRecord),
-    /// A trained network, entered in the registry as a candidate.
-    Model(ModelRecord),
-    /// A played match, counted as evidence for the candidate.
-    Match(MatchRecord),
-}
-
-/// A replay segment in the blob store.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct SegmentRecord {
-    /// The hash of the segment file.
-    pub hash: BlobHash,
-    /// Length of the bytes.
-    pub bytes: u64,
-    /// The number of games.
-    pub games: u32,
-    /// The number of training rows (decisions with a search target) in it.
-    pub rows: u32,
-    /// The model that played, or `None` for the untrained network.
-    pub model: Option<BlobHash>,
-    /// A node that has the bytes.
-    pub holder: NodeId,
-}
-
-/// A network in the blob store.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ModelRecord {
-    /// The hash of the weights file, which is the model's id.
-    pub hash: BlobHash,
-    /// Length of the weights file.
-    pub bytes: u64,
-    /// The hash of the manifest (JSON: shape, codec, encoder, parent, data range, steps, seed, metrics).
-    pub manifest: BlobHash,
-    /// The model it was trained from, `None` for a fresh start.
-    pub parent: Option<BlobHash>,
-    /// Network shape, such as `tiny`.
-    pub shape: String,
-    /// The number of training rows available when it was trained.
-    pub rows: u64,
-    /// Optimiser steps since the fresh start.
-    pub steps: u64,
-    /// A node that has the bytes.
-    pub holder: NodeId,
-}
-
-/// A participant in a match: a network with a search budget, or a baseline.
-#[derive(
-    Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
-)]
-#[serde(rename_all = "kebab-case")]
-pub enum Player {
-    /// Uniform choice over legal actions. Its rating is the anchor, 0.
-    Random,
-    /// The one-ply heuristic.
-    Heuristic,
-    /// The freshly initialised network, searched with a budget.
-    Untrained {
-        /// Simulations per decision; 0 plays the bare policy.
-        simulations: u32,
-    },
-    /// A network from the registry, searched with a budget.
-    Model {
-        /// The hash of the model's weights.
-        model: BlobHash,
-        /// Simulations per decision; 0 plays the bare policy.
-        simulations: u32,
-    },
-    /// A network that plays with an engine other than Gumbel search, or with a mix of engines.
-    Engine {
-        /// The engines and their weights.
-        engines: EngineMix,
-        /// A network from the registry, or the freshly initialised one.
-        model: Option<BlobHash>,
-        /// Simulations per decision, for engines that search.
-        simulations: u32,
-    },
-}
-
-impl Player {
-    /// Creates the simplest variant that describes this player. A `model` of `None` is the untrained network.
-    pub fn new(model: Option<BlobHash>, engines: EngineMix, simulations: u32) -> Self {
-        let simulations = match engines.sole() {
-            Some(Engine::Random) => return Self::Random,
-            Some(Engine::Heuristic) => return Self::Heuristic,
-            Some(Engine::PolicyOnly) => 0,
-            Some(Engine::Gumbel) => simulations,
-            Some(Engine::Mcts | Engine::NnueGuided | Engine::NnDescent) | None => {
-                return Self::Engine {
-                    engines,
-                    model,
-                    simulations,
-                };
-            }
-        };
-        match model {
-            Some(model) => Self::Model { model, simulations },
-            None => Self::Untrained { simulations },
-        }
-    }
-
-    /// Returns the simulations per decision; 0 for players that do not search.
-    pub fn simulations(&self) -> u32 {
-        match self {
-            Self::Random | Self::Heuristic => 0,
-            Self::Untrained { simulations }
-            | Self::Model { simulations, .. }
-            | Self::Engine { simulations, .. } => *simulations,
-        }
-    }
-
-    /// Returns the player's model, if it uses one from the registry.
-    pub fn model(&self) -> Option<BlobHash> {
-        match self {
-            Self::Model { model, .. } => Some(*model),
-            Self::Engine { model, .. } => *model,
-            Self::Random | Self::Heuristic | Self::Untrained { .. } => None,
-        }
-    }
-}
-
-impl fmt::Display for Player {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Random => f.write_str("random"),
-            Self::Heuristic => f.write_str("heuristic"),
-            Self::Untrained { simulations } => write!(f, "untrained@{simulations}"),
-            Self::Model { model, simulations } => write!(f, "{}@{simulations}", model.short()),
-            Self::Engine {
-                engines,
-                model,
-                simulations,
-            } => {
-                let name = model.map_or_else(|| "untrained".to_owned(), |model| model.short());
-                write!(f, "{name}@{simulations},{engines}")
-            }
-        }
-    }
-}
-
-/// The result of a match of paired games (same opening, seats exchanged).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct MatchRecord {
-    /// The player being judged.
-    pub candidate: Player,
-    /// The player it is judged against.
-    pub opponent: Player,
-    /// The number of games the candidate won. There are no draws.
-    pub wins: u32,
-    /// The number of games the opponent won.
-    pub losses: u32,
-}
 
 /// The cluster's record of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -1,0 +1,244 @@
+//! The results that a job reports. They are part of the stored job, so the queue defines and checks them.
+
+use std::fmt;
+
+use riftmesh_base::{BlobHash, Engine, EngineMix, NodeId};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::cause::{Cause, Quantity};
+use crate::display::short;
+use crate::queue::job::JobKind;
+
+/// The maximum number of games in one match record.
+pub(crate) const MATCH_GAMES_MAX: u32 = 1_000_000;
+
+/// A result of a job. It becomes visible only when the job's completion is applied.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Output {
+    /// A replay segment.
+    Segment(SegmentRecord),
+    /// A trained network, entered in the registry as a candidate.
+    Model(ModelRecord),
+    /// A played match, counted as evidence for the candidate.
+    Match(MatchRecord),
+}
+
+/// A replay segment in the blob store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SegmentRecord {
+    /// The hash of the segment file.
+    pub hash: BlobHash,
+    /// Length of the bytes.
+    pub bytes: u64,
+    /// The number of games.
+    pub games: u32,
+    /// The number of training rows (decisions with a search target) in it.
+    pub rows: u32,
+    /// The model that played, or `None` for the untrained network.
+    pub model: Option<BlobHash>,
+    /// A node that has the bytes.
+    pub holder: NodeId,
+}
+
+/// A network in the blob store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ModelRecord {
+    /// The hash of the weights file, which is the model's id.
+    pub hash: BlobHash,
+    /// Length of the weights file.
+    pub bytes: u64,
+    /// The hash of the manifest (JSON: shape, codec, encoder, parent, data range, steps, seed, metrics).
+    pub manifest: BlobHash,
+    /// The model it was trained from, `None` for a fresh start.
+    pub parent: Option<BlobHash>,
+    /// Network shape, such as `tiny`.
+    pub shape: String,
+    /// The number of training rows available when it was trained.
+    pub rows: u64,
+    /// Optimiser steps since the fresh start.
+    pub steps: u64,
+    /// A node that has the bytes.
+    pub holder: NodeId,
+}
+
+/// A participant in a match: a network with a search budget, or a baseline.
+#[derive(
+    Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "kebab-case")]
+pub enum Player {
+    /// Uniform choice over legal actions. Its rating is the anchor, 0.
+    Random,
+    /// The one-ply heuristic.
+    Heuristic,
+    /// The freshly initialised network, searched with a budget.
+    Untrained {
+        /// Simulations per decision; 0 plays the bare policy.
+        simulations: u32,
+    },
+    /// A network from the registry, searched with a budget.
+    Model {
+        /// The hash of the model's weights.
+        model: BlobHash,
+        /// Simulations per decision; 0 plays the bare policy.
+        simulations: u32,
+    },
+    /// A network that plays with an engine other than Gumbel search, or with a mix of engines.
+    Engine {
+        /// The engines and their weights.
+        engines: EngineMix,
+        /// A network from the registry, or the freshly initialised one.
+        model: Option<BlobHash>,
+        /// Simulations per decision, for engines that search.
+        simulations: u32,
+    },
+}
+
+impl Player {
+    /// Creates the simplest variant that describes this player. A `model` of `None` is the untrained network.
+    pub fn new(model: Option<BlobHash>, engines: EngineMix, simulations: u32) -> Self {
+        let simulations = match engines.sole() {
+            Some(Engine::Random) => return Self::Random,
+            Some(Engine::Heuristic) => return Self::Heuristic,
+            Some(Engine::PolicyOnly) => 0,
+            Some(Engine::Gumbel) => simulations,
+            Some(Engine::Mcts | Engine::NnueGuided | Engine::NnDescent) | None => {
+                return Self::Engine {
+                    engines,
+                    model,
+                    simulations,
+                };
+            }
+        };
+        match model {
+            Some(model) => Self::Model { model, simulations },
+            None => Self::Untrained { simulations },
+        }
+    }
+
+    /// Returns the simulations per decision; 0 for players that do not search.
+    pub fn simulations(&self) -> u32 {
+        match self {
+            Self::Random | Self::Heuristic => 0,
+            Self::Untrained { simulations }
+            | Self::Model { simulations, .. }
+            | Self::Engine { simulations, .. } => *simulations,
+        }
+    }
+
+    /// Returns the player's model, if it uses one from the registry.
+    pub fn model(&self) -> Option<BlobHash> {
+        match self {
+            Self::Model { model, .. } => Some(*model),
+            Self::Engine { model, .. } => *model,
+            Self::Random | Self::Heuristic | Self::Untrained { .. } => None,
+        }
+    }
+}
+
+impl fmt::Display for Player {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Random => f.write_str("random"),
+            Self::Heuristic => f.write_str("heuristic"),
+            Self::Untrained { simulations } => write!(f, "untrained@{simulations}"),
+            Self::Model { model, simulations } => write!(f, "{}@{simulations}", model.short()),
+            Self::Engine {
+                engines,
+                model,
+                simulations,
+            } => {
+                let name = model.map_or_else(|| "untrained".to_owned(), |model| model.short());
+                write!(f, "{name}@{simulations},{engines}")
+            }
+        }
+    }
+}
+
+/// The result of a match of paired games (same opening, seats exchanged).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MatchRecord {
+    /// The player being judged.
+    pub candidate: Player,
+    /// The player it is judged against.
+    pub opponent: Player,
+    /// The number of games the candidate won. There are no draws.
+    pub wins: u32,
+    /// The number of games the opponent won.
+    pub losses: u32,
+}
+
+impl fmt::Display for Output {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Segment(segment) => segment.fmt(f),
+            Self::Model(model) => model.fmt(f),
+            Self::Match(result) => result.fmt(f),
+        }
+    }
+}
+
+impl fmt::Display for SegmentRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let hash = self.hash.short();
+        write!(
+            f,
+            "segment {hash} of {} games, {} rows",
+            self.games, self.rows
+        )
+    }
+}
+
+impl fmt::Display for ModelRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "model {} from {}", self.hash.short(), short(self.parent))
+    }
+}
+
+impl fmt::Display for MatchRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            candidate,
+            opponent,
+            wins,
+            losses,
+        } = self;
+        write!(f, "{candidate} {wins}-{losses} {opponent}")
+    }
+}
+
+/// Checks that a job of this kind may report these outputs.
+pub(super) fn check_outputs(kind: JobKind, outputs: &[Output]) -> Result<(), Cause> {
+    Quantity::Outputs.check(outputs.len())?;
+    outputs
+        .iter()
+        .try_for_each(|output| check_output(kind, output))
+}
+
+fn check_output(kind: JobKind, output: &Output) -> Result<(), Cause> {
+    match (kind, output) {
+        (JobKind::Selfplay, Output::Segment(segment)) if segment.games == 0 => {
+            Err(Cause::EmptySegment)
+        }
+        (JobKind::Selfplay, Output::Segment(_)) => Ok(()),
+        (JobKind::Train, Output::Model(model)) => Quantity::ShapeBytes.check(model.shape.len()),
+        (JobKind::Evaluate, Output::Match(result)) => check_match(result),
+        (JobKind::Selfplay | JobKind::Train | JobKind::Evaluate, _) => {
+            Err(Cause::WrongOutput { kind })
+        }
+    }
+}
+
+/// Checks that a match has a valid number of games and two different players.
+pub(crate) fn check_match(result: &MatchRecord) -> Result<(), Cause> {
+    let games = u64::from(result.wins) + u64::from(result.losses);
+    Quantity::MatchGames.check(games)?;
+    if result.candidate == result.opponent {
+        return Err(Cause::MatchAgainstSelf {
+            player: result.candidate.clone(),
+        });
+    }
+    Ok(())
+}
