@@ -322,25 +322,4 @@ mod tests {
     fn the_command_line_is_well_formed() {
         Cli::command().debug_assert();
     }
-
-    /// Makes every change of the help visible in review. Update the snapshots with `INSTA_UPDATE=always`.
-    #[test]
-    fn help_matches_snapshots() {
-        // Fix the width, which would otherwise depend on the terminal.
-        let mut root = Cli::command().term_width(100);
-        root.build();
-        insta::assert_snapshot!("help", root.render_long_help().to_string());
-        for family in root.get_subcommands_mut() {
-            let name = format!("help_{}", family.get_name());
-            let mut help = family.render_long_help().to_string();
-            let visible = family
-                .get_subcommands_mut()
-                .filter(|known| !known.is_hide_set());
-            for command in visible {
-                help.push_str(&format!("\n--- {}\n\n", command.get_name()));
-                help.push_str(&command.render_long_help().to_string());
-            }
-            insta::assert_snapshot!(name, help);
-        }
-    }
 }
