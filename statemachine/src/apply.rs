@@ -1,6 +1,7 @@
-//! Applies log entries. This file only dispatches; each handler lives beside the part of the state that it changes.
+//! Applies log entries. Each handler lives beside the part of the state that it changes. This file dispatches, and
+//! hands on to `learning` what concerns it, because neither `queue` nor `cluster` may use it.
 
-use riftmesh_base::LogIndex;
+use riftmesh_base::{FencingToken, JobId, LogIndex, NodeId};
 
 use crate::cause::Cause;
 use crate::cluster::clients::{Seen, StoredReply};
@@ -8,6 +9,9 @@ use crate::command::{Batch, Body, Command};
 use crate::effect::Effect;
 use crate::outcome::Outcome;
 use crate::queue::attempt::AttemptEnd;
+use crate::queue::job::Output;
+use crate::queue::job::leases::Completion;
+use crate::queue::submission::Submission;
 use crate::reply::{Refusal, Reply};
 use crate::state::{ApplyContext, State};
 
@@ -84,7 +88,7 @@ impl State {
         let reply = match body {
             Body::FoundCluster { cluster } => self.found(context, *cluster),
             Body::AdmitNode(record) => self.admit(context, record),
-            Body::ForgetNode { node } => self.forget(context, *node),
+            Body::ForgetNode { node } => self.forget_everywhere(context, *node),
             Body::ExpireSession { session, reason } => self.expire(context, *session, *reason),
             Body::Claim {
                 session,
@@ -101,7 +105,7 @@ impl State {
                 job,
                 token,
                 outputs,
-            } => self.complete(context, *job, *token, outputs),
+            } => self.complete_and_publish(context, *job, *token, outputs),
             Body::Fail {
                 job,
                 token,
@@ -159,7 +163,7 @@ impl State {
                 model,
                 reason,
             } => self.reject_candidate(context, configuration, *model, reason),
-            Body::Submit(submission) => self.submit_jobs(context, submission),
+            Body::Submit(submission) => self.submit(context, submission),
             Body::OpenSession {
                 node,
                 generation,
@@ -175,5 +179,44 @@ impl State {
             } => self.record_checkpoint(context, *job, *token, checkpoint),
         };
         reply.map(Outcome::Reply)
+    }
+
+    /// Submits all jobs or none, and creates their configurations.
+    fn submit(
+        &mut self,
+        context: &mut ApplyContext,
+        submission: &Submission,
+    ) -> Result<Reply, Cause> {
+        self.check_submission(submission, |fresh| self.check_configurations(fresh))?;
+        for job in &submission.jobs {
+            self.configuration_mut(&job.request.spec.configuration)?;
+        }
+        Ok(self.enter_submission(context, submission))
+    }
+
+    fn complete_and_publish(
+        &mut self,
+        context: &mut ApplyContext,
+        job: JobId,
+        token: FencingToken,
+        outputs: &[Output],
+    ) -> Result<Reply, Cause> {
+        match self.complete(context, job, token, outputs)? {
+            Completion::Accepted(configuration) => {
+                self.publish(context, &configuration, job, outputs);
+                Ok(Reply::Done)
+            }
+            Completion::Ignored(reply) => Ok(reply),
+        }
+    }
+
+    fn forget_everywhere(
+        &mut self,
+        context: &mut ApplyContext,
+        node: NodeId,
+    ) -> Result<Reply, Cause> {
+        let reply = self.forget(context, node)?;
+        self.drop_learning_holder(node);
+        Ok(reply)
     }
 }

@@ -1,6 +1,8 @@
 //! The configurations, and the scheduler's jobs for them.
 
-use riftmesh_base::ConfigurationName;
+use std::collections::BTreeSet;
+
+use riftmesh_base::{ConfigurationName, JobId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::cause::{Capacity, Cause};
@@ -8,10 +10,10 @@ use crate::learning::ledger::Ledger;
 use crate::learning::models::pairs::Pairs;
 use crate::learning::models::registry::Registry;
 use crate::legacy::level7;
-use crate::queue::job::StoredJob;
-use crate::queue::job::lifecycle::check_full;
+use crate::queue::job::lifecycle::{FreshJobs, check_full};
+use crate::queue::job::{Output, StoredJob};
 use crate::queue::purpose::JobPurpose;
-use crate::state::State;
+use crate::state::{ApplyContext, State};
 
 /// The training data, models and scores of one board and player count.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +45,39 @@ impl State {
         let max = self.head.bounds.configurations_max;
         check_full(Capacity::Configurations, after as u64, max as u64)?;
         Ok(self.configurations.entry(name.clone()).or_default())
+    }
+
+    /// Checks that the configurations of new jobs fit beside the known ones.
+    pub(crate) fn check_configurations(&self, jobs: &FreshJobs) -> Result<(), Cause> {
+        let named = jobs.iter().map(|(spec, _)| &spec.configuration);
+        let names: BTreeSet<_> = self.configurations.keys().chain(named).collect();
+        let max = self.head.bounds.configurations_max;
+        check_full(Capacity::Configurations, names.len() as u64, max as u64)
+    }
+
+    /// Adds the outputs of a finished job to the ledger, the registry and the scores.
+    pub(crate) fn publish(
+        &mut self,
+        context: &mut ApplyContext,
+        configuration: &ConfigurationName,
+        job: JobId,
+        outputs: &[Output],
+    ) {
+        for output in outputs {
+            match output {
+                Output::Segment(segment) => self.accept(context, configuration, job, segment),
+                Output::Model(model) => self.enter_model(context, configuration, model),
+                Output::Match(result) => self.count_match(context, configuration, result),
+            }
+        }
+    }
+
+    /// Forgets that a node holds segments and models.
+    pub(crate) fn drop_learning_holder(&mut self, node: NodeId) {
+        for configuration in self.configurations.values_mut() {
+            configuration.ledger.drop_holder(node);
+            configuration.registry.drop_holder(node);
+        }
     }
 
     /// Returns the scheduler's unfinished jobs with their purposes. The cost does not depend on other jobs.

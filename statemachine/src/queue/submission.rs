@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cause::{Cause, Quantity};
 use crate::display::{list, ordered};
+use crate::queue::job::lifecycle::FreshJobs;
 use crate::queue::order::Ordered;
 use crate::queue::purpose::JobPurpose;
 use crate::queue::terms::JobRequest;
@@ -160,20 +161,29 @@ impl JobOptions {
 }
 
 impl State {
-    /// Submits all jobs or none. An existing job with the same unique key keeps its options.
-    pub(crate) fn submit_jobs(
-        &mut self,
-        context: &mut ApplyContext,
+    /// Checks that all jobs of a submission can enter; see [`State::check_new_jobs`].
+    pub(crate) fn check_submission(
+        &self,
         submission: &Submission,
-    ) -> Result<Reply, Cause> {
+        check_workload: impl FnOnce(&FreshJobs) -> Result<(), Cause>,
+    ) -> Result<(), Cause> {
         for job in &submission.jobs {
             check_options(&job.options)?;
         }
+        self.check_new_jobs(&submission.jobs, check_workload)
+    }
+
+    /// Enters the jobs of a checked submission. An existing job with the same unique key keeps its options.
+    pub(crate) fn enter_submission(
+        &mut self,
+        context: &mut ApplyContext,
+        submission: &Submission,
+    ) -> Reply {
         let entered = self.queue.entered();
-        let reply = self.submit(context, &submission.jobs)?;
-        let Reply::Submitted { jobs: ids } = &reply else {
-            return Ok(reply);
-        };
+        let requests = submission.jobs.iter().map(|job| &job.request);
+        let ids: Vec<_> = requests
+            .map(|job| self.enter(context, &job.spec, &job.terms))
+            .collect();
         let mut new = Vec::new();
         for (id, job) in ids.iter().zip(&submission.jobs) {
             // A job that is found by its key gets the purpose too, or the scheduler would submit it again and again.
@@ -191,7 +201,7 @@ impl State {
             }
         }
         self.record_order(context, submission.ordered_at, Ordered::Submitted, new);
-        Ok(reply)
+        Reply::Submitted { jobs: ids }
     }
 
     /// Returns the trace of the request that submitted the job.

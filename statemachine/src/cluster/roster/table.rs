@@ -205,10 +205,6 @@ impl State {
         self.drains.clear(node);
         self.attempts.forget_node(node);
         self.forget_reports();
-        for configuration in self.configurations.values_mut() {
-            configuration.ledger.drop_holder(node);
-            configuration.registry.drop_holder(node);
-        }
         self.drop_archive_holder(context, node);
         context.emit(Effect::NodeForgotten { node });
         Ok(Reply::Done)

@@ -3,7 +3,7 @@
 //! Every report carries a job id and a fencing token. It is refused unless the token matches the job's current lease.
 
 use riftmesh_base::limits::CLAIM_JOBS_MAX;
-use riftmesh_base::{FencingToken, JobId, Millis, NodeId, SessionId};
+use riftmesh_base::{ConfigurationName, FencingToken, JobId, Millis, NodeId, SessionId};
 
 use crate::cause::Cause;
 use crate::cluster::roster::table::Session;
@@ -187,35 +187,29 @@ impl State {
         Ok(self.holder_reply(job, token, held))
     }
 
+    /// Finishes a job and stores its outputs in its record. The caller publishes them.
     pub(crate) fn complete(
         &mut self,
         context: &mut ApplyContext,
         job: JobId,
         token: FencingToken,
         outputs: &[Output],
-    ) -> Result<Reply, Cause> {
+    ) -> Result<Completion, Cause> {
         if self.is_repeat(job, token, outputs) {
-            return Ok(Reply::Done);
+            return Ok(Completion::Ignored(Reply::Done));
         }
         let held = self.fence(job, token)?;
         let record = self.job(job)?;
         check_outputs(record.spec.kind, outputs)?;
         if held == Held::Cancelling {
-            return Ok(self.end_cancelled(context, job));
+            return Ok(Completion::Ignored(self.end_cancelled(context, job)));
         }
         let configuration = record.spec.configuration.clone();
         self.give_back(context, job, AttemptEnd::Done);
         self.queue
             .change(job, context.now, |record| record.outputs = outputs.to_vec());
         self.finish(context, job, JobState::Done, Note::default());
-        for output in outputs {
-            match output {
-                Output::Segment(segment) => self.accept(context, &configuration, job, segment),
-                Output::Model(model) => self.enter_model(context, &configuration, model),
-                Output::Match(result) => self.count_match(context, &configuration, result),
-            }
-        }
-        Ok(Reply::Done)
+        Ok(Completion::Accepted(configuration))
     }
 
     /// Returns true if the same completion was already applied. A worker retries when it misses the reply.
@@ -369,6 +363,15 @@ impl State {
 fn deduplicate(named: &[JobKind]) -> Vec<JobKind> {
     let all = JobKind::ALL.into_iter();
     all.filter(|kind| named.contains(kind)).collect()
+}
+
+/// What becomes of the outputs of a valid completion.
+#[derive(Debug)]
+pub(crate) enum Completion {
+    /// The job has just finished, so its outputs are to be published for this configuration.
+    Accepted(ConfigurationName),
+    /// The completion is a repeat, or the job was cancelled.
+    Ignored(Reply),
 }
 
 /// The status of a valid lease.

@@ -1,9 +1,7 @@
 //! Submits, cancels and requeues jobs.
 
-use std::collections::BTreeSet;
-
 use riftmesh_base::limits::NOTE_BYTES_MAX;
-use riftmesh_base::{ConfigurationName, JobId, Millis, NodeId};
+use riftmesh_base::{JobId, Millis, NodeId};
 
 use crate::bounds::ARCHIVE_OUTBOX_MAX;
 use crate::cause::{Capacity, Cause, NameKind, Quantity};
@@ -18,13 +16,16 @@ use crate::queue::terms::{AfterPolicy, Terms};
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 
+/// The jobs of a submission that no unfinished job already stands for by its unique key.
+pub(crate) type FreshJobs<'a> = [(&'a JobSpec, &'a Terms)];
+
 impl State {
-    /// Submits all of `specs` or none.
-    pub(crate) fn submit(
-        &mut self,
-        context: &mut ApplyContext,
+    /// Checks that all of `jobs` can enter. `check_workload` checks for room in tables that the queue does not know.
+    pub(crate) fn check_new_jobs(
+        &self,
         jobs: &[NewJob],
-    ) -> Result<Reply, Cause> {
+        check_workload: impl FnOnce(&FreshJobs) -> Result<(), Cause>,
+    ) -> Result<(), Cause> {
         Quantity::SubmittedJobs.check(jobs.len())?;
         let requests = jobs.iter().map(|job| &job.request);
         let specs: &Vec<_> = &requests.map(|job| (&job.spec, &job.terms)).collect();
@@ -33,15 +34,7 @@ impl State {
             check_terms(spec, terms)?;
             self.check_after(spec, terms.after)?;
         }
-        self.check_room(specs)?;
-        for (spec, _) in specs {
-            self.configuration_mut(&spec.configuration)?;
-        }
-        let jobs = specs
-            .iter()
-            .map(|(spec, terms)| self.enter(context, spec, terms))
-            .collect();
-        Ok(Reply::Submitted { jobs })
+        self.check_room(specs, check_workload)
     }
 
     pub(crate) fn enter(
@@ -109,25 +102,24 @@ impl State {
         Ok(())
     }
 
-    fn check_room(&self, specs: &[(&JobSpec, &Terms)]) -> Result<(), Cause> {
+    /// The order of the checks is fixed, because a stored refusal names the first table that is full.
+    fn check_room(
+        &self,
+        specs: &[(&JobSpec, &Terms)],
+        check_workload: impl FnOnce(&FreshJobs) -> Result<(), Cause>,
+    ) -> Result<(), Cause> {
         let bounds = &self.head.bounds;
         let fresh = specs.iter().copied();
         let fresh = fresh.filter(|(spec, terms)| self.queue.by_key(spec, terms).is_none());
         let fresh: Vec<_> = fresh.collect();
         let (mut jobs, mut bytes) = (self.queue.live(), self.queue.live_bytes());
-        let mut configurations: BTreeSet<&ConfigurationName> = self.configurations.keys().collect();
         for (spec, terms) in &fresh {
             jobs += 1;
             bytes += estimated_bytes(spec, terms);
-            configurations.insert(&spec.configuration);
         }
         check_full(Capacity::Queue, jobs as u64, bounds.jobs_live_max as u64)?;
         check_full(Capacity::QueueMemory, bytes, bounds.jobs_live_bytes_max)?;
-        check_full(
-            Capacity::Configurations,
-            configurations.len() as u64,
-            bounds.configurations_max as u64,
-        )?;
+        check_workload(&fresh)?;
         if !fresh.is_empty() && self.queue.is_ring_overfull(bounds) {
             return Err(Cause::Full {
                 table: Capacity::ArchiveOutbox,
@@ -234,7 +226,8 @@ impl State {
                 .retain(|parent| self.queue.get(*parent).is_some());
             self.check_after(&spec, terms.after)?;
         }
-        self.check_room(&[(spec, terms)])
+        // The workload made room for the job when it was submitted.
+        self.check_room(&[(spec, terms)], |_| Ok(()))
     }
 
     pub(crate) fn job(&self, job: JobId) -> Result<&StoredJob, Cause> {
