@@ -27,6 +27,7 @@ mod outcome;
 pub mod query;
 mod queue;
 pub mod reply;
+#[cfg(feature = "script")]
 pub mod script;
 mod snapshot;
 mod state;
