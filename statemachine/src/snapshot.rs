@@ -2,52 +2,25 @@
 //!
 //! Indexes are not stored. Restoring rebuilds them and validates the whole state.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use riftmesh_base::limits::SNAPSHOT_BYTES_MAX;
 use riftmesh_base::{BlobHash, DecodeError, codec, decode, encode};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::dates::Dates;
-use crate::cluster::trust::keys::KeyTable;
 use crate::invariants::Violation;
 use crate::level::LEVEL;
-use crate::queue::attempt::table::Attempts;
-use crate::queue::slicing::Slicing;
-
-use crate::queue::submission::JobOptions;
-use crate::state::State;
+use crate::state::{SECTIONS, Section, State};
 
 const MAGIC: [u8; 4] = *b"RMst";
 /// The newest format version. It increases when the encoding or meaning of a section changes.
 const VERSION: u16 = 6;
 /// The version that a cluster below level 8 writes, so that voters of older builds can read it.
 const BASE_VERSION: u16 = 5;
-/// The sections of every snapshot, in order.
-const SECTIONS: [&str; 15] = [
-    "head",
-    "clients",
-    "nodes",
-    "queue",
-    "matches",
-    "configurations",
-    "locks",
-    "settings",
-    "tenants",
-    "level",
-    "trust",
-    "holds",
-    "archive",
-    "drains",
-    "authorities",
-];
-/// Optional sections of version 6, written in this order and only if they are not empty. Adding a section needs no new
-/// version: a build that lacks it reads snapshots without it, and names it in the error otherwise.
-const OPTIONAL_SECTIONS: [&str; 7] = [
-    "attempts", "options", "dates", "purposes", "curves", "keys", "slicing",
-];
+/// The number of [`SECTIONS`] that every snapshot has. The later ones need version 6 and are written only if they are
+/// not empty. Adding one needs no new version: a build that lacks it reads snapshots without it, and names it in the
+/// error otherwise.
+const BASE_SECTIONS: usize = 15;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct SectionHeader {
@@ -109,67 +82,17 @@ impl FrozenState {
 impl State {
     /// Takes a point-in-time copy. Jobs and segments are copied on write, so this is much faster than encoding.
     pub fn freeze(&self) -> FrozenState {
-        let configurations = self.configurations.iter();
-        FrozenState(Self {
-            head: self.head.clone(),
-            clients: self.clients.clone(),
-            nodes: self.nodes.clone(),
-            queue: self.queue.frozen(),
-            matches: self.matches.frozen(),
-            configurations: configurations
-                .map(|(name, configuration)| (name.clone(), configuration.frozen()))
-                .collect(),
-            locks: self.locks.clone(),
-            settings: self.settings.clone(),
-            tenants: self.tenants.clone(),
-            level: self.level,
-            trust: self.trust.clone(),
-            keys: self.keys.clone(),
-            preemptions: self.preemptions.clone(),
-            archive: self.archive.clone(),
-            drains: self.drains.clone(),
-            authorities: self.authorities.clone(),
-            attempts: self.attempts.frozen(),
-            options: self.options.clone(),
-            dates: self.dates.clone(),
-            curves: self.curves.clone(),
-            purposes: self.purposes.clone(),
-            slicing: self.slicing.clone(),
-        })
+        FrozenState(self.frozen())
     }
 
     /// Encodes a snapshot. Equal states give equal bytes.
     pub fn snapshot(&self) -> Vec<u8> {
-        let sections = [
-            encode(&self.head),
-            encode(&self.clients),
-            encode(&self.nodes),
-            encode(&self.queue),
-            encode(&self.matches),
-            encode(&self.configurations),
-            encode(&self.locks),
-            encode(&self.settings),
-            encode(&self.tenants),
-            encode(&self.level),
-            encode(&self.trust),
-            encode(&self.preemptions),
-            encode(&self.archive),
-            encode(&self.drains),
-            encode(&self.authorities),
-        ];
-        let sections = SECTIONS.into_iter().zip(sections);
-        let later = [
-            used(&self.attempts),
-            used(&self.options),
-            used(&self.dates),
-            used(&self.purposes),
-            used(&self.curves),
-            used(&self.keys),
-            used(&self.slicing),
-        ];
-        let later = OPTIONAL_SECTIONS.into_iter().zip(later);
-        let later = later.filter_map(|(name, bytes)| Some((name, bytes?)));
-        let sections: Vec<_> = sections.chain(later).collect();
+        let (base, optional) = SECTIONS.split_at(BASE_SECTIONS);
+        let used = optional.iter().filter(|section| !(section.is_empty)(self));
+        let written = base.iter().chain(used);
+        let sections: Vec<_> = written
+            .map(|section| (section.name, (section.encode)(self)))
+            .collect();
         let headers = sections.iter().map(|(name, bytes)| SectionHeader {
             name: (*name).to_owned(),
             bytes: bytes.len() as u64,
@@ -202,58 +125,26 @@ impl State {
             open_any(MAGIC, BASE_VERSION..=VERSION, snapshot).map_err(RestoreError::Header)?;
         let headers: Vec<SectionHeader> = decode(header).map_err(RestoreError::Header)?;
 
-        let (headers, later) = headers.split_at(headers.len().min(SECTIONS.len()));
+        let (headers, later) = headers.split_at(headers.len().min(BASE_SECTIONS));
         let named = headers.iter().map(|header| header.name.as_str());
-        if !named.eq(SECTIONS.iter().copied()) || (version < VERSION && !later.is_empty()) {
+        let has_base = named.eq(SECTIONS[..BASE_SECTIONS].iter().map(|section| section.name));
+        if !has_base || (version < VERSION && !later.is_empty()) {
             return Err(RestoreError::Sections(format!(
-                "{} found, {} expected in version {version}",
+                "{} found, {BASE_SECTIONS} expected in version {version}",
                 headers.len() + later.len(),
-                SECTIONS.len()
             )));
         }
-        let mut headers = headers.iter().zip(SECTIONS);
-        let mut state = Self {
-            head: section(&mut headers, &mut rest)?,
-            clients: section(&mut headers, &mut rest)?,
-            nodes: section(&mut headers, &mut rest)?,
-            queue: section(&mut headers, &mut rest)?,
-            matches: section(&mut headers, &mut rest)?,
-            configurations: section(&mut headers, &mut rest)?,
-            locks: section(&mut headers, &mut rest)?,
-            settings: section(&mut headers, &mut rest)?,
-            tenants: section(&mut headers, &mut rest)?,
-            level: section(&mut headers, &mut rest)?,
-            trust: section(&mut headers, &mut rest)?,
-            preemptions: section(&mut headers, &mut rest)?,
-            archive: section(&mut headers, &mut rest)?,
-            drains: section(&mut headers, &mut rest)?,
-            authorities: section(&mut headers, &mut rest)?,
-            keys: KeyTable::default(),
-            attempts: Attempts::default(),
-            options: JobOptions::default(),
-            dates: Dates::default(),
-            curves: BTreeMap::new(),
-            purposes: BTreeMap::new(),
-            slicing: Slicing::default(),
-        };
-        let mut known = OPTIONAL_SECTIONS.into_iter();
-        for header in later {
-            let name = known.find(|name| *name == header.name).ok_or_else(|| {
+        let mut state = Self::new();
+        let mut known = SECTIONS.iter();
+        for header in headers.iter().chain(later) {
+            let section = known.find(|section| section.name == header.name);
+            let section = section.ok_or_else(|| {
                 RestoreError::Sections(format!(
                     "`{}` is unknown to this build, or not in its place; upgrade it",
                     header.name
                 ))
             })?;
-            let header = &mut std::iter::once((header, name));
-            match name {
-                "attempts" => state.attempts = section(header, &mut rest)?,
-                "keys" => state.keys = section(header, &mut rest)?,
-                "options" => state.options = section(header, &mut rest)?,
-                "curves" => state.curves = section(header, &mut rest)?,
-                "dates" => state.dates = section(header, &mut rest)?,
-                "slicing" => state.slicing = section(header, &mut rest)?,
-                _ => state.purposes = section(header, &mut rest)?,
-            }
+            rest = state.read_section(section, header, rest)?;
         }
         if !rest.is_empty() {
             let left = format!("{} bytes left over behind the last one", rest.len());
@@ -276,31 +167,29 @@ impl State {
         BlobHash::of(&self.snapshot())
     }
 
-    fn rebuild(&mut self) {
-        self.derive_abilities();
-        self.clients.rebuild();
-        self.queue.rebuild();
-        self.matches.rebuild();
-        self.locks.rebuild();
-        self.attempts.rebuild();
-        self.preemptions.rebuild(self.queue.records());
-
-        for configuration in self.configurations.values_mut() {
-            configuration.ledger.rebuild();
-            configuration.registry.rebuild();
+    /// Reads a section from the start of `bytes`, and returns the bytes behind it.
+    fn read_section<'a>(
+        &mut self,
+        section: &Section,
+        header: &SectionHeader,
+        bytes: &'a [u8],
+    ) -> Result<&'a [u8], RestoreError> {
+        let (name, length) = (section.name, header.bytes);
+        let split = usize::try_from(length)
+            .ok()
+            .and_then(|length| bytes.split_at_checked(length));
+        let (own, behind) = split.ok_or_else(|| {
+            RestoreError::Sections(format!("`{name}` is cut off: {length} bytes announced"))
+        })?;
+        if BlobHash::of(own) != header.hash {
+            return Err(RestoreError::Hash(name));
         }
-        for record in self.queue.records() {
-            let session = record.state.lease().map(|lease| lease.session);
-            if let Some(session) = session.and_then(|id| self.nodes.sessions.get_mut(&id)) {
-                session.reserve(record.id, record.spec.needs, &record.terms);
-            }
-        }
+        (section.decode)(self, own).map_err(|error| RestoreError::Section {
+            section: name,
+            error,
+        })?;
+        Ok(behind)
     }
-}
-
-/// Encodes a section, or returns `None` if it is empty.
-fn used<T: Serialize + Default + PartialEq>(section: &T) -> Option<Vec<u8>> {
-    (*section != T::default()).then(|| encode(section))
 }
 
 /// Opens a sealed record of any of `versions`. Returns its version, its payload and the bytes that follow it.
@@ -316,25 +205,4 @@ pub(crate) fn open_any(
         Err(DecodeError::Version { found, .. }) if versions.contains(&found) => open(found),
         opened => opened,
     }
-}
-
-/// Takes the next section off `rest`.
-fn section<'h, T: DeserializeOwned>(
-    headers: &mut impl Iterator<Item = (&'h SectionHeader, &'static str)>,
-    rest: &mut &[u8],
-) -> Result<T, RestoreError> {
-    let missing = || RestoreError::Sections("one is missing".to_owned());
-    let (header, name) = headers.next().ok_or_else(missing)?;
-    let bytes = usize::try_from(header.bytes).map_err(|_| missing())?;
-    let (section, behind) = rest.split_at_checked(bytes).ok_or_else(|| {
-        RestoreError::Sections(format!("`{name}` is cut off: {bytes} bytes announced"))
-    })?;
-    *rest = behind;
-    if BlobHash::of(section) != header.hash {
-        return Err(RestoreError::Hash(name));
-    }
-    decode(section).map_err(|error| RestoreError::Section {
-        section: name,
-        error,
-    })
 }

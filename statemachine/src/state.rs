@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_base::{ClusterId, ConfigurationName, JobId, LogIndex, Millis};
+use riftmesh_base::{ClusterId, DecodeError, JobId, LogIndex, Millis, decode, encode};
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::Bounds;
@@ -16,7 +16,7 @@ use crate::cluster::setting::table::Settings;
 use crate::cluster::trust::keys::KeyTable;
 use crate::cluster::trust::table::Trust;
 use crate::effect::Effect;
-use crate::learning::configuration::Configuration;
+use crate::learning::configuration::{self, Configurations};
 use crate::learning::curves::Curves;
 use crate::learning::models::pairs::MatchIds;
 use crate::level::Level;
@@ -29,34 +29,68 @@ use crate::queue::slicing::Slicing;
 use crate::queue::submission::JobOptions;
 use crate::queue::tenants::Tenants;
 
-/// Everything the voters agree on.
-///
-/// It changes only through [`State::apply`], and equal entries give equal states.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct State {
-    pub(crate) head: Head,
-    pub(crate) clients: Clients,
-    pub(crate) nodes: Nodes,
-    pub(crate) queue: Queue,
-    pub(crate) matches: MatchIds,
-    pub(crate) configurations: BTreeMap<ConfigurationName, Configuration>,
-    pub(crate) locks: Locks,
-    pub(crate) settings: Settings,
-    pub(crate) tenants: Tenants,
-    pub(crate) level: Level,
-    pub(crate) trust: Trust,
-    pub(crate) keys: KeyTable,
-    pub(crate) preemptions: Preemptions,
-    pub(crate) archive: Archive,
-    pub(crate) drains: Drains,
-    pub(crate) authorities: Authorities,
-    pub(crate) attempts: Attempts,
-    pub(crate) options: JobOptions,
-    pub(crate) dates: Dates,
-    pub(crate) curves: Curves,
-    pub(crate) slicing: Slicing,
+/// Defines [`State`] and its [`SECTIONS`] from one list of tables. Each entry has the name of the table's section, its
+/// field and type, and the function that copies it for a snapshot.
+macro_rules! tables {
+    ($($(#[$doc:meta])* $name:literal => $field:ident: $table:ty, $copy:path;)*) => {
+        /// Everything the voters agree on.
+        ///
+        /// It changes only through [`State::apply`], and equal entries give equal states.
+        #[derive(Debug, Clone, Default, PartialEq, Eq)]
+        pub struct State {
+            $($(#[$doc])* pub(crate) $field: $table,)*
+        }
+
+        impl State {
+            /// Returns a copy that lacks the indexes, and is only good for encoding.
+            pub(crate) fn frozen(&self) -> Self {
+                Self { $($field: $copy(&self.$field),)* }
+            }
+        }
+
+        /// The sections of a snapshot, in the order in which they are written.
+        pub(crate) const SECTIONS: &[Section] = &[$(Section {
+            name: $name,
+            is_empty: |state| state.$field == <$table>::default(),
+            encode: |state| encode(&state.$field),
+            decode: |state, bytes| decode(bytes).map(|table| state.$field = table),
+        }),*];
+    };
+}
+
+// The names and their order are part of the snapshot format, so a new table goes to the end.
+tables! {
+    "head" => head: Head, Clone::clone;
+    "clients" => clients: Clients, Clone::clone;
+    "nodes" => nodes: Nodes, Clone::clone;
+    "queue" => queue: Queue, Queue::frozen;
+    "matches" => matches: MatchIds, MatchIds::frozen;
+    "configurations" => configurations: Configurations, configuration::frozen;
+    "locks" => locks: Locks, Clone::clone;
+    "settings" => settings: Settings, Clone::clone;
+    "tenants" => tenants: Tenants, Clone::clone;
+    "level" => level: Level, Clone::clone;
+    "trust" => trust: Trust, Clone::clone;
+    "holds" => preemptions: Preemptions, Clone::clone;
+    "archive" => archive: Archive, Clone::clone;
+    "drains" => drains: Drains, Clone::clone;
+    "authorities" => authorities: Authorities, Clone::clone;
+    "attempts" => attempts: Attempts, Attempts::frozen;
+    "options" => options: JobOptions, Clone::clone;
+    "dates" => dates: Dates, Clone::clone;
     /// The purposes of the unfinished jobs that the scheduler submitted.
-    pub(crate) purposes: BTreeMap<JobId, JobPurpose>,
+    "purposes" => purposes: BTreeMap<JobId, JobPurpose>, Clone::clone;
+    "curves" => curves: Curves, Clone::clone;
+    "keys" => keys: KeyTable, Clone::clone;
+    "slicing" => slicing: Slicing, Clone::clone;
+}
+
+/// The way of one table into a snapshot and back.
+pub(crate) struct Section {
+    pub name: &'static str,
+    pub is_empty: fn(&State) -> bool,
+    pub encode: fn(&State) -> Vec<u8>,
+    pub decode: fn(&mut State, &[u8]) -> Result<(), DecodeError>,
 }
 
 /// The state's limits, cluster id, time and log position.
@@ -91,7 +125,7 @@ impl ApplyContext {
 impl State {
     /// Creates an empty state with the default bounds.
     pub fn new() -> Self {
-        Self::with_bounds(Bounds::default())
+        Self::default()
     }
 
     /// Creates an empty state with custom bounds. Every replica must use the same bounds.
@@ -101,27 +135,7 @@ impl State {
                 bounds,
                 ..Head::default()
             },
-            clients: Clients::default(),
-            nodes: Nodes::default(),
-            queue: Queue::default(),
-            matches: MatchIds::default(),
-            configurations: BTreeMap::new(),
-            locks: Locks::default(),
-            settings: Settings::default(),
-            tenants: Tenants::default(),
-            level: Level::default(),
-            trust: Trust::default(),
-            keys: KeyTable::default(),
-            preemptions: Preemptions::default(),
-            archive: Archive::default(),
-            drains: Drains::default(),
-            authorities: Authorities::default(),
-            attempts: Attempts::default(),
-            options: JobOptions::default(),
-            dates: Dates::default(),
-            curves: Curves::new(),
-            purposes: BTreeMap::new(),
-            slicing: Slicing::default(),
+            ..Self::default()
         }
     }
 
@@ -144,10 +158,26 @@ impl State {
     pub fn bounds(&self) -> &Bounds {
         &self.head.bounds
     }
-}
 
-impl Default for State {
-    fn default() -> Self {
-        Self::new()
+    /// Rebuilds the indexes, which snapshots do not store.
+    pub(crate) fn rebuild(&mut self) {
+        self.derive_abilities();
+        self.clients.rebuild();
+        self.queue.rebuild();
+        self.matches.rebuild();
+        self.locks.rebuild();
+        self.attempts.rebuild();
+        self.preemptions.rebuild(self.queue.records());
+
+        for configuration in self.configurations.values_mut() {
+            configuration.ledger.rebuild();
+            configuration.registry.rebuild();
+        }
+        for record in self.queue.records() {
+            let session = record.state.lease().map(|lease| lease.session);
+            if let Some(session) = session.and_then(|id| self.nodes.sessions.get_mut(&id)) {
+                session.reserve(record.id, record.spec.needs, &record.terms);
+            }
+        }
     }
 }

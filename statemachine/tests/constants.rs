@@ -43,6 +43,24 @@ fn constants(source: &str) -> Vec<String> {
     found
 }
 
+/// Returns the names in the list of tables as two constants: the first `base`, and the optional sections.
+fn sections(state: &str, base: usize) -> [String; 2] {
+    let entries = state
+        .lines()
+        .filter_map(|line| line.trim().split_once(" => "));
+    let names = entries
+        .map(|(name, _)| name)
+        .filter(|name| name.starts_with('"'));
+    let names: Vec<_> = names.collect();
+    let (always, optional) = names.split_at(base);
+    let list =
+        |names: &[&str], comma| format!("[&str; {}] = [{},];", names.len(), names.join(comma));
+    [
+        format!("SECTIONS: {}", list(always, ",")),
+        format!("OPTIONAL_SECTIONS: {}", list(optional, ", ")),
+    ]
+}
+
 /// Run with `RIFTMESH_BLESS=1` after adding a constant.
 #[test]
 fn constants_keep_their_values() {
@@ -59,6 +77,14 @@ fn constants_keep_their_values() {
     });
     let own = sources.iter().flat_map(|source| constants(source));
     let mut text = own.chain(limits).collect::<Vec<_>>();
+    let base = text
+        .iter()
+        .position(|constant| constant.starts_with("BASE_SECTIONS:"));
+    let base = text
+        .remove(base.unwrap())
+        .replace(|c: char| !c.is_ascii_digit(), "");
+    let state = fs::read_to_string(root.join("src/state.rs")).unwrap();
+    text.extend(sections(&state, base.parse().unwrap()));
     text.sort();
     let text = text.join("\n") + "\n";
     let path = root.join("tests/data/constants.golden");

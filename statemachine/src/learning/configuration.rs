@@ -1,6 +1,6 @@
 //! The configurations, and the scheduler's jobs for them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use riftmesh_base::{ConfigurationName, JobId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -23,15 +23,20 @@ pub(crate) struct Configuration {
     pub pairs: Pairs,
 }
 
-impl Configuration {
-    /// Returns a copy without the ledger's index.
-    pub fn frozen(&self) -> Self {
-        Self {
-            ledger: self.ledger.frozen(),
-            registry: self.registry.clone(),
-            pairs: self.pairs.clone(),
-        }
-    }
+/// The configurations by name.
+pub(crate) type Configurations = BTreeMap<ConfigurationName, Configuration>;
+
+/// Returns a copy without the indexes of the ledgers.
+pub(crate) fn frozen(configurations: &Configurations) -> Configurations {
+    let copies = configurations.iter().map(|(name, known)| {
+        let copy = Configuration {
+            ledger: known.ledger.frozen(),
+            registry: known.registry.clone(),
+            pairs: known.pairs.clone(),
+        };
+        (name.clone(), copy)
+    });
+    copies.collect()
 }
 
 impl State {
