@@ -3,6 +3,8 @@
 //! An entry has the same effects on every replica. They are notifications only: the leader uses them to wake idle
 //! workers and to inform a worker that its job was cancelled.
 
+use std::fmt;
+
 use riftmesh_base::{
     BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, Millis, NodeId, SessionId,
 };
@@ -11,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::trust::TrustEvent;
 use crate::command::Loss;
+use crate::display::{list, short, token_position};
 use crate::queue::archive::ArchiveLink;
 use crate::queue::order::Ordered;
 
@@ -293,4 +296,163 @@ pub enum Effect {
         /// The node's id.
         node: NodeId,
     },
+}
+
+impl fmt::Display for Effect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::ClusterFounded { cluster } => write!(f, "cluster {cluster} is founded"),
+            Self::NodeAdmitted { node } => write!(f, "node {node} is admitted"),
+            Self::NodeDraining { node, drain: true } => write!(f, "node {node} is draining"),
+            Self::NodeDraining { node, drain: false } => write!(f, "node {node} takes work again"),
+            Self::NodeForgotten { node } => write!(f, "node {node} is removed from the roster"),
+            Self::SessionOpened { session, node } => write!(f, "{session} of {node} is open"),
+            Self::SessionEnded {
+                session,
+                node,
+                reason,
+            } => write!(f, "{session} of {node} is over: {reason}"),
+            Self::JobReady { job } => write!(f, "{job} is ready"),
+            Self::JobGranted {
+                job,
+                session,
+                token,
+            } => write!(
+                f,
+                "{job} is granted to {session} under {}",
+                token_position(*token)
+            ),
+            Self::JobLost { job, token, reason } => {
+                write!(
+                    f,
+                    "{job} under {} is lost: {reason}",
+                    token_position(*token)
+                )
+            }
+            Self::JobFailed { job, token } => {
+                write!(f, "{job} under {} failed", token_position(*token))
+            }
+            Self::JobDone { job } => write!(f, "{job} is done"),
+            Self::JobCancelling {
+                job,
+                session,
+                token,
+            } => write!(
+                f,
+                "{session} must stop {job} under {}",
+                token_position(*token)
+            ),
+            Self::JobCancelled { job } => write!(f, "{job} is cancelled"),
+            Self::JobDead { job } => write!(f, "{job} is dead"),
+            Self::SegmentAccepted {
+                configuration,
+                segment,
+            } => write!(
+                f,
+                "{configuration}: segment {} is accepted",
+                segment.short()
+            ),
+            Self::SegmentRetired {
+                configuration,
+                segment,
+            } => write!(f, "{configuration}: segment {} is retired", segment.short()),
+            Self::ModelRegistered {
+                configuration,
+                model,
+                number,
+            } => write!(f, "{configuration}: model {number} is {}", model.short()),
+            Self::ModelPromoted {
+                configuration,
+                model,
+                previous,
+            } => {
+                let (model, previous) = (model.short(), short(*previous));
+                write!(f, "{configuration}: {model} is champion after {previous}")
+            }
+            Self::ModelRejected {
+                configuration,
+                model,
+            } => write!(f, "{configuration}: {} is rejected", model.short()),
+            Self::ModelRolledBack {
+                configuration,
+                from,
+                to,
+            } => {
+                let (from, to) = (from.short(), to.short());
+                write!(
+                    f,
+                    "{configuration}: {to} is champion again instead of {from}"
+                )
+            }
+            Self::ModelRetired {
+                configuration,
+                model,
+            } => write!(f, "{configuration}: model {} is retired", model.short()),
+            Self::MatchCounted {
+                configuration,
+                games,
+            } => write!(f, "{configuration}: {games} games are counted"),
+            Self::LockAcquired { name, token } => {
+                write!(f, "lock {name} is held under {}", token_position(*token))
+            }
+            Self::LockReleased { name, token } => {
+                write!(
+                    f,
+                    "lock {name} under {} is released",
+                    token_position(*token)
+                )
+            }
+            Self::LockExpired { name, token } => {
+                write!(f, "lock {name} under {} expired", token_position(*token))
+            }
+            Self::SettingChanged { key, revision } => {
+                write!(f, "setting {key} changed with revision {revision}")
+            }
+            Self::LevelRaised { level } => write!(f, "the cluster is at level {level}"),
+            Self::TenantChanged { tenant } => write!(f, "the share of tenant {tenant} changed"),
+            Self::JobRecurs { job, next } => write!(f, "{job} recurs as {next}"),
+            Self::Trust(event) => event.fmt(f),
+            Self::JobCheckpointed { job, token, blob } => {
+                let (token, blob) = (token_position(*token), blob.short());
+                write!(f, "{job} under {token} saved checkpoint {blob}")
+            }
+            Self::CheckpointRetired { job, blob } => {
+                write!(f, "checkpoint {} of {job} is retired", blob.short())
+            }
+            Self::JobYielding {
+                job,
+                session,
+                token,
+                until,
+            } => {
+                let token = token_position(*token);
+                write!(
+                    f,
+                    "{session} must release {job} under {token} by {until} for a more urgent job"
+                )
+            }
+            Self::ArchiveClosed { link } => write!(f, "{link} of the archive is closed"),
+            Self::ArchiveStored { link } => write!(f, "{link} of the archive is stored"),
+            Self::JobGaveWay { job, token } => {
+                write!(f, "{job} under {} was preempted", token_position(*token))
+            }
+            Self::JobsOrdered { jobs, node, what } => {
+                write!(f, "{} {what} by order at {node}", list(jobs))
+            }
+            Self::JobReturned { job, token, reason } => {
+                write!(
+                    f,
+                    "{job} under {} is given back: {reason}",
+                    token_position(*token)
+                )
+            }
+            Self::CooldownStarted { node, until } => {
+                write!(
+                    f,
+                    "node {node} is in cooldown until {until} after repeated failures"
+                )
+            }
+            Self::CooldownEnded { node } => write!(f, "node {node} is no longer in cooldown"),
+        }
+    }
 }

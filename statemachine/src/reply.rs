@@ -1,12 +1,14 @@
 //! The replies of the state machine. Every command gets exactly one reply, which may be a refusal.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, Millis, SessionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::trust::JoinFault;
+use crate::display::{list, short, token_position};
 use crate::learning::models::Verdict;
 use crate::queue::job::Grant;
 use crate::queue::preemption::JobCheckpoint;
@@ -91,6 +93,57 @@ pub enum Reply {
         /// The accounts, including that time.
         accounts: TimeAccounts,
     },
+}
+
+impl fmt::Display for Reply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Done => f.write_str("done"),
+            Self::Session { session, ttl } => {
+                write!(f, "session {session}, may be silent for {ttl}")
+            }
+            Self::Submitted { jobs } => write!(f, "submitted {}", list(jobs)),
+            Self::Granted { grants } => write!(f, "granted {}", list(grants)),
+            Self::Judged { verdict, champion } => {
+                write!(f, "{verdict}; the champion is {}", short(*champion))
+            }
+            Self::Cancelled { job } => write!(f, "{job} was cancelled"),
+            Self::Refused(refusal) => write!(f, "refused: {refusal}"),
+            Self::Locked { token, until } => {
+                write!(f, "locked under {} until {until}", token_position(*token))
+            }
+            Self::Revision { revision } => write!(f, "revision {revision}"),
+            Self::GrantedFrom {
+                grants,
+                checkpoints,
+            } => {
+                let from = checkpoints
+                    .iter()
+                    .map(|(job, from)| format!("{job} from {from}"));
+                write!(f, "granted {}; {}", list(grants), list(from))
+            }
+            Self::Accounts { accounts } => {
+                let used = accounts
+                    .iter()
+                    .map(|(name, account)| format!("{name} {}", account.used));
+                write!(f, "recorded; used: {}", list(used))
+            }
+            Self::Yield { job, until } => write!(f, "recorded; release {job} by {until}"),
+            Self::GrantedWith {
+                grants,
+                checkpoints,
+                options,
+            } => {
+                let from = checkpoints
+                    .iter()
+                    .map(|(job, from)| format!("{job} from {from}"));
+                let options = options
+                    .iter()
+                    .flat_map(|(job, known)| known.iter().map(move |one| format!("{job} {one}")));
+                write!(f, "granted {}; {}", list(grants), list(from.chain(options)))
+            }
+        }
+    }
 }
 
 /// A granted job with its checkpoint and time limit.

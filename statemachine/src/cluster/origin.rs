@@ -4,6 +4,8 @@
 //! client. A sequence number therefore includes the earliest log index that can contain the command: the index after
 //! the last entry that the client saw before it first sent the command.
 
+use std::fmt;
+
 use riftmesh_base::LogIndex;
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +35,7 @@ impl Origin {
     }
 
     /// Returns the counter in the low bits of the sequence number.
-    pub(crate) fn count(self) -> u64 {
+    fn count(self) -> u64 {
         self.seq & ((1 << COUNT_BITS) - 1)
     }
 
@@ -41,6 +43,15 @@ impl Origin {
     pub(crate) fn since(client: u64, earliest: LogIndex, count: u64) -> Self {
         let seq = (earliest.0.min(INDEX_MAX) << COUNT_BITS) + count;
         Self { client, seq }
+    }
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.earliest() {
+            Some(index) => write!(f, "@{}.{index}:{}", self.client, self.count()),
+            None => write!(f, "@{}.{}", self.client, self.seq),
+        }
     }
 }
 

@@ -7,6 +7,8 @@ pub(crate) mod rating;
 pub(crate) mod registry;
 pub(crate) mod sprt;
 
+use std::fmt;
+
 use riftmesh_base::{BlobHash, Millis, NodeId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -150,4 +152,26 @@ pub enum Verdict {
         /// The score and the test statistic so far.
         reason: String,
     },
+}
+
+impl<N: fmt::Display> fmt::Display for ModelState<N> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Candidate => f.write_str("candidate"),
+            Self::Promoted => f.write_str("promoted"),
+            Self::Rejected { reason } => write!(f, "rejected ({reason})"),
+            Self::Superseded => f.write_str("superseded"),
+            Self::RolledBack { reason } => write!(f, "rolled back ({reason})"),
+        }
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Promoted { reason } => write!(f, "promoted: {reason}"),
+            Self::Rejected { reason } => write!(f, "rejected: {reason}"),
+            Self::Undecided { reason } => write!(f, "undecided: {reason}"),
+        }
+    }
 }

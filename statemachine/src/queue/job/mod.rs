@@ -14,6 +14,7 @@ use riftmesh_base::{ConfigurationName, FencingToken, JobId, Millis, NodeId, Sess
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::display::token_position;
 use crate::note::{JobEvent, Note};
 use crate::queue::terms::Terms;
 
@@ -377,5 +378,37 @@ impl StoredJob {
             outputs: self.outputs.clone(),
             terms: self.terms.clone(),
         }
+    }
+}
+
+impl fmt::Display for JobSpec {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} for {}", self.kind, self.configuration)
+    }
+}
+
+impl fmt::Display for JobState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Delayed { until } => write!(f, "delayed until {until}"),
+            Self::Leased(lease) | Self::Cancelling(lease) => {
+                let (phase, session) = (self.phase(), lease.session);
+                write!(
+                    f,
+                    "{phase} by {session} under {}",
+                    token_position(lease.token)
+                )
+            }
+            Self::Waiting | Self::Ready | Self::Done | Self::Cancelled | Self::Dead => {
+                self.phase().fmt(f)
+            }
+        }
+    }
+}
+
+impl fmt::Display for Grant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} under {}", self.job, token_position(self.token))?;
+        write!(f, " (attempt {}, {} losses)", self.attempt, self.losses)
     }
 }

@@ -5,13 +5,13 @@ use std::fmt;
 use riftmesh_base::{
     BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, Millis, NodeId, SessionId,
 };
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::lock::LockVerb;
 use crate::cluster::roster::NodeRecord;
 use crate::cluster::setting::SettingWrite;
 use crate::cluster::trust::TrustVerb;
+use crate::display::{list, ordered, short, token_position};
 use crate::learning::data::DataVerb;
 use crate::note::{ModelReason, Note};
 use crate::queue::job::{JobKind, MatchRecord, ModelRecord, Output};
@@ -20,107 +20,16 @@ use crate::queue::slicing::{AttemptTime, TimeQuotas};
 use crate::queue::submission::Submission;
 use crate::queue::terms::{Offer, TenantShare};
 
+mod batch;
 mod encoding;
+mod loss;
 
 use encoding::EncodedBody;
 
+pub use batch::{Batch, BatchError, COMMAND_VERSION};
+pub use loss::Loss;
+
 pub use crate::cluster::origin::{Origin, Sequence};
-
-/// The newest entry encoding that this build reads. It increases when the encoding changes, and old versions stay
-/// readable.
-///
-/// Version 1 contains cluster time and commands. Version 2 adds the date between them.
-pub const COMMAND_VERSION: u16 = 2;
-
-/// One Raft log entry: commands that were packed together, and the cluster time they are applied at.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Batch {
-    /// Cluster time, stamped by the leader. The state machine ignores a value lower than one it has seen.
-    pub now: Millis,
-    /// The leader's wall-clock time in milliseconds since the Unix epoch, for display only. Needs level 8, because
-    /// older builds cannot decode an entry with a date.
-    pub date: Option<Millis>,
-    /// The commands, in the order in which they are applied.
-    pub commands: Vec<Command>,
-}
-
-impl Batch {
-    /// Returns a batch without a date.
-    pub fn new(now: Millis, commands: Vec<Command>) -> Self {
-        Self {
-            now,
-            date: None,
-            commands,
-        }
-    }
-
-    /// Encodes the batch for the log.
-    pub fn to_bytes(&self) -> Vec<u8> {
-        let mut bytes = Self::head(self.now, self.date, self.commands.len());
-        for command in &self.commands {
-            bytes.extend(riftmesh_base::encode(command));
-        }
-        bytes
-    }
-
-    /// Encodes the header that precedes `count` encoded commands in an entry.
-    pub fn head(now: Millis, date: Option<Millis>, count: usize) -> Vec<u8> {
-        match date {
-            None => riftmesh_base::encode(&(1_u16, now, count)),
-            Some(date) => riftmesh_base::encode(&(2_u16, now, date, count)),
-        }
-    }
-
-    /// Decodes the output of [`Batch::to_bytes`]. The version is checked first, so that an entry of a newer build is
-    /// never misread.
-    ///
-    /// # Errors
-    /// Fails if the version is unknown or the bytes are invalid. The node must stop before this entry.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, BatchError> {
-        let (version, rest) = riftmesh_base::codec::decode_first::<u16>(bytes)?;
-        let (now, date, commands) = match version {
-            1 => {
-                let (now, commands) = riftmesh_base::decode(rest)?;
-                (now, None, commands)
-            }
-            2 => {
-                let (now, date, commands) = riftmesh_base::decode(rest)?;
-                (now, Some(date), commands)
-            }
-            found => return Err(BatchError::Version { found }),
-        };
-        Ok(Self {
-            now,
-            date,
-            commands,
-        })
-    }
-}
-
-/// An error for a log entry that is damaged or was written by a newer build. The state is unchanged.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum BatchError {
-    /// A version this build does not know.
-    #[error(
-        "log entry of command version {found}: this build applies versions up to {COMMAND_VERSION}; upgrade it"
-    )]
-    Version {
-        /// The version found.
-        found: u16,
-    },
-    /// An upgrade to a level this build does not know.
-    #[error(
-        "log entry raises the cluster to level {found}: this build knows levels up to {}; upgrade it",
-        crate::level::LEVEL
-    )]
-    Level {
-        /// The unknown level.
-        found: u32,
-    },
-    /// The bytes are not a valid batch.
-    #[error("log entry: {0}")]
-    Decode(#[from] riftmesh_base::DecodeError),
-}
 
 /// A command with its optional deduplication id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -365,79 +274,183 @@ pub enum Body {
     },
 }
 
-/// The reason why a lease ended through no fault of the job.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
-)]
-#[serde(rename_all = "kebab-case")]
-pub enum Loss {
-    /// The session sent no keep-alive within its time to live.
-    Silent,
-    /// Gossip reports the node as down, and its keep-alives have stopped.
-    Down,
-    /// The node's supervisor reported that its process died.
-    Died,
-    /// A newer session of the same node replaced it.
-    Replaced,
-    /// The node left on purpose.
-    Left,
-    /// The job's own process was lost.
-    Process,
-    /// An operator took the job from its holder.
-    TakenBack,
-    /// The node was drained and did not finish the job within the grace period.
-    Drained,
-    /// The node cannot start the job's process, because the executable is missing or resources are exhausted. This and
-    /// the following reasons need level 8 and count as returns.
-    CannotStart,
-    /// The node has no space left on its disk.
-    NoSpace,
-    /// The device that the job needs is unavailable on the node.
-    NoDevice,
-    /// An input file of the job is unavailable.
-    MissingInput,
-    /// The job made no progress on the node.
-    Stalled,
-}
-
-impl Loss {
-    /// Returns true if the reason means that the node cannot run the job. A return counts as neither a failure nor a
-    /// loss: the job goes to another node, or is retried after a delay.
-    pub fn is_return(self) -> bool {
-        match self {
-            Self::CannotStart
-            | Self::NoSpace
-            | Self::NoDevice
-            | Self::MissingInput
-            | Self::Stalled => true,
-            Self::Silent
-            | Self::Down
-            | Self::Died
-            | Self::Replaced
-            | Self::Left
-            | Self::Process
-            | Self::TakenBack
-            | Self::Drained => false,
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.origin {
+            Some(origin) => write!(f, "{origin} {}", self.body),
+            None => self.body.fmt(f),
         }
     }
 }
 
-impl fmt::Display for Loss {
+impl fmt::Display for Body {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Silent => "the session timed out",
-            Self::Down => "the node is down",
-            Self::Died => "the node's process died",
-            Self::Replaced => "a newer session replaced it",
-            Self::Left => "the node left",
-            Self::Process => "the job's process was lost",
-            Self::TakenBack => "an operator took it back",
-            Self::Drained => "the node was drained",
-            Self::CannotStart => "the node cannot start the job's process",
-            Self::NoSpace => "the node's disk is full or not writable",
-            Self::NoDevice => "the required device is unavailable",
-            Self::MissingInput => "an input file is unavailable",
-            Self::Stalled => "it made no progress",
-        })
+        match self {
+            Self::FoundCluster { cluster } => write!(f, "found cluster {cluster}"),
+            Self::AdmitNode(node) => {
+                write!(
+                    f,
+                    "admit {} {} as {} at {}",
+                    node.id, node.name, node.role, node.address
+                )
+            }
+            Self::ForgetNode { node } => write!(f, "forget {node}"),
+            Self::ExpireSession { session, reason } => write!(f, "expire {session}: {reason}"),
+            Self::Claim {
+                session,
+                kinds,
+                jobs_max,
+            } => write!(f, "claim up to {jobs_max} for {session} of {}", list(kinds)),
+            Self::Progress {
+                job,
+                token,
+                done,
+                total,
+            } => write!(
+                f,
+                "progress of {job} under {}: {done} of {total}",
+                token_position(*token)
+            ),
+            Self::Complete {
+                job,
+                token,
+                outputs,
+            } => write!(
+                f,
+                "complete {job} under {} with {}",
+                token_position(*token),
+                list(outputs)
+            ),
+            Self::Fail {
+                job,
+                token,
+                error,
+                retry,
+            } => {
+                let last = if *retry { "" } else { " for good" };
+                write!(
+                    f,
+                    "fail {job}{last} under {}: {error}",
+                    token_position(*token)
+                )
+            }
+            Self::Release { job, token, reason } => {
+                write!(
+                    f,
+                    "release {job} under {}: {reason}",
+                    token_position(*token)
+                )
+            }
+            Self::Cancel { job, ordered_at } => write!(f, "cancel {job}{}", ordered(*ordered_at)),
+            Self::Requeue { job, ordered_at } => write!(f, "requeue {job}{}", ordered(*ordered_at)),
+            Self::RegisterModel {
+                configuration,
+                model,
+            } => write!(f, "register {model} for {configuration}"),
+            Self::ReportMatch {
+                id,
+                configuration,
+                result,
+            } => write!(
+                f,
+                "report match {} of {configuration}: {result}",
+                id.short()
+            ),
+            Self::Promote {
+                configuration,
+                model,
+                expected,
+            } => {
+                let (model, expected) = (model.short(), short(*expected));
+                write!(f, "promote {model} over {expected} in {configuration}")
+            }
+            Self::Rollback {
+                configuration,
+                model,
+                expected: None,
+                reason,
+            } => write!(
+                f,
+                "roll {configuration} back to {}: {reason}",
+                model.short()
+            ),
+            Self::Rollback {
+                configuration,
+                model,
+                expected: Some(expected),
+                reason,
+            } => {
+                let (model, expected) = (model.short(), expected.short());
+                write!(
+                    f,
+                    "roll {configuration} back from {expected} to {model}: {reason}"
+                )
+            }
+            Self::AddHolder { blob, node } => write!(f, "{node} holds {}", blob.short()),
+            Self::Tick => f.write_str("tick"),
+            Self::DrainNode { node, grace: None } => write!(f, "drain {node}"),
+            Self::UndrainNode { node } => write!(f, "stop draining {node}"),
+            Self::DrainNode {
+                node,
+                grace: Some(grace),
+            } => write!(f, "drain {node} within {grace}"),
+            Self::Lock(verb) => verb.fmt(f),
+            Self::WriteSetting(write) => write.fmt(f),
+            Self::TakeBack { job, ordered_at } => {
+                write!(f, "take {job} back{}", ordered(*ordered_at))
+            }
+            Self::RejectModel {
+                configuration,
+                model,
+                reason,
+            } => write!(f, "reject {} of {configuration}: {reason}", model.short()),
+            Self::OpenSession {
+                node,
+                generation,
+                offer,
+            } => write!(
+                f,
+                "open a session of {node}, generation {generation}, {offer}"
+            ),
+            Self::UpgradeTo { level, advertised } => {
+                write!(f, "upgrade to level {level}, known to {}", list(advertised))
+            }
+            Self::Checkpoint {
+                job,
+                token,
+                checkpoint,
+            } => write!(
+                f,
+                "checkpoint {job} under {}: {checkpoint}",
+                token_position(*token)
+            ),
+            Self::SetTenant { tenant, share } => match share {
+                Some(share) => write!(f, "give {tenant} {share}"),
+                None => write!(f, "remove the share of {tenant}"),
+            },
+            Self::Trust(verb) => verb.fmt(f),
+            Self::Submit(submission) => submission.fmt(f),
+            Self::Data {
+                configuration,
+                verb,
+            } => write!(f, "{verb} of {configuration}"),
+            Self::SetQuotas { quotas } => {
+                let quotas = quotas.iter().map(|(name, quota)| format!("{name}={quota}"));
+                write!(f, "set the quotas to {}", list(quotas))
+            }
+            Self::ReportTime { session, attempts } => {
+                let times = attempts
+                    .iter()
+                    .map(|time| format!("{} for {}", time.processor, time.job));
+                write!(f, "report the processor time of {session}: {}", list(times))
+            }
+            Self::TimedOut { job, token } => {
+                write!(
+                    f,
+                    "end {job} under {}: it timed out",
+                    token_position(*token)
+                )
+            }
+        }
     }
 }

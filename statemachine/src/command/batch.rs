@@ -1,0 +1,101 @@
+//! The entries of the log, and their versions.
+
+use riftmesh_base::Millis;
+
+use super::Command;
+
+/// The newest entry encoding that this build reads. It increases when the encoding changes, and old versions stay
+/// readable.
+///
+/// Version 1 contains cluster time and commands. Version 2 adds the date between them.
+pub const COMMAND_VERSION: u16 = 2;
+
+/// One Raft log entry: commands that were packed together, and the cluster time they are applied at.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Batch {
+    /// Cluster time, stamped by the leader. The state machine ignores a value lower than one it has seen.
+    pub now: Millis,
+    /// The leader's wall-clock time in milliseconds since the Unix epoch, for display only. Needs level 8, because
+    /// older builds cannot decode an entry with a date.
+    pub date: Option<Millis>,
+    /// The commands, in the order in which they are applied.
+    pub commands: Vec<Command>,
+}
+
+impl Batch {
+    /// Returns a batch without a date.
+    pub fn new(now: Millis, commands: Vec<Command>) -> Self {
+        Self {
+            now,
+            date: None,
+            commands,
+        }
+    }
+
+    /// Encodes the batch for the log.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = Self::head(self.now, self.date, self.commands.len());
+        for command in &self.commands {
+            bytes.extend(riftmesh_base::encode(command));
+        }
+        bytes
+    }
+
+    /// Encodes the header that precedes `count` encoded commands in an entry.
+    pub fn head(now: Millis, date: Option<Millis>, count: usize) -> Vec<u8> {
+        match date {
+            None => riftmesh_base::encode(&(1_u16, now, count)),
+            Some(date) => riftmesh_base::encode(&(2_u16, now, date, count)),
+        }
+    }
+
+    /// Decodes the output of [`Batch::to_bytes`]. The version is checked first, so that an entry of a newer build is
+    /// never misread.
+    ///
+    /// # Errors
+    /// Fails if the version is unknown or the bytes are invalid. The node must stop before this entry.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, BatchError> {
+        let (version, rest) = riftmesh_base::codec::decode_first::<u16>(bytes)?;
+        let (now, date, commands) = match version {
+            1 => {
+                let (now, commands) = riftmesh_base::decode(rest)?;
+                (now, None, commands)
+            }
+            2 => {
+                let (now, date, commands) = riftmesh_base::decode(rest)?;
+                (now, Some(date), commands)
+            }
+            found => return Err(BatchError::Version { found }),
+        };
+        Ok(Self {
+            now,
+            date,
+            commands,
+        })
+    }
+}
+
+/// An error for a log entry that is damaged or was written by a newer build. The state is unchanged.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum BatchError {
+    /// A version this build does not know.
+    #[error(
+        "log entry of command version {found}: this build applies versions up to {COMMAND_VERSION}; upgrade it"
+    )]
+    Version {
+        /// The version found.
+        found: u16,
+    },
+    /// An upgrade to a level this build does not know.
+    #[error(
+        "log entry raises the cluster to level {found}: this build knows levels up to {}; upgrade it",
+        crate::level::LEVEL
+    )]
+    Level {
+        /// The unknown level.
+        found: u32,
+    },
+    /// The bytes are not a valid batch.
+    #[error("log entry: {0}")]
+    Decode(#[from] riftmesh_base::DecodeError),
+}
