@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::cause::Cause;
 use crate::cluster::roster::Role;
-use crate::cluster::trust::TrustVerb;
 use crate::command::{Batch, BatchError, Body, Loss};
 use crate::effect::Effect;
 use crate::legacy::level7;
@@ -27,23 +26,6 @@ pub const LEVEL: u32 = 8;
 
 /// The level of the first release, which every build supports.
 pub const BASE_LEVEL: u32 = 7;
-
-/// Returns true if the first release cannot decode the command.
-fn needs_level_8(body: &Body) -> bool {
-    match body {
-        Body::Submit(submission) => submission.needs_level_8(),
-        Body::TimedOut { .. }
-        | Body::Data { .. }
-        | Body::SetQuotas { .. }
-        | Body::ReportTime { .. }
-        | Body::Trust(TrustVerb::Key(_)) => true,
-        Body::RejectModel { reason, .. } | Body::Rollback { reason, .. } => {
-            reason.value().is_some()
-        }
-        Body::Release { reason, .. } | Body::ExpireSession { reason, .. } => reason.is_return(),
-        _ => false,
-    }
-}
 
 impl Body {
     /// Returns the closest command that a cluster at `level` accepts. A time limit has no such form and is kept, so
@@ -106,12 +88,13 @@ impl State {
     /// # Errors
     /// Fails until the level has been raised.
     pub fn check_level(&self, body: &Body) -> Result<(), Cause> {
-        if self.has_level_8() || !needs_level_8(body) {
+        let needed = body.first_level();
+        if needed <= self.level.0.max(BASE_LEVEL) {
             return Ok(());
         }
         Err(Cause::LevelTooLow {
             current: self.level.0,
-            needed: 8,
+            needed,
         })
     }
 

@@ -1,4 +1,4 @@
-//! The encoding of commands in the log and on the wire.
+//! The encoding of commands in the log and on the wire, and the level that each of them needs.
 //!
 //! The first release wrote some commands in several forms. All of them decode to one [`Body`], and a `Body` is encoded
 //! in the form that this release chose for it, so that both builds can share a log.
@@ -14,6 +14,7 @@ use crate::cluster::roster::NodeRecord;
 use crate::cluster::setting::SettingWrite;
 use crate::cluster::trust::TrustVerb;
 use crate::learning::data::DataVerb;
+use crate::level::BASE_LEVEL;
 use crate::note::{ModelReason, Note};
 use crate::queue::job::{JobKind, JobSpec, MatchRecord, ModelRecord, Output};
 use crate::queue::preemption::JobCheckpoint;
@@ -177,6 +178,60 @@ pub(super) enum OrderVerb {
     Cancel(JobId),
     Requeue(JobId),
     TakeBack(JobId),
+}
+
+impl Body {
+    /// Returns the first level at which every build decodes the command. The match names every variant, so that a new
+    /// command cannot reach an old build by accident.
+    pub(crate) fn first_level(&self) -> u32 {
+        match self {
+            Self::TimedOut { .. }
+            | Self::Data { .. }
+            | Self::SetQuotas { .. }
+            | Self::ReportTime { .. }
+            | Self::Trust(TrustVerb::Key(_)) => 8,
+            Self::Submit(submission) if submission.needs_level_8() => 8,
+            Self::RejectModel { reason, .. } | Self::Rollback { reason, .. }
+                if reason.value().is_some() =>
+            {
+                8
+            }
+            Self::Release { reason, .. } | Self::ExpireSession { reason, .. }
+                if reason.is_return() =>
+            {
+                8
+            }
+            Self::FoundCluster { .. }
+            | Self::AdmitNode(_)
+            | Self::ForgetNode { .. }
+            | Self::OpenSession { .. }
+            | Self::ExpireSession { .. }
+            | Self::Submit(_)
+            | Self::Claim { .. }
+            | Self::Progress { .. }
+            | Self::Complete { .. }
+            | Self::Fail { .. }
+            | Self::Release { .. }
+            | Self::Cancel { .. }
+            | Self::Requeue { .. }
+            | Self::RegisterModel { .. }
+            | Self::ReportMatch { .. }
+            | Self::Promote { .. }
+            | Self::Rollback { .. }
+            | Self::AddHolder { .. }
+            | Self::Tick
+            | Self::DrainNode { .. }
+            | Self::UndrainNode { .. }
+            | Self::Lock(_)
+            | Self::WriteSetting(_)
+            | Self::TakeBack { .. }
+            | Self::RejectModel { .. }
+            | Self::SetTenant { .. }
+            | Self::UpgradeTo { .. }
+            | Self::Trust(_)
+            | Self::Checkpoint { .. } => BASE_LEVEL,
+        }
+    }
 }
 
 /// An exhaustive `match` on a `$from` that copies the variants which are the same in both enums, followed by `$arms`.

@@ -13,8 +13,6 @@ pub(crate) fn refusal(cause: Cause) -> Refusal {
         | Cause::LockHeld { .. }
         | Cause::LockLost { .. }
         | Cause::NotWelcome(_) => cause.into(),
-        // This cause cannot arise at level 7.
-        Cause::Key(_) => cause.into(),
         Cause::Full { table, max } => Refusal::Full {
             what: capacity(&table),
             max,
@@ -158,6 +156,8 @@ pub(crate) fn refusal(cause: Cause) -> Refusal {
         Cause::MatchAgainstSelf { player } => {
             Invalid(format!("a match of {player} against itself"))
         }
+        // Later causes cannot arise at level 7.
+        _ => cause.into(),
     }
 }
 
