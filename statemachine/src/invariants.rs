@@ -81,8 +81,8 @@ pub enum Violation {
     /// Two unfinished jobs have the same unique key.
     #[error("two live jobs have the unique key `{0}`")]
     UniqueKey(String),
-    /// The ring does not list exactly the finished jobs.
-    #[error("{0} is finished and not in the ring, or the reverse")]
+    /// The list of finished jobs differs from the jobs that are finished.
+    #[error("{0} is finished and not listed as finished, or the reverse")]
     FinishedRing(JobId),
     /// A job's state contradicts the states of its dependencies.
     #[error("{0} is in the wrong state for the jobs it waits for")]
@@ -242,8 +242,8 @@ impl State {
 
     fn check_bounds(&self, found: &mut Vec<Violation>) {
         let bounds = &self.head.bounds;
-        // The ring is unbounded while the outbox is full, because recurring jobs keep finishing.
-        let ring_max = if self.archive.has_room() {
+        // Finished jobs are unbounded while the outbox is full, because recurring jobs keep finishing.
+        let finished_max = if self.archive.has_room() {
             bounds.jobs_finished_kept
         } else {
             usize::MAX
@@ -253,7 +253,7 @@ impl State {
             ("sessions", self.nodes.sessions.len(), bounds.nodes_max),
             ("clients", self.clients.len(), bounds.clients_max),
             ("live jobs", self.queue.live(), bounds.jobs_live_max),
-            ("finished jobs", self.queue.finished().len(), ring_max),
+            ("finished jobs", self.queue.finished().len(), finished_max),
             ("match names", self.matches.len(), bounds.matches_kept),
             (
                 "configurations",
@@ -419,11 +419,11 @@ impl State {
         if *self.queue.index() != self.queue.derived_index() {
             found.push(Violation::QueueIndex);
         }
-        let mut ring: BTreeSet<JobId> = self.queue.finished().iter().copied().collect();
+        let mut listed: BTreeSet<JobId> = self.queue.finished().iter().copied().collect();
         let mut keys = BTreeSet::new();
         for record in self.queue.records() {
             let finished = record.state.phase().is_final();
-            if ring.remove(&record.id) != finished {
+            if listed.remove(&record.id) != finished {
                 found.push(Violation::FinishedRing(record.id));
             }
             if let Some(key) = key_of(&record.spec, &record.terms)
@@ -433,7 +433,7 @@ impl State {
                 found.push(Violation::UniqueKey(key.2));
             }
         }
-        found.extend(ring.into_iter().map(Violation::FinishedRing));
+        found.extend(listed.into_iter().map(Violation::FinishedRing));
     }
 }
 

@@ -6,7 +6,7 @@
 //! - A *command* gets one *reply* and may cause *effects*, which are events for observers.
 //! - A *grant* leases a *job* to a worker's *session* under a fencing *token*. The worker is then its *holder*.
 //! - A *loss* is caused by the infrastructure, a *failure* by the job.
-//! - A job is *live* until it is done, dead or cancelled. It then stays in a bounded *ring* until it is archived.
+//! - A job is *live* until it is done, dead or cancelled. It is then *finished*, and stays until it is archived.
 //! - The *ledger* lists training data, and the *registry* lists models.
 //! - A *lock* also has a fencing token, which can guard writes to *settings*.
 //! - A *join token* is unrelated to fencing: it admits a worker to the cluster.

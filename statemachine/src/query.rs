@@ -301,9 +301,9 @@ impl State {
 
     /// Returns the finished jobs that are not in an archive batch yet, most recently finished first.
     pub fn ended(&self) -> impl Iterator<Item = &StoredJob> {
-        let ring = self.queue.finished().iter().rev();
-        let ring = ring.filter_map(|job| self.queue.get(*job));
-        ring.chain(self.archive.open().iter().rev())
+        let kept = self.queue.finished().iter().rev();
+        let kept = kept.filter_map(|job| self.queue.get(*job));
+        kept.chain(self.archive.open().iter().rev())
     }
 
     /// Returns the latest checkpoint of an unfinished job.
@@ -313,7 +313,7 @@ impl State {
 
     /// Returns true if the job is preemptible.
     pub fn yields(&self, job: JobId) -> bool {
-        self.preemptions.yields(job)
+        self.preemptions.is_preemptible(job)
     }
 
     /// Returns the pending preemption request, if any.
@@ -342,7 +342,7 @@ impl State {
         changes.filter(move |change| key.is_none_or(|key| change.key == key))
     }
 
-    /// Returns a job, unless it is unknown or has left the ring of finished jobs.
+    /// Returns a job, unless it is unknown or has been moved to the archive.
     pub fn job_record(&self, job: JobId) -> Option<&StoredJob> {
         self.queue.get(job)
     }

@@ -14,7 +14,7 @@ use riftmesh_statemachine::job::{JobKind, JobSpec};
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::{Batch, Body, Bounds, Command, Refusal, Reply, State};
 
-const RING: usize = 10;
+const FINISHED_KEPT: usize = 10;
 const CHUNK: usize = 64;
 
 fn apply(state: &mut State, bodies: Vec<Body>) -> Vec<Reply> {
@@ -35,7 +35,7 @@ fn apply_at(state: &mut State, now: u64, bodies: Vec<Body>) -> Vec<Reply> {
 /// Returns a cluster of two voters at `level`.
 fn cluster(level: u32) -> State {
     let mut state = State::with_bounds(Bounds {
-        jobs_finished_kept: RING,
+        jobs_finished_kept: FINISHED_KEPT,
         ..Bounds::default()
     });
     let admit = |node| {
@@ -165,7 +165,7 @@ fn a_broken_link_is_reported() {
     assert!(problem.contains("number 2"), "{problem}");
 }
 
-/// While no voter copies batches, the outbox fills, the ring grows and new jobs are refused. No job is dropped.
+/// While no voter copies batches, the outbox fills, finished jobs pile up and new jobs are refused. No job is dropped.
 #[test]
 fn a_full_outbox_refuses_new_jobs() {
     let mut state = cluster(7);

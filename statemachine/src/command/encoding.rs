@@ -22,7 +22,8 @@ use crate::queue::slicing::{AttemptTime, TimeQuotas};
 use crate::queue::submission::Submission;
 use crate::queue::terms::{JobRequest, Offer, TenantShare, Terms};
 
-/// A variant's position is its tag on disk, so new variants go to the end.
+/// A variant's position is its tag on disk, so new variants go to the end. The renames keep the JSON
+/// form of the public `Body` as it was released.
 #[derive(Serialize, Deserialize)]
 pub(super) enum EncodedBody {
     FoundCluster {
@@ -133,7 +134,8 @@ pub(super) enum EncodedBody {
         advertised: Vec<NodeId>,
     },
     Trust(TrustVerb),
-    Hold(HoldVerb),
+    #[serde(rename = "Hold")]
+    Preemption(PreemptionVerb),
     DrainWithin {
         node: NodeId,
         grace: Millis,
@@ -164,16 +166,18 @@ pub(super) enum EncodedBody {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) enum HoldVerb {
+pub(super) enum PreemptionVerb {
     Checkpoint(JobId, FencingToken, JobCheckpoint),
-    SubmitYielding(Vec<JobRequest>),
+    #[serde(rename = "SubmitYielding")]
+    SubmitPreemptible(Vec<JobRequest>),
 }
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum OrderVerb {
     Submit {
         jobs: Vec<JobRequest>,
-        yielding: bool,
+        #[serde(rename = "yielding")]
+        preemptible: bool,
     },
     Cancel(JobId),
     Requeue(JobId),
@@ -298,9 +302,10 @@ impl From<EncodedBody> for Body {
                 },
                 EncodedBody::Submit { jobs } => Self::submit(jobs),
                 EncodedBody::SubmitWith { jobs } => Self::submit_with(jobs, false),
-                EncodedBody::Hold(HoldVerb::SubmitYielding(jobs)) => Self::submit_with(jobs, true),
+                EncodedBody::Preemption(PreemptionVerb::SubmitPreemptible(jobs)) =>
+                    Self::submit_with(jobs, true),
                 EncodedBody::SubmitJobs(submission) => Self::Submit(submission),
-                EncodedBody::Hold(HoldVerb::Checkpoint(job, token, checkpoint)) =>
+                EncodedBody::Preemption(PreemptionVerb::Checkpoint(job, token, checkpoint)) =>
                     Self::Checkpoint {
                         job,
                         token,
@@ -346,7 +351,7 @@ impl From<EncodedBody> for Body {
 impl From<OrderVerb> for Body {
     fn from(verb: OrderVerb) -> Self {
         match verb {
-            OrderVerb::Submit { jobs, yielding } => Self::submit_with(jobs, yielding),
+            OrderVerb::Submit { jobs, preemptible } => Self::submit_with(jobs, preemptible),
             OrderVerb::Cancel(job) => Self::cancel(job),
             OrderVerb::Requeue(job) => Self::requeue(job),
             OrderVerb::TakeBack(job) => Self::take_back(job),
@@ -369,7 +374,7 @@ impl From<Body> for EncodedBody {
                     job,
                     token,
                     checkpoint,
-                } => Self::Hold(HoldVerb::Checkpoint(job, token, checkpoint)),
+                } => Self::Preemption(PreemptionVerb::Checkpoint(job, token, checkpoint)),
                 Body::Cancel { job, ordered_at } => match ordered_at {
                     Some(node) => Self::Order(node, OrderVerb::Cancel(job)),
                     None => Self::Cancel { job },
@@ -432,11 +437,11 @@ impl EncodedBody {
         if submission.needs_level_8() {
             return Self::SubmitJobs(submission);
         }
-        let yielding = submission.yielding;
+        let preemptible = submission.yielding;
         let jobs: Vec<_> = submission.jobs.into_iter().map(|job| job.request).collect();
         match submission.ordered_at {
-            Some(node) => Self::Order(node, OrderVerb::Submit { jobs, yielding }),
-            None if yielding => Self::Hold(HoldVerb::SubmitYielding(jobs)),
+            Some(node) => Self::Order(node, OrderVerb::Submit { jobs, preemptible }),
+            None if preemptible => Self::Preemption(PreemptionVerb::SubmitPreemptible(jobs)),
             None if jobs.iter().any(|job| job.terms != Terms::default()) => {
                 Self::SubmitWith { jobs }
             }

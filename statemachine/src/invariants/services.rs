@@ -103,7 +103,8 @@ impl State {
         if let Some(request) = self.preemptions.request() {
             let record = self.queue.get(request.job);
             let has_lease = |record: &StoredJob| matches!(&record.state, JobState::Leased(lease) if lease.token == request.token);
-            let able = record.is_some_and(has_lease) && self.preemptions.yields(request.job);
+            let able =
+                record.is_some_and(has_lease) && self.preemptions.is_preemptible(request.job);
             if !able || request.until <= self.head.now {
                 found.push(Violation::PreemptionRequest(request.job));
             }

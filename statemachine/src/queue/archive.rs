@@ -1,4 +1,4 @@
-//! The archive of jobs that have left the ring of finished jobs: a hash chain of batches.
+//! The archive of finished jobs that have left the queue: a hash chain of batches.
 //!
 //! A batch has the same bytes on every voter. It stays in the state until enough nodes have stored it. After that the
 //! state keeps only the hash of the newest batch, from which the whole chain can be verified.
@@ -28,7 +28,7 @@ const VERSION: u16 = 2;
 /// The format of a batch whose notes are all text, as at level 7.
 const TEXT_VERSION: u16 = 1;
 
-/// A batch of finished jobs, in the order in which they left the ring.
+/// A batch of finished jobs, in the order in which they left the queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveBatch {
     /// Counts the batches of a cluster from 1.
@@ -163,7 +163,7 @@ pub(crate) struct Archive {
     head: Option<ArchiveLink>,
     /// The number of jobs in all batches.
     jobs: u64,
-    /// Jobs that have left the ring since the last batch was closed, oldest first.
+    /// Jobs that have left the queue since the last batch was closed, oldest first.
     open: Vec<StoredJob>,
     /// Batches that too few nodes have stored, by number.
     outbox: BTreeMap<u64, Outgoing>,
@@ -195,7 +195,7 @@ impl Archive {
         &self.outbox
     }
 
-    /// Returns true if jobs may leave the ring. Otherwise the ring exceeds its bound and new jobs are refused.
+    /// Returns true if finished jobs may leave the queue. Otherwise they exceed their bound and new jobs are refused.
     pub fn has_room(&self) -> bool {
         self.outbox.len() < ARCHIVE_OUTBOX_MAX
     }
@@ -239,9 +239,9 @@ impl Archive {
 }
 
 impl State {
-    /// Moves finished jobs to the archive until the ring is within its bounds or the outbox is full.
-    pub(crate) fn trim_ring(&mut self, context: &mut ApplyContext) {
-        while self.queue.is_ring_overfull(&self.head.bounds) {
+    /// Moves finished jobs to the archive until the rest are within their bounds or the outbox is full.
+    pub(crate) fn archive_finished(&mut self, context: &mut ApplyContext) {
+        while self.queue.has_too_many_finished(&self.head.bounds) {
             if !self.archive.has_room() {
                 return;
             }
@@ -310,7 +310,7 @@ impl State {
             }
             !stored
         });
-        self.trim_ring(context);
+        self.archive_finished(context);
     }
 }
 

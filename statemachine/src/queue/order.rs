@@ -51,11 +51,11 @@ impl Body {
         Self::submit_with(jobs.into_iter().map(request).collect(), false)
     }
 
-    /// Creates a submission of jobs without options. More urgent jobs may preempt them if `yielding` is set.
-    pub fn submit_with(jobs: Vec<JobRequest>, yielding: bool) -> Self {
+    /// Creates a submission of jobs without options. More urgent jobs may preempt them if `preemptible` is set.
+    pub fn submit_with(jobs: Vec<JobRequest>, preemptible: bool) -> Self {
         Self::Submit(Submission {
             jobs: jobs.into_iter().map(NewJob::from).collect(),
-            yielding,
+            yielding: preemptible,
             ordered_at: None,
         })
     }

@@ -14,7 +14,7 @@ use crate::state::State;
 /// The archive's batches as a voter has them on its disk.
 pub type ArchiveFiles = BTreeMap<BlobHash, Vec<u8>>;
 
-/// Returns a state with a short ring in which `jobs` jobs have finished, and its closed archive batches.
+/// Returns a state that keeps few of the `jobs` jobs that have finished in it, and its closed archive batches.
 pub fn ended_jobs(jobs: usize) -> (State, ArchiveFiles) {
     let mut state = State::with_bounds(Bounds {
         jobs_finished_kept: 10,

@@ -13,11 +13,11 @@ pub(super) fn parse_submit(words: &mut Words<'_>) -> Result<Body, String> {
     let mut spec = JobSpec::plain(kind, words.configuration()?, "{}");
     let mut terms = Terms::default();
     let mut copies = 1;
-    let mut yields = false;
+    let mut preemptible = false;
     let mut options = Vec::new();
     loop {
         if words.flag("yields") {
-            yields = true;
+            preemptible = true;
         } else if words.flag("cuda") {
             spec.needs.device = DeviceNeed::Cuda;
         } else if let Some((name, value)) = words.setting() {
@@ -39,7 +39,7 @@ pub(super) fn parse_submit(words: &mut Words<'_>) -> Result<Body, String> {
                     };
                     copies
                 ],
-                yielding: yields,
+                yielding: preemptible,
                 ordered_at: None,
             }));
         }

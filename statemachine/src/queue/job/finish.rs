@@ -59,7 +59,7 @@ impl State {
                 self.recur(context, job);
             }
         }
-        self.trim_ring(context);
+        self.archive_finished(context);
     }
 
     /// Returns true if a waiting job can never run, given that one of its dependencies just died or was cancelled.
@@ -105,7 +105,7 @@ impl State {
         let known = self.queue.entered();
         let next = self.enter(context, &spec, &terms);
         if next.0 > known {
-            if self.preemptions.yields(job) {
+            if self.preemptions.is_preemptible(job) {
                 self.preemptions.set_preemptible(next);
             }
             self.options.copy(job, next);

@@ -120,7 +120,7 @@ impl State {
         check_full(Capacity::Queue, jobs as u64, bounds.jobs_live_max as u64)?;
         check_full(Capacity::QueueMemory, bytes, bounds.jobs_live_bytes_max)?;
         check_workload(&fresh)?;
-        if !fresh.is_empty() && self.queue.is_ring_overfull(bounds) {
+        if !fresh.is_empty() && self.queue.has_too_many_finished(bounds) {
             return Err(Cause::Full {
                 table: Capacity::ArchiveOutbox,
                 max: ARCHIVE_OUTBOX_MAX as u64,

@@ -14,14 +14,14 @@ use crate::queue::job::{DeviceNeed, JobKind, JobPhase, JobSpec, JobState, Stored
 use crate::queue::tenants::Tenants;
 use crate::queue::terms::{KeyScope, Terms};
 
-/// The unfinished jobs and a bounded ring of finished jobs.
+/// The unfinished jobs and a bounded number of finished jobs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Queue {
     /// The number of jobs entered so far.
     entered: u64,
     /// Records are shared with frozen copies and copied on write.
     jobs: BTreeMap<JobId, Arc<StoredJob>>,
-    /// The ring of finished jobs, in the order in which they finished.
+    /// The finished jobs, in the order in which they finished.
     finished: VecDeque<JobId>,
     #[serde(skip)]
     index: QueueIndex,
@@ -330,7 +330,7 @@ impl Queue {
         id
     }
 
-    /// Applies `change` to a job, and updates the indexes and the ring.
+    /// Applies `change` to a job, and updates the indexes and the list of finished jobs.
     ///
     /// # Panics
     /// If the job does not exist.
@@ -357,13 +357,13 @@ impl Queue {
         }
     }
 
-    /// Returns true if the ring holds more than it should.
-    pub fn is_ring_overfull(&self, bounds: &Bounds) -> bool {
+    /// Returns true if the finished jobs exceed their bounds.
+    pub fn has_too_many_finished(&self, bounds: &Bounds) -> bool {
         self.finished.len() > bounds.jobs_finished_kept
             || self.index.finished_bytes > bounds.jobs_finished_bytes_kept
     }
 
-    /// Removes and returns the oldest job of the ring.
+    /// Removes and returns the job that finished first.
     pub fn forget_oldest(&mut self) -> Option<StoredJob> {
         let job = self.finished.pop_front()?;
         let record = self.jobs.remove(&job)?;

@@ -27,7 +27,7 @@ use crate::state::{ApplyContext, State};
 pub(crate) struct Preemptions {
     /// The latest checkpoint of each unfinished job.
     checkpoints: BTreeMap<JobId, JobCheckpoint>,
-    /// The preemptible jobs, including finished jobs that are still in the ring.
+    /// The preemptible jobs, including finished jobs that are still in the queue.
     preemptible: BTreeSet<JobId>,
     phase: PreemptionPhase,
     /// The leased preemptible jobs, most urgent first. Derived from the leases and not stored in snapshots.
@@ -65,7 +65,7 @@ impl Preemptions {
         &self.checkpoints
     }
 
-    pub fn yields(&self, job: JobId) -> bool {
+    pub fn is_preemptible(&self, job: JobId) -> bool {
         self.preemptible.contains(&job)
     }
 
@@ -109,7 +109,7 @@ impl Preemptions {
         {
             self.phase = PreemptionPhase::Idle;
         }
-        if self.yields(record.id) {
+        if self.is_preemptible(record.id) {
             self.held.insert((rank(record), record.id));
         }
     }
@@ -137,8 +137,8 @@ impl Preemptions {
         &self,
         records: impl Iterator<Item = &'a StoredJob>,
     ) -> BTreeSet<(Rank, JobId)> {
-        let held =
-            records.filter(|record| record.state.lease().is_some() && self.yields(record.id));
+        let held = records
+            .filter(|record| record.state.lease().is_some() && self.is_preemptible(record.id));
         held.map(|record| (rank(record), record.id)).collect()
     }
 
