@@ -23,6 +23,8 @@ use riftmesh_statemachine::submission::{JobOption, NewJob, Submission};
 use riftmesh_statemachine::terms::{AfterPolicy, JobRequest, KeyScope, Offer, TenantShare, Terms};
 use riftmesh_statemachine::trust::TrustVerb;
 
+use crate::data::{DataAction, data_action, data_body};
+use crate::keys::key_verb;
 use crate::reference::Reference;
 use crate::services::{ServiceAction, service_action, service_body};
 use crate::slicing::{SlicingAction, slicing_action, slicing_body};
@@ -141,6 +143,7 @@ pub enum Action {
     Service(ServiceAction),
     Slicing(SlicingAction),
     Trust(TrustVerb),
+    Data(DataAction),
 }
 
 /// A worker's report on a leased job.
@@ -295,6 +298,8 @@ fn action() -> impl Strategy<Value = Action> {
         8 => service_action().prop_map(Action::Service),
         6 => slicing_action().prop_map(Action::Slicing),
         4 => trust_verb().prop_map(Action::Trust),
+        6 => key_verb().prop_map(|verb| Action::Trust(TrustVerb::Key(verb))),
+        8 => data_action().prop_map(Action::Data),
     ]
 }
 
@@ -666,5 +671,6 @@ fn plain_body(action: &Action, reference: &Reference) -> Body {
         Action::Service(action) => service_body(&action, &reference.services),
         Action::Slicing(action) => slicing_body(&action, reference),
         Action::Trust(verb) => Body::Trust(verb),
+        Action::Data(action) => data_body(&action, &reference.data),
     }
 }

@@ -9,7 +9,9 @@
 
 mod attempts;
 mod claims;
+mod data;
 mod generate;
+mod keys;
 mod models;
 mod preemption;
 mod reference;
@@ -29,7 +31,7 @@ use riftmesh_statemachine::job::{Grant, JobPhase, JobState, StoredJob};
 use riftmesh_statemachine::models::{ModelState, Verdict};
 use riftmesh_statemachine::query::JobFilter;
 use riftmesh_statemachine::submission::time_limit;
-use riftmesh_statemachine::{Batch, Bounds, Command, Refusal, Reply, State};
+use riftmesh_statemachine::{Batch, Bounds, Command, Effect, Refusal, Reply, State};
 
 use generate::{Step, body, configuration, origin, steps};
 use reference::{Answer, PlainJob, Reference};
@@ -42,7 +44,7 @@ fn bounds() -> Bounds {
         jobs_live_max: 12,
         jobs_finished_kept: 6,
         losses_max: 3,
-        segments_kept: 2,
+        segments_kept: 3,
         ..Bounds::default()
     }
 }
@@ -153,12 +155,7 @@ fn compare(state: &State, reference: &Reference) {
         assert_eq!(view.slots_used, used);
     }
     assert_eq!(state.sessions().count(), reference.sessions.len());
-    let totals = state.ledger(&name);
-    assert_eq!(
-        (totals.segments, totals.games, totals.rows),
-        reference.totals
-    );
-    assert_eq!(state.segments(&name).count(), reference.segments.len());
+    reference.data.compare(state);
     compare_models(state, reference, &name);
     compare_preemptions(state, reference);
     reference.compare_attempts(state);
@@ -181,6 +178,7 @@ fn compare(state: &State, reference: &Reference) {
     );
     compare_services(state, &reference.services);
     reference.trust.compare(state);
+    reference.keys.compare(state);
     for row in state.tenants() {
         let jobs = jobs.iter().filter(|job| !job.phase.is_final());
         let jobs = jobs.filter(|job| job.terms.tenant == row.tenant);
@@ -256,8 +254,8 @@ fn variant(value: &impl Debug) -> String {
     text[..end].to_owned()
 }
 
-/// Counts the states that time slicing leads to, because it has no effects of its own.
-fn tally_slicing(state: &State, tally: &mut Tally) {
+/// Counts the states that time slicing, merges and samples lead to, because they have no effects of their own.
+fn tally_states(state: &State, tally: &mut Tally) {
     let is_charged = state
         .time_accounts()
         .values()
@@ -265,8 +263,14 @@ fn tally_slicing(state: &State, tally: &mut Tally) {
     let has_guest = state
         .scheduled_jobs()
         .any(|(job, _)| job.spec.needs.slots == 0 && job.state.lease().is_some());
-    *tally.entry("TimeCharged".to_owned()).or_default() += usize::from(is_charged);
-    *tally.entry("GuestLeased".to_owned()).or_default() += usize::from(has_guest);
+    for (name, is_reached) in [
+        ("TimeCharged", is_charged),
+        ("GuestLeased", has_guest),
+        ("FilesMerged", data::has_merged_file(state)),
+        ("CurveExtended", !state.curve(&configuration()).is_empty()),
+    ] {
+        *tally.entry(name.to_owned()).or_default() += usize::from(is_reached);
+    }
 }
 
 /// Runs the steps on the state and the reference, and returns the resulting log.
@@ -292,7 +296,11 @@ fn run(entries: &[(u64, Vec<Step>)], tally: &mut Tally) -> Vec<Batch> {
         reference.finish_entry();
         let (replies, effects) = state.apply(LogIndex(index), &batch);
         for effect in &effects {
-            *tally.entry(variant(effect)).or_default() += 1;
+            let name = match effect {
+                Effect::Trust(event) => variant(event),
+                other => variant(other),
+            };
+            *tally.entry(name).or_default() += 1;
         }
         let answers: Vec<Answer> = replies.into_iter().map(answer).collect();
         for answer in &answers {
@@ -306,7 +314,7 @@ fn run(entries: &[(u64, Vec<Step>)], tally: &mut Tally) -> Vec<Batch> {
             batch.commands
         );
         compare(&state, &reference);
-        tally_slicing(&state, tally);
+        tally_states(&state, tally);
         log.push(batch);
     }
     log
@@ -391,6 +399,9 @@ fn random_commands_reach_everything() {
         "JobReturned",
         "CooldownStarted",
         "CooldownEnded",
+        "KeyCreated",
+        "KeyRevoked",
+        "KeyRotated",
     ];
     let refusals = [
         "fenced",
@@ -406,7 +417,14 @@ fn random_commands_reach_everything() {
     ];
     let refusals = refusals.map(|word| format!("Refused({word:?})"));
     let wanted = effects.map(str::to_owned).into_iter().chain(refusals);
-    for name in wanted.chain(["Cancelled", "TimeCharged", "GuestLeased"].map(str::to_owned)) {
+    let others = [
+        "Cancelled",
+        "TimeCharged",
+        "GuestLeased",
+        "FilesMerged",
+        "CurveExtended",
+    ];
+    for name in wanted.chain(others.map(str::to_owned)) {
         let seen = tally.get(&name).copied().unwrap_or(0);
         assert!(seen >= 5, "{name}: {seen} times in 300 runs");
     }

@@ -24,13 +24,15 @@ pub use plain::{
     Answer, PlainClient, PlainJob, PlainModel, PlainNode, PlainSession, PreemptionRequest,
 };
 
+use crate::data::PlainData;
+use crate::keys::PlainKeys;
 use crate::services::Services;
 use crate::slicing::PlainSlicing;
 use crate::trust::PlainTrust;
 
 #[derive(Debug, Default)]
 pub struct Reference {
-    bounds: Bounds,
+    pub bounds: Bounds,
     pub now: u64,
     pub index: u64,
     pub ordinal: u16,
@@ -47,16 +49,14 @@ pub struct Reference {
     pub sent: BTreeMap<u64, u64>,
     /// The origins of all applied commands whose sequence number includes a log index.
     done: BTreeSet<Origin>,
-    /// Hash, games, rows of listed segments, oldest first.
-    pub segments: Vec<(BlobHash, u32, u32)>,
-    /// The total numbers of segments, games and rows.
-    pub totals: (u64, u64, u64),
+    pub data: PlainData,
     pub models: Vec<PlainModel>,
     pub champions: Vec<BlobHash>,
     match_names: Vec<BlobHash>,
     pub services: Services,
     pub slicing: PlainSlicing,
     pub trust: PlainTrust,
+    pub keys: PlainKeys,
     pub shares: BTreeMap<String, TenantShare>,
     pub level: u32,
     /// Each tenant's pass in stride scheduling.
@@ -201,7 +201,9 @@ impl Reference {
             Body::SetQuotas { .. } | Body::ReportTime { .. } if self.level < 8 => Err("conflict"),
             Body::SetQuotas { quotas } => Ok(self.slicing.set_quotas(quotas, self.now)),
             Body::ReportTime { session, attempts } => self.report_time(*session, attempts),
-            Body::Data { .. } => unreachable!("not generated; see tests/data_changes.rs"),
+            Body::Data { .. } | Body::Trust(TrustVerb::Key(_)) if self.level < 8 => Err("conflict"),
+            Body::Data { verb, .. } => self.change_data(verb),
+            Body::Trust(TrustVerb::Key(verb)) => self.keys.run(verb),
             Body::Submit(all)
                 if self.level < 8
                     && all
@@ -221,10 +223,12 @@ impl Reference {
             }
             Body::RejectModel { model, .. } => self.reject(*model),
             Body::RegisterModel { model, .. } => {
+                self.data.exists = true;
                 self.register(model);
                 Ok(Answer::Done)
             }
             Body::ReportMatch { id, result, .. } => {
+                self.data.exists = true;
                 if !self.match_names.contains(id) {
                     self.match_names.push(*id);
                     self.count(result);
@@ -382,6 +386,7 @@ impl Reference {
             self.check_after(spec, terms.after)?;
         }
         self.check_room(specs)?;
+        self.data.exists = true;
         let ids = specs.iter().map(|(spec, terms)| self.enter(spec, terms));
         Ok(Answer::Submitted(ids.collect()))
     }

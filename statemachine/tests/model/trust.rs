@@ -28,7 +28,7 @@ pub struct PlainTrust {
 }
 
 impl PlainTrust {
-    /// Applies a command. Returns `None` for a node's revocation, which the caller handles.
+    /// Applies a command. Returns `None` for a node's revocation and for API keys, which the caller handles.
     pub fn run(
         &mut self,
         verb: &TrustVerb,

@@ -33,19 +33,7 @@ impl Reference {
         self.end(id, JobPhase::Done);
         for output in outputs {
             match output {
-                Output::Segment(segment) => {
-                    if self.segments.iter().any(|s| s.0 == segment.hash) {
-                        continue;
-                    }
-                    self.totals.0 += 1;
-                    self.totals.1 += u64::from(segment.games);
-                    self.totals.2 += u64::from(segment.rows);
-                    self.segments
-                        .push((segment.hash, segment.games, segment.rows));
-                    if self.segments.len() > self.bounds.segments_kept {
-                        self.segments.remove(0);
-                    }
-                }
+                Output::Segment(segment) => self.accept(segment, id),
                 Output::Model(model) => self.register(model),
                 Output::Match(result) => self.count(result),
             }

@@ -64,6 +64,7 @@ impl Reference {
             return Err("conflict");
         }
         self.nodes.remove(&node);
+        self.data.drop_holder(node);
         if !self.trust.knows(node) {
             self.trust.rotation.forget(node);
         }
