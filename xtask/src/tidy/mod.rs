@@ -2,6 +2,7 @@
 //! show that it fires.
 
 mod banned;
+mod folders;
 mod graph;
 mod layout;
 mod links;
@@ -70,6 +71,7 @@ type Rule = fn(&SourceTree) -> Vec<Finding>;
 const RULES: &[Rule] = &[
     graph::crate_edges,
     graph::pure_crates,
+    folders::module_layers,
     size::file_length,
     size::function_length,
     size::comment_width,
