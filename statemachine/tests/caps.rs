@@ -16,7 +16,7 @@ use riftmesh_statemachine::roster::NodeRecord;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::terms::{JobRequest, TenantShare, Terms};
-use riftmesh_statemachine::{Batch, Body, Command, Refusal, Reply, State};
+use riftmesh_statemachine::{Batch, Body, Bounds, Command, Refusal, Reply, State};
 
 fn apply(state: &mut State, body: Body) -> Reply {
     let index = LogIndex(state.applied().0 + 1);
@@ -163,4 +163,28 @@ fn duplicate_kinds_in_a_claim_are_ignored() {
     });
     assert_eq!(once, often);
     assert!(matches!(once, Reply::Granted { grants } if grants.len() == CLAIM_JOBS_MAX));
+}
+
+#[test]
+fn a_submission_beyond_the_configurations_creates_none() {
+    let mut state = State::with_bounds(Bounds {
+        configurations_max: 2,
+        jobs_live_max: 4,
+        ..Bounds::default()
+    });
+    // Returns the limit that was reached, and the number of configurations afterwards.
+    let mut submit = |names: &[&str]| {
+        let job = |name: &&str| JobSpec::plain(JobKind::Train, name.parse().unwrap(), "{}");
+        let body = Body::submit(names.iter().map(job).collect());
+        let full = match apply(&mut state, body) {
+            Reply::Refused(Refusal::Full { max, .. }) => Some(max),
+            _ => None,
+        };
+        (full, state.configurations().count())
+    };
+    assert_eq!(submit(&["hex8_2p"]), (None, 1));
+    assert_eq!(submit(&["hex8_3p", "hex8_4p"]), (Some(2), 1));
+    assert_eq!(submit(&["hex8_3p", "hex8_3p"]), (None, 2));
+    // The refusal names the queue if both are full.
+    assert_eq!(submit(&["hex8_4p", "hex8_4p"]), (Some(4), 2));
 }
