@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// An algorithm for choosing an action. See `docs/learning/loop.md` for measured strength and speed.
+/// An algorithm for choosing an action. See `docs/reference/performance-learning.md` for measured strength and speed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Engine {
     /// A random legal action. Needs no network.

@@ -22,7 +22,9 @@ const WARNING_MAX: Millis = Millis::from_secs(14 * 24 * 3_600);
 /// The period in which clients accept a certificate chain, in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChainValidity {
+    /// The wall-clock time from which all are valid.
     pub begins: Millis,
+    /// The wall-clock time at which the first expires.
     pub expires: Millis,
 }
 
@@ -60,7 +62,7 @@ impl ChainValidity {
 }
 
 /// A certificate chain with the key of its first certificate.
-pub struct ServerChain {
+pub(crate) struct ServerChain {
     pub chain: Vec<CertificateDer<'static>>,
     pub key: PrivateKeyDer<'static>,
     pub validity: ChainValidity,

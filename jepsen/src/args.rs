@@ -13,7 +13,7 @@ use riftmesh_jepsen::plan::{RunPlan, faults_of, read_schedule};
 use riftmesh_jepsen::reaper;
 use riftmesh_jepsen::run::binary;
 use riftmesh_jepsen::site::SiteLayout;
-use riftmesh_jepsen::workload::Workload;
+use riftmesh_jepsen::workload::WorkloadKind;
 
 /// Starts a cluster of the real binary, injects faults, and checks the responses that its clients received.
 #[derive(Parser)]
@@ -120,7 +120,7 @@ pub struct RunPlanArgs {
     pub net: Isolation,
     /// Client workloads
     #[arg(long, value_delimiter = ',', default_value = "register")]
-    pub workload: Vec<Workload>,
+    pub workload: Vec<WorkloadKind>,
     /// Fault names and groups (see `list`); each is injected once per round
     #[arg(long, default_value = "kill-leader,kill-follower,pause")]
     pub nemesis: String,

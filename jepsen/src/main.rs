@@ -28,7 +28,7 @@ use riftmesh_jepsen::plan::RunPlan;
 use riftmesh_jepsen::run::{binary, judge_again, run};
 use riftmesh_jepsen::shrink::shrink_run;
 use riftmesh_jepsen::verdict::{Finding, Validity, worst};
-use riftmesh_jepsen::workload::Workload;
+use riftmesh_jepsen::workload::WorkloadKind;
 use riftmesh_jepsen::{reaper, report};
 
 fn main() -> ExitCode {
@@ -266,7 +266,7 @@ fn test_mutants(args: &MutantsArgs) -> anyhow::Result<Validity> {
 }
 
 fn list() {
-    for workload in Workload::value_variants() {
+    for workload in WorkloadKind::value_variants() {
         let what = workload.to_possible_value();
         let help = what.as_ref().and_then(|value| value.get_help());
         let help = help.map(ToString::to_string).unwrap_or_default();

@@ -14,9 +14,9 @@ use crate::plan::RunPlan;
 use crate::report::RESULTS_FILE;
 use crate::site::SiteLayout;
 use crate::verdict::Validity;
-use crate::workload::Workload;
+use crate::workload::WorkloadKind;
 
-use Workload::{Lock, Members, Queue, Register, Repeat, Watch};
+use WorkloadKind::{Lock, Members, Queue, Register, Repeat, Watch};
 
 /// The text that a node logs when a mutant is enabled. If it is missing, the run tested an unmodified build.
 const MUTANT_LOG_MARKER: &str = "breaks a rule on purpose";
@@ -29,7 +29,7 @@ pub struct MutantTest {
     voters: u16,
     workers: u16,
     clients: usize,
-    workloads: &'static [Workload],
+    workloads: &'static [WorkloadKind],
     /// Empty if clients cannot observe the bug.
     faults: &'static str,
     /// The expected symptom, or the reason why there is none.

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::nemesis::{Fault, Planned, Schedule};
 use crate::net::Isolation;
 use crate::site::SiteLayout;
-use crate::workload::Workload;
+use crate::workload::WorkloadKind;
 
 /// Name of the plan in a run's folder.
 pub const PLAN_FILE: &str = "plan.json";
@@ -26,7 +26,7 @@ pub struct RunPlan {
     /// The seed for clients and nemesis. It does not determine the timing of processes.
     pub seed: u64,
     /// The client workloads.
-    pub workloads: Vec<Workload>,
+    pub workloads: Vec<WorkloadKind>,
     /// The number of client threads per workload.
     pub clients: usize,
     /// The kinds of fault to inject.
@@ -92,14 +92,14 @@ impl RunPlan {
             (1..=86_400).contains(&self.time.as_secs()),
             "--time takes 1 to 86400 seconds"
         );
-        let works = |of: &&Workload| matches!(of, Workload::Queue | Workload::Model);
+        let works = |of: &&WorkloadKind| matches!(of, WorkloadKind::Queue | WorkloadKind::Model);
         if let Some(workload) = self.workloads.iter().find(works) {
             ensure!(
                 self.layout.workers > 0,
                 "the {workload} workload needs --workers"
             );
         }
-        let votes_move = self.workloads.contains(&Workload::Members);
+        let votes_move = self.workloads.contains(&WorkloadKind::Members);
         ensure!(
             !votes_move || self.layout.voters >= 5,
             "the members workload needs --nodes 5 or more: one voter is removed most of the time"
@@ -174,7 +174,7 @@ impl RunPlan {
             time: Duration::from_secs(number("time")?),
             seed: number("seed")?,
             workloads: workloads
-                .map(|name| Workload::from_str(name, false).map_err(|_| named(name)))
+                .map(|name| WorkloadKind::from_str(name, false).map_err(|_| named(name)))
                 .collect::<anyhow::Result<_>>()?,
             clients: number("clients")?.try_into()?,
             faults: Fault::parse_list(text("nemesis")?)?,
@@ -223,7 +223,7 @@ mod tests {
             },
             time: Duration::from_secs(60),
             seed: u64::MAX,
-            workloads: vec![Workload::Register, Workload::Lock],
+            workloads: vec![WorkloadKind::Register, WorkloadKind::Lock],
             clients: 8,
             faults: Fault::parse_list("bridge,loss").unwrap(),
             schedule: Schedule::new(&[Fault::Loss], 1).take(2).collect(),

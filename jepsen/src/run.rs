@@ -17,7 +17,7 @@ use crate::plan::RunPlan;
 use crate::report;
 use crate::site;
 use crate::verdict::Finding;
-use crate::workload::{Clients, Process, Workload};
+use crate::workload::{Clients, Process, WorkloadKind};
 
 /// The time allowed for the cluster to form.
 const FORM_MAX: Duration = Duration::from_secs(90);
@@ -73,13 +73,13 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
     for number in 0..cluster.nodes().len() {
         cluster.start(number)?;
     }
-    if plan.workloads.contains(&Workload::Members)
+    if plan.workloads.contains(&WorkloadKind::Members)
         && !clients.process(plan.seed).restore_members()?
     {
         tracing::warn!("failed to restore all voters");
     }
     let mut settled = vec![check_recovery(&admin)];
-    if plan.workloads.contains(&Workload::Queue) {
+    if plan.workloads.contains(&WorkloadKind::Queue) {
         settled.push(settle(&admin));
     }
     let mut last = clients.process(plan.seed);

@@ -1,12 +1,13 @@
 //! RingRift as a workload of the cluster: the learning loop, its jobs, and playing with its networks.
 
-pub mod board;
-pub mod data;
+mod board;
+mod data;
+#[expect(missing_docs, reason = "most names explain themselves")]
 pub mod engine;
 pub mod planner;
 mod problems;
-pub mod promotion;
-pub mod queries;
+mod promotion;
+mod queries;
 pub mod routes;
 pub mod runner;
 pub mod serve;

@@ -23,10 +23,13 @@ const CURRENT_FOR: Duration = Duration::from_secs(12);
 
 /// The result of one attempt to fetch the keys.
 pub enum Fetched {
+    /// The keys that are in force.
     Current(KeyList),
-    /// The source is away. `stored` is a list of unknown age, for a server that has had no current one yet.
+    /// The source is away.
     Failed {
+        /// The reason, for the log.
         reason: String,
+        /// A list of unknown age, for a server that has had no current one yet.
         stored: Option<KeyList>,
     },
     /// The source will not tell of revocations until someone repairs it, so the copy must go.
@@ -36,6 +39,7 @@ pub enum Fetched {
 /// The reason why a ring does not accept a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyRefusal {
+    /// The key is unknown, expired or revoked.
     Fault(KeyFault),
     /// The copy is too old to decide.
     Unconfirmed,
@@ -93,6 +97,7 @@ pub struct KeyRing {
 }
 
 impl KeyRing {
+    /// Starts a ring that calls `fetch`. Unless it `polls`, it does so only when a request shows a key.
     pub fn follow<F: Future<Output = Fetched> + Send>(
         polls: bool,
         fetch: impl Fn() -> F + Send + 'static,

@@ -77,7 +77,7 @@ mod tests {
     fn links_and_rust_names_become_plain_text() {
         assert_eq!(
             plain(
-                "A [`Job`](riftmesh_node::Job) or [`Lock`] (`None` if free), at most [`LABELS_MAX`], every `EVERY_MIN`."
+                "A [`Job`](crate::Job) or [`Lock`] (`None` if free), at most [`LABELS_MAX`], every `EVERY_MIN`."
             ),
             "A `Job` or `Lock` (`null` if free), at most 16, every 1000 ms."
         );

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::nemesis::{FAULTS, Fault, missing};
 use crate::net::Isolation;
-use crate::workload::Workload;
+use crate::workload::WorkloadKind;
 
 /// A kind of run: voters, workers, workloads, faults, and whether nodes need disks of their own.
 pub struct RunKind {
@@ -13,17 +13,17 @@ pub struct RunKind {
     /// The number of workers.
     pub workers: u16,
     /// The client workloads.
-    pub workloads: &'static [Workload],
+    pub workloads: &'static [WorkloadKind],
     faults: &'static str,
     disks: bool,
 }
 
-use Workload::{Lock, Members, Model, Queue, Register, Repeat, Watch};
+use WorkloadKind::{Lock, Members, Model, Queue, Register, Repeat, Watch};
 
 const fn kind(
     voters: u16,
     workers: u16,
-    workloads: &'static [Workload],
+    workloads: &'static [WorkloadKind],
     faults: &'static str,
     disks: bool,
 ) -> RunKind {

@@ -6,7 +6,7 @@ use crate::edn::Edn;
 use crate::history::{Actor, Event, History, Kind};
 use crate::nemesis::{Fault, HEAL};
 use crate::verdict::Finding;
-use crate::workload::Workload;
+use crate::workload::WorkloadKind;
 
 /// The outcomes of all attempts to inject one fault.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -66,7 +66,10 @@ pub fn faults_fired(history: &History, ordered: &[Fault]) -> Finding {
 }
 
 /// Returns `[ok, failed, unknown]` counts, by name, of the operations that ended between the first and last fault.
-pub fn operations(history: &History, workloads: &[Workload]) -> BTreeMap<&'static str, [usize; 3]> {
+pub fn operations(
+    history: &History,
+    workloads: &[WorkloadKind],
+) -> BTreeMap<&'static str, [usize; 3]> {
     let faults = || {
         let events = history.events.iter();
         events.filter(|event| event.actor == Actor::Nemesis && event.kind == Kind::Info)
@@ -93,7 +96,7 @@ pub fn operations(history: &History, workloads: &[Workload]) -> BTreeMap<&'stati
 }
 
 /// Checks that each kind of operation succeeded at least once between the first and last fault.
-pub fn work_was_done(history: &History, workloads: &[Workload]) -> Finding {
+pub fn work_was_done(history: &History, workloads: &[WorkloadKind]) -> Finding {
     const PROPERTY: &str = "work was done";
     let counts = operations(history, workloads);
     let part = |(f, [ok, fail, info]): (&&str, &[usize; 3])| {

@@ -28,12 +28,12 @@ use crate::nemesis::{Fault, HEAL};
 use crate::objects::{Keys, registers_are_linearizable};
 use crate::observed::ObservedQueue;
 use crate::verdict::Finding;
-use crate::workload::Workload;
+use crate::workload::WorkloadKind;
 
 pub use outages::{Outage, outages};
 
 /// Runs all checkers that apply to the given faults and workloads.
-pub fn judge(history: &History, faults: &[Fault], workloads: &[Workload]) -> Vec<Finding> {
+pub fn judge(history: &History, faults: &[Fault], workloads: &[WorkloadKind]) -> Vec<Finding> {
     let mut findings = vec![
         coverage::faults_fired(history, faults),
         coverage::work_was_done(history, workloads),
@@ -69,7 +69,7 @@ pub fn judge(history: &History, faults: &[Fault], workloads: &[Workload]) -> Vec
     }
     for workload in workloads {
         match workload {
-            Workload::Queue => findings.extend([
+            WorkloadKind::Queue => findings.extend([
                 submissions::acknowledged_jobs_exist(history),
                 submissions::no_job_is_invented(history),
                 submissions::jobs_finish_once(history),
@@ -81,23 +81,23 @@ pub fn judge(history: &History, faults: &[Fault], workloads: &[Workload]) -> Vec
                 delays::nothing_begins_early(history),
                 replicas::agree_on_finished_jobs(history),
             ]),
-            Workload::Register => findings.push(registers_are_linearizable(
+            WorkloadKind::Register => findings.push(registers_are_linearizable(
                 history,
                 Keys::InValue,
                 Budget::default(),
             )),
-            Workload::Lock => findings.extend([
+            WorkloadKind::Lock => findings.extend([
                 locks::are_exclusive(history),
                 locks::fenced_counts_hold(history),
                 locks::guarded_settings_follow_tokens(history),
             ]),
-            Workload::Repeat => findings.extend([
+            WorkloadKind::Repeat => findings.extend([
                 repeats::get_the_same_reply(history),
                 repeats::take_effect_once(history),
             ]),
-            Workload::Members => findings.push(members::follow_orders(history)),
-            Workload::Watch => findings.push(watches::deliver_each_event_once(history)),
-            Workload::Model => findings.extend([
+            WorkloadKind::Members => findings.push(members::follow_orders(history)),
+            WorkloadKind::Watch => findings.push(watches::deliver_each_event_once(history)),
+            WorkloadKind::Model => findings.extend([
                 models::champions_follow_each_other(history),
                 models::promotions_have_evidence(history),
             ]),

@@ -8,14 +8,14 @@ use crate::nemesis::HEAL;
 use crate::observed::ObservedJob;
 use crate::verdict::{Validity, worst};
 
-const ALL: [Workload; 7] = [
-    Workload::Queue,
-    Workload::Register,
-    Workload::Lock,
-    Workload::Repeat,
-    Workload::Members,
-    Workload::Watch,
-    Workload::Model,
+const ALL: [WorkloadKind; 7] = [
+    WorkloadKind::Queue,
+    WorkloadKind::Register,
+    WorkloadKind::Lock,
+    WorkloadKind::Repeat,
+    WorkloadKind::Members,
+    WorkloadKind::Watch,
+    WorkloadKind::Model,
 ];
 
 /// Returns job 3, a match that depends on job 1.
@@ -97,7 +97,11 @@ fn validity_of(builder: HistoryBuilder, property: &str) -> Validity {
 
 #[test]
 fn correct_history_is_valid() {
-    let findings = judge(&valid_history().0, &[Fault::KillLeader], &[Workload::Queue]);
+    let findings = judge(
+        &valid_history().0,
+        &[Fault::KillLeader],
+        &[WorkloadKind::Queue],
+    );
     assert_eq!(worst(&findings), Validity::Valid, "{findings:#?}");
 }
 
@@ -113,7 +117,7 @@ fn missing_fault_makes_the_verdict_unknown() {
     let findings = judge(
         &valid_history().0,
         &[Fault::KillLeader, Fault::Pause],
-        &[Workload::Queue],
+        &[WorkloadKind::Queue],
     );
     assert_eq!(worst(&findings), Validity::Unknown);
 }
@@ -285,7 +289,7 @@ fn an_indeterminate_fault_does_not_count() {
     let findings = judge(
         &builder.0,
         &[Fault::KillLeader, Fault::Pause],
-        &[Workload::Queue],
+        &[WorkloadKind::Queue],
     );
     assert_eq!(findings[0].detail, "never: pause (1 times indeterminate)");
 }

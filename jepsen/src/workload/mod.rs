@@ -33,7 +33,7 @@ pub use queue::{JOBS_LISTED, KEY_PREFIX};
 
 /// A client workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-pub enum Workload {
+pub enum WorkloadKind {
     /// Submit, list and watch jobs, including dependent and delayed jobs; workers run them.
     Queue,
     /// Use settings as registers: read, write, compare-and-set.
@@ -50,7 +50,7 @@ pub enum Workload {
     Model,
 }
 
-impl std::fmt::Display for Workload {
+impl std::fmt::Display for WorkloadKind {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.pad(match self {
             Self::Queue => "queue",
@@ -64,7 +64,7 @@ impl std::fmt::Display for Workload {
     }
 }
 
-impl Workload {
+impl WorkloadKind {
     /// Returns the operations that must each succeed under faults for the run to count.
     pub fn operations(self) -> &'static [&'static str] {
         match self {
@@ -141,11 +141,11 @@ impl Clients {
     }
 
     /// Returns one function per client thread: those of `workloads`, scaled by `threads`, and the read probes.
-    pub fn work(&self, workloads: &[Workload], threads: usize) -> Vec<Work> {
+    pub fn work(&self, workloads: &[WorkloadKind], threads: usize) -> Vec<Work> {
         let mut work: Vec<Work> = Vec::new();
         for workload in workloads {
             match workload {
-                Workload::Queue => {
+                WorkloadKind::Queue => {
                     work.push(|process, phase| process.submit_until(phase));
                     work.push(|process, phase| process.submit_until(phase));
                     work.push(|process, phase| process.read_until(phase));
@@ -153,29 +153,29 @@ impl Clients {
                     work.push(|process, phase| process.delay_until(phase));
                     work.push(|process, phase| process.watch_until(phase));
                 }
-                Workload::Register => {
+                WorkloadKind::Register => {
                     let one: Work = |process, phase| process.use_registers_until(phase);
                     work.extend(vec![one; threads]);
                 }
-                Workload::Lock => {
+                WorkloadKind::Lock => {
                     let one: Work = |process, phase| process.use_locks_until(phase);
                     work.extend(vec![one; threads]);
                 }
-                Workload::Repeat => {
+                WorkloadKind::Repeat => {
                     let one: Work = |process, phase| process.repeat_until(phase);
                     work.extend(vec![one; threads.div_ceil(2)]);
                 }
                 // Use a single writer, whose acknowledgements are compared with the reads.
-                Workload::Members => {
+                WorkloadKind::Members => {
                     work.push(|process, phase| process.change_members_until(phase));
                     work.push(|process, phase| process.read_members_until(phase));
                 }
-                Workload::Watch => {
+                WorkloadKind::Watch => {
                     let one: Work = |process, phase| process.watch_until(phase);
                     work.extend(vec![one; threads.div_ceil(2)]);
                 }
                 // Two clients judge concurrently, so that either may act on a stale champion.
-                Workload::Model => {
+                WorkloadKind::Model => {
                     work.push(|process, phase| process.train_until(phase));
                     work.push(|process, phase| process.judge_until(phase));
                     work.push(|process, phase| process.judge_until(phase));
@@ -185,7 +185,7 @@ impl Clients {
         }
         if workloads
             .iter()
-            .any(|of| matches!(of, Workload::Lock | Workload::Repeat))
+            .any(|of| matches!(of, WorkloadKind::Lock | WorkloadKind::Repeat))
         {
             work.push(|process, phase| process.read_changes_until(phase));
         }
@@ -200,13 +200,13 @@ impl Process<'_> {
     ///
     /// # Errors
     /// Fails if the history cannot be written.
-    pub fn read_finally(&mut self, workloads: &[Workload]) -> anyhow::Result<()> {
+    pub fn read_finally(&mut self, workloads: &[WorkloadKind]) -> anyhow::Result<()> {
         let has = |workload| workloads.contains(&workload);
-        if has(Workload::Queue) || has(Workload::Model) {
+        if has(WorkloadKind::Queue) || has(WorkloadKind::Model) {
             self.watch_the_rest()?;
             self.read_queue_finally()?;
         }
-        if has(Workload::Model) {
+        if has(WorkloadKind::Model) {
             self.read_models()?;
         }
         for voter in self.voters() {

@@ -1,7 +1,8 @@
 //! Layers with forward and backward passes, and the location of each layer's gradient.
 //!
 //! Every chunk of rows accumulates its gradient in one flat slice, `sums`. Convolutions accumulate in the order of
-//! their packed weights. [`GradientMapping`] converts that to [`Layout`](crate::net::weights::Layout) order once per batch.
+//! their packed weights. [`GradientMapping`] converts that to [`Layout`](crate::net::weights::Layout) order once per
+//! batch.
 
 use std::ops::Range;
 

@@ -1,6 +1,6 @@
 //! Access to local blobs. Missing blobs are fetched from other nodes over QUIC and verified against their hash.
 
-pub mod collector;
+pub(crate) mod collector;
 mod gather;
 #[cfg(test)]
 mod tests;

@@ -15,12 +15,12 @@ use crate::gossip::SharedMesh;
 /// Creates clients with distinct ids, so that their commands do not queue behind one another.
 #[derive(Clone)]
 pub struct ClientFactory {
-    pub node: NodeId,
-    pub mesh: SharedMesh,
-    pub link: SharedLink,
-    pub seeds: HostList,
+    pub(crate) node: NodeId,
+    pub(crate) mesh: SharedMesh,
+    pub(crate) link: SharedLink,
+    pub(crate) seeds: HostList,
     /// The local service and Raft node, if this node is a voter.
-    pub own: Option<(Arc<dyn LocalService>, RaftNode)>,
+    pub(crate) own: Option<(Arc<dyn LocalService>, RaftNode)>,
 }
 
 impl ClientFactory {

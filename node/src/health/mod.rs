@@ -6,7 +6,8 @@
 mod actions;
 mod drains;
 mod driver;
-pub mod evidence;
+mod evidence;
+#[expect(missing_docs, reason = "most names explain themselves")]
 pub mod facts;
 mod fleet;
 mod memory;
@@ -27,7 +28,8 @@ pub(crate) mod webhook;
 pub mod world;
 
 pub use self::drains::{ExcludedGames, drain_reason};
-pub use self::driver::HealthDriver;
+pub(crate) use self::driver::HealthDriver;
+pub use self::evidence::REPLAY_DIFFERS;
 pub use self::monitor::{HealthMonitor, HealthReport};
 pub use self::notifier::Notifier;
 pub use self::rules::no_voter_answers;

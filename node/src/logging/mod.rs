@@ -2,7 +2,7 @@
 
 pub mod recent;
 pub mod redact;
-pub mod rotated_file;
+pub(crate) mod rotated_file;
 
 use anyhow::{Context, ensure};
 use tracing_subscriber::EnvFilter;

@@ -1,4 +1,4 @@
-//! Prometheus metrics. `docs/operating/monitoring.md` lists them.
+//! Prometheus metrics. `docs/reference/metrics.md` lists them.
 //!
 //! A scrape reads counters in memory. The numbers that need the replicated state are sampled in the background, so a
 //! scrape never takes the state's lock.

@@ -3,13 +3,13 @@
 //! Queries must not delay heartbeats. So answers are built outside the state lock, on blocking threads and with limited
 //! concurrency, and concurrent cluster-wide queries share one answer.
 
-pub mod cluster_view;
+pub(crate) mod cluster_view;
 mod coalescer;
 mod event_page;
-pub mod forward;
+pub(crate) mod forward;
 mod history;
-pub mod inspector;
-pub mod job_page;
+pub(crate) mod inspector;
+pub(crate) mod job_page;
 pub mod records;
 mod sources;
 

@@ -30,8 +30,8 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// Validates a command, and truncates the error of a `Fail` to `error_bytes_max()`. Does not repeat the state machine's
-    /// checks.
+    /// Validates a command, and truncates the error of a `Fail` to `error_bytes_max()`. Does not repeat the state
+    /// machine's checks.
     ///
     /// # Errors
     /// Returns the reason why the command is invalid. Retrying will not help.

@@ -76,7 +76,8 @@ pub trait JobHandler: Send + Sync + 'static {
         })))
     }
 
-    /// Stores what the runner has `made` of its `assignment`, and returns the job's outputs. An error fails the attempt.
+    /// Stores what the runner has `made` of its `assignment`, and returns the job's outputs. An error fails the
+    /// attempt.
     fn finish<'a>(
         &'a self,
         _job: LocalJob<'a>,

@@ -12,13 +12,15 @@ pub mod offer;
 mod process;
 mod report;
 mod runner_output;
-pub(crate) mod slicer;
+#[expect(missing_docs, reason = "most names explain themselves")]
+pub mod slicer;
 mod stall;
 mod supervise;
 mod suspend;
 #[cfg(test)]
 mod tests;
-pub(crate) mod turns;
+#[expect(missing_docs, reason = "most names explain themselves")]
+pub mod turns;
 mod warm;
 #[cfg(test)]
 mod warm_tests;

@@ -49,8 +49,8 @@ impl fmt::Display for BaselineOpponent {
 pub struct BaselineRequirement {
     /// The opponent to measure against.
     pub against: BaselineOpponent,
-    /// The required win rate with [a single seat](crate::runner::judge::seating). Chance is 100 divided by the number of
-    /// players.
+    /// The required win rate with [a single seat](crate::runner::judge::seating). Chance is 100 divided by the number
+    /// of players.
     pub percent: u32,
     /// After this many games the observed win rate decides, instead of the confidence interval.
     pub games_max: u32,

@@ -23,8 +23,8 @@ use super::run::{
 const DRAW_GAMES: u32 = 10;
 
 /// Returns the seating for a match. A network takes one seat against copies of a baseline player; otherwise each side
-/// gets half of the seats. So baselines are always measured the same way, as [ratings](riftmesh_learning::matches::ratings)
-/// require, and equal players score 50 % in a promotion match.
+/// gets half of the seats. So baselines are always measured the same way, as
+/// [ratings](riftmesh_learning::matches::ratings) require, and equal players score 50 % in a promotion match.
 pub fn seating(candidate: &Player, opponent: &Player) -> Seating {
     let never_changes = |player: &Player| matches!(player, Player::Random | Player::Heuristic);
     match (never_changes(candidate), never_changes(opponent)) {

@@ -10,7 +10,7 @@ use riftmesh_learning::games::selfplay::{SelfPlayJob, play_single_game};
 use riftmesh_learning::net::evaluator::CountingEvaluator;
 use serde::{Deserialize, Serialize};
 
-use riftmesh_node::health::evidence::REPLAY_DIFFERS;
+use riftmesh_node::health::REPLAY_DIFFERS;
 
 /// One in this many games is replayed.
 const ONE_IN: u64 = 100;

@@ -13,6 +13,7 @@ use riftmesh_httpd::metrics::http::HttpMetrics;
 use riftmesh_httpd::openapi;
 use riftmesh_httpd::route;
 use riftmesh_httpd::route::{Access, Route};
+use riftmesh_rules::Configuration;
 
 use super::state::{ServeCall, ServeState};
 use super::{metrics, moves, ringrift};

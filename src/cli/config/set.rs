@@ -6,6 +6,7 @@ use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use riftmesh_api::orders::Order;
 use riftmesh_api::problem::WEBHOOK_SETTING;
+use riftmesh_selfplay::workload::settings;
 use riftmesh_statemachine::lock::LockGuard;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 

@@ -7,6 +7,7 @@ use riftmesh_base::ConfigurationName;
 use riftmesh_rules::{Configuration, UnknownConfiguration};
 use riftmesh_selfplay::planner::keys::{KEYS, ListState, STATE, parse_weight, setting_key, word};
 use riftmesh_selfplay::planner::start::WeightedConfigurations;
+use riftmesh_selfplay::workload;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 
 use super::list::listed;
@@ -177,7 +178,7 @@ impl Writer {
         for (key, value) in &settings {
             value
                 .iter()
-                .try_for_each(|value| settings().check(key, value))
+                .try_for_each(|value| workload::settings().check(key, value))
                 .map_err(anyhow::Error::msg)?;
         }
         let mut written = Vec::new();

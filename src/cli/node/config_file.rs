@@ -67,7 +67,7 @@ pub fn node(path: &Path) -> anyhow::Result<NodeConfig> {
     let typed = typed.into_iter().chain([path.into()]).collect();
     let complete = complete(Cli::command(), typed)?;
     match Cli::try_parse_from(complete)?.command {
-        Family::Node(NodeCommand::Run(args)) => args.check(),
+        Family::Node(NodeCommand::Run(args)) => Ok(args.check()?.0),
         other => anyhow::bail!("{other:?} is not `node run`"),
     }
 }
@@ -258,7 +258,7 @@ mod tests {
         let typed = typed.into_iter().map(OsString::from).collect();
         let complete = complete(Cli::command(), typed)?;
         match Cli::try_parse_from(complete)?.command {
-            Family::Node(NodeCommand::Run(args)) => args.check(),
+            Family::Node(NodeCommand::Run(args)) => Ok(args.check()?.0),
             other => panic!("{other:?}"),
         }
     }

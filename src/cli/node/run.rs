@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use anyhow::Context;
 use clap::{Args, value_parser};
@@ -12,6 +13,7 @@ use riftmesh_node::config::{JOIN_VARIABLE, NodeConfig};
 use riftmesh_selfplay::planner::settings::Preset;
 use riftmesh_selfplay::planner::start::{StartOptions, WeightedConfigurations};
 use riftmesh_selfplay::planner::tuning::Tuning;
+use riftmesh_selfplay::workload::Selfplay;
 use riftmesh_statemachine::bounds::{LABELS_MAX, SLOTS_MAX};
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_storage::LogKind;

@@ -24,14 +24,17 @@ const EDGES: &[(&str, &[&str])] = &[
         &["base", "userio", "rules", "search", "statemachine"],
     ),
     (
+        "httpd",
+        &["api", "base", "userio", "statemachine", "transport"],
+    ),
+    // The cluster alone: it must not know the game.
+    (
         "node",
         &[
             "api",
+            "httpd",
             "base",
             "userio",
-            "rules",
-            "search",
-            "learning",
             "statemachine",
             "storage",
             "transport",
@@ -40,10 +43,28 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "selfplay",
+        &[
+            "api",
+            "httpd",
+            "node",
+            "base",
+            "userio",
+            "rules",
+            "search",
+            "learning",
+            "statemachine",
+            "transport",
+            "raft",
+        ],
+    ),
+    (
         "",
         &[
             "api",
+            "httpd",
             "node",
+            "selfplay",
             "base",
             "userio",
             "rules",
@@ -222,7 +243,7 @@ mod tests {
 
     /// Neither a pure crate's manifest nor a pure module may name a runtime.
     #[test]
-    fn impurity_is_found() {
+    fn a_runtime_in_a_pure_crate_or_module_is_found() {
         let tree = SourceTree::of(&[
             ("statemachine/Cargo.toml", "[dependencies]\ntokio = \"1\""),
             (
