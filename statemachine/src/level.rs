@@ -22,7 +22,7 @@ use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 
 /// The highest level that this build knows.
-pub const LEVEL: u32 = 8;
+pub const LEVEL: u32 = 9;
 
 /// The level of the first release, which every build supports.
 pub const BASE_LEVEL: u32 = 7;
@@ -100,6 +100,11 @@ impl State {
 
     pub(crate) fn has_level_8(&self) -> bool {
         self.level.0 > BASE_LEVEL
+    }
+
+    /// Returns true if the cluster has the behaviour of level 9, which no released build knows.
+    pub fn has_level_9(&self) -> bool {
+        self.level.0 >= 9
     }
 
     /// Returns true if entries have dates, which older builds cannot read.
