@@ -6,7 +6,8 @@
 //! - Level 7 is the behaviour of the first release, revision 4042944. Every log counts up from 1 to 7 in its first
 //!   entries, because that release expects it; the lower levels behave like level 7.
 //! - Level 8 adds the history of attempts, cooldowns of nodes, time limits, dates, API keys, purposes of jobs and time
-//!   slicing. Notes, verdicts and refusals are stored as values instead of sentences.
+//!   slicing. Notes, verdicts and refusals are stored as values instead of sentences. It is the behaviour of da96ae3.
+//! - Level 9 is that of this build, and may change until a release has it.
 
 use riftmesh_base::NodeId;
 use serde::{Deserialize, Serialize};

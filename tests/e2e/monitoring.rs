@@ -65,7 +65,8 @@ fn a_voter_tells_what_happened_on_a_hidden_worker() {
     let seeds = voter.address();
     voter.start(&seeds, &VOTER);
     wait("the founding", &[&voter], || {
-        voter.text("/v1/events/history")?.find("at level 8")
+        let history = voter.text("/v1/events/history")?;
+        history.find(&format!("at level {}", riftmesh_statemachine::level::LEVEL))
     });
     let token = run(&voter, "token create");
     let token = token

@@ -214,7 +214,9 @@ impl SimulatedClient {
                 Some(jobs::submission(*next_marker, &mut self.rng))
             }
             ClientRole::Operate(operator) => {
-                self.idle_until = now + Millis(self.rng.random_range(1_000..15_000));
+                if !operator.is_founding() {
+                    self.idle_until = now + Millis(self.rng.random_range(1_000..15_000));
+                }
                 operator.next_command(&mut self.rng, oracle)
             }
             ClientRole::Work { worker, .. } => {

@@ -3,7 +3,7 @@
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use riftmesh_base::{LogIndex, Millis, NodeId};
-use riftmesh_statemachine::level::LEVEL;
+use riftmesh_statemachine::level::{BASE_LEVEL, LEVEL};
 use riftmesh_statemachine::{Body, Reply};
 
 use crate::jobs;
@@ -34,6 +34,11 @@ impl Operator {
         }
     }
 
+    /// Returns true until the log has counted up to the first release's level, which a real leader does without pauses.
+    pub fn is_founding(&self) -> bool {
+        self.level < BASE_LEVEL
+    }
+
     /// From now on, the operator only undoes its current drain.
     pub fn wind_down(&mut self) {
         self.winding_down = true;
@@ -51,7 +56,8 @@ impl Operator {
         if !self.admitted {
             return Some(jobs::voter(VOTER));
         }
-        if self.level < LEVEL {
+        // It stays at each released level for a while, so that jobs of that level live through the upgrades.
+        if self.is_founding() || (self.level < LEVEL && rng.random_bool(0.6)) {
             return Some(Body::UpgradeTo {
                 level: self.level + 1,
                 advertised: vec![VOTER],

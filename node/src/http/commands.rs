@@ -18,6 +18,7 @@ use riftmesh_api::answers::{
 };
 use riftmesh_api::orders::{Levels, Order, OrderAnswer, OrderMark, OrderRequest, check_jobs};
 use riftmesh_httpd::answer::{AnswerError, to_json};
+use riftmesh_statemachine::level::LEVEL;
 
 /// Leaves time to answer the user within two seconds.
 const DEADLINE: std::time::Duration = Millis(1_550).duration();
@@ -42,6 +43,7 @@ impl CommandHandler {
         request: OrderRequest,
         mark: OrderMark,
     ) -> Result<String, AnswerError> {
+        let is_upgrade = matches!(request.order, Order::RaiseLevel);
         let levels = match &request.order {
             Order::RaiseLevel => self.client.levels().await,
             Order::SubmitJobs { jobs, .. } => {
@@ -73,10 +75,13 @@ impl CommandHandler {
                 ..
             } => Err(AnswerError::Refused(refusal.to_string())),
             Response::Forbidden { reason } => Err(AnswerError::Forbidden(reason)),
-            Response::Applied { reply, .. } => self.wrap(OrderAnswer {
-                said: reply.to_string(),
-                reply,
-            }),
+            Response::Applied { reply, .. } => {
+                let said = match is_upgrade && levels.at + 1 < LEVEL {
+                    true => format!("{reply}; repeat the upgrade to reach level {LEVEL}"),
+                    false => reply.to_string(),
+                };
+                self.wrap(OrderAnswer { said, reply })
+            }
             other => Err(unexpected(&other)),
         }
     }
