@@ -202,7 +202,7 @@ mod tests {
     use riftmesh_statemachine::script::Script;
     use riftmesh_statemachine::terms::Terms;
 
-    use riftmesh_httpd::keys::test_keys;
+    use riftmesh_api::keys::ApiKey;
 
     /// Nodes 5 and 6 joined with a token. Node 6 runs job 1 of tenant `a`, and job 2 of tenant `b` waits.
     fn cluster() -> Script {
@@ -220,9 +220,18 @@ mod tests {
     }
 
     fn as_tenant_a(scope: Scope, body: Body) -> Result<Body, String> {
+        let secret = ApiKey::generate();
         let key = KeyRecord {
+            id: secret.id(),
+            hash: secret.hash(),
+            name: String::new(),
+            scope,
             tenant: Some("a".to_owned()),
-            ..test_keys::key(scope).1
+            rate: None,
+            simulations: None,
+            created: riftmesh_base::Millis(1),
+            expires: None,
+            revoked: false,
         };
         let mut request = KeyedRequest::Propose(Command { origin: None, body });
         permit_key(&key, &mut request, cluster().state())?;
