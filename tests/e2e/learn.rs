@@ -78,38 +78,23 @@ fn the_list_changes_at_run_time_and_outlives_the_leader() {
     assert!(cluster.stop());
 }
 
-/// Each job would take hours, so only time slicing can follow the weights.
 #[test]
-fn running_jobs_take_turns_and_die_with_their_node() {
+fn two_configurations_both_learn_and_show_the_time_that_they_used() {
     let mut cluster = Cluster::new();
     cluster.start();
     cluster.wait(MINUTE, "the first list", || progress(&cluster, "hex8_2p"));
-    for words in [
-        "set all games 10000",
-        "set all budget 800",
-        "remove hex8_2p",
-        "add hex8_3p=3,hex8_4p,square8_2p",
-    ] {
+    for words in ["set all training-rows 300", "add hex8_2p=3,square8_2p"] {
         learn(&cluster, words).unwrap();
     }
-    let wait_for_share = |name: &str| {
-        cluster.wait(MINUTE, "60 % of the processor time", || {
+    for name in ["hex8_2p", "square8_2p"] {
+        cluster.wait(4 * MINUTE, "a model and a share of the time", || {
             let used = progress(&cluster, name)?["learning"]["used"].as_f64()?;
-            (0.57..0.63).contains(&used).then_some(())
+            let models = cluster.ask("/v1/models")?;
+            let mut models = models.as_array()?.iter();
+            models.find(|model| model["configuration"] == name)?;
+            (used > 0.0 && used < 1.0).then_some(())
         });
-    };
-    wait_for_share("hex8_3p");
-    learn(&cluster, "add hex8_3p=1,square8_2p=3").unwrap();
-    wait_for_share("square8_2p");
-    let jobs = cluster.children("w1");
-    assert!(jobs.len() >= 3);
-    cluster.node("w1").unwrap().kill();
-    cluster.wait(MINUTE, "the end of the suspended processes", || {
-        jobs.iter().all(|job| !job.is_running()).then_some(())
-    });
-    cluster.wait(MINUTE, "new jobs", || {
-        (cluster.children("w1").len() >= 3).then_some(())
-    });
+    }
     assert!(cluster.stop());
 }
 

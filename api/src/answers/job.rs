@@ -28,7 +28,7 @@ pub struct JobAnswer {
     /// The most recent attempts, oldest first, including the running one.
     #[serde(default)]
     pub attempts: Vec<AttemptAnswer>,
-    /// The processor time of the latest attempt in milliseconds, if it took turns with other learning jobs.
+    /// The processor time of the latest attempt in milliseconds, if it was time-sliced under release da96ae3.
     #[serde(default)]
     pub processor_ms: Option<u64>,
     /// The milliseconds for which that attempt waited for its turns.

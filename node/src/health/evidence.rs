@@ -63,14 +63,7 @@ impl RecentAttempts {
             })
         });
         let jobs = jobs.map(|job| {
-            let mut attempts = state.attempts(job.id).to_vec();
-            // A job that waited for its turns was not slow.
-            if let Some(done) = attempts
-                .last_mut()
-                .filter(|last| last.end == AttemptEnd::Done)
-            {
-                done.began += state.time_suspended(job.id);
-            }
+            let attempts = state.attempts(job.id).to_vec();
             (job, attempts)
         });
         Self(jobs.collect())

@@ -118,8 +118,8 @@ pub struct HealthFacts {
     pub settings: HealthSettings,
     pub workers_may_order: bool,
     pub nodes: Vec<NodeFacts>,
-    /// The leased jobs, each with the time for which it has waited for its turns.
-    pub running: Vec<(Millis, Arc<StoredJob>)>,
+    /// The leased jobs.
+    pub running: Vec<Arc<StoredJob>>,
     pub counts: Vec<JobCount>,
     /// Dead jobs with no later success of their kind, and the cluster time at which the newest died.
     pub dead: Vec<(DeadJobs, Millis)>,
@@ -159,11 +159,7 @@ impl HealthFacts {
             settings: HealthSettings::of(state),
             workers_may_order: workers_may_order(state),
             nodes: nodes(state, &around),
-            running: state
-                .shared_jobs(&leased)
-                .into_iter()
-                .map(|job| (state.time_suspended(job.id), job))
-                .collect(),
+            running: state.shared_jobs(&leased),
             counts: state.job_counts(),
             dead: dead.collect(),
             unschedulable: state.stranded(),

@@ -293,7 +293,7 @@ pub enum Response {
     },
     /// The answer to [`Request::Vitals`].
     Vitals(Vitals),
-    /// Like [`Response::KeptAlive`], while time slicing is on. Only workers that announce the ability get it.
+    /// Holds the place of a response that da96ae3 sends only to its own workers, to switch time slicing on.
     KeptAliveSlicing { stop: Vec<JobId> },
     /// The answer to [`Request::ApiCertificate`]. `None` if the node has no `--api-cert`.
     ApiCertificate(Option<ChainValidity>),

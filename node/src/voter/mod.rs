@@ -247,9 +247,9 @@ impl VoterService {
             return self.not_leader();
         }
         let look = |_: LogIndex, state: &State| {
-            let Some(open) = state.session(session) else {
+            if state.session(session).is_none() {
                 return Response::SessionOver;
-            };
+            }
             let over = |(job, token): &(JobId, FencingToken)| {
                 let lease = state.job_record(*job).map(|record| &record.state);
                 !matches!(lease, Some(JobState::Leased(lease)) if lease.token == *token)
@@ -259,13 +259,10 @@ impl VoterService {
                 .filter(|one| over(one))
                 .map(|(job, _)| *job)
                 .collect();
-            match open.record.slices_time() && !state.time_accounts().is_empty() {
-                true => Response::KeptAliveSlicing { stop },
-                false => Response::KeptAlive { stop },
-            }
+            Response::KeptAlive { stop }
         };
         let response = self.raft.read(look);
-        if let Response::KeptAlive { stop } | Response::KeptAliveSlicing { stop } = &response
+        if let Response::KeptAlive { stop } = &response
             && stop.is_empty()
         {
             return response;

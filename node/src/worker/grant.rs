@@ -22,9 +22,7 @@ use super::handler::LocalJob;
 use super::handler::PreparedJob;
 use super::process::{ChildEnd, RunnerProcess, RunnerUse, RunningJob, STOP_WAIT};
 use super::report::GrantEnd;
-use super::slicer::TimeSlicer;
 use super::supervise::SupervisionEnd;
-use super::suspend::SuspendableProcess;
 use crate::blobs::BlobAccess;
 use crate::client::NodeClient;
 use crate::job::fault::MachineFault;
@@ -47,8 +45,6 @@ pub struct GrantRunner {
     pub device: BoundDevice,
     /// The minimum time without output before the job counts as hung.
     pub silence: Millis,
-    /// The session's slicer, if this job may have to take turns.
-    pub slicer: Option<Arc<TimeSlicer>>,
 }
 
 /// A signal from the session to a grant's runner.
@@ -132,21 +128,12 @@ impl GrantRunner {
         };
         let pid = child.runner().pid();
         tracing::info!(job = %granted.grant.job, pid, "job process started");
-        let sliced = self
-            .slicer
-            .as_ref()
-            .zip(pid.and_then(SuspendableProcess::new));
-        let ticket = sliced.map(|(slicer, process)| slicer.enter(&granted.grant, process));
         let supervised = tokio::select! {
             // When the session ends, another job may kill a shared runner before this one has seen the signal.
             biased;
             _ = signal.changed() => SupervisionEnd::GrantOver,
-            supervised = self.supervise(granted, &prepared.unlisted, &mut child, ticket.as_ref()) => supervised,
+            supervised = self.supervise(granted, &prepared.unlisted, &mut child) => supervised,
         };
-        // A job that is about to be killed drops its ticket here, and waits for no report.
-        if let Some(ticket) = ticket.filter(|_| matches!(supervised, SupervisionEnd::Ended(_))) {
-            ticket.report().await;
-        }
         let is_hung = matches!(supervised, SupervisionEnd::Stalled(_));
         let end = match supervised {
             SupervisionEnd::Ended(end) => return self.conclude(job, prepared, end).await,
@@ -203,12 +190,9 @@ impl GrantRunner {
 
     /// Gives the job to its GPU's warm runner, or to a new process on the CPU.
     async fn start(&self, token: FencingToken, assignment: &Value) -> anyhow::Result<RunningJob> {
-        let runner = match (self.device.runner(), &self.slicer) {
-            (Some(warm), _) => warm.process().await?,
-            (None, Some(_)) => {
-                RunnerProcess::start(&self.handler.program(), RunnerUse::OneSlicedJob)?
-            }
-            (None, None) => RunnerProcess::start(&self.handler.program(), RunnerUse::OneJob)?,
+        let runner = match self.device.runner() {
+            Some(warm) => warm.process().await?,
+            None => RunnerProcess::start(&self.handler.program(), RunnerUse::OneJob)?,
         };
         runner.run(token, assignment).await
     }

@@ -57,7 +57,7 @@ pub trait JobHandler: Send + Sync + 'static {
     /// Returns the program that runs jobs.
     fn program(&self) -> JobProgram;
 
-    /// True if the workload's planner submitted the job. Such jobs take turns on a CPU.
+    /// True if the workload's planner submitted the job.
     fn is_planned(&self, _spec: &JobSpec) -> bool {
         false
     }

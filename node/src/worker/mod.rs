@@ -12,15 +12,10 @@ pub mod offer;
 mod process;
 mod report;
 mod runner_output;
-#[expect(missing_docs, reason = "most names explain themselves")]
-pub mod slicer;
 mod stall;
 mod supervise;
-mod suspend;
 #[cfg(test)]
 mod tests;
-#[expect(missing_docs, reason = "most names explain themselves")]
-pub mod turns;
 mod warm;
 #[cfg(test)]
 mod warm_tests;
@@ -48,7 +43,6 @@ use self::grant::{FINAL_REPORT_TIMEOUT, GrantRunner, GrantSignal};
 use self::handler::JobHandler;
 pub use self::offer::WARM_GPU_LABEL;
 pub use self::process::JobProgram;
-use self::slicer::TimeSlicer;
 pub use self::warm::WarmRunner;
 use super::blobs::BlobAccess;
 use super::client::{NodeClient, deadlines};
@@ -107,8 +101,6 @@ pub struct WorkerAgent {
 struct Held {
     token: FencingToken,
     slots: u16,
-    /// True for a learning job on a CPU, which may have to take turns.
-    is_sliced: bool,
     signal: watch::Sender<GrantSignal>,
 }
 
@@ -120,7 +112,6 @@ struct Session {
     acked: Instant,
     held: BTreeMap<JobId, Held>,
     jobs: JoinSet<(JobId, FencingToken)>,
-    slicer: Arc<TimeSlicer>,
 }
 
 /// The reason why a session ended.
@@ -198,7 +189,6 @@ impl WorkerAgent {
                 acked: sent,
                 held: BTreeMap::new(),
                 jobs: JoinSet::new(),
-                slicer: Arc::new(TimeSlicer::new(session, (self.job_clients)())),
             }),
             other => Err(CallFailure::Unknown(format!("unexpected answer {other:?}"))),
         }
@@ -228,12 +218,7 @@ impl WorkerAgent {
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut beats: JoinSet<(Instant, Result<Response, CallFailure>)> = JoinSet::new();
         let mut claims: JoinSet<Result<Option<Vec<GrantedJob>>, CallFailure>> = JoinSet::new();
-        let slicer = Arc::clone(&session.slicer);
-        // The task is aborted on return.
-        let mut slicing = JoinSet::new();
-        slicing.spawn(async move { slicer.run().await });
         let end = loop {
-            session.slicer.set_slots(self.sliced_slots(&session));
             if session.silence() >= session.ttl {
                 tracing::warn!("no leader for a whole TTL: giving up the session and its jobs");
                 break SessionEnd::Over;
@@ -310,17 +295,7 @@ impl WorkerAgent {
 
     fn may_claim(&self, session: &Session) -> bool {
         let fit = self.config.devices.any_available(Instant::now().into_std());
-        // A guest needs no free slot.
-        let has_room = self.free_slots(session) > 0 || session.slicer.is_on();
-        fit && has_room && session.may_launch()
-    }
-
-    /// Returns the slots that other people's jobs leave to the learning jobs.
-    fn sliced_slots(&self, session: &Session) -> u16 {
-        let others = session.held.values().filter(|held| !held.is_sliced);
-        self.config
-            .slots
-            .saturating_sub(others.map(|held| held.slots).sum())
+        fit && self.free_slots(session) > 0 && session.may_launch()
     }
 
     fn free_slots(&self, session: &Session) -> u16 {
@@ -336,8 +311,7 @@ impl WorkerAgent {
             Arc::clone(&self.session_client),
             Arc::clone(&self.config.devices),
             session.id,
-            // A slot may become free during the poll for a guest. The state grants no more slots than the session has.
-            self.free_slots(session).max(1),
+            self.free_slots(session),
             self.config.cuda,
             self.config.kinds.clone(),
         )
@@ -353,13 +327,11 @@ impl WorkerAgent {
             .bind(grant.token, &grant.spec, is_planned, now);
         tracing::info!(job = %grant.job, kind = %grant.spec.kind, token = %grant.token, device = device.name(), "granted");
         let (signal, signalled) = watch::channel(GrantSignal::Continue);
-        let is_sliced = !self.config.cuda && is_planned && grant.spec.needs.slots <= 1;
         session.held.insert(
             grant.job,
             Held {
                 token: grant.token,
                 slots: grant.spec.needs.slots,
-                is_sliced,
                 signal,
             },
         );
@@ -371,7 +343,6 @@ impl WorkerAgent {
             dir: self.config.dir.clone(),
             device,
             silence: self.config.silence,
-            slicer: is_sliced.then(|| Arc::clone(&session.slicer)),
         };
         let ended = (grant.job, grant.token);
         let span = job_trace::span(Arc::clone(&runner.client), grant.job);
@@ -414,10 +385,8 @@ impl Session {
 
     /// Handles the response to a keep-alive sent at `sent`. Fails if the session has expired.
     fn beat(&mut self, sent: Instant, answer: Result<Response, CallFailure>) -> Result<(), ()> {
-        let is_slicing = matches!(answer, Ok(Response::KeptAliveSlicing { .. }));
         match answer {
-            Ok(Response::KeptAlive { stop } | Response::KeptAliveSlicing { stop }) => {
-                self.slicer.set_on(is_slicing);
+            Ok(Response::KeptAlive { stop }) => {
                 self.acked = self.acked.max(sent);
                 for job in stop {
                     if let Some(held) = self.held.get(&job) {

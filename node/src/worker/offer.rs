@@ -2,7 +2,7 @@
 
 use riftmesh_statemachine::bounds::LABELS_MAX;
 use riftmesh_statemachine::job::JobKind;
-use riftmesh_statemachine::roster::abilities::{SLICING_LABEL, ability_labels};
+use riftmesh_statemachine::roster::abilities::ability_labels;
 use riftmesh_statemachine::terms::Offer;
 
 use super::JOBS_PER_GPU;
@@ -12,11 +12,8 @@ pub const WARM_GPU_LABEL: &str = "riftmesh.warm-gpu";
 
 /// Adds the abilities of a worker with these `kinds` of jobs and this many `gpus` to what its operator has given.
 pub fn with_abilities(mut offer: Offer, kinds: &[JobKind], gpus: usize) -> Offer {
-    for mut label in ability_labels(kinds, gpus) {
-        // A worker with a GPU never slices time, so the operator keeps as many labels as before.
-        if gpus > 0 && label == SLICING_LABEL {
-            label = WARM_GPU_LABEL.to_owned();
-        }
+    let warm = (gpus > 0).then(|| WARM_GPU_LABEL.to_owned());
+    for label in ability_labels(kinds, gpus).into_iter().chain(warm) {
         if offer.labels.len() < LABELS_MAX {
             offer.labels.push(label);
         } else {

@@ -107,8 +107,6 @@ impl ChildEnd {
 pub enum RunnerUse {
     /// It runs one job.
     OneJob,
-    /// It runs one job, and may be suspended.
-    OneSlicedJob,
     /// It owns a GPU and runs many jobs.
     Warm,
 }
@@ -124,7 +122,7 @@ pub struct RunnerProcess {
     exit: Mutex<Exit>,
 }
 
-/// The means to wait for a process. Nothing waits unasked, so the id of a suspendable process is not reused too early.
+/// The means to wait for a process.
 #[derive(Debug)]
 struct Exit {
     process: Child,
@@ -143,9 +141,9 @@ impl RunnerProcess {
     /// Fails if the process cannot start.
     pub fn start(program: &JobProgram, usage: RunnerUse) -> anyhow::Result<Arc<Self>> {
         let mut command = Command::new(&program.file);
-        if usage != RunnerUse::OneJob {
-            // When the shell that started the node exits, the kernel hangs up a whole group that has a stopped member.
-            // And Ctrl-C must not end a warm runner before its node has returned the jobs.
+        let is_warm = usage == RunnerUse::Warm;
+        if is_warm {
+            // Ctrl-C must not end a warm runner before its node has returned the jobs.
             command.process_group(0);
         }
         let mut process = command
@@ -164,7 +162,6 @@ impl RunnerProcess {
         let stdin = process.stdin.take().context("the child has no stdin")?;
         let stdout = process.stdout.take().context("the child has no stdout")?;
         let stderr = process.stderr.take().context("the child has no stderr")?;
-        let is_warm = usage == RunnerUse::Warm;
         Ok(Arc::new(Self {
             pid: process.id(),
             is_warm,

@@ -16,7 +16,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use super::GrantedJob;
 use super::grant::GrantRunner;
 use super::process::{ChildEnd, RunningJob};
-use super::slicer::TurnTicket;
 use super::stall::{CHECK_INTERVAL, JobLimits, JobPace, ProgressWatch};
 use crate::client::{NodeClient, deadlines};
 use crate::job::wire::{ChildLine, Saved};
@@ -58,7 +57,6 @@ impl GrantRunner {
         granted: &GrantedJob,
         unlisted: &[BlobHash],
         child: &mut RunningJob,
-        ticket: Option<&TurnTicket<'_>>,
     ) -> SupervisionEnd {
         let grant = &granted.grant;
         // Aborted on return. The next training job on this node registers any remaining segments.
@@ -69,10 +67,7 @@ impl GrantRunner {
             unlisted.to_vec(),
         ));
         let begin = Instant::now();
-        // A job that waits for its turn is not hung.
-        let suspended = || ticket.map_or(Duration::ZERO, TurnTicket::time_suspended);
-        let clock = || Millis::from(begin.elapsed().saturating_sub(suspended()));
-        let stop_taking_turns = || ticket.into_iter().for_each(TurnTicket::release_process);
+        let clock = || Millis::from(begin.elapsed());
         let limits = JobLimits {
             silence: self.silence,
             time: granted.time_limit,
@@ -102,10 +97,7 @@ impl GrantRunner {
                         Some(ChildLine::Saved { saved }) => {
                             self.record_checkpoint(grant, saved, &mut last_checkpoint).await;
                         }
-                        last => {
-                            stop_taking_turns();
-                            return SupervisionEnd::Ended(child.end(last).await);
-                        }
+                        last => return SupervisionEnd::Ended(child.end(last).await),
                     }
                 }
                 // A preempted job has its own deadline.
@@ -121,9 +113,7 @@ impl GrantRunner {
                     }
                 },
                 _ = rounds.tick() => {
-                    // A suspended job has no progress to report, but must learn soon if its slot is needed.
-                    let shares_its_slot = grant.spec.needs.slots > 0 && !suspended().is_zero();
-                    let is_due = done != said.0 || shares_its_slot || said.1.elapsed() >= PROGRESS_RESEND_INTERVAL;
+                    let is_due = done != said.0 || said.1.elapsed() >= PROGRESS_RESEND_INTERVAL;
                     if asked || !is_due {
                         continue;
                     }
@@ -134,7 +124,6 @@ impl GrantRunner {
                         Instruction::Preempt => {
                             asked = true;
                             self.device.give_way();
-                            stop_taking_turns();
                             child.ask_to_save().await;
                             save.as_mut().reset(Instant::now() + SAVE_MAX);
                         }

@@ -166,18 +166,7 @@ impl Fixture {
     }
 
     async fn run_with(&self, handler: impl JobHandler, time_limit: Option<Millis>) -> Body {
-        self.run_grant(handler, time_limit, FencingToken(3), None)
-            .await;
-        self.leader.proposed().pop().unwrap()
-    }
-
-    async fn run_grant(
-        &self,
-        handler: impl JobHandler,
-        time_limit: Option<Millis>,
-        token: FencingToken,
-        slicer: Option<Arc<TimeSlicer>>,
-    ) {
+        let token = FencingToken(3);
         let spec = JobSpec::plain(JobKind::Evaluate, "test".parse().unwrap(), "{}");
         let now = Instant::now().into_std();
         let runner = GrantRunner {
@@ -188,7 +177,6 @@ impl Fixture {
             dir: self.folder.path().to_owned(),
             device: self.devices.bind(token, &spec, false, now),
             silence: Millis(300),
-            slicer,
         };
         let granted = GrantedJob {
             grant: Grant {
@@ -203,6 +191,7 @@ impl Fixture {
         };
         let (_signal, signalled) = watch::channel(GrantSignal::Continue);
         runner.run(granted, signalled).await;
+        self.leader.proposed().pop().unwrap()
     }
 
     fn is_in_cooldown(&self) -> bool {
@@ -400,37 +389,6 @@ async fn hung_process_is_killed_and_its_job_released() {
     );
     assert!(fixture.is_in_cooldown());
     assert!(!is_running(&pid));
-}
-
-/// The second job waits for longer than the stall timeout, and fails if it gets far before the first is done.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_job_that_waits_for_its_turn_is_neither_running_nor_hung() {
-    let fixture = Fixture::new(Leader::default());
-    let slicer = Arc::new(TimeSlicer::new(SessionId(1), fixture.client()));
-    let mark = fixture.folder.path().join("first is done");
-    let job = |token, steps: u32, last: &str| {
-        let script = format!(
-            r#"read job
-            for _ in $(seq {steps}); do echo '{{"say":"working"}}'; sleep 0.1; done
-            {last} '{}' && echo '{{"say":"done","made":{{"made":"match","wins":3,"losses":1}}}}'"#,
-            mark.display()
-        );
-        let shell = JobProgram::new("/bin/sh", ["-c", &script]);
-        fixture.run_grant(shell, None, FencingToken(token), Some(Arc::clone(&slicer)))
-    };
-    tokio::select! {
-        () = slicer.run() => unreachable!(),
-        _ = futures::future::join(job(1, 35, "touch"), job(2, 15, "test -e")) => {}
-    }
-    let proposed = fixture.leader.proposed();
-    let done = proposed
-        .iter()
-        .filter(|body| matches!(body, Body::Complete { .. }));
-    assert_eq!(done.count(), 2, "{proposed:?}");
-    let [.., Body::ReportTime { attempts, .. }, Body::Complete { .. }] = proposed.as_slice() else {
-        panic!("{proposed:?}")
-    };
-    assert!(attempts[0].suspended > Millis(0));
 }
 
 fn is_running(pid: &Path) -> bool {

@@ -73,7 +73,7 @@ function load({ report, state }) {
  */
 function work({ state, slots, jobs, resting, work }, running) {
   const kinds = [...new Set(running.map((job) => `${kindOf(job)} ${job.spec.configuration}`))];
-  const doing = jobs > slots ? `${count(jobs)} jobs take turns` : kinds.join(", ");
+  const doing = kinds.join(", ");
   const counts = Object.entries({ done: work?.done, failed: work?.failed, lost: work?.lost, slow: work?.slow });
   const trouble = work?.drained_for ?? resting ?? work?.trouble;
   return [

@@ -3,7 +3,7 @@
 //! Reading the state blocks applying. So a round copies what it needs, which is little however long the queue is, and
 //! derives the facts outside the lock.
 
-use super::plan::{LoopFacts, ModelFact, SegmentFact, training_bytes};
+use super::plan::{LoopFacts, ModelFact, SegmentFact};
 use super::settings::LoopSettings;
 use super::sizing::Sizing;
 use super::transfer::transferred_models;
@@ -34,14 +34,6 @@ pub struct OwnJob {
     pub submitted: Millis,
     /// The cluster time of its grant, while it runs.
     pub leased: Option<Millis>,
-    /// The time for which it has waited for its turns since then.
-    pub suspended: Millis,
-    /// The node that runs it.
-    pub holder: Option<NodeId>,
-    /// True if it needs no slot of its own.
-    pub is_guest: bool,
-    /// The expected memory of a training.
-    pub training_bytes: Option<u64>,
     pub has_checkpoint: bool,
 }
 
@@ -156,10 +148,6 @@ fn own_jobs(state: &State, name: &ConfigurationName) -> Vec<OwnJob> {
             labels: job.terms.labels.clone(),
             submitted: job.submitted,
             leased: job.state.lease().map(|lease| lease.since),
-            suspended: state.time_suspended(job.id),
-            holder: job.state.lease().map(|lease| lease.node),
-            is_guest: job.spec.needs.slots == 0,
-            training_bytes: training_bytes(&job.spec),
             has_checkpoint: state.checkpoint(job.id).is_some(),
         })
         .collect();

@@ -9,7 +9,6 @@ use riftmesh_statemachine::roster::SessionRecord;
 use riftmesh_statemachine::roster::abilities::{CPU_LABEL, LISTS_LABEL, node_label};
 
 use super::facts::OwnJob;
-use super::jobs::is_planned;
 use super::settings::DevicePolicy;
 use riftmesh_node::worker::{JOBS_PER_GPU, MATCHES_PER_GPU, WARM_GPU_LABEL};
 
@@ -19,15 +18,13 @@ const CLEARLY_FASTER: f64 = 1.3;
 
 /// A worker with a session.
 #[derive(Debug, Clone)]
-pub struct FleetWorker {
-    pub session: SessionRecord,
+struct FleetWorker {
+    session: SessionRecord,
     /// False while the node is draining, down or failing its jobs.
-    pub is_reliable: bool,
+    is_reliable: bool,
     /// False while the node is draining, down or in a cooldown.
     gets_jobs: bool,
     free_slots: u32,
-    /// The slots that other people's jobs neither hold nor are about to get.
-    pub learning_slots: u32,
     /// The trainings that it runs or that are tied to it.
     trainings: u32,
     speed: f64,
@@ -66,7 +63,7 @@ impl FleetWorker {
     }
 
     /// True if the worker has all these labels.
-    pub fn offers(&self, labels: &[String]) -> bool {
+    fn offers(&self, labels: &[String]) -> bool {
         let own = node_label(self.session.node);
         labels
             .iter()
@@ -97,11 +94,6 @@ impl Fleet {
                 .iter()
                 .filter(|job| session.jobs.contains(&job.id) || job.terms.labels.contains(&label));
             let is_present = !row.node.draining && !gone.contains(&node);
-            let held = session.jobs.iter().filter_map(|job| state.job_record(*job));
-            let foreign = held
-                .chain(state.work_for(node, &JobKind::ALL))
-                .filter(|job| !is_planned(&job.spec));
-            let foreign_slots = foreign.map(|job| u32::from(job.spec.needs.slots)).sum();
             Some(FleetWorker {
                 is_reliable: is_present && !is_failing,
                 gets_jobs: is_present && state.node_cooldown(node).is_none(),
@@ -110,7 +102,6 @@ impl Fleet {
                     .slots
                     .saturating_sub(session.slots_used)
                     .into(),
-                learning_slots: u32::from(session.record.slots).saturating_sub(foreign_slots),
                 trainings: own.count() as u32,
                 speed: speeds.get(&node).copied().unwrap_or(1.0),
                 session: session.record,
@@ -202,27 +193,6 @@ impl Fleet {
         idle.map(|worker| worker.free_slots).sum()
     }
 
-    fn slicing(&self) -> impl Iterator<Item = &FleetWorker> {
-        let players = self
-            .workers
-            .iter()
-            .filter(|worker| worker.session.takes(JobKind::Selfplay));
-        players.filter(|worker| self.has_implied_labels && worker.session.slices_time())
-    }
-
-    /// Returns the slots for self-play on workers that slice time.
-    pub fn sliced_slots(&self) -> u32 {
-        self.slicing()
-            .map(|worker| u32::from(worker.session.slots))
-            .sum()
-    }
-
-    /// Returns the workers that can take guests now.
-    pub fn hosts(&self) -> impl Iterator<Item = &FleetWorker> {
-        self.slicing()
-            .filter(|worker| worker.gets_jobs && worker.learning_slots > 0)
-    }
-
     /// Reserves the fastest worker with room for a training and returns its label, or `None` if any worker will do.
     /// Self-play does not count as occupying a worker. One that never plays goes first, because it would be idle.
     pub fn reserve_trainer(&mut self, device: DeviceNeed, labels: &[String]) -> Option<String> {
@@ -257,7 +227,7 @@ impl Fleet {
         if largest.is_some_and(|largest| largest < job.gpu_memory_mib) {
             return true;
         }
-        if job.kind == JobKind::Selfplay && !job.is_guest {
+        if job.kind == JobKind::Selfplay {
             let has_players = self.capacity(job.kind, DeviceNeed::Any) > 0;
             return has_players && self.selfplay_slots(policy, job.device) == 0;
         }

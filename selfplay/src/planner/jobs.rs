@@ -41,15 +41,6 @@ impl PlannedJob {
             is_preemptible: is_preemptible(payload),
         }
     }
-
-    /// Ties the job to the worker with the label `host`, where it holds no slot.
-    pub fn make_guest(&mut self, host: &str) {
-        self.spec.needs.slots = 0;
-        self.is_preemptible = false;
-        self.labels.push(host.to_owned());
-        self.labels.sort();
-        self.labels.dedup();
-    }
 }
 
 /// Returns the commands that submit `jobs`. Those that need a GPU reserve `gpu_share_mib` of it, or all for zero.

@@ -18,12 +18,7 @@ const DEVICES: [(DeviceNeed, &str); 2] = [(DeviceNeed::Any, "CPU"), (DeviceNeed:
 /// Returns an answer for each configuration that is or was on the list.
 pub fn overview(round: &RoundInput) -> BTreeMap<ConfigurationName, LearningAnswer> {
     let spent = |input: &LoopInput| {
-        let on_cpus = match round.accounts.get(&input.effort.name) {
-            Some(account) => account.used.0 as f64,
-            None if round.accounts.is_empty() => input.usage.spent(DeviceNeed::Any),
-            None => 0.0,
-        };
-        on_cpus + input.usage.spent(DeviceNeed::Cuda)
+        input.usage.spent(DeviceNeed::Any) + input.usage.spent(DeviceNeed::Cuda)
     };
     let total: f64 = round.loops.iter().map(spent).sum();
     let answers = round.loops.iter().map(|input| {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use riftmesh_base::{BlobHash, ConfigurationName, Millis, NetShape};
 use riftmesh_rules::Configuration;
-use riftmesh_statemachine::job::{JobKind, JobSpec, Player};
+use riftmesh_statemachine::job::{JobKind, Player};
 use riftmesh_statemachine::models::Evidence;
 use riftmesh_statemachine::note::Regression;
 use riftmesh_statemachine::purpose::JobPurpose;
@@ -24,11 +24,9 @@ const PRIORITY_MATCH: u8 = 150;
 const PRIORITY_BASELINE: u8 = 120;
 /// Self-play fills whatever is left.
 const PRIORITY_SELFPLAY: u8 = 100;
-/// Time-sliced self-play may hold a slot for minutes. Jobs of the default priority preempt it until it is 200 s old.
-pub const PRIORITY_SLICED_SELFPLAY: u8 = 80;
 
 /// The memory for the rows that one training draws, which it keeps until it ends.
-pub const TRAINING_BYTES_MAX: u64 = 2_000_000_000;
+const TRAINING_BYTES_MAX: u64 = 2_000_000_000;
 /// A row takes about 1.5 kB on the 61 cells of hex8.
 const ROW_BYTES_PER_CELL: u64 = 25;
 /// The number of games after which the promotion rule always reaches a verdict.
@@ -233,22 +231,6 @@ fn steps_max(settings: &LoopSettings, rows: u64) -> u64 {
 fn row_bytes(name: &ConfigurationName) -> u64 {
     ROW_BYTES_PER_CELL
         * Configuration::try_from(name).map_or(1, |known| known.board().cells() as u64)
-}
-
-/// Returns the memory for the rows that a training draws, or `None` for other jobs.
-pub fn training_bytes(spec: &JobSpec) -> Option<u64> {
-    let payload = (spec.kind == JobKind::Train).then(|| Payload::from_json(&spec.payload))?;
-    let Ok(Payload::Train(order)) = payload else {
-        return None;
-    };
-    let rows = order
-        .steps
-        .saturating_mul(order.batch.into())
-        .min(order.rows);
-    Some(
-        rows.saturating_mul(row_bytes(&spec.configuration))
-            .min(TRAINING_BYTES_MAX),
-    )
 }
 
 /// Returns the available rows added since `model`'s training was planned, or all of them for `None`. Lost segments do

@@ -8,7 +8,6 @@ use riftmesh_base::{JobId, Millis, NodeId};
 use riftmesh_statemachine::job::{JobKind, JobPhase};
 use riftmesh_statemachine::roster::abilities::LISTS_LABEL;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
-use riftmesh_statemachine::slicing::TimeAccounts;
 use riftmesh_statemachine::{Body, State};
 
 use super::effort::{Effort, efforts};
@@ -16,10 +15,9 @@ use super::facts::{self, LoopCopy, OwnJob};
 use super::fleet::Fleet;
 use super::jobs::{PlannedJob, submissions};
 use super::keys::{SHARES, START};
-use super::quotas::record_quotas;
 use super::settings::LoopSettings;
 use super::shares::share_out;
-use super::sizing::{JOB_TIME, Sizing};
+use super::sizing::Sizing;
 use super::start::StartOptions;
 use super::steps::{Judged, next_steps};
 use super::usage::{ClusterUsage, LoopUsage};
@@ -56,12 +54,9 @@ pub struct RoundInput {
     pub fleet: Fleet,
     /// The cluster time from which time is accounted.
     pub since: Millis,
-    pub accounts: TimeAccounts,
     recorded_shares: Option<String>,
-    /// The scheduler's jobs for configurations that do not learn.
+    /// The scheduler's jobs for configurations that do not learn, and the guests that da96ae3 has left queued.
     unwanted: Vec<JobId>,
-    /// True if other people's jobs wait for a slot while time is sliced.
-    others_wait: bool,
     level: u32,
 }
 
@@ -81,10 +76,8 @@ impl RoundInput {
             loops: loops.collect(),
             fleet,
             since: usage.since,
-            accounts: state.time_accounts().clone(),
             recorded_shares: state.setting(SHARES).map(|shares| shares.value.clone()),
             unwanted,
-            others_wait: others_wait(state),
             level: state.level(),
         }
     }
@@ -99,7 +92,6 @@ impl RoundInput {
     /// Returns the commands to propose, in order.
     pub fn commands(&self, judged: &mut Judged) -> Vec<Body> {
         let mut bodies = Vec::from_iter(self.record_shares());
-        bodies.extend(record_quotas(self));
         let mut due = Vec::new();
         let mut fleet = self.fleet.clone();
         for input in self.learning() {
@@ -112,12 +104,7 @@ impl RoundInput {
             );
         }
         let jobs = share_out(self, due);
-        let cancelled = self
-            .unwanted
-            .iter()
-            .copied()
-            .chain(self.outdated(&jobs))
-            .chain(self.starved());
+        let cancelled = self.unwanted.iter().copied().chain(self.outdated(&jobs));
         bodies.extend(cancelled.take(SUBMIT_JOBS_MAX).map(Body::cancel));
         bodies.extend(submissions(&jobs, self.fleet.gpu_share_mib()));
         bodies
@@ -140,33 +127,9 @@ impl RoundInput {
         is_due.then(|| write(SHARES, text, Expected::Any))
     }
 
-    /// Returns the self-play that keeps a slot from other people's jobs while it hardly runs. It may have aged beyond
-    /// their priority, so that they cannot preempt it.
-    fn starved(&self) -> impl Iterator<Item = JobId> {
-        let copies = self
-            .learning()
-            .filter(|_| self.others_wait)
-            .map(|input| &input.copy);
-        let starved = copies.flat_map(|copy| {
-            copy.own_jobs.iter().filter(|job| {
-                let has_run_little = job
-                    .leased
-                    .is_some_and(|began| copy.now.since(began + job.suspended) < JOB_TIME);
-                let holds_slot = job.phase == JobPhase::Leased && !job.is_guest;
-                job.kind == JobKind::Selfplay
-                    && holds_slot
-                    && has_run_little
-                    && copy.now.since(job.submitted) > SELFPLAY_AGE_MAX
-                    && job.suspended > JOB_TIME
-            })
-        });
-        starved.map(|job| job.job)
-    }
-
     /// Returns the queued jobs that should be planned anew.
     fn outdated(&self, new: &[PlannedJob]) -> Vec<JobId> {
-        let has_urgent =
-            self.others_wait || new.iter().any(|job| job.spec.kind != JobKind::Selfplay);
+        let has_urgent = new.iter().any(|job| job.spec.kind != JobKind::Selfplay);
         let outdated = self.learning().flat_map(|input| {
             let is_old = move |job: &OwnJob| {
                 has_urgent
@@ -216,15 +179,6 @@ fn write(key: &str, value: String, expected: Expected) -> Body {
     })
 }
 
-fn others_wait(state: &State) -> bool {
-    let own = state
-        .scheduled_jobs()
-        .filter(|(job, _)| job.state.phase() == JobPhase::Ready);
-    let unschedulable = state.stranded().map_or(0, |stranded| stranded.jobs);
-    !state.time_accounts().is_empty()
-        && state.jobs_in(JobPhase::Ready) > (own.count() + unschedulable) as u64
-}
-
 fn is_queued(phase: JobPhase) -> bool {
     matches!(phase, JobPhase::Delayed | JobPhase::Ready)
 }
@@ -236,7 +190,8 @@ fn unwanted_jobs(state: &State, efforts: &[Effort]) -> Vec<JobId> {
             .find(|effort| effort.name == job.spec.configuration);
         let phase = job.state.phase();
         match effort.map(|effort| effort.state) {
-            Some(LearningState::Learning) => false,
+            // A guest needs no slot, and only a worker that slices time would claim it beside its other jobs.
+            Some(LearningState::Learning) => is_queued(phase) && job.spec.needs.slots == 0,
             Some(LearningState::Paused | LearningState::Finished | LearningState::Invalid) => {
                 is_queued(phase)
             }
@@ -264,7 +219,3 @@ fn place(mut job: PlannedJob, settings: &LoopSettings, fleet: &mut Fleet) -> Pla
 #[cfg(test)]
 #[path = "round_tests.rs"]
 mod tests;
-
-#[cfg(test)]
-#[path = "slicing_tests.rs"]
-mod slicing_tests;

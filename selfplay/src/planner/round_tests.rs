@@ -2,20 +2,21 @@
 
 use riftmesh_api::payload::Payload;
 use riftmesh_base::BlobHash;
-use riftmesh_rules::Configuration;
 use riftmesh_statemachine::job::{DeviceNeed, JobSpec, ModelRecord, Needs};
+use riftmesh_statemachine::roster::abilities::node_label;
 use riftmesh_statemachine::submission::{NewJob, Submission};
 use riftmesh_statemachine::terms::{JobRequest, Offer, Terms};
 
 use super::*;
 use crate::planner::overview::overview;
+use crate::planner::plan::selfplay_job;
 use crate::planner::transfer::due_transfers;
 use crate::planner::virtual_cluster::VirtualCluster;
 use riftmesh_node::worker::offer::with_abilities;
 
-pub const THREE: &str = "hex8_2p=3,square8_2p,hexagonal_4p";
+const THREE: &str = "hex8_2p=3,square8_2p,hexagonal_4p";
 
-pub fn assert_shares(cluster: &VirtualCluster, seconds: u64, shares: [f64; 3], tolerance: f64) {
+fn assert_shares(cluster: &VirtualCluster, seconds: u64, shares: [f64; 3], tolerance: f64) {
     let found = ["hex8_2p", "square8_2p", "hexagonal_4p"].map(|name| cluster.share(name, seconds));
     let is_close = |(found, share): (&f64, f64)| (found - share).abs() <= tolerance * share;
     assert!(
@@ -26,12 +27,10 @@ pub fn assert_shares(cluster: &VirtualCluster, seconds: u64, shares: [f64; 3], t
 
 #[test]
 fn weights_are_shares_of_time_whatever_a_game_costs() {
-    for (slots, slices_time, tolerance) in [(1, true, 0.01), (1, false, 0.1), (4, false, 0.1)] {
-        let mut cluster = VirtualCluster::new(THREE);
-        cluster.slices_time = slices_time;
-        let mut cluster = cluster.cpu(slots, 1.0);
+    for slots in [1, 4] {
+        let mut cluster = VirtualCluster::new(THREE).cpu(slots, 1.0);
         cluster.run(1_200);
-        assert_shares(&cluster, 1_200, [0.6, 0.2, 0.2], tolerance);
+        assert_shares(&cluster, 1_200, [0.6, 0.2, 0.2], 0.1);
         assert!(
             cluster
                 .state
@@ -70,7 +69,7 @@ fn a_new_leader_with_other_options_plans_the_same_jobs() {
 }
 
 #[test]
-fn among_twelve_every_training_starts_within_seconds() {
+fn all_twelve_configurations_train() {
     let mut cluster = VirtualCluster::new("all").cpu(2, 1.0);
     cluster.set("training-rows", "2000");
     cluster.run(900);
@@ -80,21 +79,11 @@ fn among_twelve_every_training_starts_within_seconds() {
         .map(|run| &run.grant.spec.configuration)
         .collect();
     assert_eq!(trained.len(), 12);
-    for training in trainings {
-        let start = training
-            .slices
-            .first()
-            .copied()
-            .unwrap_or(cluster.state.now());
-        assert!(
-            training.waited + start.since(training.began) < Millis::from_secs(3),
-            "{training:?}"
-        );
-    }
-    for name in Configuration::ALL {
-        let share = 12.0 * cluster.share(&name.to_string(), 900);
-        assert!((0.98..1.02).contains(&share), "{name}: {share}");
-    }
+    assert!(
+        trainings
+            .iter()
+            .all(|run| run.waited < Millis::from_secs(120))
+    );
 }
 
 #[test]
@@ -145,6 +134,19 @@ fn an_invalid_or_failing_configuration_leaves_its_time_to_the_others() {
             .is_some()
     );
     assert!(cluster.state.jobs_in(JobPhase::Dead) < 25);
+}
+
+#[test]
+fn a_queued_guest_of_the_last_release_is_planned_anew() {
+    let mut cluster = VirtualCluster::at_level("hex8_2p", 8).cpu(1, 1.0);
+    let mut guest = selfplay_job(cluster.input().loops[0].settings(), 4, "guest");
+    guest.spec.needs.slots = 0;
+    guest.labels.push(node_label(NodeId(2)));
+    cluster.apply(submissions(&[guest], 0).remove(0));
+    cluster.run(1);
+    let phase = cluster.state.job_record(JobId(1)).unwrap().state.phase();
+    assert_eq!(phase, JobPhase::Cancelled);
+    assert_eq!(cluster.state.scheduled_jobs().count(), 2);
 }
 
 #[test]

@@ -2,16 +2,12 @@
 //!
 //! All configurations share one short backlog of self-play. Its next job goes to the configuration that has used the
 //! least time for its share. CPUs and GPUs are accounted separately, because their seconds are not comparable.
-//!
-//! With time slicing the workers divide the time, and the backlog only keeps the mix of jobs near the shares.
 
 use riftmesh_base::Millis;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase};
 
-use super::guests::GuestPlacement;
 use super::jobs::PlannedJob;
-use super::plan::{PRIORITY_SLICED_SELFPLAY, backoff_until, selfplay_job};
-use super::quotas::quotas;
+use super::plan::{backoff_until, selfplay_job};
 use super::round::{LoopInput, RoundInput};
 use super::sizing::Sizing;
 
@@ -25,15 +21,11 @@ struct Account<'a> {
     input: &'a LoopInput,
     sizing: Sizing<'a>,
     device: DeviceNeed,
-    /// True if the workers divide the time.
-    is_sliced: bool,
-    /// The unfinished jobs of all kinds.
-    jobs: u32,
     /// The milliseconds used, including the expected length of unfinished jobs.
     charged: f64,
     /// The number of self-play jobs that it may have.
     backlog_max: u32,
-    /// Its unfinished self-play jobs, without guests.
+    /// Its unfinished self-play jobs.
     selfplay: u32,
     /// Those of them that wait for a retry, and so keep no slot busy.
     delayed: u32,
@@ -41,12 +33,7 @@ struct Account<'a> {
 }
 
 impl<'a> Account<'a> {
-    fn open(
-        round: &'a RoundInput,
-        input: &'a LoopInput,
-        device: DeviceNeed,
-        is_sliced: bool,
-    ) -> Self {
+    fn open(round: &'a RoundInput, input: &'a LoopInput, device: DeviceNeed) -> Self {
         let (copy, sizing) = (&input.copy, input.sizing(&round.fleet));
         let jobs = || copy.own_jobs.iter().filter(|job| job.device == device);
         let unfinished = jobs().map(|job| {
@@ -57,14 +44,12 @@ impl<'a> Account<'a> {
                 .since(began.max(round.since))
                 .0 as f64
         });
-        let selfplay = || jobs().filter(|job| job.kind == JobKind::Selfplay && !job.is_guest);
+        let selfplay = || jobs().filter(|job| job.kind == JobKind::Selfplay);
         let slots = match sizing.slots(device) {
             0 => 0,
             slots => slots + round.fleet.draining_jobs(device),
         };
         Self {
-            is_sliced,
-            jobs: jobs().count() as u32,
             charged: input.usage.spent(device) + unfinished.sum::<f64>(),
             backlog_max: slots + slots.div_ceil(SLOTS_PER_SPARE_JOB),
             selfplay: selfplay().count() as u32,
@@ -86,10 +71,7 @@ impl<'a> Account<'a> {
 
     /// Returns the place in line. Comparing the middle of the next job favours neither long nor short jobs.
     fn turn(&self) -> f64 {
-        match self.is_sliced {
-            true => (f64::from(self.jobs) + 0.5) / self.input.effort.share,
-            false => self.virtual_time(0.5),
-        }
+        self.virtual_time(0.5)
     }
 
     /// True if the configuration can use the time that others leave to it.
@@ -114,14 +96,7 @@ impl<'a> Account<'a> {
                 .fleet
                 .selfplay_label(settings.selfplay_device, device),
         );
-        if self.is_sliced {
-            // Even a short job may hold its slot for long while it is suspended.
-            job.is_preemptible = true;
-            job.spec.priority = PRIORITY_SLICED_SELFPLAY;
-        } else {
-            job.is_preemptible &= cost >= PREEMPTIBLE_FROM.0 as f64;
-        }
-        self.jobs += 1;
+        job.is_preemptible &= cost >= PREEMPTIBLE_FROM.0 as f64;
         self.charged += cost;
         self.selfplay += 1;
         self.delayed += u32::from(self.not_before > Millis(0));
@@ -136,10 +111,7 @@ pub fn share_out(round: &RoundInput, due: Vec<PlannedJob>) -> Vec<PlannedJob> {
         .into_iter()
         .partition(|job| job.spec.needs.device == DeviceNeed::Cuda);
     let mut jobs = share_by_jobs(round, DeviceNeed::Cuda, on_gpu);
-    jobs.extend(match quotas(round).is_empty() {
-        true => share_by_jobs(round, DeviceNeed::Any, on_any),
-        false => share_by_slices(round, on_any),
-    });
+    jobs.extend(share_by_jobs(round, DeviceNeed::Any, on_any));
     jobs
 }
 
@@ -150,42 +122,12 @@ fn share_by_jobs(
 ) -> Vec<PlannedJob> {
     let mut accounts: Vec<_> = round
         .learning()
-        .map(|input| Account::open(round, input, device, false))
+        .map(|input| Account::open(round, input, device))
         .collect();
     let is_spare = round.fleet.idle_slots(JobKind::Evaluate, device) > 0;
     jobs.retain(|job| admit(&mut accounts, job, is_spare));
     while let Some(account) = next_to_play(&mut accounts) {
         jobs.push(account.add_selfplay());
-    }
-    jobs
-}
-
-fn share_by_slices(round: &RoundInput, due: Vec<PlannedJob>) -> Vec<PlannedJob> {
-    let mut accounts: Vec<_> = round
-        .learning()
-        .map(|input| Account::open(round, input, DeviceNeed::Any, true))
-        .collect();
-    let competing = accounts
-        .iter()
-        .filter(|account| account.competes())
-        .map(|account| account.input);
-    let competing: Vec<_> = competing
-        .filter(|input| !input.usage.is_failing(JobKind::Selfplay))
-        .collect();
-    let mut guests = GuestPlacement::new(round, &competing);
-    let mut jobs: Vec<_> = due
-        .into_iter()
-        .filter_map(|job| guests.admit(job))
-        .collect();
-    while let Some(account) = next_to_play(&mut accounts) {
-        jobs.push(account.add_selfplay());
-    }
-    for account in &mut accounts {
-        while let Some(host) = guests.reserve_selfplay(&account.input.effort.name) {
-            let mut job = account.add_selfplay();
-            job.make_guest(&host);
-            jobs.push(job);
-        }
     }
     jobs
 }

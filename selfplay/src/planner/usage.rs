@@ -36,8 +36,6 @@ pub struct LoopUsage {
     spent: BTreeMap<DeviceNeed, u64>,
     /// Newest first.
     samples: BTreeMap<(JobKind, DeviceNeed), Vec<Sample>>,
-    /// For each kind, true if the last job that ran ended in a fault.
-    faults: BTreeMap<JobKind, bool>,
     /// Jobs submitted before this time had other parameters.
     comparable_since: Millis,
 }
@@ -62,11 +60,6 @@ impl LoopUsage {
         self.spent.get(&device).map_or(0.0, |millis| *millis as f64)
     }
 
-    /// True if the last finished job of this kind that ran had a fault.
-    pub fn is_failing(&self, kind: JobKind) -> bool {
-        self.faults.get(&kind) == Some(&true)
-    }
-
     /// Returns the milliseconds per game or training step, if they are known.
     pub fn unit_cost(&self, kind: JobKind, device: DeviceNeed) -> Option<f64> {
         self.recent(kind, device).map(unit_cost)
@@ -85,26 +78,19 @@ impl LoopUsage {
     fn add(&mut self, state: &State, job: &StoredJob, since: Millis) {
         let (device, attempts) = (job.spec.needs.device, state.attempts(job.id));
         let is_done = job.state.phase() == JobPhase::Done;
-        let suspended = state.time_suspended(job.id);
-        if let Some(last) = attempts.last().filter(|_| job.state.phase().is_final()) {
-            self.faults
-                .entry(job.spec.kind)
-                .or_insert(last.end.is_fault());
-        }
         *self.spent.entry(device).or_default() += match attempts {
             // Level 7 records no attempts. The time since submission is the closest that it has.
             [] if is_done => job.changed.since(job.submitted.max(since)).0,
             _ => attempts
                 .iter()
                 .map(|attempt| attempt.ended.since(attempt.began.max(since)).0)
-                .sum::<u64>()
-                .saturating_sub(suspended.0),
+                .sum::<u64>(),
         };
         if let [attempt] = attempts
             && job.submitted >= self.comparable_since
             && let Some(units) = comparable_units(state, job).filter(|units| *units > 0)
         {
-            let millis = attempt.ended.since(attempt.began + suspended).0.max(1) as f64;
+            let millis = attempt.ended.since(attempt.began).0.max(1) as f64;
             let samples = self.samples.entry((job.spec.kind, device)).or_default();
             samples.push(Sample {
                 node: attempt.node,

@@ -1,27 +1,25 @@
 //! Runs the planner against the real state machine, with workers that only pretend to work, in virtual time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, LogIndex, Millis, NodeId, Seed};
 use riftmesh_statemachine::command::{Batch, Command, Loss};
 use riftmesh_statemachine::job::{Grant, JobKind, MatchRecord, ModelRecord, Output, SegmentRecord};
 use riftmesh_statemachine::reply::Reply;
-use riftmesh_statemachine::roster::SessionRecord;
-use riftmesh_statemachine::roster::abilities::{SLICING_LABEL, ability_labels};
+use riftmesh_statemachine::roster::abilities::ability_labels;
 use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
-use riftmesh_statemachine::slicing::{AttemptTime, TimeAccounts};
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::{Body, State};
 
-use super::jobs::is_planned;
 use super::keys::setting_key;
 use super::round::{RoundInput, record_start};
 use super::start::StartOptions;
 use super::steps::Judged;
-use riftmesh_node::worker::slicer::REPORT_INTERVAL;
-use riftmesh_node::worker::turns::{Contender, SLICE, next_to_run};
+
+/// The step of the virtual time.
+const STEP: Millis = Millis(100);
 
 /// A job that a worker has started.
 #[derive(Debug, Clone)]
@@ -30,19 +28,12 @@ pub struct VirtualRun {
     pub node: NodeId,
     pub waited: Millis,
     pub began: Millis,
-    /// The processor time that the job needs.
+    /// The time that the job needs.
     pub length: Millis,
-    /// The start of each time slice in which it ran.
-    pub slices: Vec<Millis>,
-    reported: Millis,
+    /// The time for which it has run.
+    worked: Millis,
     /// `None` once the attempt is over.
     output: Option<Output>,
-}
-
-impl VirtualRun {
-    fn worked(&self) -> Millis {
-        Millis(self.slices.len() as u64 * SLICE.0)
-    }
 }
 
 /// Workers are the nodes 1, 2, ... in the order in which they are added.
@@ -53,12 +44,8 @@ pub struct VirtualCluster {
     pub judged: Judged,
     /// The configuration whose jobs fail.
     pub broken: &'static str,
-    /// False if the workers that are added from now on cannot slice time.
-    pub slices_time: bool,
     now: Millis,
     speeds: Vec<f64>,
-    /// The accounts as each worker last saw them.
-    accounts: BTreeMap<NodeId, TimeAccounts>,
 }
 
 impl VirtualCluster {
@@ -82,8 +69,6 @@ impl VirtualCluster {
             judged: Judged::new(),
             broken: "",
             speeds: Vec::new(),
-            slices_time: true,
-            accounts: BTreeMap::new(),
         };
         let start = StartOptions {
             configurations: configurations.parse().unwrap(),
@@ -112,9 +97,6 @@ impl VirtualCluster {
 
     pub fn offering(mut self, mut offer: Offer, speed: f64) -> Self {
         self.speeds.push(speed);
-        offer
-            .labels
-            .retain(|label| self.slices_time || label != SLICING_LABEL);
         offer.labels.sort();
         self.apply(Body::OpenSession {
             node: NodeId(self.speeds.len() as u64),
@@ -167,87 +149,22 @@ impl VirtualCluster {
                 self.plan();
                 self.claim();
             }
-            let sessions: Vec<_> = self.state.sessions().cloned().collect();
-            sessions.iter().for_each(|session| self.run_slice(session));
-            self.now += SLICE;
+            let running = self.runs.iter_mut().filter(|run| run.output.is_some());
+            running.for_each(|run| run.worked += STEP);
+            self.now += STEP;
             has_changed = self.state.next_deadline().is_some_and(|at| at <= self.now);
             if has_changed {
                 self.apply(Body::Tick);
-            }
-            for session in &sessions {
-                has_changed |= self.report_time(session);
             }
             has_changed |= self.release_preempted();
             has_changed |= self.finish();
         }
     }
 
-    fn running_on(&mut self, node: NodeId) -> impl Iterator<Item = &mut VirtualRun> {
-        self.runs
-            .iter_mut()
-            .filter(move |run| run.output.is_some() && run.node == node)
-    }
-
-    fn run_slice(&mut self, session: &SessionRecord) {
-        let (sliced, others): (Vec<_>, Vec<_>) = self
-            .running_on(session.node)
-            .partition(|run| is_planned(&run.grant.spec));
-        let slots = session.slots.saturating_sub(others.len() as u16).max(1);
-        let contenders = sliced.iter().map(|run| Contender {
-            token: run.grant.token,
-            configuration: run.grant.spec.configuration.clone(),
-            kind: run.grant.spec.kind,
-            unreported: run.worked().since(run.reported),
-        });
-        let running = next_to_run(
-            contenders.collect(),
-            self.accounts.entry(session.node).or_default(),
-            slots,
-        );
-        let now = self.now;
-        for run in self.running_on(session.node) {
-            if running.contains(&run.grant.token) || !is_planned(&run.grant.spec) {
-                run.slices.push(now);
-            }
-        }
-    }
-
-    /// Returns true if a report was due.
-    fn report_time(&mut self, session: &SessionRecord) -> bool {
-        let now = self.now;
-        let is_due = now.0 % REPORT_INTERVAL.0 < SLICE.0
-            || self
-                .running_on(session.node)
-                .any(|run| run.worked() >= run.length);
-        if !is_due || !session.slices_time() || self.state.time_accounts().is_empty() {
-            return false;
-        }
-        let sliced = self
-            .running_on(session.node)
-            .filter(|run| is_planned(&run.grant.spec));
-        let attempts = sliced.map(|run| {
-            run.reported = run.worked();
-            AttemptTime {
-                job: run.grant.job,
-                token: run.grant.token,
-                processor: run.worked(),
-                suspended: now.since(run.began + run.worked()),
-            }
-        });
-        let attempts = attempts.collect();
-        self.apply(Body::ReportTime {
-            session: session.id,
-            attempts,
-        });
-        self.accounts
-            .insert(session.node, self.state.time_accounts().clone());
-        true
-    }
-
     /// Returns a configuration's share of the work in the last `seconds`.
     pub fn share(&self, name: &str, seconds: u64) -> f64 {
         let from = self.now.since(Millis::from_secs(seconds));
-        let time = |run: &VirtualRun| run.slices.iter().filter(|at| **at >= from).count() as f64;
+        let time = |run: &VirtualRun| (run.began + run.worked).since(run.began.max(from)).0 as f64;
         let own = self
             .runs
             .iter()
@@ -299,8 +216,7 @@ impl VirtualCluster {
                     waited,
                     began,
                     length: Millis(length as u64),
-                    slices: Vec::new(),
-                    reported: Millis(0),
+                    worked: Millis(0),
                     output: Some(output),
                 });
             }
@@ -392,10 +308,7 @@ impl VirtualCluster {
             run.output
                 .take_if(|_| lease.is_none_or(|lease| lease.token != run.grant.token));
         }
-        let ended = self
-            .runs
-            .iter_mut()
-            .filter(|run| run.worked() >= run.length);
+        let ended = self.runs.iter_mut().filter(|run| run.worked >= run.length);
         let ended: Vec<_> = ended
             .filter_map(|run| Some((run.output.take()?, run.grant.clone())))
             .collect();

@@ -61,7 +61,7 @@ fn stalled_jobs(facts: &HealthFacts) -> Vec<RuleFinding> {
         .iter()
         .map(|node| (node.id, &node.name))
         .collect();
-    let jobs = facts.running.iter().filter_map(|(suspended, job)| {
+    let jobs = facts.running.iter().filter_map(|job| {
         let (id, lease) = (job.id.to_string(), job.state.lease()?);
         let node = names.get(&lease.node)?;
         let summary = format!(
@@ -71,7 +71,7 @@ fn stalled_jobs(facts: &HealthFacts) -> Vec<RuleFinding> {
         let advice = format!("`riftmesh job release {id}` puts it back in the queue");
         Some(
             RuleFinding::new(Code::JobStalled, &id, summary, advice)
-                .unless_moving((lease.token.0, job.progress, suspended.0), after),
+                .unless_moving((lease.token.0, job.progress), after),
         )
     });
     jobs.collect()

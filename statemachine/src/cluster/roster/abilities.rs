@@ -10,8 +10,6 @@ use crate::queue::job::JobKind;
 
 /// The label of workers that read segment lists and merged files.
 pub const LISTS_LABEL: &str = "riftmesh.lists";
-/// The label of workers that can run learning jobs in turns; see [`slicing`](crate::queue::slicing).
-pub const SLICING_LABEL: &str = "riftmesh.slicing";
 /// A label that every session without a CUDA device implies from level 8 on.
 pub const CPU_LABEL: &str = "riftmesh.cpu";
 const RESERVED: &str = "riftmesh.";
@@ -31,7 +29,6 @@ pub fn ability_labels(kinds: &[JobKind], gpus: usize) -> Vec<String> {
         (taken.len() < JobKind::ALL.len()).then(|| format!("{KINDS}{}", taken.join("+"))),
         (gpus > 1).then(|| format!("{GPUS}{gpus}")),
         Some(LISTS_LABEL.to_owned()),
-        Some(SLICING_LABEL.to_owned()),
     ];
     labels.into_iter().flatten().collect()
 }
@@ -51,12 +48,6 @@ impl SessionRecord {
         } else {
             0
         }
-    }
-
-    /// Returns true if the worker takes part in time slicing. One with a GPU does not, because a suspended job would
-    /// keep its GPU memory.
-    pub fn slices_time(&self) -> bool {
-        !self.cuda && self.labels.iter().any(|label| label == SLICING_LABEL)
     }
 
     /// Returns the labels that were given with `--label`.
