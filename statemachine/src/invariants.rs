@@ -161,8 +161,8 @@ pub enum Violation {
     /// A checkpoint belongs to a finished or unknown job.
     #[error("a checkpoint of {0}, which is over or unknown")]
     Checkpoint(JobId),
-    /// The table of preemptible jobs does not match the queue.
-    #[error("the table of preemptible jobs does not match the jobs")]
+    /// The index of leased preemptible jobs does not match the queue.
+    #[error("the index of preemptible jobs does not match the jobs")]
     PreemptionIndex,
     /// A preemption request has expired or does not match the lease of a preemptible job.
     #[error("the preemption request for {0} has expired or matches no preemptible lease")]
@@ -179,8 +179,8 @@ pub enum Violation {
     /// A drain deadline has passed or belongs to a node that is not draining.
     #[error("node {0} has a drain deadline, but is not draining or the deadline has passed")]
     Drain(NodeId),
-    /// A job's stored attempts are invalid, or attempts or options belong to an unknown job.
-    #[error("the stored attempts or options of {0} are invalid")]
+    /// A job's stored attempts are invalid, or belong to an unknown job.
+    #[error("the stored attempts of {0} are invalid")]
     Attempts(JobId),
     /// The index of attempts does not match its tables.
     #[error("the index of attempts does not match its tables")]
@@ -191,8 +191,8 @@ pub enum Violation {
     /// A node outside the roster has a work record.
     #[error("node {0} is unknown and has a record of its work")]
     WorkRecord(NodeId),
-    /// A finished or unknown job has a purpose.
-    #[error("{0} has a purpose, but is finished or unknown")]
+    /// A finished job has a purpose.
+    #[error("{0} has a purpose, but is finished")]
     Purpose(JobId),
     /// The date marks are not sorted.
     #[error("the dates of cluster time are not in order")]

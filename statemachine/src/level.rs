@@ -169,7 +169,9 @@ impl State {
         }
         assert!(level <= LEVEL, "level {level} is beyond this build");
         if level == 8 {
-            self.purposes = level7::purposes(self).collect();
+            for (job, purpose) in level7::purposes(self).collect::<Vec<_>>() {
+                self.queue.amend(job, |job| job.purpose = Some(purpose));
+            }
         }
         self.level = Level(level);
         self.derive_abilities();

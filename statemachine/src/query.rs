@@ -313,7 +313,7 @@ impl State {
 
     /// Returns true if the job is preemptible.
     pub fn yields(&self, job: JobId) -> bool {
-        self.preemptions.is_preemptible(job)
+        self.queue.get(job).is_some_and(|job| job.is_preemptible)
     }
 
     /// Returns the pending preemption request, if any.

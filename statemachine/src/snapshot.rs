@@ -9,12 +9,15 @@ use riftmesh_base::{BlobHash, DecodeError, codec, decode, encode};
 use serde::{Deserialize, Serialize};
 
 use crate::invariants::Violation;
+use crate::legacy::level8;
 use crate::level::LEVEL;
 use crate::state::{SECTIONS, Section, State};
 
 const MAGIC: [u8; 4] = *b"RMst";
 /// The newest format version. It increases when the encoding or meaning of a section changes.
-const VERSION: u16 = 6;
+const VERSION: u16 = 7;
+/// The version that a cluster at level 8 writes.
+const LEVEL_8_VERSION: u16 = 6;
 /// The version that a cluster below level 8 writes, so that voters of older builds can read it.
 const BASE_VERSION: u16 = 5;
 /// The number of [`SECTIONS`] that every snapshot has. The later ones need version 6 and are written only if they are
@@ -87,7 +90,13 @@ impl State {
 
     /// Encodes a snapshot. Equal states give equal bytes.
     pub fn snapshot(&self) -> Vec<u8> {
-        let (base, optional) = SECTIONS.split_at(BASE_SECTIONS);
+        let version = match self.level() {
+            9.. => VERSION,
+            8 => LEVEL_8_VERSION,
+            _ => BASE_VERSION,
+        };
+        let known = sections_of(version);
+        let (base, optional) = known.split_at(BASE_SECTIONS);
         let used = optional.iter().filter(|section| !(section.is_empty)(self));
         let written = base.iter().chain(used);
         let sections: Vec<_> = written
@@ -99,11 +108,6 @@ impl State {
             hash: BlobHash::of(bytes),
         });
         let headers: Vec<SectionHeader> = headers.collect();
-        let version = if self.has_level_8() {
-            VERSION
-        } else {
-            BASE_VERSION
-        };
         let mut snapshot = codec::seal(MAGIC, version, &encode(&headers));
         sections
             .iter()
@@ -126,16 +130,17 @@ impl State {
         let headers: Vec<SectionHeader> = decode(header).map_err(RestoreError::Header)?;
 
         let (headers, later) = headers.split_at(headers.len().min(BASE_SECTIONS));
+        let known = sections_of(version);
         let named = headers.iter().map(|header| header.name.as_str());
-        let has_base = named.eq(SECTIONS[..BASE_SECTIONS].iter().map(|section| section.name));
-        if !has_base || (version < VERSION && !later.is_empty()) {
+        let has_base = named.eq(known[..BASE_SECTIONS].iter().map(|section| section.name));
+        if !has_base || (version == BASE_VERSION && !later.is_empty()) {
             return Err(RestoreError::Sections(format!(
                 "{} found, {BASE_SECTIONS} expected in version {version}",
                 headers.len() + later.len(),
             )));
         }
         let mut state = Self::new();
-        let mut known = SECTIONS.iter();
+        let mut known = known.into_iter();
         for header in headers.iter().chain(later) {
             let section = known.find(|section| section.name == header.name);
             let section = section.ok_or_else(|| {
@@ -189,6 +194,13 @@ impl State {
             error,
         })?;
         Ok(behind)
+    }
+}
+
+fn sections_of(version: u16) -> Vec<&'static Section> {
+    match version {
+        VERSION => SECTIONS.iter().collect(),
+        _ => level8::sections(),
     }
 }
 

@@ -1,8 +1,6 @@
 //! The state as a whole.
 
-use std::collections::BTreeMap;
-
-use riftmesh_base::{ClusterId, DecodeError, JobId, LogIndex, Millis, decode, encode};
+use riftmesh_base::{ClusterId, DecodeError, LogIndex, Millis, decode, encode};
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::Bounds;
@@ -24,9 +22,7 @@ use crate::queue::archive::Archive;
 use crate::queue::attempt::table::Attempts;
 use crate::queue::job::table::Queue;
 use crate::queue::preemption::table::Preemptions;
-use crate::queue::purpose::JobPurpose;
 use crate::queue::slicing::Slicing;
-use crate::queue::submission::JobOptions;
 use crate::queue::tenants::Tenants;
 
 /// Defines [`State`] and its [`SECTIONS`] from one list of tables. Each entry has the name of the table's section, its
@@ -76,10 +72,7 @@ tables! {
     "drains" => drains: Drains, Clone::clone;
     "authorities" => authorities: Authorities, Clone::clone;
     "attempts" => attempts: Attempts, Attempts::frozen;
-    "options" => options: JobOptions, Clone::clone;
     "dates" => dates: Dates, Clone::clone;
-    /// The purposes of the unfinished jobs that the scheduler submitted.
-    "purposes" => purposes: BTreeMap<JobId, JobPurpose>, Clone::clone;
     "curves" => curves: Curves, Clone::clone;
     "keys" => keys: KeyTable, Clone::clone;
     "slicing" => slicing: Slicing, Clone::clone;

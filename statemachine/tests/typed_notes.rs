@@ -135,7 +135,7 @@ fn archive_batches_of_both_versions_keep_their_bytes() {
             closed: state.now(),
             jobs: state.ended().cloned().collect(),
         };
-        let bytes = batch.to_bytes();
+        let bytes = batch.to_bytes(level);
         let hash = BlobHash::of(&bytes);
         assert_eq!(
             ArchiveBatch::from_bytes(&ArchiveLink { number: 1, hash }, &bytes),

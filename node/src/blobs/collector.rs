@@ -187,7 +187,11 @@ mod tests {
             closed: Millis(0),
             jobs: Vec::new(),
         };
-        let archived = put(&store, &batch.to_bytes(), old);
+        let archived = put(
+            &store,
+            &batch.to_bytes(riftmesh_statemachine::level::LEVEL),
+            old,
+        );
         let [referenced, useless] = [b"named", b"loose"].map(|bytes| put(&store, bytes, old));
         let young = put(&store, b"young", KEEP.since(Millis(1)));
         let news = put(&store, b"not looked at twice", old);

@@ -8,7 +8,7 @@ use riftmesh_base::limits::MESSAGE_BYTES_MAX;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
 use riftmesh_statemachine::query::JobFilter;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::{JOBS_LISTED_MAX, records};
@@ -17,8 +17,16 @@ use riftmesh_httpd::answer::AnswerError;
 /// A page ends with the job that reaches this size.
 const PAGE_BYTES: usize = MESSAGE_BYTES_MAX / 4;
 
-/// A job whose record is shared and not copied, because payloads can be large.
-type SharedJob = ListedJob<Arc<StoredJob>>;
+/// A job whose record is shared and not copied, because payloads can be large. It is rendered when it is written.
+pub struct SharedRecord(Arc<StoredJob>);
+
+impl Serialize for SharedRecord {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.rendered().serialize(serializer)
+    }
+}
+
+type SharedJob = ListedJob<SharedRecord>;
 
 /// Converts the fields of `Query::Jobs`.
 pub fn plain_query(
@@ -80,7 +88,7 @@ pub fn select(raft: &RaftNode, query: &JobListQuery) -> Result<Vec<SharedJob>, A
             jobs.extend(matching.take(limit - jobs.len()).map(|record| ListedJob {
                 submitted_date: records::date(state, record.submitted),
                 changed_date: records::date(state, record.changed),
-                record,
+                record: SharedRecord(record),
             }));
             next
         });
@@ -109,7 +117,7 @@ impl JobPage {
             bytes += json.get().len();
             page.jobs.push(json);
             if bytes >= PAGE_BYTES && page.jobs.len() < jobs.len() {
-                page.next = Some(job.record.id);
+                page.next = Some(job.record.0.id);
                 break;
             }
         }

@@ -6,18 +6,18 @@ use crate::cluster::dates::Dates;
 use crate::queue::attempt::table::Attempts;
 use crate::queue::job::JobPhase;
 use crate::queue::slicing::Slicing;
-
-use crate::queue::submission::JobOptions;
 use crate::state::State;
 
 impl State {
     pub(super) fn check_attempts(&self, found: &mut Vec<Violation>) {
         let (attempts, now) = (&self.attempts, self.head.now);
         let is_empty = *attempts == Attempts::default()
-            && self.options == JobOptions::default()
             && self.dates == Dates::default()
             && self.slicing == Slicing::default()
-            && self.purposes.is_empty();
+            && self
+                .queue
+                .records()
+                .all(|job| job.options.is_empty() && job.purpose.is_none());
         if !self.has_level_8() && !is_empty {
             found.push(Violation::TooEarly(self.level()));
         }
@@ -31,9 +31,8 @@ impl State {
         });
         found.extend(wrong.map(|(job, _)| Violation::Attempts(job)));
         let orphans = self
-            .options
+            .slicing
             .jobs()
-            .chain(self.slicing.jobs())
             .filter(|job| self.queue.get(*job).is_none());
         found.extend(orphans.map(Violation::Attempts));
         for (job, until) in attempts.preferences() {
@@ -46,11 +45,8 @@ impl State {
         let unknown = attempts.nodes().keys();
         let unknown = unknown.filter(|node| !self.nodes.roster.contains_key(node));
         found.extend(unknown.map(|node| Violation::WorkRecord(*node)));
-        let finished = self
-            .purposes
-            .keys()
-            .filter(|job| !self.queue.is_live(**job));
-        found.extend(finished.map(|job| Violation::Purpose(*job)));
+        let finished = self.ended().filter(|job| job.purpose.is_some());
+        found.extend(finished.map(|job| Violation::Purpose(job.id)));
         if !self.dates.is_ordered() {
             found.push(Violation::Dates);
         }

@@ -11,6 +11,7 @@ use crate::bounds::{
 };
 use crate::queue::archive::{ArchiveBatch, ArchiveLink};
 use crate::queue::job::{JobState, StoredJob};
+use crate::queue::preemption::table::Preemptions;
 use crate::state::State;
 
 impl State {
@@ -94,17 +95,13 @@ impl State {
         let over = self.preemptions.checkpoints().keys();
         let over = over.filter(|job| !self.queue.is_live(**job));
         found.extend(over.map(|job| Violation::Checkpoint(*job)));
-        let mut listed = self.preemptions.preemptible().iter();
-        if *self.preemptions.held() != self.preemptions.derived(self.queue.records())
-            || listed.any(|job| self.queue.get(*job).is_none())
-        {
+        if *self.preemptions.held() != Preemptions::derived(self.queue.records()) {
             found.push(Violation::PreemptionIndex);
         }
         if let Some(request) = self.preemptions.request() {
             let record = self.queue.get(request.job);
             let has_lease = |record: &StoredJob| matches!(&record.state, JobState::Leased(lease) if lease.token == request.token);
-            let able =
-                record.is_some_and(has_lease) && self.preemptions.is_preemptible(request.job);
+            let able = record.is_some_and(|record| has_lease(record) && record.is_preemptible);
             if !able || request.until <= self.head.now {
                 found.push(Violation::PreemptionRequest(request.job));
             }

@@ -87,12 +87,10 @@ impl State {
 
     /// Returns the scheduler's unfinished jobs with their purposes. The cost does not depend on other jobs.
     pub fn scheduled_jobs(&self) -> impl Iterator<Item = (&StoredJob, JobPurpose)> {
-        let stored = self
-            .purposes
-            .iter()
-            .map(|(job, purpose)| (*job, purpose.clone()));
+        let stored = self.queue.purposeful();
+        let stored = stored.filter_map(|job| Some((job, job.purpose.clone()?)));
         let parsed = (!self.has_level_8()).then(|| level7::purposes(self));
-        let purposes = stored.chain(parsed.into_iter().flatten());
-        purposes.filter_map(|(job, purpose)| Some((self.queue.get(job)?, purpose)))
+        let parsed = parsed.into_iter().flatten();
+        stored.chain(parsed.filter_map(|(job, purpose)| Some((self.queue.get(job)?, purpose))))
     }
 }

@@ -1,3 +1,4 @@
 //! The frozen forms of older levels, which old logs need to replay to the same bytes.
 
 pub(crate) mod level7;
+pub(crate) mod level8;

@@ -17,19 +17,25 @@ use crate::bounds::{
 use crate::cluster::roster::Role;
 use crate::cluster::roster::add_holder;
 use crate::effect::Effect;
+use crate::legacy::level8;
 use crate::queue::job::StoredJob;
 use crate::queue::job::table::weight;
 use crate::snapshot::open_any;
 use crate::state::{ApplyContext, State};
 
 const MAGIC: [u8; 4] = *b"RMja";
-/// The newest format of a batch, in which the notes of jobs may be values.
-const VERSION: u16 = 2;
+/// The format from level 9 on, with whole records.
+const VERSION: u16 = 3;
+/// The format of level 8, in which the notes of jobs may be values.
+const VALUE_VERSION: u16 = 2;
 /// The format of a batch whose notes are all text, as at level 7.
 const TEXT_VERSION: u16 = 1;
 
+/// The number, predecessor, cluster and time of a batch. They precede its jobs in every version.
+type BatchHead = (u64, Option<BlobHash>, Option<ClusterId>, Millis);
+
 /// A batch of finished jobs, in the order in which they left the queue.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ArchiveBatch {
     /// Counts the batches of a cluster from 1.
     pub number: u64,
@@ -88,11 +94,32 @@ pub enum ArchiveError {
 }
 
 impl ArchiveBatch {
-    /// Encodes the batch. The hash of these bytes is its name.
-    pub fn to_bytes(&self) -> Vec<u8> {
+    /// Encodes the batch as a cluster at `level` does. The hash of these bytes is its name.
+    pub fn to_bytes(&self, level: u32) -> Vec<u8> {
         let has_values = self.jobs.iter().any(|job| job.note.value().is_some());
-        let version = if has_values { VERSION } else { TEXT_VERSION };
-        codec::seal(MAGIC, version, &encode(self))
+        let (version, jobs) = match level {
+            9.. => (VERSION, encode(&self.jobs)),
+            _ if has_values => (VALUE_VERSION, level8::jobs::encode_jobs(&self.jobs)),
+            _ => (TEXT_VERSION, level8::jobs::encode_jobs(&self.jobs)),
+        };
+        let head: BatchHead = (self.number, self.previous, self.cluster, self.closed);
+        codec::seal(MAGIC, version, &[encode(&head), jobs].concat())
+    }
+
+    fn decode(version: u16, payload: &[u8]) -> Result<Self, DecodeError> {
+        let ((number, previous, cluster, closed), jobs) =
+            codec::decode_first::<BatchHead>(payload)?;
+        let jobs = match version {
+            VERSION => decode(jobs)?,
+            _ => level8::jobs::decode_jobs(jobs)?,
+        };
+        Ok(Self {
+            number,
+            previous,
+            cluster,
+            closed,
+            jobs,
+        })
     }
 
     /// Decodes the batch that `link` refers to.
@@ -110,12 +137,12 @@ impl ArchiveBatch {
             });
         }
         let unreadable = |error| ArchiveError::Decode { number, error };
-        let (_, payload, rest) =
+        let (version, payload, rest) =
             open_any(MAGIC, TEXT_VERSION..=VERSION, bytes).map_err(unreadable)?;
         if !rest.is_empty() {
             return Err(unreadable(DecodeError::Trailing(rest.len())));
         }
-        let batch: Self = decode(payload).map_err(unreadable)?;
+        let batch = Self::decode(version, payload).map_err(unreadable)?;
         if batch.number != number || batch.previous.is_none() != (number == 1) {
             return Err(ArchiveError::Order {
                 number,
@@ -130,9 +157,8 @@ impl ArchiveBatch {
 
     /// Returns the time at which an encoded batch was closed, without decoding its jobs.
     fn closed_in(bytes: &[u8]) -> Option<Millis> {
-        type Head = (u64, Option<BlobHash>, Option<ClusterId>, Millis);
         let payload = bytes.get(codec::SEAL_BYTES..)?;
-        let ((_, _, _, closed), _) = codec::decode_first::<Head>(payload).ok()?;
+        let ((_, _, _, closed), _) = codec::decode_first::<BatchHead>(payload).ok()?;
         Some(closed)
     }
 
@@ -160,13 +186,13 @@ impl Display for ArchiveLink {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Archive {
     /// The last batch.
-    head: Option<ArchiveLink>,
+    pub head: Option<ArchiveLink>,
     /// The number of jobs in all batches.
-    jobs: u64,
+    pub jobs: u64,
     /// Jobs that have left the queue since the last batch was closed, oldest first.
-    open: Vec<StoredJob>,
+    pub open: Vec<StoredJob>,
     /// Batches that too few nodes have stored, by number.
-    outbox: BTreeMap<u64, Outgoing>,
+    pub outbox: BTreeMap<u64, Outgoing>,
 }
 
 /// A batch that the state still has to keep.
@@ -213,7 +239,7 @@ impl Archive {
     }
 
     /// Closes a batch with the open jobs.
-    fn close(&mut self, cluster: Option<ClusterId>, now: Millis) -> ArchiveLink {
+    fn close(&mut self, cluster: Option<ClusterId>, now: Millis, level: u32) -> ArchiveLink {
         let batch = ArchiveBatch {
             number: self.head.map_or(0, |head| head.number) + 1,
             previous: self.head.map(|head| head.hash),
@@ -221,7 +247,7 @@ impl Archive {
             closed: now,
             jobs: std::mem::take(&mut self.open),
         };
-        let bytes = batch.to_bytes();
+        let bytes = batch.to_bytes(level);
         let link = ArchiveLink {
             number: batch.number,
             hash: BlobHash::of(&bytes),
@@ -248,13 +274,16 @@ impl State {
             let Some(record) = self.queue.forget_oldest() else {
                 return;
             };
-            self.preemptions.forget(record.id);
             self.attempts.forget_job(record.id);
-            self.options.forget(record.id);
             self.slicing.forget(record.id);
-            self.archive.open.push(record);
+            self.archive.open.push(match self.has_level_9() {
+                true => record,
+                false => level8::jobs::archived(record),
+            });
             if self.archive.is_due() {
-                let link = self.archive.close(self.head.cluster, context.now);
+                let link = self
+                    .archive
+                    .close(self.head.cluster, context.now, self.level.0);
                 context.emit(Effect::ArchiveClosed { link });
             }
         }

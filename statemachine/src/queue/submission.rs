@@ -1,6 +1,5 @@
 //! Submissions and job options. Options extend a job, because the encodings of its specification and terms are fixed.
 
-use std::collections::BTreeMap;
 use std::fmt::{Display, Formatter, Result as Written};
 
 use riftmesh_base::{JobId, Millis, NodeId, TraceId};
@@ -9,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cause::{Cause, Quantity};
 use crate::display::{list, ordered};
+use crate::queue::job::StoredJob;
 use crate::queue::job::lifecycle::FreshJobs;
 use crate::queue::order::Ordered;
 use crate::queue::purpose::JobPurpose;
@@ -129,37 +129,6 @@ impl Display for Submission {
     }
 }
 
-/// The options of the jobs in the queue that have some.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct JobOptions(BTreeMap<JobId, Vec<JobOption>>);
-
-impl JobOptions {
-    pub fn of(&self, job: JobId) -> &[JobOption] {
-        self.0.get(&job).map_or(&[], Vec::as_slice)
-    }
-
-    pub fn jobs(&self) -> impl ExactSizeIterator<Item = JobId> {
-        self.0.keys().copied()
-    }
-
-    fn set(&mut self, job: JobId, options: &[JobOption]) {
-        if !options.is_empty() {
-            self.0.insert(job, options.to_vec());
-        }
-    }
-
-    /// Copies the options of a recurring job to its successor.
-    pub fn copy(&mut self, job: JobId, next: JobId) {
-        let options = self.of(job).to_vec();
-        self.set(next, &options);
-    }
-
-    /// Drops the options of a job that has left the queue.
-    pub fn forget(&mut self, job: JobId) {
-        self.0.remove(&job);
-    }
-}
-
 impl State {
     /// Checks that all jobs of a submission can enter; see [`State::check_new_jobs`].
     pub(crate) fn check_submission(
@@ -180,37 +149,29 @@ impl State {
         submission: &Submission,
     ) -> Reply {
         let entered = self.queue.entered();
-        let requests = submission.jobs.iter().map(|job| &job.request);
-        let ids: Vec<_> = requests
-            .map(|job| self.enter(context, &job.spec, &job.terms))
-            .collect();
-        let mut new = Vec::new();
-        for (id, job) in ids.iter().zip(&submission.jobs) {
-            // A job that is found by its key gets the purpose too, or the scheduler would submit it again and again.
-            if let Some(purpose) = &job.purpose {
-                self.purposes.insert(*id, purpose.clone());
-            }
-            // Two jobs of one submission may have the same key: the first one is entered.
-            if *id <= new.last().copied().unwrap_or(JobId(entered)) {
-                continue;
-            }
-            new.push(*id);
-            self.options.set(*id, &job.options);
-            if submission.yielding {
-                self.preemptions.set_preemptible(*id);
-            }
-        }
+        let ids = submission.jobs.iter().map(|job| {
+            let JobRequest { spec, terms } = job.request.clone();
+            let record = StoredJob {
+                options: job.options.clone(),
+                is_preemptible: submission.yielding,
+                purpose: job.purpose.clone(),
+                ..StoredJob::new(spec, terms, context.now)
+            };
+            self.enter(context, record)
+        });
+        let ids = ids.collect();
+        let new = (entered + 1..=self.queue.entered()).map(JobId).collect();
         self.record_order(context, submission.ordered_at, Ordered::Submitted, new);
         Reply::Submitted { jobs: ids }
     }
 
     /// Returns the trace of the request that submitted the job.
     pub fn trace(&self, job: JobId) -> Option<TraceId> {
-        self.options.of(job).iter().find_map(JobOption::trace)
+        self.queue.get(job)?.trace()
     }
 
     /// Returns the maximum duration of an attempt at the job, if it has one.
     pub fn time_limit(&self, job: JobId) -> Option<Millis> {
-        time_limit(self.options.of(job))
+        self.queue.get(job)?.time_limit()
     }
 }

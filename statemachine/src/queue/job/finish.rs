@@ -40,10 +40,10 @@ impl State {
             self.queue.change(job, context.now, |record| {
                 record.state = end.clone();
                 record.note = note;
+                record.purpose = None;
             });
             self.drop_checkpoint(context, job);
             self.attempts.drop_preference(job);
-            self.purposes.remove(&job);
             let note = self.job_note(JobEvent::DependencyEnded {
                 job,
                 phase: end.phase(),
@@ -98,18 +98,15 @@ impl State {
             return;
         };
         let mut spec = record.spec.clone();
-        let terms = record.terms.clone();
         spec.not_before = next_time(record, every, context.now);
         // Dependencies apply only to the first job of a series.
         spec.after.clear();
-        let known = self.queue.entered();
-        let next = self.enter(context, &spec, &terms);
-        if next.0 > known {
-            if self.preemptions.is_preemptible(job) {
-                self.preemptions.set_preemptible(next);
-            }
-            self.options.copy(job, next);
-        }
+        let successor = StoredJob {
+            options: record.options.clone(),
+            is_preemptible: record.is_preemptible,
+            ..StoredJob::new(spec, record.terms.clone(), context.now)
+        };
+        let next = self.enter(context, successor);
         self.queue
             .change(job, context.now, |record| record.terms.every = None);
         context.emit(Effect::JobRecurs { job, next });

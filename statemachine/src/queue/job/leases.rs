@@ -51,7 +51,7 @@ impl State {
         });
         let checkpoints: Vec<_> = from.collect();
         let options = grants.iter().filter_map(|grant| {
-            let mut options = self.options.of(grant.job).to_vec();
+            let mut options = self.queue.get(grant.job)?.options.clone();
             // Workers of the first release cannot decode a grant with options.
             options.retain(|option| option.trace().is_none());
             (!options.is_empty()).then_some((grant.job, options))

@@ -37,19 +37,19 @@ impl State {
         self.check_room(specs, check_workload)
     }
 
-    pub(crate) fn enter(
-        &mut self,
-        context: &mut ApplyContext,
-        spec: &JobSpec,
-        terms: &Terms,
-    ) -> JobId {
-        if let Some(job) = self.queue.by_key(spec, terms) {
+    /// Enters a job. If an unfinished job has its unique key, that job stands for it and takes only its purpose.
+    pub(crate) fn enter(&mut self, context: &mut ApplyContext, mut record: StoredJob) -> JobId {
+        if let Some(job) = self.queue.by_key(&record.spec, &record.terms) {
+            // Without the purpose, the planner would submit the job again and again.
+            if record.purpose.is_some() {
+                self.queue
+                    .amend(job, |known| known.purpose = record.purpose);
+            }
             return job;
         }
-        let state = self.first_state(spec, terms.after, context.now);
-        let ready = state == JobState::Ready;
-        let (spec, terms) = (spec.clone(), terms.clone());
-        let job = self.queue.enter(spec, terms, state, context.now);
+        record.state = self.first_state(&record.spec, record.terms.after, context.now);
+        let ready = record.state == JobState::Ready;
+        let job = self.queue.enter(record);
         if ready {
             context.emit(Effect::JobReady { job });
         }

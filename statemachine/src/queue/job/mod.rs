@@ -5,6 +5,7 @@ pub(crate) mod groups;
 pub(crate) mod leases;
 pub(crate) mod lifecycle;
 pub(crate) mod output;
+mod stored;
 pub(crate) mod table;
 
 use std::fmt;
@@ -15,10 +16,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::display::token_position;
-use crate::note::{JobEvent, Note};
 use crate::queue::terms::Terms;
 
 pub use output::{MatchRecord, ModelRecord, Output, Player, SegmentRecord};
+pub use stored::StoredJob;
 
 /// The kind of work. The worker agent has one runner for each.
 #[derive(
@@ -356,29 +357,6 @@ pub struct JobRecord<N = String> {
     /// The terms it was submitted on.
     #[serde(default)]
     pub terms: Terms,
-}
-
-/// A job as the state stores it, with its note as a value.
-pub type StoredJob = JobRecord<Note<JobEvent>>;
-
-impl StoredJob {
-    /// Returns the job as clients see it, with its note as a sentence.
-    pub fn rendered(&self) -> JobRecord {
-        JobRecord {
-            id: self.id,
-            last_token: self.last_token,
-            spec: self.spec.clone(),
-            state: self.state.clone(),
-            failures: self.failures,
-            losses: self.losses,
-            progress: self.progress,
-            submitted: self.submitted,
-            changed: self.changed,
-            note: self.note.to_string(),
-            outputs: self.outputs.clone(),
-            terms: self.terms.clone(),
-        }
-    }
 }
 
 impl fmt::Display for JobSpec {

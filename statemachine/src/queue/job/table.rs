@@ -1,4 +1,4 @@
-//! The table of jobs and its indexes. All state changes go through [`Queue::change`], which updates the indexes.
+//! The table of jobs and its indexes. All state changes go through [`Queue::amend`], which updates the indexes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::bounds::{AGE_PER_PRIORITY, Bounds, CANCEL_GRACE, SKIPPED_JOBS_MAX};
 use crate::cluster::roster::table::Session;
-use crate::note::Note;
 use crate::queue::job::groups::JobGroups;
 use crate::queue::job::{DeviceNeed, JobKind, JobPhase, JobSpec, JobState, StoredJob};
 use crate::queue::tenants::Tenants;
@@ -18,11 +17,11 @@ use crate::queue::terms::{KeyScope, Terms};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Queue {
     /// The number of jobs entered so far.
-    entered: u64,
+    pub entered: u64,
     /// Records are shared with frozen copies and copied on write.
-    jobs: BTreeMap<JobId, Arc<StoredJob>>,
+    pub jobs: BTreeMap<JobId, Arc<StoredJob>>,
     /// The finished jobs, in the order in which they finished.
-    finished: VecDeque<JobId>,
+    pub finished: VecDeque<JobId>,
     #[serde(skip)]
     index: QueueIndex,
 }
@@ -35,6 +34,8 @@ pub(crate) struct QueueIndex {
     /// Cancelled and still held, by the time of the cancellation.
     cancelling: BTreeSet<(Millis, JobId)>,
     keys: BTreeMap<Key, JobId>,
+    /// The unfinished jobs that have a purpose.
+    purposeful: BTreeSet<JobId>,
     /// The number of unfinished jobs per class.
     classes: BTreeMap<Class, u64>,
     /// The usage of each tenant with unfinished jobs.
@@ -307,41 +308,43 @@ impl Queue {
         waiting.into_iter().flatten().copied().collect()
     }
 
+    /// Returns the unfinished jobs that have a purpose, in the order of their ids.
+    pub fn purposeful(&self) -> impl Iterator<Item = &StoredJob> {
+        self.index
+            .purposeful
+            .iter()
+            .filter_map(|job| self.get(*job))
+    }
+
     /// Adds a job and assigns its id.
-    pub fn enter(&mut self, spec: JobSpec, terms: Terms, state: JobState, now: Millis) -> JobId {
+    pub fn enter(&mut self, mut record: StoredJob) -> JobId {
         self.entered += 1;
         let id = JobId(self.entered);
-        let record = StoredJob {
-            id,
-            last_token: None,
-            spec,
-            state,
-            failures: 0,
-            losses: 0,
-            progress: (0, 0),
-            submitted: now,
-            changed: now,
-            note: Note::default(),
-            outputs: Vec::new(),
-            terms,
-        };
+        record.id = id;
         self.index.add(&record);
         self.jobs.insert(id, Arc::new(record));
         id
+    }
+
+    /// Like [`Queue::amend`], and records `now` as the time of the job's last change.
+    pub fn change(&mut self, job: JobId, now: Millis, change: impl FnOnce(&mut StoredJob)) {
+        self.amend(job, |record| {
+            change(record);
+            record.changed = now;
+        });
     }
 
     /// Applies `change` to a job, and updates the indexes and the list of finished jobs.
     ///
     /// # Panics
     /// If the job does not exist.
-    pub fn change(&mut self, job: JobId, now: Millis, change: impl FnOnce(&mut StoredJob)) {
+    pub fn amend(&mut self, job: JobId, change: impl FnOnce(&mut StoredJob)) {
         #[expect(clippy::expect_used, reason = "callers have just looked the job up")]
         let record = self.jobs.get_mut(&job).expect("a job that was looked up");
         let record = Arc::make_mut(record);
         self.index.remove(record);
         let was_final = record.state.phase().is_final();
         change(record);
-        record.changed = now;
         self.index.add(record);
         match (was_final, record.state.phase().is_final()) {
             (false, true) => self.finished.push_back(job),
@@ -502,6 +505,9 @@ impl QueueIndex {
             return;
         }
         self.live_bytes += weight(record);
+        if record.purpose.is_some() {
+            self.purposeful.insert(record.id);
+        }
         if let Some(key) = key_of(&record.spec, &record.terms) {
             self.keys.insert(key, record.id);
         }
@@ -540,6 +546,7 @@ impl QueueIndex {
             return;
         }
         self.live_bytes -= weight(record);
+        self.purposeful.remove(&record.id);
         if let Some(key) = key_of(&record.spec, &record.terms) {
             self.keys.remove(&key);
         }

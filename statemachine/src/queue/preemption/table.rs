@@ -22,14 +22,12 @@ use crate::queue::preemption::{JobCheckpoint, PreemptionRequest};
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 
-/// The checkpoints, the preemptible jobs and the preemption in progress.
+/// The checkpoints and the preemption in progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Preemptions {
     /// The latest checkpoint of each unfinished job.
-    checkpoints: BTreeMap<JobId, JobCheckpoint>,
-    /// The preemptible jobs, including finished jobs that are still in the queue.
-    preemptible: BTreeSet<JobId>,
-    phase: PreemptionPhase,
+    pub checkpoints: BTreeMap<JobId, JobCheckpoint>,
+    pub phase: PreemptionPhase,
     /// The leased preemptible jobs, most urgent first. Derived from the leases and not stored in snapshots.
     #[serde(skip)]
     held: BTreeSet<(Rank, JobId)>,
@@ -37,7 +35,7 @@ pub(crate) struct Preemptions {
 
 /// The progress of the current preemption.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-enum PreemptionPhase {
+pub(crate) enum PreemptionPhase {
     /// No preemption is in progress.
     #[default]
     Idle,
@@ -65,14 +63,6 @@ impl Preemptions {
         &self.checkpoints
     }
 
-    pub fn is_preemptible(&self, job: JobId) -> bool {
-        self.preemptible.contains(&job)
-    }
-
-    pub fn preemptible(&self) -> &BTreeSet<JobId> {
-        &self.preemptible
-    }
-
     pub fn request(&self) -> Option<&PreemptionRequest> {
         match &self.phase {
             PreemptionPhase::Requested(request) => Some(request),
@@ -97,10 +87,6 @@ impl Preemptions {
         request.filter(|request| (request.job, request.token) == (job, token))
     }
 
-    pub fn set_preemptible(&mut self, job: JobId) {
-        self.preemptible.insert(job);
-    }
-
     /// Records that a job was leased, which ends its reservation.
     pub fn grant(&mut self, record: &StoredJob) {
         if self
@@ -109,7 +95,7 @@ impl Preemptions {
         {
             self.phase = PreemptionPhase::Idle;
         }
-        if self.is_preemptible(record.id) {
+        if record.is_preemptible {
             self.held.insert((rank(record), record.id));
         }
     }
@@ -127,24 +113,15 @@ impl Preemptions {
         }
     }
 
-    /// Drops a job that has left the queue.
-    pub fn forget(&mut self, job: JobId) {
-        self.preemptible.remove(&job);
-    }
-
     /// Computes `held` from the jobs.
-    pub fn derived<'a>(
-        &self,
-        records: impl Iterator<Item = &'a StoredJob>,
-    ) -> BTreeSet<(Rank, JobId)> {
-        let held = records
-            .filter(|record| record.state.lease().is_some() && self.is_preemptible(record.id));
+    pub fn derived<'a>(records: impl Iterator<Item = &'a StoredJob>) -> BTreeSet<(Rank, JobId)> {
+        let held = records.filter(|record| record.state.lease().is_some() && record.is_preemptible);
         held.map(|record| (rank(record), record.id)).collect()
     }
 
     /// Rebuilds the index, which snapshots do not store.
     pub fn rebuild<'a>(&mut self, records: impl Iterator<Item = &'a StoredJob>) {
-        self.held = self.derived(records);
+        self.held = Self::derived(records);
     }
 }
 

@@ -1,0 +1,98 @@
+//! The one record that the state keeps of a job.
+
+use riftmesh_base::{FencingToken, JobId, Millis, TraceId};
+use serde::{Deserialize, Serialize};
+
+use crate::note::{JobEvent, Note};
+use crate::queue::job::{JobRecord, JobSpec, JobState, Output};
+use crate::queue::purpose::JobPurpose;
+use crate::queue::submission::{JobOption, time_limit};
+use crate::queue::terms::Terms;
+
+/// A job as the state stores it. Clients get a [`JobRecord`] instead, so this type can gain fields. A new field needs
+/// a default for the records that lack it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StoredJob {
+    /// The job's id.
+    pub id: JobId,
+    /// The specification as it was submitted.
+    pub spec: JobSpec,
+    /// The terms it was submitted on.
+    pub terms: Terms,
+    /// Its time limit and trace, in the order in which they were submitted.
+    pub options: Vec<JobOption>,
+    /// True if more urgent jobs may preempt it.
+    pub is_preemptible: bool,
+    /// Its part in the learning loop, while it is unfinished.
+    pub purpose: Option<JobPurpose>,
+    /// The job's current state.
+    pub state: JobState,
+    /// The token of its last grant. It is kept after the end, so that a repeated completion is recognised.
+    pub last_token: Option<FencingToken>,
+    /// The number of attempts that failed.
+    pub failures: u32,
+    /// The number of times that the job lost its worker.
+    pub losses: u32,
+    /// The work done and the total work of the current grant.
+    pub progress: (u64, u64),
+    /// Cluster time of submission.
+    pub submitted: Millis,
+    /// Cluster time of the last change of state.
+    pub changed: Millis,
+    /// The last error or reason.
+    pub note: Note<JobEvent>,
+    /// The job's results, once it is done.
+    pub outputs: Vec<Output>,
+}
+
+impl StoredJob {
+    /// Creates the record of a job that has yet to enter the queue, which gives it its id and its state.
+    pub(crate) fn new(spec: JobSpec, terms: Terms, now: Millis) -> Self {
+        Self {
+            id: JobId(0),
+            spec,
+            terms,
+            options: Vec::new(),
+            is_preemptible: false,
+            purpose: None,
+            state: JobState::Waiting,
+            last_token: None,
+            failures: 0,
+            losses: 0,
+            progress: (0, 0),
+            submitted: now,
+            changed: now,
+            note: Note::default(),
+            outputs: Vec::new(),
+        }
+    }
+
+    /// Returns the maximum duration of an attempt, if the job has one.
+    pub fn time_limit(&self) -> Option<Millis> {
+        time_limit(&self.options)
+    }
+
+    /// Returns the trace of the request that submitted the job.
+    pub fn trace(&self) -> Option<TraceId> {
+        self.options.iter().find_map(JobOption::trace)
+    }
+
+    /// Returns the job as clients see it, with its note as a sentence.
+    pub fn rendered(&self) -> JobRecord {
+        JobRecord {
+            id: self.id,
+            last_token: self.last_token,
+            spec: self.spec.clone(),
+            state: self.state.clone(),
+            failures: self.failures,
+            losses: self.losses,
+            progress: self.progress,
+            submitted: self.submitted,
+            changed: self.changed,
+            note: self.note.to_string(),
+            outputs: self.outputs.clone(),
+            terms: self.terms.clone(),
+        }
+    }
+}
