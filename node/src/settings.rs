@@ -111,7 +111,7 @@ impl SettingRegistry {
 
     /// Returns the key and the reason of each stored setting that cannot be used. An older build may have accepted it.
     pub fn invalid(&self, state: &State) -> Vec<(String, String)> {
-        let settings = state.settings();
+        let settings = state.settings_and_records();
         let found =
             settings.filter_map(|it| Some((it.key.clone(), self.problem(&it.key, &it.value)?)));
         found.collect()

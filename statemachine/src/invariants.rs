@@ -149,8 +149,8 @@ pub enum Violation {
     /// The history of settings has a gap or does not end at the current revision.
     #[error("the history of settings has a gap or misses the last revision")]
     SettingHistory,
-    /// A setting differs from its last recorded change.
-    #[error("setting `{0}` is not what its history says")]
+    /// A setting differs from its last recorded change, or is in the wrong table.
+    #[error("setting `{0}` is not what its history says, or is in the wrong table")]
     Setting(String),
     /// A join token admitted more nodes than it has uses.
     #[error("join token {0} let in more nodes than it was made for")]

@@ -173,6 +173,9 @@ impl State {
                 self.queue.amend(job, |job| job.purpose = Some(purpose));
             }
         }
+        if level == 9 {
+            self.move_leader_records();
+        }
         self.level = Level(level);
         self.derive_abilities();
         context.emit(Effect::LevelRaised { level });

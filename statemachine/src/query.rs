@@ -328,17 +328,23 @@ impl State {
 
     /// Looks up a setting by its key.
     pub fn setting(&self, key: &str) -> Option<&SettingRecord> {
-        self.settings.get(key)
+        self.settings_table(key).get(key)
     }
 
-    /// Returns the settings, in the order of their keys.
+    /// Returns the settings, in the order of their keys. From level 9 on the leader's records are not among them.
     pub fn settings(&self) -> impl Iterator<Item = &SettingRecord> {
         self.settings.records()
     }
 
-    /// Returns the last changes of one setting, or of all, newest first.
+    /// Returns the settings and the leader's records.
+    pub fn settings_and_records(&self) -> impl Iterator<Item = &SettingRecord> {
+        self.settings().chain(self.leader_records.records())
+    }
+
+    /// Returns the last changes of one setting or record, or of all [`settings`](Self::settings), newest first.
     pub fn setting_changes(&self, key: Option<&str>) -> impl Iterator<Item = &SettingChange> {
-        let changes = self.settings.history().iter().rev();
+        let table = key.map_or(&self.settings, |key| self.settings_table(key));
+        let changes = table.history().iter().rev();
         changes.filter(move |change| key.is_none_or(|key| change.key == key))
     }
 

@@ -76,6 +76,8 @@ tables! {
     "curves" => curves: Curves, Clone::clone;
     "keys" => keys: KeyTable, Clone::clone;
     "slicing" => slicing: Slicing, Clone::clone;
+    /// From level 9 on, the settings that are records of the leader.
+    "records" => leader_records: Settings, Clone::clone;
 }
 
 /// The way of one table into a snapshot and back.

@@ -13,6 +13,7 @@ use riftmesh_statemachine::bounds::{
 use riftmesh_statemachine::job::{JobKind, JobSpec};
 use riftmesh_statemachine::lock::LockVerb;
 use riftmesh_statemachine::roster::NodeRecord;
+use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::terms::{JobRequest, TenantShare, Terms};
@@ -103,6 +104,35 @@ fn settings_and_their_history_have_caps() {
     assert_eq!(state.setting("key-2").unwrap().revision, 3);
     assert_eq!(state.validate(), Ok(()));
     assert_eq!(State::restore(&state.snapshot()), Ok(state));
+}
+
+#[test]
+fn from_level_9_on_the_leaders_records_take_no_room_from_settings() {
+    let mut script = Script::new();
+    let mut run = |line: &str| script.line(line).unwrap().join("\n");
+    run("admit n1 voter");
+    for level in 2..=8 {
+        run(&format!("upgrade {level} n1"));
+    }
+    run("set a to 1 ; set health.told.0 to old ; set b to 2 ; upgrade 9 n1");
+    for number in 1..SETTINGS_MAX {
+        run(&format!("set health.silence.{number} to new"));
+    }
+    assert!(run("set health.drained.1 to new").contains("refused"));
+    run("set c to 3");
+
+    let state = script.state();
+    assert!(state.settings().map(|it| &it.key).eq(["a", "b", "c"]));
+    assert!(
+        state
+            .setting_changes(None)
+            .map(|it| it.revision)
+            .eq([4, 3, 1])
+    );
+    assert_eq!(state.setting("health.told.0").unwrap().revision, 2);
+    assert_eq!(state.setting("health.silence.1").unwrap().revision, 4);
+    assert_eq!(state.settings_and_records().count(), 3 + SETTINGS_MAX);
+    assert_eq!(State::restore(&state.snapshot()).as_ref(), Ok(state));
 }
 
 #[test]

@@ -133,7 +133,7 @@ fn the_webhook_is_told_once_across_a_new_leader_and_a_lost_quorum() {
     );
     run(&voters[0], "config set notify.after 2s", 0);
     wait("the record", &voters.each_ref(), || {
-        run(&voters[0], "config history", 0).find("health.told.no-workers")
+        run(&voters[0], "config history health.told.no-workers", 0).find("health.told.no-workers")
     });
 
     let leader = voters[0].ask("/v1/leader").unwrap();

@@ -99,7 +99,12 @@ pub struct ExcludedGames(BTreeMap<NodeId, DrainRecord>);
 impl ExcludedGames {
     /// Reads the drains from the settings.
     pub fn of(state: &State) -> Self {
-        Self(state.settings().filter_map(DrainRecord::read).collect())
+        Self(
+            state
+                .settings_and_records()
+                .filter_map(DrainRecord::read)
+                .collect(),
+        )
     }
 
     /// True if the segment's games must not train.

@@ -84,7 +84,7 @@ impl Default for HealthSettings {
 impl HealthSettings {
     pub fn of(state: &State) -> Self {
         let mut settings = Self::default();
-        for record in state.settings() {
+        for record in state.settings_and_records() {
             // An invalid setting keeps its default, and is a problem. Other families' keys are not ours to read.
             settings.read(record).ok();
         }

@@ -9,6 +9,7 @@ use crate::bounds::{
     ARCHIVE_BATCH_JOBS, ARCHIVE_OUTBOX_MAX, CERTIFICATES_MAX, DATE_MARKS_MAX, LOCKS_MAX,
     REVOCATIONS_MAX, SETTING_CHANGES_KEPT, SETTINGS_MAX, TENANTS_MAX, TOKENS_MAX,
 };
+use crate::cluster::setting::table::Settings;
 use crate::queue::archive::{ArchiveBatch, ArchiveLink};
 use crate::queue::job::{JobState, StoredJob};
 use crate::queue::preemption::table::Preemptions;
@@ -35,12 +36,28 @@ impl State {
     }
 
     pub(super) fn check_settings(&self, found: &mut Vec<Violation>) {
-        let settings = &self.settings;
-        let last = settings.revision();
-        let revisions = settings.history().iter().map(|change| change.revision);
-        let first = (last + 1).saturating_sub(settings.history().len() as u64);
-        if !revisions.eq(first..=last) {
+        for table in [&self.settings, &self.leader_records] {
+            self.check_settings_table(table, found);
+        }
+    }
+
+    fn check_settings_table(&self, settings: &Settings, found: &mut Vec<Violation>) {
+        let (last, history) = (settings.revision(), settings.history());
+        let revisions = history.iter().map(|change| change.revision);
+        let first = history.front().map_or(last + 1, |change| change.revision);
+        let is_in_order = match self.has_level_9() {
+            // The move of the leader's records leaves gaps in both histories.
+            true => revisions.chain([last + 1]).is_sorted_by(|a, b| a < b),
+            false => revisions.eq(first..=last),
+        };
+        if !is_in_order {
             found.push(Violation::SettingHistory);
+        }
+        let keys = settings.records().map(|record| &record.key);
+        for key in keys.chain(history.iter().map(|change| &change.key)) {
+            if !std::ptr::eq(self.settings_table(key), settings) {
+                found.push(Violation::Setting(key.clone()));
+            }
         }
         // The last recorded change of each setting.
         let mut last_changes = BTreeMap::new();
@@ -143,8 +160,8 @@ impl State {
     }
 
     /// Returns the sizes of the tables whose caps are constants.
-    pub(super) fn service_sizes(&self) -> [(&'static str, usize, usize); 11] {
-        let (settings, trust) = (&self.settings, &self.trust);
+    pub(super) fn service_sizes(&self) -> [(&'static str, usize, usize); 13] {
+        let (settings, records, trust) = (&self.settings, &self.leader_records, &self.trust);
         [
             (
                 "archive's outbox",
@@ -160,6 +177,12 @@ impl State {
             // The default tenant has a pass too.
             ("passes", self.tenants.passes().len(), TENANTS_MAX + 1),
             ("locks", self.locks.records().len(), LOCKS_MAX),
+            ("records", records.records().len(), SETTINGS_MAX),
+            (
+                "record changes",
+                records.history().len(),
+                SETTING_CHANGES_KEPT,
+            ),
             ("settings", settings.records().len(), SETTINGS_MAX),
             (
                 "setting changes",

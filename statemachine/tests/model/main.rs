@@ -213,12 +213,27 @@ fn compare_services(state: &State, services: &Services) {
     known.sort_by(|a, b| a.name.cmp(&b.name));
     assert_eq!(locks.collect::<Vec<_>>(), known);
     // The reference derives the settings from the list of all writes.
-    let writes = state.setting_changes(None);
-    let writes = writes.map(|change| (change.key.clone(), change.value.clone()));
-    let mut writes: Vec<_> = writes.collect();
-    writes.reverse();
-    assert_eq!(writes, services.writes);
-    for key in services.writes.iter().map(|(key, _)| key) {
+    for wanted in services::KEYS.map(Some).into_iter().chain([None]) {
+        let changes = state.setting_changes(wanted);
+        let changes = changes.map(|change| (change.key.clone(), change.value.clone()));
+        let writes = services
+            .writes
+            .iter()
+            .rev()
+            .filter(|(key, _)| match wanted {
+                Some(wanted) => key == wanted,
+                None => !services.is_kept_apart(key),
+            });
+        assert_eq!(
+            changes.collect::<Vec<_>>(),
+            writes.cloned().collect::<Vec<_>>()
+        );
+    }
+    for key in services::KEYS {
+        let exists = services.setting(key).is_some();
+        let is_listed = state.settings().any(|setting| setting.key == key);
+        assert_eq!(is_listed, exists && !services.is_kept_apart(key));
+        assert_eq!(state.settings_and_records().any(|it| it.key == key), exists);
         let found = state.setting(key);
         let found = found.map(|setting| (setting.revision, setting.value.clone()));
         assert_eq!(found, services.setting(key));

@@ -133,6 +133,9 @@ impl Reference {
             return Err("conflict");
         }
         self.level = level;
+        if level == 9 {
+            self.services.shared_writes = Some(self.services.writes.len());
+        }
         Ok(Answer::Done)
     }
 

@@ -16,11 +16,22 @@ pub struct PlainLock {
     pub until: u64,
 }
 
-/// The held locks and all writes to settings. A write's position, from 1, is its revision.
+/// The keys that are written. Only the last three are the leader's records.
+pub const KEYS: [&str; 5] = [
+    "key",
+    "health.drain",
+    "health.drained.1",
+    "health.silence.a",
+    "health.told.a",
+];
+
+/// The held locks and all writes to settings.
 #[derive(Debug, Default)]
 pub struct Services {
     pub locks: Vec<PlainLock>,
     pub writes: Vec<(String, Option<String>)>,
+    /// The number of writes before level 9, once it is reached.
+    pub shared_writes: Option<usize>,
 }
 
 impl Services {
@@ -65,11 +76,29 @@ impl Services {
         }
     }
 
+    pub fn is_kept_apart(&self, key: &str) -> bool {
+        self.shared_writes.is_some() && KEYS[2..].contains(&key)
+    }
+
+    /// Counts the first `count` writes, without those that went to another table than that of `key`.
+    fn revision(&self, key: &str, count: usize) -> u64 {
+        let counts = |(at, (written, _)): &(usize, &(String, _))| {
+            Some(*at) < self.shared_writes || self.is_kept_apart(written) == self.is_kept_apart(key)
+        };
+        self.writes[..count]
+            .iter()
+            .enumerate()
+            .filter(counts)
+            .count() as u64
+    }
+
     /// Returns the revision and value, as the last write left them.
     pub fn setting(&self, key: &str) -> Option<(u64, String)> {
-        let numbered = (1..).zip(&self.writes);
-        let (revision, (_, value)) = numbered.filter(|(_, (written, _))| written == key).last()?;
-        Some((revision, value.clone()?))
+        let at = self
+            .writes
+            .iter()
+            .rposition(|(written, _)| written == key)?;
+        Some((self.revision(key, at + 1), self.writes[at].1.clone()?))
     }
 
     pub fn write(&mut self, write: &SettingWrite) -> Answered {
@@ -91,7 +120,9 @@ impl Services {
             return Err("unknown");
         }
         self.writes.push((write.key.clone(), write.value.clone()));
-        Ok(Answer::Revision(self.writes.len() as u64))
+        Ok(Answer::Revision(
+            self.revision(&write.key, self.writes.len()),
+        ))
     }
 }
 
@@ -123,7 +154,7 @@ pub enum ServiceAction {
 pub fn service_action() -> impl Strategy<Value = ServiceAction> {
     let invalid = || prop::bool::weighted(0.2);
     let write = (
-        0u8..3,
+        0..KEYS.len() as u8,
         prop::option::weighted(0.8, 0u8..4),
         0u8..6,
         prop::option::weighted(0.2, (0u8..3, invalid())),
@@ -163,7 +194,7 @@ pub fn service_body(action: &ServiceAction, services: &Services) -> Body {
             expected,
             guard,
         } => {
-            let key = format!("key-{key}");
+            let key = KEYS[usize::from(key)].to_owned();
             let revision = services.setting(&key).map(|(revision, _)| revision);
             return Body::WriteSetting(SettingWrite {
                 value: value.map(|value| format!("value {value}")),

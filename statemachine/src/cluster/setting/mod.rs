@@ -10,6 +10,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::lock::LockGuard;
 
+/// The starts of the keys that hold silences, drains and sent messages. They are part of level 9.
+const RECORD_PREFIXES: [&str; 3] = ["health.drained.", "health.silence.", "health.told."];
+
+/// True if a key holds a record of the leader. From level 9 on these have their own capacity, revisions and history.
+pub fn is_leader_record(key: &str) -> bool {
+    RECORD_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
+}
+
 /// Writes or deletes one setting.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SettingWrite {
@@ -55,7 +63,7 @@ pub struct SettingRecord {
 /// An entry in the history of settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SettingChange {
-    /// Counts the changes of all settings from 1.
+    /// Counts the changes of all settings from 1. The leader's records are counted apart.
     pub revision: u64,
     /// The setting's key.
     pub key: String,

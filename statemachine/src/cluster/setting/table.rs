@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::bounds::{SETTING_BYTES_MAX, SETTING_CHANGES_KEPT, SETTINGS_MAX};
 use crate::cause::{Capacity, Cause, NameKind};
-use crate::cluster::setting::{Expected, SettingChange, SettingRecord, SettingWrite};
+use crate::cluster::setting::{
+    Expected, SettingChange, SettingRecord, SettingWrite, is_leader_record,
+};
 use crate::effect::Effect;
 use crate::queue::job::lifecycle::{check_full, check_name};
 use crate::reply::Reply;
@@ -65,6 +67,28 @@ impl Settings {
 }
 
 impl State {
+    fn is_kept_apart(&self, key: &str) -> bool {
+        self.has_level_9() && is_leader_record(key)
+    }
+
+    /// Returns the table that holds `key`.
+    pub(crate) fn settings_table(&self, key: &str) -> &Settings {
+        match self.is_kept_apart(key) {
+            true => &self.leader_records,
+            false => &self.settings,
+        }
+    }
+
+    /// Moves the leader's records to their own table. They keep their revisions, which a write under way may expect.
+    pub(crate) fn move_leader_records(&mut self) {
+        let (from, to) = (&mut self.settings, &mut self.leader_records);
+        to.revision = from.revision;
+        let records = std::mem::take(&mut from.records).into_iter();
+        (to.records, from.records) = records.partition(|(key, _)| is_leader_record(key));
+        let history = std::mem::take(&mut from.history).into_iter();
+        (to.history, from.history) = history.partition(|change| is_leader_record(&change.key));
+    }
+
     pub(crate) fn write_setting(
         &mut self,
         context: &mut ApplyContext,
@@ -80,17 +104,21 @@ impl State {
             });
         }
         self.check_guard(write.guard.as_ref())?;
-        let known = self.settings.get(&write.key);
+        let table = match self.is_kept_apart(&write.key) {
+            true => &mut self.leader_records,
+            false => &mut self.settings,
+        };
+        let known = table.get(&write.key);
         check_expected(write, known)?;
         if write.value.is_none() && known.is_none() {
             return Err(Cause::UnknownSetting {
                 key: write.key.clone(),
             });
         }
-        let after = self.settings.records.len() + usize::from(known.is_none());
+        let after = table.records.len() + usize::from(known.is_none());
         check_full(Capacity::Settings, after as u64, SETTINGS_MAX as u64)?;
-        let revision = self.settings.revision + 1;
-        self.settings.write(SettingChange {
+        let revision = table.revision + 1;
+        table.write(SettingChange {
             revision,
             key: write.key.clone(),
             value: write.value.clone(),
