@@ -11,18 +11,13 @@ use riftmesh_base::NodeId;
 use serde_json::Value;
 
 use crate::blobs::BlobAccess;
-use crate::blobs::collector;
 use crate::client::factory::ClientFactory;
-use crate::health;
 use crate::http::HttpHandlers;
 use crate::leader::scheduler::Planner;
-use crate::settings::SettingFamily;
-use crate::settings::SettingRegistry;
+use crate::settings::SettingSpec;
 use crate::tasks::Tasks;
-use crate::trust::rights;
 use crate::view::VoterServices;
 use crate::view::WorkloadView;
-use crate::voter::autopilot;
 use crate::worker::handler::JobHandler;
 use riftmesh_httpd::route::Route;
 
@@ -35,7 +30,7 @@ pub trait Workload: Send + Sync + 'static {
     fn jobs(&self) -> Arc<dyn JobHandler>;
 
     /// Returns the settings that the workload reads.
-    fn settings(&self) -> Vec<SettingFamily> {
+    fn settings(&self) -> Vec<SettingSpec> {
         Vec::new()
     }
 
@@ -78,15 +73,4 @@ pub struct NodeServices {
     pub tasks: Tasks,
     /// `None` on a worker.
     pub voter: Option<VoterServices>,
-}
-
-/// Returns the settings of a cluster that runs `workload`.
-pub fn settings_of(workload: &dyn Workload) -> SettingRegistry {
-    let own = [
-        autopilot::SETTINGS,
-        collector::SETTINGS,
-        health::SETTINGS,
-        rights::SETTINGS,
-    ];
-    SettingRegistry::new(own.into_iter().chain(workload.settings()).collect())
 }

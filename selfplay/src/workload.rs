@@ -16,14 +16,13 @@ use super::queries::LearningView;
 use super::runner::handler::LearningJobs;
 use riftmesh_httpd::route::Route;
 use riftmesh_node::leader::scheduler::Planner;
-use riftmesh_node::settings::SettingFamily;
 use riftmesh_node::settings::SettingRegistry;
+use riftmesh_node::settings::SettingSpec;
 use riftmesh_node::view::VoterServices;
 use riftmesh_node::view::WorkloadView;
 use riftmesh_node::worker::handler::JobHandler;
 use riftmesh_node::workload::NodeServices;
 use riftmesh_node::workload::Workload;
-use riftmesh_node::workload::settings_of;
 
 /// RingRift's learning loop.
 #[derive(Debug, Clone, Default)]
@@ -32,9 +31,9 @@ pub struct Selfplay {
     pub start: StartOptions,
 }
 
-/// Returns the settings of a cluster that learns.
+/// Returns the settings of a cluster that learns, with the defaults of the usual start options.
 pub fn settings() -> SettingRegistry {
-    settings_of(&Selfplay::default())
+    SettingRegistry::new(Selfplay::default().settings())
 }
 
 impl Workload for Selfplay {
@@ -46,8 +45,8 @@ impl Workload for Selfplay {
         Arc::new(LearningJobs)
     }
 
-    fn settings(&self) -> Vec<SettingFamily> {
-        vec![keys::SETTINGS]
+    fn settings(&self) -> Vec<SettingSpec> {
+        keys::specs(&self.start)
     }
 
     fn options(&self) -> Vec<(&'static str, Value)> {
@@ -93,13 +92,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_reserved_key_refuses_nonsense() {
-        for key in settings().keys() {
-            let error = settings().check(&key, "2 hours x").unwrap_err();
+    fn every_key_is_declared_once_and_takes_its_default() {
+        let registry = settings();
+        for spec in registry.specs() {
             assert!(
-                error.contains(&key) && !error.contains("no such"),
-                "{error}"
+                std::ptr::eq(registry.get(&spec.key).unwrap(), spec),
+                "{}",
+                spec.key
             );
+            if let Some(default) = &spec.default {
+                assert_eq!(registry.check(&spec.key, default), Ok(()));
+            }
+        }
+    }
+
+    #[test]
+    fn every_reserved_key_refuses_nonsense() {
+        let registry = settings();
+        for key in registry.keys() {
+            let error = registry.check(key, "2 hours x").unwrap_err();
+            assert!(error.contains(key) && !error.contains("no such"), "{error}");
         }
         for (key, value) in [
             ("autopilot.enabled", "False"),

@@ -17,36 +17,24 @@ use tokio::time::sleep;
 
 use crate::client::{NodeClient, deadlines};
 use crate::protocol::{LOCATE_BLOBS_MAX, Request, Response};
-use crate::settings::{SettingError, SettingFamily, parse_period};
+use crate::settings::{Setting, declare};
 
-/// The setting for the retention period of unreferenced blobs.
-const KEEP_UNNAMED: &str = "blobs.keep-unnamed";
-/// The default retention: long enough to restore an older snapshot and still find all of its blobs.
-const KEEP_DEFAULT: Millis = Millis::from_secs(24 * 3_600);
+declare! {
+    /// The time for which nodes keep a file that the state no longer names. A backup that is restored within this time
+    /// still finds all of its files.
+    const KEEP_UNNAMED: Setting<Millis> = Setting::new("blobs.keep-unnamed", Millis::from_secs(24 * 3_600));
+}
+
 /// The sweep interval is a quarter of the retention period, clamped to these bounds.
 const EVERY_MIN: Duration = Duration::from_secs(1);
 const EVERY_MAX: Duration = Duration::from_secs(600);
-
-/// The settings under `blobs.`.
-pub(crate) const SETTINGS: SettingFamily = SettingFamily {
-    prefixes: &["blobs."],
-    keys: || vec![KEEP_UNNAMED.to_owned()],
-    check: |key, value| match key {
-        KEEP_UNNAMED => Ok(parse_period(value).map(drop)?),
-        _ => Err(SettingError::UnknownKey),
-    },
-};
 
 /// Returns the configured retention period of unreferenced blobs.
 ///
 /// # Errors
 /// Fails if the setting is not a valid duration.
 pub fn retention(state: &State) -> Result<Millis, String> {
-    let Some(setting) = state.setting(KEEP_UNNAMED) else {
-        return Ok(KEEP_DEFAULT);
-    };
-    parse_period(&setting.value)
-        .map_err(|reason| format!("setting {KEEP_UNNAMED} is `{}`: {reason}", setting.value))
+    KEEP_UNNAMED.read(state)
 }
 
 /// A node's blob garbage collector.
@@ -74,7 +62,7 @@ impl BlobCollector {
                 }
                 Err(error) => {
                     tracing::warn!("blob garbage collection failed: {error:#}");
-                    KEEP_DEFAULT
+                    KEEP_UNNAMED.default
                 }
             };
             sleep((keep.duration() / 4).clamp(EVERY_MIN, EVERY_MAX)).await;
@@ -107,7 +95,7 @@ impl BlobCollector {
         let mut found = Classified {
             referenced: Vec::new(),
             unreferenced: here.iter().copied().collect(),
-            keep: KEEP_DEFAULT,
+            keep: KEEP_UNNAMED.default,
         };
         // Send a request even without blobs, because the response determines the sweep interval.
         let nothing = here.is_empty().then_some(here);

@@ -59,7 +59,6 @@ use crate::tasks::Tasks;
 use crate::view::VoterServices;
 use crate::workload::NodeServices;
 use crate::workload::Workload;
-use crate::workload::settings_of;
 use riftmesh_httpd::listener;
 use riftmesh_httpd::metrics::http::HttpMetrics;
 
@@ -213,7 +212,7 @@ pub async fn start(
         consensus,
         work: work.clone(),
         tasks: tasks.clone(),
-        settings: settings_of(&*workload),
+        settings: SettingRegistry::new(workload.settings()),
         workload,
         data,
     };

@@ -9,7 +9,7 @@ use super::settings::leader_write;
 
 /// At most one in this many workers is drained by the leader.
 const DRAINED_ONE_IN: usize = 5;
-/// The number of drain records that are kept, because the table of settings is bounded.
+/// The number of drain records that are kept, because the table of records is bounded.
 const RECORDS_MAX: usize = 256;
 
 /// Returns commands to propose in order, stopping at the first that fails.

@@ -1,12 +1,11 @@
 //! Writes news in the form that a receiver expects.
 
-use std::str::FromStr;
-
 use riftmesh_api::problem::Severity;
 use riftmesh_base::Millis;
 use serde_json::json;
 
 use super::told::ProblemNews;
+use crate::settings::SettingValue;
 
 /// Leaves room for the last line below Discord's limit of 2,000 characters, the lowest of all receivers.
 const TEXT_BYTES_MAX: usize = 1_900;
@@ -27,17 +26,21 @@ pub struct WebhookMessage {
     pub body: String,
 }
 
-impl FromStr for MessageFormat {
-    type Err = &'static str;
+impl SettingValue for MessageFormat {
+    const TAKES: &'static str = "json, slack, discord or ntfy";
 
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
+    fn parse(text: &str) -> Result<Self, String> {
         match text {
             "json" => Ok(Self::Json),
             "slack" => Ok(Self::Slack),
             "discord" => Ok(Self::Discord),
             "ntfy" => Ok(Self::Ntfy),
-            _ => Err("expected json, slack, discord or ntfy"),
+            _ => Err(format!("expected {}", Self::TAKES)),
         }
+    }
+
+    fn text(self) -> Option<String> {
+        Some(format!("{self:?}").to_lowercase())
     }
 }
 

@@ -1,7 +1,8 @@
 //! Finds the cluster's problems, tells a webhook of them, and drains faulty nodes.
 //!
 //! Every voter applies the same rules to its own view once a second, so a new leader already knows how old each problem
-//! is. Only the leader acts. What must outlive a leader (silences, drains, what was told) is kept in settings.
+//! is. Only the leader acts. What must outlive a leader (silences, drains, what was told) is written like a setting,
+//! and the state keeps it in a table of its own.
 
 mod actions;
 mod drains;
@@ -33,5 +34,4 @@ pub use self::evidence::REPLAY_DIFFERS;
 pub use self::monitor::{HealthMonitor, HealthReport};
 pub use self::notifier::Notifier;
 pub use self::rules::no_voter_answers;
-pub(crate) use self::settings::SETTINGS;
 pub use self::vitals::VitalsService;

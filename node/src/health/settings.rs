@@ -7,38 +7,93 @@ use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::setting::{Expected, SettingRecord, SettingWrite};
-use riftmesh_userio::size::parse_mebibytes;
 
 use super::drains::{self, DrainRecord};
 use super::message::MessageFormat;
 use super::seal;
 use super::told::{self, ToldRecord};
-use crate::settings::{self, SettingError, SettingFamily};
+use crate::settings::{Mebibytes, Setting, SettingRole, SettingSpec, SettingValue, declare};
 
-const KEYS: [&str; 7] = [
-    WEBHOOK_SETTING,
-    "notify.format",
-    "notify.after",
-    "health.stalled-after",
-    "health.forget-after",
-    "health.disk-reserve-mib",
-    "health.drain",
-];
+declare! {
+    /// The address that is told of problems. `config set` reads it from a file and has it encrypted.
+    const WEBHOOK: Setting<Option<SealedAddress>> = Setting::new(WEBHOOK_SETTING, None);
+    /// The form of the webhook's messages. Unless it is set, the address decides.
+    const FORMAT: Setting<Option<MessageFormat>> = Setting::new("notify.format", None);
+    /// The time for which a problem stands before the webhook is told. Its end is told after half of this.
+    const NOTIFY_AFTER: Setting<Millis> = Setting::new("notify.after", Millis::from_secs(120));
+    /// The time without progress after which a job is stalled. The other limits on standing still scale with it. It is
+    /// long because the thousands of games on a GPU all finish near the end of their job.
+    const STALLED_AFTER: Setting<Millis> = Setting::new("health.stalled-after", Millis::from_secs(30 * 60));
+    /// The absence after which a worker is forgotten.
+    const FORGET_AFTER: Setting<Millis> = Setting::new("health.forget-after", Millis::from_secs(72 * 3_600));
+    /// The free space below which a disk counts as full.
+    const DISK_RESERVE: Setting<Mebibytes> = Setting::new("health.disk-reserve-mib", Mebibytes(1_024));
+    /// Lets the leader drain faulty nodes.
+    const DRAIN: Setting<bool> = Setting::new("health.drain", true);
+    /// A silence, which `riftmesh silence` writes and lists.
+    const SILENCES: RecordKind = RecordKind {
+        prefix: ProblemSilence::PREFIX,
+        error: "not a silence; use `riftmesh silence add`",
+        is_valid: |record| read_silence(record).is_some(),
+    };
+    /// The leader's drains of one node. The value `trusted` clears them, and lets the node's games train again.
+    const DRAINED: RecordKind = RecordKind {
+        prefix: drains::PREFIX,
+        error: "expected a node's id, and the value `trusted`",
+        is_valid: |record| DrainRecord::read(record).is_some(),
+    };
+    /// The problems of one code that the webhook was told of.
+    const TOLD: RecordKind = RecordKind {
+        prefix: told::PREFIX,
+        error: "only the leader writes this setting",
+        is_valid: |record| ToldRecord::read(record).is_some(),
+    };
+}
 
-/// The settings under `health.` and `notify.`.
-pub(crate) const SETTINGS: SettingFamily = SettingFamily {
-    prefixes: &["health.", "notify."],
-    keys: || KEYS.map(str::to_owned).into(),
-    check: |key, value| {
-        HealthSettings::default().read(&SettingRecord {
-            key: key.to_owned(),
-            value: value.to_owned(),
-            revision: 0,
-            author: String::new(),
-            changed: Millis(0),
-        })
-    },
-};
+/// The leader's records whose keys have one prefix.
+struct RecordKind {
+    prefix: &'static str,
+    error: &'static str,
+    is_valid: fn(&SettingRecord) -> bool,
+}
+
+impl RecordKind {
+    fn spec(self, help: &'static str) -> SettingSpec {
+        let check = move |key: &str, value: &str| {
+            let record = SettingRecord {
+                key: key.to_owned(),
+                value: value.to_owned(),
+                revision: 0,
+                author: String::new(),
+                changed: Millis(0),
+            };
+            (self.is_valid)(&record)
+                .then_some(())
+                .ok_or_else(|| self.error.to_owned())
+        };
+        SettingSpec::new(self.prefix, "JSON", help, check).with(SettingRole::Recorded, None)
+    }
+}
+
+/// The proof that a value is an encrypted address.
+#[derive(Clone, Copy)]
+struct SealedAddress;
+
+impl SettingValue for SealedAddress {
+    const TAKES: &'static str = "@FILE with an address";
+    const IS_SECRET: bool = true;
+
+    fn parse(text: &str) -> Result<Self, String> {
+        let error = "the address must be encrypted; use `riftmesh config set notify.webhook @FILE`";
+        seal::is_sealed(text)
+            .then_some(Self)
+            .ok_or_else(|| error.to_owned())
+    }
+
+    fn text(self) -> Option<String> {
+        None
+    }
+}
 
 /// The parsed settings.
 #[derive(Debug, Clone)]
@@ -63,70 +118,26 @@ pub struct HealthSettings {
     pub told: BTreeMap<ProblemCode, ToldRecord>,
 }
 
-impl Default for HealthSettings {
-    fn default() -> Self {
-        Self {
-            webhook: None,
-            format: None,
-            notify_after: Millis::from_secs(120),
-            // Long, because thousands of concurrent games on a GPU all finish near the end of their job.
-            stalled_after: Millis::from_secs(30 * 60),
-            forget_after: Millis::from_secs(72 * 3_600),
-            disk_reserve_mib: 1_024,
-            drain: true,
-            silences: Vec::new(),
-            drained: BTreeMap::new(),
-            told: BTreeMap::new(),
-        }
-    }
-}
-
 impl HealthSettings {
+    /// Reads the settings and records. An invalid one counts as absent, and is a problem.
     pub fn of(state: &State) -> Self {
-        let mut settings = Self::default();
-        for record in state.settings_and_records() {
-            // An invalid setting keeps its default, and is a problem. Other families' keys are not ours to read.
-            settings.read(record).ok();
+        let records = || state.settings_and_records();
+        let silences = records().filter_map(|record| Some((read_silence(record)?, record.clone())));
+        Self {
+            webhook: WEBHOOK
+                .read_or_default(state)
+                .and(state.setting(WEBHOOK.key))
+                .cloned(),
+            format: FORMAT.read_or_default(state),
+            notify_after: NOTIFY_AFTER.read_or_default(state),
+            stalled_after: STALLED_AFTER.read_or_default(state),
+            forget_after: FORGET_AFTER.read_or_default(state),
+            disk_reserve_mib: DISK_RESERVE.read_or_default(state).0,
+            drain: DRAIN.read_or_default(state),
+            silences: silences.collect(),
+            drained: records().filter_map(DrainRecord::read).collect(),
+            told: records().filter_map(ToldRecord::read).collect(),
         }
-        settings
-    }
-
-    /// Errors never quote the value, which may be a webhook's address under a mistyped key.
-    fn read(&mut self, record: &SettingRecord) -> Result<(), SettingError> {
-        let value = record.value.as_str();
-        let time = || settings::parse_period(value);
-        match record.key.as_str() {
-            WEBHOOK_SETTING if seal::is_sealed(value) => self.webhook = Some(record.clone()),
-            WEBHOOK_SETTING => {
-                return Err(
-                    "the address must be encrypted; use `riftmesh config set notify.webhook @FILE`"
-                        .into(),
-                );
-            }
-            "notify.format" => self.format = Some(value.parse()?),
-            "notify.after" => self.notify_after = time()?,
-            "health.stalled-after" => self.stalled_after = time()?,
-            "health.forget-after" => self.forget_after = time()?,
-            "health.disk-reserve-mib" => self.disk_reserve_mib = parse_mebibytes(value)?,
-            "health.drain" => self.drain = value.parse().or(Err("expected true or false"))?,
-            key if key.starts_with(ProblemSilence::PREFIX) => {
-                let silence =
-                    read_silence(record).ok_or("not a silence; use `riftmesh silence add`")?;
-                self.silences.push((silence, record.clone()));
-            }
-            key if key.starts_with(drains::PREFIX) => {
-                let (node, drain) = DrainRecord::read(record)
-                    .ok_or("expected a node's id, and the value `trusted`")?;
-                self.drained.insert(node, drain);
-            }
-            key if key.starts_with(told::PREFIX) => {
-                let (code, told) =
-                    ToldRecord::read(record).ok_or("only the leader writes this setting")?;
-                self.told.insert(code, told);
-            }
-            _ => return Err(SettingError::UnknownKey),
-        }
-        Ok(())
     }
 
     /// Returns the silences that have not ended at cluster time `now`.
@@ -141,6 +152,7 @@ impl HealthSettings {
 }
 
 fn read_silence(record: &SettingRecord) -> Option<ProblemSilence> {
+    record.key.strip_prefix(ProblemSilence::PREFIX)?;
     let silence: ProblemSilence = serde_json::from_str(&record.value).ok()?;
     let has_its_key = record.key == ProblemSilence::key(silence.code, silence.subject.as_deref());
     (has_its_key && !silence.reason.trim().is_empty()).then_some(silence)
@@ -160,21 +172,30 @@ pub fn leader_write(key: String, value: Option<String>, revision: Option<u64>) -
 
 #[cfg(test)]
 mod tests {
+    use riftmesh_statemachine::setting::is_leader_record;
+
     use super::*;
     use crate::settings::SettingRegistry;
 
     #[test]
+    fn the_state_keeps_exactly_the_declared_records_apart() {
+        for spec in SettingRegistry::new(Vec::new()).specs() {
+            let is_record = spec.role == SettingRole::Recorded;
+            assert_eq!(is_leader_record(&spec.key), is_record, "{}", spec.key);
+        }
+    }
+
+    #[test]
     fn an_address_in_clear_is_refused_under_every_key_and_never_quoted() {
-        let keys = KEYS.into_iter();
+        let registry = SettingRegistry::new(Vec::new());
+        let keys = registry.keys();
         for key in keys.chain([
             "notify.webhok",
             "health.silence.x",
             "health.told.x",
             "health.drained.x",
         ]) {
-            let error = SettingRegistry::new([SETTINGS].into())
-                .check(key, "http://127.0.0.1/s3cret")
-                .unwrap_err();
+            let error = registry.check(key, "http://127.0.0.1/s3cret").unwrap_err();
             assert!(error.contains(key) && !error.contains("s3cret"), "{error}");
         }
     }

@@ -1,4 +1,4 @@
-//! Decides what the webhook is told. The leader records it in settings, so that the next leader does not repeat it.
+//! Decides what the webhook is told. The leader records it in the state, so that the next leader does not repeat it.
 
 use std::collections::BTreeMap;
 

@@ -325,7 +325,7 @@ impl HealthWorld {
             uptime,
             date: self.now,
             gossip,
-            invalid_settings: SettingRegistry::new([super::SETTINGS].into()).invalid(&self.state),
+            invalid_settings: SettingRegistry::new(Vec::new()).invalid(&self.state),
             ..self.around.clone()
         };
         HealthFacts::gather(&self.state, around, self.rules.as_deref().unwrap_or(&()))

@@ -1,95 +1,157 @@
-//! Checks settings where they are typed.
+//! The registry of settings. Checks, hints, redaction, `config list` and the reference page all follow from it.
 //!
-//! The first word of a key names its family. A reserved family accepts only its own keys, with values that its service
-//! can use. Every other key is free for operators' own notes.
+//! A setting is declared with `declare!` beside the code that reads it. The first word of a key names its family. A
+//! family that has a declaration accepts only its own keys. Every other key is free for operators' own notes.
 
-use std::sync::Arc;
+mod typed;
 
-use riftmesh_base::Millis;
-use riftmesh_base::duration::parse_duration;
+use std::sync::{Arc, LazyLock};
+
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::setting::SettingWrite;
 use riftmesh_userio::spelling::nearest;
 
-/// The setting that lets workers give orders without a key.
-pub(crate) const MAY_ORDER: &str = "workers.may-order";
+pub(crate) use self::typed::{Declaration, Mebibytes, Setting, SettingValue, declare};
 
 /// A free key within this many edits of a reserved one is probably a slip.
 const SLIP_EDITS_MAX: usize = 2;
 
-/// The reason why a setting cannot be used.
+/// The settings that this crate declares, in the order of their keys.
+static OWN: LazyLock<Vec<SettingSpec>> = LazyLock::new(|| {
+    let declared = inventory::iter::<Declaration>();
+    let mut specs: Vec<_> = declared.map(|declaration| declaration.0()).collect();
+    specs.sort_by(|a, b| a.key.cmp(&b.key));
+    specs
+});
+
+/// Checks a key and its value.
+type Check = dyn Fn(&str, &str) -> Result<(), String> + Send + Sync;
+
+/// The description of a setting.
+#[derive(Clone)]
+pub struct SettingSpec {
+    /// The key. One that ends in a dot stands for all keys that start with it.
+    pub key: String,
+    /// The values that it takes, such as `true or false`.
+    pub takes: &'static str,
+    /// The value that counts while nothing is set. If there is none, the help says what happens.
+    pub default: Option<String>,
+    /// The meaning, in sentences.
+    pub help: &'static str,
+    /// True if its value must not be shown.
+    pub is_secret: bool,
+    /// The reason why it cannot be deleted, if there is one.
+    pub kept_because: Option<&'static str>,
+    /// Its place among the settings.
+    pub role: SettingRole,
+    check: Arc<Check>,
+}
+
+/// Says who writes a setting, and whether lists show it while it is not set.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SettingError {
-    /// The family has no such key.
-    UnknownKey,
-    /// The value is invalid. The text says what is expected.
-    Value(String),
+pub enum SettingRole {
+    /// Operators set it, and lists always show it.
+    General,
+    /// Operators set it for a part of the cluster. Until then lists omit it.
+    Specific {
+        /// The key of the setting that counts until then, if that one is set.
+        general: Option<String>,
+    },
+    /// Riftmesh writes it.
+    Recorded,
 }
 
-impl From<String> for SettingError {
-    fn from(reason: String) -> Self {
-        Self::Value(reason)
+impl SettingSpec {
+    /// Describes a general setting without a default. `check` gets a key and its value.
+    pub fn new(
+        key: impl Into<String>,
+        takes: &'static str,
+        help: &'static str,
+        check: impl Fn(&str, &str) -> Result<(), String> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            key: key.into(),
+            takes,
+            default: None,
+            help,
+            is_secret: false,
+            kept_because: None,
+            role: SettingRole::General,
+            check: Arc::new(check),
+        }
+    }
+
+    /// Returns the same setting with another role and default.
+    #[must_use]
+    pub fn with(self, role: SettingRole, default: Option<String>) -> Self {
+        Self {
+            role,
+            default,
+            ..self
+        }
+    }
+
+    fn covers(&self, key: &str) -> bool {
+        key == self.key || (self.key.ends_with('.') && key.starts_with(&self.key))
+    }
+
+    fn is_in_family_of(&self, key: &str) -> bool {
+        let family = self.key.split_inclusive('.').next();
+        family.is_some_and(|family| key.starts_with(family))
     }
 }
 
-impl From<&str> for SettingError {
-    fn from(reason: &str) -> Self {
-        Self::Value(reason.to_owned())
-    }
-}
-
-/// The settings of one service.
-pub struct SettingFamily {
-    /// The starts of its keys.
-    pub prefixes: &'static [&'static str],
-    /// Lists the keys that operators set.
-    pub keys: fn() -> Vec<String>,
-    /// Parses a key's value with the code that the service uses.
-    pub check: fn(&str, &str) -> Result<(), SettingError>,
-}
-
-/// Parses a setting that is a duration. Services look once a second at most, so a shorter one is a slip.
-pub(crate) fn parse_period(value: &str) -> Result<Millis, String> {
-    match parse_duration(value)? {
-        short if short.as_secs() == 0 => Err("expected a second or more".to_owned()),
-        period => Ok(period.into()),
-    }
+/// True if a key is in one of the cluster's own families, which control other nodes, access or alerts.
+pub(crate) fn controls_the_cluster(key: &str) -> bool {
+    OWN.iter().any(|spec| spec.is_in_family_of(key))
 }
 
 /// The settings of a cluster and its workload.
 #[derive(Clone)]
-pub struct SettingRegistry(Arc<[SettingFamily]>);
+pub struct SettingRegistry(Arc<[SettingSpec]>);
 
 impl SettingRegistry {
-    pub(crate) fn new(families: Arc<[SettingFamily]>) -> Self {
-        Self(families)
+    /// Adds a workload's settings to the cluster's own.
+    pub fn new(workload: Vec<SettingSpec>) -> Self {
+        Self(OWN.iter().cloned().chain(workload).collect())
     }
 
-    fn family_of(&self, key: &str) -> Option<&SettingFamily> {
-        let owns = |family: &&SettingFamily| family.prefixes.iter().any(|it| key.starts_with(it));
-        self.0.iter().find(owns)
+    /// Lists all settings, the cluster's own first.
+    pub fn specs(&self) -> &[SettingSpec] {
+        &self.0
     }
 
-    fn nearest_key(&self, key: &str) -> Option<(String, usize)> {
-        nearest(key, self.keys())
+    /// Returns the description of a key, unless it is unknown.
+    pub fn get(&self, key: &str) -> Option<&SettingSpec> {
+        self.0.iter().find(|spec| spec.covers(key))
+    }
+
+    /// Lists the keys that operators set.
+    pub fn keys(&self) -> impl Iterator<Item = &str> {
+        let specs = self
+            .0
+            .iter()
+            .filter(|spec| spec.role != SettingRole::Recorded);
+        specs.map(|spec| spec.key.as_str())
+    }
+
+    /// True if a key is left to operators' own notes.
+    pub fn is_free(&self, key: &str) -> bool {
+        !self.0.iter().any(|spec| spec.is_in_family_of(key))
     }
 
     /// Returns the reason why a setting cannot be used, if there is one.
-    fn problem(&self, key: &str, value: &str) -> Option<String> {
-        match (self.family_of(key)?.check)(key, value).err()? {
-            SettingError::Value(reason) => Some(reason),
-            SettingError::UnknownKey => {
-                let (nearest, _) = self.nearest_key(key)?;
+    pub fn problem(&self, key: &str, value: &str) -> Option<String> {
+        match self.get(key) {
+            Some(spec) => (spec.check)(key, value).err(),
+            None if self.is_free(key) => None,
+            None => {
+                let (nearest, _) = nearest(key, self.keys())?;
                 Some(format!(
                     "there is no such setting; the nearest is {nearest}"
                 ))
             }
         }
-    }
-
-    /// Lists the reserved keys that operators set.
-    pub fn keys(&self) -> impl Iterator<Item = String> {
-        self.0.iter().flat_map(|family| (family.keys)())
     }
 
     /// Validates a setting.
@@ -101,11 +163,18 @@ impl SettingRegistry {
             .map_or(Ok(()), |reason| Err(format!("setting {key}: {reason}")))
     }
 
-    /// Validates a write before it enters the log. A wrong setting can always be deleted.
+    /// Validates a write before it enters the log. A setting with an unknown key can always be deleted.
     pub(crate) fn check_write(&self, write: &SettingWrite) -> Result<(), String> {
-        match &write.value {
-            Some(value) => self.check(&write.key, value),
-            None => check_deletion(&write.key),
+        let key = &write.key;
+        if let Some(value) = &write.value {
+            return self.check(key, value);
+        }
+        match self
+            .get(key)
+            .and_then(|spec| Some((spec.kept_because?, spec.takes)))
+        {
+            Some((reason, takes)) => Err(format!("deleting {key} {reason}; set it to {takes}")),
+            None => Ok(()),
         }
     }
 
@@ -118,20 +187,8 @@ impl SettingRegistry {
     }
 
     /// Returns the reserved key that a free key resembles, such as `autopilot.enabled` for `autopilt.enabled`.
-    pub fn probably_meant(&self, key: &str) -> Option<String> {
-        let (nearest, edits) = self
-            .nearest_key(key)
-            .filter(|_| self.family_of(key).is_none())?;
+    pub fn probably_meant(&self, key: &str) -> Option<&str> {
+        let (nearest, edits) = nearest(key, self.keys()).filter(|_| self.is_free(key))?;
         (edits <= SLIP_EDITS_MAX).then_some(nearest)
-    }
-}
-
-/// Refuses a deletion that would widen the workers' rights.
-fn check_deletion(key: &str) -> Result<(), String> {
-    match key {
-        MAY_ORDER => Err(format!(
-            "deleting {MAY_ORDER} would let workers order; set it to true or false"
-        )),
-        _ => Ok(()),
     }
 }

@@ -8,16 +8,7 @@ use riftmesh_statemachine::trust::TrustVerb;
 
 use crate::client::Caller;
 use crate::protocol::Request;
-
-/// Setting prefixes reserved for voters, because they control other nodes, access or alerts.
-const VOTER_ONLY_SETTINGS: [&str; 6] = [
-    "autopilot.",
-    "blobs.",
-    "health.",
-    "keys.",
-    "notify.",
-    "workers.",
-];
+use crate::settings::controls_the_cluster;
 
 /// Checks that `caller` may send `request`. `owner` maps a session to its node.
 ///
@@ -103,10 +94,7 @@ fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option
         // A worker may import only games and models that it holds itself.
         Body::Data { verb, .. } => verb.holder() == Some(worker),
         Body::RegisterModel { model, .. } => model.holder == worker,
-        Body::WriteSetting(write) => {
-            let mut reserved = VOTER_ONLY_SETTINGS.into_iter();
-            !reserved.any(|prefix| write.key.starts_with(prefix))
-        }
+        Body::WriteSetting(write) => !controls_the_cluster(&write.key),
         Body::ExpireSession { session, .. }
         | Body::Claim { session, .. }
         | Body::ReportTime { session, .. } => is_own(worker, *session, owner),
@@ -283,6 +271,10 @@ mod tests {
             set("autopilot.replace-after", Some("1s")),
             set("autopilot.enabled", None),
             set("blobs.keep-unnamed", Some("1s")),
+            set("health.silence.no-quorum", None),
+            set("keys.strict", None),
+            set("notify.unknown", Some("x")),
+            set("workers.may-order", Some("true")),
         ] {
             let refused = asked_by(Role::Worker, body.clone()).unwrap_err();
             assert!(refused.contains("affects other nodes"), "{refused}");

@@ -11,45 +11,36 @@ use riftmesh_statemachine::trust::TrustVerb;
 use riftmesh_statemachine::trust::keys::KeyRecord;
 
 use crate::protocol::KeyedRequest;
-use crate::settings::{MAY_ORDER, SettingError, SettingFamily};
+use crate::settings::{Setting, declare};
 
-const STRICT: &str = "keys.strict";
-
-/// True if workers that joined with a token may give orders without a key, as they could in the first release.
-pub fn workers_may_order(state: &State) -> bool {
-    state
-        .setting(MAY_ORDER)
-        .is_none_or(|setting| setting.value == "true")
+declare! {
+    /// Lets workers that joined with a token give orders without a key, as they could in the first release. A new
+    /// cluster sets it to `false`. It cannot be deleted.
+    const MAY_ORDER: Setting<bool> = Setting::new("workers.may-order", true).kept_because("would let workers order");
+    /// Makes a server that cannot confirm its API keys refuse all of them, also for reads and moves.
+    const STRICT: Setting<bool> = Setting::new("keys.strict", false);
 }
 
-/// True if a server that cannot confirm its keys must refuse all of them.
+/// True if workers that joined with a token may give orders without a key. An invalid value denies it.
+pub fn workers_may_order(state: &State) -> bool {
+    MAY_ORDER.read(state).unwrap_or(false)
+}
+
+/// True if a server that cannot confirm its keys must refuse all of them. An invalid value demands it.
 pub fn keys_are_strict(state: &State) -> bool {
-    state
-        .setting(STRICT)
-        .is_some_and(|setting| setting.value != "false")
+    STRICT.read(state).unwrap_or(true)
 }
 
 /// Returns the command with which a new cluster takes the right to give orders from its workers.
 pub fn founding_setting() -> Body {
     Body::WriteSetting(SettingWrite {
-        key: MAY_ORDER.to_owned(),
+        key: MAY_ORDER.key.to_owned(),
         value: Some("false".to_owned()),
         expected: Expected::Absent,
         author: "riftmesh".to_owned(),
         guard: None,
     })
 }
-
-/// The settings under `workers.` and `keys.`.
-pub(crate) const SETTINGS: SettingFamily = SettingFamily {
-    prefixes: &["workers.", "keys."],
-    keys: || vec![MAY_ORDER.to_owned(), STRICT.to_owned()],
-    check: |key, value| match (key, value) {
-        (MAY_ORDER | STRICT, "true" | "false") => Ok(()),
-        (MAY_ORDER | STRICT, _) => Err("expected true or false".into()),
-        _ => Err(SettingError::UnknownKey),
-    },
-};
 
 /// Returns the job and fencing token of a worker's report.
 fn report_of(body: &Body) -> Option<(JobId, FencingToken)> {
@@ -321,11 +312,21 @@ mod tests {
     }
 
     #[test]
+    fn invalid_stored_values_give_the_fewest_rights() {
+        let mut script = Script::new();
+        assert!(workers_may_order(script.state()) && !keys_are_strict(script.state()));
+        script
+            .line("set workers.may-order to True ; set keys.strict to no")
+            .unwrap();
+        assert!(!workers_may_order(script.state()) && keys_are_strict(script.state()));
+    }
+
+    #[test]
     fn the_limit_on_workers_cannot_be_deleted() {
         let Body::WriteSetting(mut write) = founding_setting() else {
             panic!("not a setting")
         };
-        let settings = SettingRegistry::new([SETTINGS].into());
+        let settings = SettingRegistry::new(Vec::new());
         assert_eq!(settings.check_write(&write), Ok(()));
         write.value = None;
         assert!(settings.check_write(&write).is_err());

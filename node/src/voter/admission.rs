@@ -127,7 +127,7 @@ mod tests {
 
     fn admission() -> Admission {
         Admission {
-            settings: SettingRegistry::new([].into()),
+            settings: SettingRegistry::new(Vec::new()),
             configurations: vec!["hex8_2p".parse().unwrap()],
         }
     }

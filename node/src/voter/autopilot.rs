@@ -15,26 +15,43 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::gossip::{MeshMember, MeshState, SharedMesh};
-use crate::settings::{SettingError, SettingFamily, parse_period};
+use crate::settings::{Setting, SettingValue, declare};
 
 /// The interval between checks.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for committing a change. The next check sees whether it was applied.
 const CHANGE_MAX: Duration = Duration::from_secs(5);
 
-/// The setting that enables autopilot: `true` or `false`.
-const ENABLED: &str = "autopilot.enabled";
-/// The setting for the target number of voters. Defaults to the current number.
-const VOTERS: &str = "autopilot.voters";
-/// The setting for the delay before a failed voter is replaced.
-const REPLACE_AFTER: &str = "autopilot.replace-after";
-/// The setting for the delay before a failed voter is removed without replacement.
-const REMOVE_AFTER: &str = "autopilot.remove-after";
+declare! {
+    /// Lets the leader replace failed voters with spares. `false` leaves the voters to you.
+    const ENABLED: Setting<bool> = Setting::new("autopilot.enabled", true);
+    /// The number of voters that there should be; the group grows when nodes stand by. Unless it is set, there should
+    /// be as many as there are.
+    const VOTERS: Setting<Option<VoterCount>> = Setting::new("autopilot.voters", None);
+    /// The time for which a voter must be gone before another takes its place.
+    const REPLACE_AFTER: Setting<Millis> = Setting::new("autopilot.replace-after", Millis::from_secs(300));
+    /// The time after which a voter that is gone is removed without a replacement, from groups of more than three.
+    const REMOVE_AFTER: Setting<Millis> = Setting::new("autopilot.remove-after", Millis::from_secs(72 * 3_600));
+}
 
-/// The limit on the target, because each additional voter slows commits.
-const VOTERS_MAX: u16 = 9;
-const REPLACE_AFTER_DEFAULT: Millis = Millis::from_secs(300);
-const REMOVE_AFTER_DEFAULT: Millis = Millis::from_secs(72 * 3_600);
+/// A target number of voters. It is limited, because each additional voter slows commits.
+#[derive(Clone, Copy)]
+struct VoterCount(u16);
+
+impl SettingValue for VoterCount {
+    const TAKES: &'static str = "an odd number up to 9";
+
+    fn parse(text: &str) -> Result<Self, String> {
+        match text.parse() {
+            Ok(voters @ (1 | 3 | 5 | 7 | 9)) => Ok(Self(voters)),
+            _ => Err(format!("expected {}", Self::TAKES)),
+        }
+    }
+
+    fn text(self) -> Option<String> {
+        Some(self.0.to_string())
+    }
+}
 
 /// A voter's autopilot. It idles on followers.
 pub struct Autopilot {
@@ -164,56 +181,16 @@ fn fact(node: NodeId, roster: &[RosterVoter], mesh: &[MeshMember]) -> VoterFact 
     }
 }
 
-/// The settings under `autopilot.`.
-pub(crate) const SETTINGS: SettingFamily = SettingFamily {
-    prefixes: &["autopilot."],
-    keys: || {
-        [ENABLED, VOTERS, REPLACE_AFTER, REMOVE_AFTER]
-            .map(str::to_owned)
-            .into()
-    },
-    check: |key, value| match key {
-        ENABLED => Ok(parse_enabled(value).map(drop)?),
-        VOTERS => Ok(parse_voters(value).map(drop)?),
-        REPLACE_AFTER | REMOVE_AFTER => Ok(parse_period(value).map(drop)?),
-        _ => Err(SettingError::UnknownKey),
-    },
-};
-
-fn parse_enabled(text: &str) -> Result<bool, String> {
-    text.parse()
-        .map_err(|_| "expected true or false".to_owned())
-}
-
-fn parse_voters(text: &str) -> Result<u16, String> {
-    match text.parse() {
-        Ok(voters) if voters % 2 == 1 && voters <= VOTERS_MAX => Ok(voters),
-        _ => Err(format!("expected an odd number up to {VOTERS_MAX}")),
-    }
-}
-
-fn read<T>(
-    state: &State,
-    key: &str,
-    parse: fn(&str) -> Result<T, String>,
-) -> Result<Option<T>, String> {
-    let Some(setting) = state.setting(key) else {
-        return Ok(None);
-    };
-    let value = &setting.value;
-    let paused = |reason| format!("autopilot is paused: setting {key} is `{value}`, {reason}");
-    parse(value).map(Some).map_err(paused)
-}
-
 /// Reads the policy from the settings. Returns `None` if autopilot is disabled.
 fn policy(state: &State) -> Result<Option<AutopilotPolicy>, String> {
-    if read(state, ENABLED, parse_enabled)? == Some(false) {
+    let paused = |reason| format!("autopilot is paused: {reason}");
+    if !ENABLED.read(state).map_err(paused)? {
         return Ok(None);
     }
     Ok(Some(AutopilotPolicy {
-        voters: read(state, VOTERS, parse_voters)?,
-        replace_after: read(state, REPLACE_AFTER, parse_period)?.unwrap_or(REPLACE_AFTER_DEFAULT),
-        remove_after: read(state, REMOVE_AFTER, parse_period)?.unwrap_or(REMOVE_AFTER_DEFAULT),
+        voters: VOTERS.read(state).map_err(paused)?.map(|count| count.0),
+        replace_after: REPLACE_AFTER.read(state).map_err(paused)?,
+        remove_after: REMOVE_AFTER.read(state).map_err(paused)?,
     }))
 }
 
@@ -237,17 +214,21 @@ mod tests {
         let usual = with(&[]).unwrap().unwrap();
         assert_eq!(usual.voters, None);
         assert_eq!(usual.replace_after, Millis::from_secs(300));
-        assert_eq!(with(&[(ENABLED, "false")]), Ok(None));
-        let own = with(&[(VOTERS, "5"), (REPLACE_AFTER, "20s"), (REMOVE_AFTER, "2h")]);
+        assert_eq!(with(&[(ENABLED.key, "false")]), Ok(None));
+        let own = with(&[
+            (VOTERS.key, "5"),
+            (REPLACE_AFTER.key, "20s"),
+            (REMOVE_AFTER.key, "2h"),
+        ]);
         let own = own.unwrap().unwrap();
         assert_eq!((own.voters, own.replace_after), (Some(5), Millis(20_000)));
         assert_eq!(own.remove_after, Millis::from_secs(7_200));
         for (key, value) in [
-            (ENABLED, "yes"),
-            (VOTERS, "4"),
-            (VOTERS, "11"),
-            (VOTERS, "many"),
-            (REPLACE_AFTER, "soon"),
+            (ENABLED.key, "yes"),
+            (VOTERS.key, "4"),
+            (VOTERS.key, "11"),
+            (VOTERS.key, "many"),
+            (REPLACE_AFTER.key, "soon"),
         ] {
             let error = with(&[(key, value)]).unwrap_err();
             assert!(error.contains(key) && error.contains(value), "{error}");

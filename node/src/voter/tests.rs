@@ -220,7 +220,7 @@ impl Machines {
             certificate: Millis(u64::MAX),
             authority: Millis(u64::MAX),
         };
-        let settings = SettingRegistry::new([].into());
+        let settings = SettingRegistry::new(Vec::new());
         let answers = Arc::new(QueryHandler::new(
             i.to_string(),
             VoterServices {

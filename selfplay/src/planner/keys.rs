@@ -11,10 +11,11 @@ use riftmesh_base::duration::parse_duration;
 use riftmesh_base::{ConfigurationName, Engine, EngineMix, Millis, Seed};
 use riftmesh_rules::Configuration;
 
+use super::list::LearningList;
 use super::settings::{LoopSettings, Preset};
-use super::start::StartOptions;
+use super::start::{StartOptions, WeightedConfigurations};
 use super::tuning::{rows, simulations};
-use riftmesh_node::settings::{SettingError, SettingFamily};
+use riftmesh_node::settings::{SettingRole, SettingSpec};
 
 pub(super) const PREFIX: &str = "learning.";
 /// The setting that holds the cluster's [`StartOptions`].
@@ -46,7 +47,9 @@ pub enum ListState {
 pub struct LearningKey {
     /// The last part of the setting's key.
     pub name: &'static str,
-    /// The meaning and the allowed values.
+    /// The allowed values.
+    pub takes: &'static str,
+    /// The meaning, as a sentence.
     pub help: &'static str,
     pub(super) read: fn(&LoopSettings) -> String,
     pub(super) write: fn(&mut LoopSettings, &str) -> Result<(), String>,
@@ -56,19 +59,22 @@ pub struct LearningKey {
 pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "weight",
-        help: "relative share of time, 1 to 1000",
+        takes: "1 to 1000",
+        help: "The relative share of time.",
         read: |of| of.effort.weight.to_string(),
         write: |to, text| store(&mut to.effort.weight, parse_weight(text)),
     },
     LearningKey {
         name: "shape",
-        help: "tiny, small, parity, medium or large",
+        takes: "tiny, small, parity, medium or large",
+        help: "The size of the network.",
         read: |of| of.shape.to_string(),
         write: |to, text| store(&mut to.shape, parsed(text)),
     },
     LearningKey {
         name: "budget",
-        help: "simulations per decision, from 2",
+        takes: "a number from 2, throughput, standard, quality or ultimate",
+        help: "The simulations per decision.",
         read: |of| of.selfplay_simulations.to_string(),
         write: |to, text| {
             let budget = simulations(text)?;
@@ -78,13 +84,15 @@ pub const KEYS: &[LearningKey] = &[
     },
     LearningKey {
         name: "batch",
-        help: "rows per training step, 16 to 8192",
+        takes: "16 to 8192",
+        help: "The rows per training step.",
         read: |of| of.batch.to_string(),
         write: |to, text| store(&mut to.batch, rows(text)),
     },
     LearningKey {
         name: "rate",
-        help: "peak learning rate, or auto",
+        takes: "0.000001 to 1, or auto",
+        help: "The peak learning rate.",
         read: |of| or_word(of.rate, AUTO),
         write: |to, text| {
             store(
@@ -95,13 +103,16 @@ pub const KEYS: &[LearningKey] = &[
     },
     LearningKey {
         name: "window",
-        help: "rows above which the window grows more slowly than the data",
+        takes: "100 to 1000000000",
+        help: "The rows above which the window grows more slowly than the data. \
+               Large boards have five times the default.",
         read: |of| of.window_floor.to_string(),
         write: |to, text| store(&mut to.window_floor, within(text, 100..=ROWS_MAX)),
     },
     LearningKey {
         name: "games",
-        help: "games per self-play job, or auto",
+        takes: "1 to 100000, or auto",
+        help: "The games per self-play job.",
         read: |of| or_word(of.games_per_job, AUTO),
         write: |to, text| {
             store(
@@ -112,31 +123,36 @@ pub const KEYS: &[LearningKey] = &[
     },
     LearningKey {
         name: "job-time",
-        help: "intended length of a job, 1s to 1h, or auto",
+        takes: "1s to 1h, or auto",
+        help: "The intended length of a job.",
         read: |of| or_word(of.job_time, AUTO),
         write: |to, text| store(&mut to.job_time, unless(AUTO, text, job_time)),
     },
     LearningKey {
         name: "temperature",
-        help: "schedule in self-play, such as step:1:15, or auto",
+        takes: "a schedule such as step:1:15, or auto",
+        help: "The temperature in self-play.",
         read: |of| or_word(of.temperature, AUTO),
         write: |to, text| store(&mut to.temperature, unless(AUTO, text, parsed)),
     },
     LearningKey {
         name: "engines",
-        help: "engines in self-play, such as gumbel=9,random=1",
+        takes: "a mix such as gumbel=9,random=1",
+        help: "The engines in self-play.",
         read: |of| of.engines.to_string(),
         write: |to, text| store(&mut to.engines, engines(text)),
     },
     LearningKey {
         name: "pie-rule",
-        help: "on or off; counts for two players only",
+        takes: "on or off",
+        help: "Offers the swap in two-player self-play.",
         read: |of| on_or_off(of.pie_rule),
         write: |to, text| store(&mut to.pie_rule, switch(text)),
     },
     LearningKey {
         name: "training-rows",
-        help: "new rows between trainings",
+        takes: "1 to 1000000000",
+        help: "The new rows between trainings.",
         read: |of| of.rows_step.to_string(),
         write: |to, text| {
             let rows = within(text, 1..=ROWS_MAX)?;
@@ -146,7 +162,8 @@ pub const KEYS: &[LearningKey] = &[
     },
     LearningKey {
         name: "verdict-rows",
-        help: "new rows between verdicts, or auto",
+        takes: "1 to 1000000000, or auto",
+        help: "The new rows between verdicts.",
         read: |of| or_word((!of.spaces_verdicts).then_some(of.rows_judged), AUTO),
         write: |to, text| {
             let rows = unless(AUTO, text, |text| within(text, 1..=ROWS_MAX))?;
@@ -157,31 +174,36 @@ pub const KEYS: &[LearningKey] = &[
     },
     LearningKey {
         name: "selfplay-device",
-        help: "auto, any or cuda",
+        takes: "auto, any or cuda",
+        help: "The devices that play self-play games.",
         read: |of| word(&of.selfplay_device),
         write: |to, text| store(&mut to.selfplay_device, choice(text)),
     },
     LearningKey {
         name: "train-device",
-        help: "auto, any or cuda",
+        takes: "auto, any or cuda",
+        help: "The devices that train.",
         read: |of| word(&of.train_device),
         write: |to, text| store(&mut to.train_device, choice(text)),
     },
     LearningKey {
         name: "match-device",
-        help: "auto, any or cuda",
+        takes: "auto, any or cuda",
+        help: "The devices that play matches.",
         read: |of| word(&of.match_device),
         write: |to, text| store(&mut to.match_device, choice(text)),
     },
     LearningKey {
         name: "transfer",
-        help: "on or off: try the two-player champion of the board",
+        takes: "on or off",
+        help: "Tries the two-player champion of the board.",
         read: |of| on_or_off(of.transfer),
         write: |to, text| store(&mut to.transfer, switch(text)),
     },
     LearningKey {
         name: "target",
-        help: "percent of wins against the heuristic, or off",
+        takes: "1 to 100, or off",
+        help: "The percent of wins against the heuristic that is enough.",
         read: |of| or_word(of.effort.target, OFF),
         write: |to, text| {
             store(
@@ -192,13 +214,15 @@ pub const KEYS: &[LearningKey] = &[
     },
     LearningKey {
         name: "at-target",
-        help: "slow (a quarter of the weight) or stop",
+        takes: "slow or stop",
+        help: "What happens at the target; slow quarters the weight.",
         read: |of| word(&of.effort.at_target),
         write: |to, text| store(&mut to.effort.at_target, choice(text)),
     },
     LearningKey {
         name: "stall-after",
-        help: "rejections in a row that halve the weight, or off",
+        takes: "1 to 100, or off",
+        help: "The rejections in a row that halve the weight.",
         read: |of| or_word(of.effort.stall_after, OFF),
         write: |to, text| {
             store(
@@ -209,7 +233,8 @@ pub const KEYS: &[LearningKey] = &[
     },
     LearningKey {
         name: "floor",
-        help: "least percent of the time, 1 to 8, or off",
+        takes: "1 to 8, or off",
+        help: "The least percent of the time.",
         read: |of| or_word(of.effort.floor, OFF),
         write: |to, text| {
             store(
@@ -228,43 +253,72 @@ pub fn setting_key(configuration: Option<&ConfigurationName>, key: &str) -> Stri
     }
 }
 
-/// The settings under `learning.`.
-pub(crate) const SETTINGS: SettingFamily = SettingFamily {
-    prefixes: &[PREFIX],
-    keys: all_keys,
-    check: check_value,
-};
-
-fn all_keys() -> Vec<String> {
-    let names = || KEYS.iter().map(|known| known.name);
-    let mut keys: Vec<_> = names().map(|name| setting_key(None, name)).collect();
-    for configuration in Configuration::ALL.map(ConfigurationName::from) {
-        keys.extend(
-            names()
-                .chain([STATE])
-                .map(|name| setting_key(Some(&configuration), name)),
+/// Describes the settings under `learning.`, with the defaults that follow from `start`.
+pub(crate) fn specs(start: &StartOptions) -> Vec<SettingSpec> {
+    let without_weights = StartOptions {
+        configurations: WeightedConfigurations::default(),
+        ..start.clone()
+    };
+    let mut specs = parameter_specs(None, &without_weights);
+    for name in Configuration::ALL.map(ConfigurationName::from) {
+        specs.extend(parameter_specs(Some(&name), start));
+        let is_learned = start.configurations.names().any(|known| *known == name);
+        let state = SettingSpec::new(
+            setting_key(Some(&name), STATE),
+            "learning, paused or removed",
+            "Says whether the configuration gets jobs. Unless it is set, those of the start options do.",
+            |_, text| choice::<ListState>(text).map(drop),
         );
+        let default = is_learned.then(|| word(&ListState::Learning));
+        specs.push(state.with(SettingRole::Specific { general: None }, default));
     }
-    keys
+    let recorded = [
+        SettingSpec::new(
+            START,
+            "JSON",
+            "The start options of the first leader, from which the defaults of the other learning settings follow.",
+            |_, text| text.parse::<StartOptions>().map(drop),
+        ),
+        SettingSpec::new(
+            SHARES,
+            "text",
+            "The shares of time that the leader has worked out.",
+            |_, _| Ok(()),
+        ),
+    ];
+    specs.extend(recorded.map(|spec| spec.with(SettingRole::Recorded, None)));
+    specs
 }
 
-fn check_value(key: &str, value: &str) -> Result<(), SettingError> {
-    let rest = key.strip_prefix(PREFIX).ok_or(SettingError::UnknownKey)?;
-    let (configuration, name) = match rest.split_once('.') {
-        Some((configuration, name)) => (Some(parsed::<Configuration>(configuration)?), name),
-        None => (None, rest),
-    };
-    let checked = match KEYS.iter().find(|known| known.name == name) {
-        Some(known) => {
-            let any = configuration.unwrap_or(Configuration::ALL[0]).into();
-            (known.write)(&mut LoopSettings::preset(Preset::Tiny, any, Seed(0)), value)
-        }
-        None if name == STATE && configuration.is_some() => choice::<ListState>(value).map(drop),
-        None if key == START => value.parse::<StartOptions>().map(drop),
-        None if key == SHARES => Ok(()),
-        None => return Err(SettingError::UnknownKey),
-    };
-    Ok(checked?)
+/// Describes [`KEYS`] for one configuration, or for all. Those for all have the defaults of a small board.
+fn parameter_specs(
+    configuration: Option<&ConfigurationName>,
+    start: &StartOptions,
+) -> Vec<SettingSpec> {
+    let name = configuration
+        .cloned()
+        .unwrap_or_else(|| Configuration::ALL[0].into());
+    let defaults = LearningList::defaults(&name, start);
+    let specs = KEYS.iter().zip(defaults).map(|(key, default)| {
+        let name = name.clone();
+        let check = move |_: &str, text: &str| {
+            (key.write)(
+                &mut LoopSettings::preset(Preset::Tiny, name.clone(), Seed(0)),
+                text,
+            )
+        };
+        let role = configuration.map_or(SettingRole::General, |_| SettingRole::Specific {
+            general: Some(setting_key(None, key.name)),
+        });
+        SettingSpec::new(
+            setting_key(configuration, key.name),
+            key.takes,
+            key.help,
+            check,
+        )
+        .with(role, Some(default.value))
+    });
+    specs.collect()
 }
 
 /// Parses a configuration's weight.

@@ -82,6 +82,22 @@ impl LearningList {
             }
             None => return None,
         };
+        Some(self.entry_in(state, name, start))
+    }
+
+    /// Returns the value that each of [`KEYS`] has while nothing is set.
+    pub(super) fn defaults(name: &ConfigurationName, start: &StartOptions) -> Vec<LearningValue> {
+        Self(BTreeMap::new())
+            .entry_in(Ok(ListState::Learning), name, start)
+            .values
+    }
+
+    fn entry_in(
+        &self,
+        state: Result<ListState, String>,
+        name: &ConfigurationName,
+        start: &StartOptions,
+    ) -> ListEntry {
         let wrong = |key: &str, reason: String| {
             format!("setting {}: {reason}", setting_key(Some(name), key))
         };
@@ -131,7 +147,7 @@ impl LearningList {
                 chosen: None,
             });
         }
-        Some(entry)
+        entry
     }
 }
 

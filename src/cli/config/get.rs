@@ -1,13 +1,17 @@
 //! `config get`: shows one setting or all settings.
 
 use riftmesh_api::answers::{Envelope, SettingAnswer};
-use riftmesh_api::problem::WEBHOOK_SETTING;
+use riftmesh_node::settings::SettingRegistry;
+use riftmesh_selfplay::workload;
 
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::output::{eprint_line, json, print_line, source, table};
+
+/// The text in place of a secret value.
+pub const SECRET: &str = "(secret)";
 
 /// Prints the bare value, for scripts. A setting that does not exist is a failure, not an empty value.
 pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
@@ -43,13 +47,14 @@ pub fn run_all(ask: &AskArgs) -> anyhow::Result<Exit> {
 }
 
 fn print_settings(settings: &[SettingAnswer]) {
+    let registry = workload::settings();
     table(
         &["KEY", "VALUE", "REVISION", "BY", "AT"],
         settings.iter().map(|reported| {
             let setting = &reported.record;
             vec![
                 setting.key.clone(),
-                shown(&setting.key, &setting.value).to_owned(),
+                shown(&registry, &setting.key, &setting.value).to_owned(),
                 setting.revision.to_string(),
                 setting.author.clone(),
                 format_date(reported.changed_date.as_deref(), setting.changed),
@@ -59,9 +64,9 @@ fn print_settings(settings: &[SettingAnswer]) {
 }
 
 /// Returns a value as tables show it.
-pub fn shown<'a>(key: &str, value: &'a str) -> &'a str {
-    if key == WEBHOOK_SETTING {
-        "(secret)"
+pub fn shown<'a>(registry: &SettingRegistry, key: &str, value: &'a str) -> &'a str {
+    if registry.get(key).is_some_and(|spec| spec.is_secret) {
+        SECRET
     } else {
         value
     }

@@ -1,6 +1,7 @@
 //! `config history`: lists recent changes of settings.
 
 use riftmesh_api::answers::SettingChangeAnswer;
+use riftmesh_selfplay::workload;
 
 use super::get::shown;
 use crate::cli::Exit;
@@ -20,6 +21,7 @@ pub fn run(key: Option<String>, ask: &AskArgs) -> anyhow::Result<Exit> {
 }
 
 fn print_changes(changes: &[SettingChangeAnswer]) {
+    let registry = workload::settings();
     table(
         &["REVISION", "KEY", "VALUE", "BY", "AT"],
         changes.iter().map(|reported| {
@@ -27,7 +29,7 @@ fn print_changes(changes: &[SettingChangeAnswer]) {
             let value = change
                 .value
                 .as_deref()
-                .map_or("(deleted)", |value| shown(&change.key, value));
+                .map_or("(deleted)", |value| shown(&registry, &change.key, value));
             vec![
                 change.revision.to_string(),
                 change.key.clone(),

@@ -1,8 +1,11 @@
 //! `config`: reads and writes cluster-wide settings.
 
+mod describe;
 mod get;
 mod history;
+mod list;
 mod set;
+mod show;
 mod webhook;
 
 use std::ffi::OsString;
@@ -17,7 +20,27 @@ use crate::cli::common::query::AskArgs;
 /// The `config` family.
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
-    /// Show one setting, or all settings
+    /// List all settings with their values or defaults
+    #[command(after_help = "\
+Examples:
+  riftmesh config list
+  riftmesh config list --json        also with types and explanations
+A value for one configuration is listed once it is set; see `learn show`.
+Exit codes: 0 shown, 3 no node answered")]
+    List(AskArgs),
+    /// Explain a setting: its value, default and type, and who set it
+    #[command(after_help = "\
+Examples:
+  riftmesh config show autopilot.replace-after
+  riftmesh config show learning.hex8_2p.shape --json
+Exit codes: 0 shown, 1 there is no such setting, 3 no node answered")]
+    Show {
+        /// Setting to explain
+        key: String,
+        #[command(flatten)]
+        ask: AskArgs,
+    },
+    /// Print the stored value of one setting, or of all that are set
     #[command(after_help = "\
 Examples:
   riftmesh config get
@@ -58,7 +81,7 @@ Examples:
   riftmesh config history autopilot.voters --json
 Exit codes: 0 shown, 3 no node answered")]
     History {
-        /// Show only changes of this setting
+        /// Show only changes of this setting, or of this record of the leader
         key: Option<String>,
         #[command(flatten)]
         ask: AskArgs,
@@ -75,6 +98,8 @@ Exit codes: 0 delivered, 1 not delivered, 3 no node answered, 4 outcome unknown"
 /// Runs a `config` command.
 pub fn run(command: ConfigCommand) -> anyhow::Result<Exit> {
     match command {
+        ConfigCommand::List(ask) => list::run(&ask),
+        ConfigCommand::Show { key, ask } => show::run(&key, &ask),
         ConfigCommand::Get { key: None, ask } => get::run_all(&ask),
         ConfigCommand::Get {
             key: Some(key),

@@ -13,6 +13,8 @@ use riftmesh_api::diagnosis::NodeDiagnosis;
 use riftmesh_base::NodeId;
 use riftmesh_base::time::wall_clock;
 use riftmesh_node::logging::redact::{REDACTED, redact};
+use riftmesh_node::settings::SettingRegistry;
+use riftmesh_selfplay::workload::settings;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -32,15 +34,6 @@ const CLUSTER_PARTS: [&str; 7] = [
     "settings",
     "locks",
     "certificates",
-];
-/// The settings whose values are included. Any other may hold a user's secret.
-const PLAIN_SETTINGS: [&str; 6] = [
-    "autopilot.",
-    "blobs.",
-    "health.",
-    "keys.strict",
-    "learning.",
-    "workers.may-order",
 ];
 
 /// The summary of a diagnosis.
@@ -143,7 +136,8 @@ impl Part<'_> {
         match content {
             Ok(Content::Cluster(mut envelope)) => {
                 let items = envelope.answer.as_array_mut().into_iter().flatten();
-                items.for_each(remove_user_data);
+                let registry = settings();
+                items.for_each(|item| remove_user_data(item, &registry));
                 archive.add_json(&format!("{path}.json"), &envelope)
             }
             Ok(Content::Node(node)) => {
@@ -186,10 +180,10 @@ fn node_folder(name: &str, id: NodeId) -> String {
     format!("nodes/{name}-{id}")
 }
 
-/// Removes a job's payload, or the value of a setting that is not known to be harmless.
-fn remove_user_data(item: &mut Value) {
+/// Removes a job's payload, or the value of a secret or unknown setting, which may hold a user's secret.
+fn remove_user_data(item: &mut Value, registry: &SettingRegistry) {
     let key = item["key"].as_str().unwrap_or_default();
-    if PLAIN_SETTINGS.iter().any(|plain| key.starts_with(plain)) {
+    if registry.get(key).is_some_and(|spec| !spec.is_secret) {
         return;
     }
     for field in ["/value", "/spec/payload"] {

@@ -15,6 +15,7 @@ use crate::cli::Exit;
 use crate::cli::common::order::{report_failure, send_order};
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::values::parse_configuration;
+use crate::output::wrapped;
 use crate::output::{json, print_line};
 
 pub const LIST_EXAMPLES: &str = "\
@@ -27,10 +28,11 @@ Exit codes: 0 done, 1 refused, 3 no node answered, 4 outcome unknown";
 
 /// Returns the keys and examples of `learn set`.
 pub fn set_help() -> String {
-    let keys: Vec<_> = KEYS
-        .iter()
-        .map(|key| format!("  {:<17}{}", key.name, key.help))
-        .collect();
+    let rows = KEYS.iter().map(|key| {
+        let text = format!("{} Takes {}.", key.help, key.takes);
+        vec![key.name.to_owned(), text]
+    });
+    let keys = wrapped(rows, 2, 80);
     format!(
         "\
 Keys:

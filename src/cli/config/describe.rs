@@ -1,0 +1,158 @@
+//! Joins the stored settings with their declarations, for `config list` and `config show`.
+
+use std::collections::BTreeSet;
+
+use riftmesh_api::answers::SettingAnswer;
+use riftmesh_base::Millis;
+use riftmesh_node::logging::redact::redact;
+use riftmesh_node::settings::{SettingRegistry, SettingRole};
+use riftmesh_node::workload::Workload;
+use riftmesh_selfplay::planner::list::LearningList;
+use riftmesh_selfplay::workload::Selfplay;
+use riftmesh_statemachine::setting::is_leader_record;
+use serde::Serialize;
+
+use super::get::SECRET;
+
+/// The width to which both commands keep.
+pub const COLUMNS: usize = 80;
+
+/// A setting as the commands show it. It holds no secret.
+#[derive(Debug, Serialize)]
+pub struct DescribedSetting {
+    pub key: String,
+    /// The stored value, or else the default. A secret is `None`.
+    pub value: Option<String>,
+    pub default: Option<String>,
+    #[serde(rename = "type")]
+    pub takes: Option<&'static str>,
+    pub help: Option<&'static str>,
+    pub secret: bool,
+    /// True for an operator's own key, which riftmesh does not read.
+    pub free: bool,
+    /// The reason why the stored value cannot be used.
+    pub problem: Option<String>,
+    /// The last write, unless the setting is not set.
+    pub set: Option<LastWrite>,
+}
+
+/// The write that gave a setting its value.
+#[derive(Debug, Serialize)]
+pub struct LastWrite {
+    pub author: String,
+    pub revision: u64,
+    pub changed: Millis,
+    pub changed_date: Option<String>,
+}
+
+impl DescribedSetting {
+    /// Returns the value for people.
+    pub fn shown(&self) -> &str {
+        match &self.value {
+            Some(value) => value,
+            None if self.set.is_some() => SECRET,
+            None => "-",
+        }
+    }
+}
+
+/// A cluster's stored settings, and those that this build knows.
+pub struct SettingCatalogue<'a> {
+    registry: SettingRegistry,
+    stored: &'a [SettingAnswer],
+}
+
+impl<'a> SettingCatalogue<'a> {
+    /// The defaults of learning follow from the start options among `stored`.
+    pub fn new(stored: &'a [SettingAnswer]) -> Self {
+        let start = LearningList::new(stored.iter().map(|setting| &setting.record)).start();
+        let workload = Selfplay {
+            start: start.unwrap_or_default(),
+        };
+        Self {
+            registry: SettingRegistry::new(workload.settings()),
+            stored,
+        }
+    }
+
+    fn stored(&self, key: &str) -> Option<&SettingAnswer> {
+        self.stored.iter().find(|setting| setting.record.key == key)
+    }
+
+    /// Lists the keys that can be described, some of them twice.
+    pub fn keys(&self) -> impl Iterator<Item = &str> {
+        let stored = self
+            .stored
+            .iter()
+            .map(|setting| setting.record.key.as_str());
+        // Below level 9 the leader's records are stored among the settings.
+        self.registry
+            .keys()
+            .chain(stored)
+            .filter(|key| !is_leader_record(key))
+    }
+
+    /// Describes the general settings and all that are set, in the order of their keys.
+    pub fn list(&self) -> Vec<DescribedSetting> {
+        let is_general = |key| {
+            self.registry
+                .get(key)
+                .is_some_and(|spec| spec.role == SettingRole::General)
+        };
+        let listed = self
+            .keys()
+            .filter(|key| self.stored(key).is_some() || is_general(key));
+        let keys: BTreeSet<_> = listed.collect();
+        keys.into_iter()
+            .filter_map(|key| self.describe(key))
+            .collect()
+    }
+
+    /// Describes a key, unless it is neither known nor set.
+    pub fn describe(&self, key: &str) -> Option<DescribedSetting> {
+        let (spec, stored) = (self.registry.get(key), self.stored(key));
+        if spec.is_none() && stored.is_none() {
+            return None;
+        }
+        let default =
+            spec.and_then(|spec| self.inherited(&spec.role).or_else(|| spec.default.clone()));
+        let secret = spec.is_some_and(|spec| spec.is_secret);
+        let problem = stored.and_then(|setting| self.registry.problem(key, &setting.record.value));
+        let value = match stored.map(|setting| &setting.record.value) {
+            None => default.clone(),
+            Some(_) if secret => None,
+            // An older build may have stored the webhook's address under a mistyped key.
+            Some(value) if problem.is_some() => Some(redact(value)),
+            Some(value) => Some(value.clone()),
+        };
+        Some(DescribedSetting {
+            key: key.to_owned(),
+            value,
+            default,
+            takes: spec.map(|spec| spec.takes),
+            help: spec.map(|spec| spec.help),
+            secret,
+            free: self.registry.is_free(key),
+            problem: problem.as_deref().map(redact),
+            set: stored.map(|setting| LastWrite {
+                author: setting.record.author.clone(),
+                revision: setting.record.revision,
+                changed: setting.record.changed,
+                changed_date: setting.changed_date.clone(),
+            }),
+        })
+    }
+
+    /// Returns the value for all configurations, if it is set and valid.
+    fn inherited(&self, role: &SettingRole) -> Option<String> {
+        let SettingRole::Specific { general } = role else {
+            return None;
+        };
+        let general = &self.stored(general.as_ref()?)?.record;
+        let is_valid = self
+            .registry
+            .problem(&general.key, &general.value)
+            .is_none();
+        is_valid.then(|| general.value.clone())
+    }
+}

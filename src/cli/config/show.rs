@@ -1,0 +1,69 @@
+//! `config show`: explains one setting.
+
+use anyhow::{bail, ensure};
+use riftmesh_api::answers::SettingAnswer;
+use riftmesh_base::text::printable;
+use riftmesh_statemachine::setting::is_leader_record;
+use riftmesh_userio::spelling::nearest;
+
+use super::describe::{COLUMNS, DescribedSetting, SettingCatalogue};
+use crate::cli::Exit;
+use crate::cli::common::dates::format_date;
+use crate::cli::common::order::report_failure;
+use crate::cli::common::query::AskArgs;
+use crate::output::{Colour, json, paint, print_freshness, print_line, wrapped};
+
+/// Runs `config show`.
+pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
+    ensure!(
+        !is_leader_record(key),
+        "{key} is a record of the leader; `riftmesh config history {key}` shows it"
+    );
+    let envelope = match ask.asker().get::<Vec<SettingAnswer>>("/v1/settings") {
+        Ok(envelope) => envelope,
+        Err(error) => return Ok(report_failure(&error)),
+    };
+    let catalogue = SettingCatalogue::new(&envelope.answer);
+    let Some(setting) = catalogue.describe(key) else {
+        let hint =
+            nearest(key, catalogue.keys()).map(|(near, _)| format!("; the nearest is {near}"));
+        bail!("there is no setting {key}{}", hint.unwrap_or_default());
+    };
+    if ask.json {
+        return json(&envelope.with(setting)).map(|()| Exit::Ok);
+    }
+    print(&setting);
+    print_freshness(&envelope);
+    Ok(Exit::Ok)
+}
+
+fn print(setting: &DescribedSetting) {
+    let free = setting
+        .free
+        .then_some("Your own key, which riftmesh does not read.");
+    let help = setting.help.or(free).map(|help| vec![help.to_owned()]);
+    let value = match &setting.set {
+        Some(_) => setting.shown(),
+        None => "not set",
+    };
+    let set = setting.set.as_ref().map(|set| {
+        let date = format_date(set.changed_date.as_deref(), set.changed);
+        format!("by {} at {date}, revision {}", set.author, set.revision)
+    });
+    let facts = [
+        ("value", Some(value)),
+        ("invalid", setting.problem.as_deref()),
+        ("default", setting.default.as_deref()),
+        ("type", setting.takes),
+        ("set", set.as_deref()),
+    ];
+    let facts = facts
+        .into_iter()
+        .filter_map(|(name, text)| Some(vec![name.to_owned(), printable(text?).to_string()]));
+
+    print_line(&paint(Colour::Bold, &setting.key));
+    let paragraphs = [wrapped(help, 2, COLUMNS), wrapped(facts, 2, COLUMNS)];
+    for lines in paragraphs.iter().filter(|lines| !lines.is_empty()) {
+        print_line(&format!("{}\n", lines.join("\n")));
+    }
+}
