@@ -33,7 +33,7 @@ pub struct EngineArgs {
     /// Set an option, such as `level=5`
     #[arg(short, long = "option", value_name = "NAME=VALUE", value_parser = parse_option)]
     options: Vec<(String, String)>,
-    /// Device for networks: auto, cpu or cuda:<number>
+    /// Device for networks: auto, cpu, cuda:<number> or wgpu:<number>
     #[arg(long, default_value = "cpu")]
     device: DeviceChoice,
 }

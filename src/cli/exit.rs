@@ -15,7 +15,8 @@ Exit codes:
   2   no quorum
   3   no node could be reached, or none of them a leader; nothing was done
   4   outcome unknown: it may have been done; the output says how to find out
-  64  the command line is wrong";
+  64  the command line is wrong
+  130 ended by a second Ctrl-C";
 
 /// The outcome of a command, which determines the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

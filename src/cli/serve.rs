@@ -83,7 +83,7 @@ pub struct ServeArgs {
     /// Most simulations per request; a key may allow fewer
     #[arg(long, value_name = "N", default_value = "4096", value_parser = parse_budget)]
     simulations_max: u32,
-    /// Device for networks: auto, cpu or cuda:<number>
+    /// Device for networks: auto, cpu, cuda:<number> or wgpu:<number>
     #[arg(long, default_value = "cpu")]
     device: DeviceChoice,
     /// Run at low priority until stdin closes

@@ -20,7 +20,8 @@ pub struct AccessArgs {
     #[arg(env = unless_empty(KEY_VARIABLE), hide_env_values = true)]
     api_key: Option<ApiKey>,
     /// Certificates to trust for https://, from `cert authority`
-    #[arg(long, value_name = "FILE", env = unless_empty(CA_VARIABLE), value_parser = OsStringValueParser::new().try_map(read_roots))]
+    #[arg(long, value_name = "FILE", value_parser = OsStringValueParser::new().try_map(read_roots))]
+    #[arg(env = unless_empty(CA_VARIABLE), hide_env_values = true)]
     ca: Option<TrustRoots>,
     #[arg(skip)]
     patience: CommandPatience,

@@ -21,16 +21,34 @@ use crate::output::{count, eprint_line, print_line};
 /// The orders that are under way at a time. The leader commits them together, and a key may have 128 requests open.
 const PARALLEL: usize = 32;
 
-pub const CHANGE_EXAMPLES: &str = "\
+/// Returns the end of the help of `job cancel`, `retry` or `release`.
+pub fn change_help(change: JobChange) -> String {
+    let examples = match change {
+        JobChange::Cancel => [
+            "cancel j42 j43",
+            "cancel --tenant lab --state ready    counts them and asks first",
+        ],
+        JobChange::Retry => [
+            "retry j42",
+            "retry --state dead --since 2h --yes    the cause is fixed",
+        ],
+        JobChange::Release => [
+            "release j42          its worker is stuck: another one gets it",
+            "release --node w1    counts that node's jobs and asks first",
+        ],
+    };
+    let [first, second] = examples;
+    format!(
+        "\
 Examples:
-  riftmesh job cancel j42 j43
-  riftmesh job cancel --tenant lab --state ready    counts them and asks first
-  riftmesh job release j42             its worker is stuck: another one gets it
-  riftmesh job retry --state dead --since 2h --yes  the cause is fixed
+  riftmesh job {first}
+  riftmesh job {second}
 Filters select only the jobs whose state allows the change.
 Each job is a separate order, so --repeat works with one job only.
 Exit codes: 0 done, 1 not confirmed, or one is refused: there is no such job, or
-its state does not allow it, 3 no node answered, 4 outcome unknown";
+its state does not allow it, 3 no node answered, 4 outcome unknown"
+    )
+}
 
 /// Options of `job cancel`, `job retry` and `job release`.
 #[derive(Debug, Args)]

@@ -14,7 +14,7 @@ use clap::{Subcommand, ValueEnum};
 use riftmesh_base::JobId;
 use riftmesh_statemachine::job::JobKind;
 
-use self::change::{CHANGE_EXAMPLES, JobChange, JobsArgs};
+use self::change::{JobChange, JobsArgs, change_help};
 use self::history::HistoryArgs;
 use self::list::JobListArgs;
 use self::submit::SubmitArgs;
@@ -45,13 +45,13 @@ Exit codes: 0 shown, 1 there is no such job (`job history` may have it), 3 no no
     #[command(after_help = submit::EXAMPLES)]
     Submit(Box<SubmitArgs>),
     /// Cancel jobs and discard their partial results
-    #[command(after_help = CHANGE_EXAMPLES)]
+    #[command(after_help = change_help(JobChange::Cancel))]
     Cancel(JobsArgs),
     /// Requeue dead, quarantined or cancelled jobs and reset their counters
-    #[command(after_help = CHANGE_EXAMPLES)]
+    #[command(after_help = change_help(JobChange::Retry))]
     Retry(JobsArgs),
     /// Take jobs away from their workers and requeue them; this counts as one loss for each job
-    #[command(after_help = CHANGE_EXAMPLES)]
+    #[command(after_help = change_help(JobChange::Release))]
     Release(JobsArgs),
     /// Print state changes of the given jobs until they finish, or of all jobs until interrupted
     #[command(after_help = "\

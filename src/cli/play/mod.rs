@@ -53,7 +53,7 @@ pub struct PlayArgs {
     /// Play with the pie rule (two players)
     #[arg(long)]
     swap: bool,
-    /// Device for the network: auto, cpu or cuda:<number>
+    /// Device for the network: auto, cpu, cuda:<number> or wgpu:<number>
     #[arg(long, default_value = "auto")]
     device: DeviceChoice,
     /// Random seed for the computer's moves, to make a game repeatable
