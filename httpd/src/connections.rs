@@ -30,7 +30,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use super::open_files;
-use super::slow_clients::WriteDeadline;
+use super::slow_clients::with_write_deadline;
 use super::tls::ServerTls;
 
 /// The connection limit, unless the limit on open files requires a lower one.
@@ -170,7 +170,7 @@ async fn serve_encrypted(stream: TcpStream, tls: ServerTls, router: Router, usag
     let Ok(Ok(1)) = timeout(HANDSHAKE_WITHIN, stream.peek(&mut first)).await else {
         return;
     };
-    let stream = WriteDeadline::new(stream);
+    let stream = with_write_deadline(stream);
     // An HTTP method starts with a letter, and a TLS record does not.
     if first[0].is_ascii_uppercase() {
         let advice = || async {

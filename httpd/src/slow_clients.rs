@@ -1,10 +1,8 @@
 //! Time limits for clients that send a body slowly or stop reading the response.
 
-use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
@@ -13,8 +11,9 @@ use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::Response;
 use futures::{StreamExt, stream};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::{Instant, Sleep, sleep, timeout_at};
+use tokio::io::AsyncWrite;
+use tokio::time::{Instant, timeout_at};
+use tokio_io_timeout::TimeoutWriter;
 
 use super::error::ApiError;
 
@@ -73,82 +72,25 @@ fn with_deadline(body: Body, is_late: Arc<AtomicBool>) -> Body {
     ))
 }
 
-/// A socket whose writes fail when they make no progress.
-pub struct WriteDeadline<S> {
-    socket: S,
-    /// Runs while a write is blocked.
-    timer: Option<Pin<Box<Sleep>>>,
-}
-
-impl<S> WriteDeadline<S> {
-    /// Wraps a socket.
-    pub fn new(socket: S) -> Self {
-        Self {
-            socket,
-            timer: None,
-        }
-    }
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for WriteDeadline<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_read(context, buffer)
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for WriteDeadline<S> {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.socket).poll_write_vectored(context, slices);
-        if written.is_ready() {
-            self.timer = None;
-            return written;
-        }
-        let timer = self
-            .timer
-            .get_or_insert_with(|| Box::pin(sleep(WRITE_WITHIN)));
-        ready!(timer.as_mut().poll(context));
-        Poll::Ready(Err(ErrorKind::TimedOut.into()))
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.socket.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_shutdown(context)
-    }
+/// Makes the writes to a socket fail when they make no progress.
+pub fn with_write_deadline<S: AsyncWrite>(socket: S) -> Pin<Box<TimeoutWriter<S>>> {
+    let mut socket = TimeoutWriter::new(socket);
+    socket.set_timeout(Some(WRITE_WITHIN));
+    Box::pin(socket)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    use std::io::ErrorKind;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+    use tokio::time::sleep;
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_reader_is_served_until_it_stops() {
         let (server, mut client) = duplex(1);
-        let writing = tokio::spawn(async { WriteDeadline::new(server).write_all(&[7; 9]).await });
+        let writing = tokio::spawn(async { with_write_deadline(server).write_all(&[7; 9]).await });
         for _ in 0..5 {
             sleep(WRITE_WITHIN / 2).await;
             assert_eq!(client.read_u8().await.unwrap(), 7);
