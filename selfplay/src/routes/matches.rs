@@ -7,7 +7,7 @@ use riftmesh_api::answers::ReadMode;
 use riftmesh_api::answers::ReadWish;
 use riftmesh_api::answers::SettingAnswer;
 use riftmesh_base::ConfigurationName;
-use riftmesh_base::limits::SUBMIT_JOBS_MAX;
+use riftmesh_rules::Configuration;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::reply::Reply;
 
@@ -16,6 +16,7 @@ use crate::planner::jobs::job_spec;
 use crate::planner::jobs::match_payload;
 use crate::planner::list::LearningList;
 use crate::planner::settings::LoopSettings;
+use crate::runner::judge::{job_sizes, seating};
 use riftmesh_httpd::answer::AnswerError;
 use riftmesh_httpd::answer::to_json;
 
@@ -62,12 +63,14 @@ impl ModelHandler {
                 request.games
             )));
         }
-        // Openings are played twice with seats exchanged, so chunks are even.
-        let least = request.games.div_ceil(SUBMIT_JOBS_MAX as u32);
-        let per_job = least.next_multiple_of(2).max(GAMES_PER_JOB);
-        let jobs = (0..request.games.div_ceil(per_job)).map(|chunk| {
-            let left = request.games - chunk * per_job;
-            let games = left.min(per_job).next_multiple_of(2);
+        let name = &request.configuration;
+        let sizes = job_sizes(
+            Configuration::try_from(name).map_err(|_| not_learned(name))?,
+            seating(&request.candidate, &request.opponent),
+            request.games,
+            request.games.div_ceil(GAMES_PER_JOB).into(),
+        );
+        let jobs = sizes.into_iter().enumerate().map(|(chunk, games)| {
             let key = format!("asked/{}/{chunk}", request.key);
             let payload = match_payload(
                 settings,

@@ -3,6 +3,8 @@
 use std::cmp::min;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use riftmesh_rules::Configuration;
+use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{NetShape, Seed};
 use riftmesh_learning::matches::arena::{
     MatchEntrant, MatchSettings, Seating, play_match_on, seatings,
@@ -32,6 +34,20 @@ pub fn seating(candidate: &Player, opponent: &Player) -> Seating {
         (true, false) => Seating::Crowd,
         (true, true) | (false, false) => Seating::Balanced,
     }
+}
+
+/// Spreads a match evenly over at most `jobs` jobs that fit one submission, and returns the games of each. A job plays
+/// whole groups of one opening from all seats.
+pub fn job_sizes(
+    configuration: Configuration,
+    seating: Seating,
+    games: u32,
+    jobs: u64,
+) -> Vec<u32> {
+    let group = seatings(configuration.players(), seating).len() as u32;
+    let groups = games.div_ceil(group);
+    let jobs = groups.min(jobs.min(SUBMIT_JOBS_MAX as u64) as u32);
+    (0..jobs).map(|job| (groups + job) / jobs * group).collect()
 }
 
 /// The two players of a match.
@@ -225,6 +241,20 @@ mod tests {
     }
 
     /// A match against untrained networks sums all rounds and is deterministic.
+    #[test]
+    fn jobs_play_as_many_games_as_one_machine_would() {
+        let sizes = |name: &str, seating, games, jobs| {
+            job_sizes(name.parse().unwrap(), seating, games, jobs)
+        };
+        assert_eq!(sizes("hex8_2p", Seating::Balanced, 100, 3), [32, 34, 34]);
+        assert_eq!(sizes("hex8_4p", Seating::Balanced, 10, 50), [6, 6]);
+        assert_eq!(sizes("hex8_4p", Seating::Single, 1, 1), [4]);
+        assert_eq!(
+            sizes("hex8_2p", Seating::Single, 100_000, u64::MAX).len(),
+            SUBMIT_JOBS_MAX
+        );
+    }
+
     #[test]
     fn rounds_add_up() {
         let bare = Player::Untrained { simulations: 0 };

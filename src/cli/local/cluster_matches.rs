@@ -9,12 +9,10 @@ use riftmesh_api::answers::{JobAnswer, ModelAnswer};
 use riftmesh_api::client::{AskError, Asker};
 use riftmesh_api::orders::Order;
 use riftmesh_api::payload::Payload;
-use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, NetShape, Seed};
-use riftmesh_learning::matches::arena::seatings;
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_rules::Configuration;
-use riftmesh_selfplay::runner::judge::seating;
+use riftmesh_selfplay::runner::judge::{job_sizes, seating};
 use riftmesh_statemachine::Reply;
 use riftmesh_statemachine::job::{JobKind, JobPhase, JobSpec, Output, Player};
 use riftmesh_statemachine::query::QueueView;
@@ -69,8 +67,7 @@ impl ClusterMatches {
         );
         let jobs = (JOBS_PER_SLOT * slots)
             .div_ceil(pairs.len() as u64)
-            .max(settings.games.div_ceil(JOB_GAMES_MAX).into())
-            .min(SUBMIT_JOBS_MAX as u64);
+            .max(settings.games.div_ceil(JOB_GAMES_MAX).into());
         let mut all = Self {
             asker,
             settings,
@@ -78,7 +75,7 @@ impl ClusterMatches {
             bar: progress_bar(0, "games")?,
         };
         for (candidate, opponent) in all.resolve(pairs)? {
-            all.submit_match(&candidate, &opponent, jobs as u32)?;
+            all.submit_match(&candidate, &opponent, jobs)?;
         }
         Ok(all)
     }
@@ -138,18 +135,12 @@ impl ClusterMatches {
         &mut self,
         candidate: &Player,
         opponent: &Player,
-        jobs: u32,
+        jobs: u64,
     ) -> anyhow::Result<()> {
         let settings = &self.settings;
-        let (players, seating) = (
-            Configuration::try_from(&settings.configuration)?.players(),
-            seating(candidate, opponent),
-        );
-        let sizes = job_sizes(
-            settings.games,
-            seatings(players, seating).len() as u32,
-            jobs,
-        );
+        let configuration = Configuration::try_from(&settings.configuration)?;
+        let seating = seating(candidate, opponent);
+        let sizes = job_sizes(configuration, seating, settings.games, jobs);
         let jobs = sizes.iter().map(|&games| {
             let (candidate, opponent) = (candidate.clone(), opponent.clone());
             let payload = Payload::Evaluate {
@@ -182,7 +173,8 @@ impl ClusterMatches {
             bail!("the cluster did not answer with the match's jobs");
         };
         jobs.reverse();
-        self.matches.push((seating.chance(players), jobs));
+        self.matches
+            .push((seating.chance(configuration.players()), jobs));
         self.bar
             .inc_length(sizes.iter().copied().map(u64::from).sum());
         Ok(())
@@ -262,24 +254,5 @@ fn retry<T>(request: impl Fn() -> Result<T, AskError>) -> Result<T, AskError> {
             }
             outcome => return outcome,
         }
-    }
-}
-
-/// Spreads `games` evenly over at most `jobs` jobs, in whole groups of one opening played from all seats.
-fn job_sizes(games: u32, group: u32, jobs: u32) -> Vec<u32> {
-    let groups = games.div_ceil(group);
-    let jobs = jobs.min(groups);
-    (0..jobs).map(|job| (groups + job) / jobs * group).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn jobs_play_as_many_games_as_one_machine_would() {
-        assert_eq!(job_sizes(100, 2, 3), [32, 34, 34]);
-        assert_eq!(job_sizes(10, 6, 50), [6, 6]);
-        assert_eq!(job_sizes(1, 4, 1), [4]);
     }
 }
