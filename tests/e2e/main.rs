@@ -24,6 +24,7 @@ mod output;
 mod queue;
 mod reference;
 mod serve;
+mod settings;
 mod start;
 mod terminal;
 mod transfers;

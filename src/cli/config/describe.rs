@@ -156,3 +156,42 @@ impl<'a> SettingCatalogue<'a> {
         is_valid.then(|| general.value.clone())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_statemachine::setting::SettingRecord;
+
+    use super::*;
+
+    /// Only an older build stores such settings.
+    #[test]
+    fn addresses_in_clear_and_records_among_the_settings_are_not_listed() {
+        let keys = [
+            "notify.webhook",
+            "notify.webhok",
+            "learning.batch",
+            "health.told.x",
+        ];
+        let stored = keys.map(|key| SettingAnswer {
+            record: SettingRecord {
+                key: key.to_owned(),
+                value: "https://hooks.example/s3cret".to_owned(),
+                revision: 1,
+                author: "ana".to_owned(),
+                changed: Millis(0),
+            },
+            changed_date: None,
+        });
+        let catalogue = SettingCatalogue::new(&stored);
+        let list = catalogue.list();
+        let invalid = list.iter().filter(|setting| setting.problem.is_some());
+        assert!(invalid.map(|it| &it.key).eq([
+            "learning.batch",
+            "notify.webhok",
+            "notify.webhook"
+        ]));
+        assert!(!serde_json::to_string(&list).unwrap().contains("s3cret"));
+        let own = catalogue.describe("learning.hex8_2p.batch").unwrap();
+        assert_eq!(own.shown(), "64");
+    }
+}

@@ -3,6 +3,7 @@
 mod commands;
 mod metrics;
 mod page;
+mod settings;
 mod sources;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,11 @@ use crate::serve::server::ServeProcess;
 #[test]
 fn commands_are_current() {
     Page::read("commands").assert_current(&commands::render());
+}
+
+#[test]
+fn settings_are_current() {
+    Page::read("settings").assert_current(&settings::render());
 }
 
 /// This is one test, so that the pages share a node. The node has no slots, and so runs no jobs.
