@@ -410,6 +410,7 @@ impl Parts {
             settings: self.settings.clone(),
             raft: clients.own.as_ref().map(|(_, raft)| raft.clone()),
             watchers: Watchers::default(),
+            jobs: self.workload.jobs(),
         };
         HttpHandlers {
             queries,

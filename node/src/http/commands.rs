@@ -13,10 +13,11 @@ use super::events::{Lines, Watchers};
 use crate::client::NodeClient;
 use crate::protocol::{Request, Response};
 use crate::settings::SettingRegistry;
+use crate::worker::handler::JobHandler;
 use riftmesh_api::answers::{
     Envelope, MemberChangeAnswer, MemberRequest, ReadMode, SnapshotAnswer,
 };
-use riftmesh_api::orders::{Levels, Order, OrderAnswer, OrderMark, OrderRequest, check_jobs};
+use riftmesh_api::orders::{Levels, Order, OrderAnswer, OrderMark, OrderRequest};
 use riftmesh_httpd::answer::{AnswerError, to_json};
 use riftmesh_statemachine::level::LEVEL;
 
@@ -31,6 +32,7 @@ pub struct CommandHandler {
     pub name: String,
     pub client: Arc<NodeClient>,
     pub settings: SettingRegistry,
+    pub jobs: Arc<dyn JobHandler>,
     /// The local Raft node, if this node is a voter.
     pub raft: Option<RaftNode>,
     /// The clients of the event stream.
@@ -47,12 +49,14 @@ impl CommandHandler {
         let levels = match &request.order {
             Order::RaiseLevel => self.client.levels().await,
             Order::SubmitJobs { jobs, .. } => {
-                check_jobs(jobs).map_err(AnswerError::Invalid)?;
+                self.jobs
+                    .check(&Vec::from_iter(jobs))
+                    .map_err(AnswerError::Invalid)?;
                 Levels::default()
             }
             Order::SubmitJobsWith { jobs, .. } => {
-                let requests = jobs.iter().map(|job| &job.request);
-                check_jobs(requests).map_err(AnswerError::Invalid)?;
+                let requests: Vec<_> = jobs.iter().map(|job| &job.request).collect();
+                self.jobs.check(&requests).map_err(AnswerError::Invalid)?;
                 Levels::default()
             }
             Order::WriteSetting(write) => {

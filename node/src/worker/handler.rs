@@ -8,6 +8,7 @@ use riftmesh_base::NodeId;
 use riftmesh_statemachine::job::Grant;
 use riftmesh_statemachine::job::JobSpec;
 use riftmesh_statemachine::job::Output;
+use riftmesh_statemachine::terms::JobRequest;
 use riftmesh_transport::link::BoxFuture;
 use serde_json::{Value, json};
 
@@ -54,6 +55,14 @@ pub struct InvalidJob(pub String);
 
 /// Runs a workload's jobs on a worker. The defaults are for jobs without files.
 pub trait JobHandler: Send + Sync + 'static {
+    /// Checks a user's submission before it enters the log.
+    ///
+    /// # Errors
+    /// Names the first job that no worker could run, and its problem.
+    fn check(&self, _jobs: &[&JobRequest]) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Returns the program that runs jobs.
     fn program(&self) -> JobProgram;
 

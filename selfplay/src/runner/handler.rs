@@ -4,6 +4,7 @@ use std::path::Path;
 use std::path::PathBuf;
 
 use anyhow::Context;
+use riftmesh_api::orders::check_jobs;
 use riftmesh_api::payload::Payload;
 use riftmesh_base::BlobHash;
 use riftmesh_base::Millis;
@@ -14,6 +15,7 @@ use riftmesh_statemachine::job::MatchRecord;
 use riftmesh_statemachine::job::ModelRecord;
 use riftmesh_statemachine::job::Output;
 use riftmesh_statemachine::job::SegmentRecord;
+use riftmesh_statemachine::terms::JobRequest;
 use riftmesh_transport::link::BoxFuture;
 use serde_json::Value;
 
@@ -39,6 +41,10 @@ const OPTIMIZERS: &str = "optimizers";
 pub struct LearningJobs;
 
 impl JobHandler for LearningJobs {
+    fn check(&self, jobs: &[&JobRequest]) -> Result<(), String> {
+        check_jobs(jobs.iter().copied())
+    }
+
     fn program(&self) -> JobProgram {
         JobProgram::own()
     }

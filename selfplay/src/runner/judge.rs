@@ -3,7 +3,6 @@
 use std::cmp::min;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use riftmesh_rules::Configuration;
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{NetShape, Seed};
 use riftmesh_learning::matches::arena::{
@@ -12,6 +11,7 @@ use riftmesh_learning::matches::arena::{
 use riftmesh_learning::matches::engine::Play;
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_learning::net::evaluator::check_compatible;
+use riftmesh_rules::Configuration;
 use riftmesh_search::SearchSettings;
 use riftmesh_statemachine::job::Player;
 

@@ -1,0 +1,176 @@
+//! Runs a cluster whose workload is not the game, and kills its leader. Each node is a process of this test program.
+
+use std::collections::BTreeSet;
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use riftmesh_api::answers::StatusAnswer;
+use riftmesh_api::client::Asker;
+use riftmesh_api::orders::Order;
+use riftmesh_base::{ConfigurationName, Millis, Role};
+use riftmesh_node::config::NodeConfig;
+use riftmesh_node::worker::JobProgram;
+use riftmesh_node::worker::handler::JobHandler;
+use riftmesh_node::workload::Workload;
+use riftmesh_statemachine::job::{JobKind, JobSpec};
+use riftmesh_statemachine::terms::{JobRequest, Terms};
+use serde::{Deserialize, Serialize};
+
+/// The variable that makes this program a node.
+const NODE_VARIABLE: &str = "WORKLOAD_TEST_NODE";
+const JOBS: u64 = 9;
+
+/// Jobs wait until the file `go` exists, and then write their assignments to the file `log`.
+struct Logging;
+
+impl Workload for Logging {
+    fn configurations(&self) -> Vec<ConfigurationName> {
+        vec!["logging".parse().unwrap()]
+    }
+
+    fn jobs(&self) -> Arc<dyn JobHandler> {
+        let script = r#"read -r job; until [ -e go ]; do kill -0 $PPID || exit; sleep 0.1; done
+            echo "$job" >> log; echo '{"say":"done","made":null}'"#;
+        Arc::new(JobProgram::new("/bin/sh", ["-c", script]))
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Place {
+    number: usize,
+    http: SocketAddr,
+    voters: Vec<SocketAddr>,
+}
+
+fn config(
+    Place {
+        number,
+        http,
+        voters,
+    }: Place,
+) -> NodeConfig {
+    NodeConfig {
+        dir: PathBuf::from(number.to_string()),
+        name: number.to_string(),
+        listen: Some(voters[number].into()),
+        advertise: Vec::new(),
+        dial_out: false,
+        pause_tolerance: Millis::from_secs(16),
+        http,
+        http_open: false,
+        health: None,
+        api: None,
+        role: Role::Voter,
+        seeds: voters.into(),
+        bootstrap_expect: Some(3),
+        credential: Some("credential".into()),
+        join: None,
+        slots: 1,
+        kinds: JobKind::ALL.to_vec(),
+        gpus: Vec::new(),
+        gpu_memory_mib: 0,
+        labels: BTreeSet::new(),
+        job_silence: Millis::from_secs(900),
+        log_engine: None,
+        zone: None,
+    }
+}
+
+/// Starts a node, which stops when the result is dropped, because its stdin closes.
+fn start(folder: &Path, place: &Place) -> Child {
+    Command::new(std::env::current_exe().unwrap())
+        .env(NODE_VARIABLE, serde_json::to_string(place).unwrap())
+        .env("RIFTMESH_LOG", "error")
+        .current_dir(folder)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .spawn()
+        .unwrap()
+}
+
+fn status_when(cluster: &Asker, holds: impl Fn(&StatusAnswer) -> bool) -> StatusAnswer {
+    let end = Instant::now() + Duration::from_secs(120);
+    loop {
+        match cluster.get::<StatusAnswer>("/v1/status") {
+            Ok(status) if status.answer.leader.confirmed && holds(&status.answer) => {
+                return status.answer;
+            }
+            other => assert!(Instant::now() < end, "{other:?}"),
+        }
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+#[test]
+fn jobs_of_another_workload_survive_the_leader() {
+    if let Ok(place) = std::env::var(NODE_VARIABLE) {
+        let config = config(serde_json::from_str(&place).unwrap());
+        return riftmesh_node::run(config, Arc::new(Logging), true).unwrap();
+    }
+    let scratch = tempfile::tempdir().unwrap();
+    let folder = scratch.path();
+    riftmesh_node::make_credential(&folder.join("credential")).unwrap();
+    let voters = [(); 3].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
+    let voters = voters.map(|socket| socket.local_addr().unwrap());
+    let http = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let http = http.map(|socket| socket.local_addr().unwrap());
+    let mut nodes = [0, 1, 2].map(|number| {
+        let (http, voters) = (http[number], voters.to_vec());
+        start(
+            folder,
+            &Place {
+                number,
+                http,
+                voters,
+            },
+        )
+    });
+    let cluster = Asker::new(&http.map(|address| address.to_string()));
+    status_when(&cluster, |status| status.sessions == 3);
+
+    let jobs = (0..JOBS).map(|number| JobRequest {
+        spec: JobSpec::plain(
+            JobKind::Evaluate,
+            Logging.configurations().remove(0),
+            number.to_string(),
+        ),
+        terms: Terms::default(),
+    });
+    let order = Order::SubmitJobs {
+        jobs: jobs.collect(),
+        give_way: false,
+    };
+    cluster.order(cluster.new_id(&order), &order).unwrap();
+    let leader = status_when(&cluster, |status| status.jobs.running == 3)
+        .leader
+        .name
+        .unwrap();
+    let leader = &mut nodes[leader.parse::<usize>().unwrap()];
+    leader.kill().unwrap();
+    leader.wait().unwrap();
+    status_when(&cluster, |status| status.sessions == 2);
+
+    std::fs::write(folder.join("go"), "").unwrap();
+    status_when(&cluster, |status| status.jobs.done == JOBS);
+    let log = std::fs::read_to_string(folder.join("log")).unwrap();
+    let payload = |line| {
+        serde_json::from_str::<serde_json::Value>(line).unwrap()["payload"]
+            .as_str()?
+            .parse()
+            .ok()
+    };
+    let mut numbers: Vec<u64> = log.lines().filter_map(payload).collect();
+    numbers.sort_unstable();
+    assert_eq!(
+        numbers,
+        Vec::from_iter(0..JOBS),
+        "each job runs to its end once"
+    );
+    for mut node in nodes {
+        // Waiting closes stdin.
+        node.wait().unwrap();
+    }
+}
