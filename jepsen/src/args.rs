@@ -90,7 +90,7 @@ pub struct BinaryArgs {
     /// The binary under test [default: `riftmesh` beside this program]
     #[arg(long)]
     pub binary: Option<PathBuf>,
-    /// Another build that speaks the same protocol, for the fault mix-versions
+    /// Another build that speaks the same protocol, for the faults mix-versions and upgrade
     #[arg(long)]
     pub binary_other: Option<PathBuf>,
 }

@@ -70,7 +70,7 @@ pub struct Site {
 pub struct Binaries {
     /// The build under test.
     pub tested: PathBuf,
-    /// A second, protocol-compatible build for mixed-version clusters.
+    /// A second, protocol-compatible build for mixed-version clusters and upgrades.
     pub other: Option<PathBuf>,
 }
 
@@ -109,13 +109,7 @@ impl Cluster {
                 binary.display()
             );
         }
-        let status = Command::new(binary)
-            .args(["cluster", "create", "--out"])
-            .arg(folder.join("cluster.credential"))
-            .stdin(Stdio::null())
-            .status()
-            .with_context(|| format!("cannot start {}", binary.display()))?;
-        ensure!(status.success(), "`cluster create` failed ({status})");
+        create_credential(binary, folder)?;
         let children = site.plans.iter().map(|_| None).collect();
         let launch_modes = vec![LaunchMode::Plain; site.plans.len()];
         Ok(Self {
@@ -142,6 +136,22 @@ impl Cluster {
     /// Returns the second build, if any.
     pub fn other(&self) -> Option<&Path> {
         self.binaries.other.as_deref()
+    }
+
+    /// Leaves the founding of the cluster to `build`, which writes the credential and runs every node.
+    ///
+    /// # Errors
+    /// Fails if the credential cannot be replaced.
+    pub fn found_with(&self, build: &Path) -> anyhow::Result<()> {
+        std::fs::remove_file(self.folder.join("cluster.credential"))?;
+        lock(&self.launch_modes).fill(LaunchMode::Program(build.to_owned()));
+        create_credential(build, &self.folder)
+    }
+
+    /// True if a node is set to run the second build.
+    pub fn has_other_build(&self) -> bool {
+        let is_other = |mode: &LaunchMode| matches!(mode, LaunchMode::Program(_));
+        lock(&self.launch_modes).iter().any(is_other)
     }
 
     /// Returns the number of voters.
@@ -369,6 +379,17 @@ impl Cluster {
         kill_process(pid.context("the process has no usable id")?, signal)?;
         Ok(())
     }
+}
+
+fn create_credential(binary: &Path, folder: &Path) -> anyhow::Result<()> {
+    let status = Command::new(binary)
+        .args(["cluster", "create", "--out"])
+        .arg(folder.join("cluster.credential"))
+        .stdin(Stdio::null())
+        .status()
+        .with_context(|| format!("cannot start {}", binary.display()))?;
+    ensure!(status.success(), "`cluster create` failed ({status})");
+    Ok(())
 }
 
 /// Returns the last error or panic in a log, or else its last line.

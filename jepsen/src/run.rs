@@ -10,7 +10,7 @@ use anyhow::{Context, bail};
 use crate::checker;
 use crate::cluster::{self, Binaries, Cluster};
 use crate::history::Recorder;
-use crate::nemesis::Nemesis;
+use crate::nemesis::{Fault, Nemesis, old_commands_still_read};
 use crate::net::frame_log::FrameLog;
 use crate::phase::RunPhase;
 use crate::plan::RunPlan;
@@ -51,6 +51,11 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
     let frames = FrameLog::create(&folder, recorder.started(), &names)?;
     site.wire.log(frames);
     let cluster = Arc::new(Cluster::create(binaries.clone(), &folder, site, plan.seed)?);
+    let upgrades = plan.faults.contains(&Fault::Upgrade);
+    let old = cluster.other().filter(|_| upgrades);
+    if let Some(old) = old {
+        cluster.found_with(old)?;
+    }
     for number in 0..cluster.nodes().len() {
         cluster.start(number)?;
     }
@@ -84,6 +89,9 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
     }
     let mut last = clients.process(plan.seed);
     last.read_finally(&plan.workloads)?;
+    if old.is_some() {
+        settled.push(old_commands_still_read(&cluster));
+    }
     last.examine_states()?;
     // Check the logs last, because the final job or read may cause a panic.
     settled.push(nobody_panicked(&folder, &cluster)?);

@@ -98,6 +98,7 @@ const KINDS: &[RunKind] = &[
         "version,kill-leader",
         false,
     ),
+    kind(3, 2, &[Queue, Model], "upgrade", false),
     kind(3, 0, &[Register, Lock, Repeat], "sync", false),
     kind(3, 0, &[Register, Lock, Repeat], "clock", false),
     kind(3, 0, &[Register, Lock, Repeat], "leader", false),

@@ -24,7 +24,7 @@ mod watches;
 use crate::edn::Edn;
 use crate::history::{Event, History, Operation};
 use crate::linear::Budget;
-use crate::nemesis::{Fault, HEAL};
+use crate::nemesis::{Fault, HEAL, NOT_UPGRADED};
 use crate::objects::{Keys, registers_are_linearizable};
 use crate::observed::ObservedQueue;
 use crate::verdict::Finding;
@@ -66,6 +66,9 @@ pub fn judge(history: &History, faults: &[Fault], workloads: &[WorkloadKind]) ->
     }
     if faults.contains(&Fault::Mtu) {
         findings.push(packets::long_writes_come_through(history));
+    }
+    if faults.contains(&Fault::Upgrade) {
+        findings.push(never(history, &[Fault::Upgrade], NOT_UPGRADED, "upgrades"));
     }
     for workload in workloads {
         match workload {

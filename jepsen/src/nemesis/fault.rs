@@ -83,6 +83,8 @@ pub enum Fault {
     Revoke,
     /// A voter is restarted from another build, and later from the build under test.
     MixVersions,
+    /// The cluster is founded by another build, and upgraded node by node to the build under test.
+    Upgrade,
     /// A worker is drained with a deadline of up to two seconds, and later undrained.
     Drain,
     /// SIGSTOP of a job's process, which the worker must then kill.
@@ -339,6 +341,12 @@ pub const FAULTS: &[(Fault, &str, &str, &str)] = &[
         "mix-versions",
         "version",
         "a voter runs another build for a while; needs --binary-other",
+    ),
+    (
+        Fault::Upgrade,
+        "upgrade",
+        "release",
+        "the cluster starts on an older build and is upgraded, once and first; needs --binary-other",
     ),
     (
         Fault::Drain,

@@ -15,6 +15,7 @@ use super::network::{self, Links};
 use super::power::{BrokenDisk, break_disk};
 use super::replace::{VOTERS_MIN, may_lose_a_disk, replace};
 use super::revoke::{readmit, revoke};
+use super::upgrade::upgrade;
 use super::{Fault, FaultOutcome, SURVIVED, missing};
 use crate::cluster::Cluster;
 use crate::launch_mode::LaunchMode;
@@ -83,6 +84,8 @@ enum Undo {
     Join(Box<CopiedVoter>),
     /// Restart the node normally. Holds the wall clock to move during the fault, if any.
     Relaunch(usize, Option<WallClock>),
+    /// Move every node to the build under test.
+    Upgrade,
 }
 
 /// Injects one fault.
@@ -130,6 +133,7 @@ impl<'a> FaultInjector<'a> {
                 self.relaunch(fault)
             }
             Fault::Expire | Fault::MixVersions => self.relaunch(fault),
+            Fault::Upgrade => Ok(self.active(&[], "on the other build", Undo::Upgrade)),
             Fault::Revoke => self.revoke(),
             Fault::Copy => self.copy(fault),
             _ => self.break_wire(fault),
@@ -247,6 +251,7 @@ impl<'a> FaultInjector<'a> {
                     active.what, !lives
                 )))
             }
+            Undo::Upgrade => Ok(upgrade(self.cluster, self.admin)),
             Undo::Join(copied) => Ok(copied.end(self.cluster)),
             Undo::Readmit(number) => readmit(self.cluster, self.admin, number),
             Undo::Untamper(number, tampering, failed) => {

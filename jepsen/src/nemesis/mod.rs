@@ -12,6 +12,7 @@ mod prerequisites;
 mod replace;
 mod revoke;
 mod schedule;
+mod upgrade;
 
 use std::sync::Arc;
 
@@ -26,6 +27,7 @@ pub use fault::{FAULTS, Fault};
 use injector::{FaultInjector, FaultStart};
 pub use prerequisites::missing;
 pub use schedule::{Planned, Schedule, length};
+pub use upgrade::old_commands_still_read;
 
 /// Name of the event that ends a fault.
 pub const HEAL: &str = "heal";
@@ -48,6 +50,9 @@ pub const BOTH_STAYED: &str = "; both went on";
 
 /// The outcome suffix for an MTU fault during which no large write succeeded.
 pub const BLOCKED: &str = "; none came through";
+
+/// The outcome suffix for an upgrade in which a step failed.
+pub const NOT_UPGRADED: &str = "; the upgrade failed";
 
 /// The outcome of an injected fault, with details.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -18,7 +18,7 @@ pub fn missing(fault: Fault, has_other: bool) -> Option<String> {
         Fault::ClockRate | Fault::ClockJump | Fault::ClockStrobe | Fault::Expire => {
             LaunchMode::Rate(1_000).missing()
         }
-        Fault::MixVersions => {
+        Fault::MixVersions | Fault::Upgrade => {
             (!has_other).then(|| "no other build was given with --binary-other".to_owned())
         }
         _ if fault.cuts_power() => disk::missing(),

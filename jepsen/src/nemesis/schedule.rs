@@ -66,11 +66,12 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// Creates an endless random schedule of `faults`.
+    /// Creates an endless random schedule of `faults`. An upgrade comes first and is not repeated.
     pub fn new(faults: &[Fault], seed: u64) -> Self {
+        let (turn, faults) = faults.iter().partition(|fault| **fault == Fault::Upgrade);
         Self {
-            faults: faults.to_vec(),
-            turn: Vec::new(),
+            faults,
+            turn,
             rng: StdRng::seed_from_u64(seed ^ 0x6e65_6d65_7369_7321),
             given: None,
         }
@@ -92,6 +93,7 @@ pub fn length(planned: &[Planned]) -> Duration {
         _ if fault.replaces() => Duration::from_secs(35),
         // Workers fetch revocations every 15 s.
         Fault::Revoke => Duration::from_secs(20),
+        Fault::Upgrade => Duration::from_secs(60),
         Fault::SyncError
         | Fault::DiskFull
         | Fault::PowerCut
@@ -129,6 +131,8 @@ impl Iterator for Schedule {
                 8_000..16_000
             }
             Fault::Expire | Fault::MixVersions => 8_000..16_000,
+            // The old build first stores jobs, games and models.
+            Fault::Upgrade => 30_000..40_000,
             // Longer than `JOB_SILENCE`.
             Fault::HangJob => 18_000..24_000,
             // Longer than the allowed outage, so that writes must resume during the fault.
@@ -167,6 +171,13 @@ mod tests {
             assert_eq!(seen, faults);
         }
         assert_eq!(Schedule::new(&[], 1).next(), None);
+    }
+
+    #[test]
+    fn an_upgrade_comes_first_and_once() {
+        let schedule = Schedule::new(&[Fault::Pause, Fault::Upgrade], 1).take(3);
+        let faults: Vec<_> = schedule.map(|planned| planned.fault).collect();
+        assert_eq!(faults, [Fault::Upgrade, Fault::Pause, Fault::Pause]);
     }
 
     #[test]

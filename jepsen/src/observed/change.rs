@@ -10,6 +10,9 @@ use crate::edn::Edn;
 /// The name prefixes of the effects that checkers inspect. Other effects are compared only by digest.
 const FOLLOWED: [&str; 3] = ["job-", "session-", "model-"];
 
+/// The key prefixes of the leader's own records, which have their own revisions from level 9 on.
+const LEADER_RECORDS: [&str; 3] = ["health.drained.", "health.silence.", "health.told."];
+
 /// One line of an event stream: the effects of one log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedChange {
@@ -17,7 +20,7 @@ pub struct ObservedChange {
     pub index: i64,
     /// A digest of all effects.
     pub digest: String,
-    /// The revisions of the settings written. Revisions are consecutive across all settings.
+    /// The revisions of the settings written, without the leader's records. They are consecutive across all settings.
     pub revisions: Vec<i64>,
     /// The effects on jobs, sessions and models, in order.
     pub steps: Vec<ObservedEffect>,
@@ -76,7 +79,12 @@ impl ObservedChange {
         let effects = line["applied"]["effects"]
             .as_array()
             .context("no `effects`")?;
-        let revision = |effect: &Value| effect["setting-changed"]["revision"].as_i64();
+        let revision = |effect: &Value| {
+            let change = &effect["setting-changed"];
+            let key = change["key"].as_str().unwrap_or_default();
+            let is_record = LEADER_RECORDS.iter().any(|start| key.starts_with(start));
+            change["revision"].as_i64().filter(|_| !is_record)
+        };
         let mut digest = DefaultHasher::new();
         line["applied"]["effects"].to_string().hash(&mut digest);
         Ok(Some(Self {

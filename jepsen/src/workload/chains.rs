@@ -28,9 +28,12 @@ impl Process<'_> {
         let configuration = self.clients.configuration.clone();
         let mut given = Vec::new();
         for count in 0_u64.. {
-            // Preemptible jobs are refused until the cluster's level supports them.
-            for _ in 0..LEVELS {
-                self.send_order(&json!("raise-level"));
+            // Preemptible jobs are refused until the cluster's level supports them. An upgrade raises the level
+            // only after its last node.
+            if !self.clients.cluster.has_other_build() {
+                for _ in 0..LEVELS {
+                    self.send_order(&json!("raise-level"));
+                }
             }
             if let Some(earlier) = given.choose(&mut self.rng) {
                 self.resubmit(earlier)?;
