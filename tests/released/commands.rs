@@ -1,5 +1,6 @@
 //! The released commands, flags and exit codes.
 
+use std::collections::BTreeSet;
 use std::net::TcpListener;
 
 use crate::harness::{LOOPBACK, SEGMENTS_VOTER, Sandbox, free_address};
@@ -45,20 +46,24 @@ fn every_released_command_accepts_its_flags() {
     let sandbox = Sandbox::with(&[]);
     assert!(!accepts(&sandbox, "status", "--no-such-flag"));
     assert!(!accepts(&sandbox, "job no-such-command", "--help"));
-    let mut missing = Vec::new();
-    for line in include_str!("data/commands.txt").lines() {
+    let releases = [
+        include_str!("data/commands.txt"),
+        include_str!("data/da96ae3/commands.txt"),
+    ];
+    let mut flags_of_both = BTreeSet::new();
+    for line in releases.into_iter().flat_map(str::lines) {
         let (command, flags) = line
             .strip_prefix("riftmesh")
             .unwrap()
             .split_once(':')
             .unwrap();
-        let command = command.trim();
-        for flag in flags.split_whitespace() {
-            if !is_only_mentioned(command, flag) && !accepts(&sandbox, command, flag) {
-                missing.push(format!("{command} {flag}"));
-            }
-        }
+        flags_of_both.extend(flags.split_whitespace().map(|flag| (command.trim(), flag)));
     }
+    let missing: Vec<_> = flags_of_both
+        .into_iter()
+        .filter(|(command, flag)| !is_only_mentioned(command, flag))
+        .filter(|(command, flag)| !accepts(&sandbox, command, flag))
+        .collect();
     assert!(missing.is_empty(), "no longer accepted: {missing:#?}");
 }
 

@@ -93,7 +93,12 @@ impl Sandbox {
     /// Writes placeholders for the model files that the fixtures leave out. Otherwise a voter would fetch them from the
     /// default ports in the released roster, where a real cluster may be running.
     pub fn stub_models(&self, dir: &str) {
-        for hash in include_str!("data/replicated-blobs.txt").lines() {
+        self.stub_blobs(dir, include_str!("data/replicated-blobs.txt"));
+    }
+
+    /// Like [`Self::stub_models`], for the hash on each line of `hashes`.
+    pub fn stub_blobs(&self, dir: &str, hashes: &str) {
+        for hash in hashes.lines() {
             let folder = self.path(dir).join("blobs").join(&hash[..2]);
             fs::create_dir_all(&folder).unwrap();
             fs::write(folder.join(hash), "placeholder").unwrap();

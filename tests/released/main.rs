@@ -1,11 +1,12 @@
-//! Compatibility with the first release, revision 4042944: its interfaces still exist and its files still open.
+//! Compatibility with the releases 4042944 and da96ae3: their interfaces still exist and their files still open.
 //!
-//! That revision wrote the fixtures in `data`. A failure here calls for a fix in the product, never for new fixtures.
+//! They wrote the fixtures in `data`. A failure here calls for a fix in the product, never for new fixtures.
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 mod client;
 mod commands;
+mod da96ae3;
 mod files;
 mod harness;
 mod routes;

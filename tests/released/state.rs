@@ -55,15 +55,15 @@ pub fn upgrade(voter: &RunningVoter) {
 }
 
 /// Runs `check` on a single voter before and after an upgrade, after a restart that replays the log, and after a
-/// restart from a new snapshot. Each result must contain the first one.
-fn assert_survives_upgrade(
+/// restart from a new snapshot. Each result must contain the first one. The caller must first stub the blobs.
+pub fn assert_survives_upgrade(
     sandbox: &Sandbox,
     dir: &str,
     listen: SocketAddr,
+    options: &str,
     check: impl Fn(&RunningVoter) -> Value,
 ) {
-    sandbox.stub_models(dir);
-    let start = || sandbox.voter(dir, listen, &format!("--seeds {listen}"));
+    let start = || sandbox.voter(dir, listen, &format!("--seeds {listen} {options}"));
     let voter = start();
     let before = check(&voter);
     retire_lost_nodes(&voter);
@@ -170,7 +170,8 @@ fn sled_voters_keep_their_state_through_an_upgrade() {
     for dir in ["nodes/v1", "nodes/v2"] {
         let listen = free_address();
         sandbox.text(&format!("recover {dir} --peers {listen} --yes"));
-        assert_survives_upgrade(&sandbox, dir, listen, |voter| {
+        sandbox.stub_models(dir);
+        assert_survives_upgrade(&sandbox, dir, listen, "", |voter| {
             check_cluster(voter, &AT_SHUTDOWN)
         });
     }
@@ -182,7 +183,8 @@ fn a_segments_voter_keeps_its_state_through_an_upgrade() {
     sandbox.renew_credential("seg.credential");
     let log = json!({"node": "4d040df1ea9e4ead", "engine": "segments", "entry_count": 11});
     assert_contains(&sandbox.json("inspect log seg"), &log);
-    assert_survives_upgrade(&sandbox, "seg", free_address(), |voter| {
+    sandbox.stub_models("seg");
+    assert_survives_upgrade(&sandbox, "seg", free_address(), "", |voter| {
         let settings = set_by_operators(voter, "/v1/settings");
         assert_contains(
             &settings,
@@ -205,7 +207,8 @@ fn a_restored_snapshot_keeps_its_state_through_an_upgrade() {
     sandbox.text(&format!(
         "snapshot restore state.snapshot --dir restored --listen {listen}"
     ));
-    assert_survives_upgrade(&sandbox, "restored", listen, |voter| {
+    sandbox.stub_models("restored");
+    assert_survives_upgrade(&sandbox, "restored", listen, "", |voter| {
         check_cluster(voter, &AT_SNAPSHOT)
     });
 }

@@ -1,0 +1,150 @@
+//! The state, routes and metrics of the second release, revision da96ae3.
+
+use std::net::SocketAddr;
+
+use serde_json::{Value, json};
+
+use crate::harness::{RunningVoter, Sandbox, assert_contains, eventually, free_address};
+use crate::state::assert_survives_upgrade;
+
+const VOTER: &[u8] = include_bytes!("data/da96ae3/voter.tar.gz");
+const BLOBS: &str = include_str!("data/da96ae3/blobs.txt");
+const CLUSTER: &str = "cda1d7465a4c8eacd5cbcecb4d272d78";
+/// The options with which the released cluster was started. Both configurations were paused before it stopped.
+const OPTIONS: &str = "--seed 11 --configuration hex8_2p=2,square8_3p";
+
+/// The recorded lists: the file, the command that prints it, and the fields of an item that are not compared. Those
+/// depend on the time, on the running nodes, on the files that the fixture leaves out or on this build's planner.
+const LISTS: [(&str, &str, &[&str]); 5] = [
+    ("job-list", "job list --limit 30", &[]),
+    ("key-list", "key list", &[]),
+    ("model-list", "model list", &["/entry/holders"]),
+    ("data-list", "data list", &["/rows_available"]),
+    (
+        "learn-list",
+        "learn list",
+        &[
+            "/now_ms",
+            "/losses",
+            "/champion/holders",
+            "/learning/used",
+            "/learning/values",
+        ],
+    ),
+];
+
+fn unpack() -> Sandbox {
+    let sandbox = Sandbox::with(&[VOTER]);
+    sandbox.renew_credential("cluster.credential");
+    sandbox
+}
+
+fn recorded(sandbox: &Sandbox, name: &str) -> Value {
+    let bytes = std::fs::read(sandbox.path(&format!("answers/{name}.json"))).unwrap();
+    serde_json::from_slice::<Value>(&bytes).unwrap()["answer"].take()
+}
+
+fn without(mut list: Value, fields: &[&str]) -> Value {
+    for item in list.as_array_mut().unwrap() {
+        for field in fields {
+            let (parent, name) = field.rsplit_once('/').unwrap();
+            if let Some(Value::Object(parent)) = item.pointer_mut(parent) {
+                parent.remove(name);
+            }
+        }
+    }
+    list
+}
+
+/// Checks the voter's answers against the recorded ones. Returns what was not recorded but must not change either.
+fn check_answers(sandbox: &Sandbox, voter: &RunningVoter) -> Value {
+    let status = json!({"cluster": CLUSTER, "jobs": recorded(sandbox, "status")["jobs"]});
+    assert_contains(&voter.answer("/v1/status"), &status);
+    for (name, command, ignored) in LISTS {
+        let output = voter.until_exit(0, &format!("{command} --json"));
+        let printed: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let expected = without(recorded(sandbox, name), ignored);
+        assert_contains(&printed["answer"], &expected);
+    }
+    let find = |list: &Value, field: &str, value: &str| {
+        let mut items = list.as_array().unwrap().iter();
+        let found = items.find(|item| item[field] == value);
+        assert!(found.is_some(), "no {field} {value} in {list}");
+        found.unwrap().clone()
+    };
+    let setting = find(&voter.answer("/v1/settings"), "key", "notes.color");
+    assert_eq!(setting["revision"], 4);
+    let token = find(&voter.answer("/v1/tokens"), "id", "40591876e8f5daa4");
+    let tenant = find(&voter.answer("/v1/queue")["tenants"], "tenant", "lab");
+    let waiting = find(&voter.answer("/v1/jobs?state=ready"), "id", "j7");
+    json!({
+        "done": voter.answer("/v1/jobs?state=done&limit=1000"),
+        "setting": setting["value"],
+        "token": [token["role"], token["uses"], token["revoked"]],
+        "share": tenant["share"],
+        "waiting": [waiting["spec"], waiting["terms"]],
+    })
+}
+
+fn assert_keeps_its_answers(sandbox: &Sandbox, dir: &str, listen: SocketAddr) {
+    sandbox.stub_blobs(dir, BLOBS);
+    assert_survives_upgrade(sandbox, dir, listen, OPTIONS, |voter| {
+        check_answers(sandbox, voter)
+    });
+}
+
+fn summary() -> Value {
+    let jobs = json!({"ready": 1, "leased": 0, "done": 38, "dead": 0});
+    json!({"cluster": CLUSTER, "level": 8, "nodes": 2, "jobs": jobs})
+}
+
+/// `recover` replaces the address in the voter's log, where a real cluster may be running.
+#[test]
+fn the_voter_keeps_its_answers_through_an_upgrade() {
+    let sandbox = unpack();
+    let expected = json!({"summary": summary(), "violations": []});
+    assert_contains(&sandbox.json("inspect state nodes/v1"), &expected);
+    let listen = free_address();
+    sandbox.text(&format!("recover nodes/v1 --peers {listen} --yes"));
+    assert_keeps_its_answers(&sandbox, "nodes/v1", listen);
+}
+
+#[test]
+fn the_snapshot_keeps_its_answers_through_an_upgrade() {
+    let sandbox = unpack();
+    let expected = json!({"summary": summary()});
+    assert_contains(&sandbox.json("snapshot inspect state.snapshot"), &expected);
+    let listen = free_address();
+    sandbox.text(&format!(
+        "snapshot restore state.snapshot --dir restored --listen {listen}"
+    ));
+    assert_keeps_its_answers(&sandbox, "restored", listen);
+}
+
+#[test]
+fn every_route_is_still_described() {
+    let (sandbox, listen) = (unpack(), free_address());
+    let options = format!("--seeds {listen} --bootstrap-expect 1");
+    let voter = sandbox.voter("new", listen, &options);
+    let description = eventually(|| voter.get("/v1/openapi.json"));
+    let is_missing = |route: &&str| {
+        let (method, path) = route.split_once(' ').unwrap();
+        !description["paths"][path][method].is_object()
+    };
+    let routes = include_str!("data/da96ae3/routes.txt").lines();
+    let missing: Vec<_> = routes.filter(is_missing).collect();
+    assert!(missing.is_empty(), "no longer described: {missing:#?}");
+}
+
+/// The page is generated from the metrics that this build declares.
+#[test]
+fn every_metric_keeps_its_type() {
+    let page = include_str!("../../docs/reference/metrics.md");
+    let is_missing = |metric: &&str| {
+        let (name, kind) = metric.split_once(' ').unwrap();
+        !page.contains(&format!("\n| `{name}` | {kind} |"))
+    };
+    let metrics = include_str!("data/da96ae3/metrics.txt").lines();
+    let missing: Vec<_> = metrics.filter(is_missing).collect();
+    assert!(missing.is_empty(), "not in the reference: {missing:#?}");
+}
