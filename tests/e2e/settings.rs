@@ -126,9 +126,10 @@ fn settings_are_listed_and_explained() {
         let output = voter.riftmesh(&["config", "get", "learning.start"]);
         output.status.success().then_some(())
     });
+    // Upgrades succeed until there is no further level.
     wait("the newest level", &[&voter], || {
-        let output = voter.riftmesh(&["cluster", "upgrade"]);
-        output.status.success().then_some(())
+        let code = voter.riftmesh(&["cluster", "upgrade"]).status.code();
+        (code == Some(1)).then_some(())
     });
     let file = folder.path().join("webhook");
     fs::write(
