@@ -13,6 +13,7 @@ use crate::cluster::setting::SettingWrite;
 use crate::cluster::trust::TrustVerb;
 use crate::display::{list, ordered, short, token_position};
 use crate::learning::data::DataVerb;
+use crate::legacy::commands::EncodedBody;
 use crate::note::{ModelReason, Note};
 use crate::queue::job::{JobKind, MatchRecord, ModelRecord, Output};
 use crate::queue::preemption::JobCheckpoint;
@@ -21,10 +22,7 @@ use crate::queue::submission::Submission;
 use crate::queue::terms::{Offer, TenantShare};
 
 mod batch;
-mod encoding;
 mod loss;
-
-use encoding::EncodedBody;
 
 pub use batch::{Batch, BatchError, COMMAND_VERSION};
 pub use loss::Loss;

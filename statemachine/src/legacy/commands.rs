@@ -8,11 +8,11 @@ use riftmesh_base::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Body, Loss};
 use crate::cluster::lock::LockVerb;
 use crate::cluster::roster::NodeRecord;
 use crate::cluster::setting::SettingWrite;
 use crate::cluster::trust::TrustVerb;
+use crate::command::{Body, Loss};
 use crate::learning::data::DataVerb;
 use crate::level::BASE_LEVEL;
 use crate::note::{ModelReason, Note};
@@ -25,7 +25,7 @@ use crate::queue::terms::{JobRequest, Offer, TenantShare, Terms};
 /// A variant's position is its tag on disk, so new variants go to the end. The renames keep the JSON
 /// form of the public `Body` as it was released.
 #[derive(Serialize, Deserialize)]
-pub(super) enum EncodedBody {
+pub(crate) enum EncodedBody {
     FoundCluster {
         cluster: ClusterId,
     },
@@ -166,14 +166,14 @@ pub(super) enum EncodedBody {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) enum PreemptionVerb {
+pub(crate) enum PreemptionVerb {
     Checkpoint(JobId, FencingToken, JobCheckpoint),
     #[serde(rename = "SubmitYielding")]
     SubmitPreemptible(Vec<JobRequest>),
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) enum OrderVerb {
+pub(crate) enum OrderVerb {
     Submit {
         jobs: Vec<JobRequest>,
         #[serde(rename = "yielding")]
