@@ -74,6 +74,9 @@ pub enum ProposeError {
         /// The limit in bytes.
         max: usize,
     },
+    /// Not applied, because the log is still positional and the command has no such form.
+    #[error("the command needs level 9; run `riftmesh cluster upgrade`")]
+    LevelTooLow,
     /// Possibly applied: the deadline passed or leadership was lost after the command entered the log. Retry with the
     /// same origin to learn the outcome.
     #[error("outcome unknown: {0}")]

@@ -210,7 +210,10 @@ mod tests {
             body: Body::cancel(JobId(index)),
         };
         let batch = Batch::new(Millis(index), vec![command]);
-        let payload = EntryPayload::Normal(Payload(batch.to_bytes().into()));
+        let bytes = batch
+            .to_bytes(riftmesh_statemachine::Form::Positional)
+            .unwrap();
+        let payload = EntryPayload::Normal(Payload(bytes.into()));
         encode(&Entry {
             log_id: LogId::new(Vote::new(3, 7).leader_id, index),
             payload,

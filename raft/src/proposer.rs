@@ -12,8 +12,8 @@ use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use riftmesh_base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, ENTRIES_IN_FLIGHT_MAX};
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{Clock, LogIndex, Millis, Term, encode};
-use riftmesh_statemachine::{Batch, Command, Reply};
+use riftmesh_base::{Clock, LogIndex, Millis, Term};
+use riftmesh_statemachine::{Batch, Command, Form, Reply};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
@@ -45,6 +45,7 @@ const PACKED: u8 = 1;
 const ABANDONED: u8 = 2;
 
 struct Ticket {
+    form: Form,
     bytes: Vec<u8>,
     stage: Arc<AtomicU8>,
     reply: oneshot::Sender<Outcome>,
@@ -56,6 +57,7 @@ struct Ticket {
 pub(crate) struct Proposer {
     queue: mpsc::Sender<Ticket>,
     room: Arc<Semaphore>,
+    applier: Applier,
 }
 
 impl Proposer {
@@ -64,7 +66,7 @@ impl Proposer {
         let (queue, tickets) = mpsc::channel(QUEUE_MAX);
         let packer = Packer {
             core,
-            applier,
+            applier: applier.clone(),
             clock,
             cluster_clock: ClusterClock::default(),
             in_flight: Arc::new(Semaphore::new(ENTRIES_MAX)),
@@ -75,13 +77,15 @@ impl Proposer {
         Self {
             queue,
             room: Arc::new(Semaphore::new(QUEUE_BYTES_MAX)),
+            applier,
         }
     }
 
     /// Proposes a command and waits for its reply.
     pub async fn propose(&self, command: &Command, deadline: Duration) -> Outcome {
         let until = Instant::now() + deadline;
-        let bytes = encode(command);
+        let form = self.applier.read(|_, state| state.form());
+        let bytes = command.to_bytes(form).ok_or(ProposeError::LevelTooLow)?;
         if bytes.len() > COMMAND_BYTES_MAX {
             return Err(ProposeError::TooLarge {
                 bytes: bytes.len(),
@@ -98,6 +102,7 @@ impl Proposer {
         let stage = Arc::new(AtomicU8::new(QUEUED));
         let (reply, wait) = oneshot::channel();
         let ticket = Ticket {
+            form,
             bytes,
             stage: Arc::clone(&stage),
             reply,
@@ -240,13 +245,23 @@ impl Packer {
 
     /// Passes an entry to openraft and spawns a task that delivers the outcome to the callers.
     async fn send(&mut self, pending: PendingBatch, permit: OwnedSemaphorePermit) {
-        let tickets: Vec<Ticket> = pending.tickets.into_iter().filter(claim).collect();
-        if tickets.is_empty() {
+        let mut tickets: Vec<Ticket> = pending.tickets.into_iter().filter(claim).collect();
+        let Some(form) = tickets.last().map(|ticket| ticket.form) else {
             return;
-        }
+        };
+        // An entry has one form. The forms differ only around the upgrade to level 9, and those callers try again.
+        let others = tickets.extract_if(.., |ticket| ticket.form != form);
+        let retry_after = RETRY_AFTER;
+        fail(others.collect(), &ProposeError::Overloaded { retry_after });
         let commands = tickets.iter().map(|ticket| &ticket.bytes[..]);
         let (now, has_dates) = self.cluster_time();
-        let payload = pack(now, has_dates.then(wall_clock), tickets.len(), commands);
+        let payload = pack(
+            form,
+            now,
+            has_dates.then(wall_clock),
+            tickets.len(),
+            commands,
+        );
         let (responder, outcome) = ProgressResponder::complete_only();
         let sent = self.core.client_write_ff(payload, Some(responder)).await;
         let finished = Arc::clone(&self.finished);
@@ -267,12 +282,13 @@ impl Packer {
 
 /// Builds an encoded batch from already encoded commands.
 fn pack<'a>(
+    form: Form,
     now: Millis,
     date: Option<Millis>,
     count: usize,
     commands: impl Iterator<Item = &'a [u8]>,
 ) -> Payload {
-    let mut bytes = Batch::head(now, date, count);
+    let mut bytes = Batch::head(form, now, date, count);
     commands.for_each(|command| bytes.extend_from_slice(command));
     Payload(bytes.into())
 }
@@ -319,11 +335,17 @@ mod tests {
             origin: None,
             body: Body::cancel(JobId(job)),
         };
-        for count in [0, 1, 3, 200] {
+        let cases =
+            [Form::Positional, Form::Tagged].map(|form| [0, 1, 3, 200].map(|count| (form, count)));
+        for (form, count) in cases.into_iter().flatten() {
             let commands: Vec<Command> = (0..count).map(command).collect();
-            let encoded: Vec<Vec<u8>> = commands.iter().map(encode).collect();
+            let encoded: Vec<Vec<u8>> = commands
+                .iter()
+                .map(|one| one.to_bytes(form).unwrap())
+                .collect();
             for date in [None, Some(Millis(1_800_000_000_000))] {
                 let packed = pack(
+                    form,
                     Millis(1_234),
                     date,
                     encoded.len(),
@@ -335,7 +357,7 @@ mod tests {
                     ..Batch::new(Millis(1_234), commands)
                 };
                 assert_eq!(Batch::from_bytes(&packed.0).as_ref(), Ok(&batch));
-                assert_eq!(*packed.0, *batch.to_bytes());
+                assert_eq!(*packed.0, *batch.to_bytes(form).unwrap());
             }
         }
     }

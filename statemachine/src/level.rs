@@ -7,7 +7,8 @@
 //!   entries, because that release expects it; the lower levels behave like level 7.
 //! - Level 8 adds the history of attempts, cooldowns of nodes, time limits, dates, API keys, purposes of jobs and time
 //!   slicing. Notes, verdicts and refusals are stored as values instead of sentences. It is the behaviour of da96ae3.
-//! - Level 9 is that of this build, and may change until a release has it.
+//! - Level 9 is that of this build, and may change until a release has it. Its entries and snapshots are
+//!   [tagged](crate::form).
 
 use riftmesh_base::NodeId;
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,7 @@ use crate::cause::Cause;
 use crate::cluster::roster::Role;
 use crate::command::{Batch, BatchError, Body, Loss};
 use crate::effect::Effect;
+use crate::form::Form;
 use crate::legacy::level7;
 use crate::note::{JobEvent, Note};
 use crate::reply::Reply;
@@ -106,6 +108,14 @@ impl State {
     /// Returns true if the cluster has the behaviour of level 9, which no released build knows.
     pub fn has_level_9(&self) -> bool {
         self.level.0 >= 9
+    }
+
+    /// Returns the form in which the cluster writes entries and snapshots.
+    pub fn form(&self) -> Form {
+        match self.has_level_9() {
+            true => Form::Tagged,
+            false => Form::Positional,
+        }
     }
 
     /// Returns true if entries have dates, which older builds cannot read.

@@ -18,6 +18,7 @@ mod cluster;
 pub mod command;
 mod display;
 pub mod effect;
+pub mod form;
 pub mod invariants;
 mod learning;
 mod legacy;
@@ -42,6 +43,7 @@ pub use queue::{
 pub use bounds::Bounds;
 pub use command::{Batch, Body, Command, Loss, Origin, Sequence};
 pub use effect::Effect;
+pub use form::Form;
 pub use invariants::Violation;
 pub use queue::job::lifecycle::{check_job, check_name};
 pub use queue::tenants::check_label;

@@ -8,13 +8,14 @@ use riftmesh_base::limits::SNAPSHOT_BYTES_MAX;
 use riftmesh_base::{BlobHash, DecodeError, codec, decode, encode};
 use serde::{Deserialize, Serialize};
 
+use crate::form::Form;
 use crate::invariants::Violation;
 use crate::legacy::level8;
 use crate::level::LEVEL;
 use crate::state::{SECTIONS, Section, State};
 
 const MAGIC: [u8; 4] = *b"RMst";
-/// The newest format version. It increases when the encoding or meaning of a section changes.
+/// The newest format version. Its sections are tagged, so they can gain fields without a new version.
 const VERSION: u16 = 7;
 /// The version that a cluster at level 8 writes.
 const LEVEL_8_VERSION: u16 = 6;
@@ -139,6 +140,10 @@ impl State {
                 headers.len() + later.len(),
             )));
         }
+        let form = match version {
+            ..=LEVEL_8_VERSION => Form::Positional,
+            _ => Form::Tagged,
+        };
         let mut state = Self::new();
         let mut known = known.into_iter();
         for header in headers.iter().chain(later) {
@@ -149,7 +154,7 @@ impl State {
                     header.name
                 ))
             })?;
-            rest = state.read_section(section, header, rest)?;
+            rest = state.read_section(section, form, header, rest)?;
         }
         if !rest.is_empty() {
             let left = format!("{} bytes left over behind the last one", rest.len());
@@ -176,6 +181,7 @@ impl State {
     fn read_section<'a>(
         &mut self,
         section: &Section,
+        form: Form,
         header: &SectionHeader,
         bytes: &'a [u8],
     ) -> Result<&'a [u8], RestoreError> {
@@ -189,7 +195,7 @@ impl State {
         if BlobHash::of(own) != header.hash {
             return Err(RestoreError::Hash(name));
         }
-        (section.decode)(self, own).map_err(|error| RestoreError::Section {
+        (section.decode)(self, form, own).map_err(|error| RestoreError::Section {
             section: name,
             error,
         })?;

@@ -1,6 +1,6 @@
 //! The state as a whole.
 
-use riftmesh_base::{ClusterId, DecodeError, LogIndex, Millis, decode, encode};
+use riftmesh_base::{ClusterId, DecodeError, LogIndex, Millis};
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::Bounds;
@@ -14,6 +14,7 @@ use crate::cluster::setting::table::Settings;
 use crate::cluster::trust::keys::KeyTable;
 use crate::cluster::trust::table::Trust;
 use crate::effect::Effect;
+use crate::form::Form;
 use crate::learning::configuration::{self, Configurations};
 use crate::learning::curves::Curves;
 use crate::learning::models::pairs::MatchIds;
@@ -48,8 +49,8 @@ macro_rules! tables {
         pub(crate) const SECTIONS: &[Section] = &[$(Section {
             name: $name,
             is_empty: |state| state.$field == <$table>::default(),
-            encode: |state| encode(&state.$field),
-            decode: |state, bytes| decode(bytes).map(|table| state.$field = table),
+            encode: |state| state.form().encode(&state.$field),
+            decode: |state, form, bytes| form.decode(bytes).map(|table| state.$field = table),
         }),*];
     };
 }
@@ -85,7 +86,7 @@ pub(crate) struct Section {
     pub name: &'static str,
     pub is_empty: fn(&State) -> bool,
     pub encode: fn(&State) -> Vec<u8>,
-    pub decode: fn(&mut State, &[u8]) -> Result<(), DecodeError>,
+    pub decode: fn(&mut State, Form, &[u8]) -> Result<(), DecodeError>,
 }
 
 /// The state's limits, cluster id, time and log position.

@@ -8,6 +8,9 @@
     reason = "a test that cannot be set up has failed"
 )]
 
+#[path = "encoding/entries.rs"]
+mod entries;
+
 use std::fmt::Write;
 use std::fs;
 use std::path::Path;
@@ -16,7 +19,7 @@ use riftmesh_base::{
     BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, JoinTokenId, LogIndex, Millis,
     NodeId, SessionId,
 };
-use riftmesh_statemachine::command::{BatchError, Body, COMMAND_VERSION, Loss, Origin};
+use riftmesh_statemachine::command::{BatchError, Body, Loss};
 use riftmesh_statemachine::job::{
     DeviceNeed, JobKind, JobSpec, MatchRecord, ModelRecord, Needs, Output, Player, RetryPolicy,
     SegmentRecord,
@@ -545,74 +548,6 @@ fn recorded(name: &str, text: &str) {
         text, known,
         "{name}: these bytes are in logs on disks; see the top of this test"
     );
-}
-
-/// Every command encodes to its recorded bytes and decodes to itself.
-#[test]
-fn commands_keep_their_bytes() {
-    let mut text = String::new();
-    for body in bodies().into_iter().chain(attempts()) {
-        let origin = Some(Origin {
-            client: 7,
-            seq: 300,
-        });
-        for origin in [None, origin] {
-            let command = Command {
-                origin,
-                body: body.clone(),
-            };
-            let bytes = riftmesh_base::encode(&command);
-            assert_eq!(riftmesh_base::decode::<Command>(&bytes), Ok(command));
-            if origin.is_none() || body == Body::Tick {
-                writeln!(text, "{} {}", name(&body), hex(&bytes)).unwrap();
-            }
-        }
-    }
-    let batch = Batch::new(
-        Millis(1_000_000),
-        vec![
-            Command {
-                origin: None,
-                body: Body::Tick
-            };
-            2
-        ],
-    );
-    writeln!(text, "Batch {}", hex(&batch.to_bytes())).unwrap();
-    let dated = Batch {
-        date: Some(Millis(1_800_000_000_000)),
-        ..batch
-    };
-    writeln!(text, "Batch {}", hex(&dated.to_bytes())).unwrap();
-    assert_eq!(Batch::from_bytes(&dated.to_bytes()), Ok(dated));
-    recorded("encoding.golden", &text);
-}
-
-/// An entry of a newer build is refused by its version. Truncated entries are refused without a panic.
-#[test]
-fn unknown_versions_and_truncated_entries_are_refused() {
-    let batch = Batch::new(
-        Millis(5),
-        vec![Command {
-            origin: None,
-            body: Body::submit(vec![spec()]),
-        }],
-    );
-    let version = Err(BatchError::Version {
-        found: COMMAND_VERSION + 1,
-    });
-    let later = riftmesh_base::encode(&(COMMAND_VERSION + 1, batch.now, &batch.commands));
-    assert_eq!(Batch::from_bytes(&later), version);
-    let mut garbage = riftmesh_base::encode(&(COMMAND_VERSION + 1));
-    garbage.extend([0xff; 40]);
-    assert_eq!(Batch::from_bytes(&garbage), version);
-    let bytes = batch.to_bytes();
-    for cut in 0..bytes.len() {
-        assert!(matches!(
-            Batch::from_bytes(&bytes[..cut]),
-            Err(BatchError::Decode(_))
-        ));
-    }
 }
 
 /// A build stops at an upgrade to the level after its own, but not at an upgrade that every build refuses.

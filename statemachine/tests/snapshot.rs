@@ -184,7 +184,9 @@ fn the_first_release_is_read_and_upgraded() {
     assert_eq!(apply(&mut state, Body::Tick), Reply::Done);
     let now = state.now();
     assert_eq!(state.date_of(now), Some(Millis(1_800_000_000_000)));
-    assert_eq!(State::restore(&state.snapshot()), Ok(state));
+    let tagged = state.snapshot();
+    assert_eq!(tagged[4], 7);
+    assert!(State::restore(&tagged).unwrap() == state);
 }
 
 #[test]

@@ -160,9 +160,11 @@ impl VoterService {
             }
             Err(ProposeError::NotLeader { .. }) => self.not_leader(),
             Err(ProposeError::Overloaded { retry_after }) => Response::Overloaded { retry_after },
-            Err(error @ ProposeError::TooLarge { .. }) => Response::Invalid {
-                reason: error.to_string(),
-            },
+            Err(error @ (ProposeError::TooLarge { .. } | ProposeError::LevelTooLow)) => {
+                Response::Invalid {
+                    reason: error.to_string(),
+                }
+            }
             Err(ProposeError::Unknown(reason)) => Response::Unknown { reason },
             Err(ProposeError::Stopped(_)) => self.not_leader(),
         }

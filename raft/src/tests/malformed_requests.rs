@@ -110,7 +110,8 @@ pub(crate) fn id(index: u64) -> LogId {
 
 fn batch() -> Payload {
     let commands = vec![submit(1, 8)];
-    Payload(Batch::new(Millis(5), commands).to_bytes().into())
+    let bytes = Batch::new(Millis(5), commands).to_bytes(riftmesh_statemachine::Form::Positional);
+    Payload(bytes.unwrap().into())
 }
 
 fn members() -> openraft::Membership<u64, Address> {

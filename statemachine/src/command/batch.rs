@@ -2,13 +2,15 @@
 
 use riftmesh_base::Millis;
 
-use super::Command;
+use super::{Command, PositionalCommand};
+use crate::form::{Form, sequence_head};
 
 /// The newest entry encoding that this build reads. It increases when the encoding changes, and old versions stay
 /// readable.
 ///
-/// Version 1 contains cluster time and commands. Version 2 adds the date between them.
-pub const COMMAND_VERSION: u16 = 2;
+/// Version 1 contains cluster time and commands. Version 2 adds the date between them. In version 3, which
+/// level 9 writes, the commands are tagged.
+pub const COMMAND_VERSION: u16 = 3;
 
 /// One Raft log entry: commands that were packed together, and the cluster time they are applied at.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +24,16 @@ pub struct Batch {
     pub commands: Vec<Command>,
 }
 
+impl Command {
+    /// Encodes the command for an entry. Returns `None` if the form is positional and the command needs level 9.
+    pub fn to_bytes(&self, form: Form) -> Option<Vec<u8>> {
+        match form {
+            Form::Positional => Some(form.encode(&PositionalCommand::of(self.clone())?)),
+            Form::Tagged => Some(form.encode(self)),
+        }
+    }
+}
+
 impl Batch {
     /// Returns a batch without a date.
     pub fn new(now: Millis, commands: Vec<Command>) -> Self {
@@ -32,20 +44,25 @@ impl Batch {
         }
     }
 
-    /// Encodes the batch for the log.
-    pub fn to_bytes(&self) -> Vec<u8> {
-        let mut bytes = Self::head(self.now, self.date, self.commands.len());
+    /// Encodes the batch for the log. Returns `None` if a command lacks this form.
+    pub fn to_bytes(&self, form: Form) -> Option<Vec<u8>> {
+        let mut bytes = Self::head(form, self.now, self.date, self.commands.len());
         for command in &self.commands {
-            bytes.extend(riftmesh_base::encode(command));
+            bytes.extend(command.to_bytes(form)?);
         }
-        bytes
+        Some(bytes)
     }
 
     /// Encodes the header that precedes `count` encoded commands in an entry.
-    pub fn head(now: Millis, date: Option<Millis>, count: usize) -> Vec<u8> {
-        match date {
-            None => riftmesh_base::encode(&(1_u16, now, count)),
-            Some(date) => riftmesh_base::encode(&(2_u16, now, date, count)),
+    pub fn head(form: Form, now: Millis, date: Option<Millis>, count: usize) -> Vec<u8> {
+        match (form, date) {
+            (Form::Positional, None) => riftmesh_base::encode(&(1_u16, now, count)),
+            (Form::Positional, Some(date)) => riftmesh_base::encode(&(2_u16, now, date, count)),
+            (Form::Tagged, _) => {
+                let mut head = riftmesh_base::encode(&(3_u16, now, date));
+                head.extend(sequence_head(count));
+                head
+            }
         }
     }
 
@@ -56,14 +73,19 @@ impl Batch {
     /// Fails if the version is unknown or the bytes are invalid. The node must stop before this entry.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, BatchError> {
         let (version, rest) = riftmesh_base::codec::decode_first::<u16>(bytes)?;
+        let converted = |old: Vec<PositionalCommand>| old.into_iter().map(Command::from).collect();
         let (now, date, commands) = match version {
             1 => {
                 let (now, commands) = riftmesh_base::decode(rest)?;
-                (now, None, commands)
+                (now, None, converted(commands))
             }
             2 => {
                 let (now, date, commands) = riftmesh_base::decode(rest)?;
-                (now, Some(date), commands)
+                (now, Some(date), converted(commands))
+            }
+            3 => {
+                let ((now, date), commands) = riftmesh_base::codec::decode_first(rest)?;
+                (now, date, Form::Tagged.decode(commands)?)
             }
             found => return Err(BatchError::Version { found }),
         };

@@ -13,7 +13,7 @@ use crate::cluster::setting::SettingWrite;
 use crate::cluster::trust::TrustVerb;
 use crate::display::{list, ordered, short, token_position};
 use crate::learning::data::DataVerb;
-use crate::legacy::commands::EncodedBody;
+use crate::level::BASE_LEVEL;
 use crate::note::{ModelReason, Note};
 use crate::queue::job::{JobKind, MatchRecord, ModelRecord, Output};
 use crate::queue::preemption::JobCheckpoint;
@@ -28,6 +28,7 @@ pub use batch::{Batch, BatchError, COMMAND_VERSION};
 pub use loss::Loss;
 
 pub use crate::cluster::origin::{Origin, Sequence};
+pub use crate::legacy::commands::PositionalCommand;
 
 /// A command with its optional deduplication id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,9 +40,8 @@ pub struct Command {
     pub body: Body,
 }
 
-/// An operation on the replicated state.
+/// An operation on the replicated state. The names of its variants and fields are part of the log's format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "EncodedBody", into = "EncodedBody")]
 pub enum Body {
     /// Sets the cluster's id. Refused if the cluster already has a different id.
     FoundCluster {
@@ -270,6 +270,60 @@ pub enum Body {
         /// At most `REPORTED_ATTEMPTS_MAX`.
         attempts: Vec<AttemptTime>,
     },
+}
+
+impl Body {
+    /// Returns the first level that allows the command. The match names every variant, so that a new
+    /// command cannot reach an old build by accident.
+    pub(crate) fn first_level(&self) -> u32 {
+        match self {
+            Self::TimedOut { .. }
+            | Self::Data { .. }
+            | Self::SetQuotas { .. }
+            | Self::ReportTime { .. }
+            | Self::Trust(TrustVerb::Key(_)) => 8,
+            Self::Submit(submission) if submission.needs_level_8() => 8,
+            Self::RejectModel { reason, .. } | Self::Rollback { reason, .. }
+                if reason.value().is_some() =>
+            {
+                8
+            }
+            Self::Release { reason, .. } | Self::ExpireSession { reason, .. }
+                if reason.is_return() =>
+            {
+                8
+            }
+            Self::FoundCluster { .. }
+            | Self::AdmitNode(_)
+            | Self::ForgetNode { .. }
+            | Self::OpenSession { .. }
+            | Self::ExpireSession { .. }
+            | Self::Submit(_)
+            | Self::Claim { .. }
+            | Self::Progress { .. }
+            | Self::Complete { .. }
+            | Self::Fail { .. }
+            | Self::Release { .. }
+            | Self::Cancel { .. }
+            | Self::Requeue { .. }
+            | Self::RegisterModel { .. }
+            | Self::ReportMatch { .. }
+            | Self::Promote { .. }
+            | Self::Rollback { .. }
+            | Self::AddHolder { .. }
+            | Self::Tick
+            | Self::DrainNode { .. }
+            | Self::UndrainNode { .. }
+            | Self::Lock(_)
+            | Self::WriteSetting(_)
+            | Self::TakeBack { .. }
+            | Self::RejectModel { .. }
+            | Self::SetTenant { .. }
+            | Self::UpgradeTo { .. }
+            | Self::Trust(_)
+            | Self::Checkpoint { .. } => BASE_LEVEL,
+        }
+    }
 }
 
 impl fmt::Display for Command {

@@ -1,4 +1,4 @@
-//! The encoding of commands in the log and on the wire, and the level that each of them needs.
+//! The positional form of commands, which levels 7 and 8 write. It is frozen: a later command has none.
 //!
 //! The first release wrote some commands in several forms. All of them decode to one [`Body`], and a `Body` is encoded
 //! in the form that this release chose for it, so that both builds can share a log.
@@ -12,9 +12,8 @@ use crate::cluster::lock::LockVerb;
 use crate::cluster::roster::NodeRecord;
 use crate::cluster::setting::SettingWrite;
 use crate::cluster::trust::TrustVerb;
-use crate::command::{Body, Loss};
+use crate::command::{Body, Command, Loss, Origin};
 use crate::learning::data::DataVerb;
-use crate::level::BASE_LEVEL;
 use crate::note::{ModelReason, Note};
 use crate::queue::job::{JobKind, JobSpec, MatchRecord, ModelRecord, Output};
 use crate::queue::preemption::JobCheckpoint;
@@ -22,10 +21,35 @@ use crate::queue::slicing::{AttemptTime, TimeQuotas};
 use crate::queue::submission::Submission;
 use crate::queue::terms::{JobRequest, Offer, TenantShare, Terms};
 
-/// A variant's position is its tag on disk, so new variants go to the end. The renames keep the JSON
-/// form of the public `Body` as it was released.
+/// A [`Command`] as levels 7 and 8 encode it.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum EncodedBody {
+pub struct PositionalCommand {
+    origin: Option<Origin>,
+    body: EncodedBody,
+}
+
+impl PositionalCommand {
+    /// Converts a command, or returns `None` if it needs level 9.
+    pub fn of(command: Command) -> Option<Self> {
+        Some(Self {
+            origin: command.origin,
+            body: EncodedBody::of(command.body)?,
+        })
+    }
+}
+
+impl From<PositionalCommand> for Command {
+    fn from(command: PositionalCommand) -> Self {
+        Self {
+            origin: command.origin,
+            body: command.body.into(),
+        }
+    }
+}
+
+/// A variant's position is its tag on disk.
+#[derive(Serialize, Deserialize)]
+enum EncodedBody {
     FoundCluster {
         cluster: ClusterId,
     },
@@ -134,7 +158,6 @@ pub(crate) enum EncodedBody {
         advertised: Vec<NodeId>,
     },
     Trust(TrustVerb),
-    #[serde(rename = "Hold")]
     Preemption(PreemptionVerb),
     DrainWithin {
         node: NodeId,
@@ -166,17 +189,15 @@ pub(crate) enum EncodedBody {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) enum PreemptionVerb {
+enum PreemptionVerb {
     Checkpoint(JobId, FencingToken, JobCheckpoint),
-    #[serde(rename = "SubmitYielding")]
     SubmitPreemptible(Vec<JobRequest>),
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) enum OrderVerb {
+enum OrderVerb {
     Submit {
         jobs: Vec<JobRequest>,
-        #[serde(rename = "yielding")]
         preemptible: bool,
     },
     Cancel(JobId),
@@ -184,61 +205,7 @@ pub(crate) enum OrderVerb {
     TakeBack(JobId),
 }
 
-impl Body {
-    /// Returns the first level at which every build decodes the command. The match names every variant, so that a new
-    /// command cannot reach an old build by accident.
-    pub(crate) fn first_level(&self) -> u32 {
-        match self {
-            Self::TimedOut { .. }
-            | Self::Data { .. }
-            | Self::SetQuotas { .. }
-            | Self::ReportTime { .. }
-            | Self::Trust(TrustVerb::Key(_)) => 8,
-            Self::Submit(submission) if submission.needs_level_8() => 8,
-            Self::RejectModel { reason, .. } | Self::Rollback { reason, .. }
-                if reason.value().is_some() =>
-            {
-                8
-            }
-            Self::Release { reason, .. } | Self::ExpireSession { reason, .. }
-                if reason.is_return() =>
-            {
-                8
-            }
-            Self::FoundCluster { .. }
-            | Self::AdmitNode(_)
-            | Self::ForgetNode { .. }
-            | Self::OpenSession { .. }
-            | Self::ExpireSession { .. }
-            | Self::Submit(_)
-            | Self::Claim { .. }
-            | Self::Progress { .. }
-            | Self::Complete { .. }
-            | Self::Fail { .. }
-            | Self::Release { .. }
-            | Self::Cancel { .. }
-            | Self::Requeue { .. }
-            | Self::RegisterModel { .. }
-            | Self::ReportMatch { .. }
-            | Self::Promote { .. }
-            | Self::Rollback { .. }
-            | Self::AddHolder { .. }
-            | Self::Tick
-            | Self::DrainNode { .. }
-            | Self::UndrainNode { .. }
-            | Self::Lock(_)
-            | Self::WriteSetting(_)
-            | Self::TakeBack { .. }
-            | Self::RejectModel { .. }
-            | Self::SetTenant { .. }
-            | Self::UpgradeTo { .. }
-            | Self::Trust(_)
-            | Self::Checkpoint { .. } => BASE_LEVEL,
-        }
-    }
-}
-
-/// An exhaustive `match` on a `$from` that copies the variants which are the same in both enums, followed by `$arms`.
+/// A `match` on a `$from` that copies the variants which are the same in both enums, followed by `$arms`.
 macro_rules! convert {
     ($from:ident, match $value:ident { $($arms:tt)* }) => {
         convert!($from, $value, { $($arms)* },
@@ -359,9 +326,12 @@ impl From<OrderVerb> for Body {
     }
 }
 
-impl From<Body> for EncodedBody {
-    fn from(body: Body) -> Self {
-        convert!(
+impl EncodedBody {
+    fn of(body: Body) -> Option<Self> {
+        if body.first_level() > 8 {
+            return None;
+        }
+        let encoded = convert!(
             Body,
             match body {
                 Body::OpenSession {
@@ -410,12 +380,13 @@ impl From<Body> for EncodedBody {
                     None => Self::DrainNode { node, drain: true },
                 },
                 Body::UndrainNode { node } => Self::DrainNode { node, drain: false },
+                #[expect(unreachable_patterns, reason = "no command lacks this form yet")]
+                _ => return None,
             }
-        )
+        );
+        Some(encoded)
     }
-}
 
-impl EncodedBody {
     fn session(node: NodeId, generation: u64, offer: Offer) -> Self {
         let Offer { slots, cuda, .. } = offer;
         if offer == Offer::plain(slots, cuda) {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
-use riftmesh_base::{BlobHash, ClusterId, DecodeError, Millis, NodeId, codec, decode, encode};
+use riftmesh_base::{BlobHash, ClusterId, DecodeError, Millis, NodeId, codec, encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +17,7 @@ use crate::bounds::{
 use crate::cluster::roster::Role;
 use crate::cluster::roster::add_holder;
 use crate::effect::Effect;
+use crate::form::Form;
 use crate::legacy::level8;
 use crate::queue::job::StoredJob;
 use crate::queue::job::table::weight;
@@ -24,7 +25,7 @@ use crate::snapshot::open_any;
 use crate::state::{ApplyContext, State};
 
 const MAGIC: [u8; 4] = *b"RMja";
-/// The format from level 9 on, with whole records.
+/// The format from level 9 on, with whole, tagged records.
 const VERSION: u16 = 3;
 /// The format of level 8, in which the notes of jobs may be values.
 const VALUE_VERSION: u16 = 2;
@@ -98,7 +99,7 @@ impl ArchiveBatch {
     pub fn to_bytes(&self, level: u32) -> Vec<u8> {
         let has_values = self.jobs.iter().any(|job| job.note.value().is_some());
         let (version, jobs) = match level {
-            9.. => (VERSION, encode(&self.jobs)),
+            9.. => (VERSION, Form::Tagged.encode(&self.jobs)),
             _ if has_values => (VALUE_VERSION, level8::jobs::encode_jobs(&self.jobs)),
             _ => (TEXT_VERSION, level8::jobs::encode_jobs(&self.jobs)),
         };
@@ -110,7 +111,7 @@ impl ArchiveBatch {
         let ((number, previous, cluster, closed), jobs) =
             codec::decode_first::<BatchHead>(payload)?;
         let jobs = match version {
-            VERSION => decode(jobs)?,
+            VERSION => Form::Tagged.decode(jobs)?,
             _ => level8::jobs::decode_jobs(jobs)?,
         };
         Ok(Self {

@@ -27,7 +27,7 @@ pub(crate) static SECTIONS: &[Section] = &[
             let jobs: Vec<_> = queue.records().map(|job| (job.id, old(job))).collect();
             encode(&(queue.entered, jobs, &queue.finished))
         },
-        decode: |state, bytes| {
+        decode: |state, _, bytes| {
             let (entered, jobs, finished): (_, BTreeMap<JobId, OldJob>, VecDeque<_>) =
                 decode(bytes)?;
             let jobs = jobs.into_iter().map(|(id, job)| (id, Arc::new(new(job))));
@@ -48,7 +48,7 @@ pub(crate) static SECTIONS: &[Section] = &[
                 state.preemptions.phase,
             ))
         },
-        decode: |state, bytes| {
+        decode: |state, _, bytes| {
             let (checkpoints, preemptible, phase): (_, Vec<JobId>, _) = decode(bytes)?;
             (state.preemptions.checkpoints, state.preemptions.phase) = (checkpoints, phase);
             for job in preemptible {
@@ -65,7 +65,7 @@ pub(crate) static SECTIONS: &[Section] = &[
             let open: Vec<_> = archive.open.iter().map(old).collect();
             encode(&(archive.head, archive.jobs, open, &archive.outbox))
         },
-        decode: |state, bytes| {
+        decode: |state, _, bytes| {
             let (archive, open): (_, Vec<OldJob>);
             archive = &mut state.archive;
             (archive.head, archive.jobs, open, archive.outbox) = decode(bytes)?;
@@ -81,13 +81,13 @@ pub(crate) static SECTIONS: &[Section] = &[
                 Some(&job.options).filter(|all| !all.is_empty())
             })
         },
-        decode: |state, bytes| read_column(state, bytes, |job, options| job.options = options),
+        decode: |state, _, bytes| read_column(state, bytes, |job, options| job.options = options),
     },
     Section {
         name: "purposes",
         is_empty: |state| state.queue.records().all(|job| job.purpose.is_none()),
         encode: |state| write_column(state, |job| job.purpose.as_ref()),
-        decode: |state, bytes| {
+        decode: |state, _, bytes| {
             read_column(state, bytes, |job, purpose| job.purpose = Some(purpose))
         },
     },

@@ -1,0 +1,227 @@
+//! The two binary forms of entries, snapshots and calls.
+//!
+//! In the tagged form, the names of fields and variants are part of the format, and their order is not. A type that has
+//! been stored gains a field with the attributes of [`added`].
+
+use riftmesh_base::DecodeError;
+use rmp_serde::config::BytesMode;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// The deepest nesting of maps and arrays. No type is recursive, so only the value of an unknown field can reach it.
+const DEPTH_MAX: usize = 32;
+
+/// A way to turn values into bytes. Both give equal bytes for equal values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Form {
+    /// Postcard, which knows fields and variants by their position. Levels 7 and 8 have it.
+    Positional,
+    /// MessagePack with the names of fields and variants, from level 9 on.
+    Tagged,
+}
+
+impl Form {
+    /// Encodes `value`.
+    ///
+    /// # Panics
+    /// If `value` refuses to be serialized. No type that is stored or sent does.
+    pub fn encode<T: Serialize>(self, value: &T) -> Vec<u8> {
+        if self == Self::Positional {
+            return riftmesh_base::encode(value);
+        }
+        let mut bytes = Vec::with_capacity(128);
+        // Without `ForceAll`, a hash would be an array of numbers, half of which take two bytes.
+        let mut serializer = rmp_serde::Serializer::new(&mut bytes)
+            .with_struct_map()
+            .with_bytes(BytesMode::ForceAll);
+        #[expect(clippy::expect_used, reason = "writing to a vector cannot fail")]
+        value.serialize(&mut serializer).expect("a plain value");
+        bytes
+    }
+
+    /// Decodes a value that must fill `bytes` exactly.
+    ///
+    /// # Errors
+    /// Fails if the bytes are malformed, or name a field or variant that this build lacks. Skipping such a field would
+    /// let replicas diverge, or carry out half of a request.
+    pub fn decode<T: Serialize + DeserializeOwned>(self, bytes: &[u8]) -> Result<T, DecodeError> {
+        if self == Self::Positional {
+            return riftmesh_base::decode(bytes);
+        }
+        let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
+        deserializer.set_max_depth(DEPTH_MAX);
+        let value =
+            T::deserialize(&mut deserializer).map_err(|error| malformed(&error.to_string()))?;
+        // Serde skips what it does not know without a word, but the value then encodes to fewer bytes.
+        if self.encode(&value).len() < bytes.len() {
+            return Err(malformed(
+                "it has a field that this build does not know, or bytes are left over",
+            ));
+        }
+        Ok(value)
+    }
+}
+
+/// Shortens the reason, which may quote the input or list every variant.
+fn malformed(reason: &str) -> DecodeError {
+    let reason = reason.split(", expected one of").next().unwrap_or(reason);
+    DecodeError::Malformed(reason.chars().take(200).collect())
+}
+
+/// Returns the bytes that make a tagged sequence of the `count` values which follow them.
+pub(crate) fn sequence_head(count: usize) -> Vec<u8> {
+    let mut bytes = Form::Tagged.encode(&vec![false; count]);
+    bytes.truncate(bytes.len() - count);
+    bytes
+}
+
+/// A field that a stored or sent type has gained:
+///
+/// ```text
+/// #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+/// ```
+///
+/// The field is left out while it has its default, so the type keeps its bytes in both forms. It may get another value
+/// only from its level on. A type without a positional form does not need `with`.
+pub mod added {
+    use std::fmt::{self, Formatter};
+    use std::marker::PhantomData;
+
+    use serde::de::{SeqAccess, Visitor};
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    /// Returns true if the field is left out.
+    pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+        *value == T::default()
+    }
+
+    /// Writes the field as a tuple of one, or as itself in JSON.
+    ///
+    /// # Errors
+    /// Passes on the serializer's error.
+    pub fn serialize<T: Serialize, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
+        match to.is_human_readable() {
+            true => value.serialize(to),
+            false => (value,).serialize(to),
+        }
+    }
+
+    /// Asks for an empty tuple. The positional form then consumes nothing, while the tagged form gives what it has.
+    ///
+    /// # Errors
+    /// Passes on the deserializer's error.
+    pub fn deserialize<'de, T, D>(from: D) -> Result<T, D::Error>
+    where
+        T: Deserialize<'de> + Default,
+        D: Deserializer<'de>,
+    {
+        match from.is_human_readable() {
+            true => T::deserialize(from),
+            false => from.deserialize_tuple(0, FirstOrDefault(PhantomData)),
+        }
+    }
+
+    struct FirstOrDefault<T>(PhantomData<T>);
+
+    impl<'de, T: Deserialize<'de> + Default> Visitor<'de> for FirstOrDefault<T> {
+        type Value = T;
+
+        fn expecting(&self, f: &mut Formatter<'_>) -> fmt::Result {
+            f.write_str("a tuple of one")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut tuple: A) -> Result<T, A::Error> {
+            Ok(tuple.next_element()?.unwrap_or_default())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_base::BlobHash;
+    use serde::Deserialize;
+
+    use super::*;
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum Old {
+        Put { size: u32, name: String },
+    }
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum New {
+        Put {
+            size: u32,
+            #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+            copies: u8,
+            name: String,
+        },
+        Drop,
+    }
+
+    fn put(copies: u8) -> New {
+        let (size, name) = (300, "a".to_owned());
+        New::Put { size, copies, name }
+    }
+
+    fn error<T: Serialize + DeserializeOwned + std::fmt::Debug>(bytes: &[u8]) -> String {
+        Form::Tagged.decode::<T>(bytes).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn an_added_field_changes_no_byte_until_it_is_used() {
+        let (size, name) = (300, "a".to_owned());
+        let old = Old::Put { size, name };
+        for form in [Form::Positional, Form::Tagged] {
+            assert_eq!(form.encode(&put(0)), form.encode(&old));
+            assert_eq!(form.decode(&form.encode(&old)), Ok(put(0)));
+        }
+        assert_eq!(
+            Form::Tagged.decode(&Form::Tagged.encode(&put(3))),
+            Ok(put(3))
+        );
+    }
+
+    #[test]
+    fn unknown_fields_and_variants_are_refused() {
+        let field = error::<Old>(&Form::Tagged.encode(&put(3)));
+        assert!(
+            field.contains("a field that this build does not know"),
+            "{field}"
+        );
+        let variant = error::<Old>(&Form::Tagged.encode(&New::Drop));
+        assert!(variant.contains("unknown variant `Drop`"), "{variant}");
+    }
+
+    #[test]
+    fn a_field_with_a_default_may_be_missing() {
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
+        struct Counted {
+            #[serde(default)]
+            count: u8,
+        }
+        assert_eq!(Form::Tagged.decode(b"\x80"), Ok(Counted { count: 0 }));
+    }
+
+    #[test]
+    fn hashes_and_payloads_stay_bytes() {
+        assert_eq!(Form::Tagged.encode(&BlobHash::of(b"")).len(), 2 + 32);
+        assert_eq!(Form::Tagged.encode(&vec![0xff_u8; 200]).len(), 2 + 200);
+    }
+
+    #[test]
+    fn false_lengths_deep_nesting_and_leftovers_are_refused() {
+        for marker in [0xc6, 0xdb, 0xdd] {
+            let huge = [marker, 0xff, 0xff, 0xff, 0xff, 1];
+            assert!(Form::Tagged.decode::<Vec<u64>>(&huge).is_err());
+            assert!(Form::Tagged.decode::<String>(&huge).is_err());
+        }
+        let deep = [&b"\x81\xa3Put\x81\xa1x"[..], &vec![0x91; 1 << 20]].concat();
+        assert!(error::<Old>(&deep).contains("depth"));
+        for extra in 0..=u8::MAX {
+            let longer = [Form::Tagged.encode(&put(0)), vec![extra]].concat();
+            assert!(error::<New>(&longer).contains("left over"), "{extra}");
+        }
+    }
+}

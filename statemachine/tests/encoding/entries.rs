@@ -1,0 +1,81 @@
+//! The bytes of entries, in both forms.
+
+use std::fmt::Write;
+
+use riftmesh_base::Millis;
+use riftmesh_statemachine::command::{BatchError, COMMAND_VERSION, Origin};
+use riftmesh_statemachine::{Batch, Body, Command, Form};
+
+use crate::{attempts, bodies, hex, name, recorded, spec};
+
+/// Every command encodes to its recorded bytes and decodes to itself. Only those of level 9 lack a positional form.
+#[test]
+fn commands_keep_their_bytes() {
+    for (form, file) in [
+        (Form::Positional, "encoding.golden"),
+        (Form::Tagged, "tagged.golden"),
+    ] {
+        let mut text = String::new();
+        for body in bodies().into_iter().chain(attempts()) {
+            let (client, seq) = (7, 300);
+            for origin in [None, Some(Origin { client, seq })] {
+                let body = body.clone();
+                let batch = Batch::new(Millis(1), vec![Command { origin, body }]);
+                let command = &batch.commands[0];
+                let Some(bytes) = command.to_bytes(form) else {
+                    continue;
+                };
+                assert_eq!(
+                    Batch::from_bytes(&batch.to_bytes(form).unwrap()).as_ref(),
+                    Ok(&batch)
+                );
+                if origin.is_none() || command.body == Body::Tick {
+                    writeln!(text, "{} {}", name(&command.body), hex(&bytes)).unwrap();
+                }
+            }
+        }
+        let (origin, body) = (None, Body::Tick);
+        for date in [None, Some(Millis(1_800_000_000_000))] {
+            let ticks = vec![
+                Command {
+                    origin,
+                    body: body.clone()
+                };
+                2
+            ];
+            let batch = Batch {
+                date,
+                ..Batch::new(Millis(1_000_000), ticks)
+            };
+            let bytes = batch.to_bytes(form).unwrap();
+            writeln!(text, "Batch {}", hex(&bytes)).unwrap();
+            assert_eq!(Batch::from_bytes(&bytes), Ok(batch));
+        }
+        recorded(file, &text);
+    }
+}
+
+/// An entry of a newer build is refused by its version. Damaged entries cause no panic.
+#[test]
+fn unknown_versions_and_truncated_entries_are_refused() {
+    let (origin, body) = (None, Body::submit(vec![spec()]));
+    let batch = Batch::new(Millis(5), vec![Command { origin, body }]);
+    let found = COMMAND_VERSION + 1;
+    for form in [Form::Positional, Form::Tagged] {
+        let bytes = batch.to_bytes(form).unwrap();
+        for rest in [&bytes[1..], &[0xff; 40]] {
+            let later = [&riftmesh_base::encode(&found), rest].concat();
+            assert_eq!(
+                Batch::from_bytes(&later),
+                Err(BatchError::Version { found })
+            );
+        }
+        for cut in 0..bytes.len() {
+            let read = Batch::from_bytes(&bytes[..cut]);
+            assert!(matches!(read, Err(BatchError::Decode(_))), "{cut}");
+            let mut flipped = bytes.clone();
+            flipped[cut] ^= 0xff;
+            drop(Batch::from_bytes(&flipped));
+        }
+    }
+}
