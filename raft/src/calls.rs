@@ -16,10 +16,9 @@ use tokio::time::Instant;
 
 use crate::copy_detection::{Copied, OtherRun, RunId};
 use crate::network::{Network, WireError};
-use crate::wire::{Request, Response, is_of_older_build, write_request};
+use crate::wire::{Request, Response, write_request};
 
-/// The maximum attempts per request. A retry follows when the peer names the run of this node that it accepts, or turns
-/// out to be a build without run headers.
+/// The maximum attempts per request. A retry follows when the peer names the run of this node that it accepts.
 const TRIES_MAX: usize = 4;
 /// The timeout for checking whether a run is still alive.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
@@ -59,20 +58,7 @@ impl Network {
                 .call_repeatable(target, Lane::Raft, bytes.into(), left)
                 .await;
             self.note_outcome(target, &reply);
-            let answer = match reply {
-                Ok(answer) => answer,
-                Err(CallError::Refused(why)) if header.is_some() && is_of_older_build(&why) => {
-                    self.runs().note_build(to, false);
-                    continue;
-                }
-                Err(error) => {
-                    if !matches!(error, CallError::Refused(_) | CallError::TooLarge { .. }) {
-                        // The peer may come back upgraded, so send it the run header again.
-                        self.runs().note_build(to, true);
-                    }
-                    return Err(error.into());
-                }
-            };
+            let answer = reply?;
             let asked = header.and_then(|header| header.to);
             if let Some(response) = self.decode_response(target, to, asked, &answer).await? {
                 return Ok(response);

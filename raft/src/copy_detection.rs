@@ -14,7 +14,7 @@
 //! So a voter that has heard from the original since the copy was made never counts the copy. The decision record on
 //! copied directories in `docs/adr` describes the remaining gaps.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -279,8 +279,6 @@ impl RunRecord {
 struct Contacts {
     /// The earlier run of this node that each voter reported as accepted.
     accepted_by: BTreeMap<u64, RunId>,
-    /// Voters whose build does not support run headers.
-    older: BTreeSet<u64>,
     /// The addresses at which each voter was seen, most recent last.
     places: BTreeMap<u64, Vec<SocketAddr>>,
 }
@@ -333,16 +331,12 @@ impl RunTracker {
             .read(|past| past.others.get(&voter).copied())
     }
 
-    /// Returns the header for a request to `voter`, or `None` if its build does not support it.
+    /// Returns the header for a request to `voter`.
     pub fn header_for(&self, voter: u64) -> Option<RunHeader> {
         if is_planted(Mutant::CopiedVoter) {
             return None;
         }
-        let contacts = self.contacts();
-        if contacts.older.contains(&voter) {
-            return None;
-        }
-        let after = contacts.accepted_by.get(&voter).copied();
+        let after = self.contacts().accepted_by.get(&voter).copied();
         self.record.history.read(|past| {
             Some(RunHeader {
                 from: *past.own.last()?,
@@ -355,15 +349,6 @@ impl RunTracker {
     /// Records that voter `by` accepts this earlier run of this node.
     pub fn note_accepted_by(&self, by: u64, run: RunId) {
         self.contacts().accepted_by.insert(by, run);
-    }
-
-    /// Records whether the build of `voter` supports run headers.
-    pub fn note_build(&self, voter: u64, knows: bool) {
-        let older = &mut self.contacts().older;
-        match knows {
-            true => older.remove(&voter),
-            false => older.insert(voter),
-        };
     }
 
     /// Records an address at which `voter` was seen.

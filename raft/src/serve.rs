@@ -37,7 +37,7 @@ impl RaftNode {
                 NodeId(to)
             )));
         }
-        let malformed = |reason: &dyn Display| Refused(malformed_message(header.as_ref(), reason));
+        let malformed = |reason: &dyn Display| Refused(malformed_message(reason));
         let (epoch, request) = request.unwrap_epoch().map_err(|e| malformed(&e))?;
         if !epoch::is_possible(epoch) {
             return Err(malformed(&format!("no cluster reaches epoch {epoch}")));
@@ -62,7 +62,6 @@ impl RaftNode {
         request: Request,
     ) -> Result<Vec<u8>, Refused> {
         let runs = self.0.network.runs();
-        runs.note_build(peer.0, true);
         if let Some(other) = self.check_run(peer, header).await? {
             return Ok(encode(&Response::OtherRun(other)));
         }

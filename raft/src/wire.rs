@@ -50,7 +50,7 @@ pub(crate) enum Request {
         /// The vote with which the leader was elected.
         leader: Vote,
     },
-    /// Identifies the sender's run. The actual request follows the envelope. The first release rejects this variant.
+    /// Identifies the sender's run. The actual request follows the envelope.
     Claimed(RunHeader),
     /// Announces the sender's run, at startup and periodically.
     Greet,
@@ -58,25 +58,9 @@ pub(crate) enum Request {
     WhichRun,
 }
 
-/// The prefix of the rejection of a malformed request. Builds without run headers respond with it to every
-/// [`Request::Claimed`], so it must not change.
-const MALFORMED_PREFIX: &str = "malformed raft request: ";
-
-/// Returns true if a request with a run header was rejected because the receiver's build does not support it.
-pub(crate) fn is_of_older_build(refusal: &str) -> bool {
-    refusal.starts_with(MALFORMED_PREFIX)
-}
-
-/// Returns the rejection message for a malformed request. It differs after a valid run header, so that the sender does
-/// not mistake this node for an older build.
-pub(crate) fn malformed_message(
-    header: Option<&RunHeader>,
-    reason: impl std::fmt::Display,
-) -> String {
-    match header {
-        None => format!("{MALFORMED_PREFIX}{reason}"),
-        Some(_) => format!("malformed raft request after a claim: {reason}"),
-    }
+/// Returns the rejection message for a malformed request.
+pub(crate) fn malformed_message(reason: impl std::fmt::Display) -> String {
+    format!("malformed raft request: {reason}")
 }
 
 /// Encodes a request for node `to`, preceded by `header` if there is one.
@@ -92,15 +76,14 @@ pub(crate) fn write_request(to: u64, header: Option<RunHeader>, request: &Reques
 /// # Errors
 /// Returns the rejection message for a malformed request.
 pub(crate) fn read_request(bytes: &[u8]) -> Result<(u64, Option<RunHeader>, Request), String> {
-    let (envelope, rest) =
-        decode_first::<Envelope>(bytes).map_err(|e| malformed_message(None, e))?;
+    let (envelope, rest) = decode_first::<Envelope>(bytes).map_err(malformed_message)?;
     match envelope.request {
         Request::Claimed(header) => {
-            let request = decode(rest).map_err(|e| malformed_message(Some(&header), e))?;
+            let request = decode(rest).map_err(malformed_message)?;
             Ok((envelope.to, Some(header), request))
         }
         request if rest.is_empty() => Ok((envelope.to, None, request)),
-        _ => Err(malformed_message(None, DecodeError::Trailing(rest.len()))),
+        _ => Err(malformed_message(DecodeError::Trailing(rest.len()))),
     }
 }
 

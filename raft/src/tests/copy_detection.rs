@@ -1,4 +1,4 @@
-//! Tests voters that are restarted, restored from a backup or running an older build.
+//! Tests voters that are restarted or restored from a backup.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -106,51 +106,6 @@ async fn restarted_voter_is_not_taken_for_a_copy() {
     }
     let (index, _) = group.propose(submit(1, 10)).await;
     group.all_agree_at(index).await;
-}
-
-/// Simulates a build without run headers by rejecting the requests that it cannot decode.
-struct Older(RaftNode);
-
-impl Handler for Older {
-    fn call(&self, from: Peer, _: Lane, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
-        Box::pin(async move {
-            match read_request(&request) {
-                Ok((_, None, request))
-                    if !matches!(request, Request::Greet | Request::WhichRun) => {}
-                _ => {
-                    return Err(Refused(
-                        "malformed raft request: malformed: unknown".to_owned(),
-                    ));
-                }
-            }
-            self.0.handle(from.node, request).await
-        })
-    }
-    fn datagram(&self, _: Peer, _: Bytes) {}
-    fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
-        None
-    }
-}
-
-/// Requests to an older build are resent without the run header.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn build_without_run_headers_still_replicates() {
-    let group = Group::empty(3, RaftTimings::default()).await;
-    let older = group.network.link(NodeId(3), address(3));
-    older.serve(Arc::new(Older(group.node(3).clone())));
-    let voters = (1..=3).map(|i| (NodeId(i), address(i).to_string()));
-    let voters = voters.collect();
-    group.node(1).initialize(voters).await.unwrap();
-    let leader = group.leader_among(&[1, 2]).await;
-    let (index, _) = group
-        .node(leader)
-        .propose(submit(1, 10), SOON)
-        .await
-        .unwrap();
-    until("the older one has it", || {
-        (*group.node(3).applied().borrow() >= index).then_some(())
-    })
-    .await;
 }
 
 /// After a split brain, the losing side must not continue the other side's log on top of its own state.
