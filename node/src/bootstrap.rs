@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use riftmesh_base::{ClusterId, NodeId};
 use riftmesh_raft::{BootstrapDecision, RaftNode, SeedFact, decide_bootstrap};
 use riftmesh_transport::link::{Lane, SharedLink, Target};
 use tokio::time::{Instant, sleep};
 
+use super::protocol::call::EncodedCall;
 use super::protocol::{Request, Response};
 use crate::config::NodeConfig;
 use crate::config::hosts::{HostList, SHORT_TTL};
@@ -145,18 +145,21 @@ pub async fn join(
 }
 
 async fn ask_all(raft: &RaftNode, link: &SharedLink, known: &Introductions) {
-    let request = Bytes::from(riftmesh_base::encode(&Request::Introduce));
+    // A seed is only an address, so its protocol is not known, and such a peer is never too old.
+    let Ok(call) = EncodedCall::new(&Request::Introduce, None) else {
+        return;
+    };
     let own = known.own_addresses().clone();
     let seeds = known.hosts.fresh(SHORT_TTL).await.into_iter();
     let others: Vec<_> = seeds.filter(|seed| !own.contains(seed)).collect();
     let calls = others.iter().map(|seed| {
         let target = Target::any_node_at(*seed);
-        link.call(target, Lane::Client, request.clone(), CALL)
+        link.call(target, Lane::Client, call.bytes.clone(), CALL)
     });
     let answers = futures::future::join_all(calls).await;
     for (seed, answer) in others.into_iter().zip(answers) {
         let Ok(answer) = answer else { continue };
-        match riftmesh_base::decode(&answer) {
+        match call.response(&answer) {
             // The seed is this node. It may not know all of its own addresses, for example with `--listen 0.0.0.0`.
             Ok(Response::Introduction(fact))
                 if fact.node == known.node && raft.answers_at(seed).await =>

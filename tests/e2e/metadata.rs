@@ -52,8 +52,8 @@ fn every_node_reports_metadata_of_all_members() {
         assert_eq!(member["labels"][0], "big");
         assert_eq!(member["version"], env!("CARGO_PKG_VERSION"));
         assert_eq!(
-            member["protocols"]["newest"],
-            riftmesh_transport::PROTOCOL_VERSION
+            member["protocols"],
+            serde_json::json!({"oldest": 4, "newest": 5})
         );
         assert!(member["told_ms"].is_u64(), "{member}");
     };

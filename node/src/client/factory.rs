@@ -52,6 +52,10 @@ struct Directory {
 }
 
 impl VoterDirectory for Directory {
+    fn protocol_of(&self, node: NodeId) -> Option<u16> {
+        self.mesh.protocol_of(node)
+    }
+
     fn voters(&self) -> Vec<Target> {
         let mesh = self.mesh.members();
         let gossip = mesh

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, Millis, NodeId};
@@ -19,6 +18,7 @@ use tokio::sync::{Mutex, RwLock};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::rounds::{ATTEMPT_TIMEOUT, Attempt, Next, Rounds};
+use super::protocol::call::EncodedCall;
 use super::protocol::{Holder, Located, Request, Response};
 use riftmesh_api::client::CallFailure;
 use riftmesh_api::orders::Levels;
@@ -42,6 +42,11 @@ pub enum Caller {
 pub trait VoterDirectory: Send + Sync + 'static {
     /// Returns all known voters, or the seeds if no voter is known.
     fn voters(&self) -> Vec<Target>;
+
+    /// Returns the newest protocol that a node has published, if this directory knows it.
+    fn protocol_of(&self, _node: NodeId) -> Option<u16> {
+        None
+    }
 }
 
 /// The timeout for voters to report their feature levels.
@@ -196,9 +201,8 @@ impl NodeClient {
         request: &Request,
         deadline: Duration,
     ) -> Option<Response> {
-        let bytes = Bytes::from(riftmesh_base::encode(request));
         let end = Instant::now() + deadline;
-        match self.attempt(target, request, &bytes, end).await {
+        match self.attempt(target, request, end).await {
             Attempt::Answer(response) => Some(response),
             Attempt::NotDone(_) | Attempt::Lost(_) => None,
         }
@@ -214,7 +218,6 @@ impl NodeClient {
         let end = begin + deadline;
         let mut rounds = Rounds::new(request, begin, end);
         let request = &*keyed::attach(request);
-        let bytes = Bytes::from(riftmesh_base::encode(request));
         let mut attempts = FuturesUnordered::new();
         loop {
             let until = match rounds.next(Instant::now()) {
@@ -225,7 +228,7 @@ impl NodeClient {
                     continue;
                 }
                 Next::Ask(target) => {
-                    let attempt = self.attempt(target, request, &bytes, end);
+                    let attempt = self.attempt(target, request, end);
                     attempts.push(async move { (target, attempt.await) });
                     continue;
                 }
@@ -266,13 +269,7 @@ impl NodeClient {
         }
     }
 
-    async fn attempt(
-        &self,
-        target: Target,
-        request: &Request,
-        bytes: &Bytes,
-        end: Instant,
-    ) -> Attempt {
+    async fn attempt(&self, target: Target, request: &Request, end: Instant) -> Attempt {
         if let Some((_, service)) = self
             .local
             .as_ref()
@@ -285,8 +282,19 @@ impl NodeClient {
         }
         let left = end.saturating_duration_since(Instant::now());
         let left = left.min(ATTEMPT_TIMEOUT);
-        match crate::protocol::trace::call(&self.link, target, request.lane(), bytes, left).await {
-            Ok(reply) => match riftmesh_base::decode(&reply) {
+        let newest = target
+            .node
+            .and_then(|node| self.directory.protocol_of(node));
+        let call = match EncodedCall::new(request, newest) {
+            Ok(call) => call,
+            Err(too_old) => return Attempt::NotDone(too_old.0),
+        };
+        match self
+            .link
+            .call(target, request.lane(), call.bytes.clone(), left)
+            .await
+        {
+            Ok(reply) => match call.response(&reply) {
                 Ok(response) => Attempt::Answer(response),
                 Err(error) => Attempt::Lost(format!(
                     "malformed response from {}: {error}",
@@ -294,13 +302,6 @@ impl NodeClient {
                 )),
             },
             Err(CallError::Unknown(reason) | CallError::Lost(reason)) => Attempt::Lost(reason),
-            // An older voter cannot decode this request. Fail at once, so that the caller has time for its fallback.
-            Err(CallError::Refused(reason))
-                if matches!(request, Request::JobPage(_))
-                    && reason.contains("malformed request") =>
-            {
-                Attempt::Answer(Response::Invalid { reason })
-            }
             Err(error) => Attempt::NotDone(error.to_string()),
         }
     }

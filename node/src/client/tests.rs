@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 use std::sync::Mutex as StdMutex;
 
+use bytes::Bytes;
 use riftmesh_base::{LogIndex, Seed, Term};
 use riftmesh_raft::MemberOrder;
 use riftmesh_statemachine::reply::Refusal;
@@ -13,7 +14,6 @@ use riftmesh_transport::link::{Handler, Link, Refused};
 use tokio::time::sleep;
 
 use super::*;
-use riftmesh_api::filter::JobListQuery;
 
 /// Longer than any attempt.
 const LONG: Duration = Duration::from_secs(10);
@@ -32,14 +32,14 @@ impl Handler for Voter {
     fn call(&self, _: Peer, _: Lane, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
         let answer = {
             let mut heard = self.heard.lock().unwrap();
-            heard.push((Instant::now(), request));
+            heard.push((Instant::now(), request.clone()));
             (self.script)(heard.len() - 1)
         };
         Box::pin(async move {
             match answer {
                 Some((after, response)) => {
                     sleep(Duration::from_millis(after)).await;
-                    Ok(riftmesh_base::encode(&response).into())
+                    crate::protocol::call::answer(&request, |_| async { response }).await
                 }
                 None => std::future::pending().await,
             }
@@ -234,38 +234,4 @@ async fn timeout_is_not_reported_as_a_refusal() {
         panic!("{question:?}");
     };
     assert!(why.starts_with("no leader could be reached: "), "{why}");
-}
-
-/// A voter of an older build, which cannot decode the request.
-struct OlderVoter;
-
-impl Handler for OlderVoter {
-    fn call(&self, _: Peer, _: Lane, _: Bytes) -> BoxFuture<'_, Result<Bytes, Refused>> {
-        Box::pin(async { Err(Refused("malformed request: unknown variant".to_owned())) })
-    }
-
-    fn datagram(&self, _: Peer, _: Bytes) {}
-
-    fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
-        None
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn job_page_is_not_retried_at_an_older_voter() {
-    let network = MemoryNetwork::new(Seed(7));
-    let voter = network.link(NodeId(3), target(3).address);
-    voter.serve(Arc::new(OlderVoter));
-    let client = NodeClient::new(
-        network.link(NodeId(9), target(9).address),
-        Arc::new(Three),
-        None,
-        1,
-    );
-    let page = Request::JobPage(JobListQuery::default());
-    let outcome = client.ask_any(page, LONG).await;
-    assert!(
-        matches!(outcome, Err(CallFailure::Refused(_))),
-        "{outcome:?}"
-    );
 }

@@ -13,9 +13,8 @@ use tokio::task::JoinSet;
 
 use crate::blobs::BlobAccess;
 use crate::client::{Caller, LocalService};
-use crate::protocol::{Request, Response};
+use crate::protocol::{Request, Response, call};
 use crate::trust::Issuer;
-use riftmesh_httpd::context::with_trace;
 
 /// Answers client calls on a node that does not vote.
 pub struct NonVoterService;
@@ -62,11 +61,10 @@ async fn respond(
     from: Peer,
     request: Bytes,
 ) -> Result<Bytes, Refused> {
-    let (trace, request) = crate::protocol::trace::split(&request);
-    let request: Request = riftmesh_base::decode(request)
-        .map_err(|error| Refused(format!("malformed request: {error}")))?;
-    let response = with_trace(trace, service.handle(Caller::Peer(from), request)).await;
-    Ok(riftmesh_base::encode(&response).into())
+    call::answer(&request, |request| {
+        service.handle(Caller::Peer(from), request)
+    })
+    .await
 }
 
 impl Handler for NodeHandler {

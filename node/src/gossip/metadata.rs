@@ -21,10 +21,13 @@ pub const COOLDOWN_REASON_BYTES_MAX: usize = 200;
 /// Longest version text of a build.
 const BUILD_BYTES_MAX: usize = 64;
 
+/// The first protocol whose client calls are tagged. It changes no other lane, so it keeps the handshake of protocol 4.
+pub const TAGGED_PROTOCOL: u16 = 5;
+
 /// The wire protocols that this build speaks.
 pub const PROTOCOLS: ProtocolRange = ProtocolRange {
     oldest: PROTOCOL_VERSION,
-    newest: PROTOCOL_VERSION,
+    newest: TAGGED_PROTOCOL,
 };
 
 /// The detailed metadata that a node publishes.

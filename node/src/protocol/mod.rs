@@ -1,5 +1,9 @@
-//! The postcard-encoded messages of the client lane (commands, lookups and queries) and of the join endpoint.
+//! The messages of the client lane (commands, lookups and queries) and of the join endpoint.
+//!
+//! The names of the variants and fields of [`Request`] and [`Response`] are part of the protocol.
 
+pub mod call;
+mod legacy;
 pub mod trace;
 
 use std::net::SocketAddr;
@@ -85,12 +89,11 @@ pub enum Request {
         /// At most [`LOCATE_BLOBS_MAX`].
         blobs: Vec<BlobHash>,
     },
-    /// Asks for one page of a job list that may not fit in one message. Answered as JSON by any voter, except that
-    /// voters of the first release reject it as malformed.
+    /// Asks for one page of a job list that may not fit in one message. Answered as JSON by any voter.
     JobPage(JobListQuery),
     /// Asks any node, also a worker, about itself. Only voters may ask. The response is a [`Response::Answer`].
     Inspect(Inspection),
-    /// Asks for a node's clock and disk. Answered by any node, except that the first release rejects it as malformed.
+    /// Asks for a node's clock and disk. Answered by any node.
     Vitals,
     /// A change that has the rights of an API key instead of its sender's. Keys exist only from level 8 on.
     Keyed { key: ApiKey, request: KeyedRequest },
@@ -101,7 +104,7 @@ pub enum Request {
         /// The output of `NodeKey::request`.
         request: Vec<u8>,
     },
-    /// Asks for the validity of a node's `--api-cert`. Answered by any node; older builds reject it as malformed.
+    /// Asks for the validity of a node's `--api-cert`. Answered by any node of protocol 5.
     ApiCertificate,
 }
 
@@ -293,8 +296,6 @@ pub enum Response {
     },
     /// The answer to [`Request::Vitals`].
     Vitals(Vitals),
-    /// Holds the place of a response that da96ae3 sends only to its own workers, to switch time slicing on.
-    KeptAliveSlicing { stop: Vec<JobId> },
     /// The answer to [`Request::ApiCertificate`]. `None` if the node has no `--api-cert`.
     ApiCertificate(Option<ChainValidity>),
 }
@@ -394,46 +395,6 @@ pub struct Vitals {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn tag(message: &impl Serialize) -> u8 {
-        riftmesh_base::encode(message)[0]
-    }
-
-    /// Postcard numbers variants by position. `Referenced` is the last request of the first release.
-    #[test]
-    fn request_tags_are_stable() {
-        let key = ApiKey::generate();
-        let request = KeyedRequest::Members {
-            order: MemberOrder::Remove { node: NodeId(1) },
-            expected: None,
-        };
-        assert_eq!(tag(&request), 1);
-        assert_eq!(tag(&Inspection::Metrics), 0);
-        assert_eq!(tag(&Inspection::Logs { lines: 9 }), 1);
-        assert_eq!(tag(&Inspection::Diagnosis), 2);
-
-        assert_eq!(tag(&Request::Referenced { blobs: vec![] }), 13);
-        assert_eq!(tag(&Request::JobPage(JobListQuery::default())), 14);
-        assert_eq!(tag(&Request::Inspect(Inspection::Metrics)), 15);
-        assert_eq!(tag(&Request::Vitals), 16);
-        assert_eq!(tag(&Request::Keyed { key, request }), 17);
-        assert_eq!(tag(&Request::Keys), 18);
-        assert_eq!(tag(&Request::ServerCertificate { request: vec![] }), 19);
-        assert_eq!(tag(&Request::ApiCertificate), 20);
-    }
-
-    /// `Referenced` is the last response of the first release.
-    #[test]
-    fn response_tags_are_stable() {
-        let (blobs, keep) = (Vec::new(), Millis(0));
-        assert_eq!(tag(&Response::Referenced { blobs, keep }), 18);
-        let reason = String::new();
-        assert_eq!(tag(&Response::Forbidden { reason }), 19);
-        let (list, needs_key) = (KeyList::default(), false);
-        assert_eq!(tag(&Response::Keys { list, needs_key }), 20);
-        assert_eq!(tag(&Response::Vitals(Vitals::default())), 21);
-        assert_eq!(tag(&Response::ApiCertificate(None)), 23);
-    }
 
     /// A request round-trips. Truncated requests and newer versions are rejected with a reason.
     #[test]

@@ -40,16 +40,12 @@ impl QueryForwarder {
             Query::JobList(list) => Some(list.clone()),
             _ => None,
         };
-        if let Some(list) = list {
-            match self.list_jobs(list).await {
-                Ok(jobs) => return to_json(&jobs),
-                // An older voter does not know pages, so send the plain query.
-                Err(CallFailure::Refused(_)) => {}
-                Err(error) => return self.by_gossip(&query, &error.to_string()),
-            }
-        }
-        match self.ask(Request::Query(query.clone())).await {
-            Ok(json) => Ok(json),
+        let answer = match list {
+            Some(list) => self.list_jobs(list).await.map(|jobs| to_json(&jobs)),
+            None => self.ask(Request::Query(query.clone())).await.map(Ok),
+        };
+        match answer {
+            Ok(json) => json,
             // The protocol has one kind of refusal. Lookups fail only if the item is missing, other queries if invalid.
             Err(CallFailure::Refused(refusal)) => Err(match query {
                 Query::Job(_) | Query::Model(_) | Query::Lineage(_) => {
@@ -57,11 +53,6 @@ impl QueryForwarder {
                 }
                 _ => AnswerError::Invalid(refusal.to_string()),
             }),
-            Err(error) if error.to_string().contains("malformed request") => {
-                Err(AnswerError::Unavailable(format!(
-                    "the voters' build is too old for this request; upgrade them ({error})"
-                )))
-            }
             Err(error) => self.by_gossip(&query, &error.to_string()),
         }
     }

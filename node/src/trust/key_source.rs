@@ -47,16 +47,7 @@ impl KeySource {
     /// # Errors
     /// Fails if no quorum confirms the keys.
     pub async fn current(&self) -> Result<(KeyList, bool), CallFailure> {
-        let response = self.client.ask_any(Request::Keys, READ_TIMEOUT).await;
-        let explain = |error| match error {
-            CallFailure::Unavailable(why) if why.contains("malformed request") => {
-                CallFailure::Unavailable(
-                    "a voter runs a release without keys; upgrade the voters".to_owned(),
-                )
-            }
-            other => other,
-        };
-        match response.map_err(explain)? {
+        match self.client.ask_any(Request::Keys, READ_TIMEOUT).await? {
             Response::Keys { list, needs_key } => Ok((list, needs_key)),
             other => Err(CallFailure::Unavailable(format!(
                 "unexpected answer {other:?}"

@@ -139,10 +139,7 @@ impl VoterService {
             }
         }
         let node = self.node_of(caller);
-        // A voter of the first release would refuse this form while a new log is still counting up to its level.
-        if self.raft.read(|_, state| state.level() >= BASE_LEVEL) {
-            command.body = command.body.ordered_at(node);
-        }
+        command.body = command.body.ordered_at(node);
         if self.raft.read(|_, state| state.level() > BASE_LEVEL) {
             crate::protocol::trace::attach(&mut command.body);
         }

@@ -38,6 +38,7 @@ use crate::client::{Caller, LocalService as _, NodeClient, VoterDirectory, deadl
 use crate::config::NodeConfig;
 use crate::config::reach::NodeAddresses;
 use crate::gossip::{MemberMetadata, MeshMember, MeshView};
+use crate::protocol::call;
 use crate::protocol::{Request, Response};
 use crate::queries::QueryHandler;
 use crate::service::QueryService;
@@ -118,6 +119,9 @@ impl Clock for PausedClock {
 struct EmptyMesh;
 
 impl MeshView for EmptyMesh {
+    fn protocol_of(&self, _: NodeId) -> Option<u16> {
+        None
+    }
     fn members(&self) -> Vec<MeshMember> {
         Vec::new()
     }
@@ -149,9 +153,10 @@ impl Handler for Voter {
             if lane == Lane::Raft {
                 return self.raft.handle(from.node, request).await;
             }
-            let request = riftmesh_base::decode(&request).unwrap();
-            let response = self.service.handle(Caller::Peer(from), request).await;
-            Ok(riftmesh_base::encode(&response).into())
+            call::answer(&request, |request| {
+                self.service.handle(Caller::Peer(from), request)
+            })
+            .await
         })
     }
     fn datagram(&self, _: Peer, _: Bytes) {}
@@ -161,6 +166,10 @@ impl Handler for Voter {
 }
 
 impl VoterDirectory for NodeConfig {
+    fn protocol_of(&self, _: NodeId) -> Option<u16> {
+        Some(crate::gossip::metadata::TAGGED_PROTOCOL)
+    }
+
     fn voters(&self) -> Vec<Target> {
         let seeds = self.seeds.addresses().into_iter();
         seeds.map(Target::any_node_at).collect()
@@ -363,9 +372,9 @@ async fn leader_without_a_quorum_acks_no_keep_alives() {
             node: Some(NodeId(old)),
             address: address(old),
         };
-        let bytes = riftmesh_base::encode(&request).into();
-        let answer = link.call(target, Lane::Client, bytes, SOON).await.unwrap();
-        let answer: Response = riftmesh_base::decode(&answer).unwrap();
+        let call = call::EncodedCall::new(&request, None).unwrap();
+        let answer = link.call(target, Lane::Client, call.bytes.clone(), SOON);
+        let answer = call.response(&answer.await.unwrap()).unwrap();
         assert!(
             matches!(answer, Response::NotLeader { hint: None, .. }),
             "{request:?}: {answer:?}"

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use riftmesh_api::client::CallFailure;
 use riftmesh_api::data::{DataQuery, GameFile};
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 use riftmesh_learning::games::segment::merge;
@@ -23,8 +22,6 @@ use riftmesh_node::blobs::BlobAccess;
 use riftmesh_node::client::{NodeClient, deadlines};
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// The pause after a voter of the first release has rejected the query.
-const REFUSED_PAUSE: Duration = Duration::from_secs(600);
 /// The newest files stay as they are, because waiting jobs may name them by hash.
 const NEWEST_KEPT: usize = 1_024;
 /// A group is merged once it has this many bytes or [`PARTS_MAX`] files. Files of half this size are left alone.
@@ -88,7 +85,6 @@ impl SegmentMerger {
                         tracing::warn!("cannot merge segments; retrying: {error:#}");
                     }
                 }
-                Err(CallFailure::Refused(_)) => sleep(REFUSED_PAUSE).await,
                 Err(error) => tracing::debug!(%error, "cannot ask for segments to merge"),
             }
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use riftmesh_api::answers::Envelope;
 use riftmesh_api::client::AskError;
-use riftmesh_api::filter::{ListedJob, meets};
+use riftmesh_api::filter::ListedJob;
 use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_statemachine::job::JobPhase;
 use serde::de::IgnoredAny;
@@ -60,43 +60,25 @@ impl JobSelection {
         ask: &AskArgs,
         state: Option<JobPhase>,
         before: Option<JobId>,
-        mut limit: u32,
+        limit: u32,
     ) -> Result<(Jobs, Option<JobId>), AskError> {
         let holder = self.node.as_ref();
         let holder = holder.map(|wanted| fetch_named_member(ask, wanted));
         let holder = holder.transpose()?.map(|member| member.node);
         let kind = self.kind.and_then(|kind| kind.to_possible_value());
         let configuration = self.configuration.as_ref();
-        let basic = parameter("kind", kind.as_ref().map(|kind| kind.get_name()))
+        let parameters = parameter("kind", kind.as_ref().map(|kind| kind.get_name()))
             + &parameter("state", state)
             + &parameter("before", before)
-            + &self.filter.parameters();
-        let all =
-            basic.clone() + &parameter("configuration", configuration) + &parameter("node", holder);
-        let (mut envelope, is_filtered) = match fetch_page(ask, limit, &all) {
-            Err(error) if all != basic && is_from_first_release(&error) => {
-                limit = LISTED_MAX;
-                (fetch_page(ask, limit, &basic)?, false)
-            }
-            page => (page?, true),
-        };
-        let jobs = &mut envelope.answer;
+            + &self.filter.parameters()
+            + &parameter("configuration", configuration)
+            + &parameter("node", holder);
+        let envelope = fetch_page(ask, limit, &parameters)?;
+        let jobs = &envelope.answer;
         let last = jobs.last().map(|job| job.record.id);
         let unread = last.filter(|_| jobs.len() >= limit as usize);
-        if !is_filtered {
-            jobs.retain(|ListedJob { record: job, .. }| {
-                meets(configuration, Some(&job.spec.configuration))
-                    && meets(holder, job.state.lease().map(|lease| lease.node))
-            });
-        }
         Ok((envelope, unread))
     }
-}
-
-/// True if the node, or the voter that it asked, filters only by kind and state.
-fn is_from_first_release(error: &AskError) -> bool {
-    let message = error.to_string();
-    message.contains("unknown field") || message.contains("malformed request")
 }
 
 fn fetch_page(ask: &AskArgs, limit: u32, parameters: &str) -> Result<Jobs, AskError> {
