@@ -11,7 +11,7 @@ use futures::stream::FuturesUnordered;
 use riftmesh_base::codec::decode_first;
 use riftmesh_base::{DecodeError, NodeId, decode};
 use riftmesh_storage::StorageError;
-use riftmesh_transport::{CallError, Lane, Target};
+use riftmesh_transport::{Lane, Target};
 use tokio::time::Instant;
 
 use crate::copy_detection::{Copied, OtherRun, RunId};

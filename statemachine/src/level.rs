@@ -8,7 +8,7 @@
 //! - Level 8 adds the history of attempts, cooldowns of nodes, time limits, dates, API keys, purposes of jobs and time
 //!   slicing. Notes, verdicts and refusals are stored as values instead of sentences. It is the behaviour of da96ae3.
 //! - Level 9 is that of this build, and may change until a release has it. Its entries and snapshots are
-//!   [tagged](crate::form).
+//!   [tagged](crate::form), and the abilities of workers are fields instead of labels.
 
 use riftmesh_base::NodeId;
 use serde::{Deserialize, Serialize};
@@ -35,6 +35,9 @@ impl Body {
     /// that the submission is refused.
     #[must_use]
     pub fn at_level(mut self, level: u32) -> Self {
+        if let (Self::OpenSession { offer, .. }, ..9) = (&mut self, level) {
+            offer.move_abilities_to_labels();
+        }
         if level > BASE_LEVEL {
             return self;
         }

@@ -9,7 +9,7 @@ use riftmesh_statemachine::curves::{CURVE_POINTS_MAX, CurveSample, GameTally};
 use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobSpec, SegmentRecord};
 use riftmesh_statemachine::roster::NodeRecord;
-use riftmesh_statemachine::roster::abilities::{CPU_LABEL, ability_labels, node_label};
+use riftmesh_statemachine::roster::abilities::{Abilities, CPU_LABEL, LISTS_LABEL, node_label};
 use riftmesh_statemachine::terms::{JobRequest, Offer, Terms};
 use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
 
@@ -211,22 +211,22 @@ fn golden_bytes() {
 }
 
 fn open(state: &mut State, kinds: &[JobKind], gpus: usize) {
-    let mut labels = ability_labels(kinds, gpus);
-    labels.sort();
+    let body = opening(kinds, gpus, Vec::new()).at_level(state.level());
+    apply(state, body);
+}
+
+fn opening(kinds: &[JobKind], gpus: usize, labels: Vec<String>) -> Body {
     let offer = Offer {
-        slots: 8,
-        cuda: gpus > 0,
         gpu_memory_mib: 100,
         labels,
+        abilities: Abilities::new(kinds, gpus),
+        ..Offer::plain(8, gpus > 0)
     };
-    apply(
-        state,
-        Body::OpenSession {
-            node: NODES[0],
-            generation: 1,
-            offer,
-        },
-    );
+    Body::OpenSession {
+        node: NODES[0],
+        generation: 1,
+        offer,
+    }
 }
 
 /// Submits self-play jobs and returns the number that the first session is then granted.
@@ -294,4 +294,48 @@ fn sessions_imply_labels_for_their_node_and_device() {
             "{label}"
         );
     }
+}
+
+/// A session has the same fields whether it stated them, came from an old worker, or lived through the upgrade.
+#[test]
+fn abilities_are_fields_from_level_9_on() {
+    let kinds = [JobKind::Selfplay, JobKind::Evaluate];
+    for (level, form) in [(9, 9), (9, 8), (8, 8)] {
+        let mut state = cluster(level);
+        apply(
+            &mut state,
+            opening(&kinds, 3, vec!["big".to_owned()]).at_level(form),
+        );
+        if level == 8 {
+            let labels = state.sessions().next().unwrap().labels.join(" ");
+            assert_eq!(
+                labels,
+                "big riftmesh.gpus=3 riftmesh.kinds=selfplay+evaluate riftmesh.lists riftmesh.warm-gpu"
+            );
+            upgrade(&mut state, 9);
+        }
+        let session = state.sessions().next().unwrap();
+        assert_eq!(session.abilities, Abilities::new(&kinds, 3));
+        assert_eq!(session.labels, ["big"]);
+        let terms = Terms {
+            labels: vec![LISTS_LABEL.to_owned()],
+            ..Terms::default()
+        };
+        assert_eq!(granted(&mut state, 6, DeviceNeed::Cuda, terms), 3);
+    }
+}
+
+#[test]
+fn all_labels_are_the_operators_from_level_9_on() {
+    let labels: Vec<_> = ('a'..='p').map(String::from).collect();
+    let body = opening(&[JobKind::Train], 2, labels.clone());
+    assert!(matches!(
+        apply(&mut cluster(8), body.clone()),
+        Reply::Refused(_)
+    ));
+    let mut state = cluster(9);
+    apply(&mut state, body);
+    let session = state.sessions().next().unwrap();
+    assert_eq!((&session.labels, session.gpus()), (&labels, 2));
+    assert!(!session.takes(JobKind::Selfplay));
 }

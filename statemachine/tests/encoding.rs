@@ -337,6 +337,7 @@ fn work() -> Vec<Body> {
                 cuda: true,
                 gpu_memory_mib: 80_000,
                 labels: vec!["big".to_owned()],
+                ..Offer::default()
             },
         },
         Body::SetTenant {

@@ -37,7 +37,7 @@ impl EncodedCall {
         let positional = match newest {
             Some(TAGGED_PROTOCOL..) => None,
             None => legacy::encode_request(request, trace),
-            Some(old) => Some(legacy::encode_request(request, trace).ok_or_else(|| {
+            Some(old) => Some(legacy::encode_request(&legacy::closest(request), trace).ok_or_else(|| {
                 Refused(format!("the request needs protocol {TAGGED_PROTOCOL}, and the node speaks {old}; upgrade it"))
             })?),
         };
@@ -100,6 +100,7 @@ mod tests {
     use std::future::ready;
 
     use riftmesh_base::{JobId, LogIndex};
+    use riftmesh_statemachine::terms::Offer;
     use riftmesh_statemachine::{Body, Command, Reply};
 
     use super::*;
@@ -129,6 +130,24 @@ mod tests {
         assert_eq!(form(Request::ApiCertificate, None), Ok(Form::Tagged));
         let Refused(reason) = form(Request::ApiCertificate, Some(4)).unwrap_err();
         assert!(reason.ends_with("speaks 4; upgrade it"), "{reason}");
+    }
+
+    #[test]
+    fn an_old_leader_gets_abilities_as_labels() {
+        let open = |offer| {
+            let (node, generation) = (riftmesh_base::NodeId(1), 1);
+            let body = Body::OpenSession {
+                node,
+                generation,
+                offer,
+            };
+            Request::Propose(Command { origin: None, body })
+        };
+        let (mut typed, mut labelled) = (Offer::plain(1, false), Offer::plain(1, false));
+        typed.abilities.reads_lists = true;
+        labelled.labels.push("riftmesh.lists".to_owned());
+        let bytes = |offer| EncodedCall::new(&open(offer), Some(4)).unwrap().bytes;
+        assert_eq!(bytes(typed), bytes(labelled));
     }
 
     #[tokio::test]

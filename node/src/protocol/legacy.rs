@@ -21,6 +21,17 @@ use super::{
 /// The first byte of a call that starts with a trace id. No request has this number.
 const TRACED: u8 = 0x7f;
 
+/// Returns the closest request that a leader of protocol 4 accepts.
+pub fn closest(request: &Request) -> Request {
+    match request.clone() {
+        Request::Propose(Command { origin, body }) => {
+            let body = body.at_level(8);
+            Request::Propose(Command { origin, body })
+        }
+        other => other,
+    }
+}
+
 pub fn encode_request(request: &Request, trace: Option<TraceId>) -> Option<Vec<u8>> {
     #[derive(Serialize)]
     struct Written<'a>(#[serde(with = "PositionalRequest")] &'a Request);

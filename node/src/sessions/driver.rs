@@ -158,6 +158,7 @@ mod tests {
             opened: Millis(0),
             gpu_memory_mib: 0,
             labels: Vec::new(),
+            abilities: riftmesh_statemachine::roster::abilities::Abilities::default(),
         };
         for (node, generation, ended) in [(7, 5, true), (7, 6, true), (7, 4, false), (8, 6, false)]
         {

@@ -130,6 +130,9 @@ impl VoterService {
             if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
                 return self.not_leader();
             }
+            if matches!(&command.body, Body::OpenSession { offer, .. } if !offer.fits_labels()) {
+                self.wait_for_founding(&command.body).await;
+            }
             let level = self.raft.read(|_, state| state.level());
             command.body = command.body.at_level(level);
             self.wait_for_founding(&command.body).await;

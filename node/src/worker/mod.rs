@@ -41,7 +41,6 @@ use tracing::Instrument;
 pub use self::devices::{JOBS_PER_GPU, MATCHES_PER_GPU, WorkerDevices};
 use self::grant::{FINAL_REPORT_TIMEOUT, GrantRunner, GrantSignal};
 use self::handler::JobHandler;
-pub use self::offer::WARM_GPU_LABEL;
 pub use self::process::JobProgram;
 pub use self::warm::WarmRunner;
 use super::blobs::BlobAccess;
@@ -200,10 +199,9 @@ impl WorkerAgent {
         let (node, generation) = (config.record.id, config.generation);
         let gpus = usize::from(config.cuda) * config.devices.jobs().len();
         let given = Offer {
-            slots: config.slots,
-            cuda: config.cuda,
             gpu_memory_mib: config.gpu_memory_mib,
             labels: config.labels.iter().cloned().collect(),
+            ..Offer::plain(config.slots, config.cuda)
         };
         let offer = offer::with_abilities(given, &config.kinds, gpus);
         Body::OpenSession {

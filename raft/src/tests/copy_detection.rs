@@ -1,20 +1,16 @@
 //! Tests voters that are restarted or restored from a backup.
 
-use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use riftmesh_base::{BlobHash, NodeId};
-use riftmesh_transport::{BoxFuture, Handler, Lane, Link as _, Peer, Refused};
+use riftmesh_base::NodeId;
+use riftmesh_transport::Refused;
 use tokio::time::{sleep, timeout};
 
 use crate::error::OpenError;
-use crate::node::RaftNode;
 use crate::settings::{RaftStore, RaftTimings};
-use crate::tests::cluster::{Group, SOON, address, submit, until};
+use crate::tests::cluster::{Group, SOON, submit, until};
 use crate::tests::malformed_requests::{answer, append, member, message};
-use crate::wire::{Request, read_request};
+use crate::wire::Request;
 
 /// A directory restored from a backup lacks the later votes and acks. The other voters know a later run, so the
 /// restored voter stops permanently.

@@ -5,7 +5,7 @@ use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, Millis, NodeId, Role,
 use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::job::{JobKind, JobSpec, ModelRecord, Output, SegmentRecord};
 use riftmesh_statemachine::roster::NodeRecord;
-use riftmesh_statemachine::roster::abilities::{LISTS_LABEL, ability_labels};
+use riftmesh_statemachine::roster::abilities::LISTS_LABEL;
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
 
@@ -110,7 +110,7 @@ fn inputs(state: &State, rows: u64) -> TrainingInputs {
 
 #[test]
 fn no_list_is_named_while_the_only_gpu_cannot_read_it() {
-    let mut state = played(8, ability_labels(&JobKind::ALL, 0));
+    let mut state = played(8, vec![LISTS_LABEL.to_owned()]);
     let node = NodeId(2);
     let record = NodeRecord {
         id: node,
@@ -131,7 +131,7 @@ fn no_list_is_named_while_the_only_gpu_cannot_read_it() {
 
 #[test]
 fn a_large_window_is_one_list_that_later_games_do_not_change() {
-    let mut state = played(8, ability_labels(&JobKind::ALL, 0));
+    let mut state = played(8, vec![LISTS_LABEL.to_owned()]);
     assert_eq!(
         inputs(&state, 15).segments,
         [segment(298).hash, segment(299).hash]
@@ -155,7 +155,7 @@ fn a_large_window_is_one_list_that_later_games_do_not_change() {
 fn old_voters_and_old_trainers_get_a_sample_of_plain_segments() {
     let mut old_trainer = played(8, Vec::new());
     import(&mut old_trainer);
-    for state in [played(7, ability_labels(&JobKind::ALL, 0)), old_trainer] {
+    for state in [played(7, vec![LISTS_LABEL.to_owned()]), old_trainer] {
         let all = inputs(&state, 3_000);
         assert_eq!(
             (all.list, all.segments.len(), all.segments[0]),

@@ -147,6 +147,5 @@ fn reads_lists(state: &State) -> bool {
     };
     let has_gpu = trainers().any(|session| session.cuda);
     let mut suited = trainers().filter(|session| session.cuda == has_gpu);
-    state.level() > BASE_LEVEL
-        && suited.any(|session| session.labels.iter().any(|label| label == LISTS_LABEL))
+    state.level() > BASE_LEVEL && suited.any(|session| session.abilities().reads_lists)
 }

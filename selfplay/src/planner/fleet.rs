@@ -10,7 +10,7 @@ use riftmesh_statemachine::roster::abilities::{CPU_LABEL, LISTS_LABEL, node_labe
 
 use super::facts::OwnJob;
 use super::settings::DevicePolicy;
-use riftmesh_node::worker::{JOBS_PER_GPU, MATCHES_PER_GPU, WARM_GPU_LABEL};
+use riftmesh_node::worker::{JOBS_PER_GPU, MATCHES_PER_GPU};
 
 /// A training is tied to a node only if another trainer is slower by this factor. Smaller differences may be noise, and
 /// a tied training cannot resume elsewhere.
@@ -49,7 +49,7 @@ impl FleetWorker {
 
     /// True if each of its GPUs runs several jobs in one process.
     fn is_warm(&self) -> bool {
-        (self.session.labels.iter()).any(|label| label == WARM_GPU_LABEL)
+        self.session.abilities().warm_gpu
     }
 
     /// Returns the GPU memory in MiB that leaves room for all its jobs, or zero if each needs a whole GPU. The state
@@ -67,7 +67,7 @@ impl FleetWorker {
         let own = node_label(self.session.node);
         labels
             .iter()
-            .all(|label| *label == own || self.session.labels.contains(label))
+            .all(|label| *label == own || self.session.offers(label))
     }
 }
 

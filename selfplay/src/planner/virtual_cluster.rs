@@ -7,7 +7,7 @@ use riftmesh_base::{BlobHash, LogIndex, Millis, NodeId, Seed};
 use riftmesh_statemachine::command::{Batch, Command, Loss};
 use riftmesh_statemachine::job::{Grant, JobKind, MatchRecord, ModelRecord, Output, SegmentRecord};
 use riftmesh_statemachine::reply::Reply;
-use riftmesh_statemachine::roster::abilities::ability_labels;
+use riftmesh_statemachine::roster::abilities::Abilities;
 use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use riftmesh_statemachine::terms::Offer;
@@ -88,21 +88,21 @@ impl VirtualCluster {
 
     /// Adds a worker that runs one job at a time on each of its GPUs.
     pub fn worker(self, slots: u16, speed: f64, gpus: usize, kinds: &[JobKind]) -> Self {
-        let offer = Offer {
-            labels: ability_labels(kinds, gpus),
-            ..Offer::plain(slots, gpus > 0)
-        };
+        let mut offer = Offer::plain(slots, gpus > 0);
+        offer.abilities = Abilities::new(kinds, gpus);
+        offer.abilities.warm_gpu = false;
         self.offering(offer, speed)
     }
 
     pub fn offering(mut self, mut offer: Offer, speed: f64) -> Self {
         self.speeds.push(speed);
         offer.labels.sort();
-        self.apply(Body::OpenSession {
+        let open = Body::OpenSession {
             node: NodeId(self.speeds.len() as u64),
             generation: 1,
             offer,
-        });
+        };
+        self.apply(open.at_level(self.state.level()));
         self
     }
 

@@ -12,6 +12,7 @@ use crate::cluster::roster::NodeRecord;
 use crate::cluster::setting::SettingWrite;
 use crate::cluster::trust::TrustVerb;
 use crate::display::{list, ordered, short, token_position};
+use crate::form::added;
 use crate::learning::data::DataVerb;
 use crate::level::BASE_LEVEL;
 use crate::note::{ModelReason, Note};
@@ -277,6 +278,7 @@ impl Body {
     /// command cannot reach an old build by accident.
     pub(crate) fn first_level(&self) -> u32 {
         match self {
+            Self::OpenSession { offer, .. } if !added::is_default(&offer.abilities) => 9,
             Self::TimedOut { .. }
             | Self::Data { .. }
             | Self::SetQuotas { .. }

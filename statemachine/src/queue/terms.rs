@@ -8,6 +8,8 @@ use riftmesh_base::Millis;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::roster::abilities::Abilities;
+use crate::form::added;
 use crate::queue::job::JobSpec;
 
 /// A job as a client submits it, with its terms.
@@ -101,6 +103,9 @@ pub struct Offer {
     pub gpu_memory_mib: u32,
     /// Labels, at most `LABELS_MAX`, sorted and unique.
     pub labels: Vec<String>,
+    /// What else the worker can do. Needs level 9.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub abilities: Abilities,
 }
 
 /// A tenant's weight and limits.
@@ -175,6 +180,9 @@ impl Display for Offer {
         }
         if !self.labels.is_empty() {
             write!(f, ", labels {}", self.labels.join("+"))?;
+        }
+        if self.abilities != Abilities::default() {
+            write!(f, ", abilities {}", self.abilities.labels().join(" "))?;
         }
         Ok(())
     }

@@ -4,9 +4,23 @@ use std::fmt::Write;
 
 use riftmesh_base::Millis;
 use riftmesh_statemachine::command::{BatchError, COMMAND_VERSION, Origin};
+use riftmesh_statemachine::job::JobKind;
+use riftmesh_statemachine::roster::abilities::Abilities;
+use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::{Batch, Body, Command, Form};
 
 use crate::{attempts, bodies, hex, name, recorded, spec};
+
+fn level_9() -> Vec<Body> {
+    let mut offer = Offer::plain(4, true);
+    offer.abilities = Abilities::new(&[JobKind::Train], 2);
+    let (node, generation) = (crate::NODE, 3);
+    vec![Body::OpenSession {
+        node,
+        generation,
+        offer,
+    }]
+}
 
 /// Every command encodes to its recorded bytes and decodes to itself. Only those of level 9 lack a positional form.
 #[test]
@@ -16,7 +30,7 @@ fn commands_keep_their_bytes() {
         (Form::Tagged, "tagged.golden"),
     ] {
         let mut text = String::new();
-        for body in bodies().into_iter().chain(attempts()) {
+        for body in bodies().into_iter().chain(attempts()).chain(level_9()) {
             let (client, seq) = (7, 300);
             for origin in [None, Some(Origin { client, seq })] {
                 let body = body.clone();

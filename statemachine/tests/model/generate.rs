@@ -570,6 +570,7 @@ fn plain_body(action: &Action, reference: &Reference) -> Body {
                 cuda,
                 gpu_memory_mib: memory,
                 labels: vec!["big".to_owned(), "quiet".to_owned()],
+                ..Offer::default()
             },
         },
         Action::Share { tenant, share } => Body::SetTenant {

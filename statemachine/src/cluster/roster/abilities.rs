@@ -1,53 +1,76 @@
-//! The kinds of jobs and the GPUs that a worker offers.
-//!
-//! They travel as reserved labels of its session. So a voter of the first release accepts the session, and a job can
-//! require an ability like any other label.
+//! What a worker can do besides its slots and labels, and the labels that its session implies.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use riftmesh_base::NodeId;
+use serde::{Deserialize, Serialize};
 
 use crate::cluster::roster::SessionRecord;
 use crate::queue::job::JobKind;
 
-/// The label of workers that read segment lists and merged files.
+/// A label that every session which reads segment lists implies, so that a job can require the ability.
 pub const LISTS_LABEL: &str = "riftmesh.lists";
 /// A label that every session without a CUDA device implies from level 8 on.
 pub const CPU_LABEL: &str = "riftmesh.cpu";
 const RESERVED: &str = "riftmesh.";
-const KINDS: &str = "riftmesh.kinds=";
-const GPUS: &str = "riftmesh.gpus=";
 
 /// Returns a label that only the sessions of `node` imply, from level 8 on.
 pub fn node_label(node: NodeId) -> String {
     format!("{RESERVED}node={node}")
 }
 
-/// Returns the reserved labels of a worker of this build, the most important first.
-pub fn ability_labels(kinds: &[JobKind], gpus: usize) -> Vec<String> {
-    let taken = JobKind::ALL.iter().filter(|kind| kinds.contains(kind));
-    let taken: Vec<_> = taken.map(ToString::to_string).collect();
-    let labels = [
-        (taken.len() < JobKind::ALL.len()).then(|| format!("{KINDS}{}", taken.join("+"))),
-        (gpus > 1).then(|| format!("{GPUS}{gpus}")),
-        Some(LISTS_LABEL.to_owned()),
-    ];
-    labels.into_iter().flatten().collect()
+/// A worker's abilities. The default describes a worker of the first release.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Abilities {
+    /// The kinds of jobs that it does not claim.
+    pub refused_kinds: BTreeSet<JobKind>,
+    /// The number of CUDA devices beyond the first.
+    pub further_gpus: u16,
+    /// True if each of its GPUs runs several jobs in one process.
+    pub warm_gpu: bool,
+    /// True if it reads segment lists and merged files.
+    pub reads_lists: bool,
+}
+
+impl Abilities {
+    /// Returns the abilities of a worker of this build.
+    pub fn new(kinds: &[JobKind], gpus: usize) -> Self {
+        let refused = JobKind::ALL
+            .into_iter()
+            .filter(|kind| !kinds.contains(kind));
+        Self {
+            refused_kinds: refused.collect(),
+            further_gpus: gpus.saturating_sub(1).try_into().unwrap_or(u16::MAX),
+            warm_gpu: gpus > 0,
+            reads_lists: true,
+        }
+    }
 }
 
 impl SessionRecord {
+    /// Returns the worker's abilities, at any level.
+    pub fn abilities(&self) -> Cow<'_, Abilities> {
+        match self.abilities == Abilities::default() {
+            true => Cow::Owned(Abilities::in_labels(&self.labels)),
+            false => Cow::Borrowed(&self.abilities),
+        }
+    }
+
     /// Returns true if the worker claims jobs of this kind.
     pub fn takes(&self, kind: JobKind) -> bool {
-        self.label_value(KINDS)
-            .is_none_or(|kinds| kinds.split('+').any(|name| name.parse() == Ok(kind)))
+        !self.abilities().refused_kinds.contains(&kind)
     }
 
     /// Returns the number of CUDA devices. Below level 8, only one job that needs a device is granted at a time.
     pub fn gpus(&self) -> u16 {
-        let count = self.label_value(GPUS).and_then(|count| count.parse().ok());
-        if self.cuda {
-            count.unwrap_or(1).max(1)
-        } else {
-            0
-        }
+        u16::from(self.cuda) * self.abilities().further_gpus.saturating_add(1)
+    }
+
+    /// Returns true if the worker has the label, or an ability that implies it.
+    pub fn offers(&self, label: &String) -> bool {
+        self.labels.contains(label) || self.abilities.labels().contains(label)
     }
 
     /// Returns the labels that were given with `--label`.
@@ -58,30 +81,25 @@ impl SessionRecord {
             .cloned()
             .collect()
     }
-
-    fn label_value(&self, prefix: &str) -> Option<&str> {
-        self.labels
-            .iter()
-            .find_map(|label| label.strip_prefix(prefix))
-    }
 }
 
-/// The abilities that decide grants. The default is level 7's behaviour, which ignores the labels.
+/// The abilities as grants look them up. The default is level 7's behaviour, which ignores abilities.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Abilities {
-    pub refused_kinds: Vec<JobKind>,
+pub(crate) struct AbilityIndex {
+    pub refused_kinds: BTreeSet<JobKind>,
     /// The number of CUDA devices beyond the first.
     pub further_gpus: u32,
     pub implied_labels: Vec<String>,
 }
 
-impl Abilities {
+impl AbilityIndex {
     pub fn of(record: &SessionRecord) -> Self {
-        let kinds = JobKind::ALL.into_iter();
-        let cpu = (!record.cuda).then(|| CPU_LABEL.to_owned());
+        let mut implied_labels = record.abilities.labels();
+        implied_labels.extend((!record.cuda).then(|| CPU_LABEL.to_owned()));
+        implied_labels.push(node_label(record.node));
         Self {
-            implied_labels: cpu.into_iter().chain([node_label(record.node)]).collect(),
-            refused_kinds: kinds.filter(|kind| !record.takes(*kind)).collect(),
+            implied_labels,
+            refused_kinds: record.abilities().refused_kinds.clone(),
             further_gpus: record.gpus().saturating_sub(1).into(),
         }
     }

@@ -8,7 +8,9 @@ pub use riftmesh_base::Role;
 use riftmesh_base::{Millis, NodeId, SessionId};
 use serde::{Deserialize, Serialize};
 
+use self::abilities::Abilities;
 use crate::bounds::HOLDERS_MAX;
+use crate::form::added;
 
 /// A node in the roster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +61,9 @@ pub struct SessionRecord {
     /// Labels offered, sorted.
     #[serde(default)]
     pub labels: Vec<String>,
+    /// The abilities from level 9 on. [`SessionRecord::abilities`] also finds them in the labels of lower levels.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub abilities: Abilities,
 }
 
 /// Records that `node` holds a blob. A full list evicts its oldest holder.

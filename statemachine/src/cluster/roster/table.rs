@@ -7,7 +7,7 @@ use riftmesh_base::{ClusterId, JobId, NodeId, SessionId};
 use serde::{Deserialize, Serialize};
 
 use crate::cause::{Capacity, Cause, Quantity};
-use crate::cluster::roster::abilities::Abilities;
+use crate::cluster::roster::abilities::AbilityIndex;
 use crate::cluster::roster::{NodeEntry, NodeRecord, SessionRecord};
 use crate::command::Loss;
 use crate::effect::Effect;
@@ -35,7 +35,7 @@ pub(crate) struct Session {
     #[serde(skip)]
     pub slots_used: u16,
     #[serde(skip)]
-    pub abilities: Abilities,
+    pub abilities: AbilityIndex,
     /// The number of jobs that have a device, or a part of one.
     #[serde(skip)]
     pub cuda_jobs: u32,
@@ -53,10 +53,19 @@ impl Session {
             record,
             held: BTreeSet::new(),
             slots_used: 0,
-            abilities: Abilities::default(),
+            abilities: AbilityIndex::default(),
             cuda_jobs: 0,
             gpu_memory_used: 0,
             sharers: 0,
+        }
+    }
+
+    fn derive_abilities(&mut self, level: u32) {
+        if level >= 9 {
+            self.record.abilities.take_from(&mut self.record.labels);
+        }
+        if level >= 8 {
+            self.abilities = AbilityIndex::of(&self.record);
         }
     }
 
@@ -113,13 +122,11 @@ impl Session {
 }
 
 impl State {
-    /// Reads the sessions' abilities from their labels, after a restore or an upgrade.
+    /// Indexes the sessions' abilities, after a restore or an upgrade.
     pub(crate) fn derive_abilities(&mut self) {
-        if self.has_level_8() {
-            for session in self.nodes.sessions.values_mut() {
-                session.abilities = Abilities::of(&session.record);
-            }
-        }
+        let level = self.level();
+        let sessions = self.nodes.sessions.values_mut();
+        sessions.for_each(|session| session.derive_abilities(level));
     }
 
     pub(crate) fn found(
@@ -248,11 +255,10 @@ impl State {
             opened: context.now,
             gpu_memory_mib: offer.gpu_memory_mib,
             labels: offer.labels.clone(),
+            abilities: offer.abilities.clone(),
         };
         let mut session = Session::new(record);
-        if self.has_level_8() {
-            session.abilities = Abilities::of(&session.record);
-        }
+        session.derive_abilities(self.level());
         self.nodes.sessions.insert(id, session);
         context.emit(Effect::SessionOpened { session: id, node });
         Ok(Reply::Session {
