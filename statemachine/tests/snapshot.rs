@@ -58,7 +58,9 @@ submit self-play hex8_2p x=2 prio=255 limit=45s
 claim s1 1 self-play
 fail j12 36.0 retry out of memory
 @8.1 cancel j999 ; by n1 cancel j13 ; reject square8_2p b2 damaged games
-register hex8_2p b3:b1 ; @9.1 promote hex8_2p b3 over=b1";
+register hex8_2p b3:b1 ; @9.1 promote hex8_2p b3 over=b1
+upgrade 9 n1
+open n1 gen=4 slots=4 labels=big+riftmesh.lists";
 
 fn populated_state() -> State {
     state_before("")
@@ -101,7 +103,7 @@ proptest! {
 }
 
 /// Each snapshot version with the line of `SCRIPT` before which its fixture was taken. Empty means the whole script.
-const VERSIONS: [(u8, &str); 2] = [(5, "upgrade 4"), (6, "")];
+const VERSIONS: [(u8, &str); 3] = [(5, "upgrade 4"), (6, "upgrade 9"), (7, "")];
 
 /// Returns the path of the hex-encoded snapshot that a build of this version wrote.
 fn fixture(version: u8) -> PathBuf {

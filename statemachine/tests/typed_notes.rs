@@ -122,10 +122,10 @@ fn purposes_survive_the_upgrade_and_keys_mean_nothing_after_it() {
     assert_eq!(purposes(&script), expected[1..]);
 }
 
-/// The hashes pin the bytes of both versions.
+/// The hashes pin the bytes of all versions.
 #[test]
-fn archive_batches_of_both_versions_keep_their_bytes() {
-    let found = [7, 8].map(|level| {
+fn archive_batches_of_all_versions_keep_their_bytes() {
+    let found = [7, 8, 9].map(|level| {
         let script = cluster(level, SCRIPT);
         let state = script.state();
         let batch = ArchiveBatch {
@@ -143,5 +143,12 @@ fn archive_batches_of_both_versions_keep_their_bytes() {
         );
         format!("version {}: {}", bytes[4], hash.short())
     });
-    assert_eq!(found, ["version 1: 195244a0", "version 2: f17bac19"]);
+    assert_eq!(
+        found,
+        [
+            "version 1: 195244a0",
+            "version 2: f17bac19",
+            "version 3: 5fb90188"
+        ]
+    );
 }
