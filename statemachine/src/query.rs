@@ -1,4 +1,4 @@
-//! Read-only views, ready to be sent or printed. All of them encode as JSON and as postcard.
+//! Read-only views, ready to be sent or printed. All of them encode as JSON and in the tagged form.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,9 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
 
-use riftmesh_base::{
-    BlobHash, ConfigurationName, LogIndex, Millis, NodeId, Role, SessionId, encode,
-};
+use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, Millis, NodeId, Role, SessionId};
 use riftmesh_statemachine::curves::{CURVE_POINTS_MAX, CurveSample, GameTally};
 use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobSpec, SegmentRecord};
@@ -192,14 +190,17 @@ fn golden_bytes() {
     let record = change(DataVerb::Record(Box::new(sample)));
     let head: &[u8] = b"\x23\x07hex8_2p";
     assert_eq!(
-        encode(&import(1, NODES[0])),
+        positional(import(1, NODES[0])),
         [head, &[0], &[1; 32], &[100, 2, 30, 0, 1]].concat()
     );
     assert_eq!(
-        encode(&merge(&[1])),
+        positional(merge(&[1])),
         [head, &[1, 1], &[1; 32], &[9; 32], &[120, 1]].concat()
     );
-    assert_eq!(encode(&record), [head, &[2], &sample_bytes].concat());
+    assert_eq!(
+        positional(record.clone()),
+        [head, &[2], &sample_bytes].concat()
+    );
     let mut state = cluster(8);
     apply(&mut state, import(1, NODES[0]));
     apply(&mut state, record);
@@ -338,4 +339,10 @@ fn all_labels_are_the_operators_from_level_9_on() {
     let session = state.sessions().next().unwrap();
     assert_eq!((&session.labels, session.gpus()), (&labels, 2));
     assert!(!session.takes(JobKind::Selfplay));
+}
+
+/// Returns the bytes of a command at level 8, without the one that says that it has no origin.
+fn positional(body: Body) -> Vec<u8> {
+    let bytes = Command { origin: None, body }.to_bytes(riftmesh_statemachine::Form::Positional);
+    bytes.unwrap().split_off(1)
 }

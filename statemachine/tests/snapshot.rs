@@ -14,7 +14,7 @@ use riftmesh_base::{ConfigurationName, LogIndex, Millis};
 use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::query::{ConfigurationView, JobFilter, RosterRow, StateSummary};
 use riftmesh_statemachine::script::Script;
-use riftmesh_statemachine::{Batch, Body, Command, Reply, RestoreError, State};
+use riftmesh_statemachine::{Batch, Body, Command, Form, Reply, RestoreError, State};
 
 /// A script that exercises all parts of the state.
 const SCRIPT: &str = "found
@@ -202,24 +202,24 @@ fn unknown_versions_are_refused() {
     }
 }
 
-/// Views round-trip through postcard, in which nodes exchange them.
+/// Views round-trip through the tagged form.
 #[test]
 fn views_round_trip() {
     let state = populated_state();
     let name: ConfigurationName = "hex8_2p".parse().unwrap();
     let view = state.configuration(&name).unwrap();
     assert_eq!(
-        riftmesh_base::decode::<ConfigurationView>(&riftmesh_base::encode(&view)),
+        Form::Tagged.decode::<ConfigurationView>(&Form::Tagged.encode(&view)),
         Ok(view)
     );
     let roster = state.roster();
     assert_eq!(
-        riftmesh_base::decode::<Vec<RosterRow>>(&riftmesh_base::encode(&roster)),
+        Form::Tagged.decode::<Vec<RosterRow>>(&Form::Tagged.encode(&roster)),
         Ok(roster)
     );
     let summary = state.summary();
     assert_eq!(
-        riftmesh_base::decode::<StateSummary>(&riftmesh_base::encode(&summary)),
+        Form::Tagged.decode::<StateSummary>(&Form::Tagged.encode(&summary)),
         Ok(summary)
     );
     let jobs = state.jobs(&JobFilter {
@@ -229,10 +229,7 @@ fn views_round_trip() {
     let jobs: Vec<_> = jobs.into_iter().cloned().collect();
     assert_eq!(jobs.len(), 3);
     assert!(jobs.is_sorted_by(|a, b| a.id > b.id));
-    assert_eq!(
-        riftmesh_base::decode(&riftmesh_base::encode(&jobs)),
-        Ok(jobs)
-    );
+    assert_eq!(Form::Tagged.decode(&Form::Tagged.encode(&jobs)), Ok(jobs));
 }
 
 #[test]
