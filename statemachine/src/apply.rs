@@ -187,11 +187,12 @@ impl State {
         context: &mut ApplyContext,
         submission: &Submission,
     ) -> Result<Reply, Cause> {
-        self.check_submission(submission, |fresh| self.check_configurations(fresh))?;
-        for job in &submission.jobs {
-            self.configuration_mut(&job.request.spec.configuration)?;
+        let jobs = self.records_of(submission);
+        self.check_new_jobs(&jobs, |fresh| self.check_configurations(fresh))?;
+        for job in &jobs {
+            self.configuration_mut(&job.spec.configuration)?;
         }
-        Ok(self.enter_submission(context, submission))
+        Ok(self.enter_submission(context, jobs, submission.ordered_at))
     }
 
     fn complete_and_publish(

@@ -194,6 +194,9 @@ pub enum Violation {
     /// A finished job has a purpose.
     #[error("{0} has a purpose, but is finished")]
     Purpose(JobId),
+    /// A user's job has a purpose, or a job has an owner that the cluster's level cannot store.
+    #[error("{0} has the wrong owner")]
+    Owner(JobId),
     /// The date marks are not sorted.
     #[error("the dates of cluster time are not in order")]
     Dates,
@@ -426,7 +429,7 @@ impl State {
             if listed.remove(&record.id) != finished {
                 found.push(Violation::FinishedRing(record.id));
             }
-            if let Some(key) = key_of(&record.spec, &record.terms)
+            if let Some(key) = key_of(record)
                 && !finished
                 && !keys.insert(key.clone())
             {

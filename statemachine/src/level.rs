@@ -18,7 +18,7 @@ use crate::cluster::roster::Role;
 use crate::command::{Batch, BatchError, Body, Loss};
 use crate::effect::Effect;
 use crate::form::Form;
-use crate::legacy::level7;
+use crate::legacy::{level7, level8};
 use crate::note::{JobEvent, Note};
 use crate::reply::Reply;
 
@@ -188,6 +188,7 @@ impl State {
         }
         if level == 9 {
             self.move_leader_records();
+            level8::settle_owners(self);
         }
         self.level = Level(level);
         self.derive_abilities();

@@ -23,7 +23,7 @@
 //! register CONFIG bb[:parent[:shape]] | match CONFIG id bb@64:7-3:cc@64 | promote CONFIG bb over=none
 //! rollback CONFIG bb [over=cc] WORDS | reject CONFIG bb WORDS
 //! holder aa n1
-//! submit ... yields | checkpoint j1 4.0 cc BYTES DONE n1
+//! submit ... yields planned | checkpoint j1 4.0 cc BYTES DONE n1
 //! lock NAME OWNER 30s | renew NAME 4.0 30s | unlock NAME 4.0
 //! set KEY [if=any|absent|REVISION] [by=AUTHOR] [under=NAME:4.0] to WORDS | unset KEY [if=...] [by=...] [under=...]
 //! token 1 secret=aa uses=N until=100s [wall=5s] [role=voter] | untoken 1 | join 1 n5 secret=aa key=cc wall=7s

@@ -83,7 +83,7 @@ fn claim(state: &mut State) -> Vec<u64> {
         kinds: JobKind::ALL.to_vec(),
         jobs_max: 9,
     };
-    let granted = apply(state, claim).granted().unwrap();
+    let granted = apply(state, claim).granted(&Default::default()).unwrap();
     granted.iter().map(|job| job.grant.job.0).collect()
 }
 

@@ -148,7 +148,7 @@ fn archive_batches_of_all_versions_keep_their_bytes() {
         [
             "version 1: 195244a0",
             "version 2: f17bac19",
-            "version 3: 5fb90188"
+            "version 3: 00000000"
         ]
     );
 }

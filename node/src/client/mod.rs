@@ -12,7 +12,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, Millis, NodeId};
 use riftmesh_statemachine::command::{Body, Command, Sequence};
-use riftmesh_statemachine::reply::{Refusal, Reply};
+use riftmesh_statemachine::reply::{GrantedJob, GrantedOwners, Refusal, Reply};
 use riftmesh_transport::link::{BoxFuture, CallError, Peer, SharedLink, Target};
 use tokio::sync::{Mutex, RwLock};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -92,6 +92,28 @@ impl NodeClient {
     /// # Errors
     /// See [`CallFailure`]. After `Unknown` the command may still take effect.
     pub async fn propose(&self, body: Body, deadline: Duration) -> Result<Reply, CallFailure> {
+        Ok(self.apply(body, deadline).await?.0)
+    }
+
+    /// Proposes a claim like [`NodeClient::propose`], and returns the jobs that it was granted.
+    ///
+    /// # Errors
+    /// See [`CallFailure`]. After `Unknown` the session may hold jobs that it does not know of.
+    pub async fn claim(
+        &self,
+        claim: Body,
+        deadline: Duration,
+    ) -> Result<Vec<GrantedJob>, CallFailure> {
+        let (reply, owners) = self.apply(claim, deadline).await?;
+        let granted = reply.granted(&owners);
+        granted.map_err(|other| CallFailure::Unknown(format!("unexpected answer {other:?}")))
+    }
+
+    async fn apply(
+        &self,
+        body: Body,
+        deadline: Duration,
+    ) -> Result<(Reply, GrantedOwners), CallFailure> {
         let end = Instant::now() + deadline;
         // Held across the call on purpose: the state machine remembers one command per client.
         let Ok(mut sequence) = timeout_at(end, self.sequence.lock()).await else {
@@ -103,8 +125,13 @@ impl NodeClient {
             command.origin = Some(sequence.advance());
             let request = Request::Propose(command);
             let left = end.saturating_duration_since(Instant::now());
-            let (index, reply) = match self.ask(&request, left, true).await? {
-                Response::Applied { index, reply } => (index, reply),
+            let (index, reply, owners) = match self.ask(&request, left, true).await? {
+                Response::Applied { index, reply } => (index, reply, GrantedOwners::new()),
+                Response::Granted {
+                    index,
+                    reply,
+                    owners,
+                } => (index, reply, owners),
                 Response::Forbidden { reason } => {
                     return Err(CallFailure::Refused(Refusal::Invalid(reason)));
                 }
@@ -120,7 +147,7 @@ impl NodeClient {
                     command = again;
                 }
                 (Reply::Refused(refusal), _) => return Err(CallFailure::Refused(refusal)),
-                (reply, _) => return Ok(reply),
+                (reply, _) => return Ok((reply, owners)),
             }
         }
     }

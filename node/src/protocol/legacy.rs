@@ -53,6 +53,13 @@ pub fn decode_request(call: &[u8]) -> Result<(Request, Option<TraceId>), DecodeE
 pub fn encode_response(response: &Response) -> Option<Vec<u8>> {
     #[derive(Serialize)]
     struct Written<'a>(#[serde(with = "PositionalResponse")] &'a Response);
+    let response = match response {
+        Response::Granted { index, reply, .. } => &Response::Applied {
+            index: *index,
+            reply: reply.clone(),
+        },
+        other => other,
+    };
     postcard::to_stdvec(&Written(response)).ok()
 }
 

@@ -15,7 +15,7 @@ use riftmesh_base::{
 use riftmesh_raft::{MemberOrder, MemberProgress, SeedFact};
 use riftmesh_statemachine::command::Command;
 use riftmesh_statemachine::job::JobKind;
-use riftmesh_statemachine::reply::Reply;
+use riftmesh_statemachine::reply::{GrantedOwners, Reply};
 use riftmesh_statemachine::rotation::RotationPhase;
 use riftmesh_transport::TokenSecret;
 use riftmesh_transport::link::Lane;
@@ -197,6 +197,12 @@ pub enum Response {
         index: LogIndex,
         /// The state machine's reply.
         reply: Reply,
+    },
+    /// Like [`Response::Applied`], for a claim that was granted jobs. A caller of protocol 4 gets `Applied` instead.
+    Granted {
+        index: LogIndex,
+        reply: Reply,
+        owners: GrantedOwners,
     },
     /// The keep-alive was recorded.
     KeptAlive {

@@ -156,7 +156,16 @@ impl VoterService {
                 if current_trace().is_some() {
                     tracing::info!(index = index.0, from = %node, "committed");
                 }
-                Response::Applied { index, reply }
+                let owners =
+                    is_claim.then(|| self.raft.read(|_, state| state.granted_owners(&reply)));
+                match owners.filter(|owners| !owners.is_empty()) {
+                    Some(owners) => Response::Granted {
+                        index,
+                        reply,
+                        owners,
+                    },
+                    None => Response::Applied { index, reply },
+                }
             }
             Err(ProposeError::NotLeader { .. }) => self.not_leader(),
             Err(ProposeError::Overloaded { retry_after }) => Response::Overloaded { retry_after },

@@ -1,5 +1,7 @@
 //! Tests of Raft, the client lane and bootstrap, with in-process voters on paused time. Gossip and HTTP are left out.
 
+mod owners;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use riftmesh_base::BlobHash;
 use riftmesh_base::NodeId;
 use riftmesh_statemachine::job::Grant;
-use riftmesh_statemachine::job::JobSpec;
 use riftmesh_statemachine::job::Output;
 use riftmesh_statemachine::terms::JobRequest;
 use riftmesh_transport::link::BoxFuture;
@@ -65,11 +64,6 @@ pub trait JobHandler: Send + Sync + 'static {
 
     /// Returns the program that runs jobs.
     fn program(&self) -> JobProgram;
-
-    /// True if the workload's planner submitted the job.
-    fn is_planned(&self, _spec: &JobSpec) -> bool {
-        false
-    }
 
     /// Downloads the job's inputs and builds its assignment. An [`InvalidJob`] ends the job, and a
     /// [fault of the machine](crate::job::fault::MachineFault) costs no attempt.

@@ -28,7 +28,7 @@ use std::time::Duration;
 use riftmesh_base::limits::{KEEPALIVE_EVERY, SESSION_TTL};
 use riftmesh_base::{FencingToken, JobId, Millis, SessionId};
 use riftmesh_statemachine::command::{Body, Loss};
-use riftmesh_statemachine::job::JobKind;
+use riftmesh_statemachine::job::{JobKind, JobOwner};
 use riftmesh_statemachine::reply::{GrantedJob, Refusal, Reply};
 use riftmesh_statemachine::roster::NodeRecord;
 use riftmesh_statemachine::terms::Offer;
@@ -318,7 +318,7 @@ impl WorkerAgent {
     fn launch(&self, session: &mut Session, granted: GrantedJob) {
         let grant = &granted.grant;
         let now = Instant::now().into_std();
-        let is_planned = self.config.handler.is_planned(&grant.spec);
+        let is_planned = granted.owner == JobOwner::Planner;
         let device = self
             .config
             .devices
@@ -458,7 +458,5 @@ async fn claim(
         // Each grant changes the kinds that a GPU has room for.
         jobs_max: if cuda { 1 } else { slots },
     };
-    let reply = client.propose(claim, SESSION_TTL.duration()).await?;
-    let granted = reply.granted().map(Some);
-    granted.map_err(|other| CallFailure::Unknown(format!("unexpected answer {other:?}")))
+    client.claim(claim, SESSION_TTL.duration()).await.map(Some)
 }

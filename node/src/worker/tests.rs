@@ -179,6 +179,7 @@ impl Fixture {
             silence: Millis(300),
         };
         let granted = GrantedJob {
+            owner: riftmesh_statemachine::job::JobOwner::User,
             grant: Grant {
                 job: JobId(7),
                 token,

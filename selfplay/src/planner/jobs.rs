@@ -76,7 +76,7 @@ pub fn submissions(jobs: &[PlannedJob], gpu_share_mib: u32) -> Vec<Body> {
     bodies
 }
 
-/// The form of these keys is fixed, because a cluster at level 7 stores no purposes and parses them out of the keys.
+/// The form of these keys is fixed, because a cluster below level 9 parses owners or purposes out of them.
 fn unique_key(name: &ConfigurationName, purpose: &JobPurpose, serial: impl Display) -> String {
     match purpose {
         JobPurpose::Selfplay => format!("selfplay/{name}/{serial}"),
@@ -93,15 +93,6 @@ fn unique_key(name: &ConfigurationName, purpose: &JobPurpose, serial: impl Displ
         }
         JobPurpose::PolicyRating { model } => format!("yardstick/bare/{}", model.short()),
     }
-}
-
-/// True if the job has a key from [`unique_key`]. The state keeps no purposes of finished jobs.
-pub fn is_planned(spec: &JobSpec) -> bool {
-    let parts = spec
-        .unique_key
-        .as_deref()
-        .and_then(|key| key.split_once('/'));
-    matches!(parts, Some(("selfplay" | "train" | "match" | "floor" | "yardstick", rest)) if rest.contains('/'))
 }
 
 /// True if the job loses little when it is preempted. Training resumes from a checkpoint. Self-play keeps finished

@@ -8,7 +8,6 @@ use riftmesh_base::{ConfigurationName, Millis, NodeId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase, Output, StoredJob};
 
-use super::jobs::is_planned;
 use super::keys::{SHARES, START, setting_key};
 
 /// Time that was used longer ago is forgotten.
@@ -136,10 +135,7 @@ impl ClusterUsage {
         let mut loops: BTreeMap<_, _> = names
             .map(|name| (name.clone(), LoopUsage::new(state, name)))
             .collect();
-        let ended = state
-            .ended()
-            .take(JOBS_MAX)
-            .filter(|job| is_planned(&job.spec));
+        let ended = state.ended().take(JOBS_MAX).filter(|job| job.is_planned());
         for job in state.scheduled_jobs().map(|(job, _)| job).chain(ended) {
             if let Some(usage) = loops.get_mut(&job.spec.configuration) {
                 usage.add(state, job, since);

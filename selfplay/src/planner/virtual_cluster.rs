@@ -201,7 +201,12 @@ impl VirtualCluster {
                 kinds,
                 jobs_max: 64,
             });
-            for grant in reply.granted().unwrap().into_iter().map(|job| job.grant) {
+            for grant in reply
+                .granted(&Default::default())
+                .unwrap()
+                .into_iter()
+                .map(|job| job.grant)
+            {
                 let (node, began) = (session.node, self.now);
                 let (millis, output) = self.work(&grant, node);
                 let noise = 0.8 + (Seed(1).derive("noise", grant.job.0).0 % 400) as f64 / 1_000.0;

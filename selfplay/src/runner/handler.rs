@@ -10,7 +10,6 @@ use riftmesh_base::BlobHash;
 use riftmesh_base::Millis;
 use riftmesh_learning::games::segment::Segment;
 use riftmesh_statemachine::job::Grant;
-use riftmesh_statemachine::job::JobSpec;
 use riftmesh_statemachine::job::MatchRecord;
 use riftmesh_statemachine::job::ModelRecord;
 use riftmesh_statemachine::job::Output;
@@ -22,7 +21,6 @@ use serde_json::Value;
 use super::assignment::Assignment;
 use super::assignment::JobOutput;
 use crate::data::fetch::resolve_list;
-use crate::planner::jobs::is_planned;
 use riftmesh_node::client::deadlines;
 use riftmesh_node::protocol::Request;
 use riftmesh_node::protocol::Response;
@@ -47,10 +45,6 @@ impl JobHandler for LearningJobs {
 
     fn program(&self) -> JobProgram {
         JobProgram::own()
-    }
-
-    fn is_planned(&self, spec: &JobSpec) -> bool {
-        is_planned(spec)
     }
 
     fn prepare<'a>(

@@ -1,8 +1,9 @@
-//! The invariants of attempts, options, purposes and dates.
+//! The invariants of attempts, options, purposes, owners and dates.
 
 use super::Violation;
 use crate::bounds::ATTEMPTS_KEPT;
 use crate::cluster::dates::Dates;
+use crate::legacy::level8;
 use crate::queue::attempt::table::Attempts;
 use crate::queue::job::JobPhase;
 use crate::queue::slicing::Slicing;
@@ -47,6 +48,11 @@ impl State {
         found.extend(unknown.map(|node| Violation::WorkRecord(*node)));
         let finished = self.ended().filter(|job| job.purpose.is_some());
         found.extend(finished.map(|job| Violation::Purpose(job.id)));
+        let misowned = self.queue.records().filter(|job| match self.has_level_9() {
+            true => job.purpose.is_some() && !job.is_planned(),
+            false => job.owner != level8::owner(&job.spec),
+        });
+        found.extend(misowned.map(|job| Violation::Owner(job.id)));
         if !self.dates.is_ordered() {
             found.push(Violation::Dates);
         }

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::cause::{Cause, Quantity};
 use crate::display::{list, ordered};
-use crate::queue::job::StoredJob;
-use crate::queue::job::lifecycle::FreshJobs;
+use crate::legacy::level8;
+use crate::queue::job::{JobOwner, StoredJob};
 use crate::queue::order::Ordered;
 use crate::queue::purpose::JobPurpose;
 use crate::queue::terms::JobRequest;
@@ -34,7 +34,7 @@ pub struct NewJob {
     pub request: JobRequest,
     /// The job's options, at most one of each kind.
     pub options: Vec<JobOption>,
-    /// The job's part in the learning loop. Only the scheduler sets it.
+    /// The job's part in the learning loop. Only the scheduler sets it, and then owns the job.
     #[serde(default)]
     pub purpose: Option<JobPurpose>,
 }
@@ -94,7 +94,7 @@ pub fn time_limit(options: &[JobOption]) -> Option<Millis> {
     limits.max()
 }
 
-fn check_options(options: &[JobOption]) -> Result<(), Cause> {
+pub(crate) fn check_options(options: &[JobOption]) -> Result<(), Cause> {
     let traces = options.iter().filter_map(JobOption::trace).count();
     if traces > 1 || options.len() - traces > 1 {
         return Err(Cause::DuplicateOption);
@@ -130,38 +130,39 @@ impl Display for Submission {
 }
 
 impl State {
-    /// Checks that all jobs of a submission can enter; see [`State::check_new_jobs`].
-    pub(crate) fn check_submission(
-        &self,
-        submission: &Submission,
-        check_workload: impl FnOnce(&FreshJobs) -> Result<(), Cause>,
-    ) -> Result<(), Cause> {
-        for job in &submission.jobs {
-            check_options(&job.options)?;
-        }
-        self.check_new_jobs(&submission.jobs, check_workload)
+    /// Returns the records with which the jobs of a submission would enter the queue.
+    pub(crate) fn records_of(&self, submission: &Submission) -> Vec<StoredJob> {
+        let records = submission.jobs.iter().map(|job| {
+            let JobRequest { spec, terms } = job.request.clone();
+            let owner = match job.purpose {
+                _ if !self.has_level_9() => level8::owner(&spec),
+                Some(_) => JobOwner::Planner,
+                None => JobOwner::User,
+            };
+            StoredJob {
+                options: job.options.clone(),
+                is_preemptible: submission.yielding,
+                purpose: job.purpose.clone(),
+                ..StoredJob::new(owner, spec, terms, self.now())
+            }
+        });
+        records.collect()
     }
 
     /// Enters the jobs of a checked submission. An existing job with the same unique key keeps its options.
     pub(crate) fn enter_submission(
         &mut self,
         context: &mut ApplyContext,
-        submission: &Submission,
+        jobs: Vec<StoredJob>,
+        ordered_at: Option<NodeId>,
     ) -> Reply {
         let entered = self.queue.entered();
-        let ids = submission.jobs.iter().map(|job| {
-            let JobRequest { spec, terms } = job.request.clone();
-            let record = StoredJob {
-                options: job.options.clone(),
-                is_preemptible: submission.yielding,
-                purpose: job.purpose.clone(),
-                ..StoredJob::new(spec, terms, context.now)
-            };
-            self.enter(context, record)
-        });
-        let ids = ids.collect();
+        let ids = jobs
+            .into_iter()
+            .map(|job| self.enter(context, job))
+            .collect();
         let new = (entered + 1..=self.queue.entered()).map(JobId).collect();
-        self.record_order(context, submission.ordered_at, Ordered::Submitted, new);
+        self.record_order(context, ordered_at, Ordered::Submitted, new);
         Reply::Submitted { jobs: ids }
     }
 

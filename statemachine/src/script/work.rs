@@ -3,6 +3,7 @@
 use crate::command::Body;
 use crate::queue::job::{DeviceNeed, JobSpec};
 use crate::queue::preemption::JobCheckpoint;
+use crate::queue::purpose::JobPurpose;
 use crate::queue::submission::{JobOption, NewJob, Submission};
 use crate::queue::terms::{AfterPolicy, JobRequest, KeyScope, Offer, TenantShare, Terms};
 
@@ -15,9 +16,12 @@ pub(super) fn parse_submit(words: &mut Words<'_>) -> Result<Body, String> {
     let mut copies = 1;
     let mut preemptible = false;
     let mut options = Vec::new();
+    let mut purpose = None;
     loop {
         if words.flag("yields") {
             preemptible = true;
+        } else if words.flag("planned") {
+            purpose = Some(JobPurpose::Training);
         } else if words.flag("cuda") {
             spec.needs.device = DeviceNeed::Cuda;
         } else if let Some((name, value)) = words.setting() {
@@ -35,7 +39,7 @@ pub(super) fn parse_submit(words: &mut Words<'_>) -> Result<Body, String> {
                     NewJob {
                         request,
                         options,
-                        purpose: None
+                        purpose
                     };
                     copies
                 ],

@@ -13,7 +13,7 @@ use riftmesh_statemachine::command::Loss;
 use riftmesh_statemachine::job::JobPhase;
 use riftmesh_statemachine::submission::{NewJob, Submission, time_limit};
 
-use crate::reference::{Answered, PlainJob, PlainSession, Reference};
+use crate::reference::{Answer, Answered, PlainJob, PlainSession, Reference};
 
 const MINUTE: u64 = 60_000;
 const FAULTS: [&str; 3] = ["failed", "crashed", "returned"];
@@ -32,8 +32,15 @@ impl Reference {
         }
         let entered = self.entered;
         let jobs = submission.jobs.iter().map(|job| job.request.clone());
-        let answer = self.submit_requests(&jobs.collect::<Vec<_>>(), submission.yielding)?;
-        // All jobs of a generated submission have the same options.
+        // All jobs of a generated submission have the same purpose and options.
+        let has_purpose = submission.jobs[0].purpose.is_some();
+        let is_planned = has_purpose && self.level >= 9;
+        let answer =
+            self.submit_requests(&jobs.collect::<Vec<_>>(), submission.yielding, is_planned)?;
+        if let Answer::Submitted(ids) = &answer {
+            ids.iter()
+                .for_each(|id| self.job_mut(*id).has_purpose |= has_purpose);
+        }
         let limit = time_limit(&submission.jobs[0].options).map(|limit| limit.0);
         let new = self.jobs.iter_mut().filter(|job| job.id.0 > entered);
         new.for_each(|job| job.limit = limit);

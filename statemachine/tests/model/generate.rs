@@ -599,9 +599,10 @@ fn plain_body(action: &Action, reference: &Reference) -> Body {
             if terms.gpu_memory_mib % 5 > 0 {
                 spec.needs.device = DeviceNeed::Cuda;
             }
-            // Most guests have a purpose, because they are refused otherwise.
-            let purpose =
-                (spec.needs.slots == 0 && spec.priority > 100).then_some(JobPurpose::Selfplay);
+            // Most guests have a purpose, because they are refused otherwise. So have some jobs with a key.
+            let may_be_planned =
+                spec.needs.slots == 0 || spec.unique_key.is_some() && reference.level >= 8;
+            let purpose = (may_be_planned && spec.priority > 100).then_some(JobPurpose::Selfplay);
             let job = NewJob {
                 request: JobRequest {
                     spec,

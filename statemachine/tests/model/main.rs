@@ -128,6 +128,8 @@ fn plain(record: &StoredJob, reference: &PlainJob) -> PlainJob {
         submitted: record.submitted.0,
         outputs: record.outputs.clone(),
         terms: record.terms.clone(),
+        is_planned: record.is_planned(),
+        has_purpose: record.purpose.is_some(),
         ..reference.clone()
     }
 }

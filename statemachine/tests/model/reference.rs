@@ -135,6 +135,10 @@ impl Reference {
         self.level = level;
         if level == 9 {
             self.services.shared_writes = Some(self.services.writes.len());
+            // No generated key looks like one of the planner's, so users have owned all jobs so far.
+            self.jobs
+                .iter_mut()
+                .for_each(|job| job.is_planned = job.has_purpose);
         }
         Ok(Answer::Done)
     }
@@ -326,7 +330,7 @@ impl Reference {
         self.jobs.iter_mut().find(|job| job.id == id).unwrap()
     }
 
-    fn by_key(&self, spec: &JobSpec, terms: &Terms) -> Option<JobId> {
+    fn by_key(&self, spec: &JobSpec, terms: &Terms, is_planned: bool) -> Option<JobId> {
         spec.unique_key.as_ref()?;
         let same = |job: &&PlainJob| {
             let space = match terms.scope {
@@ -334,7 +338,10 @@ impl Reference {
                 KeyScope::Configuration => job.spec.configuration == spec.configuration,
                 KeyScope::Tenant => job.terms.tenant == terms.tenant,
             };
-            space && job.terms.scope == terms.scope && job.spec.unique_key == spec.unique_key
+            space
+                && job.is_planned == is_planned
+                && job.terms.scope == terms.scope
+                && job.spec.unique_key == spec.unique_key
         };
         let mut live = self.jobs.iter().filter(|job| !job.phase.is_final());
         live.find(same).map(|job| job.id)
@@ -364,9 +371,11 @@ impl Reference {
         live.filter(move |job| job.terms.tenant == tenant)
     }
 
-    fn check_room(&self, specs: &[(JobSpec, Terms)]) -> Result<(), &'static str> {
+    fn check_room(&self, specs: &[(JobSpec, Terms)], is_planned: bool) -> Result<(), &'static str> {
         let live = self.jobs.iter().filter(|job| !job.phase.is_final()).count();
-        let new = specs.iter().filter(|(s, t)| self.by_key(s, t).is_none());
+        let new = specs
+            .iter()
+            .filter(|(s, t)| self.by_key(s, t, is_planned).is_none());
         let new: Vec<&Terms> = new.map(|(_, terms)| terms).collect();
         if live + new.len() > self.bounds.jobs_live_max {
             return Err("full");
@@ -381,30 +390,37 @@ impl Reference {
         Ok(())
     }
 
-    pub fn submit(&mut self, specs: &[(JobSpec, Terms)]) -> Answered {
+    pub fn submit(&mut self, specs: &[(JobSpec, Terms)], is_planned: bool) -> Answered {
         for (spec, terms) in specs {
             if terms.gpu_memory_mib > 0 && spec.needs.device != DeviceNeed::Cuda {
                 return Err("invalid");
             }
             self.check_after(spec, terms.after)?;
         }
-        self.check_room(specs)?;
+        self.check_room(specs, is_planned)?;
         self.data.exists = true;
-        let ids = specs.iter().map(|(spec, terms)| self.enter(spec, terms));
+        let ids = specs
+            .iter()
+            .map(|(spec, terms)| self.enter(spec, terms, is_planned));
         Ok(Answer::Submitted(ids.collect()))
     }
 
-    pub fn submit_requests(&mut self, jobs: &[JobRequest], yielding: bool) -> Answered {
+    pub fn submit_requests(
+        &mut self,
+        jobs: &[JobRequest],
+        yielding: bool,
+        is_planned: bool,
+    ) -> Answered {
         let before = self.entered;
         let jobs = jobs.iter().map(|job| (job.spec.clone(), job.terms.clone()));
-        let answer = self.submit(&jobs.collect::<Vec<_>>())?;
+        let answer = self.submit(&jobs.collect::<Vec<_>>(), is_planned)?;
         let new = self.jobs.iter_mut().filter(|job| job.id.0 > before);
         new.for_each(|job| job.yields = yielding);
         Ok(answer)
     }
 
-    fn enter(&mut self, spec: &JobSpec, terms: &Terms) -> JobId {
-        if let Some(known) = self.by_key(spec, terms) {
+    fn enter(&mut self, spec: &JobSpec, terms: &Terms, is_planned: bool) -> JobId {
+        if let Some(known) = self.by_key(spec, terms, is_planned) {
             return known;
         }
         self.entered += 1;
@@ -422,6 +438,8 @@ impl Reference {
             outputs: Vec::new(),
             terms: terms.clone(),
             yields: false,
+            is_planned,
+            has_purpose: false,
             checkpoint: None,
             node: None,
             attempts: Vec::new(),

@@ -141,7 +141,7 @@ fn new(job: OldJob) -> StoredJob {
         changed: job.changed,
         note: job.note,
         outputs: job.outputs,
-        ..StoredJob::new(job.spec, job.terms, job.submitted)
+        ..StoredJob::new(super::owner(&job.spec), job.spec, job.terms, job.submitted)
     }
 }
 

@@ -1,6 +1,9 @@
 //! The forms that a cluster stores up to level 8. They are data formats: never change them.
 
 pub(crate) mod jobs;
+mod owners;
+
+pub(crate) use owners::{owner, settle_owners};
 
 use crate::state::{SECTIONS, Section};
 

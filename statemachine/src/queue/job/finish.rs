@@ -104,7 +104,7 @@ impl State {
         let successor = StoredJob {
             options: record.options.clone(),
             is_preemptible: record.is_preemptible,
-            ..StoredJob::new(spec, record.terms.clone(), context.now)
+            ..StoredJob::new(record.owner, spec, record.terms.clone(), context.now)
         };
         let next = self.enter(context, successor);
         self.queue

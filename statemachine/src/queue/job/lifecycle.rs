@@ -10,7 +10,7 @@ use crate::note::JobEvent;
 use crate::queue::job::table::estimated_bytes;
 use crate::queue::job::{JobPhase, JobSpec, JobState, StoredJob};
 use crate::queue::order::Ordered;
-use crate::queue::submission::NewJob;
+use crate::queue::submission::check_options;
 use crate::queue::tenants::check_terms;
 use crate::queue::terms::{AfterPolicy, Terms};
 use crate::reply::Reply;
@@ -23,23 +23,23 @@ impl State {
     /// Checks that all of `jobs` can enter. `check_workload` checks for room in tables that the queue does not know.
     pub(crate) fn check_new_jobs(
         &self,
-        jobs: &[NewJob],
+        jobs: &[StoredJob],
         check_workload: impl FnOnce(&FreshJobs) -> Result<(), Cause>,
     ) -> Result<(), Cause> {
+        jobs.iter()
+            .try_for_each(|job| check_options(&job.options))?;
         Quantity::SubmittedJobs.check(jobs.len())?;
-        let requests = jobs.iter().map(|job| &job.request);
-        let specs: &Vec<_> = &requests.map(|job| (&job.spec, &job.terms)).collect();
-        for (job, (spec, terms)) in jobs.iter().zip(specs) {
-            check_spec(spec, job.purpose.is_some())?;
-            check_terms(spec, terms)?;
-            self.check_after(spec, terms.after)?;
+        for job in jobs {
+            check_spec(&job.spec, job.purpose.is_some())?;
+            check_terms(&job.spec, &job.terms)?;
+            self.check_after(&job.spec, job.terms.after)?;
         }
-        self.check_room(specs, check_workload)
+        self.check_room(jobs, check_workload)
     }
 
     /// Enters a job. If an unfinished job has its unique key, that job stands for it and takes only its purpose.
     pub(crate) fn enter(&mut self, context: &mut ApplyContext, mut record: StoredJob) -> JobId {
-        if let Some(job) = self.queue.by_key(&record.spec, &record.terms) {
+        if let Some(job) = self.queue.by_key(&record) {
             // Without the purpose, the planner would submit the job again and again.
             if record.purpose.is_some() {
                 self.queue
@@ -105,13 +105,12 @@ impl State {
     /// The order of the checks is fixed, because a stored refusal names the first table that is full.
     fn check_room(
         &self,
-        specs: &[(&JobSpec, &Terms)],
+        jobs: &[StoredJob],
         check_workload: impl FnOnce(&FreshJobs) -> Result<(), Cause>,
     ) -> Result<(), Cause> {
         let bounds = &self.head.bounds;
-        let fresh = specs.iter().copied();
-        let fresh = fresh.filter(|(spec, terms)| self.queue.by_key(spec, terms).is_none());
-        let fresh: Vec<_> = fresh.collect();
+        let fresh = jobs.iter().filter(|job| self.queue.by_key(job).is_none());
+        let fresh: Vec<_> = fresh.map(|job| (&job.spec, &job.terms)).collect();
         let (mut jobs, mut bytes) = (self.queue.live(), self.queue.live_bytes());
         for (spec, terms) in &fresh {
             jobs += 1;
@@ -214,7 +213,7 @@ impl State {
             return Err(Cause::NotRequeueable { job, phase });
         }
         let (spec, terms) = (&record.spec, &record.terms);
-        if let Some(other) = self.queue.by_key(spec, terms) {
+        if let Some(other) = self.queue.by_key(record) {
             return Err(Cause::UniqueKeyTaken { job, other });
         }
         // A job that was granted before had its dependencies satisfied, even if they have since been archived.
@@ -227,7 +226,7 @@ impl State {
             self.check_after(&spec, terms.after)?;
         }
         // The workload made room for the job when it was submitted.
-        self.check_room(&[(spec, terms)], |_| Ok(()))
+        self.check_room(std::slice::from_ref(record), |_| Ok(()))
     }
 
     pub(crate) fn job(&self, job: JobId) -> Result<&StoredJob, Cause> {

@@ -19,7 +19,7 @@ use crate::display::token_position;
 use crate::queue::terms::Terms;
 
 pub use output::{MatchRecord, ModelRecord, Output, Player, SegmentRecord};
-pub use stored::StoredJob;
+pub use stored::{JobOwner, StoredJob};
 
 /// The kind of work. The worker agent has one runner for each.
 #[derive(

@@ -9,6 +9,16 @@ use crate::queue::purpose::JobPurpose;
 use crate::queue::submission::{JobOption, time_limit};
 use crate::queue::terms::Terms;
 
+/// Who submitted a job. Below level 9 the state stores no owner, and goes by the job's unique key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum JobOwner {
+    /// A user, through the API or the command line.
+    User,
+    /// The workload's planner.
+    Planner,
+}
+
 /// A job as the state stores it. Clients get a [`JobRecord`] instead, so this type can gain fields. A new field needs
 /// a default for the records that lack it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,6 +26,8 @@ use crate::queue::terms::Terms;
 pub struct StoredJob {
     /// The job's id.
     pub id: JobId,
+    /// Who submitted it, or the first job of its series.
+    pub owner: JobOwner,
     /// The specification as it was submitted.
     pub spec: JobSpec,
     /// The terms it was submitted on.
@@ -48,9 +60,10 @@ pub struct StoredJob {
 
 impl StoredJob {
     /// Creates the record of a job that has yet to enter the queue, which gives it its id and its state.
-    pub(crate) fn new(spec: JobSpec, terms: Terms, now: Millis) -> Self {
+    pub(crate) fn new(owner: JobOwner, spec: JobSpec, terms: Terms, now: Millis) -> Self {
         Self {
             id: JobId(0),
+            owner,
             spec,
             terms,
             options: Vec::new(),
@@ -66,6 +79,11 @@ impl StoredJob {
             note: Note::default(),
             outputs: Vec::new(),
         }
+    }
+
+    /// Returns true if the workload's planner owns the job.
+    pub fn is_planned(&self) -> bool {
+        self.owner == JobOwner::Planner
     }
 
     /// Returns the maximum duration of an attempt, if the job has one.

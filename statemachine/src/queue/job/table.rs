@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::bounds::{AGE_PER_PRIORITY, Bounds, CANCEL_GRACE, SKIPPED_JOBS_MAX};
 use crate::cluster::roster::table::Session;
 use crate::queue::job::groups::JobGroups;
-use crate::queue::job::{DeviceNeed, JobKind, JobPhase, JobSpec, JobState, StoredJob};
+use crate::queue::job::{DeviceNeed, JobKind, JobOwner, JobPhase, JobSpec, JobState, StoredJob};
 use crate::queue::tenants::Tenants;
 use crate::queue::terms::{KeyScope, Terms};
 
@@ -108,16 +108,18 @@ impl Class {
     }
 }
 
-/// A scoped unique key: the scope, the name of the configuration or tenant, and the key.
-pub(crate) type Key = (KeyScope, String, String);
+/// A scoped unique key: the scope, the name of the configuration or tenant, the key, and the owner. Users and the
+/// planner do not share keys, or a user's job could stand for one of the planner's.
+pub(crate) type Key = (KeyScope, String, String, JobOwner);
 
-pub(crate) fn key_of(spec: &JobSpec, terms: &Terms) -> Option<Key> {
-    let space = match terms.scope {
+pub(crate) fn key_of(job: &StoredJob) -> Option<Key> {
+    let key = job.spec.unique_key.clone()?;
+    let space = match job.terms.scope {
         KeyScope::Cluster => String::new(),
-        KeyScope::Configuration => spec.configuration.to_string(),
-        KeyScope::Tenant => terms.tenant.clone(),
+        KeyScope::Configuration => job.spec.configuration.to_string(),
+        KeyScope::Tenant => job.terms.tenant.clone(),
     };
-    Some((terms.scope, space, spec.unique_key.clone()?))
+    Some((job.terms.scope, space, key, job.owner))
 }
 
 /// A tenant's usage of the queue.
@@ -209,9 +211,14 @@ impl Queue {
 
     /// Returns the unfinished jobs whose cluster-wide unique key starts with `prefix`.
     pub fn keyed<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = JobId> + use<'a> {
-        let first = (KeyScope::Cluster, String::new(), prefix.to_owned());
+        let first = (
+            KeyScope::Cluster,
+            String::new(),
+            prefix.to_owned(),
+            JobOwner::User,
+        );
         let keys = self.index.keys.range(first..);
-        let keyed = keys.take_while(move |((scope, space, key), _)| {
+        let keyed = keys.take_while(move |((scope, space, key, _), _)| {
             *scope == KeyScope::Cluster && space.is_empty() && key.starts_with(prefix)
         });
         keyed.map(|(_, job)| *job)
@@ -236,8 +243,8 @@ impl Queue {
     }
 
     /// Returns the unfinished job with the same unique key, if any.
-    pub fn by_key(&self, spec: &JobSpec, terms: &Terms) -> Option<JobId> {
-        self.index.keys.get(&key_of(spec, terms)?).copied()
+    pub fn by_key(&self, job: &StoredJob) -> Option<JobId> {
+        self.index.keys.get(&key_of(job)?).copied()
     }
 
     pub fn tenant_use(&self, tenant: &str) -> TenantUse {
@@ -508,7 +515,7 @@ impl QueueIndex {
         if record.purpose.is_some() {
             self.purposeful.insert(record.id);
         }
-        if let Some(key) = key_of(&record.spec, &record.terms) {
+        if let Some(key) = key_of(record) {
             self.keys.insert(key, record.id);
         }
         *self.classes.entry(class(record)).or_default() += 1;
@@ -547,7 +554,7 @@ impl QueueIndex {
         }
         self.live_bytes -= weight(record);
         self.purposeful.remove(&record.id);
-        if let Some(key) = key_of(&record.spec, &record.terms) {
+        if let Some(key) = key_of(record) {
             self.keys.remove(&key);
         }
         drop_one(&mut self.classes, class(record));

@@ -136,6 +136,7 @@ impl Reference {
             job.phase = phase;
             job.holder = None;
             job.checkpoint = None;
+            job.has_purpose = false;
             job.elsewhere = None;
             self.finished.push(id);
             let waiting = self
@@ -175,7 +176,7 @@ impl Reference {
         };
         let mut spec = job.spec.clone();
         let terms = job.terms.clone();
-        let (yields, limit) = (job.yields, job.limit);
+        let (yields, limit, is_planned) = (job.yields, job.limit, job.is_planned);
         job.terms.every = None;
         let mut next = job.submitted.max(spec.not_before.0);
         while next <= now {
@@ -187,7 +188,7 @@ impl Reference {
         spec.not_before = Millis(next);
         spec.after.clear();
         let entered = self.entered;
-        let next = self.enter(&spec, &terms);
+        let next = self.enter(&spec, &terms, is_planned);
         if self.entered > entered {
             let next = self.job_mut(next);
             (next.yields, next.limit) = (yields, limit);
@@ -216,7 +217,7 @@ impl Reference {
         if !matches!(job.phase, JobPhase::Dead | JobPhase::Cancelled) {
             return Err("conflict");
         }
-        if self.by_key(&job.spec, &job.terms).is_some() {
+        if self.by_key(&job.spec, &job.terms, job.is_planned).is_some() {
             return Err("conflict");
         }
         if job.token.is_none() {
@@ -225,7 +226,7 @@ impl Reference {
             spec.after.retain(is_known);
             self.check_after(&spec, job.terms.after)?;
         }
-        self.check_room(&[(job.spec.clone(), job.terms.clone())])?;
+        self.check_room(&[(job.spec.clone(), job.terms.clone())], job.is_planned)?;
         self.finished.retain(|finished| *finished != id);
         let had_all = job.token.is_some();
         let job = self.job_mut(id);

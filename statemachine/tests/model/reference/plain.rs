@@ -56,6 +56,8 @@ pub struct PlainJob {
     pub outputs: Vec<Output>,
     pub terms: Terms,
     pub yields: bool,
+    pub is_planned: bool,
+    pub has_purpose: bool,
     pub checkpoint: Option<BlobHash>,
     /// The node that holds it, or held it last.
     pub node: Option<NodeId>,
