@@ -190,7 +190,11 @@ impl State {
         let jobs = self.records_of(submission);
         self.check_new_jobs(&jobs, |fresh| self.check_configurations(fresh))?;
         for job in &jobs {
-            self.configuration_mut(&job.spec.configuration)?;
+            // Only jobs that enter were checked for room. Up to level 8 the others create their configurations too, and
+            // may be refused halfway.
+            if !self.has_level_9() || self.queue.by_key(job).is_none() {
+                self.configuration_mut(&job.spec.configuration)?;
+            }
         }
         Ok(self.enter_submission(context, jobs, submission.ordered_at))
     }

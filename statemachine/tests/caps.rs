@@ -218,3 +218,44 @@ fn a_submission_beyond_the_configurations_creates_none() {
     // The refusal names the queue if both are full.
     assert_eq!(submit(&["hex8_4p", "hex8_4p"]), (Some(4), 2));
 }
+
+#[test]
+fn jobs_that_are_found_by_their_keys_create_no_configuration() {
+    // Returns true if the submission was refused, and the number of configurations afterwards.
+    let outcome = |level: u32| {
+        let mut state = State::with_bounds(Bounds {
+            configurations_max: 2,
+            ..Bounds::default()
+        });
+        let id = NodeId(1);
+        let (name, role, address) = ("n1".to_owned(), Role::Voter, String::new());
+        apply(
+            &mut state,
+            Body::AdmitNode(NodeRecord {
+                id,
+                name,
+                role,
+                address,
+            }),
+        );
+        for level in 2..=level {
+            let advertised = vec![id];
+            apply(&mut state, Body::UpgradeTo { level, advertised });
+        }
+        let job = |name: &str| JobSpec {
+            unique_key: Some("same".to_owned()),
+            ..JobSpec::plain(JobKind::Train, name.parse().unwrap(), "{}")
+        };
+        apply(&mut state, Body::submit(vec![job("hex8_2p")]));
+        let reply = apply(
+            &mut state,
+            Body::submit(vec![job("hex8_3p"), job("hex8_4p")]),
+        );
+        (
+            matches!(reply, Reply::Refused(_)),
+            state.configurations().count(),
+        )
+    };
+    assert_eq!(outcome(8), (true, 2), "old logs must replay as they did");
+    assert_eq!(outcome(9), (false, 1));
+}
