@@ -118,6 +118,14 @@ impl State {
             Body::TimedOut { job, token } => {
                 self.fail(context, *job, *token, AttemptEnd::TimedOut, true)
             }
+            Body::ReplayDiffered {
+                job,
+                token,
+                difference,
+            } => {
+                let end = AttemptEnd::ReplayDiffered(*difference);
+                self.fail(context, *job, *token, end, true)
+            }
             Body::Release { job, token, reason } => self.release(context, *job, *token, *reason),
             Body::Cancel { job, ordered_at } => self.cancel(context, *job, *ordered_at),
             Body::Requeue { job, ordered_at } => self.requeue(context, *job, *ordered_at),

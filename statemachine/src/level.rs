@@ -38,6 +38,21 @@ impl Body {
         if let (Self::OpenSession { offer, .. }, ..9) = (&mut self, level) {
             offer.move_abilities_to_labels();
         }
+        if level < 9
+            && let Self::ReplayDiffered {
+                job,
+                token,
+                difference,
+            } = self
+        {
+            let error = level8::replay_error(difference);
+            return Self::Fail {
+                job,
+                token,
+                error,
+                retry: true,
+            };
+        }
         if level > BASE_LEVEL {
             return self;
         }
@@ -189,6 +204,7 @@ impl State {
         if level == 9 {
             self.move_leader_records();
             level8::settle_owners(self);
+            self.attempts.convert_sentences();
         }
         self.level = Level(level);
         self.derive_abilities();

@@ -12,7 +12,7 @@ use crate::command::Loss;
 use crate::learning::models::RejectReason;
 use crate::learning::models::{rating, sprt};
 use crate::legacy::level7;
-use crate::queue::attempt::AttemptEnd;
+use crate::queue::attempt::{AttemptEnd, ReplayDifference};
 use crate::queue::job::lifecycle::truncate_note;
 use crate::queue::job::{JobPhase, Player};
 use crate::queue::order::Ordered;
@@ -142,6 +142,8 @@ pub enum JobEvent {
         /// The final state of the dependency.
         phase: JobPhase,
     },
+    /// An attempt failed because its replayed games differed. From level 9 on.
+    ReplayDiffered(ReplayDifference),
 }
 
 impl Display for JobEvent {
@@ -166,6 +168,7 @@ impl Display for JobEvent {
             ),
             Self::Returned(reason) => write!(f, "given back: {reason}"),
             Self::TimedOut => AttemptEnd::TimedOut.fmt(f),
+            Self::ReplayDiffered(difference) => difference.fmt(f),
             Self::Preempted { by } => write!(f, "preempted by {by}"),
             Self::DependencyEnded { job, phase } => write!(f, "its dependency {job} is {phase}"),
         }

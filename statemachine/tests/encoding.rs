@@ -19,6 +19,7 @@ use riftmesh_base::{
     BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, JoinTokenId, LogIndex, Millis,
     NodeId, SessionId,
 };
+use riftmesh_statemachine::attempt::ReplayDifference;
 use riftmesh_statemachine::command::{BatchError, Body, Loss};
 use riftmesh_statemachine::job::{
     DeviceNeed, JobKind, JobSpec, MatchRecord, ModelRecord, Needs, Output, Player, RetryPolicy,
@@ -146,6 +147,7 @@ fn name(body: &Body) -> &'static str {
         Body::Data { .. } => "Data",
         Body::UndrainNode { .. } => "UndrainNode",
         Body::TimedOut { .. } => "TimedOut",
+        Body::ReplayDiffered { .. } => "ReplayDiffered",
     }
 }
 
@@ -489,6 +491,10 @@ fn attempts() -> Vec<Body> {
         })
     });
     let timed_out = Body::TimedOut { job, token };
+    let difference = ReplayDifference {
+        differed: 1,
+        replayed: 9,
+    };
     let rejection = Body::RejectModel {
         configuration: configuration(),
         model: BlobHash([0xa1; 32]),
@@ -498,6 +504,11 @@ fn attempts() -> Vec<Body> {
         .into_iter()
         .chain(submissions)
         .chain([timed_out, rejection, Body::UndrainNode { node: NODE }])
+        .chain([Body::ReplayDiffered {
+            job,
+            token,
+            difference,
+        }])
         .collect()
 }
 

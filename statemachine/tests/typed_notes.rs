@@ -5,12 +5,13 @@
     reason = "a test that cannot be set up has failed"
 )]
 
-use riftmesh_base::{BlobHash, JobId};
-use riftmesh_statemachine::State;
+use riftmesh_base::{BlobHash, FencingToken, JobId};
 use riftmesh_statemachine::archive::{ArchiveBatch, ArchiveLink};
+use riftmesh_statemachine::attempt::{AttemptEnd, ReplayDifference};
 use riftmesh_statemachine::models::RejectReason;
 use riftmesh_statemachine::purpose::JobPurpose;
 use riftmesh_statemachine::script::Script;
+use riftmesh_statemachine::{Body, State};
 
 /// Returns a cluster with one voter at `level`, after the given script lines. Their first entry has index 2.
 fn cluster(level: u32, lines: &[&str]) -> Script {
@@ -122,6 +123,48 @@ fn purposes_survive_the_upgrade_and_keys_mean_nothing_after_it() {
     assert_eq!(purposes(&script), expected[1..]);
 }
 
+#[test]
+fn only_level_8_reads_a_difference_of_replays_from_an_error() {
+    const FAILURE: [&str; 3] = [
+        "open n1 slots=1 ; submit self-play hex8_2p",
+        "claim s1 1",
+        "fail j1 3.0 retry replayed games differ (1 of 9)",
+    ];
+    let difference = ReplayDifference {
+        differed: 1,
+        replayed: 9,
+    };
+    let end = |script: &Script| script.state().attempts_as_values(JobId(1)).remove(0).end;
+    let text = AttemptEnd::Failed("replayed games differ (1 of 9)".to_owned());
+    assert_eq!(end(&cluster(9, &FAILURE)), text);
+
+    let mut script = cluster(8, &FAILURE);
+    assert_eq!(script.state().attempts(JobId(1))[0].end, text);
+    assert_eq!(end(&script), AttemptEnd::ReplayDiffered(difference));
+    script.line("upgrade 9 n1").unwrap();
+    assert_eq!(end(&script), AttemptEnd::ReplayDiffered(difference));
+    let state = script.state();
+    assert_eq!(State::restore(&state.snapshot()).as_ref(), Ok(state));
+
+    let (job, token) = (JobId(1), FencingToken(3));
+    let value = Body::ReplayDiffered {
+        job,
+        token,
+        difference,
+    };
+    let (error, retry) = (text.to_string(), true);
+    assert_eq!(value.clone().at_level(9), value);
+    assert_eq!(
+        value.at_level(8),
+        Body::Fail {
+            job,
+            token,
+            error,
+            retry
+        }
+    );
+}
+
 /// The hashes pin the bytes of all versions.
 #[test]
 fn archive_batches_of_all_versions_keep_their_bytes() {
@@ -148,7 +191,7 @@ fn archive_batches_of_all_versions_keep_their_bytes() {
         [
             "version 1: 195244a0",
             "version 2: f17bac19",
-            "version 3: 00000000"
+            "version 3: 0c24964c"
         ]
     );
 }

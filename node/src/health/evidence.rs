@@ -16,8 +16,6 @@ use riftmesh_statemachine::query::JobFilter;
 
 use super::drains::DrainRecord;
 
-/// The start of the error of an attempt whose replay differed. The leader looks for it, so it must not be reworded.
-pub const REPLAY_DIFFERS: &str = "replayed games differ";
 /// The number of jobs that are examined in each state, newest first. They are copied under the state lock.
 const JOBS_MAX: usize = 2_000;
 /// Older attempts are ignored.
@@ -63,7 +61,7 @@ impl RecentAttempts {
             })
         });
         let jobs = jobs.map(|job| {
-            let attempts = state.attempts(job.id).to_vec();
+            let attempts = state.attempts_as_values(job.id);
             (job, attempts)
         });
         Self(jobs.collect())
@@ -152,14 +150,10 @@ impl RecentAttempts {
     }
 }
 
-fn replay_differed(attempt: &JobAttempt) -> bool {
-    matches!(&attempt.end, AttemptEnd::Failed(error) if error.starts_with(REPLAY_DIFFERS))
-}
-
 fn miscomputes(attempts: &[Judged<'_>]) -> Option<NodeFault> {
     let (job, attempt) = attempts
         .iter()
-        .find(|(_, attempt)| replay_differed(attempt))?;
+        .find(|(_, attempt)| matches!(attempt.end, AttemptEnd::ReplayDiffered(_)))?;
     Some(NodeFault {
         code: ProblemCode::ReplayDiffers,
         reason: format!("in {}, {}", job.id, attempt.end),

@@ -30,7 +30,6 @@ pub mod world;
 
 pub use self::drains::{ExcludedGames, drain_reason};
 pub(crate) use self::driver::HealthDriver;
-pub use self::evidence::REPLAY_DIFFERS;
 pub use self::monitor::{HealthMonitor, HealthReport};
 pub use self::notifier::Notifier;
 pub use self::rules::no_voter_answers;

@@ -10,6 +10,7 @@ use riftmesh_api::problem::{Problem, ProblemCode};
 use riftmesh_base::Seed;
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, LogIndex, Millis, NodeId, Role};
+use riftmesh_statemachine::attempt::ReplayDifference;
 use riftmesh_statemachine::command::{Batch, Loss};
 use riftmesh_statemachine::job::{JobKind, JobPhase, JobSpec, ModelRecord, Output, SegmentRecord};
 use riftmesh_statemachine::query::JobFilter;
@@ -42,6 +43,8 @@ pub struct SimulatedNode {
     pub hangs: bool,
     /// The error with which every job fails.
     pub error: Option<String>,
+    /// True if the replayed games of every job differ.
+    pub miscomputes: bool,
 }
 
 #[derive(Default)]
@@ -299,6 +302,15 @@ impl HealthWorld {
                 error,
                 retry: true,
             },
+            None if node.miscomputes => Body::ReplayDiffered {
+                job,
+                token,
+                difference: ReplayDifference {
+                    differed: 1,
+                    replayed: 9,
+                },
+            }
+            .at_level(self.state.level()),
             None if node.hangs => return,
             None if done < 1_000 => Body::Progress {
                 job,

@@ -106,6 +106,7 @@ fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option
         | Body::Fail { .. }
         | Body::Release { .. }
         | Body::TimedOut { .. }
+        | Body::ReplayDiffered { .. }
         // Operators may send these through any node.
         | Body::Submit(_)
         // Either a checkpoint, which carries a fencing token, or a submission.

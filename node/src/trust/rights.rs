@@ -50,6 +50,7 @@ fn report_of(body: &Body) -> Option<(JobId, FencingToken)> {
         | Body::Fail { job, token, .. }
         | Body::Release { job, token, .. }
         | Body::Checkpoint { job, token, .. }
+        | Body::ReplayDiffered { job, token, .. }
         | Body::TimedOut { job, token } => Some((*job, *token)),
         _ => None,
     }

@@ -76,6 +76,9 @@ impl GrantRunner {
         let scratch = self.dir.join(WORK_DIR).join(format!("{job}-{token}"));
         let executed = self.execute(&granted, &scratch, &mut signal).await;
         let end = executed.unwrap_or_else(|error| {
+            if let Some(difference) = error.downcast_ref() {
+                return GrantEnd::ReplayDiffered(*difference);
+            }
             let text = format!("{error:#}");
             match MachineFault::of(&error) {
                 Some(fault) => self.cannot_run(fault, text),

@@ -80,7 +80,8 @@ pub trait JobHandler: Send + Sync + 'static {
     }
 
     /// Stores what the runner has `made` of its `assignment`, and returns the job's outputs. An error fails the
-    /// attempt.
+    /// attempt, and a [`ReplayDifference`](riftmesh_statemachine::attempt::ReplayDifference) also marks the node as
+    /// faulty.
     fn finish<'a>(
         &'a self,
         _job: LocalJob<'a>,

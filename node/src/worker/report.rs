@@ -2,6 +2,7 @@
 
 use riftmesh_api::client::CallFailure;
 use riftmesh_base::Millis;
+use riftmesh_statemachine::attempt::ReplayDifference;
 use riftmesh_statemachine::command::{Body, Loss};
 use riftmesh_statemachine::job::{Grant, Output};
 use riftmesh_statemachine::preemption::JobCheckpoint;
@@ -22,6 +23,8 @@ pub enum GrantEnd {
     },
     /// The job exceeded this time limit.
     TimedOut(Millis),
+    /// The attempt failed the check of its own work.
+    ReplayDiffered(ReplayDifference),
     /// The job is not at fault and is released without using up an attempt. Holds a message for the node's log.
     Release(Loss, String),
     /// The job was preempted, possibly with a checkpoint.
@@ -131,6 +134,14 @@ pub fn final_command(grant: &Grant, end: GrantEnd) -> Body {
         GrantEnd::TimedOut(limit) => {
             tracing::warn!(%job, %limit, "the job took longer than its time limit");
             Body::TimedOut { job, token }
+        }
+        GrantEnd::ReplayDiffered(difference) => {
+            tracing::warn!(%job, error = %difference, "the job failed");
+            Body::ReplayDiffered {
+                job,
+                token,
+                difference,
+            }
         }
         GrantEnd::Release(reason, why) => {
             tracing::warn!(%job, why, "releasing the job");

@@ -67,7 +67,7 @@ impl JobHandler for LearningJobs {
             if let JobOutput::Segment { again, .. } = &made
                 && let Some(error) = again.error()
             {
-                anyhow::bail!(error);
+                return Err(error.into());
             }
             Ok(vec![
                 store(job, &serde_json::from_value(assignment)?, made).await?,

@@ -8,9 +8,8 @@ use riftmesh_base::{BlobHash, encode};
 use riftmesh_learning::games::record::GameRecord;
 use riftmesh_learning::games::selfplay::{SelfPlayJob, play_single_game};
 use riftmesh_learning::net::evaluator::CountingEvaluator;
+use riftmesh_statemachine::attempt::ReplayDifference;
 use serde::{Deserialize, Serialize};
-
-use riftmesh_node::health::REPLAY_DIFFERS;
 
 /// One in this many games is replayed.
 const ONE_IN: u64 = 100;
@@ -26,9 +25,11 @@ pub struct ReplayCheck {
 
 impl ReplayCheck {
     /// Returns the error that fails the attempt, so that its games are not accepted, if any game differed.
-    pub(crate) fn error(self) -> Option<String> {
-        (self.differed > 0)
-            .then(|| format!("{REPLAY_DIFFERS} ({} of {})", self.differed, self.games))
+    pub(crate) fn error(self) -> Option<ReplayDifference> {
+        (self.differed > 0).then_some(ReplayDifference {
+            differed: self.differed,
+            replayed: self.games,
+        })
     }
 }
 

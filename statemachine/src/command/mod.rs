@@ -16,6 +16,7 @@ use crate::form::added;
 use crate::learning::data::DataVerb;
 use crate::level::BASE_LEVEL;
 use crate::note::{ModelReason, Note};
+use crate::queue::attempt::ReplayDifference;
 use crate::queue::job::{JobKind, MatchRecord, ModelRecord, Output};
 use crate::queue::preemption::JobCheckpoint;
 use crate::queue::slicing::{AttemptTime, TimeQuotas};
@@ -252,6 +253,16 @@ pub enum Body {
         /// The holder's fencing token.
         token: FencingToken,
     },
+    /// Ends an attempt whose replayed games differed, which counts against its node. Like [`Body::Fail`] otherwise.
+    /// From level 9 on.
+    ReplayDiffered {
+        /// The job's id.
+        job: JobId,
+        /// The holder's fencing token.
+        token: FencingToken,
+        /// The result of the check.
+        difference: ReplayDifference,
+    },
     /// Imports or merges games, or extends the curves. Needs level 8.
     Data {
         /// The configuration whose data changes.
@@ -279,6 +290,7 @@ impl Body {
     pub(crate) fn first_level(&self) -> u32 {
         match self {
             Self::OpenSession { offer, .. } if !added::is_default(&offer.abilities) => 9,
+            Self::ReplayDiffered { .. } => 9,
             Self::TimedOut { .. }
             | Self::Data { .. }
             | Self::SetQuotas { .. }
@@ -497,6 +509,17 @@ impl fmt::Display for Body {
                     .iter()
                     .map(|time| format!("{} for {}", time.processor, time.job));
                 write!(f, "report the processor time of {session}: {}", list(times))
+            }
+            Self::ReplayDiffered {
+                job,
+                token,
+                difference,
+            } => {
+                write!(
+                    f,
+                    "end {job} under {}: {difference}",
+                    token_position(*token)
+                )
             }
             Self::TimedOut { job, token } => {
                 write!(

@@ -4,6 +4,7 @@ use super::Violation;
 use crate::bounds::ATTEMPTS_KEPT;
 use crate::cluster::dates::Dates;
 use crate::legacy::level8;
+use crate::queue::attempt::AttemptEnd;
 use crate::queue::attempt::table::Attempts;
 use crate::queue::job::JobPhase;
 use crate::queue::slicing::Slicing;
@@ -27,7 +28,11 @@ impl State {
         }
         let wrong = attempts.jobs().filter(|(job, known)| {
             let is_sound = (1..=ATTEMPTS_KEPT).contains(&known.len())
-                && known.iter().all(|attempt| attempt.began <= attempt.ended);
+                && known.iter().all(|attempt| attempt.began <= attempt.ended)
+                && (self.has_level_9()
+                    || !known
+                        .iter()
+                        .any(|attempt| matches!(attempt.end, AttemptEnd::ReplayDiffered(_))));
             !is_sound || self.queue.get(*job).is_none()
         });
         found.extend(wrong.map(|(job, _)| Violation::Attempts(job)));

@@ -380,7 +380,6 @@ impl EncodedBody {
                     None => Self::DrainNode { node, drain: true },
                 },
                 Body::UndrainNode { node } => Self::DrainNode { node, drain: false },
-                #[expect(unreachable_patterns, reason = "no command lacks this form yet")]
                 _ => return None,
             }
         );

@@ -9,12 +9,17 @@ use std::collections::BTreeMap;
 
 use riftmesh_base::{JobId, NodeId};
 use riftmesh_statemachine::State;
+use riftmesh_statemachine::attempt::ReplayDifference;
 use riftmesh_statemachine::command::Loss;
 use riftmesh_statemachine::job::JobPhase;
 use riftmesh_statemachine::submission::{NewJob, Submission, time_limit};
 
 use crate::reference::{Answer, Answered, PlainJob, PlainSession, Reference};
 
+pub const DIFFERENCE: ReplayDifference = ReplayDifference {
+    differed: 1,
+    replayed: 9,
+};
 const MINUTE: u64 = 60_000;
 const FAULTS: [&str; 3] = ["failed", "crashed", "returned"];
 

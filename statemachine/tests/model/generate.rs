@@ -23,6 +23,7 @@ use riftmesh_statemachine::submission::{JobOption, NewJob, Submission};
 use riftmesh_statemachine::terms::{AfterPolicy, JobRequest, KeyScope, Offer, TenantShare, Terms};
 use riftmesh_statemachine::trust::TrustVerb;
 
+use crate::attempts::DIFFERENCE;
 use crate::data::{DataAction, data_action, data_body};
 use crate::keys::key_verb;
 use crate::reference::Reference;
@@ -153,6 +154,7 @@ pub enum Verb {
     Complete { hash: u8, odd: bool },
     Fail { retry: bool },
     TimeOut,
+    Differ,
     Release(Loss),
     Checkpoint { blob: u8 },
 }
@@ -245,7 +247,7 @@ fn verb() -> impl Strategy<Value = Verb> {
         6 => (0u8..24, prop::bool::weighted(0.05)).prop_map(|(hash, odd)| Verb::Complete { hash, odd }),
         2 => prop::bool::weighted(0.8).prop_map(|retry| Verb::Fail { retry }),
         2 => released().prop_map(Verb::Release),
-        1 => Just(Verb::TimeOut),
+        1 => prop_oneof![Just(Verb::TimeOut), Just(Verb::Differ)],
         2 => (0u8..6).prop_map(|blob| Verb::Checkpoint { blob }),
     ]
 }
@@ -491,6 +493,11 @@ fn held(pick: u64, invalid: bool, verb: &Verb, reference: &Reference) -> Body {
             },
         },
         Verb::TimeOut => Body::TimedOut { job, token },
+        Verb::Differ => Body::ReplayDiffered {
+            job,
+            token,
+            difference: DIFFERENCE,
+        },
         Verb::Release(reason) => Body::Release {
             job,
             token,

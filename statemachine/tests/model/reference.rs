@@ -220,7 +220,10 @@ impl Reference {
             {
                 Err("conflict")
             }
-            Body::TimedOut { job, token } => self.fail(*job, *token, true),
+            Body::ReplayDiffered { .. } if self.level < 9 => Err("conflict"),
+            Body::TimedOut { job, token } | Body::ReplayDiffered { job, token, .. } => {
+                self.fail(*job, *token, true)
+            }
             Body::Submit(submission) => self.submit_with_options(submission),
             Body::Cancel { job, .. } => self.cancel(*job),
             Body::Requeue { job, .. } => self.requeue(*job),

@@ -5,7 +5,6 @@ use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::Body;
 
 use crate::gossip::MeshState;
-use crate::health::evidence::REPLAY_DIFFERS;
 use crate::health::world::HealthWorld;
 use crate::health::world::plant_in;
 use riftmesh_httpd::certificate_files::ChainValidity;
@@ -77,13 +76,34 @@ fn troubles_of_the_cluster() {
 fn faulty_machines() {
     let fails =
         |world: &mut HealthWorld| world.node(11).error = Some("illegal instruction".to_owned());
-    let differs =
-        |world: &mut HealthWorld| world.node(11).error = Some(format!("{REPLAY_DIFFERS} (1 of 9)"));
+    let differs = |world: &mut HealthWorld| world.node(11).miscomputes = true;
     plant(5, (Code::NodeDrained, "n11"), 20, fails);
     plant(5, (Code::NodeDrained, "n11"), 2, differs);
     plant(4, (Code::NodeFailing, "n11"), 20, fails);
     plant(4, (Code::ReplayDiffers, "n11"), 2, differs);
     plant(1, (Code::JobsDead, "hex8_2p"), 10, fails);
+}
+
+#[test]
+fn at_level_9_no_error_text_passes_for_a_difference_of_replays() {
+    let upgraded = || {
+        let mut world = HealthWorld::new(5);
+        let (level, advertised) = (9, (1..=3).map(NodeId).collect());
+        world.apply(Body::UpgradeTo { level, advertised });
+        world
+    };
+    let mut world = upgraded();
+    world.node(11).error = Some("replayed games differ (1 of 9)".to_owned());
+    world.run(1);
+    world.repair(11);
+    world.run(2);
+    assert!(world.state.node_record(NodeId(11)).unwrap().failed > 0);
+    assert!(!world.state.node(NodeId(11)).unwrap().draining);
+    assert_eq!(world.problems, []);
+
+    plant_in(upgraded(), (Code::NodeDrained, "n11"), 2, |world| {
+        world.node(11).miscomputes = true
+    });
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use crate::command::Loss;
 use crate::learning::models::{Evidence, RejectReason};
 use crate::learning::models::{rating, sprt};
+use crate::legacy::level8;
 use crate::note::{JobEvent, ModelReason, Regression};
 use crate::queue::order::Ordered;
 
@@ -34,6 +35,7 @@ pub(crate) fn job_event(event: &JobEvent) -> String {
             loss(*last)
         ),
         JobEvent::TimedOut => "it took longer than its time limit".to_owned(),
+        JobEvent::ReplayDiffered(difference) => level8::replay_error(*difference),
         JobEvent::Preempted { by } => format!("gave way to {by}"),
         JobEvent::DependencyEnded { job, phase } => {
             format!("{job}, which it waits for, is {phase}")

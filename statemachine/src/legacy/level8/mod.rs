@@ -1,8 +1,10 @@
 //! The forms that a cluster stores up to level 8. They are data formats: never change them.
 
+mod attempts;
 pub(crate) mod jobs;
 mod owners;
 
+pub(crate) use attempts::{convert_sentence, replay_error};
 pub(crate) use owners::{owner, settle_owners};
 
 use crate::state::{SECTIONS, Section};

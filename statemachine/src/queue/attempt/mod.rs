@@ -41,6 +41,18 @@ pub enum AttemptEnd {
     Preempted,
     /// The job was cancelled.
     Cancelled,
+    /// The job failed because its node computed the same thing twice with different results. From level 9 on.
+    ReplayDiffered(ReplayDifference),
+}
+
+/// The result of a worker's check of its own work, if it showed a difference. That points to faulty hardware.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("replayed games differ ({differed} of {replayed})")]
+pub struct ReplayDifference {
+    /// The number of games that came out differently.
+    pub differed: u32,
+    /// The number of games that were played again.
+    pub replayed: u32,
 }
 
 impl AttemptEnd {
@@ -53,7 +65,10 @@ impl AttemptEnd {
     pub fn is_failure(&self) -> bool {
         matches!(
             self,
-            Self::Failed(_) | Self::TimedOut | Self::Lost(Loss::Process | Loss::Stalled)
+            Self::Failed(_)
+                | Self::TimedOut
+                | Self::ReplayDiffered(_)
+                | Self::Lost(Loss::Process | Loss::Stalled)
         )
     }
 
@@ -61,7 +76,7 @@ impl AttemptEnd {
     pub fn word(&self) -> &'static str {
         match self {
             Self::Done => "done",
-            Self::Failed(_) | Self::TimedOut => "failed",
+            Self::Failed(_) | Self::TimedOut | Self::ReplayDiffered(_) => "failed",
             Self::Lost(_) => "lost",
             Self::Returned(_) => "returned",
             Self::Preempted => "preempted",
@@ -73,9 +88,11 @@ impl AttemptEnd {
     pub fn reason(&self) -> Option<String> {
         match self {
             Self::Done | Self::Preempted | Self::Cancelled => None,
-            Self::Failed(_) | Self::TimedOut | Self::Lost(_) | Self::Returned(_) => {
-                Some(self.to_string())
-            }
+            Self::Failed(_)
+            | Self::TimedOut
+            | Self::ReplayDiffered(_)
+            | Self::Lost(_)
+            | Self::Returned(_) => Some(self.to_string()),
         }
     }
 }
@@ -86,6 +103,7 @@ impl Display for AttemptEnd {
         match self {
             Self::Failed(error) => f.write_str(error),
             Self::TimedOut => f.write_str("it took longer than its time limit"),
+            Self::ReplayDiffered(difference) => difference.fmt(f),
             Self::Lost(reason) | Self::Returned(reason) => reason.fmt(f),
             Self::Done | Self::Preempted | Self::Cancelled => f.write_str(self.word()),
         }

@@ -17,6 +17,7 @@ use crate::bounds::{
 use crate::cluster::roster::table::Session;
 use crate::command::Loss;
 use crate::effect::Effect;
+use crate::legacy::level8;
 use crate::note::JobEvent;
 use crate::queue::attempt::{AttemptEnd, JobAttempt, NodeCooldown, WorkRecord};
 use crate::queue::job::table::{Class, class};
@@ -114,6 +115,16 @@ impl Attempts {
         if known.len() > ATTEMPTS_KEPT {
             self.index.error_bytes -= error_bytes(&known.remove(0));
         }
+    }
+
+    /// Replaces the sentences of level 8 in the stored attempts with their values.
+    pub fn convert_sentences(&mut self) {
+        for attempts in self.jobs.values_mut() {
+            Arc::make_mut(attempts)
+                .iter_mut()
+                .for_each(level8::convert_sentence);
+        }
+        self.rebuild();
     }
 
     /// Drops the attempts of a job that has left the queue.
@@ -219,7 +230,9 @@ impl State {
                     context.emit(Effect::CooldownEnded { node });
                 }
             }
-            AttemptEnd::Failed(_) | AttemptEnd::TimedOut => record.failed += 1,
+            AttemptEnd::Failed(_) | AttemptEnd::TimedOut | AttemptEnd::ReplayDiffered(_) => {
+                record.failed += 1
+            }
             AttemptEnd::Returned(reason) => {
                 record.returned += 1;
                 // A missing input is not the node's fault.
@@ -392,6 +405,16 @@ impl State {
     /// on.
     pub fn attempts(&self, job: JobId) -> &[JobAttempt] {
         self.attempts.of(job)
+    }
+
+    /// Like [`State::attempts`], for callers that decide by how an attempt ended. Level 8 stores one of those ends as a
+    /// sentence, which is converted here.
+    pub fn attempts_as_values(&self, job: JobId) -> Vec<JobAttempt> {
+        let mut attempts = self.attempts.of(job).to_vec();
+        if !self.has_level_9() {
+            attempts.iter_mut().for_each(level8::convert_sentence);
+        }
+        attempts
     }
 
     /// Returns the record of a node, or `None` if it has finished no attempt at level 8.

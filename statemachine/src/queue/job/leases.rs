@@ -234,6 +234,9 @@ impl State {
         }
         let note = match &end {
             AttemptEnd::Failed(error) => Note::text(error),
+            &AttemptEnd::ReplayDiffered(difference) => {
+                Note::Value(JobEvent::ReplayDiffered(difference))
+            }
             _ => self.job_note(JobEvent::TimedOut),
         };
         context.emit(Effect::JobFailed { job, token });
