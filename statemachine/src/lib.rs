@@ -36,9 +36,8 @@ mod state;
 // The folders are private, because released programs name these modules at the top.
 pub use cluster::{lock, roster, rotation, setting, trust};
 pub use learning::{curves, data, models};
-pub use queue::{
-    archive, attempt, job, order, preemption, purpose, slicing, submission, terms, waiting,
-};
+pub use legacy::level8::slicing;
+pub use queue::{archive, attempt, job, order, preemption, purpose, submission, terms, waiting};
 
 pub use bounds::Bounds;
 pub use command::{Batch, Body, Command, Loss, Origin, Sequence};

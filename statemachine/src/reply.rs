@@ -11,9 +11,9 @@ use crate::cluster::trust::JoinFault;
 use crate::display::{list, short, token_position};
 use crate::learning::models::Verdict;
 use crate::legacy::level8;
+use crate::legacy::level8::slicing::TimeAccounts;
 use crate::queue::job::{Grant, JobOwner};
 use crate::queue::preemption::JobCheckpoint;
-use crate::queue::slicing::TimeAccounts;
 use crate::queue::submission::{JobOption, time_limit};
 use crate::state::State;
 

@@ -18,12 +18,12 @@ use crate::form::Form;
 use crate::learning::configuration::{self, Configurations};
 use crate::learning::curves::Curves;
 use crate::learning::models::pairs::MatchIds;
+use crate::legacy::level8::slicing::Slicing;
 use crate::level::Level;
 use crate::queue::archive::Archive;
 use crate::queue::attempt::table::Attempts;
 use crate::queue::job::table::Queue;
 use crate::queue::preemption::table::Preemptions;
-use crate::queue::slicing::Slicing;
 use crate::queue::tenants::Tenants;
 
 /// Defines [`State`] and its [`SECTIONS`] from one list of tables. Each entry has the name of the table's section, its

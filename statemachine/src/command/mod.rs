@@ -14,12 +14,12 @@ use crate::cluster::trust::TrustVerb;
 use crate::display::{list, ordered, short, token_position};
 use crate::form::added;
 use crate::learning::data::DataVerb;
+use crate::legacy::level8::slicing::{AttemptTime, TimeQuotas};
 use crate::level::BASE_LEVEL;
 use crate::note::{ModelReason, Note};
 use crate::queue::attempt::ReplayDifference;
 use crate::queue::job::{JobKind, MatchRecord, ModelRecord, Output};
 use crate::queue::preemption::JobCheckpoint;
-use crate::queue::slicing::{AttemptTime, TimeQuotas};
 use crate::queue::submission::Submission;
 use crate::queue::terms::{Offer, TenantShare};
 

@@ -4,10 +4,10 @@ use super::Violation;
 use crate::bounds::ATTEMPTS_KEPT;
 use crate::cluster::dates::Dates;
 use crate::legacy::level8;
+use crate::legacy::level8::slicing::Slicing;
 use crate::queue::attempt::AttemptEnd;
 use crate::queue::attempt::table::Attempts;
 use crate::queue::job::JobPhase;
-use crate::queue::slicing::Slicing;
 use crate::state::State;
 
 impl State {

@@ -14,10 +14,10 @@ use crate::cluster::setting::SettingWrite;
 use crate::cluster::trust::TrustVerb;
 use crate::command::{Body, Command, Loss, Origin};
 use crate::learning::data::DataVerb;
+use crate::legacy::level8::slicing::{AttemptTime, TimeQuotas};
 use crate::note::{ModelReason, Note};
 use crate::queue::job::{JobKind, JobSpec, MatchRecord, ModelRecord, Output};
 use crate::queue::preemption::JobCheckpoint;
-use crate::queue::slicing::{AttemptTime, TimeQuotas};
 use crate::queue::submission::Submission;
 use crate::queue::terms::{JobRequest, Offer, TenantShare, Terms};
 

@@ -6,7 +6,6 @@ pub mod job;
 pub mod order;
 pub mod preemption;
 pub mod purpose;
-pub mod slicing;
 pub mod submission;
 pub(crate) mod tenants;
 pub mod terms;
