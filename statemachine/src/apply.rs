@@ -31,6 +31,7 @@ impl State {
             self.head.applied
         );
         self.head.applied = index;
+        self.charge_accounts(batch.now.since(self.head.now));
         self.head.now = self.head.now.max(batch.now);
         self.record_date(batch.date);
         let mut context = ApplyContext {
@@ -156,6 +157,7 @@ impl State {
             } => self.change_data(context, configuration, verb),
             Body::SetQuotas { quotas } => self.set_quotas(quotas),
             Body::ReportTime { session, attempts } => self.report_time(*session, attempts),
+            Body::SetWeights { weights } => self.set_weights(weights),
             Body::Tick => Ok(Reply::Done),
             Body::DrainNode { node, grace: None } => self.drain(context, *node, true),
             Body::DrainNode {

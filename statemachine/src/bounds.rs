@@ -31,7 +31,15 @@ pub const CANCEL_GRACE: Millis = Millis(60_000);
 pub const PREEMPTION_GRACE: Millis = Millis(60_000);
 /// The maximum number of job classes that are considered for a preemption, which bounds the cost per entry.
 pub const PREEMPTION_CLASSES_MAX: usize = 16;
-/// The maximum number of configurations that take turns by time slicing.
+/// The maximum number of accounts with a debt. It exceeds the number of those that can have jobs at once.
+pub const ACCOUNTS_MAX: usize = 1_024;
+/// In the order of claims, each running job counts as if it went on for this long. A longer time would favour small
+/// accounts, which seldom hold a slot when another one becomes free.
+pub const PREPAID_TIME: Millis = Millis::from_secs(10);
+/// An account that is passed over falls behind the one that is served by at most this time for each of the latter's
+/// slots.
+pub const CREDIT_MAX: Millis = Millis::from_secs(120);
+/// The maximum number of configurations that take turns by the time slicing of level 8.
 pub const QUOTAS_MAX: usize = 64;
 /// The maximum number of attempts in one report of processor time. A worker may hold more jobs than slots.
 pub const REPORTED_ATTEMPTS_MAX: usize = 16_384;

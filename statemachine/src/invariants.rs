@@ -197,6 +197,9 @@ pub enum Violation {
     /// A user's job has a purpose, or a job has an owner that the cluster's level cannot store.
     #[error("{0} has the wrong owner")]
     Owner(JobId),
+    /// The accounts are beyond their bounds, or the state has those of another level.
+    #[error("the accounts are invalid, or not those of the cluster's level")]
+    Accounts,
     /// The date marks are not sorted.
     #[error("the dates of cluster time are not in order")]
     Dates,
@@ -419,7 +422,7 @@ impl State {
     }
 
     fn check_queue(&self, found: &mut Vec<Violation>) {
-        if *self.queue.index() != self.queue.derived_index() {
+        if *self.queue.index() != self.queue.derived_index(self.has_level_9()) {
             found.push(Violation::QueueIndex);
         }
         let mut listed: BTreeSet<JobId> = self.queue.finished().iter().copied().collect();

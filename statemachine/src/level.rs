@@ -18,6 +18,7 @@ use crate::cluster::roster::Role;
 use crate::command::{Batch, BatchError, Body, Loss};
 use crate::effect::Effect;
 use crate::form::Form;
+use crate::legacy::level8::stride::Stride;
 use crate::legacy::{level7, level8};
 use crate::note::{JobEvent, Note};
 use crate::reply::Reply;
@@ -205,6 +206,9 @@ impl State {
             self.move_leader_records();
             level8::settle_owners(self);
             self.attempts.convert_sentences();
+            self.tenants.stride = Stride::default();
+            self.slicing.switch_off();
+            self.queue.rebuild(true);
         }
         self.level = Level(level);
         self.derive_abilities();

@@ -37,7 +37,9 @@ mod state;
 pub use cluster::{lock, roster, rotation, setting, trust};
 pub use learning::{curves, data, models};
 pub use legacy::level8::slicing;
-pub use queue::{archive, attempt, job, order, preemption, purpose, submission, terms, waiting};
+pub use queue::{
+    accounts, archive, attempt, job, order, preemption, purpose, submission, terms, waiting,
+};
 
 pub use bounds::Bounds;
 pub use command::{Batch, Body, Command, Loss, Origin, Sequence};

@@ -20,6 +20,7 @@ use crate::learning::curves::Curves;
 use crate::learning::models::pairs::MatchIds;
 use crate::legacy::level8::slicing::Slicing;
 use crate::level::Level;
+use crate::queue::accounts::Accounts;
 use crate::queue::archive::Archive;
 use crate::queue::attempt::table::Attempts;
 use crate::queue::job::table::Queue;
@@ -79,6 +80,7 @@ tables! {
     "slicing" => slicing: Slicing, Clone::clone;
     /// From level 9 on, the settings that are records of the leader.
     "records" => leader_records: Settings, Clone::clone;
+    "accounts" => accounts: Accounts, Clone::clone;
 }
 
 /// The way of one table into a snapshot and back.
@@ -159,7 +161,7 @@ impl State {
     pub(crate) fn rebuild(&mut self) {
         self.derive_abilities();
         self.clients.rebuild();
-        self.queue.rebuild();
+        self.queue.rebuild(self.has_level_9());
         self.matches.rebuild();
         self.locks.rebuild();
         self.attempts.rebuild();

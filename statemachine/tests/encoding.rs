@@ -143,6 +143,7 @@ fn name(body: &Body) -> &'static str {
         Body::Trust(_) => "Trust",
         Body::Checkpoint { .. } => "Checkpoint",
         Body::SetQuotas { .. } => "SetQuotas",
+        Body::SetWeights { .. } => "SetWeights",
         Body::ReportTime { .. } => "ReportTime",
         Body::Data { .. } => "Data",
         Body::UndrainNode { .. } => "UndrainNode",
@@ -508,6 +509,9 @@ fn attempts() -> Vec<Body> {
             job,
             token,
             difference,
+        }])
+        .chain([Body::SetWeights {
+            weights: [(configuration(), 600.try_into().unwrap())].into(),
         }])
         .collect()
 }

@@ -102,7 +102,7 @@ fn time_counts_once_and_only_from_the_last_quotas_on() {
     );
     apply(state, quotas());
     assert_eq!(used_after(state, 1, 1_200), 100);
-    assert_eq!(state.time_suspended(JOB), Millis(70));
+    assert_eq!(state.attempt_time(JOB).unwrap().suspended, Millis(70));
 }
 
 #[test]

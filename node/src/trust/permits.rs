@@ -126,6 +126,7 @@ fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option
         | Body::UndrainNode { .. }
         | Body::ReportMatch { .. }
         | Body::SetQuotas { .. }
+        | Body::SetWeights { .. }
         | Body::Tick
         | Body::UpgradeTo { .. }
         | Body::Trust(_) => false,

@@ -32,8 +32,6 @@ pub struct OwnJob {
     pub gpu_memory_mib: u32,
     pub labels: Vec<String>,
     pub submitted: Millis,
-    /// The cluster time of its grant, while it runs.
-    pub leased: Option<Millis>,
     pub has_checkpoint: bool,
 }
 
@@ -147,7 +145,6 @@ fn own_jobs(state: &State, name: &ConfigurationName) -> Vec<OwnJob> {
             gpu_memory_mib: job.terms.gpu_memory_mib,
             labels: job.terms.labels.clone(),
             submitted: job.submitted,
-            leased: job.state.lease().map(|lease| lease.since),
             has_checkpoint: state.checkpoint(job.id).is_some(),
         })
         .collect();

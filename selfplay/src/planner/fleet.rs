@@ -24,7 +24,6 @@ struct FleetWorker {
     is_reliable: bool,
     /// False while the node is draining, down or in a cooldown.
     gets_jobs: bool,
-    free_slots: u32,
     /// The trainings that it runs or that are tied to it.
     trainings: u32,
     speed: f64,
@@ -97,11 +96,6 @@ impl Fleet {
             Some(FleetWorker {
                 is_reliable: is_present && !is_failing,
                 gets_jobs: is_present && state.node_cooldown(node).is_none(),
-                free_slots: session
-                    .record
-                    .slots
-                    .saturating_sub(session.slots_used)
-                    .into(),
                 trainings: own.count() as u32,
                 speed: speeds.get(&node).copied().unwrap_or(1.0),
                 session: session.record,
@@ -183,14 +177,6 @@ impl Fleet {
         let is_mixed =
             device == DeviceNeed::Any && self.selfplay_slots(policy, DeviceNeed::Cuda) > 0;
         (is_mixed && self.has_implied_labels).then(|| CPU_LABEL.to_owned())
-    }
-
-    /// Returns the free slots for such jobs that self-play cannot use.
-    pub fn idle_slots(&self, kind: JobKind, device: DeviceNeed) -> u32 {
-        let idle = self
-            .reliable(kind, device)
-            .filter(|worker| !worker.session.takes(JobKind::Selfplay));
-        idle.map(|worker| worker.free_slots).sum()
     }
 
     /// Reserves the fastest worker with room for a training and returns its label, or `None` if any worker will do.

@@ -20,7 +20,7 @@ use riftmesh_node::settings::{SettingRole, SettingSpec};
 pub(super) const PREFIX: &str = "learning.";
 /// The setting that holds the cluster's [`StartOptions`].
 pub const START: &str = "learning.start";
-/// The setting in which the leader records the shares. Time is accounted from its last change.
+/// The setting in which da96ae3 recorded the shares. A stored one stays valid, but nothing reads it.
 pub const SHARES: &str = "learning.shares";
 /// The key of a configuration's [`ListState`].
 pub const STATE: &str = "state";
@@ -282,7 +282,7 @@ pub(crate) fn specs(start: &StartOptions) -> Vec<SettingSpec> {
         SettingSpec::new(
             SHARES,
             "text",
-            "The shares of time that the leader has worked out.",
+            "The shares of time that release da96ae3 worked out. Nothing reads them.",
             |_, _| Ok(()),
         ),
     ];

@@ -3,6 +3,7 @@
 //! Planning is a pure function. The driver copies its input from the applied state and proposes the result. Losing
 //! leadership during a round is harmless, because unique keys and compare-and-set make rounds idempotent.
 
+mod backlog;
 pub(crate) mod driver;
 pub mod effort;
 mod facts;
@@ -14,7 +15,6 @@ pub(crate) mod overview;
 pub(crate) mod plan;
 pub(crate) mod round;
 pub mod settings;
-mod shares;
 mod sizing;
 pub mod start;
 mod steps;

@@ -8,7 +8,7 @@ use riftmesh_learning::train::optimizer::OptimizerSettings;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind};
 
 use super::keys::AUTO;
-use super::round::{LoopInput, RoundInput};
+use super::round::RoundInput;
 use super::sizing::Sizing;
 use super::transfer::transferred_from;
 use super::{facts, plan};
@@ -17,10 +17,7 @@ const DEVICES: [(DeviceNeed, &str); 2] = [(DeviceNeed::Any, "CPU"), (DeviceNeed:
 
 /// Returns an answer for each configuration that is or was on the list.
 pub fn overview(round: &RoundInput) -> BTreeMap<ConfigurationName, LearningAnswer> {
-    let spent = |input: &LoopInput| {
-        input.usage.spent(DeviceNeed::Any) + input.usage.spent(DeviceNeed::Cuda)
-    };
-    let total: f64 = round.loops.iter().map(spent).sum();
+    let total: u64 = round.loops.iter().map(|input| input.used.0).sum();
     let answers = round.loops.iter().map(|input| {
         let (effort, sizing) = (&input.effort, input.sizing(&round.fleet));
         let is_learning = effort.state == LearningState::Learning;
@@ -32,7 +29,7 @@ pub fn overview(round: &RoundInput) -> BTreeMap<ConfigurationName, LearningAnswe
             state: effort.state,
             weight: input.settings().effort.weight,
             share: effort.share,
-            used: (total > 0.0).then(|| spent(input) / total),
+            used: (total > 0).then(|| input.used.0 as f64 / total as f64),
             reason: effort.reason.clone(),
             rows_to_training: is_learning.then(|| {
                 plan::rows_to_training(&facts::of(&input.copy, &sizing), input.settings())

@@ -1,28 +1,30 @@
 //! Plans one round for all configurations together, as a pure function of a copy of the state.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU16;
 
 use riftmesh_api::answers::LearningState;
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{JobId, Millis, NodeId};
-use riftmesh_statemachine::job::{JobKind, JobPhase};
+use riftmesh_statemachine::accounts::ConfigurationWeights;
+use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase};
 use riftmesh_statemachine::roster::abilities::LISTS_LABEL;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use riftmesh_statemachine::{Body, State};
 
+use super::backlog::refill;
 use super::effort::{Effort, efforts};
 use super::facts::{self, LoopCopy, OwnJob};
 use super::fleet::Fleet;
 use super::jobs::{PlannedJob, submissions};
-use super::keys::{SHARES, START};
+use super::keys::START;
 use super::settings::LoopSettings;
-use super::shares::share_out;
 use super::sizing::Sizing;
 use super::start::StartOptions;
 use super::steps::{Judged, next_steps};
-use super::usage::{ClusterUsage, LoopUsage};
+use super::usage::{LoopUsage, node_speeds};
 
-/// Queued self-play is replaced at this age if other jobs wait, before ageing lifts it over the least urgent of them.
+/// Queued self-play is replaced at this age if a training or match is due, before ageing lifts it over such jobs.
 const SELFPLAY_AGE_MAX: Millis = Millis::from_secs(150);
 
 /// The planner's input for one configuration.
@@ -30,6 +32,8 @@ pub struct LoopInput {
     pub effort: Effort,
     pub copy: LoopCopy,
     pub usage: LoopUsage,
+    /// The slot-time of its jobs since the shares last changed.
+    pub used: Millis,
 }
 
 impl LoopInput {
@@ -52,9 +56,8 @@ impl LoopInput {
 pub struct RoundInput {
     pub loops: Vec<LoopInput>,
     pub fleet: Fleet,
-    /// The cluster time from which time is accounted.
-    pub since: Millis,
-    recorded_shares: Option<String>,
+    /// The weights that the state has, from level 9 on.
+    weights: Option<ConfigurationWeights>,
     /// The scheduler's jobs for configurations that do not learn, and the guests that da96ae3 has left queued.
     unwanted: Vec<JobId>,
     level: u32,
@@ -64,19 +67,19 @@ impl RoundInput {
     /// Copies the input. `gone` has the nodes that gossip reports as down or left.
     pub fn of(state: &State, gone: &BTreeSet<NodeId>) -> Self {
         let efforts = efforts(state);
-        let mut usage = ClusterUsage::of(state, efforts.iter().map(|effort| &effort.name));
-        let fleet = Fleet::of(state, gone, &usage.node_speeds());
         let unwanted = unwanted_jobs(state, &efforts);
         let loops = efforts.into_iter().map(|effort| LoopInput {
             copy: LoopCopy::of(state, &effort.entry.settings, gone),
-            usage: usage.loops.remove(&effort.name).unwrap_or_default(),
+            usage: LoopUsage::of(state, &effort.name),
+            used: state.time_used(&effort.name),
             effort,
         });
+        let loops: Vec<_> = loops.collect();
+        let speeds = node_speeds(loops.iter().map(|input| &input.usage));
         Self {
-            loops: loops.collect(),
-            fleet,
-            since: usage.since,
-            recorded_shares: state.setting(SHARES).map(|shares| shares.value.clone()),
+            loops,
+            fleet: Fleet::of(state, gone, &speeds),
+            weights: (state.has_level_9()).then(|| state.configuration_weights().clone()),
             unwanted,
             level: state.level(),
         }
@@ -91,19 +94,19 @@ impl RoundInput {
 
     /// Returns the commands to propose, in order.
     pub fn commands(&self, judged: &mut Judged) -> Vec<Body> {
-        let mut bodies = Vec::from_iter(self.record_shares());
-        let mut due = Vec::new();
+        let mut bodies = Vec::from_iter(self.publish_weights());
+        let mut jobs = Vec::new();
         let mut fleet = self.fleet.clone();
         for input in self.learning() {
             let facts = facts::of(&input.copy, &input.sizing(&self.fleet));
-            let (commands, jobs) = next_steps(&input.copy, facts, input.settings(), judged);
+            let (commands, due) = next_steps(&input.copy, facts, input.settings(), judged);
             bodies.extend(commands);
-            due.extend(
-                jobs.into_iter()
-                    .map(|job| place(job, input.settings(), &mut fleet)),
-            );
+            let due = due.into_iter();
+            jobs.extend(due.map(|job| place(job, input.settings(), &mut fleet)));
+            for device in [DeviceNeed::Cuda, DeviceNeed::Any] {
+                jobs.extend(refill(input, &self.fleet, device));
+            }
         }
-        let jobs = share_out(self, due);
         let cancelled = self.unwanted.iter().copied().chain(self.outdated(&jobs));
         bodies.extend(cancelled.take(SUBMIT_JOBS_MAX).map(Body::cancel));
         bodies.extend(submissions(&jobs, self.fleet.gpu_share_mib()));
@@ -113,24 +116,23 @@ impl RoundInput {
             .collect()
     }
 
-    /// Records changed shares. Otherwise a configuration whose share rises would make up for the past at once.
-    fn record_shares(&self) -> Option<Body> {
-        let shares = self
-            .learning()
-            .map(|input| format!("{}={:.2}%", input.effort.name, 100.0 * input.effort.share));
-        let shares: Vec<_> = shares.collect();
-        let text = shares.join(",");
-        let is_due = self
-            .recorded_shares
-            .as_ref()
-            .map_or(shares.len() > 1, |recorded| *recorded != text);
-        is_due.then(|| write(SHARES, text, Expected::Any))
+    /// Returns the command that gives the accounts the current shares as weights, if these have changed.
+    fn publish_weights(&self) -> Option<Body> {
+        let weights = self.learning().map(|input| {
+            let weight = (input.effort.share * f64::from(u16::MAX)).round() as u16;
+            let weight = NonZeroU16::new(weight).unwrap_or(NonZeroU16::MIN);
+            (input.effort.name.clone(), weight)
+        });
+        let weights = weights.collect();
+        (*self.weights.as_ref()? != weights).then_some(Body::SetWeights { weights })
     }
 
     /// Returns the queued jobs that should be planned anew.
     fn outdated(&self, new: &[PlannedJob]) -> Vec<JobId> {
-        let has_urgent = new.iter().any(|job| job.spec.kind != JobKind::Selfplay);
         let outdated = self.learning().flat_map(|input| {
+            let has_urgent = new.iter().any(|job| {
+                job.spec.kind != JobKind::Selfplay && job.spec.configuration == input.effort.name
+            });
             let is_old = move |job: &OwnJob| {
                 has_urgent
                     && job.kind == JobKind::Selfplay
@@ -165,17 +167,14 @@ impl RoundInput {
 pub fn record_start(state: &State, own: &StartOptions) -> Option<Body> {
     let is_needed = state.level() >= 8 || state.sessions().next().is_some();
     let has_any = own.configurations.names().next().is_some();
-    (is_needed && has_any && state.setting(START).is_none())
-        .then(|| write(START, own.to_string(), Expected::Absent))
-}
-
-fn write(key: &str, value: String, expected: Expected) -> Body {
-    Body::WriteSetting(SettingWrite {
-        key: key.to_owned(),
-        value: Some(value),
-        expected,
-        author: "scheduler".to_owned(),
-        guard: None,
+    (is_needed && has_any && state.setting(START).is_none()).then(|| {
+        Body::WriteSetting(SettingWrite {
+            key: START.to_owned(),
+            value: Some(own.to_string()),
+            expected: Expected::Absent,
+            author: "scheduler".to_owned(),
+            guard: None,
+        })
     })
 }
 
@@ -219,3 +218,7 @@ fn place(mut job: PlannedJob, settings: &LoopSettings, fleet: &mut Fleet) -> Pla
 #[cfg(test)]
 #[path = "round_tests.rs"]
 mod tests;
+
+#[cfg(test)]
+#[path = "share_tests.rs"]
+mod share_tests;

@@ -14,31 +14,7 @@ use crate::planner::transfer::due_transfers;
 use crate::planner::virtual_cluster::VirtualCluster;
 use riftmesh_node::worker::offer::with_abilities;
 
-const THREE: &str = "hex8_2p=3,square8_2p,hexagonal_4p";
-
-fn assert_shares(cluster: &VirtualCluster, seconds: u64, shares: [f64; 3], tolerance: f64) {
-    let found = ["hex8_2p", "square8_2p", "hexagonal_4p"].map(|name| cluster.share(name, seconds));
-    let is_close = |(found, share): (&f64, f64)| (found - share).abs() <= tolerance * share;
-    assert!(
-        found.iter().zip(shares).all(is_close),
-        "{found:?} instead of {shares:?}"
-    );
-}
-
-#[test]
-fn weights_are_shares_of_time_whatever_a_game_costs() {
-    for slots in [1, 4] {
-        let mut cluster = VirtualCluster::new(THREE).cpu(slots, 1.0);
-        cluster.run(1_200);
-        assert_shares(&cluster, 1_200, [0.6, 0.2, 0.2], 0.1);
-        assert!(
-            cluster
-                .state
-                .champion(&"square8_2p".parse().unwrap())
-                .is_some()
-        );
-    }
-}
+pub const THREE: &str = "hex8_2p=3,square8_2p,hexagonal_4p";
 
 #[test]
 fn a_new_leader_with_other_options_plans_the_same_jobs() {
@@ -66,24 +42,6 @@ fn a_new_leader_with_other_options_plans_the_same_jobs() {
         .collect::<Vec<_>>()
     });
     assert_eq!(kept, replaced);
-}
-
-#[test]
-fn all_twelve_configurations_train() {
-    let mut cluster = VirtualCluster::new("all").cpu(2, 1.0);
-    cluster.set("training-rows", "2000");
-    cluster.run(900);
-    let trainings = cluster.of_kind(JobKind::Train);
-    let trained: BTreeSet<_> = trainings
-        .iter()
-        .map(|run| &run.grant.spec.configuration)
-        .collect();
-    assert_eq!(trained.len(), 12);
-    assert!(
-        trainings
-            .iter()
-            .all(|run| run.waited < Millis::from_secs(120))
-    );
 }
 
 #[test]
@@ -353,13 +311,6 @@ fn verdicts_on_a_large_board_are_further_apart() {
         .collect();
     assert_eq!(rows[0], 48_000);
     assert!(rows[1].abs_diff(168_000) <= 1, "{rows:?}");
-}
-
-#[test]
-fn level_7_learns_all_configurations() {
-    let mut cluster = VirtualCluster::at_level(THREE, 7).cpu(1, 1.0);
-    cluster.run(300);
-    assert_shares(&cluster, 300, [0.6, 0.2, 0.2], 0.4);
 }
 
 #[test]

@@ -6,6 +6,7 @@ use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, LogIndex, Millis, NodeId, Seed};
 use riftmesh_statemachine::command::{Batch, Command, Loss};
 use riftmesh_statemachine::job::{Grant, JobKind, MatchRecord, ModelRecord, Output, SegmentRecord};
+use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::roster::abilities::Abilities;
 use riftmesh_statemachine::script::Script;
@@ -50,7 +51,7 @@ pub struct VirtualCluster {
 
 impl VirtualCluster {
     pub fn new(configurations: &str) -> Self {
-        Self::at_level(configurations, 8)
+        Self::at_level(configurations, LEVEL)
     }
 
     pub fn at_level(configurations: &str, level: u32) -> Self {

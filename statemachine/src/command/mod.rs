@@ -17,6 +17,7 @@ use crate::learning::data::DataVerb;
 use crate::legacy::level8::slicing::{AttemptTime, TimeQuotas};
 use crate::level::BASE_LEVEL;
 use crate::note::{ModelReason, Note};
+use crate::queue::accounts::ConfigurationWeights;
 use crate::queue::attempt::ReplayDifference;
 use crate::queue::job::{JobKind, MatchRecord, ModelRecord, Output};
 use crate::queue::preemption::JobCheckpoint;
@@ -270,17 +271,22 @@ pub enum Body {
         /// The change.
         verb: DataVerb,
     },
-    /// Replaces the accounts for time slicing with empty ones. Needs level 8.
+    /// Replaces the accounts for time slicing with empty ones. Only level 8 acts on it.
     SetQuotas {
         /// At most `QUOTAS_MAX`. Without any, time slicing is off.
         quotas: TimeQuotas,
     },
-    /// Charges processor time to the accounts, which the reply carries. Needs level 8.
+    /// Charges processor time to the accounts, which the reply carries. Only level 8 acts on it.
     ReportTime {
         /// The reporting session. Attempts that it does not hold are ignored, because they may just have ended.
         session: SessionId,
         /// At most `REPORTED_ATTEMPTS_MAX`.
         attempts: Vec<AttemptTime>,
+    },
+    /// Sets the weights by which configurations divide the time of the learning loop's jobs. Needs level 9.
+    SetWeights {
+        /// The configurations that learn. Any other has weight 1.
+        weights: ConfigurationWeights,
     },
 }
 
@@ -290,7 +296,7 @@ impl Body {
     pub(crate) fn first_level(&self) -> u32 {
         match self {
             Self::OpenSession { offer, .. } if !added::is_default(&offer.abilities) => 9,
-            Self::ReplayDiffered { .. } => 9,
+            Self::ReplayDiffered { .. } | Self::SetWeights { .. } => 9,
             Self::TimedOut { .. }
             | Self::Data { .. }
             | Self::SetQuotas { .. }
@@ -503,6 +509,12 @@ impl fmt::Display for Body {
             Self::SetQuotas { quotas } => {
                 let quotas = quotas.iter().map(|(name, quota)| format!("{name}={quota}"));
                 write!(f, "set the quotas to {}", list(quotas))
+            }
+            Self::SetWeights { weights } => {
+                let weights = weights
+                    .iter()
+                    .map(|(name, weight)| format!("{name}={weight}"));
+                write!(f, "set the weights to {}", list(weights))
             }
             Self::ReportTime { session, attempts } => {
                 let times = attempts

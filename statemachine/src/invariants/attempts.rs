@@ -5,6 +5,8 @@ use crate::bounds::ATTEMPTS_KEPT;
 use crate::cluster::dates::Dates;
 use crate::legacy::level8;
 use crate::legacy::level8::slicing::Slicing;
+use crate::legacy::level8::stride::Stride;
+use crate::queue::accounts::Accounts;
 use crate::queue::attempt::AttemptEnd;
 use crate::queue::attempt::table::Attempts;
 use crate::queue::job::JobPhase;
@@ -58,6 +60,13 @@ impl State {
             false => job.owner != level8::owner(&job.spec),
         });
         found.extend(misowned.map(|job| Violation::Owner(job.id)));
+        let is_of_its_level = match self.has_level_9() {
+            true => self.tenants.stride == Stride::default() && self.time_accounts().is_empty(),
+            false => self.accounts == Accounts::default(),
+        };
+        if !is_of_its_level || !self.accounts.is_sound() {
+            found.push(Violation::Accounts);
+        }
         if !self.dates.is_ordered() {
             found.push(Violation::Dates);
         }

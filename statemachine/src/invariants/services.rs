@@ -175,7 +175,7 @@ impl State {
             ("revocations", trust.revocations().len(), REVOCATIONS_MAX),
             ("shares", self.tenants.shares().len(), TENANTS_MAX),
             // The default tenant has a pass too.
-            ("passes", self.tenants.passes().len(), TENANTS_MAX + 1),
+            ("passes", self.tenants.stride.passes.len(), TENANTS_MAX + 1),
             ("locks", self.locks.records().len(), LOCKS_MAX),
             ("records", records.records().len(), SETTINGS_MAX),
             (

@@ -1,5 +1,6 @@
 //! The queue: jobs from their submission to the archive, and the rules that decide which job runs next.
 
+pub mod accounts;
 pub mod archive;
 pub mod attempt;
 pub mod job;

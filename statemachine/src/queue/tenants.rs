@@ -1,8 +1,4 @@
-//! Fair sharing between tenants, by stride scheduling.
-//!
-//! Each tenant has a pass that increases with every granted slot, in inverse proportion to its weight. The tenant with
-//! the lowest pass is served next. An idle tenant resumes at the current minimum pass or at its own, whichever is
-//! higher: it gains no credit for the pause and keeps any debt.
+//! The weights and limits of tenants. [`accounts`](super::accounts) divides the time by these weights.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,24 +7,20 @@ use serde::{Deserialize, Serialize};
 use crate::bounds::{CLASSES_MAX, TENANTS_MAX};
 use crate::cause::{Capacity, Cause, NameKind, Quantity};
 use crate::effect::Effect;
+use crate::legacy::level8::stride::Stride;
 use crate::queue::job::lifecycle::{check_full, check_name};
-use crate::queue::job::table::{Class, Queue};
+use crate::queue::job::table::Class;
 use crate::queue::job::{DeviceNeed, JobSpec};
 use crate::queue::terms::{TenantShare, Terms};
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 
-/// The increase of a pass for one slot at weight 1. It is divisible by most common weights.
-const STRIDE: u64 = 720_720;
-
-/// The shares and passes of the tenants.
+/// The shares of the tenants.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tenants {
     shares: BTreeMap<String, TenantShare>,
-    /// The passes of tenants that have had a grant and still have unfinished jobs or a pass above `min_pass`.
-    passes: BTreeMap<String, u64>,
-    /// The minimum effective pass: the pass of the tenant that was last served in turn.
-    min_pass: u64,
+    /// Empty from level 9 on.
+    pub stride: Stride,
 }
 
 impl Tenants {
@@ -36,51 +28,8 @@ impl Tenants {
         &self.shares
     }
 
-    pub fn passes(&self) -> &BTreeMap<String, u64> {
-        &self.passes
-    }
-
     pub fn share(&self, tenant: &str) -> Option<&TenantShare> {
         self.shares.get(tenant)
-    }
-
-    /// Returns the effective pass of `tenant`. The lowest pass is served next.
-    pub fn pass(&self, tenant: &str) -> u64 {
-        let own = self.passes.get(tenant).copied().unwrap_or(0);
-        own.max(self.min_pass)
-    }
-
-    /// Charges `tenant` for a grant of `slots`. A grant out of turn does not raise the minimum pass, so other tenants
-    /// keep their lead.
-    ///
-    /// No passes are stored while only the default tenant is active.
-    pub fn charge(&mut self, tenant: &str, slots: u16, in_turn: bool, queue: &Queue) {
-        let owes = |(tenant, pass): (&String, &u64)| !tenant.is_empty() && *pass > self.min_pass;
-        let is_settled = !self.passes.iter().any(owes);
-        if self.shares.is_empty() && !queue.has_tenants() && is_settled {
-            self.passes.clear();
-            self.min_pass = 0;
-            return;
-        }
-        let weight = self.share(tenant).map_or(1, |share| share.weight);
-        let pass = self.pass(tenant);
-        if in_turn {
-            self.min_pass = pass;
-        }
-        let step = u64::from(slots) * STRIDE / u64::from(weight.max(1));
-        self.passes
-            .insert(tenant.to_owned(), pass.saturating_add(step));
-        let min_pass = self.min_pass;
-        let is_idle = |tenant: &str| queue.tenant_use(tenant).jobs == 0;
-        self.passes
-            .retain(|tenant, pass| !is_idle(tenant) || *pass > min_pass);
-        while self.passes.len() > TENANTS_MAX + 1 {
-            let idle = self.passes.iter().filter(|(tenant, _)| is_idle(tenant));
-            let nearest = idle.min_by_key(|(_, pass)| **pass);
-            let Some((nearest, _)) = nearest else { return };
-            let nearest = nearest.clone();
-            self.passes.remove(&nearest);
-        }
     }
 }
 

@@ -111,7 +111,7 @@ pub struct Offer {
 /// A tenant's weight and limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TenantShare {
-    /// The tenant's relative share of granted slots, from 1 to `WEIGHT_MAX`. The default is 1.
+    /// The tenant's relative share of the slots' time, from 1 to `WEIGHT_MAX`. The default is 1.
     pub weight: u16,
     /// The maximum number of unfinished jobs, if limited.
     pub jobs_live_max: Option<u32>,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use riftmesh_base::{JobId, NodeId};
 
-use crate::queue::job::table::{Class, class};
+use crate::queue::job::table::Class;
 use crate::queue::job::{DeviceNeed, JobKind, JobPhase, StoredJob};
 use crate::state::State;
 
@@ -92,7 +92,7 @@ impl State {
             let Some(job) = self.work_for_idle(worker) else {
                 continue;
             };
-            let class = class(job);
+            let class = self.queue.class(job);
             let ready_of = self.queue.ready_of(&class);
             let taken_of = taken_of.entry(class).or_insert(0);
             let takes = worker.takes(job).min(ready_of - *taken_of);

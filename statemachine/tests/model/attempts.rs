@@ -30,8 +30,9 @@ fn reported(word: &str) -> &str {
 
 impl Reference {
     pub fn submit_with_options(&mut self, submission: &Submission) -> Answered {
-        let is_foreign_guest =
-            |job: &NewJob| job.request.spec.needs.slots == 0 && job.purpose.is_none();
+        let is_foreign_guest = |job: &NewJob| {
+            job.request.spec.needs.slots == 0 && (job.purpose.is_none() || self.level > 8)
+        };
         if submission.jobs.iter().any(is_foreign_guest) {
             return Err("invalid");
         }

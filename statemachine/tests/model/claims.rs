@@ -25,7 +25,11 @@ impl Reference {
             let in_turn = self
                 .reservation
                 .is_none_or(|(reservation, _)| reservation != id);
-            self.take_turn(id, in_turn);
+            if self.level < 9 {
+                self.take_turn(id, in_turn);
+            } else if in_turn {
+                self.limit_credit(&self.job(id).unwrap().clone());
+            }
             self.reservation = self
                 .reservation
                 .filter(|(reservation, _)| *reservation != id);
@@ -66,10 +70,12 @@ impl Reference {
             .filter(|job| kinds.contains(&job.spec.kind) && self.suits(session, job))
             .filter(|job| !self.prefers_other_node(job, session.node))
             .collect();
+        let all = line.clone();
+        line.retain(|job| self.is_in_turn(job, &all));
         line.sort_by_key(|job| {
             (
                 job.spec.needs.slots > 0,
-                self.pass(&job.terms.tenant),
+                self.tenant_place(job),
                 -self.urgency(job),
                 job.id,
             )

@@ -84,7 +84,8 @@ impl PlainData {
 
     pub fn compare(&self, state: &State) {
         let name = configuration();
-        assert_eq!(state.configurations().count(), usize::from(self.exists));
+        let is_known = state.configurations().any(|name| *name == configuration());
+        assert_eq!(is_known, self.exists);
         assert_eq!(state.ledger(&name), self.totals());
         let newest_first = Vec::from_iter(self.segments.iter().rev());
         assert_eq!(Vec::from_iter(state.segments(&name)), newest_first);

@@ -165,6 +165,11 @@ pub fn configuration() -> ConfigurationName {
     "hex8_2p".parse().unwrap()
 }
 
+/// Only the learning loop's jobs at level 9 have the second configuration, and they never complete.
+pub fn configurations() -> [ConfigurationName; 2] {
+    [configuration(), "hex8_3p".parse().unwrap()]
+}
+
 fn kind() -> impl Strategy<Value = JobKind> {
     prop_oneof![3 => Just(JobKind::Selfplay), 1 => Just(JobKind::Train), 1 => Just(JobKind::Evaluate)]
 }
@@ -456,7 +461,9 @@ fn held(pick: u64, invalid: bool, verb: &Verb, reference: &Reference) -> Body {
         .and_then(|job| job.token)
         .filter(|_| !invalid)
         .unwrap_or(stale);
+    let is_foreign = known.is_some_and(|job| job.spec.configuration != configuration());
     match verb {
+        Verb::Complete { .. } if is_foreign => Body::cancel(job),
         Verb::Progress => Body::Progress {
             job,
             token,
@@ -606,10 +613,15 @@ fn plain_body(action: &Action, reference: &Reference) -> Body {
             if terms.gpu_memory_mib % 5 > 0 {
                 spec.needs.device = DeviceNeed::Cuda;
             }
-            // Most guests have a purpose, because they are refused otherwise. So have some jobs with a key.
+            // Most guests have a purpose, or they are refused. So have some jobs with a key or an account.
+            let has_account = reference.level > 8 && terms.tenant.is_empty();
+            let has_key = spec.unique_key.is_some();
             let may_be_planned =
-                spec.needs.slots == 0 || spec.unique_key.is_some() && reference.level >= 8;
+                spec.needs.slots == 0 || has_key && reference.level >= 8 || has_account;
             let purpose = (may_be_planned && spec.priority > 100).then_some(JobPurpose::Selfplay);
+            if has_account && spec.priority > 101 && !has_key {
+                [_, spec.configuration] = configurations();
+            }
             let job = NewJob {
                 request: JobRequest {
                     spec,

@@ -7,6 +7,7 @@
     reason = "a test that finds nothing to compare has failed"
 )]
 
+mod accounts;
 mod attempts;
 mod claims;
 mod data;
@@ -33,7 +34,7 @@ use riftmesh_statemachine::query::JobFilter;
 use riftmesh_statemachine::submission::time_limit;
 use riftmesh_statemachine::{Batch, Bounds, Command, Effect, Form, Refusal, Reply, State};
 
-use generate::{Step, body, configuration, origin, steps};
+use generate::{Step, body, configuration, configurations, origin, steps};
 use reference::{Answer, PlainJob, Reference};
 use services::{PlainLock, Services};
 
@@ -162,6 +163,7 @@ fn compare(state: &State, reference: &Reference) {
     compare_preemptions(state, reference);
     reference.compare_attempts(state);
     reference.compare_slicing(state);
+    reference.compare_accounts(state);
     let delayed = jobs.iter().filter(|job| job.phase == JobPhase::Delayed);
     let locks = reference.services.locks.iter();
     let cancelling = jobs.iter().filter(|job| job.phase == JobPhase::Cancelling);
@@ -283,6 +285,12 @@ fn tally_states(state: &State, tally: &mut Tally) {
     for (name, is_reached) in [
         ("TimeCharged", is_charged),
         ("GuestLeased", has_guest),
+        (
+            "TwoConfigurationsCharged",
+            configurations()
+                .iter()
+                .all(|name| state.time_used(name) > Millis(0)),
+        ),
         ("FilesMerged", data::has_merged_file(state)),
         ("CurveExtended", !state.curve(&configuration()).is_empty()),
     ] {
@@ -441,6 +449,7 @@ fn random_commands_reach_everything() {
         "Cancelled",
         "TimeCharged",
         "GuestLeased",
+        "TwoConfigurationsCharged",
         "FilesMerged",
         "CurveExtended",
     ];

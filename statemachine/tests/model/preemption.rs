@@ -109,6 +109,12 @@ impl Reference {
     /// Returns the jobs that need a preemption with their victims, most urgent first.
     fn would_displace(&self) -> impl Iterator<Item = (JobId, JobId)> {
         let ready = self.jobs.iter().filter(|job| job.phase == JobPhase::Ready);
+        let suits_any = |job: &&PlainJob| {
+            let mut sessions = self.sessions.iter();
+            sessions.any(|session| self.claim_limit(session) > 0 && self.suits(session, job))
+        };
+        let runnable: Vec<_> = ready.clone().filter(suits_any).collect();
+        let ready = ready.filter(|job| self.is_in_turn(job, &runnable));
         let ready = ready.filter(|job| self.is_entitled(job) && !self.is_behind_another(job));
         let mut urgent: Vec<&PlainJob> = ready.collect();
         urgent.sort_by_key(|job| (-self.urgency(job), job.id));
@@ -122,12 +128,13 @@ impl Reference {
         if self.fits_somewhere(urgent) {
             return None;
         }
-        let urgent_pass = self.pass(&urgent.terms.tenant);
+        let takes_turns = urgent.is_planned && self.level > 8;
         let held = self.jobs.iter();
         let mut held: Vec<&PlainJob> = held
             .filter(|job| job.phase == JobPhase::Leased && job.yields)
             .filter(|job| self.urgency(job) < self.urgency(urgent))
-            .filter(|job| self.pass(&job.terms.tenant) >= urgent_pass)
+            .filter(|job| !takes_turns || job.spec.priority < urgent.spec.priority)
+            .filter(|job| self.received(job) >= self.received(urgent))
             .collect();
         held.sort_by_key(|job| (self.urgency(job), std::cmp::Reverse(job.id)));
         let gives_room = |job: &&&PlainJob| {

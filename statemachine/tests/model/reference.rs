@@ -24,7 +24,9 @@ pub use plain::{
     Answer, PlainClient, PlainJob, PlainModel, PlainNode, PlainSession, PreemptionRequest,
 };
 
+use crate::accounts::PlainAccounts;
 use crate::data::PlainData;
+use crate::generate::configuration;
 use crate::keys::PlainKeys;
 use crate::services::Services;
 use crate::slicing::PlainSlicing;
@@ -55,6 +57,7 @@ pub struct Reference {
     match_names: Vec<BlobHash>,
     pub services: Services,
     pub slicing: PlainSlicing,
+    pub accounts: PlainAccounts,
     pub trust: PlainTrust,
     pub keys: PlainKeys,
     pub shares: BTreeMap<String, TenantShare>,
@@ -82,6 +85,7 @@ impl Reference {
     pub fn begin(&mut self, index: u64, now: u64) {
         self.index = index;
         self.ordinal = 0;
+        self.charge_accounts(now.saturating_sub(self.now));
         self.now = self.now.max(now);
         let now = self.now;
         self.services.locks.retain(|lock| lock.until > now);
@@ -139,6 +143,7 @@ impl Reference {
             self.jobs
                 .iter_mut()
                 .for_each(|job| job.is_planned = job.has_purpose);
+            self.slicing.set_quotas(&BTreeMap::new(), self.now);
         }
         Ok(Answer::Done)
     }
@@ -206,6 +211,9 @@ impl Reference {
             Body::Release { job, token, reason } => self.release(*job, *token, *reason),
             Body::TimedOut { .. } if self.level < 8 => Err("conflict"),
             Body::SetQuotas { .. } | Body::ReportTime { .. } if self.level < 8 => Err("conflict"),
+            Body::SetWeights { .. } if self.level < 9 => Err("conflict"),
+            Body::SetWeights { weights } => self.set_weights(weights),
+            Body::SetQuotas { .. } if self.level > 8 => Ok(Answer::Done),
             Body::SetQuotas { quotas } => Ok(self.slicing.set_quotas(quotas, self.now)),
             Body::ReportTime { session, attempts } => self.report_time(*session, attempts),
             Body::Data { .. } | Body::Trust(TrustVerb::Key(_)) if self.level < 8 => Err("conflict"),
@@ -401,7 +409,7 @@ impl Reference {
             self.check_after(spec, terms.after)?;
         }
         self.check_room(specs, is_planned)?;
-        self.data.exists = true;
+        self.data.exists |= specs[0].0.configuration == configuration();
         let ids = specs
             .iter()
             .map(|(spec, terms)| self.enter(spec, terms, is_planned));

@@ -8,7 +8,7 @@ use riftmesh_base::{FencingToken, LogIndex, Millis, SessionId};
 use riftmesh_statemachine::slicing::{AttemptTime, TimeAccount, TimeAccounts, TimeQuotas};
 use riftmesh_statemachine::{Body, State};
 
-use crate::generate::{configuration, session};
+use crate::generate::{configuration, configurations, session};
 use crate::reference::{Answer, Answered, Reference};
 
 /// Processor time that an attempt used between two cluster times.
@@ -69,7 +69,7 @@ impl PlainSlicing {
             });
         let total = counted.sum();
         let accounts = self.quotas.iter().map(|(name, &quota)| {
-            // All generated jobs have the same configuration.
+            // Below level 9, all generated jobs have the same configuration.
             let used = Millis(if *name == configuration() { total } else { 0 });
             (name.clone(), TimeAccount { quota, used })
         });
@@ -80,7 +80,8 @@ impl PlainSlicing {
 impl Reference {
     pub fn report_time(&mut self, session: SessionId, attempts: &[AttemptTime]) -> Answered {
         self.session(session)?;
-        for time in attempts {
+        let is_on = self.level == 8;
+        for time in attempts.iter().filter(|_| is_on) {
             if self
                 .held(time.job, time.token)
                 .is_ok_and(|job| job.holder == Some(session))
@@ -110,6 +111,8 @@ impl Reference {
 pub enum SlicingAction {
     /// The quotas of two configurations; 0 leaves one out.
     SetQuotas([u32; 2]),
+    /// The weights that replace the quotas at level 9.
+    SetWeights([u16; 2]),
     /// A report about every job, including those that the session does not hold.
     Report {
         session: u64,
@@ -122,15 +125,23 @@ pub fn slicing_action() -> impl Strategy<Value = SlicingAction> {
     let report = (0u64..64, 0u64..20_000, prop::bool::weighted(0.1));
     prop_oneof![
         1 => [0u32..4, 0u32..4].prop_map(SlicingAction::SetQuotas),
+        2 => [0u16..6, 0u16..6].prop_map(SlicingAction::SetWeights),
         3 => report.prop_map(|(session, millis, is_stale)| SlicingAction::Report { session, millis, is_stale }),
     ]
 }
 
 pub fn slicing_body(action: &SlicingAction, reference: &Reference) -> Body {
     match *action {
+        SlicingAction::SetWeights(weights) => {
+            let weights = configurations().into_iter().zip(weights);
+            let weights =
+                weights.filter_map(|(name, weight)| Some((name, weight.try_into().ok()?)));
+            Body::SetWeights {
+                weights: weights.collect(),
+            }
+        }
         SlicingAction::SetQuotas(quotas) => {
-            let names = [configuration(), "hex8_3p".parse().unwrap()];
-            let quotas = names
+            let quotas = configurations()
                 .into_iter()
                 .zip(quotas)
                 .filter_map(|(name, quota)| Some((name, NonZeroU32::new(quota)?)));

@@ -4,6 +4,7 @@ mod attempts;
 pub(crate) mod jobs;
 mod owners;
 pub mod slicing;
+pub(crate) mod stride;
 
 pub(crate) use attempts::{convert_sentence, replay_error};
 pub(crate) use owners::{owner, settle_owners};

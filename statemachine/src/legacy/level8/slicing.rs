@@ -1,4 +1,5 @@
-//! The accounts for time slicing, in which a worker holds more learning jobs than slots and runs them in turns.
+//! The time slicing of level 8, in which a worker of da96ae3 holds more learning jobs than slots and runs them in
+//! turns. This build sends neither command. Level 9 ignores both, and keeps only the times of earlier attempts.
 //!
 //! The scheduler gives each configuration a quota. Workers report the processor time of their jobs and get the accounts
 //! in reply, from which they choose the jobs to run. The state does not know which jobs are suspended at any moment.
@@ -29,14 +30,6 @@ pub struct TimeAccount {
     pub used: Millis,
 }
 
-impl TimeAccount {
-    /// Returns the time in which the quota pays for the used time and `more`. It is equal for all accounts if the
-    /// shares are met exactly.
-    pub fn virtual_time(&self, more: Millis) -> Millis {
-        Millis((self.used + more).0.saturating_mul(1_000) / u64::from(self.quota.get()))
-    }
-}
-
 /// The times of an attempt so far. They are totals, so that a lost or repeated report does no harm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttemptTime {
@@ -64,6 +57,12 @@ impl Slicing {
         self.reports.keys().copied()
     }
 
+    /// Drops the accounts, for level 9.
+    pub fn switch_off(&mut self) {
+        self.accounts.clear();
+        self.since = Millis(0);
+    }
+
     /// Drops the times of a job that has left the queue.
     pub fn forget(&mut self, job: JobId) {
         self.reports.remove(&job);
@@ -82,14 +81,11 @@ impl State {
         (self.queue.get(job)?.last_token == Some(time.token)).then_some(*time)
     }
 
-    /// Returns the time for which a job's latest attempt was suspended.
-    pub fn time_suspended(&self, job: JobId) -> Millis {
-        self.attempt_time(job)
-            .map_or(Millis(0), |time| time.suspended)
-    }
-
     pub(crate) fn set_quotas(&mut self, quotas: &TimeQuotas) -> Result<Reply, Cause> {
         Quantity::Quotas.check(quotas.len())?;
+        if self.has_level_9() {
+            return Ok(Reply::Done);
+        }
         let used = Millis(0);
         let accounts = quotas
             .iter()
@@ -108,8 +104,10 @@ impl State {
         if !self.nodes.sessions.contains_key(&session) {
             return Err(Cause::SessionOver(session));
         }
-        for time in attempts {
-            self.charge_time(session, *time);
+        if !self.has_level_9() {
+            for time in attempts {
+                self.charge_time(session, *time);
+            }
         }
         Ok(Reply::Accounts {
             accounts: self.slicing.accounts.clone(),

@@ -11,13 +11,15 @@ use riftmesh_base::{ConfigurationName, JobId, Millis};
 use serde::{Deserialize, Serialize};
 
 use crate::query::{JobCount, JobFilter};
-use crate::queue::job::{JobKind, JobPhase, StoredJob};
+use crate::queue::job::{DeviceNeed, JobKind, JobPhase, StoredJob};
 use crate::state::State;
 
 /// The ids of all jobs in the queue, including finished jobs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct JobGroups {
     groups: BTreeMap<ConfigurationName, BTreeMap<(JobKind, JobPhase), BTreeSet<JobId>>>,
+    /// The jobs that are done, by the work that they did.
+    done: BTreeSet<(ConfigurationName, JobKind, DeviceNeed, JobId)>,
     /// Ready jobs, sorted by the time at which they became ready.
     ready_since: BTreeSet<(Millis, JobId)>,
 }
@@ -34,6 +36,7 @@ impl JobGroups {
         if record.state.phase() == JobPhase::Ready {
             self.ready_since.insert((record.changed, record.id));
         }
+        self.done.extend(done_key(record));
     }
 
     /// Undoes [`JobGroups::add`]. Empty groups are removed, so that equal queues have equal indexes.
@@ -52,6 +55,9 @@ impl JobGroups {
         }
         if record.state.phase() == JobPhase::Ready {
             self.ready_since.remove(&(record.changed, record.id));
+        }
+        if let Some(key) = done_key(record) {
+            self.done.remove(&key);
         }
     }
 
@@ -101,6 +107,19 @@ fn key(record: &StoredJob) -> (JobKind, JobPhase) {
     (record.spec.kind, record.state.phase())
 }
 
+fn done_key(record: &StoredJob) -> Option<(ConfigurationName, JobKind, DeviceNeed, JobId)> {
+    let spec = &record.spec;
+    let key = || {
+        (
+            spec.configuration.clone(),
+            spec.kind,
+            spec.needs.device,
+            record.id,
+        )
+    };
+    (record.state.phase() == JobPhase::Done).then(key)
+}
+
 /// The dead jobs of one configuration and kind that are newer than its last completed job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadJobs {
@@ -133,6 +152,18 @@ impl State {
         let records = newest.filter_map(|job| self.queue.shared(job));
         let matching = records.filter(|record| filter.admits(record));
         matching.take(filter.limit).cloned().collect()
+    }
+
+    /// Returns the jobs of one configuration, kind and device that are done, newest first.
+    pub fn done_jobs(
+        &self,
+        name: &ConfigurationName,
+        kind: JobKind,
+        device: DeviceNeed,
+    ) -> impl Iterator<Item = &StoredJob> + use<'_> {
+        let key = |job| (name.clone(), kind, device, JobId(job));
+        let done = self.groups().done.range(key(0)..=key(u64::MAX)).rev();
+        done.filter_map(|(.., job)| self.queue.get(*job))
     }
 
     /// Counts the jobs by configuration, kind and state.

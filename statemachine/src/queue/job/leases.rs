@@ -93,10 +93,12 @@ impl State {
         let token = lease.token;
         let record = self.queue.get(job)?;
         claimant.reserve(job, record.spec.needs, &record.terms);
-        let (tenant, slots) = (record.terms.tenant.clone(), record.spec.needs.slots);
-        // A guest is granted ahead of the tenant whose turn it is.
-        let in_turn = in_turn && slots > 0;
-        self.tenants.charge(&tenant, slots, in_turn, &self.queue);
+        let (class, slots) = (self.queue.class(record), record.spec.needs.slots);
+        if !self.has_level_9() {
+            self.advance_pass(class.tenant(), slots, in_turn);
+        } else if in_turn {
+            self.limit_credit(&class);
+        }
         self.queue.change(job, context.now, |record| {
             record.state = JobState::Leased(lease);
             record.last_token = Some(token);
@@ -125,12 +127,16 @@ impl State {
             return Some((job, false));
         }
         let awaiting = self.blocked_by_share();
-        let tenants = &self.tenants;
         let node = session.record.node;
-        let elsewhere = |job, class: &Class| self.prefers_other_node(job, class, node);
-        let head = self
-            .queue
-            .head_for(session, kinds, tenants, &awaiting, elsewhere);
+        let first = |class: &Class| {
+            let elsewhere = |job| self.prefers_other_node(job, class, node);
+            let suits = class.suits(session, kinds);
+            suits.then(|| self.queue.first_of(class, elsewhere))?
+        };
+        let in_turn = self.in_turn(|class| first(class).is_some());
+        let offered = |class: &Class| first(class).filter(|_| in_turn(class));
+        let place = |tenant: &str| self.tenant_place(tenant);
+        let head = (self.queue).head_for(session, offered, place, &self.tenants, &awaiting);
         match head {
             Head::Fits(job) => Some((job, true)),
             Head::Nothing => None,

@@ -30,7 +30,7 @@ impl State {
             .try_for_each(|job| check_options(&job.options))?;
         Quantity::SubmittedJobs.check(jobs.len())?;
         for job in jobs {
-            check_spec(&job.spec, job.purpose.is_some())?;
+            check_spec(&job.spec, job.purpose.is_some() && !self.has_level_9())?;
             check_terms(&job.spec, &job.terms)?;
             self.check_after(&job.spec, job.terms.after)?;
         }
@@ -263,13 +263,13 @@ pub fn check_job(spec: &JobSpec, terms: &Terms) -> Result<(), Cause> {
     check_terms(spec, terms)
 }
 
-fn check_spec(spec: &JobSpec, is_scheduled: bool) -> Result<(), Cause> {
+fn check_spec(spec: &JobSpec, may_be_guest: bool) -> Result<(), Cause> {
     let key_bytes = spec.unique_key.as_ref().map_or(0, String::len);
     Quantity::PayloadBytes.check(spec.payload.len())?;
     Quantity::UniqueKeyBytes.check(key_bytes)?;
     Quantity::Dependencies.check(spec.after.len())?;
-    // Only the scheduler may submit a guest, which holds no slot and takes turns with its other jobs.
-    if !(is_scheduled && spec.needs.slots == 0) {
+    // At level 8 the scheduler may submit a guest, which holds no slot and takes turns with its other jobs.
+    if !(may_be_guest && spec.needs.slots == 0) {
         Quantity::JobSlots.check(spec.needs.slots)?;
     }
     Quantity::Attempts.check(spec.retry.attempts_max)

@@ -83,7 +83,7 @@ pub enum DeviceNeed {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Needs {
     /// The number of slots (a slot is one core, or one device) the job occupies while it runs. A submitted job needs at
-    /// least 1. A job of the learning loop has 0 if it takes turns with others on their slots.
+    /// least 1. Release da96ae3 gave 0 to some jobs of the learning loop.
     pub slots: u16,
     /// The device it needs.
     pub device: DeviceNeed,

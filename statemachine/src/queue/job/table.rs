@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use riftmesh_base::{JobId, Millis};
+use riftmesh_base::{ConfigurationName, JobId, Millis};
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{AGE_PER_PRIORITY, Bounds, CANCEL_GRACE, SKIPPED_JOBS_MAX};
 use crate::cluster::roster::table::Session;
+use crate::queue::accounts::Account;
 use crate::queue::job::groups::JobGroups;
 use crate::queue::job::{DeviceNeed, JobKind, JobOwner, JobPhase, JobSpec, JobState, StoredJob};
 use crate::queue::tenants::Tenants;
@@ -29,6 +30,10 @@ pub(crate) struct Queue {
 /// Indexes that are derived from the jobs and updated incrementally.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct QueueIndex {
+    /// True from level 9 on, where the ready jobs of each learning configuration have classes of their own.
+    has_accounts: bool,
+    /// The use of each account with ready or running jobs. Other jobs are not counted.
+    accounts: BTreeMap<Account, QueueUse>,
     ready: BTreeMap<Class, BTreeSet<(Rank, JobId)>>,
     delayed: BTreeSet<(Millis, JobId)>,
     /// Cancelled and still held, by the time of the cancellation.
@@ -39,7 +44,7 @@ pub(crate) struct QueueIndex {
     /// The number of unfinished jobs per class.
     classes: BTreeMap<Class, u64>,
     /// The usage of each tenant with unfinished jobs.
-    tenants: BTreeMap<String, TenantUse>,
+    tenants: BTreeMap<String, QueueUse>,
     /// Maps a job to the waiting jobs that depend on it.
     dependants: BTreeMap<JobId, BTreeSet<JobId>>,
     counts: BTreeMap<JobPhase, u64>,
@@ -57,6 +62,8 @@ pub(crate) struct Class {
     gpu_memory_mib: u32,
     labels: Vec<String>,
     tenant: String,
+    /// The configuration whose account is charged; see [`Queue::class`].
+    configuration: Option<ConfigurationName>,
 }
 
 impl Class {
@@ -68,6 +75,7 @@ impl Class {
             gpu_memory_mib: terms.gpu_memory_mib,
             labels: terms.labels.clone(),
             tenant: terms.tenant.clone(),
+            configuration: None,
         }
     }
 
@@ -77,6 +85,18 @@ impl Class {
 
     pub fn tenant(&self) -> &str {
         &self.tenant
+    }
+
+    /// Returns the account of the configuration, if these are jobs of the learning loop.
+    pub fn configuration_account(&self) -> Option<Account> {
+        let name = self.configuration.clone()?;
+        Some(Account::Configuration(self.device, name))
+    }
+
+    /// Returns the accounts that are charged for such a job.
+    pub fn accounts(&self) -> impl Iterator<Item = Account> + use<> {
+        let tenant = Account::Tenant(self.tenant.clone());
+        self.configuration_account().into_iter().chain([tenant])
     }
 
     /// Returns true if `session` could run such a job beside what it runs now.
@@ -122,10 +142,10 @@ pub(crate) fn key_of(job: &StoredJob) -> Option<Key> {
     Some((job.terms.scope, space, key, job.owner))
 }
 
-/// A tenant's usage of the queue.
+/// A tenant's or an account's usage of the queue.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct TenantUse {
-    /// The number of unfinished jobs.
+pub(crate) struct QueueUse {
+    /// The number of its jobs.
     pub jobs: u64,
     /// The number of slots that its jobs hold.
     pub slots: u64,
@@ -224,6 +244,26 @@ impl Queue {
         keyed.map(|(_, job)| *job)
     }
 
+    /// Returns the class under which a job is listed while it is ready. Unlike the class that counts towards the limit
+    /// on classes, it names the configuration of a job of the learning loop.
+    pub fn class(&self, record: &StoredJob) -> Class {
+        self.index.class(record)
+    }
+
+    /// Returns the accounts with ready or running jobs, each with the slots that its jobs hold.
+    pub fn active_accounts(&self) -> impl Iterator<Item = (&Account, u64)> {
+        let accounts = self.index.accounts.iter();
+        accounts.map(|(account, used)| (account, used.slots))
+    }
+
+    /// Returns the slots that an account's jobs hold.
+    pub fn slots_of(&self, account: &Account) -> u64 {
+        self.index
+            .accounts
+            .get(account)
+            .map_or(0, |used| used.slots)
+    }
+
     /// Returns the ready jobs of each class.
     pub fn ready_classes(&self) -> impl Iterator<Item = (&Class, &BTreeSet<(Rank, JobId)>)> {
         self.index.ready.iter()
@@ -247,7 +287,7 @@ impl Queue {
         self.index.keys.get(&key_of(job)?).copied()
     }
 
-    pub fn tenant_use(&self, tenant: &str) -> TenantUse {
+    pub fn tenant_use(&self, tenant: &str) -> QueueUse {
         self.index.tenants.get(tenant).copied().unwrap_or_default()
     }
 
@@ -263,7 +303,7 @@ impl Queue {
     }
 
     /// Returns the usage of every tenant with unfinished jobs.
-    pub fn tenant_uses(&self) -> impl Iterator<Item = (&str, TenantUse)> {
+    pub fn tenant_uses(&self) -> impl Iterator<Item = (&str, QueueUse)> {
         let uses = self.index.tenants.iter();
         uses.map(|(tenant, used)| (tenant.as_str(), *used))
     }
@@ -426,33 +466,25 @@ impl Queue {
             .collect()
     }
 
-    /// Returns the next job of one of `kinds` that `session` can run, ordered by the tenant's pass and then by rank.
+    /// Returns the next job that `session` can run, of the classes that are `offered` to it. They are ordered by their
+    /// tenant's `place` and then by rank.
     ///
     /// If that job needs more slots than are free, no later job is granted, so that small jobs cannot starve it. In the
     /// same way a job that waits for the device blocks later CUDA jobs, and a job that waits for its tenant's share
-    /// blocks that tenant's later jobs. Guests go first, because they take no slot from anyone.
-    ///
-    /// Up to [`SKIPPED_JOBS_MAX`] jobs per class are skipped because they prefer to run `elsewhere`.
+    /// blocks that tenant's later jobs. The guests of level 8 go first, because they take no slot from anyone.
     pub fn head_for(
         &self,
         session: &Session,
-        kinds: &[JobKind],
+        offered: impl Fn(&Class) -> Option<(Rank, JobId)>,
+        place: impl Fn(&str) -> u64,
         tenants: &Tenants,
         awaiting: &BlockedByShare,
-        elsewhere: impl Fn(JobId, &Class) -> bool,
     ) -> Head {
-        let ready = self.index.ready.iter();
-        let suiting = ready.filter(|(class, _)| class.suits(session, kinds));
-        let first = |class: &Class, jobs: &'_ BTreeSet<(Rank, JobId)>| {
-            let mut jobs = jobs.iter().take(SKIPPED_JOBS_MAX + 1);
-            jobs.find(|(_, job)| !elsewhere(*job, class)).copied()
-        };
-        let mut heads: Vec<_> = suiting
-            .filter_map(|(class, jobs)| {
-                Some((tenants.pass(&class.tenant), first(class, jobs)?, class))
-            })
+        let classes = self.index.ready.keys();
+        let mut heads: Vec<_> = classes
+            .filter_map(|class| offered(class).map(|head| (place(&class.tenant), head, class)))
             .collect();
-        heads.sort_unstable_by_key(|(pass, head, class)| (class.slots > 0, *pass, *head));
+        heads.sort_unstable_by_key(|(place, head, class)| (class.slots > 0, *place, *head));
         let mut device = true;
         for (_, first, class) in heads {
             if !self.may_hold(class, tenants) || is_behind(awaiting, class, &first) {
@@ -473,6 +505,22 @@ impl Queue {
         Head::Nothing
     }
 
+    /// Returns the first ready job of a class. Up to [`SKIPPED_JOBS_MAX`] are skipped because they prefer to run
+    /// `elsewhere`.
+    pub fn first_of(
+        &self,
+        class: &Class,
+        elsewhere: impl Fn(JobId) -> bool,
+    ) -> Option<(Rank, JobId)> {
+        let mut jobs = self
+            .index
+            .ready
+            .get(class)?
+            .iter()
+            .take(SKIPPED_JOBS_MAX + 1);
+        jobs.find(|(_, job)| !elsewhere(*job)).copied()
+    }
+
     /// Returns true if a job of `class` would leave its tenant within its share of slots.
     pub fn may_hold(&self, class: &Class, tenants: &Tenants) -> bool {
         let share = tenants.share(&class.tenant);
@@ -481,16 +529,19 @@ impl Queue {
         })
     }
 
-    /// Computes the indexes from the jobs.
-    pub fn derived_index(&self) -> QueueIndex {
-        let mut index = QueueIndex::default();
+    /// Computes the indexes from the jobs, with accounts from level 9 on.
+    pub fn derived_index(&self, has_accounts: bool) -> QueueIndex {
+        let mut index = QueueIndex {
+            has_accounts,
+            ..QueueIndex::default()
+        };
         self.jobs.values().for_each(|record| index.add(record));
         index
     }
 
     /// Builds the indexes, which are not part of the snapshot.
-    pub fn rebuild(&mut self) {
-        self.index = self.derived_index();
+    pub fn rebuild(&mut self, has_accounts: bool) {
+        self.index = self.derived_index(has_accounts);
     }
 }
 
@@ -503,6 +554,21 @@ fn is_behind(awaiting: &BlockedByShare, class: &Class, first: &(Rank, JobId)) ->
 }
 
 impl QueueIndex {
+    fn class(&self, record: &StoredJob) -> Class {
+        let is_charged = self.has_accounts && record.is_planned();
+        Class {
+            configuration: is_charged.then(|| record.spec.configuration.clone()),
+            ..class(record)
+        }
+    }
+
+    /// Returns the accounts that a job keeps active.
+    fn accounts_of(&self, record: &StoredJob) -> impl Iterator<Item = Account> + use<> {
+        let is_active = record.state == JobState::Ready || record.state.lease().is_some();
+        let accounts = is_active.then(|| self.class(record).accounts());
+        accounts.into_iter().flatten()
+    }
+
     fn add(&mut self, record: &StoredJob) {
         let phase = record.state.phase();
         *self.counts.entry(phase).or_default() += 1;
@@ -519,13 +585,13 @@ impl QueueIndex {
             self.keys.insert(key, record.id);
         }
         *self.classes.entry(class(record)).or_default() += 1;
-        let tenant = record.terms.tenant.clone();
-        let used = self.tenants.entry(tenant).or_default();
-        used.jobs += 1;
-        used.slots += held_slots(record);
+        add_use(&mut self.tenants, record.terms.tenant.clone(), record);
+        for account in self.accounts_of(record) {
+            add_use(&mut self.accounts, account, record);
+        }
         match &record.state {
             JobState::Ready => {
-                let jobs = self.ready.entry(class(record)).or_default();
+                let jobs = self.ready.entry(self.class(record)).or_default();
                 jobs.insert((rank(record), record.id));
             }
             JobState::Delayed { until } => {
@@ -558,16 +624,14 @@ impl QueueIndex {
             self.keys.remove(&key);
         }
         drop_one(&mut self.classes, class(record));
-        if let Some(used) = self.tenants.get_mut(&record.terms.tenant) {
-            used.jobs -= 1;
-            used.slots -= held_slots(record);
-            if used.jobs == 0 {
-                self.tenants.remove(&record.terms.tenant);
-            }
+        drop_use(&mut self.tenants, &record.terms.tenant, record);
+        for account in self.accounts_of(record) {
+            drop_use(&mut self.accounts, &account, record);
         }
         match &record.state {
             JobState::Ready => {
-                drop_member(&mut self.ready, class(record), &(rank(record), record.id))
+                let class = self.class(record);
+                drop_member(&mut self.ready, class, &(rank(record), record.id));
             }
             JobState::Delayed { until } => {
                 self.delayed.remove(&(*until, record.id));
@@ -589,6 +653,22 @@ impl QueueIndex {
 fn held_slots(record: &StoredJob) -> u64 {
     let held = record.state.lease().is_some();
     u64::from(held) * u64::from(record.spec.needs.slots)
+}
+
+fn add_use<K: Ord>(uses: &mut BTreeMap<K, QueueUse>, key: K, record: &StoredJob) {
+    let used = uses.entry(key).or_default();
+    used.jobs += 1;
+    used.slots += held_slots(record);
+}
+
+fn drop_use<K: Ord>(uses: &mut BTreeMap<K, QueueUse>, key: &K, record: &StoredJob) {
+    if let Some(used) = uses.get_mut(key) {
+        used.jobs -= 1;
+        used.slots -= held_slots(record);
+        if used.jobs == 0 {
+            uses.remove(key);
+        }
+    }
 }
 
 fn drop_one<K: Ord>(counts: &mut BTreeMap<K, u64>, key: K) {

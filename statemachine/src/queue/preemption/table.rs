@@ -286,13 +286,15 @@ impl State {
     /// Returns the most urgent job that needs a preemption, and its victim, among victims that `accepts` allows.
     fn next_urgent(&self, accepts: impl Fn(JobId) -> bool) -> Option<(JobId, JobId)> {
         let (last, _) = self.preemptions.held.last()?;
-        let could = |class: &Class| self.suits_any_worker(class);
+        // A configuration that is ahead of its share gets no slot by preemption either.
+        let in_turn = self.in_turn(|class| self.suits_any_worker(class));
+        let could = |class: &Class| in_turn(class) && self.suits_any_worker(class);
         let (max, awaiting) = (PREEMPTION_CLASSES_MAX, self.blocked_by_share());
         let heads = self
             .queue
             .heads(*last, max, &self.tenants, &awaiting, could);
-        heads.into_iter().find_map(|(rank, urgent, class)| {
-            let victim = self.victim(rank, &class)?;
+        heads.into_iter().find_map(|(_, urgent, class)| {
+            let victim = self.victim(self.queue.get(urgent)?, &class)?;
             accepts(victim).then_some((urgent, victim))
         })
     }
@@ -327,20 +329,23 @@ impl State {
 
     /// Returns the least urgent job whose preemption makes room for a job of `class`, unless that already fits.
     ///
-    /// No job is preempted for a tenant that has received more, because priority would then bypass the shares.
-    fn victim(&self, urgent: Rank, class: &Class) -> Option<JobId> {
+    /// No job is preempted for a tenant that has received more, because priority would then bypass the shares. A job
+    /// of the learning loop also needs the higher priority, because it grows old while it waits for its turn.
+    fn victim(&self, urgent: &StoredJob, class: &Class) -> Option<JobId> {
         if self.fits_somewhere(class) {
             return None;
         }
-        let urgent_pass = self.tenants.pass(class.tenant());
+        let takes_turns = class.configuration_account().is_some();
         let less_urgent = self.preemptions.held.iter().rev();
-        let mut less_urgent = less_urgent.take_while(|(rank, _)| *rank > urgent);
+        let mut less_urgent = less_urgent.take_while(|(held, _)| *held > rank(urgent));
         let makes_room = |job: &JobId| {
             let record = self.queue.get(*job)?;
             let JobState::Leased(lease) = &record.state else {
                 return None;
             };
-            if self.tenants.pass(&record.terms.tenant) < urgent_pass {
+            if (takes_turns && record.spec.priority >= urgent.spec.priority)
+                || self.has_received_less(&record.terms.tenant, class.tenant())
+            {
                 return None;
             }
             let session = self.nodes.sessions.get(&lease.session);

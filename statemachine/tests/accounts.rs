@@ -1,0 +1,178 @@
+//! Tenants share time. The virtual cluster of `riftmesh-selfplay` shows the same for configurations.
+
+#![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
+
+use std::collections::BTreeMap;
+
+use riftmesh_base::{LogIndex, Millis, SessionId};
+use riftmesh_statemachine::job::{Grant, JobKind, JobSpec};
+use riftmesh_statemachine::script::Script;
+use riftmesh_statemachine::submission::Submission;
+use riftmesh_statemachine::terms::{JobRequest, TenantShare, Terms};
+use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
+
+/// One worker, whose jobs take as many seconds as their payloads say.
+struct Cluster {
+    state: State,
+    now: Millis,
+    running: Vec<(Millis, Grant)>,
+}
+
+impl Cluster {
+    fn new(level: u32, slots: u16) -> Self {
+        let mut script = Script::new();
+        let open = format!("admit n1 voter ; open n1 slots={slots}");
+        script.line(&open).unwrap();
+        for level in 2..=level {
+            script.line(&format!("upgrade {level} n1")).unwrap();
+        }
+        Self {
+            state: script.state().clone(),
+            now: script.state().now(),
+            running: Vec::new(),
+        }
+    }
+
+    fn apply(&mut self, body: Body) -> Reply {
+        let batch = Batch::new(self.now, vec![Command { origin: None, body }]);
+        let index = LogIndex(self.state.applied().0 + 1);
+        let reply = self.state.apply(index, &batch).0.remove(0);
+        assert!(!matches!(reply, Reply::Refused(_)), "{reply}");
+        reply
+    }
+
+    fn share(&mut self, tenant: &str, weight: u16, slots_max: Option<u32>) {
+        let share = TenantShare {
+            weight,
+            jobs_live_max: None,
+            slots_max,
+        };
+        self.apply(Body::SetTenant {
+            tenant: tenant.to_owned(),
+            share: Some(share),
+        });
+    }
+
+    fn submit(&mut self, tenant: &str, seconds: u64, jobs: usize) {
+        let name = "hex8_2p".parse().unwrap();
+        let request = JobRequest {
+            spec: JobSpec::plain(JobKind::Evaluate, name, seconds.to_string()),
+            terms: Terms {
+                tenant: tenant.to_owned(),
+                ..Terms::default()
+            },
+        };
+        self.apply(Body::Submit(Submission {
+            jobs: vec![request.into(); jobs],
+            yielding: false,
+            ordered_at: None,
+        }));
+    }
+
+    /// Keeps 16 jobs of each tenant unfinished, with the given length. Returns the slot-seconds that each tenant got.
+    fn run<const N: usize>(&mut self, seconds: u64, tenants: [(&str, u64); N]) -> [u64; N] {
+        let mut used = BTreeMap::<String, u64>::new();
+        for _ in 0..seconds {
+            for (tenant, length) in tenants {
+                let mut rows = self.state.tenants().into_iter();
+                let row = rows.find(|row| row.tenant == tenant);
+                self.submit(tenant, length, 16 - row.map_or(0, |row| row.jobs as usize));
+            }
+            let reply = self.apply(Body::Claim {
+                session: SessionId(1),
+                kinds: JobKind::ALL.to_vec(),
+                jobs_max: 64,
+            });
+            for job in reply.granted(&BTreeMap::new()).unwrap() {
+                let length = Millis::from_secs(job.grant.spec.payload.parse().unwrap());
+                self.running.push((self.now + length, job.grant));
+            }
+            for row in self.state.tenants() {
+                *used.entry(row.tenant).or_default() += row.slots;
+            }
+            self.now += Millis(1_000);
+            let now = self.now;
+            let ended: Vec<_> = self.running.extract_if(.., |run| run.0 <= now).collect();
+            for (_, Grant { job, token, .. }) in ended {
+                let outputs = Vec::new();
+                self.apply(Body::Complete {
+                    job,
+                    token,
+                    outputs,
+                });
+            }
+        }
+        tenants.map(|(tenant, _)| used[tenant])
+    }
+}
+
+#[track_caller]
+fn assert_close<const N: usize>(found: [u64; N], due: [u64; N]) {
+    let is_close = |(found, due): (&u64, u64)| 10 * found.abs_diff(due) <= due;
+    assert!(found.iter().zip(due).all(is_close), "{found:?}, {due:?}");
+}
+
+#[test]
+fn tenants_with_short_and_long_jobs_get_equal_time() {
+    for slots in [1, 2, 8] {
+        let used = Cluster::new(9, slots).run(1_200, [("short", 1), ("long", 60)]);
+        assert_close(used, [600 * u64::from(slots); 2]);
+    }
+}
+
+/// Old logs replay by this rule.
+#[test]
+fn level_8_counts_grants_instead() {
+    let used = Cluster::new(8, 1).run(1_220, [("short", 1), ("long", 60)]);
+    assert_eq!(used, [20, 1_200]);
+}
+
+#[test]
+fn weights_divide_the_time() {
+    let mut cluster = Cluster::new(9, 7);
+    cluster.share("b", 2, None);
+    cluster.share("c", 4, None);
+    let used = cluster.run(1_200, [("a", 60), ("b", 1), ("c", 17)]);
+    assert_close(used, [1_200, 2_400, 4_800]);
+    let state = cluster.state;
+    assert_eq!(State::restore(&state.snapshot()).unwrap(), state);
+}
+
+#[test]
+fn one_burst_of_claims_is_divided_by_weight() {
+    let mut cluster = Cluster::new(9, 12);
+    cluster.share("b", 3, None);
+    assert_eq!(cluster.run(1, [("a", 60), ("b", 60)]), [3, 9]);
+}
+
+#[test]
+fn an_idle_tenant_gains_no_credit() {
+    let mut cluster = Cluster::new(9, 2);
+    cluster.submit("late", 1, 1);
+    cluster.run(1, []);
+    // No claim is granted while these jobs run.
+    cluster.submit("early", 1_000, 2);
+    cluster.run(1_000, []);
+    assert_close(cluster.run(100, [("early", 5), ("late", 5)]), [100, 100]);
+}
+
+#[test]
+fn a_tenant_that_was_held_back_by_its_limit_makes_up_for_minutes_only() {
+    let mut cluster = Cluster::new(9, 4);
+    cluster.share("held", 1, Some(1));
+    let tenants = [("free", 10), ("held", 10)];
+    assert_eq!(cluster.run(3_600, tenants), [10_800, 3_600]);
+    cluster.share("held", 1, None);
+    assert_close(cluster.run(1_800, tenants), [3_600, 3_600]);
+}
+
+#[test]
+fn the_debts_of_tenants_that_have_gone_do_not_pile_up() {
+    let mut cluster = Cluster::new(9, 1);
+    cluster.share("waiting", 1, Some(0));
+    for number in 0..1_100 {
+        cluster.submit(&format!("t{number}"), 1, 1);
+        cluster.run(1, [("waiting", 1)]);
+    }
+    assert_eq!(cluster.state.validate(), Ok(()));
+}
