@@ -5,15 +5,14 @@
     python3 bench/shares.py target/release/riftmesh alone --dir runs/b --configuration hex8_2p --seconds 700
     python3 bench/shares.py target/release/riftmesh twelve --dir runs/c
 
-together  weights 3:1:1 with the leader killed halfway, then other weights each minute: the shares of processor
-          time, and the strength of the champions of the first part, with transfer on
+together  weights 3:1:1 with the leader killed halfway: the shares of processor time, and the strength of the
+          champions, with transfer on
 alone     one configuration for a number of processor seconds, such as those that `together` reported for it. It
           starts from nothing, or by transfer from the two-player network in --source
-twelve    all configurations: the time that each training waits for its start and for its turns
+twelve    all configurations: the time that each training waits for its start
 """
 
 import argparse
-import itertools
 import json
 import statistics
 import subprocess
@@ -21,8 +20,6 @@ from pathlib import Path
 from typing import Any
 
 from learning_run import Champion, Run, cluster
-
-CHANGES = [(1, 1, 3), (1, 3, 1), (3, 1, 1), (1, 1, 1), (1, 1, 3)]
 
 
 def report(result: str, **figures: Any) -> None:
@@ -40,10 +37,6 @@ def deviation(used: dict[str, float], weights: dict[str, int]) -> float:
     """Returns the largest distance of a share from its target, in percent of that target."""
     per_weight = sum(used.values()) / sum(weights.values())
     return round(max(100 * abs(used.get(name, 0) / per_weight / weight - 1) for name, weight in weights.items()), 1)
-
-
-def report_deviations(result: str, percent: list[float]) -> None:
-    report(result, median=round(statistics.median(percent), 1), worst=max(percent), percent_of_target=percent)
 
 
 def report_strength(binary: str, champions: list[Champion]) -> None:
@@ -64,15 +57,6 @@ def report_strength(binary: str, champions: list[Champion]) -> None:
         )
 
 
-def change_weights(run: Run, weights: dict[str, int]) -> float:
-    """Returns the deviation in the minute that starts with the command."""
-    changed, listed = (run.elapsed(), ",".join(f"{name}={weight}" for name, weight in weights.items()))
-    run.command("learn", "add", listed)
-    run.measure(lambda: run.elapsed() >= changed + 60)
-    report_shares(listed, run, changed, changed + 60)
-    return deviation(run.used(changed, changed + 60), weights)
-
-
 def together(options: argparse.Namespace) -> None:
     names = (options.configuration or "hex8_2p,hex8_3p,hex8_4p").split(",")
     with cluster(options, "{}=3,{},{}".format(*names), 3) as run:
@@ -84,10 +68,7 @@ def together(options: argparse.Namespace) -> None:
         report_shares("3:1:1", run, 0, run.elapsed())
         champions = list(run.champions.values())
         weights = dict(zip(names, (3, 1, 1), strict=True))
-        minutes = range(0, int(options.seconds), 60)
-        report_deviations("each minute", [deviation(run.used(at, at + 60), weights) for at in minutes])
-        changes = [change_weights(run, dict(zip(names, change, strict=True))) for change in CHANGES]
-        report_deviations("the minute after each change", changes)
+        report("deviation", percent_of_target=deviation(run.used(), weights))
     report_strength(options.worker_binary, champions)
 
 
@@ -127,13 +108,10 @@ def twelve(options: argparse.Namespace) -> None:
     waits = [(job["submitted"], job["attempts"][0]["began"]) for job in trainings]
     if not waits:
         raise SystemExit("no training was due: raise --seconds or lower --training-rows")
-    turns = [[charge.at for charge in run.charges if charge.job == job["id"]] for job in trainings]
-    pauses = [max(later - at for at, later in itertools.pairwise(times)) for times in turns if len(times) > 1]
     report(
         "waiting",
         training_wait_seconds=spread([started - due for due, started in waits]),
         job_seconds=spread([ended - began for began, ended in spans]),
-        longest_pause_seconds=spread([round(1000 * pause) for pause in pauses]),
         configurations_trained=len({job["spec"]["configuration"] for job in trainings}),
     )
 

@@ -1,5 +1,7 @@
 //! Runs a cluster whose workload is not the game, and kills its leader. Each node is a process of this test program.
 
+#![expect(clippy::unwrap_used, reason = "tests")]
+
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -100,7 +102,7 @@ fn status_when(cluster: &Asker, holds: impl Fn(&StatusAnswer) -> bool) -> Status
             }
             other => assert!(Instant::now() < end, "{other:?}"),
         }
-        std::thread::sleep(Duration::from_millis(200));
+        std::thread::park_timeout(Duration::from_millis(200));
     }
 }
 
