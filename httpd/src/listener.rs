@@ -4,8 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::Context;
-use axum::Router;
-use axum::middleware;
+use axum::{Router, middleware};
 use tokio::net::TcpListener;
 
 use super::keyless::KeylessListener;

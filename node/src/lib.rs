@@ -39,7 +39,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use rand::RngExt;
-use riftmesh_base::{ClusterId, time::wall_clock};
+use riftmesh_base::ClusterId;
+use riftmesh_base::time::wall_clock;
 use riftmesh_storage::panic_guard::is_panic_caught;
 use riftmesh_transport::ClusterAuthority;
 use riftmesh_userio::output::{OutputFile, Replace};

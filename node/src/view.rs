@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
-use riftmesh_api::answers::ProgressAnswer;
-use riftmesh_api::answers::Query;
-use riftmesh_base::BlobHash;
-use riftmesh_base::ConfigurationName;
+use riftmesh_api::answers::{ProgressAnswer, Query};
+use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_raft::RaftNode;
 use serde_json::value::RawValue;
 

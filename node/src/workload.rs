@@ -6,8 +6,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use riftmesh_base::ConfigurationName;
-use riftmesh_base::NodeId;
+use riftmesh_base::{ConfigurationName, NodeId};
 use serde_json::Value;
 
 use crate::blobs::BlobAccess;
@@ -16,8 +15,7 @@ use crate::http::HttpHandlers;
 use crate::leader::scheduler::Planner;
 use crate::settings::SettingSpec;
 use crate::tasks::Tasks;
-use crate::view::VoterServices;
-use crate::view::WorkloadView;
+use crate::view::{VoterServices, WorkloadView};
 use crate::worker::handler::JobHandler;
 use riftmesh_httpd::route::Route;
 

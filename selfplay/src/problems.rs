@@ -1,17 +1,13 @@
 //! Rules about learning that stands still.
 
 use riftmesh_api::problem::ProblemCode as Code;
-use riftmesh_base::ConfigurationName;
-use riftmesh_base::JobId;
+use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_statemachine::State;
-use riftmesh_statemachine::job::JobKind;
-use riftmesh_statemachine::job::JobPhase;
+use riftmesh_statemachine::job::{JobKind, JobPhase};
 use riftmesh_statemachine::models::RejectReason;
-use riftmesh_statemachine::query::JobCount;
-use riftmesh_statemachine::query::JobFilter;
+use riftmesh_statemachine::query::{JobCount, JobFilter};
 
-use riftmesh_node::health::facts::HealthFacts;
-use riftmesh_node::health::facts::NodeFacts;
+use riftmesh_node::health::facts::{HealthFacts, NodeFacts};
 use riftmesh_node::health::rules::time_to_find;
 use riftmesh_node::health::tracker::RuleFinding;
 

@@ -16,13 +16,10 @@ use super::queries::LearningView;
 use super::runner::handler::LearningJobs;
 use riftmesh_httpd::route::Route;
 use riftmesh_node::leader::scheduler::Planner;
-use riftmesh_node::settings::SettingRegistry;
-use riftmesh_node::settings::SettingSpec;
-use riftmesh_node::view::VoterServices;
-use riftmesh_node::view::WorkloadView;
+use riftmesh_node::settings::{SettingRegistry, SettingSpec};
+use riftmesh_node::view::{VoterServices, WorkloadView};
 use riftmesh_node::worker::handler::JobHandler;
-use riftmesh_node::workload::NodeServices;
-use riftmesh_node::workload::Workload;
+use riftmesh_node::workload::{NodeServices, Workload};
 
 /// RingRift's learning loop.
 #[derive(Debug, Clone, Default)]

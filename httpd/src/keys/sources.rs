@@ -2,14 +2,12 @@
 
 use std::path::Path;
 
-use riftmesh_api::client::Asker;
-use riftmesh_api::client::CallFailure;
+use riftmesh_api::client::{Asker, CallFailure};
 use riftmesh_api::keys::KeyList;
 use tokio::task::spawn_blocking;
 
 use super::file as key_file;
-use super::ring::Fetched;
-use super::ring::KeyRing;
+use super::ring::{Fetched, KeyRing};
 
 impl KeyRing {
     /// Starts a ring that knows no key.

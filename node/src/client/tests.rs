@@ -9,8 +9,7 @@ use riftmesh_base::{LogIndex, Seed, Term};
 use riftmesh_raft::MemberOrder;
 use riftmesh_statemachine::reply::Refusal;
 use riftmesh_transport::MemoryNetwork;
-use riftmesh_transport::link::Lane;
-use riftmesh_transport::link::{Handler, Link, Refused};
+use riftmesh_transport::link::{Handler, Lane, Link, Refused};
 use tokio::time::sleep;
 
 use super::*;

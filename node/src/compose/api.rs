@@ -8,8 +8,7 @@ use tokio::net::TcpListener;
 
 use super::Parts;
 use crate::client::factory::ClientFactory;
-use crate::config::ApiConfig;
-use crate::config::NodeConfig;
+use crate::config::{ApiConfig, NodeConfig};
 use crate::http::keys::{self, KeyHandler};
 use crate::trust::KeySource;
 use riftmesh_httpd::connections;

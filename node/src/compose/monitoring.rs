@@ -10,7 +10,7 @@ use crate::event_history::recorder::EventRecorder;
 use crate::event_history::store::EventStore;
 use crate::metrics::cluster::VoterMetrics;
 use crate::queries::QueryHandler;
-use crate::queries::inspector::VoterSources;
+use crate::queries::inspector::InspectedVoter;
 
 impl Parts {
     /// The recorder writes its last batch when the node stops.
@@ -20,7 +20,7 @@ impl Parts {
         queries: Arc<QueryHandler>,
         key_uses: KeyUses,
     ) {
-        let sources = self.inspector.voter.get_or_init(|| VoterSources {
+        let sources = self.inspector.voter.get_or_init(|| InspectedVoter {
             raft: raft.clone(),
             metrics: Arc::new(VoterMetrics::new(raft.clone(), queries.health())),
             events: EventStore::new(self.data.path()),

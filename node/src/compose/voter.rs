@@ -12,19 +12,17 @@ use tokio::sync::watch;
 
 use super::{Parts, Started};
 use crate::bootstrap::{self, Introductions};
-use crate::client::NodeClient;
-use crate::client::deadlines;
 use crate::client::factory::ClientFactory;
+use crate::client::{NodeClient, deadlines};
 use crate::health::{HealthDriver, HealthMonitor, Notifier};
 use crate::leader::scheduler::Scheduler;
 use crate::queries::QueryHandler;
 use crate::sessions::SessionKeeper;
 use crate::trust::{Issuer, watch_authorities, watch_revocations};
 use crate::view::VoterServices;
-use crate::voter::Admission;
-use crate::voter::VoterService;
 use crate::voter::archive::ArchiveKeeper;
 use crate::voter::autopilot::Autopilot;
+use crate::voter::{Admission, VoterService};
 
 /// The interval of a background read barrier. It lets bounded-staleness reads be served locally, even during an
 /// election.

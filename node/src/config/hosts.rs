@@ -1,11 +1,10 @@
 //! Resolves and caches configured host names. A name may appear after the node starts, or change its address when a
 //! container is replaced, so names are resolved on demand and again while no peer responds.
 
-use std::fmt;
-use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use std::{fmt, io};
 
 use futures::future::join_all;
 use riftmesh_base::HostAddress;

@@ -7,9 +7,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use riftmesh_base::HostAddress;
-use riftmesh_base::Millis;
-use riftmesh_base::Role;
+use riftmesh_base::{HostAddress, Millis, Role};
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_storage::LogKind;
 use riftmesh_transport::JoinToken;

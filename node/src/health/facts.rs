@@ -14,14 +14,13 @@ use riftmesh_statemachine::waiting::UnschedulableJobs;
 
 use super::drains::DrainRecord;
 use super::settings::HealthSettings;
-use super::tracker::ProblemKey;
-use super::tracker::RuleFinding;
+use super::tracker::{ProblemKey, RuleFinding};
 use crate::gossip::MeshState;
 use crate::trust::workers_may_order;
 
 /// The inputs of a health check that come from Raft, gossip and the scheduler.
 #[derive(Debug, Clone, Default)]
-pub struct Surroundings {
+pub struct VoterObservations {
     /// The time since this voter started.
     pub uptime: Millis,
     /// The wall clock.
@@ -110,7 +109,7 @@ impl NodeFacts {
 /// Everything that the rules know about one moment.
 #[derive(Debug, Clone)]
 pub struct HealthFacts {
-    pub around: Surroundings,
+    pub around: VoterObservations,
     /// Cluster time, including the time since the last entry.
     pub now: Millis,
     /// The cluster's id, once it is founded.
@@ -143,7 +142,7 @@ impl WorkloadRules for () {}
 
 impl HealthFacts {
     /// Copies the facts from the state, and applies the workload's rules.
-    pub fn gather(state: &State, around: Surroundings, rules: &dyn WorkloadRules) -> Self {
+    pub fn gather(state: &State, around: VoterObservations, rules: &dyn WorkloadRules) -> Self {
         let dead = state.dead_jobs().into_iter().filter_map(|dead| {
             let died = state.job_record(dead.newest)?.changed;
             Some((dead, died))
@@ -206,7 +205,7 @@ impl HealthFacts {
     }
 }
 
-fn nodes(state: &State, around: &Surroundings) -> Vec<NodeFacts> {
+fn nodes(state: &State, around: &VoterObservations) -> Vec<NodeFacts> {
     let expiries: BTreeMap<_, _> = state
         .certificates()
         .map(|known| (known.node, known.expires))

@@ -12,8 +12,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::evidence::RecentAttempts;
-use super::facts::WorkloadRules;
-use super::facts::{GossipFacts, HealthFacts, Surroundings};
+use super::facts::{GossipFacts, HealthFacts, VoterObservations, WorkloadRules};
 use super::memory::HealthMemory;
 use super::{actions, vitals};
 use crate::bootstrap::Introductions;
@@ -135,7 +134,7 @@ impl HealthMonitor {
     fn facts(&self, has_quorum: bool) -> HealthFacts {
         let (status, date) = (self.raft.status(), wall_clock());
         let bootstrap = self.bootstrap.get().filter(|_| !status.initialised);
-        let mut around = Surroundings {
+        let mut around = VoterObservations {
             uptime: self.started.elapsed().into(),
             date,
             time_since_entry: self.raft.time_since_entry().into(),
@@ -147,7 +146,7 @@ impl HealthMonitor {
             autopilot: self.autopilot.borrow().problem.clone(),
             authority: self.expires.borrow().authority_warning(date),
             gossip: self.gossip(),
-            ..Surroundings::default()
+            ..VoterObservations::default()
         };
         self.raft.read(|_, state| {
             around.invalid_settings = self.settings.invalid(state);

@@ -13,8 +13,7 @@ use tokio::task::spawn_blocking;
 
 use crate::client::{Caller, LocalService, NodeClient};
 use crate::gossip::MeshMember;
-use crate::protocol::Vitals;
-use crate::protocol::{Request, Response};
+use crate::protocol::{Request, Response, Vitals};
 use crate::trust::CertificateKeeper;
 use riftmesh_httpd::certificate_files::ChainValidity;
 

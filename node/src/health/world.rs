@@ -6,9 +6,8 @@
 use std::collections::BTreeMap;
 
 use riftmesh_api::problem::{Problem, ProblemCode};
-use riftmesh_base::Seed;
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
-use riftmesh_base::{BlobHash, ConfigurationName, JobId, LogIndex, Millis, NodeId, Role};
+use riftmesh_base::{BlobHash, ConfigurationName, JobId, LogIndex, Millis, NodeId, Role, Seed};
 use riftmesh_statemachine::attempt::ReplayDifference;
 use riftmesh_statemachine::command::{Batch, Loss};
 use riftmesh_statemachine::job::{JobKind, JobPhase, JobSpec, ModelRecord, Output, SegmentRecord};
@@ -23,7 +22,7 @@ use super::facts::WorkloadRules;
 use crate::gossip::MeshState;
 use crate::health::actions;
 use crate::health::evidence::RecentAttempts;
-use crate::health::facts::{GossipFacts, HealthFacts, Surroundings};
+use crate::health::facts::{GossipFacts, HealthFacts, VoterObservations};
 use crate::health::memory::HealthMemory;
 use crate::health::settings::leader_write;
 use crate::health::told::{NewsPlanner, ProblemNews};
@@ -56,7 +55,7 @@ struct Voter {
 pub struct HealthWorld {
     pub state: State,
     pub now: Millis,
-    pub around: Surroundings,
+    pub around: VoterObservations,
     /// Nodes 1 to 3 vote. Node 11 is the first worker.
     pub nodes: BTreeMap<u64, SimulatedNode>,
     /// The rules of a workload, if there is one.
@@ -332,7 +331,7 @@ impl HealthWorld {
             .iter()
             .map(|(n, node)| (NodeId(*n), node.gossip.clone()))
             .collect();
-        let around = Surroundings {
+        let around = VoterObservations {
             uptime,
             date: self.now,
             gossip,

@@ -26,8 +26,7 @@ use super::events::{DatedLine, Watchers};
 use super::lists::Since;
 use super::routes::{as_lines, job_id};
 use crate::service::QueryService;
-use riftmesh_httpd::answer::AnswerError;
-use riftmesh_httpd::answer::{LINES, live_stream};
+use riftmesh_httpd::answer::{AnswerError, LINES, live_stream};
 use riftmesh_httpd::error::accepts;
 use riftmesh_httpd::route::{EVENT_STREAM, Route};
 

@@ -16,8 +16,7 @@ use serde::Deserialize;
 use super::HttpHandlers;
 use super::consistency::{ReadParameter, Reader};
 use crate::queries::{JOBS_LISTED_MAX, job_page};
-use riftmesh_httpd::answer::AnswerError;
-use riftmesh_httpd::answer::json;
+use riftmesh_httpd::answer::{AnswerError, json};
 use riftmesh_httpd::route::Route;
 
 /// The length of a job list without `limit`.
@@ -105,7 +104,7 @@ async fn jobs(
         return Err(AnswerError::Invalid(reason));
     }
     let state = state.map(|state| state.to_string());
-    let plain = job_page::plain_query(kind, state.as_deref(), limit)?;
+    let plain = job_page::unfiltered_query(kind, state.as_deref(), limit)?;
     let since = since.map(|since| since.0);
     let filter = ListFilter {
         configuration,

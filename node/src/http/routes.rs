@@ -24,11 +24,7 @@ use serde::Deserialize;
 use super::consistency::{ReadParameter, Reader};
 use super::events::Lines;
 use super::{HttpHandlers, submit};
-use riftmesh_httpd::answer::AnswerError;
-use riftmesh_httpd::answer::FILE;
-use riftmesh_httpd::answer::LINES;
-use riftmesh_httpd::answer::live_stream;
-use riftmesh_httpd::answer::{file, json};
+use riftmesh_httpd::answer::{AnswerError, FILE, LINES, file, json, live_stream};
 use riftmesh_httpd::error::accepts;
 use riftmesh_httpd::route::Route;
 

@@ -16,8 +16,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 
 use super::HttpHandlers;
-use riftmesh_httpd::answer::AnswerError;
-use riftmesh_httpd::answer::LINES;
+use riftmesh_httpd::answer::{AnswerError, LINES};
 use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::{JSON, Route};
 

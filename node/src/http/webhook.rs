@@ -7,8 +7,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use riftmesh_api::answers::{Envelope, ReadMode};
-use riftmesh_api::problem::SealAnswer;
-use riftmesh_api::problem::SealRequest;
+use riftmesh_api::problem::{SealAnswer, SealRequest};
 use riftmesh_base::{NodeId, Scope};
 use tokio::sync::Semaphore;
 

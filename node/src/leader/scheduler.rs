@@ -17,8 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::roster;
 use crate::client::NodeClient;
 use crate::tasks::leadership::Leadership;
-use crate::tasks::watchdog::Watchdog;
-use crate::tasks::watchdog::WatchedLoop;
+use crate::tasks::watchdog::{Watchdog, WatchedLoop};
 
 /// The minimum interval between rounds.
 const ROUND: Duration = Duration::from_millis(250);

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::cluster_view::{add_metadata, from_mesh};
-use super::job_page::{JobPage, plain_query};
+use super::job_page::{JobPage, unfiltered_query};
 use crate::client::{NodeClient, deadlines};
 use crate::gossip::{MeshMember, MeshState, SharedMesh};
 use crate::health::no_voter_answers;
@@ -35,7 +35,7 @@ impl QueryForwarder {
     async fn forward(&self, query: Query) -> Result<String, AnswerError> {
         let list = match &query {
             Query::Jobs { kind, state, limit } => {
-                Some(plain_query(*kind, state.as_deref(), *limit)?)
+                Some(unfiltered_query(*kind, state.as_deref(), *limit)?)
             }
             Query::JobList(list) => Some(list.clone()),
             _ => None,

@@ -45,7 +45,7 @@ const DIAGNOSIS_LINES: u16 = 1_000;
 type Answer = Result<String, AnswerError>;
 
 /// The sources that only voters have.
-pub struct VoterSources {
+pub struct InspectedVoter {
     pub raft: RaftNode,
     pub metrics: Arc<VoterMetrics>,
     pub events: EventStore,
@@ -62,7 +62,7 @@ pub struct Inspector {
     pub mesh: SharedMesh,
     pub metrics: NodeMetrics,
     /// Set when Raft has started.
-    pub voter: OnceLock<VoterSources>,
+    pub voter: OnceLock<InspectedVoter>,
     /// Scrapes have their own permits, so that they never wait behind reads of a slow disk.
     scrapes: Arc<Semaphore>,
     reads: Arc<Semaphore>,
@@ -89,7 +89,7 @@ impl Inspector {
     }
 
     /// Returns the voter's sources, or an error that says that a worker does not do `what`.
-    pub fn require_voter(&self, what: &str) -> Result<&VoterSources, AnswerError> {
+    pub fn require_voter(&self, what: &str) -> Result<&InspectedVoter, AnswerError> {
         self.voter.get().ok_or_else(|| {
             let name = &self.config.name;
             AnswerError::Invalid(format!("{name} is a worker and cannot {what}; ask a voter"))

@@ -29,7 +29,7 @@ impl Serialize for SharedRecord {
 type SharedJob = ListedJob<SharedRecord>;
 
 /// Converts the fields of `Query::Jobs`.
-pub fn plain_query(
+pub fn unfiltered_query(
     kind: Option<JobKind>,
     state: Option<&str>,
     limit: u32,

@@ -33,8 +33,7 @@ use super::protocol::{Request, Response};
 use super::trust::Expiries;
 use crate::service::unconfirmed;
 use crate::settings::SettingRegistry;
-use crate::view::VoterServices;
-use crate::view::WorkloadView;
+use crate::view::{VoterServices, WorkloadView};
 use riftmesh_api::answers::{Query, ReadMode, ReadWish, is_confirmed};
 use riftmesh_httpd::answer::AnswerError;
 

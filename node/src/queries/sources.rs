@@ -79,7 +79,7 @@ impl Sources {
             }
             Query::Members => self.wrap(&status, mode, self.members()),
             Query::Jobs { kind, state, limit } => {
-                let query = job_page::plain_query(*kind, state.as_deref(), *limit)?;
+                let query = job_page::unfiltered_query(*kind, state.as_deref(), *limit)?;
                 self.answer(&Query::JobList(query), mode)
             }
             Query::JobList(query) => self.wrap(&status, mode, job_page::select(&self.raft, query)?),

@@ -148,7 +148,7 @@ mod tests {
 
     /// The failure of an earlier generation, or of another node, does not affect the session.
     #[test]
-    fn session_is_down_if_its_or_a_later_generation_is() {
+    fn a_session_ends_with_its_generation_or_a_later_one() {
         let session = SessionRecord {
             id: SessionId(1),
             node: NodeId(7),

@@ -8,8 +8,7 @@ use super::keeper::Renewal;
 use super::{CertificateKeeper, Issuer};
 use crate::client::deadlines;
 use crate::protocol::{Request, Response};
-use riftmesh_httpd::tls::ServerCertifier;
-use riftmesh_httpd::tls::certify_server;
+use riftmesh_httpd::tls::{ServerCertifier, certify_server};
 
 impl Issuer {
     /// Certifies a worker's listener for the address from which it connects. If the worker could choose its names, it

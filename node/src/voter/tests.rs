@@ -40,8 +40,7 @@ use crate::client::{Caller, LocalService as _, NodeClient, VoterDirectory, deadl
 use crate::config::NodeConfig;
 use crate::config::reach::NodeAddresses;
 use crate::gossip::{MemberMetadata, MeshMember, MeshView};
-use crate::protocol::call;
-use crate::protocol::{Request, Response};
+use crate::protocol::{Request, Response, call};
 use crate::queries::QueryHandler;
 use crate::service::QueryService;
 use crate::settings::SettingRegistry;

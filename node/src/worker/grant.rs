@@ -16,10 +16,7 @@ use tokio::time::Instant;
 
 use super::GrantedJob;
 use super::devices::BoundDevice;
-use super::handler::InvalidJob;
-use super::handler::JobHandler;
-use super::handler::LocalJob;
-use super::handler::PreparedJob;
+use super::handler::{InvalidJob, JobHandler, LocalJob, PreparedJob};
 use super::process::{ChildEnd, RunnerProcess, RunnerUse, RunningJob, STOP_WAIT};
 use super::report::GrantEnd;
 use super::supervise::SupervisionEnd;

@@ -1,12 +1,9 @@
 //! The steps of a job that depend on its workload.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use riftmesh_base::BlobHash;
-use riftmesh_base::NodeId;
-use riftmesh_statemachine::job::Grant;
-use riftmesh_statemachine::job::Output;
+use riftmesh_base::{BlobHash, NodeId};
+use riftmesh_statemachine::job::{Grant, Output};
 use riftmesh_statemachine::terms::JobRequest;
 use riftmesh_transport::link::BoxFuture;
 use serde_json::{Value, json};

@@ -13,13 +13,10 @@ use riftmesh_storage::BlobStore;
 use riftmesh_transport::MemoryNetwork;
 use riftmesh_transport::link::{BoxFuture, Handler, Lane, Link as _, Peer, Refused, Target};
 use rustix::process::{Pid, test_kill_process};
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use super::handler::JobHandler;
-use super::handler::LocalJob;
-use super::handler::PreparedJob;
+use super::handler::{JobHandler, LocalJob, PreparedJob};
 use super::*;
 use crate::client::{Caller, LocalService, VoterDirectory};
 use crate::job::fault::MachineFault;

@@ -10,13 +10,12 @@ use riftmesh_learning::net::evaluator::CountingEvaluator;
 use riftmesh_rules::{Configuration, Position, notation};
 use riftmesh_search::Step;
 
-use super::PROTOCOL;
-use super::TREE_CELLS_MAX;
 use super::command::{EngineCommand, EngineOptions, GoLimits, OPTIONS};
 use super::game::{legal_moves, position_of, shorten};
 use super::inbox::Inbox;
 use super::lines::{InputLine, read_lines};
 use super::models::ModelSet;
+use super::{PROTOCOL, TREE_CELLS_MAX};
 
 /// The least time between two `info` lines.
 const INFO_INTERVAL: Duration = Duration::from_millis(100);

@@ -3,10 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use riftmesh_base::BlobHash;
-use riftmesh_base::ConfigurationName;
-use riftmesh_base::LogIndex;
-use riftmesh_base::NodeId;
+use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, NodeId};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::command::Body;
 use riftmesh_transport::link::BoxFuture;
@@ -18,8 +15,7 @@ use super::steps::{Judged, judged_by};
 use super::transfer::due_transfers;
 use riftmesh_node::blobs::BlobAccess;
 use riftmesh_node::gossip::SharedMesh;
-use riftmesh_node::leader::scheduler::Planner;
-use riftmesh_node::leader::scheduler::Proposer;
+use riftmesh_node::leader::scheduler::{Planner, Proposer};
 use riftmesh_node::view::VoterServices;
 
 /// The planner of all learning loops, for one period of leadership.

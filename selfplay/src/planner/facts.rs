@@ -37,7 +37,7 @@ pub struct OwnJob {
 
 /// The part of the state that decides what the loop of one configuration needs.
 #[derive(Debug, Clone)]
-pub struct LoopCopy {
+pub struct LoopSnapshot {
     /// The loop's unfinished jobs, newest first.
     pub own_jobs: Vec<OwnJob>,
     /// All games ever accepted, including lost ones.
@@ -65,7 +65,7 @@ pub struct LoopCopy {
     pub serial: u64,
 }
 
-impl LoopCopy {
+impl LoopSnapshot {
     /// Copies the inputs of the loop with these settings. Segments held only by nodes in `gone`, which gossip reports
     /// as down or left, are skipped.
     pub fn of(state: &State, settings: &LoopSettings, gone: &BTreeSet<NodeId>) -> Self {
@@ -156,7 +156,7 @@ fn own_jobs(state: &State, name: &ConfigurationName) -> Vec<OwnJob> {
 const LOST_AFTER: Millis = Millis::from_secs(60);
 
 /// The facts of one configuration.
-pub fn of(copy: &LoopCopy, sizing: &Sizing<'_>) -> LoopFacts {
+pub fn of(copy: &LoopSnapshot, sizing: &Sizing<'_>) -> LoopFacts {
     let (settings, fleet) = (sizing.settings, sizing.fleet);
     let judges = fleet.capacity(JobKind::Evaluate, sizing.match_device());
     let lineages = lineage::lineages(&copy.models);
@@ -187,7 +187,7 @@ pub fn of(copy: &LoopCopy, sizing: &Sizing<'_>) -> LoopFacts {
 }
 
 fn model(
-    copy: &LoopCopy,
+    copy: &LoopSnapshot,
     settings: &LoopSettings,
     entry: &StoredModel,
     lineage: Lineage,
@@ -244,7 +244,7 @@ fn model(
 
 /// Returns the facts as they are before any speed is known.
 #[cfg(test)]
-pub fn unmeasured(state: &State, copy: &LoopCopy, settings: &LoopSettings) -> LoopFacts {
+pub fn unmeasured(state: &State, copy: &LoopSnapshot, settings: &LoopSettings) -> LoopFacts {
     let fleet = &super::fleet::Fleet::of(state, &BTreeSet::new(), &BTreeMap::new());
     let usage = &super::usage::LoopUsage::default();
     of(
@@ -281,7 +281,7 @@ mod tests {
         let mut script = Script::new();
         let mut after = |line: &str| {
             script.line(line).unwrap();
-            let copy = LoopCopy::of(script.state(), &settings, &BTreeSet::new());
+            let copy = LoopSnapshot::of(script.state(), &settings, &BTreeSet::new());
             let facts = unmeasured(script.state(), &copy, &settings);
             let lost = facts.models.iter().filter(|model| model.is_lost).count();
             (facts.segments.len(), lost)
@@ -315,7 +315,7 @@ mod tests {
         }
         let ends = |script: &Script, gone: &[u64]| {
             let gone = gone.iter().map(|node| NodeId(*node)).collect();
-            let copy = LoopCopy::of(script.state(), &settings, &gone);
+            let copy = LoopSnapshot::of(script.state(), &settings, &gone);
             let segments = copy.segments.iter();
             segments.map(|segment| segment.end).collect::<Vec<_>>()
         };

@@ -14,7 +14,7 @@ use riftmesh_statemachine::{Body, State};
 
 use super::backlog::refill;
 use super::effort::{Effort, efforts};
-use super::facts::{self, LoopCopy, OwnJob};
+use super::facts::{self, LoopSnapshot, OwnJob};
 use super::fleet::Fleet;
 use super::jobs::{PlannedJob, submissions};
 use super::keys::START;
@@ -30,7 +30,7 @@ const SELFPLAY_AGE_MAX: Millis = Millis::from_secs(150);
 /// The planner's input for one configuration.
 pub struct LoopInput {
     pub effort: Effort,
-    pub copy: LoopCopy,
+    pub copy: LoopSnapshot,
     pub usage: LoopUsage,
     /// The slot-time of its jobs since the shares last changed.
     pub used: Millis,
@@ -69,7 +69,7 @@ impl RoundInput {
         let efforts = efforts(state);
         let unwanted = unwanted_jobs(state, &efforts);
         let loops = efforts.into_iter().map(|effort| LoopInput {
-            copy: LoopCopy::of(state, &effort.entry.settings, gone),
+            copy: LoopSnapshot::of(state, &effort.entry.settings, gone),
             usage: LoopUsage::of(state, &effort.name),
             used: state.time_used(&effort.name),
             effort,

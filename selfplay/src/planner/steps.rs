@@ -9,7 +9,7 @@ use riftmesh_statemachine::job::JobPhase;
 use riftmesh_statemachine::models::Evidence;
 use riftmesh_statemachine::note::{ModelReason, Note};
 
-use super::facts::{LoopCopy, OwnJob};
+use super::facts::{LoopSnapshot, OwnJob};
 use super::jobs::PlannedJob;
 use super::plan::{self, LoopFacts};
 use super::settings::LoopSettings;
@@ -21,7 +21,7 @@ pub type Judged = BTreeMap<BlobHash, Evidence>;
 
 /// Returns the commands to propose, in order, and the trainings and matches that are due.
 pub fn next_steps(
-    copy: &LoopCopy,
+    copy: &LoopSnapshot,
     mut facts: LoopFacts,
     settings: &LoopSettings,
     judged: &mut Judged,
@@ -44,7 +44,7 @@ pub fn judged_by(proposal: &Body) -> Option<BlobHash> {
 }
 
 /// Cancels the remaining games of a decided match.
-fn cancel_obsolete(copy: &LoopCopy, facts: &LoopFacts) -> Vec<Body> {
+fn cancel_obsolete(copy: &LoopSnapshot, facts: &LoopFacts) -> Vec<Body> {
     let is_open = |job: &&OwnJob| {
         matches!(
             job.phase,
@@ -95,7 +95,7 @@ fn judgements(facts: &LoopFacts, settings: &LoopSettings, judged: &mut Judged) -
 }
 
 /// Rolls back to the previous champion if the current one has regressed.
-fn rollback_on_regression(copy: &LoopCopy, settings: &LoopSettings) -> Option<Body> {
+fn rollback_on_regression(copy: &LoopSnapshot, settings: &LoopSettings) -> Option<Body> {
     let (name, simulations) = (&settings.configuration, settings.match_simulations);
     let (champion, previous) = (copy.champion?, copy.previous_champion?);
     let reason = regression(champion, previous, simulations, &copy.pairs)?;
@@ -153,7 +153,7 @@ mod tests {
         }
 
         fn steps_at(&mut self, state: &riftmesh_statemachine::State) -> Vec<Body> {
-            let copy = LoopCopy::of(state, &self.settings, &BTreeSet::new());
+            let copy = LoopSnapshot::of(state, &self.settings, &BTreeSet::new());
             let facts = unmeasured(state, &copy, &self.settings);
             let (bodies, jobs) = next_steps(&copy, facts, &self.settings, &mut self.judged);
             let bodies = bodies.into_iter().chain(submissions(&jobs, 0));
@@ -249,7 +249,7 @@ mod tests {
                 state.scheduled_jobs().count() as u64,
                 state.jobs_in(JobPhase::Ready)
             );
-            let copy = LoopCopy::of(&state, &cluster.settings, &BTreeSet::new());
+            let copy = LoopSnapshot::of(&state, &cluster.settings, &BTreeSet::new());
             assert!(copy.own_jobs.len() > 10, "level {level}");
             assert_eq!(cluster.steps_at(&state), [], "level {level}");
         }

@@ -157,7 +157,7 @@ mod tests {
     use riftmesh_statemachine::script::Script;
 
     use super::*;
-    use crate::planner::facts::{LoopCopy, unmeasured};
+    use crate::planner::facts::{LoopSnapshot, unmeasured};
     use crate::planner::plan::{SegmentFact, plan};
     use crate::planner::settings::{LoopSettings, Preset};
 
@@ -174,7 +174,7 @@ mod tests {
             script.line(line).unwrap();
         }
         let settings = LoopSettings::preset(Preset::Tiny, "hex8_3p".parse().unwrap(), Seed(1));
-        let copy = LoopCopy::of(script.state(), &settings, &BTreeSet::new());
+        let copy = LoopSnapshot::of(script.state(), &settings, &BTreeSet::new());
         let mut facts = unmeasured(script.state(), &copy, &settings);
         facts.segments = vec![SegmentFact {
             rows: 20_000,

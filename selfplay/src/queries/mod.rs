@@ -5,22 +5,17 @@ mod metrics;
 mod progress;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
-use riftmesh_api::answers::LearningState;
-use riftmesh_api::answers::ModelAnswer;
-use riftmesh_api::answers::ProgressAnswer;
-use riftmesh_api::answers::Query;
-use riftmesh_base::BlobHash;
-use riftmesh_base::ConfigurationName;
+use riftmesh_api::answers::{LearningState, ModelAnswer, ProgressAnswer, Query};
+use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use serde_json::value::{RawValue, to_raw_value};
 
-use self::facts::RatingCache;
-use self::facts::StateFacts;
-use super::data::{self, naming::named};
+use self::facts::{RatingCache, StateFacts};
+use super::data::naming::named;
+use super::data::{self};
 use super::planner::effort::efforts;
 use super::planner::overview::overview;
 use super::planner::round::RoundInput;
@@ -30,12 +25,10 @@ use riftmesh_httpd::answer::AnswerError;
 use riftmesh_httpd::metrics::exposition::Exposition;
 use riftmesh_node::blobs::BlobAccess;
 use riftmesh_node::gossip::SharedMesh;
-use riftmesh_node::health::facts::HealthFacts;
-use riftmesh_node::health::facts::WorkloadRules;
+use riftmesh_node::health::facts::{HealthFacts, WorkloadRules};
 use riftmesh_node::health::tracker::RuleFinding;
 use riftmesh_node::queries::records;
-use riftmesh_node::view::VoterServices;
-use riftmesh_node::view::WorkloadView;
+use riftmesh_node::view::{VoterServices, WorkloadView};
 
 /// A voter's view of the learning loops.
 pub struct LearningView {

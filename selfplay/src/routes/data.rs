@@ -28,8 +28,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::models::ModelHandler;
-use riftmesh_httpd::answer::{AnswerError, to_json};
-use riftmesh_httpd::answer::{FILE, json};
+use riftmesh_httpd::answer::{AnswerError, FILE, json, to_json};
 use riftmesh_httpd::route::Route;
 use riftmesh_node::client::deadlines;
 use riftmesh_node::http::HttpHandlers;

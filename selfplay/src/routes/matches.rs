@@ -1,24 +1,17 @@
 //! Submits a match that a person asks for, as jobs.
 
-use riftmesh_api::answers::Envelope;
-use riftmesh_api::answers::MatchRequest;
-use riftmesh_api::answers::Query;
-use riftmesh_api::answers::ReadMode;
-use riftmesh_api::answers::ReadWish;
-use riftmesh_api::answers::SettingAnswer;
+use riftmesh_api::answers::{Envelope, MatchRequest, Query, ReadMode, ReadWish, SettingAnswer};
 use riftmesh_base::ConfigurationName;
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::reply::Reply;
 
 use super::models::{DEADLINE, ModelHandler};
-use crate::planner::jobs::job_spec;
-use crate::planner::jobs::match_payload;
+use crate::planner::jobs::{job_spec, match_payload};
 use crate::planner::list::LearningList;
 use crate::planner::settings::LoopSettings;
 use crate::runner::judge::{job_sizes, seating};
-use riftmesh_httpd::answer::AnswerError;
-use riftmesh_httpd::answer::to_json;
+use riftmesh_httpd::answer::{AnswerError, to_json};
 
 /// Requested matches run before the learning loop's jobs, because a user is waiting.
 const PRIORITY: u8 = 200;

@@ -4,34 +4,25 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, Query as UrlQuery, State};
-use axum::http::HeaderMap;
-use axum::http::header;
+use axum::http::{HeaderMap, header};
 use axum::response::Response;
 use bytes::Bytes;
-use riftmesh_api::answers::Envelope;
-use riftmesh_api::answers::MatchRequest;
-use riftmesh_api::answers::ModelAnswer;
-use riftmesh_api::answers::ModelEnteredAnswer;
-use riftmesh_api::answers::ProgressAnswer;
-use riftmesh_api::answers::Query;
+use riftmesh_api::answers::{
+    Envelope, MatchRequest, ModelAnswer, ModelEnteredAnswer, ProgressAnswer, Query,
+};
 use riftmesh_api::filter::meets;
 use riftmesh_api::model_bundle::BUNDLE_BYTES_MAX;
-use riftmesh_base::BlobHash;
-use riftmesh_base::ConfigurationName;
-use riftmesh_base::JobId;
 use riftmesh_base::Scope::{Admin, Read, Submit};
+use riftmesh_base::{BlobHash, ConfigurationName, JobId};
 use riftmesh_statemachine::models::ModelState;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::models::ModelHandler;
-use riftmesh_httpd::answer::AnswerError;
-use riftmesh_httpd::answer::to_json;
-use riftmesh_httpd::answer::{FILE, file, json};
+use riftmesh_httpd::answer::{AnswerError, FILE, file, json, to_json};
 use riftmesh_httpd::route::Route;
 use riftmesh_node::http::HttpHandlers;
-use riftmesh_node::http::consistency::ReadParameter;
-use riftmesh_node::http::consistency::Reader;
+use riftmesh_node::http::consistency::{ReadParameter, Reader};
 use riftmesh_node::http::lists::Since;
 use riftmesh_node::http::routes::query_route;
 

@@ -1,19 +1,13 @@
 //! The input and the output of a job in a runner.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use riftmesh_api::payload::Payload;
-use riftmesh_base::BlobHash;
-use riftmesh_base::ConfigurationName;
-use riftmesh_base::JobId;
-use riftmesh_base::Millis;
-use riftmesh_base::Seed;
+use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, Seed};
 use riftmesh_learning::games::game_validation::GameValidationReport;
 use riftmesh_learning::net::load::EvaluatorStats;
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::replay_check::ReplayCheck;
 

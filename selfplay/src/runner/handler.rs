@@ -1,34 +1,23 @@
 //! A worker's steps before and after a job: it downloads networks and games, and stores the result.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use riftmesh_api::orders::check_jobs;
 use riftmesh_api::payload::Payload;
-use riftmesh_base::BlobHash;
-use riftmesh_base::Millis;
+use riftmesh_base::{BlobHash, Millis};
 use riftmesh_learning::games::segment::Segment;
-use riftmesh_statemachine::job::Grant;
-use riftmesh_statemachine::job::MatchRecord;
-use riftmesh_statemachine::job::ModelRecord;
-use riftmesh_statemachine::job::Output;
-use riftmesh_statemachine::job::SegmentRecord;
+use riftmesh_statemachine::job::{Grant, MatchRecord, ModelRecord, Output, SegmentRecord};
 use riftmesh_statemachine::terms::JobRequest;
 use riftmesh_transport::link::BoxFuture;
 use serde_json::Value;
 
-use super::assignment::Assignment;
-use super::assignment::JobOutput;
+use super::assignment::{Assignment, JobOutput};
 use crate::data::fetch::resolve_list;
 use riftmesh_node::client::deadlines;
-use riftmesh_node::protocol::Request;
-use riftmesh_node::protocol::Response;
+use riftmesh_node::protocol::{Request, Response};
 use riftmesh_node::worker::JobProgram;
-use riftmesh_node::worker::handler::InvalidJob;
-use riftmesh_node::worker::handler::JobHandler;
-use riftmesh_node::worker::handler::LocalJob;
-use riftmesh_node::worker::handler::PreparedJob;
+use riftmesh_node::worker::handler::{InvalidJob, JobHandler, LocalJob, PreparedJob};
 
 /// The checkpoint interval, which bounds the training lost in a crash.
 const SAVE_EVERY: Millis = Millis::from_secs(120);

@@ -10,9 +10,8 @@ use axum::routing::get;
 use riftmesh_base::Scope;
 use riftmesh_httpd::guard::{Guard, whoami_route};
 use riftmesh_httpd::metrics::http::HttpMetrics;
-use riftmesh_httpd::openapi;
-use riftmesh_httpd::route;
 use riftmesh_httpd::route::{Access, Route};
+use riftmesh_httpd::{openapi, route};
 use riftmesh_rules::Configuration;
 
 use super::state::{ServeCall, ServeState};

@@ -5,8 +5,7 @@ use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::Body;
 
 use crate::gossip::MeshState;
-use crate::health::world::HealthWorld;
-use crate::health::world::plant_in;
+use crate::health::world::{HealthWorld, plant_in};
 use riftmesh_httpd::certificate_files::ChainValidity;
 
 fn plant(workers: u64, problem: (Code, &str), minutes: u64, trouble: impl Fn(&mut HealthWorld)) {
