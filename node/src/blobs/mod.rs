@@ -177,7 +177,7 @@ impl BlobAccess {
     /// Returns the path of a blob, first downloading it from one of `holders` if necessary.
     ///
     /// # Errors
-    /// Fails on local disk errors, or with [`MissingBlob`].
+    /// Fails on local disk errors, or with `MissingBlob`.
     pub async fn fetch(&self, hash: BlobHash, holders: &[Holder]) -> anyhow::Result<PathBuf> {
         self.fetch_from(hash, holders, &mut BTreeSet::new()).await
     }
