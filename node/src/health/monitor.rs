@@ -45,7 +45,7 @@ pub struct HealthMonitor {
 }
 
 impl HealthMonitor {
-    /// Creates a monitor. Its problems age only while a [`HealthDriver`](super::HealthDriver) runs.
+    /// Creates a monitor. Its problems age only while a `HealthDriver` runs.
     pub fn new(
         raft: RaftNode,
         mesh: SharedMesh,
