@@ -1,6 +1,6 @@
 //! riftmesh: a self-play training cluster in one binary.
 //!
-//! This crate holds the command line, `up`, `serve` and the engine. The code that runs in a node is in `riftmesh-node`.
+//! This crate holds the command line and `up`. The node is in `riftmesh-node`, and the game in `riftmesh-selfplay`.
 //!
 //! Programs that talk to a cluster use [`client`], and can depend on `riftmesh-api` alone.
 

@@ -177,11 +177,11 @@ impl Parts {
         let death = raft.death();
         self.tasks
             .fail_on(async move { format!("consensus has died: {}", death.await) });
-        // Raft needs addresses until it has handed over its leadership, which is after the stop signal.
+        // These serve Raft until it has handed over its leadership, which is after the stop signal.
         self.work
             .spawn(set_addresses(raft.clone(), self.membership.clone()));
-        self.tasks.spawn(stay_confirmed(raft.clone()));
-        self.tasks
+        self.work.spawn(stay_confirmed(raft.clone()));
+        self.work
             .spawn(crate::protocol::trace::log_applied(raft.clone()));
         let (tasks, raft) = (self.tasks.clone(), raft.clone());
         let (link, known) = (Arc::clone(&self.link), Arc::clone(known));

@@ -19,14 +19,14 @@ use crate::client::NodeClient;
 use crate::tasks::leadership::Leadership;
 use crate::tasks::watchdog::{Watchdog, WatchedLoop};
 
-/// The minimum interval between rounds.
+/// The minimum interval between rounds. Followers check for leadership at this interval too.
 const ROUND: Duration = Duration::from_millis(250);
 /// The maximum wait on an idle log, because certificate expiry and gossip can also make work due.
 const ROUND_MAX: Duration = Duration::from_secs(2);
 /// The timeout for a proposal. The next round sees whether it was applied.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Submits a workload's own jobs. It lives for as long as its voter leads.
+/// Submits a workload's own jobs. It lives for one term.
 pub trait Planner: Send {
     /// Proposes the commands that are due. It is called soon after every change of the state, and every two seconds.
     fn round<'a>(&'a mut self, proposer: &'a Proposer) -> BoxFuture<'a, ()>;
@@ -82,41 +82,33 @@ impl Scheduler {
         }
     }
 
-    /// Schedules whenever this voter leads. `workload` makes a planner each time.
+    /// Schedules whenever this voter leads. `workload` makes a planner for each term.
+    ///
+    /// A round is never cut short, because a planner remembers what it has proposed.
     pub async fn run(
         mut self,
         watchdog: Watchdog,
         workload: impl Fn() -> Option<Box<dyn Planner>> + Sync,
     ) {
         let mut leadership = Leadership::new(self.raft.clone());
+        let proposer = Proposer {
+            raft: self.raft.clone(),
+            watched: watchdog.watch("the scheduler"),
+        };
+        let (mut applied, mut planned, mut planner) = (self.raft.applied(), None, None);
         loop {
-            let rounds = async {
-                let proposer = Proposer {
-                    raft: self.raft.clone(),
-                    watched: watchdog.watch("the scheduler"),
-                };
-                self.rounds(&proposer, workload()).await;
-            };
-            leadership.while_leading(rounds).await;
-        }
-    }
-
-    async fn rounds(&mut self, proposer: &Proposer, mut planner: Option<Box<dyn Planner>>) {
-        tracing::info!(term = %self.raft.status().term, "became leader; starting the scheduler");
-        let mut applied = self.raft.applied();
-        loop {
-            let begun = Instant::now();
+            let (begun, mut rest) = (Instant::now(), Duration::ZERO);
             proposer.watched.step();
             applied.mark_unchanged();
-            if self.founding {
-                self.raise_level(proposer).await;
-            }
-            let (bodies, rest) = self.maintenance();
-            for body in bodies {
-                proposer.propose(body).await;
-            }
-            if let Some(planner) = &mut planner {
-                planner.round(proposer).await;
+            if let Some(term) = leadership.term().await {
+                if planned.replace(term) != Some(term) {
+                    tracing::info!(%term, "became leader; starting the scheduler");
+                    planner = workload();
+                }
+                rest = self.round(&proposer).await;
+                if let Some(planner) = &mut planner {
+                    planner.round(&proposer).await;
+                }
             }
             sleep_until(begun + ROUND).await;
             tokio::select! {
@@ -124,6 +116,18 @@ impl Scheduler {
                 () = sleep(rest) => {}
             }
         }
+    }
+
+    /// Maintains the cluster. Returns the time to wait for the next round if the log stays idle.
+    async fn round(&mut self, proposer: &Proposer) -> Duration {
+        if self.founding {
+            self.raise_level(proposer).await;
+        }
+        let (bodies, rest) = self.maintenance();
+        for body in bodies {
+            proposer.propose(body).await;
+        }
+        rest
     }
 
     /// Raises a new cluster to the highest feature level that all voters support, so that it needs no `cluster

@@ -374,6 +374,31 @@ async fn a_job_that_fails_uses_an_attempt() {
     );
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_invalid_job_is_not_retried() {
+    struct Refusing;
+    impl JobHandler for Refusing {
+        fn program(&self) -> JobProgram {
+            JobProgram::new("/bin/false", [])
+        }
+
+        fn prepare<'a>(
+            &'a self,
+            _: LocalJob<'a>,
+            _: Option<PathBuf>,
+        ) -> BoxFuture<'a, anyhow::Result<PreparedJob>> {
+            Box::pin(async { Err(handler::InvalidJob("no such game".to_owned()).into()) })
+        }
+    }
+    let proposed = Fixture::new(Leader::default())
+        .run_with(Refusing, None)
+        .await;
+    assert!(
+        matches!(&proposed, Body::Fail { error, retry: false, .. } if error == "no such game"),
+        "{proposed:?}"
+    );
+}
+
 /// A suspended process cannot react to a request to stop.
 #[tokio::test(flavor = "multi_thread")]
 async fn hung_process_is_killed_and_its_job_released() {

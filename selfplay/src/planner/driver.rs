@@ -18,14 +18,14 @@ use riftmesh_node::gossip::SharedMesh;
 use riftmesh_node::leader::scheduler::{Planner, Proposer};
 use riftmesh_node::view::VoterServices;
 
-/// The planner of all learning loops, for one period of leadership.
+/// The planner of all learning loops, for one term.
 pub struct LoopPlanner {
     raft: RaftNode,
     mesh: SharedMesh,
     blobs: Arc<BlobAccess>,
     start: StartOptions,
     judged: Judged,
-    /// The sources and receivers of the transfers so far, so that a failed or refused one is not repeated.
+    /// The sources and receivers of the transfers in this term, so that a failed or refused one is not repeated.
     transfers: BTreeSet<(BlobHash, ConfigurationName)>,
     /// The applied index of the last plan.
     planned: LogIndex,
@@ -54,8 +54,8 @@ impl LoopPlanner {
         let (index, start) = self
             .raft
             .read(|index, state| (index, record_start(state, &self.start)));
-        if start.is_some() || index == self.planned {
-            return start.into_iter().collect();
+        if index == self.planned {
+            return Vec::new();
         }
         self.planned = index;
         let members = self.mesh.members().into_iter();
@@ -65,7 +65,10 @@ impl LoopPlanner {
         if self.transfer(&round, proposer).await {
             round = self.raft.read(|_, state| RoundInput::of(state, &gone));
         }
-        round.commands(&mut self.judged)
+        start
+            .into_iter()
+            .chain(round.commands(&mut self.judged))
+            .collect()
     }
 
     /// Makes the transfers that are due. Returns true if the state may have changed.
