@@ -58,9 +58,10 @@ pub(crate) enum Request {
     WhichRun,
 }
 
-/// Returns the rejection message for a malformed request.
+/// Returns the rejection message for a malformed request. It must not start with `malformed raft request: `, after
+/// which da96ae3 would send no more run headers.
 pub(crate) fn malformed_message(reason: impl std::fmt::Display) -> String {
-    format!("malformed raft request: {reason}")
+    format!("the raft request is malformed: {reason}")
 }
 
 /// Encodes a request for node `to`, preceded by `header` if there is one.
