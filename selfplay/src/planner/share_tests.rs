@@ -1,7 +1,5 @@
 //! Tests of the shares in virtual time. `--nocapture` prints the figures of `performance-learning.md`.
 
-#![expect(clippy::print_stdout, reason = "the figures are for the manual")]
-
 use riftmesh_statemachine::job::JobSpec;
 use riftmesh_statemachine::terms::Offer;
 
