@@ -49,7 +49,7 @@ impl BlobAccess {
     }
 
     /// Like [`Self::obtain`], but the `optional` blobs are optional: unavailable ones are listed in
-    /// [`Obtained::missing`].
+    /// `Obtained::missing`.
     ///
     /// # Errors
     /// Fails if a `needed` blob cannot be downloaded in time.
