@@ -1,4 +1,4 @@
-//! What a voter shows of its workload: answers, problems and metrics.
+//! A voter reads the answers, problems and metrics of its workload through this trait.
 
 use std::sync::Arc;
 

@@ -156,7 +156,7 @@ pub type GrantedOwners = BTreeMap<JobId, JobOwner>;
 pub struct GrantedJob {
     /// The job and its token.
     pub grant: Grant,
-    /// Who submitted the job.
+    /// The owner of the job.
     pub owner: JobOwner,
     /// The checkpoint from which to resume.
     pub from: Option<JobCheckpoint>,

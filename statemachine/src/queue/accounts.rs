@@ -21,7 +21,7 @@ use crate::state::State;
 /// The weights by which configurations divide the time of the learning loop's jobs.
 pub type ConfigurationWeights = BTreeMap<ConfigurationName, NonZeroU16>;
 
-/// Whoever is charged for a job. A job of the learning loop is charged to its tenant and to its configuration.
+/// The account that pays for a job. A job of the learning loop is charged to its tenant and to its configuration.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Account {
     Tenant(String),

@@ -103,7 +103,7 @@ pub struct Offer {
     pub gpu_memory_mib: u32,
     /// Labels, at most `LABELS_MAX`, sorted and unique.
     pub labels: Vec<String>,
-    /// What else the worker can do. Needs level 9.
+    /// The abilities of the worker, which need level 9.
     #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
     pub abilities: Abilities,
 }

@@ -1,4 +1,4 @@
-//! What a worker can do besides its slots and labels, and the labels that its session implies.
+//! The abilities of a worker, and the labels that its session implies.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

@@ -374,7 +374,7 @@ fn deduplicate(named: &[JobKind]) -> Vec<JobKind> {
     all.filter(|kind| named.contains(kind)).collect()
 }
 
-/// What becomes of the outputs of a valid completion.
+/// The result of a valid completion, which says whether its outputs are published.
 #[derive(Debug)]
 pub(crate) enum Completion {
     /// The job has just finished, so its outputs are to be published for this configuration.

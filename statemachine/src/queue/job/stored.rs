@@ -9,7 +9,7 @@ use crate::queue::purpose::JobPurpose;
 use crate::queue::submission::{JobOption, time_limit};
 use crate::queue::terms::Terms;
 
-/// Who submitted a job. Below level 9 the state stores no owner, and goes by the job's unique key.
+/// The owner of a job. Below level 9 the state stores no owner, and goes by the job's unique key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum JobOwner {
@@ -26,7 +26,7 @@ pub enum JobOwner {
 pub struct StoredJob {
     /// The job's id.
     pub id: JobId,
-    /// Who submitted it, or the first job of its series.
+    /// The owner, which a recurring job passes on to its successor.
     pub owner: JobOwner,
     /// The specification as it was submitted.
     pub spec: JobSpec,
