@@ -4,7 +4,7 @@ use riftmesh_api::problem::Severity;
 use riftmesh_base::Millis;
 use serde_json::json;
 
-use super::told::ProblemNews;
+use super::notified::ProblemNews;
 use crate::settings::SettingValue;
 
 /// Leaves room for the last line below Discord's limit of 2,000 characters, the lowest of all receivers.

@@ -14,13 +14,13 @@ mod fleet;
 mod memory;
 mod message;
 mod monitor;
+mod notified;
 mod notifier;
 pub mod rules;
 pub(crate) mod seal;
 pub(crate) mod settings;
 #[cfg(test)]
 mod tests;
-mod told;
 pub mod tracker;
 mod trends;
 mod vitals;

@@ -14,9 +14,9 @@ use riftmesh_statemachine::setting::SettingRecord;
 use tokio::time::{Instant, sleep};
 
 use super::driver::CHECK_EVERY;
+use super::notified::{NewsPlanner, ProblemNews, is_due, is_over, tells_of_outage};
 use super::rules::CLUSTER;
 use super::settings::{HealthSettings, leader_write};
-use super::told::{NewsPlanner, ProblemNews, is_due, is_over, tells_of_outage};
 use super::vitals::{self, OUTAGE_FILE};
 use super::webhook::{DeliveryFailure, Webhook};
 use super::{HealthMonitor, seal};

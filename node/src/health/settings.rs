@@ -10,8 +10,8 @@ use riftmesh_statemachine::setting::{Expected, SettingRecord, SettingWrite};
 
 use super::drains::{self, DrainRecord};
 use super::message::MessageFormat;
+use super::notified::{self, ToldRecord};
 use super::seal;
-use super::told::{self, ToldRecord};
 use crate::settings::{Mebibytes, Setting, SettingRole, SettingSpec, SettingValue, declare};
 
 declare! {
@@ -44,7 +44,7 @@ declare! {
     };
     /// The problems of one code that the webhook was told of.
     const TOLD: RecordKind = RecordKind {
-        prefix: told::PREFIX,
+        prefix: notified::PREFIX,
         error: "only the leader writes this setting",
         is_valid: |record| ToldRecord::read(record).is_some(),
     };

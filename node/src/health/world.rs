@@ -24,8 +24,8 @@ use crate::health::actions;
 use crate::health::evidence::RecentAttempts;
 use crate::health::facts::{GossipFacts, HealthFacts, VoterObservations};
 use crate::health::memory::HealthMemory;
+use crate::health::notified::{NewsPlanner, ProblemNews};
 use crate::health::settings::leader_write;
-use crate::health::told::{NewsPlanner, ProblemNews};
 use crate::health::vitals::VitalsReading;
 use crate::settings::SettingRegistry;
 
