@@ -65,7 +65,8 @@ pub fn decide_bootstrap(own: &SeedFact, others: &[SeedFact]) -> BootstrapDecisio
         Some(reason) => BootstrapDecision::Error(reason),
         None if own.has_data => BootstrapDecision::Join,
         None => match others.iter().find(|other| other.voters.contains(&own.node)) {
-            // Do not join yet, because the other node may lose its entry before replicating it here.
+            // Another seed's log already lists this node as a voter. Keep bootstrapping until that log arrives here:
+            // if the seed loses it first, the cluster has yet to be initialised.
             Some(other) => {
                 BootstrapDecision::Wait(format!("for the first entry from {}", other.node))
             }

@@ -193,7 +193,8 @@ pub struct Attachment {
 }
 
 impl Attachment {
-    /// `lost` must complete when the relay is lost, and detach from the relay when dropped.
+    /// Creates an attachment. The future `lost` must complete when the relay stops responding. It must also own the
+    /// tunnel to the relay, so that dropping the attachment releases the tunnel.
     pub(crate) fn new(
         relay: Target,
         round_trip: Duration,
