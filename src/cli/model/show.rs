@@ -46,7 +46,7 @@ fn print_model(model: &ModelAnswer) {
     let changed = format_date(model.changed_date.as_deref(), entry.changed);
     print_line(&format!("  changed   {changed}"));
     print_line(&format!(
-        "  trained   {} steps, {} rows in the ledger",
+        "  trained   {} steps, {} training rows available",
         entry.record.steps, entry.record.rows
     ));
     print_line(&format!(
