@@ -311,8 +311,8 @@ pub fn check_jobs<'a>(
 impl Order {
     /// Returns a checksum of the fields that the operator chooses.
     fn check(&self) -> u16 {
-        let mut said = self.clone();
-        match &mut said {
+        let mut normalized = self.clone();
+        match &mut normalized {
             // The champion and the cluster time are read from the cluster, so they may differ in a retry.
             Self::JudgeModel { expected, .. } | Self::RollBackModel { expected, .. } => {
                 *expected = None;
@@ -325,7 +325,7 @@ impl Order {
                 .for_each(|job| job.request.spec.not_before = Millis(0)),
             _ => {}
         }
-        let hash = BlobHash::of(&riftmesh_base::encode(&said));
+        let hash = BlobHash::of(&riftmesh_base::encode(&normalized));
         u16::from_be_bytes([hash.0[0], hash.0[1]])
     }
 

@@ -311,8 +311,8 @@ mod tests {
                 "`full_percent` is 0",
             ),
         ] {
-            let said = refusal(&json);
-            assert!(said.contains(named), "{json}: {said}");
+            let message = refusal(&json);
+            assert!(message.contains(named), "{json}: {message}");
         }
         let random =
             selfplay("gumbel", "random").replace(r#""simulations":16"#, r#""simulations":0"#);

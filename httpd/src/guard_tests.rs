@@ -65,7 +65,7 @@ impl Server {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_over_its_rate_is_told_when_to_retry() {
+async fn a_key_over_its_rate_gets_a_retry_time() {
     let server = Server::new();
     server.source.send_modify(|list| {
         list.keys

@@ -84,8 +84,11 @@ impl Api {
             let mut body = response.into_body();
             let body = body.with_config().limit(BODY_BYTES_MAX);
             if !(200..300).contains(&status) {
-                let said = body.read_to_string().unwrap_or_default();
-                return Err(RequestFailure::Refused(format!("{status} {}", said.trim())));
+                let response_text = body.read_to_string().unwrap_or_default();
+                return Err(RequestFailure::Refused(format!(
+                    "{status} {}",
+                    response_text.trim()
+                )));
             }
             let mut lines = BufReader::new(body.reader());
             let mut line = String::new();
@@ -123,14 +126,14 @@ fn read(
             .read_json()
             .map_err(|error| RequestFailure::Unknown(error.to_string()));
     }
-    let said = body.read_to_string().unwrap_or_default();
-    let text = format!("{status} {}", said.trim());
+    let response_text = body.read_to_string().unwrap_or_default();
+    let text = format!("{status} {}", response_text.trim());
     // Invalid requests and requests that reached no leader had no effect. Any other request may have had one.
     Err(match status {
         // The cluster no longer remembers the outcome.
         410 => RequestFailure::Unknown(text),
         400..=499 => RequestFailure::Refused(text),
-        503 if said.starts_with(NO_LEADER) => RequestFailure::Refused(text),
+        503 if response_text.starts_with(NO_LEADER) => RequestFailure::Refused(text),
         _ => RequestFailure::Unknown(text),
     })
 }

@@ -338,8 +338,8 @@ impl Cluster {
             .arg(self.folder.join(&self.nodes()[number].name))
             .stdin(Stdio::null())
             .output()?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        serde_json::from_slice(&output.stdout).with_context(|| said.trim().to_owned())
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        serde_json::from_slice(&output.stdout).with_context(|| stderr.trim().to_owned())
     }
 
     /// Returns the `/proc` state letter of node `number`, such as `T` for stopped, or `None` without a process.

@@ -119,12 +119,12 @@ pub async fn join(
     known: &Arc<Introductions>,
 ) -> anyhow::Result<()> {
     let mut disagreeing: Option<Instant> = None;
-    let mut said = String::new();
+    let mut last_logged = String::new();
     loop {
         let decision = known.decide(raft);
-        if said != decision.to_string() {
-            said = decision.to_string();
-            tracing::info!("{said}");
+        if last_logged != decision.to_string() {
+            last_logged = decision.to_string();
+            tracing::info!("{last_logged}");
         }
         match decision {
             BootstrapDecision::Join => return Ok(()),

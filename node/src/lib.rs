@@ -152,7 +152,7 @@ fn asked_to_end(lifeline: bool) -> anyhow::Result<impl Future<Output = &'static 
 
 /// Waits until stdin closes. Uses its own thread, because tokio's stdin would block runtime shutdown.
 async fn stdin_closed() {
-    let (closed, told) = tokio::sync::oneshot::channel();
+    let (closed, on_close) = tokio::sync::oneshot::channel();
     let reader = std::thread::Builder::new()
         .name("lifeline".to_owned())
         .spawn(move || {
@@ -163,7 +163,7 @@ async fn stdin_closed() {
             }
         });
     match reader {
-        Ok(_) => drop(told.await),
+        Ok(_) => drop(on_close.await),
         Err(error) => {
             tracing::error!(%error, "cannot watch stdin");
             std::future::pending().await

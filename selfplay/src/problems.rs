@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn lost_matches_in_a_row_are_a_problem_until_learning_is_paused() {
         let mut world = learning(2);
-        for (reason, told) in [
+        for (reason, firing) in [
             (ModelReason::PassedOver, 0),
             (
                 ModelReason::Tested {
@@ -230,11 +230,11 @@ mod tests {
                 });
             }
             world.run(30);
-            assert_eq!(world.told(Code::NothingLearned), (told, 0));
+            assert_eq!(world.notifications(Code::NothingLearned), (firing, 0));
         }
         world.rules = None;
         world.run(2);
-        assert_eq!(world.told(Code::NothingLearned), (1, 1));
+        assert_eq!(world.notifications(Code::NothingLearned), (1, 1));
     }
 
     #[test]

@@ -148,12 +148,12 @@ fn the_webhook_and_the_command_line_follow_the_machines_settings() {
     let test = |address: &str, code| {
         fs::write(folder.path().join("hook"), address).unwrap();
         run(&voter, "config set notify.webhook @hook", 0);
-        let said = run(&voter, "config test-webhook", code);
+        let printed = run(&voter, "config test-webhook", code);
         assert!(
-            !said.contains("s3cret") && !said.contains("hook.test"),
-            "{said}"
+            !printed.contains("s3cret") && !printed.contains("hook.test"),
+            "{printed}"
         );
-        said
+        printed
     };
 
     test("http://ana:p%40ss@hook.test:8690/s3cret?a=1", 0);

@@ -49,8 +49,8 @@ impl Group {
         // The order is refused once there is no higher level.
         let voter = &group.machines[0];
         wait("the highest level", &[voter], || {
-            let said = voter.riftmesh(&["cluster", "upgrade"]).stderr;
-            String::from_utf8_lossy(&said)
+            let stderr = voter.riftmesh(&["cluster", "upgrade"]).stderr;
+            String::from_utf8_lossy(&stderr)
                 .contains("knows levels up to")
                 .then_some(())
         });

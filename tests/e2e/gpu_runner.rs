@@ -139,22 +139,22 @@ fn a_job_is_preempted_cancelled_or_lost_without_using_an_attempt() {
     let node = GpuNode::start_idle(&[(BATCH_TIME, "2ms")]);
     let runner = node.runner();
     let stays = node.submit(ENDLESS, &[]);
-    let yields = node.submit(ENDLESS, &["--priority", "1", "--gives-way"]);
+    let preemptible = node.submit(ENDLESS, &["--priority", "1", "--gives-way"]);
     node.wait_for_start(&stays, 1);
-    node.wait_for_start(&yields, 1);
+    node.wait_for_start(&preemptible, 1);
 
     let urgent = node.submit(MATCH, &["--priority", "255"]);
     node.wait_for_job(&urgent, "the urgent job is done", |job| {
         job["state"] == "done"
     });
-    node.wait_for_start(&yields, 2);
+    node.wait_for_start(&preemptible, 2);
     assert!(
         node.machine
-            .riftmesh(&["job", "cancel", &yields])
+            .riftmesh(&["job", "cancel", &preemptible])
             .status
             .success()
     );
-    node.wait_for_job(&yields, "it is cancelled", |job| {
+    node.wait_for_job(&preemptible, "it is cancelled", |job| {
         job["state"] == "cancelled"
     });
     assert_eq!((node.runner(), node.starts(&stays)), (runner, 1));
@@ -181,13 +181,14 @@ fn a_failed_gpu_rests_and_returns_all_its_jobs() {
         assert_eq!(job["failures"], 0, "{job}");
     }
     node.wait("the cooldown has the driver's message", || {
-        let said = String::from_utf8(
+        let printed = String::from_utf8(
             node.machine
                 .riftmesh(&["node", "show", "g", "--json"])
                 .stdout,
         )
         .ok()?;
-        said.contains("the device is unavailable: simulated:0 failed: RIFTMESH_SIMULATED_FAULT")
+        printed
+            .contains("the device is unavailable: simulated:0 failed: RIFTMESH_SIMULATED_FAULT")
             .then_some(())
     });
     assert!(!runner.is_running());
@@ -215,10 +216,11 @@ fn a_local_command_reports_a_failed_gpu() {
         .env("RIFTMESH_SIMULATED_FAULT", "0")
         .output()
         .unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{said}");
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{stderr}");
     assert!(
-        said.contains("simulated:0 failed: RIFTMESH_SIMULATED_FAULT") && !said.contains("panicked"),
-        "{said}"
+        stderr.contains("simulated:0 failed: RIFTMESH_SIMULATED_FAULT")
+            && !stderr.contains("panicked"),
+        "{stderr}"
     );
 }

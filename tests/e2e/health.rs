@@ -18,8 +18,8 @@ const SECRET: &str = "s3cret-of-the-hook";
 fn mock_webhook() -> (String, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = format!("http://{}/{SECRET}", listener.local_addr().unwrap());
-    let told = Arc::new(Mutex::new(Vec::new()));
-    let lines = Arc::clone(&told);
+    let received = Arc::new(Mutex::new(Vec::new()));
+    let lines = Arc::clone(&received);
     std::thread::spawn(move || {
         for (number, stream) in listener.incoming().enumerate() {
             let mut stream = BufReader::new(stream.unwrap());
@@ -54,7 +54,7 @@ fn mock_webhook() -> (String, Arc<Mutex<Vec<String>>>) {
             .unwrap();
         }
     });
-    (address, told)
+    (address, received)
 }
 
 fn run(machine: &Machine, line: &str, code: i32) -> String {
@@ -80,7 +80,7 @@ fn silences_make_it_healthy(voter: &Machine) {
 }
 
 #[test]
-fn the_webhook_is_told_once_across_a_new_leader_and_a_lost_quorum() {
+fn the_webhook_is_notified_once_across_a_new_leader_and_a_lost_quorum() {
     let (folder, port) = (tempfile::tempdir().unwrap(), free_ports(3));
     let (credential, file) = (
         folder.path().join("credential"),
@@ -109,9 +109,10 @@ fn the_webhook_is_told_once_across_a_new_leader_and_a_lost_quorum() {
     );
     silences_make_it_healthy(&voters[0]);
 
-    let (address, told) = mock_webhook();
+    let (address, received) = mock_webhook();
     let count = |line: &str| {
-        told.lock()
+        received
+            .lock()
             .unwrap()
             .iter()
             .filter(|known| *known == line)

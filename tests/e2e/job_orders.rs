@@ -129,7 +129,7 @@ fn http_takes_what_a_job_file_holds() {
         "application/json",
         job(json!({"tenant": "other"})).to_string(),
     );
-    for (key, content_type, body, status, said) in [
+    for (key, content_type, body, status, expected) in [
         (
             "",
             "application/x-ndjson",
@@ -175,7 +175,7 @@ fn http_takes_what_a_job_file_holds() {
     ] {
         let answer = node.post("", key, content_type, &body);
         assert!(
-            answer.0 == status && answer.1.contains(said),
+            answer.0 == status && answer.1.contains(expected),
             "{body}: {answer:?}"
         );
     }
@@ -196,11 +196,11 @@ fn filters_and_long_lists_change_many_jobs() {
     }
 
     let unconfirmed = node.run("job cancel --tenant lab");
-    let said = text(&unconfirmed.stderr);
-    assert_eq!(unconfirmed.status.code(), Some(1), "{said}");
+    let stderr = text(&unconfirmed.stderr);
+    assert_eq!(unconfirmed.status.code(), Some(1), "{stderr}");
     assert!(
-        said.contains("8 waiting, 300 ready") && said.contains("--yes"),
-        "{said}"
+        stderr.contains("8 waiting, 300 ready") && stderr.contains("--yes"),
+        "{stderr}"
     );
     assert_eq!(node.count("state=cancelled"), 0);
     for wrong in [
@@ -272,11 +272,11 @@ fn events_name_the_key() {
     wait("the events", &[&node.voter], || {
         let page = node.voter.ask("/v1/events/history?kind=trust")?;
         let events = page["events"].as_array()?;
-        let is_told = |(start, end): &(&str, String)| {
+        let is_recorded = |(start, end): &(&str, String)| {
             let mut texts = events.iter().filter_map(|event| event["text"].as_str());
             texts.any(|text| text.starts_with(start) && text.ends_with(end))
         };
-        expected.iter().all(is_told).then_some(())
+        expected.iter().all(is_recorded).then_some(())
     });
 }
 

@@ -109,9 +109,9 @@ impl ManualCluster {
         reason: &str,
     ) {
         let before = label.map(|label| self.refused(label));
-        let said = machine.refused(&self.seeds, &["--join", token]);
-        assert!(said.contains(reason), "`{reason}` is not in: {said}");
-        assert!(!said.contains(token), "the token is repeated: {said}");
+        let stderr = machine.refused(&self.seeds, &["--join", token]);
+        assert!(stderr.contains(reason), "`{reason}` is not in: {stderr}");
+        assert!(!stderr.contains(token), "the token is repeated: {stderr}");
         if let (Some(label), Some(before)) = (label, before) {
             assert_eq!(self.refused(label), before + 1, "{label}");
             let logs: Vec<_> = self.voters.iter().map(Machine::log).collect();
@@ -317,16 +317,16 @@ fn invalid_join_attempts_are_rejected() {
     );
     assert_eq!(cluster.refused("malformed"), before + 1);
     // A voter needs the cluster's credential, and a node's credential cannot be copied to another node.
-    let said = cluster.intruder.refused(&seeds, &["--role", "voter"]);
+    let stderr = cluster.intruder.refused(&seeds, &["--role", "voter"]);
     assert!(
-        said.contains("a voter needs the cluster's credential"),
-        "{said}"
+        stderr.contains("a voter needs the cluster's credential"),
+        "{stderr}"
     );
-    let said = cluster.intruder.refused(&seeds, &[]);
-    assert!(said.contains("holds no certificate"), "{said}");
+    let stderr = cluster.intruder.refused(&seeds, &[]);
+    assert!(stderr.contains("holds no certificate"), "{stderr}");
     fs::copy(came, cluster.intruder.dir.join("data/node.credential")).unwrap();
-    let said = cluster.intruder.refused(&seeds, &[]);
-    assert!(said.contains("cannot be copied"), "{said}");
+    let stderr = cluster.intruder.refused(&seeds, &[]);
+    assert!(stderr.contains("cannot be copied"), "{stderr}");
 }
 
 /// Voters renew only certificates that the cluster issued. They refuse a node that issued its own with the cluster's
@@ -350,8 +350,8 @@ fn self_issued_certificate_is_not_renewed() {
     cluster.wait("the worker sees the rejection", || {
         let denied = cluster.worker.riftmesh(&["cert", "renew"]);
         assert!(!denied.status.success(), "it was certified: {denied:?}");
-        let said = String::from_utf8(denied.stderr).unwrap();
-        said.contains(reason).then_some(())
+        let stderr = String::from_utf8(denied.stderr).unwrap();
+        stderr.contains(reason).then_some(())
     });
     assert!(cluster.refused("not-certified") > before);
     let logs: Vec<_> = cluster.voters.iter().map(Machine::log).collect();

@@ -324,11 +324,11 @@ fn other_orders_need_an_admin_key(cluster: &Fixture) {
         let body = json!({"client": client, "order": order}).to_string();
         let send =
             |url: &str, key: &str| cluster.call("POST", &format!("{url}/v1/orders"), key, &body);
-        let said = send(&format!("http://{}", cluster.worker.address()), "")
+        let message = send(&format!("http://{}", cluster.worker.address()), "")
             .body_mut()
             .read_to_string()
             .unwrap();
-        assert!(said.contains("may not order"), "{order}: {said}");
+        assert!(message.contains("may not order"), "{order}: {message}");
         for url in &cluster.urls {
             assert_eq!(send(url, &submit).status(), 403, "{order}");
             let status = send(url, &admin).status().as_u16();

@@ -35,8 +35,8 @@ fn the_list_changes_at_run_time_and_outlives_the_leader() {
         ("pause hex8_4p", "does not learn hex8_4p"),
         ("add hex8_3p=0", "1 to 1000"),
     ] {
-        let said = learn(&cluster, words).unwrap_err();
-        assert!(said.contains(error), "{words}: {said}");
+        let message = learn(&cluster, words).unwrap_err();
+        assert!(message.contains(error), "{words}: {message}");
     }
     for words in [
         "set all stall-after off",

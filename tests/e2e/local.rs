@@ -216,10 +216,10 @@ fn a_network_is_not_replaced_by_accident() {
         "train games --out net --batch 8 --steps 2 --parent net",
         "transfer net hex8_3p --out net",
     ] {
-        let said = work_dir.refusal(other);
+        let stderr = work_dir.refusal(other);
         assert!(
-            said.contains("another --out, or add --replace"),
-            "{other}: {said}"
+            stderr.contains("another --out, or add --replace"),
+            "{other}: {stderr}"
         );
         assert!(weights() == network, "{other}");
     }
@@ -304,8 +304,8 @@ fn a_second_interrupt_ends_a_command_at_once() {
     }
     let pid = Pid::from_raw(i32::try_from(child.id()).unwrap()).unwrap();
     kill_process(pid, Signal::INT).unwrap();
-    let mut said = BufReader::new(child.stderr.take().unwrap()).lines();
-    assert!(said.any(|line| line.unwrap().contains("stopping")));
+    let mut stderr = BufReader::new(child.stderr.take().unwrap()).lines();
+    assert!(stderr.any(|line| line.unwrap().contains("stopping")));
     kill_process(pid, Signal::INT).unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(130));
 }
@@ -341,9 +341,9 @@ fn play_accepts_match_players() {
     for player in ["random", "heuristic", "untrained@2", "untrained@2,mcts"] {
         let line = format!("play hex8_2p --seat 2 --seed 1 --against {player}");
         let output = work_dir.output(&line);
-        let said = String::from_utf8(output.stdout).unwrap();
-        assert!(output.status.success(), "{line}: {said}");
-        assert!(said.contains("player 1 plays "), "{line}: {said}");
+        let stdout = String::from_utf8(output.stdout).unwrap();
+        assert!(output.status.success(), "{line}: {stdout}");
+        assert!(stdout.contains("player 1 plays "), "{line}: {stdout}");
     }
 }
 
@@ -352,8 +352,8 @@ fn play_accepts_match_players() {
 fn invalid_arguments_are_named_in_the_error() {
     let work_dir = WorkDir::new();
     let says = |line: &str, text: &str| {
-        let said = work_dir.refusal(line);
-        assert!(said.contains(text), "{line}: {said}");
+        let stderr = work_dir.refusal(line);
+        assert!(stderr.contains(text), "{line}: {stderr}");
     };
     says("selfplay hex9_2p --out runs", "hex9_2p");
     says("selfplay hex8_2p --out runs --model nowhere", "nowhere");

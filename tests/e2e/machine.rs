@@ -112,8 +112,11 @@ impl Machine {
         while node.try_wait().unwrap().is_none() {
             if begin.elapsed() > EXIT_TIMEOUT {
                 node.kill().unwrap();
-                let said = node.wait_with_output().unwrap().stderr;
-                panic!("the node did not exit: {}", String::from_utf8_lossy(&said));
+                let printed = node.wait_with_output().unwrap().stderr;
+                panic!(
+                    "the node did not exit: {}",
+                    String::from_utf8_lossy(&printed)
+                );
             }
             std::thread::park_timeout(POLL_INTERVAL);
         }

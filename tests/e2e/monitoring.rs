@@ -24,9 +24,9 @@ fn run(at: &Machine, line: &str) -> String {
 
 fn refuses(at: &Machine, line: &str, code: i32, words: &str) {
     let output = riftmesh(at, line);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(code), "{line}: {said}");
-    assert!(said.contains(words), "{line}: {said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(code), "{line}: {stderr}");
+    assert!(stderr.contains(words), "{line}: {stderr}");
 }
 
 fn events(voter: &Machine, filter: &str) -> Vec<Value> {

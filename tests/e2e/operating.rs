@@ -208,8 +208,8 @@ fn ca_rotation_survives_interruptions() {
     cluster.wait("no voter trusts the old CA", || {
         cluster.voters.iter().all(trusts_one).then_some(())
     });
-    let said = cluster.late.refused(&seeds, &["--join", &token]);
-    assert!(said.contains("no seed belongs to"), "{said}");
+    let stderr = cluster.late.refused(&seeds, &["--join", &token]);
+    assert!(stderr.contains("no seed belongs to"), "{stderr}");
     let token = cluster.token(&["--expires", "1h"]);
     cluster
         .late

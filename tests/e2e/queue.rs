@@ -125,8 +125,8 @@ fn check_model_export(cluster: &ManualCluster, model: &str, net: &str) {
         assert!(given.status.success(), "{given:?}");
         assert!(read(&out) == read(Path::new(net)), "{export:?}");
         let again = voter.riftmesh(&export);
-        let said = String::from_utf8_lossy(&again.stderr);
-        assert!(said.contains("is not overwritten"), "{again:?}");
+        let stderr = String::from_utf8_lossy(&again.stderr);
+        assert!(stderr.contains("is not overwritten"), "{again:?}");
     }
     let out = home.path().join("none");
     let none = refused(
@@ -213,8 +213,8 @@ fn preempted_job_resumes_from_checkpoint() {
     });
     cluster.wait("the level of this build", || {
         let raised = cluster.voters[0].riftmesh(&["cluster", "upgrade"]);
-        let said = String::from_utf8_lossy(&raised.stderr);
-        said.contains("knows levels up to").then_some(())
+        let stderr = String::from_utf8_lossy(&raised.stderr);
+        stderr.contains("knows levels up to").then_some(())
     });
     let twice = submit(&["--payload", SELFPLAY, "--key", "same", "--after", "j1"]);
     let wrong = refused(

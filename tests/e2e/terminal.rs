@@ -23,7 +23,7 @@ fn code(output: &Output) -> Option<i32> {
     output.status.code()
 }
 
-fn said(output: &Output) -> String {
+fn stderr_of(output: &Output) -> String {
     String::from_utf8(output.stderr.clone()).unwrap()
 }
 
@@ -67,14 +67,14 @@ fn an_address_works_or_is_refused_at_once() {
     let output = command("status --addr ::1:7900").output().unwrap();
     assert_eq!(code(&output), Some(64), "{output:?}");
     assert!(
-        said(&output).contains("--addr: \"::1:7900\" is not the address of a node")
-            && said(&output).contains("write [::1]:7900")
+        stderr_of(&output).contains("--addr: \"::1:7900\" is not the address of a node")
+            && stderr_of(&output).contains("write [::1]:7900")
     );
     let output = command("status").env("RIFTMESH_ADDR", "a:b").output();
     let output = output.unwrap();
     assert_eq!(code(&output), Some(64), "{output:?}");
     assert!(
-        said(&output).contains("RIFTMESH_ADDR: \"a:b\""),
+        stderr_of(&output).contains("RIFTMESH_ADDR: \"a:b\""),
         "{output:?}"
     );
 }
@@ -94,10 +94,10 @@ fn failed_write_to_stdout_is_an_error() {
         let full = File::options().write(true).open("/dev/full").unwrap();
         let output = command(line).stdout(full).output().unwrap();
         assert_eq!(code(&output), Some(1), "{line}: {output:?}");
-        let said = said(&output);
+        let stderr = stderr_of(&output);
         assert!(
-            said.contains("cannot write to stdout: No space left"),
-            "{line}: {said}"
+            stderr.contains("cannot write to stdout: No space left"),
+            "{line}: {stderr}"
         );
     }
 }
@@ -170,9 +170,9 @@ fn streaming_command_exits_when_its_pipe_closes() {
         drop(stdout);
         let mut stderr = child.stderr.take().unwrap();
         assert_eq!(ends(child, &line), Some(0), "{line}");
-        let mut said = String::new();
-        stderr.read_to_string(&mut said).unwrap();
-        assert_eq!(said, "", "{line}");
+        let mut printed = String::new();
+        stderr.read_to_string(&mut printed).unwrap();
+        assert_eq!(printed, "", "{line}");
     }
     let full = File::options().write(true).open("/dev/full").unwrap();
     let line = format!("events tail --addr {address}");

@@ -48,10 +48,10 @@ impl Desk {
 
     fn refused(&self, line: &str, reason: &str) {
         let output = self.run(line);
-        let said = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(
-            !output.status.success() && said.contains(reason),
-            "{line}: {said}"
+            !output.status.success() && stderr.contains(reason),
+            "{line}: {stderr}"
         );
     }
 }
@@ -84,9 +84,9 @@ fn an_export_says_how_many_games_it_leaves_out() {
     let desk = Desk::new();
     desk.done(&format!("selfplay square8_2p {PLAY} --out a"));
     desk.done("selfplay hex8_2p --games 3 --simulations 2 --out b");
-    let said = desk.done("data export a b --out games.npz").stderr;
-    let said = String::from_utf8(said).unwrap();
-    assert!(said.contains("left out 3 games of hex8_2p"), "{said}");
+    let stderr = desk.done("data export a b --out games.npz").stderr;
+    let stderr = String::from_utf8(stderr).unwrap();
+    assert!(stderr.contains("left out 3 games of hex8_2p"), "{stderr}");
     let other = desk.done("data export a b --out games.npz --configuration hex8_2p --json");
     let other: Value = serde_json::from_slice(&other.stdout).unwrap();
     assert_eq!(other["games"], 3);
@@ -201,8 +201,8 @@ fn a_time_that_summer_time_skips_is_explained() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_riftmesh"));
     command.args(["job", "list", "--since", "2026-03-29 02:30"]);
     let output = command.env("TZ", "CET-1CEST,M3.5.0,M10.5.0/3").output();
-    let said = String::from_utf8(output.unwrap().stderr).unwrap();
-    assert!(said.contains("summer time"), "{said}");
+    let stderr = String::from_utf8(output.unwrap().stderr).unwrap();
+    assert!(stderr.contains("summer time"), "{stderr}");
 }
 
 #[test]

@@ -42,7 +42,7 @@ fn voters_are_added_removed_and_recovered() {
     });
     let refused = cluster.riftmesh(&["raft", "add-voter", "w1"]);
     assert_eq!(refused.status.code(), Some(1), "{refused:?}");
-    assert!(said(&refused).contains("--role voter"), "{refused:?}");
+    assert!(stderr_of(&refused).contains("--role voter"), "{refused:?}");
 
     assert_success(&cluster.riftmesh(&["raft", "add-voter", "v4"]));
     cluster.wait(MINUTE, "four voters", || {
@@ -114,7 +114,7 @@ fn voters_are_added_removed_and_recovered() {
     assert_success(&cluster.riftmesh(&restore));
     let twice = cluster.riftmesh(&restore);
     assert_eq!(twice.status.code(), Some(1), "{twice:?}");
-    assert!(said(&twice).contains("not empty"), "{twice:?}");
+    assert!(stderr_of(&twice).contains("not empty"), "{twice:?}");
 }
 
 /// A voter that lost its disk refuses to bootstrap again. The commands that its error suggests must work.
@@ -128,10 +128,10 @@ fn a_voter_that_lost_its_disk_is_replaced() {
     std::fs::remove_dir_all(&data).unwrap();
 
     let again = ["--credential", &credential, "--bootstrap-expect", "3"];
-    let said = cluster.voters[lost].refused(&seeds, &again);
-    assert!(said.contains("lost its disk"), "{said}");
+    let stderr = cluster.voters[lost].refused(&seeds, &again);
+    assert!(stderr.contains("lost its disk"), "{stderr}");
     let order = |verb: &str| {
-        let words = said.split('`').find(|words| words.contains(verb));
+        let words = stderr.split('`').find(|words| words.contains(verb));
         let words: Vec<&str> = words.expect(verb).split(' ').skip(1).collect();
         words
     };
@@ -207,8 +207,8 @@ fn check_read_consistency_modes(cluster: &mut ManualCluster) {
         let (_, text) = read(cluster, "linearizable");
         text.contains(r#""mode":"linearizable""#).then_some(())
     });
-    let (status, said) = read(cluster, "bounded");
-    assert!(status == 400 && said.contains("MILLISECONDS"), "{said}");
+    let (status, text) = read(cluster, "bounded");
+    assert!(status == 400 && text.contains("MILLISECONDS"), "{text}");
     cluster.voters[1].kill();
     cluster.late.kill();
     for (how, mode) in [("bounded:3600000", "bounded"), ("stale", "stale")] {
@@ -217,8 +217,8 @@ fn check_read_consistency_modes(cluster: &mut ManualCluster) {
         assert!(status == 200 && text.contains(&mode), "{how}: {text}");
     }
     for how in ["bounded:1", "linearizable"] {
-        let (status, said) = read(cluster, how);
-        assert!(status == 503 && said.contains("no quorum"), "{how}: {said}");
+        let (status, text) = read(cluster, how);
+        assert!(status == 503 && text.contains("no quorum"), "{how}: {text}");
     }
 }
 
@@ -228,7 +228,7 @@ fn assert_success(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-fn said(output: &Output) -> String {
+fn stderr_of(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 

@@ -129,8 +129,8 @@ fn a_hung_job_is_done_by_another_worker() {
     group.start_worker(|group| &mut group.healthy, &[]);
     let job = group.wait_until_done(&id);
     assert_eq!(job["failures"], 0, "{job}");
-    let said = group.faulty.log();
-    assert!(said.contains("has shown no progress for"), "{said}");
+    let log = group.faulty.log();
+    assert!(log.contains("has shown no progress for"), "{log}");
     assert!(!group.faulty.jobs().contains(&jobs[0]));
 }
 

@@ -151,9 +151,9 @@ mod tests {
             ("\u{feff}127.0.0.1:7900", "\\u{feff}127.0.0.1:7900"),
             ("a:1,http://", "an address is missing"),
         ];
-        for (typed, said) in cases {
+        for (typed, expected) in cases {
             let refused = parse_addresses(typed).unwrap_err();
-            assert!(refused.contains(said), "{typed:?}: {refused}");
+            assert!(refused.contains(expected), "{typed:?}: {refused}");
         }
     }
 

@@ -58,14 +58,14 @@ fn unknown_outcome_outlasts_later_refusals() {
 /// A node that responds with 503 is running, so the error must not send the user looking for dead processes.
 #[test]
 fn missing_leader_is_not_reported_as_dead_cluster() {
-    let said = |nodes: &[String]| {
+    let error_of = |nodes: &[String]| {
         let asked = Asker::new(nodes).get::<Value>("/v1/queue");
         asked.unwrap_err().to_string()
     };
-    let unavailable = said(&[closed_port(), node(Some("503 Service Unavailable"))]);
+    let unavailable = error_of(&[closed_port(), node(Some("503 Service Unavailable"))]);
     assert!(unavailable.contains("`riftmesh quorum`"), "{unavailable}");
     assert!(!unavailable.contains("running?"), "{unavailable}");
-    let silent = said(&[closed_port()]);
+    let silent = error_of(&[closed_port()]);
     assert!(silent.contains("is the cluster running?"), "{silent}");
 }
 
@@ -73,13 +73,14 @@ fn missing_leader_is_not_reported_as_dead_cluster() {
 #[test]
 fn unreadable_response_is_not_reported_as_no_response() {
     let garbage = node(Some("200 OK"));
-    let said = Asker::new(&[garbage])
+    let error = Asker::new(&[garbage])
         .get::<Value>("/v1/status")
         .unwrap_err();
     assert!(
-        said.to_string()
+        error
+            .to_string()
             .starts_with("nodes gave unexpected answers"),
-        "{said}"
+        "{error}"
     );
 }
 

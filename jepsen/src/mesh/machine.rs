@@ -144,9 +144,9 @@ impl Machine {
 
     /// True if the node advertises `address`.
     pub fn is_at(&self, address: &str) -> bool {
-        let said = [Some(self.address), self.unreachable_address];
-        let mut said = said.into_iter().flatten();
-        said.any(|own| format!("{own}:{PORT}") == address)
+        let advertised = [Some(self.address), self.unreachable_address];
+        let mut advertised = advertised.into_iter().flatten();
+        advertised.any(|own| format!("{own}:{PORT}") == address)
     }
 
     /// True if the node is running.
@@ -192,9 +192,9 @@ impl Machine {
         with_json.push("--json");
         let output = self.run(&with_json)?;
         let answer: Value = serde_json::from_slice(&output.stdout).with_context(|| {
-            let said = String::from_utf8_lossy(&output.stderr);
+            let stderr = String::from_utf8_lossy(&output.stderr);
             format!(
-                "`riftmesh {}` on {}: {said}",
+                "`riftmesh {}` on {}: {stderr}",
                 arguments.join(" "),
                 self.name
             )

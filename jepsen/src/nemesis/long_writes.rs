@@ -67,11 +67,11 @@ mod tests {
             writes.outcome(&tally)
         };
         assert!(matches!(outcome(0, 9), FaultOutcome::Indeterminate(_)));
-        let said = |outcome| match outcome {
+        let detail_of = |outcome| match outcome {
             FaultOutcome::Installed(detail) => detail,
             FaultOutcome::Indeterminate(why) => panic!("{why}"),
         };
-        assert!(said(outcome(3, 1)).ends_with("3 too long; 1 of 9 long writes acknowledged"));
-        assert!(said(outcome(3, 0)).ends_with(BLOCKED));
+        assert!(detail_of(outcome(3, 1)).ends_with("3 too long; 1 of 9 long writes acknowledged"));
+        assert!(detail_of(outcome(3, 0)).ends_with(BLOCKED));
     }
 }

@@ -121,13 +121,13 @@ impl BrokenDisk {
             Self::Lying(number, id) => drop_faked_syncs(cluster, admin, number, &id, rng),
             Self::Decayed(number, id) => {
                 cluster.start(number)?;
-                let said = match wait_for_restart(cluster, admin, number) {
-                    RestartOutcome::Ended(said) => format!("it refused to start: {said}"),
+                let reason = match wait_for_restart(cluster, admin, number) {
+                    RestartOutcome::Ended(reason) => format!("it refused to start: {reason}"),
                     RestartOutcome::Back => "it started despite the damage".to_owned(),
                     RestartOutcome::Late => "it was not seen to start or to end".to_owned(),
                 };
                 // Replace the corrupted disk even if the voter noticed nothing.
-                give_new_disk(cluster, admin, number, &id, &said)
+                give_new_disk(cluster, admin, number, &id, &reason)
             }
         }
     }
@@ -183,10 +183,10 @@ fn power_up(
     }
     let detail = format!("{} of {} unsynced sectors lost", cut.lost, cut.unsynced);
     for number in numbers {
-        if let RestartOutcome::Ended(said) = wait_for_restart(cluster, admin, *number) {
+        if let RestartOutcome::Ended(message) = wait_for_restart(cluster, admin, *number) {
             let name = &cluster.nodes()[*number].name;
             return Ok(FaultOutcome::Installed(format!(
-                "{detail}; {name} said: {said}{NOT_BACK}"
+                "{detail}; {name} said: {message}{NOT_BACK}"
             )));
         }
     }
@@ -209,14 +209,14 @@ fn drop_faked_syncs(
     let lost = format!("{} sectors lost after {} false syncs", cut.lost, cut.lies);
     let name = cluster.nodes()[number].name.as_str();
     if !admin.wait_until_caught_up(CATCH_UP_MAX, Some(name)) {
-        let said = format!("{lost}; the other voters did not catch up");
-        return give_new_disk(cluster, admin, number, id, &said);
+        let reason = format!("{lost}; the other voters did not catch up");
+        return give_new_disk(cluster, admin, number, id, &reason);
     }
     cluster.start(number)?;
     Ok(match wait_for_restart(cluster, admin, number) {
-        RestartOutcome::Ended(said) => {
-            let said = format!("{lost}; it refused to start: {said}");
-            return give_new_disk(cluster, admin, number, id, &said);
+        RestartOutcome::Ended(reason) => {
+            let reason = format!("{lost}; it refused to start: {reason}");
+            return give_new_disk(cluster, admin, number, id, &reason);
         }
         _ if cut.lies == 0 => FaultOutcome::Indeterminate("nothing was synced".to_owned()),
         RestartOutcome::Back => {
@@ -231,15 +231,15 @@ fn give_new_disk(
     admin: &Process<'_>,
     number: usize,
     id: &str,
-    said: &str,
+    reason: &str,
 ) -> anyhow::Result<FaultOutcome> {
     if cluster.is_running(number) {
         cluster.kill(number)?;
     }
     cluster.wipe(number)?;
     Ok(match replace(cluster, admin, number, id)? {
-        FaultOutcome::Installed(how) => FaultOutcome::Installed(format!("{said}; {how}")),
-        FaultOutcome::Indeterminate(how) => FaultOutcome::Indeterminate(format!("{said}; {how}")),
+        FaultOutcome::Installed(how) => FaultOutcome::Installed(format!("{reason}; {how}")),
+        FaultOutcome::Indeterminate(how) => FaultOutcome::Indeterminate(format!("{reason}; {how}")),
     })
 }
 

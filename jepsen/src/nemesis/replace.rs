@@ -32,10 +32,10 @@ pub fn replace(
 ) -> anyhow::Result<FaultOutcome> {
     cluster.start(number)?;
     let began = Instant::now();
-    let mut said = "it does not answer".to_owned();
+    let mut last_error = "it does not answer".to_owned();
     let done = RunPhase::default().wait_until(REPLACE_MAX, || {
         let outcome = step(cluster, admin, number, old);
-        outcome.map_err(|why| said = why).is_ok()
+        outcome.map_err(|why| last_error = why).is_ok()
     });
     let seconds = began.elapsed().as_secs_f64();
     Ok(match done {
@@ -43,7 +43,7 @@ pub fn replace(
             "killed and wiped; a new voter in its place after {seconds:.1} s"
         )),
         false => FaultOutcome::Indeterminate(format!(
-            "killed and wiped; no voter in its place after {seconds:.1} s: {said}"
+            "killed and wiped; no voter in its place after {seconds:.1} s: {last_error}"
         )),
     })
 }
@@ -87,7 +87,7 @@ fn send_order(
 ) -> Result<(), String> {
     let nodes = cluster.nodes().iter().enumerate();
     let others = nodes.filter(|(other, plan)| plan.voter && *other != number);
-    let mut said = "no other voter runs".to_owned();
+    let mut last_error = "no other voter runs".to_owned();
     for (other, plan) in others {
         if !cluster.is_running(other) {
             continue;
@@ -95,8 +95,8 @@ fn send_order(
         match admin.change_members(plan, order) {
             Ok(answer) if answer["done"] == true => return Ok(()),
             Ok(answer) => return Err(answer["said"].to_string()),
-            Err(why) => said = why,
+            Err(why) => last_error = why,
         }
     }
-    Err(said)
+    Err(last_error)
 }

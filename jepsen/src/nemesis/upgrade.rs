@@ -170,9 +170,9 @@ fn run_old(cluster: &Cluster, arguments: &str) -> anyhow::Result<Vec<u8>> {
         .stdin(Stdio::null());
     let output = voter.within(|| command.output())??;
     if !output.status.success() {
-        let said = [output.stderr, output.stdout].concat();
-        let said = String::from_utf8_lossy(&said);
-        bail!("`{arguments}` ended with {}: {said:.600}", output.status);
+        let printed = [output.stderr, output.stdout].concat();
+        let printed = String::from_utf8_lossy(&printed);
+        bail!("`{arguments}` ended with {}: {printed:.600}", output.status);
     }
     Ok(output.stdout)
 }

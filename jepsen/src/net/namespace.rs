@@ -31,12 +31,12 @@ pub fn ip<'a>(arguments: impl IntoIterator<Item = &'a str>) -> anyhow::Result<()
         .stdin(Stdio::null())
         .output()
         .context("cannot start `ip` (package iproute2)")?;
-    let said = String::from_utf8_lossy(&output.stderr);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     ensure!(
         output.status.success(),
         "`ip {}` failed: {}",
         arguments.join(" "),
-        said.trim()
+        stderr.trim()
     );
     Ok(())
 }

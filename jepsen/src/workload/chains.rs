@@ -39,7 +39,7 @@ impl Process<'_> {
                 self.resubmit(earlier)?;
             }
             let key = format!("{KEY_PREFIX}-chain-{}-{count}", self.number);
-            let gives_way = self.rng.random_bool(0.5);
+            let is_preemptible = self.rng.random_bool(0.5);
             let (kind, payload) = match self.rng.random_bool(0.5) {
                 true => ("selfplay", selfplay(PARENT_GAMES)),
                 false => ("evaluate", short_match()),
@@ -53,7 +53,7 @@ impl Process<'_> {
                 after: &[],
                 not_before: 0,
             };
-            if let Some(above) = self.submit_job("parent", &parent, gives_way)? {
+            if let Some(above) = self.submit_job("parent", &parent, is_preemptible)? {
                 let child = JobOrder {
                     key: &format!("{key}-child"),
                     kind: "evaluate",

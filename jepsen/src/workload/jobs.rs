@@ -78,10 +78,10 @@ impl Process<'_> {
         &mut self,
         f: &str,
         job: &JobOrder<'_>,
-        give_way: bool,
+        is_preemptible: bool,
     ) -> anyhow::Result<Option<Submission>> {
         let (voter, client) = (self.any_voter(), self.rng.random());
-        let order = json!({"submit-jobs": {"jobs": [job.to_json()], "give_way": give_way}});
+        let order = json!({"submit-jobs": {"jobs": [job.to_json()], "give_way": is_preemptible}});
         let mut entered = None;
         let recorded = |jobs: Edn| {
             Edn::map([

@@ -114,8 +114,8 @@ impl Agent {
     /// connections close, and the node would then be reported as failed.
     pub(super) fn send_goodbyes(&mut self) {
         let members = self.core.iter_members().map(|member| *member.id());
-        let told = members.sample(&mut self.rng, GOODBYES);
-        for identity in told {
+        let recipients = members.sample(&mut self.rng, GOODBYES);
+        for identity in recipients {
             let target = self.target(&identity);
             self.exchange(target);
         }

@@ -44,7 +44,7 @@ impl MeshView for Gossip {
             advertised: node
                 .metadata
                 .as_ref()
-                .map_or_else(Vec::new, |said| said.advertised.clone()),
+                .map_or_else(Vec::new, |metadata| metadata.advertised.clone()),
             relay: node.relay,
             state: match node.state {
                 NodeState::Alive => MeshState::Up,

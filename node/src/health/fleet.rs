@@ -55,15 +55,15 @@ impl SlotHistory {
         }
         if !self.has_heard_gossip && facts.around.uptime >= FIRST_ANSWERS {
             self.has_heard_gossip = true;
-            self.adopt_told_loss(facts);
+            self.adopt_notified_loss(facts);
         }
     }
 
     /// A voter that starts after a loss has not seen it, and would tell the webhook that it is over. It assumes one
     /// slot for each absent worker.
-    fn adopt_told_loss(&mut self, facts: &HealthFacts) {
-        let told = facts.settings.told.get(&ProblemCode::WorkerGone);
-        if told.is_some_and(|told| told.subjects.contains_key(CLUSTER)) {
+    fn adopt_notified_loss(&mut self, facts: &HealthFacts) {
+        let record = facts.settings.notified.get(&ProblemCode::WorkerGone);
+        if record.is_some_and(|record| record.subjects.contains_key(CLUSTER)) {
             for node in facts.nodes.iter().filter(|node| has_vanished(node)) {
                 let slots = self.nodes.entry(node.id).or_default();
                 slots.missing = slots.missing.max(1);

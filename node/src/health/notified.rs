@@ -19,13 +19,13 @@ pub const PREFIX: &str = "health.told.";
 
 /// The problems of one code that were told and are not yet over.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ToldRecord {
+pub struct NotifiedRecord {
     /// The subjects, each with the wall-clock time at which its problem began.
     pub subjects: BTreeMap<String, Millis>,
     revision: Option<u64>,
 }
 
-impl ToldRecord {
+impl NotifiedRecord {
     /// Parses a setting. Returns `None` if it is not a valid record.
     pub fn read(setting: &SettingRecord) -> Option<(ProblemCode, Self)> {
         let code = setting.key.strip_prefix(PREFIX)?.parse().ok()?;
@@ -82,9 +82,9 @@ impl NewsPlanner {
         uptime: Millis,
         date: Millis,
     ) -> Option<(ProblemNews, Vec<Body>)> {
-        let (mut news, mut told) = (ProblemNews::default(), settings.told.clone());
+        let (mut news, mut notified) = (ProblemNews::default(), settings.notified.clone());
         let before = std::mem::take(&mut self.absent);
-        for (code, record) in told
+        for (code, record) in notified
             .iter_mut()
             .filter(|(code, _)| uptime >= time_to_find(**code, settings))
         {
@@ -109,7 +109,7 @@ impl NewsPlanner {
                 ProblemCode::NoQuorum | ProblemCode::WebhookFailing
             );
             if is_leaders
-                && told
+                && notified
                     .entry(problem.code)
                     .or_default()
                     .add(&problem.subject, date.since(Millis(problem.age_ms)))
@@ -117,9 +117,9 @@ impl NewsPlanner {
                 news.firing.push(problem.clone());
             }
         }
-        let changed = told
+        let changed = notified
             .iter()
-            .filter(|(code, record)| settings.told.get(code) != Some(record));
+            .filter(|(code, record)| settings.notified.get(code) != Some(record));
         let writes = changed.map(|(code, record)| {
             leader_write(format!("{PREFIX}{code}"), record.value(), record.revision)
         });
@@ -141,7 +141,7 @@ pub fn is_over(absence: Millis, settings: &HealthSettings) -> bool {
 ///
 /// Nothing can be written without a quorum, so the voters take turns in the order of their ids. `overdue` is the time
 /// since the message became due.
-pub fn tells_of_outage(own: NodeId, others: &[(NodeId, Vitals)], overdue: Millis) -> bool {
+pub fn should_report_outage(own: NodeId, others: &[(NodeId, Vitals)], overdue: Millis) -> bool {
     /// Longer than a delivery can take.
     const TURN: Millis = Millis::from_secs(30);
     let earlier = others.iter().filter(|(node, _)| *node < own).count() as u64;
@@ -156,32 +156,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_voter_tells_of_an_outage() {
-        let tells = |own, has_quorum, told_outage, seconds| {
+    fn one_voter_reports_an_outage() {
+        let reports = |own, has_quorum, has_reported, seconds| {
             let other = Vitals {
                 has_quorum,
-                told_outage,
+                told_outage: has_reported,
                 ..Vitals::default()
             };
-            tells_of_outage(
+            should_report_outage(
                 NodeId(own),
                 &[(NodeId(2), other)],
                 Millis::from_secs(seconds),
             )
         };
-        assert!(tells(1, false, false, 0));
-        assert!(!tells(3, false, false, 29));
+        assert!(reports(1, false, false, 0));
+        assert!(!reports(3, false, false, 29));
         assert!(
-            tells(3, false, false, 30),
+            reports(3, false, false, 30),
             "the first voter did not get through"
         );
-        assert!(!tells(1, false, true, 999), "it was told");
-        assert!(!tells(1, true, false, 999), "the others have a quorum");
+        assert!(!reports(1, false, true, 999), "it was told");
+        assert!(!reports(1, true, false, 999), "the others have a quorum");
     }
 
     #[test]
     fn a_record_always_fits_its_setting() {
-        let mut record = ToldRecord::default();
+        let mut record = NotifiedRecord::default();
         let added = (0..300)
             .filter(|n| record.add(&format!("gpu-\"{n}"), Millis(1 << 41)))
             .count();

@@ -14,7 +14,7 @@ use riftmesh_statemachine::setting::SettingRecord;
 use tokio::time::{Instant, sleep};
 
 use super::driver::CHECK_EVERY;
-use super::notified::{NewsPlanner, ProblemNews, is_due, is_over, tells_of_outage};
+use super::notified::{NewsPlanner, ProblemNews, is_due, is_over, should_report_outage};
 use super::rules::CLUSTER;
 use super::settings::{HealthSettings, leader_write};
 use super::vitals::{self, OUTAGE_FILE};
@@ -40,7 +40,7 @@ pub struct Notifier {
     client: NodeClient,
     ring: Option<AuthorityRing>,
     outage_file: PathBuf,
-    told_outage: bool,
+    is_outage_reported: bool,
     /// The sealed address and its meaning. A rotation may drop the old key before the leader has sealed it anew.
     opened: Option<(String, Webhook)>,
     planner: NewsPlanner,
@@ -67,7 +67,7 @@ impl Notifier {
             monitor,
             client,
             ring,
-            told_outage: outage_file.exists(),
+            is_outage_reported: outage_file.exists(),
             outage_file,
             opened: None,
             planner: NewsPlanner::default(),
@@ -157,7 +157,7 @@ impl Notifier {
     ) -> Result<(), DeliveryFailure> {
         if let Some(news) = self.outage_news(settings).await {
             self.send(webhook, settings, &news).await?;
-            self.set_told_outage(news.resolved.is_empty()).await;
+            self.set_outage_reported(news.resolved.is_empty()).await;
             return Ok(());
         }
         if !self.monitor.raft.leads() || self.last_not_leading.elapsed() < HANDOVER {
@@ -199,8 +199,8 @@ impl Notifier {
             .iter()
             .find(|problem| problem.code == ProblemCode::NoQuorum)
         else {
-            let is_back =
-                self.told_outage && is_over(self.last_without_quorum.elapsed().into(), settings);
+            let is_back = self.is_outage_reported
+                && is_over(self.last_without_quorum.elapsed().into(), settings);
             let resolved = vec![(ProblemCode::NoQuorum, CLUSTER.to_owned())];
             return is_back.then_some(ProblemNews {
                 firing: Vec::new(),
@@ -208,7 +208,7 @@ impl Notifier {
             });
         };
         self.last_without_quorum = Instant::now();
-        if self.told_outage || !is_due(outage, settings) {
+        if self.is_outage_reported || !is_due(outage, settings) {
             return None;
         }
         let (own, voters, client) = (
@@ -227,16 +227,16 @@ impl Notifier {
             .flatten()
             .collect();
         let overdue = Millis(outage.age_ms).since(settings.notify_after);
-        tells_of_outage(own, &answers, overdue).then(|| ProblemNews {
+        should_report_outage(own, &answers, overdue).then(|| ProblemNews {
             firing: vec![outage.clone()],
             resolved: Vec::new(),
         })
     }
 
     /// Remembers it on disk too, because operators restart voters to end an outage.
-    async fn set_told_outage(&mut self, told: bool) {
-        self.told_outage = told;
-        let stored = match told {
+    async fn set_outage_reported(&mut self, is_reported: bool) {
+        self.is_outage_reported = is_reported;
+        let stored = match is_reported {
             true => tokio::fs::write(&self.outage_file, "").await,
             false => tokio::fs::remove_file(&self.outage_file).await,
         };

@@ -10,7 +10,7 @@ use riftmesh_statemachine::setting::{Expected, SettingRecord, SettingWrite};
 
 use super::drains::{self, DrainRecord};
 use super::message::MessageFormat;
-use super::notified::{self, ToldRecord};
+use super::notified::{self, NotifiedRecord};
 use super::seal;
 use crate::settings::{Mebibytes, Setting, SettingRole, SettingSpec, SettingValue, declare};
 
@@ -43,10 +43,10 @@ declare! {
         is_valid: |record| DrainRecord::read(record).is_some(),
     };
     /// The problems of one code that the webhook was told of.
-    const TOLD: RecordKind = RecordKind {
+    const NOTIFIED: RecordKind = RecordKind {
         prefix: notified::PREFIX,
         error: "only the leader writes this setting",
-        is_valid: |record| ToldRecord::read(record).is_some(),
+        is_valid: |record| NotifiedRecord::read(record).is_some(),
     };
 }
 
@@ -115,7 +115,7 @@ pub struct HealthSettings {
     /// All silences with their settings, including those that have ended.
     pub silences: Vec<(ProblemSilence, SettingRecord)>,
     pub drained: BTreeMap<NodeId, DrainRecord>,
-    pub told: BTreeMap<ProblemCode, ToldRecord>,
+    pub notified: BTreeMap<ProblemCode, NotifiedRecord>,
 }
 
 impl HealthSettings {
@@ -136,7 +136,7 @@ impl HealthSettings {
             drain: DRAIN.read_or_default(state),
             silences: silences.collect(),
             drained: records().filter_map(DrainRecord::read).collect(),
-            told: records().filter_map(ToldRecord::read).collect(),
+            notified: records().filter_map(NotifiedRecord::read).collect(),
         }
     }
 

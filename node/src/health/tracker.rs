@@ -163,12 +163,12 @@ impl ProblemTracker {
                 .since
                 .map_or(Millis(0), |since| around.uptime.since(since));
             // A problem that was told may be older than this process.
-            let told = facts
+            let began = facts
                 .settings
-                .told
+                .notified
                 .get(&problem.code)
-                .and_then(|told| told.subjects.get(&problem.subject));
-            let age = told.map_or(seen, |since| seen.max(around.date.since(*since)));
+                .and_then(|record| record.subjects.get(&problem.subject));
+            let age = began.map_or(seen, |since| seen.max(around.date.since(*since)));
             (problem.age_ms, problem.since) = (age.0, rfc3339(around.date.since(age)));
             problem.silenced = silenced;
             Some(problem)

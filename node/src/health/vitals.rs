@@ -101,7 +101,7 @@ impl VitalsService {
         let permit =
             tokio::time::timeout(TIMEOUT, Arc::clone(&self.disk).acquire_owned()).await??;
         let dir = self.dir.clone();
-        let (disk, told_outage) = spawn_blocking(move || {
+        let (disk, is_outage_reported) = spawn_blocking(move || {
             let _permit = permit;
             (rustix::fs::statvfs(&dir), dir.join(OUTAGE_FILE).exists())
         })
@@ -116,7 +116,7 @@ impl VitalsService {
                 .as_ref()
                 .map(|status| Millis(status.sync_p50_micros / 1_000)),
             has_quorum: self.raft.as_ref().is_some_and(has_quorum),
-            told_outage,
+            told_outage: is_outage_reported,
         })
     }
 }

@@ -200,7 +200,7 @@ impl HealthWorld {
     }
 
     /// Counts how often problems with this code were told, and how often their end was.
-    pub fn told(&self, code: ProblemCode) -> (usize, usize) {
+    pub fn notifications(&self, code: ProblemCode) -> (usize, usize) {
         let firing = self
             .messages
             .iter()
@@ -393,7 +393,7 @@ pub fn plant_in(
         "{problem:?}"
     );
     go_on(&mut world, 3);
-    assert_eq!(world.told(code), (1, 0), "{code}");
+    assert_eq!(world.notifications(code), (1, 0), "{code}");
     let first = world
         .messages
         .iter()
@@ -404,10 +404,14 @@ pub fn plant_in(
         world.elect(restarted);
         go_on(&mut world, if restarted { minutes + 3 } else { 3 });
     }
-    assert_eq!(world.told(code), (1, 0), "{code} after two elections");
+    assert_eq!(
+        world.notifications(code),
+        (1, 0),
+        "{code} after two elections"
+    );
     mend(&mut world);
     world.run(25);
-    assert_eq!(world.told(code), (1, 1), "{code} after its end");
+    assert_eq!(world.notifications(code), (1, 1), "{code} after its end");
     assert_eq!(world.problems, [], "{code}");
 }
 

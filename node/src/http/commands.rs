@@ -80,11 +80,14 @@ impl CommandHandler {
             } => Err(AnswerError::Refused(refusal.to_string())),
             Response::Forbidden { reason } => Err(AnswerError::Forbidden(reason)),
             Response::Applied { reply, .. } => {
-                let said = match is_upgrade && levels.at + 1 < LEVEL {
+                let message = match is_upgrade && levels.at + 1 < LEVEL {
                     true => format!("{reply}; repeat the upgrade to reach level {LEVEL}"),
                     false => reply.to_string(),
                 };
-                self.wrap(OrderAnswer { said, reply })
+                self.wrap(OrderAnswer {
+                    said: message,
+                    reply,
+                })
             }
             other => Err(unexpected(&other)),
         }
@@ -101,13 +104,13 @@ impl CommandHandler {
                 progress,
                 members_index,
             } => {
-                let (done, said) = match progress {
-                    MemberProgress::Done(said) => (true, said),
-                    MemberProgress::Waiting(said) => (false, said),
+                let (done, message) = match progress {
+                    MemberProgress::Done(message) => (true, message),
+                    MemberProgress::Waiting(message) => (false, message),
                 };
                 self.wrap(MemberChangeAnswer {
                     done,
-                    said,
+                    said: message,
                     members_index,
                 })
             }

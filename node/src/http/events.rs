@@ -124,8 +124,8 @@ mod tests {
             },
             Change::Gap,
         ];
-        let told: Vec<_> = lines(stream::iter(changes)).collect().await;
-        let told: Vec<EventLine> = told
+        let streamed: Vec<_> = lines(stream::iter(changes)).collect().await;
+        let streamed: Vec<EventLine> = streamed
             .into_iter()
             .map(|Ok(line)| {
                 assert_eq!(line.iter().filter(|byte| **byte == b'\n').count(), 1);
@@ -136,6 +136,6 @@ mod tests {
             index: LogIndex(7),
             effects: vec![effect],
         };
-        assert_eq!(told, [first, EventLine::Gap]);
+        assert_eq!(streamed, [first, EventLine::Gap]);
     }
 }

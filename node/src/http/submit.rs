@@ -92,8 +92,8 @@ async fn submit(
 }
 
 /// Mixes the request into the caller's number, so that another job with the same number is not taken for a repeat.
-fn order_number(client: u64, gives_way: bool, body: &str) -> u64 {
-    Seed(client).derive(body, gives_way.into()).0
+fn order_number(client: u64, is_preemptible: bool, body: &str) -> u64 {
+    Seed(client).derive(body, is_preemptible.into()).0
 }
 
 /// Cross-origin pages cannot send these content types (CSRF protection).

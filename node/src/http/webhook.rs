@@ -88,12 +88,12 @@ async fn send(
     let delivered = delivery.await.map_err(|error| failed(error.to_string()))?;
     delivered.map_err(|failure| failed(failure.reason))?;
     voter.health.memory().webhook_error = None;
-    let said = format!("the webhook accepted a test message from {name}");
+    let confirmation = format!("the webhook accepted a test message from {name}");
     Ok(Json(Envelope::without_state(
         sender.node,
         name,
         ReadMode::Gossip,
-        said,
+        confirmation,
     )))
 }
 

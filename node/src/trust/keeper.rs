@@ -202,15 +202,15 @@ impl CertificateKeeper {
     }
 
     /// Logs a rate-limited warning if the authority expires soon.
-    fn warn(&self, said: &mut Option<Millis>) {
+    fn warn(&self, last_warned: &mut Option<Millis>) {
         let now = (self.wall)();
-        if said.is_some_and(|said| now.since(said) < WARN_EVERY) {
+        if last_warned.is_some_and(|last_warned| now.since(last_warned) < WARN_EVERY) {
             return;
         }
         let warning = self.expires.borrow().authority_warning(now);
         if let Some(warning) = warning {
             tracing::warn!("{warning}");
-            *said = Some(now);
+            *last_warned = Some(now);
         }
     }
 
@@ -456,8 +456,8 @@ mod tests {
         assert!((9..=10).contains(&years), "{years} years");
         let begin = expiries.authority - AUTHORITY_WARNING;
         assert_eq!(expiries.authority_warning(begin), None);
-        let said = expiries.authority_warning(begin + Millis(1_001)).unwrap();
-        assert!(said.contains("rotate-ca"), "{said}");
+        let warning = expiries.authority_warning(begin + Millis(1_001)).unwrap();
+        assert!(warning.contains("rotate-ca"), "{warning}");
         assert!(expiries.authority_warning(expiries.authority).is_some());
         world.link.close().await;
     }

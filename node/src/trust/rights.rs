@@ -205,8 +205,8 @@ mod tests {
             "admit n6 worker ; open n6 ; submit self-play hex8_2p tenant=a ; claim s1 1",
             "submit self-play hex8_2p tenant=b",
         ] {
-            let said = script.line(line).unwrap().join("\n");
-            assert!(!said.contains("refused"), "{said}");
+            let output = script.line(line).unwrap().join("\n");
+            assert!(!output.contains("refused"), "{output}");
         }
         script
     }

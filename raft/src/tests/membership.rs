@@ -162,11 +162,11 @@ async fn deposed_leader_does_not_report_an_order_done() {
     let others: Vec<u64> = (1..=3).filter(|i| *i != old).collect();
     run_order_among(&group, &others, remove(old)).await;
     assert!(voters_of(&group, old).contains(&old), "it has not heard");
-    let said = group.node(old).change_members(add_voter(old), None, SOON);
-    let said = said.await;
+    let result = group.node(old).change_members(add_voter(old), None, SOON);
+    let result = result.await;
     assert!(
-        matches!(said, Err(MemberError::NotLeader { .. })),
-        "{said:?}"
+        matches!(result, Err(MemberError::NotLeader { .. })),
+        "{result:?}"
     );
 }
 

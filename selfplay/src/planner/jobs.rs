@@ -46,8 +46,10 @@ impl PlannedJob {
 /// Returns the commands that submit `jobs`. Those that need a GPU reserve `gpu_share_mib` of it, or all for zero.
 pub fn submissions(jobs: &[PlannedJob], gpu_share_mib: u32) -> Vec<Body> {
     let mut bodies = Vec::new();
-    for yielding in [false, true] {
-        let jobs = jobs.iter().filter(|job| job.is_preemptible == yielding);
+    for is_preemptible in [false, true] {
+        let jobs = jobs
+            .iter()
+            .filter(|job| job.is_preemptible == is_preemptible);
         let jobs: Vec<_> = jobs
             .map(|job| NewJob {
                 request: JobRequest {
@@ -68,7 +70,7 @@ pub fn submissions(jobs: &[PlannedJob], gpu_share_mib: u32) -> Vec<Body> {
         bodies.extend(jobs.chunks(SUBMIT_JOBS_MAX).map(|jobs| {
             Body::Submit(Submission {
                 jobs: jobs.to_vec(),
-                yielding,
+                yielding: is_preemptible,
                 ordered_at: None,
             })
         }));

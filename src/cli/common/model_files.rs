@@ -113,7 +113,7 @@ mod tests {
         let bytes = std::fs::read(&weights).unwrap();
         std::fs::write(&weights, &bytes[..bytes.len() / 2]).unwrap();
         let error = format!("{:#}", files.read().unwrap_err());
-        let said = format!("{} is damaged or incomplete", weights.display());
-        assert!(error.contains(&said), "{error}");
+        let expected = format!("{} is damaged or incomplete", weights.display());
+        assert!(error.contains(&expected), "{error}");
     }
 }

@@ -100,8 +100,9 @@ fn fields(job: &JobAnswer) -> Vec<Vec<String>> {
     // Omit the note if it repeats the last attempt's reason.
     let last = job.attempts.last();
     let last = last.and_then(|attempt| attempt.reason.as_deref());
-    let is_said = last.is_some_and(|reason| !reason.is_empty() && record.note.ends_with(reason));
-    if !record.note.is_empty() && !is_said {
+    let is_repeated =
+        last.is_some_and(|reason| !reason.is_empty() && record.note.ends_with(reason));
+    if !record.note.is_empty() && !is_repeated {
         say("note", record.note.clone());
     }
     for output in &record.outputs {
@@ -186,10 +187,10 @@ mod tests {
             labels: vec!["big".to_owned()],
             ..Terms::default()
         };
-        let said = words(&lines(&job(spec, terms)));
-        assert!(said.contains("needs 1 slot, a GPU (on big)"), "{said}");
-        assert!(said.contains("tenant lab"), "{said}");
-        assert!(said.contains("after j3, j4"), "{said}");
+        let text = words(&lines(&job(spec, terms)));
+        assert!(text.contains("needs 1 slot, a GPU (on big)"), "{text}");
+        assert!(text.contains("tenant lab"), "{text}");
+        assert!(text.contains("after j3, j4"), "{text}");
     }
 
     #[test]
@@ -228,7 +229,7 @@ mod tests {
         ];
         let lines = lines(&job);
         assert!(lines.iter().all(|line| line.chars().count() <= WIDTH));
-        let said = words(&lines);
+        let text = words(&lines);
         let expected = [
             "time limit 45m00s for each attempt",
             "worker-1 returned after 100ms: the node cannot start",
@@ -236,7 +237,7 @@ mod tests {
             "worker-2 running",
         ];
         for part in expected {
-            assert!(said.contains(part), "{part}: {lines:#?}");
+            assert!(text.contains(part), "{part}: {lines:#?}");
         }
     }
 }

@@ -193,9 +193,9 @@ fn errors_name_job_position_and_field() {
         ),
     ];
     for (file, parts) in cases {
-        let said = of(file).unwrap_err();
+        let error = of(file).unwrap_err();
         for part in parts {
-            assert!(said.contains(part), "{part}: {said}");
+            assert!(error.contains(part), "{part}: {error}");
         }
     }
     assert!(
@@ -227,12 +227,12 @@ fn payloads_come_from_files() {
     let wide: Vec<u8> = PAYLOAD.encode_utf16().flat_map(u16::to_be_bytes).collect();
     std::fs::write(&path, [b"\xfe\xff", &wide[..]].concat()).unwrap();
     assert_eq!(of(&format!("@{name}")), Ok(plain));
-    let said = of(&name).unwrap_err();
-    assert!(said.contains(&format!("write @{name}")), "{said}");
+    let error = of(&name).unwrap_err();
+    assert!(error.contains(&format!("write @{name}")), "{error}");
     std::fs::write(&path, "# later\n{}").unwrap();
-    let said = of(&format!("@{name}")).unwrap_err();
+    let error = of(&format!("@{name}")).unwrap_err();
     assert!(
-        said.contains("line 1, column 1: JSON has no comments"),
-        "{said}"
+        error.contains("line 1, column 1: JSON has no comments"),
+        "{error}"
     );
 }

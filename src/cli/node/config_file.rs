@@ -50,12 +50,12 @@ pub fn complete(root: Command, typed: Vec<OsString>) -> anyhow::Result<Vec<OsStr
         return Ok(typed);
     };
     let text = read_text(path, FILE_BYTES_MAX).context("--config")?;
-    let said = Options::new().read(&text, run);
-    let said = said.map_err(|mistake| {
+    let from_file = Options::new().read(&text, run);
+    let from_file = from_file.map_err(|mistake| {
         let (path, line) = (path.display(), mistake.line);
         anyhow::anyhow!("{path}, line {line}: {}", mistake.reason)
     })?;
-    Ok(typed.into_iter().chain(said).collect())
+    Ok(typed.into_iter().chain(from_file).collect())
 }
 
 /// Returns the node configuration that `node run` would build from this file alone.
@@ -266,8 +266,8 @@ mod tests {
     fn refused(file: &str) -> String {
         let error = format!("{:#}", run(file, &[]).unwrap_err());
         // Strip the temporary folder's path.
-        let (_, said) = error.split_once("node.toml").unwrap();
-        said.to_owned()
+        let (_, message) = error.split_once("node.toml").unwrap();
+        message.to_owned()
     }
 
     const WHOLE: &str = r#"
@@ -378,10 +378,10 @@ zone = "rack-7"
             ("name", ", line 1: invalid TOML"),
         ];
         for (file, expected) in cases {
-            let said = refused(file);
+            let message = refused(file);
             assert!(
-                said.contains(expected),
-                "{file:?}: {said} lacks {expected:?}"
+                message.contains(expected),
+                "{file:?}: {message} lacks {expected:?}"
             );
         }
         let long = "#".repeat(usize::try_from(FILE_BYTES_MAX).unwrap() + 1);

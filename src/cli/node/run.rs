@@ -326,8 +326,8 @@ mod tests {
         );
         assert!(missing.contains("--features cuda"), "{missing}");
         for wrong in ["gpu", "cpu", "auto", "cuda:x"] {
-            let said = refused(&format!("--cuda {wrong}"));
-            assert!(said.contains("expected cuda:<number>"), "{said}");
+            let message = refused(&format!("--cuda {wrong}"));
+            assert!(message.contains("expected cuda:<number>"), "{message}");
         }
         assert!(find_devices(&[]).is_ok());
     }
@@ -415,8 +415,8 @@ mod tests {
             ("--slots", "1025", "1025 is not in 0..=1024"),
         ];
         for (option, value, reason) in cases {
-            let said = refused(option, value);
-            assert!(said.contains(reason), "{option} {value:?}: {said}");
+            let message = refused(option, value);
+            assert!(message.contains(reason), "{option} {value:?}: {message}");
         }
         assert_eq!(parse_name(" 計算機 一号"), Ok("計算機 一号".to_owned()));
     }

@@ -79,7 +79,7 @@ pub fn send_until_done(
         order,
         expected: seen,
     };
-    let mut said = String::new();
+    let mut last_printed = String::new();
     loop {
         let envelope: Envelope<MemberChangeAnswer> = asker.post("/v1/raft/members", &request)?;
         let answer = &envelope.answer;
@@ -97,9 +97,9 @@ pub fn send_until_done(
             }
             return Ok(if answer.done { Exit::Ok } else { Exit::Failed });
         }
-        if said != answer.said {
-            said.clone_from(&answer.said);
-            eprint_line(&said);
+        if last_printed != answer.said {
+            last_printed.clone_from(&answer.said);
+            eprint_line(&last_printed);
         }
         request.expected = answer.members_index;
         std::thread::park_timeout(

@@ -104,12 +104,12 @@ fn unreadable_line_is_not_a_mismatch() {
     let end = text.find('\n').unwrap();
     let comma = temp.verify("comma.jsonl", text.replacen('\n', ",\n", 1));
     assert_eq!((comma.games, comma.mismatches, comma.unreadable), (1, 0, 1));
-    let said = &comma.first_unreadable[0];
+    let message = &comma.first_unreadable[0];
     let place = format!(
         "comma.jsonl: line 1, column {}: trailing characters",
         end + 1
     );
-    assert!(said.ends_with(&place), "{said}");
+    assert!(message.ends_with(&place), "{message}");
 
     let cut = temp.verify("cut.jsonl", &text[..text.len() - 100]);
     assert_eq!((cut.games, cut.mismatches, cut.unreadable), (1, 0, 1));
@@ -118,10 +118,10 @@ fn unreadable_line_is_not_a_mismatch() {
     let latin = [b"\n{\"id\": \"gr\xfcn\"}\n", text.as_bytes()].concat();
     let latin = temp.verify("latin.jsonl", latin);
     assert_eq!((latin.games, latin.unreadable), (2, 1));
-    let said = &latin.first_unreadable[0];
+    let message = &latin.first_unreadable[0];
     assert!(
-        said.contains("line 2, column 11: this is not UTF-8 text"),
-        "{said}"
+        message.contains("line 2, column 11: this is not UTF-8 text"),
+        "{message}"
     );
 
     let other = text.replacen("\"n_plies\":20", "\"n_plies\":21", 1);
@@ -161,10 +161,10 @@ fn single_move_cases_are_detected_by_content() {
     for text in [cases.replace('\n', " "), cases] {
         let found = temp.verify("cases.txt", text);
         assert_eq!((found.cases, found.mismatches, found.unreadable), (1, 1, 0));
-        let said = &found.first_mismatches[0];
+        let message = &found.first_mismatches[0];
         assert!(
-            said.ends_with("case first: stackCount: expected 2, computed 1"),
-            "{said}"
+            message.ends_with("case first: stackCount: expected 2, computed 1"),
+            "{message}"
         );
     }
     let wrong = temp.verify("cases.json", "{\"vectors\": [\n{\"id\": 7}]}");

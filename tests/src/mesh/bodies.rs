@@ -24,9 +24,9 @@ fn knows(world: &World, observer: u64, node: u64, round: u64) -> bool {
 }
 
 /// True if `observer` has the body of each `(node, round)` pair.
-fn knows_all(world: &World, observer: u64, said: impl IntoIterator<Item = (u64, u64)>) -> bool {
+fn knows_all(world: &World, observer: u64, expected: impl IntoIterator<Item = (u64, u64)>) -> bool {
     let view = world.agent(observer).view(world.now);
-    said.into_iter().all(|(node, round)| {
+    expected.into_iter().all(|(node, round)| {
         let known = view.get(NodeId(node)).and_then(|seen| seen.body.as_ref());
         known.is_some_and(|known| known.bytes == body(node, round))
     })
@@ -60,8 +60,8 @@ fn new_body_reaches_all_members_in_time() {
 
         world.start(nodes + 1, 1, address(nodes + 1));
         let has_all_bodies = |world: &World| {
-            let said = (1..=nodes).map(|node| (node, u64::from(node == 7)));
-            knows_all(world, nodes + 1, said)
+            let expected = (1..=nodes).map(|node| (node, u64::from(node == 7)));
+            knows_all(world, nodes + 1, expected)
         };
         let took = world.run_until(Millis::from_secs(15), "a newcomer", has_all_bodies);
         println!("{nodes} nodes: a newcomer has all bodies after {took}");

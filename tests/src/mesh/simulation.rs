@@ -143,14 +143,18 @@ fn different_tolerances_are_noticed() {
     world.settings.pause_tolerance = Millis::from_secs(4);
     world.start(4, 1, address(4));
     world.run(Millis(5 * MINUTE.0));
-    let said = |node| {
+    let mismatches = |node| {
         let events = world.events.iter().filter(move |(_, of, _)| *of == node);
         events
             .filter(|(_, _, event)| matches!(event, MeshEvent::ToleranceMismatch { .. }))
             .count()
     };
-    assert_eq!(said(NodeId(4)), 1, "once, although it asks again and again");
-    assert!((1..=3).map(NodeId).any(|node| said(node) == 1));
+    assert_eq!(
+        mismatches(NodeId(4)),
+        1,
+        "once, although it asks again and again"
+    );
+    assert!((1..=3).map(NodeId).any(|node| mismatches(node) == 1));
 }
 
 /// A supervisor's report that a process exited takes effect at once, but only for the current generation.

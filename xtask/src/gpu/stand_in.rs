@@ -210,10 +210,10 @@ pub fn faults(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> 
     let Err(refusal) = node.wait_for("the self-test", || node.get("/metrics").ok()) else {
         bail!("the node started without the tensor cores' headers");
     };
-    let said = refusal.to_string();
-    eprintln!("without nvidia-cuda-crt, {said}");
+    let refusal_text = refusal.to_string();
+    eprintln!("without nvidia-cuda-crt, {refusal_text}");
     ensure!(
-        said.contains("cannot open source file"),
+        refusal_text.contains("cannot open source file"),
         "the node did not give the compiler's message"
     );
 

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn interleaved_streams_are_told_apart() {
+    fn interleaved_streams_are_distinguished() {
         let calls = DriverCalls::parse(
             "load cached\ncompile 0\nload new\nload cached\ncompile 6\nallocate 9\nfree 9\nallocate 4\n\
              upload 1 100\nupload 2 7\nwait 1\nlaunch 1 1 matmul\nlaunch 2 0 direct_conv2d\n\

@@ -23,7 +23,7 @@ fn silence(world: &mut HealthWorld, code: Code, subject: &str) {
 }
 
 #[test]
-fn the_loss_of_most_slots_is_told_once_and_ends_with_their_replacement() {
+fn the_loss_of_most_slots_is_reported_once_and_ends_with_their_replacement() {
     let mut world = HealthWorld::new(29);
     (12..40).for_each(|n| world.give_back(n, MeshState::Down));
     world.run(3);
@@ -38,10 +38,10 @@ fn the_loss_of_most_slots_is_told_once_and_ends_with_their_replacement() {
     }
     (40..53).for_each(|n| world.rent(n));
     world.run(3);
-    assert_eq!(world.told(Code::WorkerGone), (1, 0));
+    assert_eq!(world.notifications(Code::WorkerGone), (1, 0));
     world.rent(53);
     world.run(3);
-    assert_eq!(world.told(Code::WorkerGone), (1, 1));
+    assert_eq!(world.notifications(Code::WorkerGone), (1, 1));
 }
 
 #[test]

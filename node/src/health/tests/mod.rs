@@ -53,10 +53,10 @@ fn a_silence_covers_its_subject_until_it_ends() {
         .into_iter()
         .for_each(|n| world.node(n).reading.vitals.disk_free_mib = Some(0));
     world.run(9);
-    assert_eq!(world.told(code), (1, 0));
+    assert_eq!(world.notifications(code), (1, 0));
     assert_eq!(world.messages[0].firing[0].subject, "n12");
     world.run(2);
-    assert_eq!(world.told(code), (2, 0));
+    assert_eq!(world.notifications(code), (2, 0));
     assert_eq!(world.state.setting(&key), None);
 }
 
