@@ -21,7 +21,7 @@ pub fn plan(facts: &HealthFacts, memory: &HealthMemory) -> Vec<Body> {
     let forgotten = facts.nodes.iter().filter(|node| {
         let has_expired = node
             .certificate
-            .is_some_and(|expires| expires <= facts.around.date);
+            .is_some_and(|expires| expires <= facts.observed.date);
         let may_go = has_expired && !node.draining;
         may_go && node.session.is_none() && memory.is_forgotten(facts, node)
     });

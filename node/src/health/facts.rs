@@ -109,7 +109,7 @@ impl NodeFacts {
 /// Everything that the rules know about one moment.
 #[derive(Debug, Clone)]
 pub struct HealthFacts {
-    pub around: VoterObservations,
+    pub observed: VoterObservations,
     /// Cluster time, including the time since the last entry.
     pub now: Millis,
     /// The cluster's id, once it is founded.
@@ -142,7 +142,7 @@ impl WorkloadRules for () {}
 
 impl HealthFacts {
     /// Copies the facts from the state, and applies the workload's rules.
-    pub fn gather(state: &State, around: VoterObservations, rules: &dyn WorkloadRules) -> Self {
+    pub fn gather(state: &State, observed: VoterObservations, rules: &dyn WorkloadRules) -> Self {
         let dead = state.dead_jobs().into_iter().filter_map(|dead| {
             let died = state.job_record(dead.newest)?.changed;
             Some((dead, died))
@@ -153,17 +153,17 @@ impl HealthFacts {
             ..JobFilter::default()
         };
         let mut facts = Self {
-            now: state.now() + around.time_since_entry,
+            now: state.now() + observed.time_since_entry,
             cluster: state.cluster().map(|cluster| cluster.to_string()),
             settings: HealthSettings::of(state),
             workers_may_order: workers_may_order(state),
-            nodes: nodes(state, &around),
+            nodes: nodes(state, &observed),
             running: state.shared_jobs(&leased),
             counts: state.job_counts(),
             dead: dead.collect(),
             unschedulable: state.stranded(),
             workload: Vec::new(),
-            around,
+            observed,
         };
         facts.workload = rules.findings(state, &facts);
         facts
@@ -205,7 +205,7 @@ impl HealthFacts {
     }
 }
 
-fn nodes(state: &State, around: &VoterObservations) -> Vec<NodeFacts> {
+fn nodes(state: &State, observed: &VoterObservations) -> Vec<NodeFacts> {
     let expiries: BTreeMap<_, _> = state
         .certificates()
         .map(|known| (known.node, known.expires))
@@ -221,7 +221,7 @@ fn nodes(state: &State, around: &VoterObservations) -> Vec<NodeFacts> {
             done: state.node_record(id).map_or(0, |record| record.done),
             cooldown: state.node_cooldown(id),
             certificate: expiries.get(&id).copied(),
-            gossip: around.gossip.get(&id).cloned().unwrap_or_default(),
+            gossip: observed.gossip.get(&id).cloned().unwrap_or_default(),
         }
     });
     nodes.collect()

@@ -53,7 +53,7 @@ impl SlotHistory {
             let replaced = slots.missing.min(arrived);
             (slots.missing, arrived) = (slots.missing - replaced, arrived - replaced);
         }
-        if !self.has_heard_gossip && facts.around.uptime >= FIRST_ANSWERS {
+        if !self.has_heard_gossip && facts.observed.uptime >= FIRST_ANSWERS {
             self.has_heard_gossip = true;
             self.adopt_notified_loss(facts);
         }

@@ -43,7 +43,7 @@ impl HealthMemory {
 
     /// True for a worker that has been absent for `health.forget-after`.
     pub fn is_forgotten(&self, facts: &HealthFacts, node: &NodeFacts) -> bool {
-        let absence = self.trends.absence(node.id, facts.around.uptime);
+        let absence = self.trends.absence(node.id, facts.observed.uptime);
         node.role == Role::Worker && !node.is_present() && absence >= facts.settings.forget_after
     }
 }

@@ -134,7 +134,7 @@ impl HealthMonitor {
     fn facts(&self, has_quorum: bool) -> HealthFacts {
         let (status, date) = (self.raft.status(), wall_clock());
         let bootstrap = self.bootstrap.get().filter(|_| !status.initialised);
-        let mut around = VoterObservations {
+        let mut observed = VoterObservations {
             uptime: self.started.elapsed().into(),
             date,
             time_since_entry: self.raft.time_since_entry().into(),
@@ -149,8 +149,8 @@ impl HealthMonitor {
             ..VoterObservations::default()
         };
         self.raft.read(|_, state| {
-            around.invalid_settings = self.settings.invalid(state);
-            HealthFacts::gather(state, around, &*self.workload)
+            observed.invalid_settings = self.settings.invalid(state);
+            HealthFacts::gather(state, observed, &*self.workload)
         })
     }
 

@@ -121,8 +121,8 @@ pub struct ProblemTracker {
 impl ProblemTracker {
     /// Ages the findings that still stand, and drops the others.
     pub fn update(&mut self, findings: &[RuleFinding], facts: &HealthFacts) {
-        let now = facts.around.uptime;
-        let step = if facts.around.has_quorum {
+        let now = facts.observed.uptime;
+        let step = if facts.observed.has_quorum {
             now.since(self.updated)
         } else {
             Millis(0)
@@ -154,22 +154,22 @@ impl ProblemTracker {
 
     /// Returns the findings that are problems, worst first. They may be newer than the last update.
     pub fn problems(&self, findings: Vec<RuleFinding>, facts: &HealthFacts) -> Vec<Problem> {
-        let (silences, around) = (facts.settings.silences(facts.now), &facts.around);
+        let (silences, observed) = (facts.settings.silences(facts.now), &facts.observed);
         let problems = findings.into_iter().filter_map(|finding| {
             let standing = self.standing(&finding).unwrap_or_default();
             let silenced = finding.silence(&silences).cloned();
             let mut problem = (standing.held >= finding.after).then(|| finding.into_problem())?;
             let seen = standing
                 .since
-                .map_or(Millis(0), |since| around.uptime.since(since));
+                .map_or(Millis(0), |since| observed.uptime.since(since));
             // A problem that was told may be older than this process.
             let began = facts
                 .settings
                 .notified
                 .get(&problem.code)
                 .and_then(|record| record.subjects.get(&problem.subject));
-            let age = began.map_or(seen, |since| seen.max(around.date.since(*since)));
-            (problem.age_ms, problem.since) = (age.0, rfc3339(around.date.since(age)));
+            let age = began.map_or(seen, |since| seen.max(observed.date.since(*since)));
+            (problem.age_ms, problem.since) = (age.0, rfc3339(observed.date.since(age)));
             problem.silenced = silenced;
             Some(problem)
         });

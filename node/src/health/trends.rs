@@ -46,7 +46,7 @@ pub struct Trends {
 
 impl Trends {
     pub fn update(&mut self, facts: &HealthFacts) {
-        let (around, now) = (&facts.around, facts.around.uptime);
+        let (observed, now) = (&facts.observed, facts.observed.uptime);
         let mut before = std::mem::take(&mut self.nodes);
         for node in &facts.nodes {
             let mut known = before.remove(&node.id).unwrap_or(Presence {
@@ -62,8 +62,8 @@ impl Trends {
             }
             self.nodes.insert(node.id, known);
         }
-        let is_new_term = self.term.is_some() && around.term > self.term;
-        self.term = self.term.max(around.term);
+        let is_new_term = self.term.is_some() && observed.term > self.term;
+        self.term = self.term.max(observed.term);
         self.elections.update(is_new_term, now);
         let step = Millis(facts.settings.stalled_after.0 / QUEUE_STEPS as u64);
         if self

@@ -55,7 +55,7 @@ struct Voter {
 pub struct HealthWorld {
     pub state: State,
     pub now: Millis,
-    pub around: VoterObservations,
+    pub observed: VoterObservations,
     /// Nodes 1 to 3 vote. Node 11 is the first worker.
     pub nodes: BTreeMap<u64, SimulatedNode>,
     /// The rules of a workload, if there is one.
@@ -92,8 +92,8 @@ impl HealthWorld {
             trains: true,
             ..Self::default()
         };
-        (world.around.has_quorum, world.around.term) = (true, Some(1));
-        world.around.voters = (1..=3).map(NodeId).collect();
+        (world.observed.has_quorum, world.observed.term) = (true, Some(1));
+        world.observed.voters = (1..=3).map(NodeId).collect();
         world.set("workers.may-order", "false");
         (1..=3).for_each(|n| world.admit(n, Role::Voter));
         (11..11 + workers).for_each(|n| world.rent(n));
@@ -182,7 +182,7 @@ impl HealthWorld {
     /// Makes the next voter the leader, after a restart if `restarted` is set.
     pub fn elect(&mut self, restarted: bool) {
         (self.leader, self.planner) = ((self.leader + 1) % 3, NewsPlanner::default());
-        self.around.term = self.around.term.map(|term| term + 1);
+        self.observed.term = self.observed.term.map(|term| term + 1);
         if restarted {
             self.voters[self.leader] = Voter {
                 started: self.now,
@@ -217,7 +217,7 @@ impl HealthWorld {
     pub fn run(&mut self, minutes: u64) {
         for step in 0..minutes * STEPS_PER_MINUTE {
             self.now += STEP;
-            if self.around.has_quorum {
+            if self.observed.has_quorum {
                 self.schedule();
                 self.work();
             }
@@ -331,14 +331,14 @@ impl HealthWorld {
             .iter()
             .map(|(n, node)| (NodeId(*n), node.gossip.clone()))
             .collect();
-        let around = VoterObservations {
+        let observed = VoterObservations {
             uptime,
             date: self.now,
             gossip,
             invalid_settings: SettingRegistry::new(Vec::new()).invalid(&self.state),
-            ..self.around.clone()
+            ..self.observed.clone()
         };
-        HealthFacts::gather(&self.state, around, self.rules.as_deref().unwrap_or(&()))
+        HealthFacts::gather(&self.state, observed, self.rules.as_deref().unwrap_or(&()))
     }
 
     fn check(&mut self, voter: usize, reviews: bool) {
@@ -356,7 +356,7 @@ impl HealthWorld {
             bodies = actions::plan(&facts, memory);
         }
         let problems = memory.check(&facts);
-        if voter != self.leader || !self.around.has_quorum {
+        if voter != self.leader || !self.observed.has_quorum {
             return;
         }
         if let Some((news, writes)) =
@@ -430,7 +430,7 @@ fn mend(world: &mut HealthWorld) {
         world.apply(Body::cancel(job.id));
     }
     (world.plans, world.trains) = (true, true);
-    (world.around.authority, world.around.autopilot) = (None, None);
+    (world.observed.authority, world.observed.autopilot) = (None, None);
     world.set("notify.after", "2m");
 }
 

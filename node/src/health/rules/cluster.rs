@@ -17,22 +17,22 @@ const BOOTSTRAP_ADVICE: &str = "start all voters with the same `--seeds` and `--
     ports to each other; an existing cluster adds this node with `riftmesh raft add-voter`";
 
 pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> {
-    let (around, mut found) = (&facts.around, invalid_settings(facts));
+    let (observed, mut found) = (&facts.observed, invalid_settings(facts));
     found.extend(blocked_autopilot(facts));
     let mut add = |code, summary: String, advice| {
         found.push(RuleFinding::new(code, CLUSTER, summary, advice))
     };
-    if let Some(progress) = &around.bootstrap {
+    if let Some(progress) = &observed.bootstrap {
         let summary = format!("this voter belongs to no cluster yet ({progress})");
         add(Code::NoQuorum, summary, BOOTSTRAP_ADVICE);
-    } else if !around.has_quorum {
+    } else if !observed.has_quorum {
         let summary = format!(
             "no quorum could be confirmed: nothing is granted or promoted, and running jobs are given up after \
              {SESSION_TTL} of it"
         );
         add(Code::NoQuorum, summary, QUORUM_ADVICE);
     }
-    if let Some(reason) = &around.raft_error {
+    if let Some(reason) = &observed.raft_error {
         let advice = "remove the cause and restart the node; `riftmesh raft status` has details";
         add(
             Code::ConsensusFailed,
@@ -49,7 +49,7 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
             advice,
         );
     }
-    if let Some(warning) = &around.authority {
+    if let Some(warning) = &observed.authority {
         add(
             Code::AuthorityExpiring,
             warning.clone(),
@@ -76,8 +76,8 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
 }
 
 fn blocked_autopilot(facts: &HealthFacts) -> Option<RuleFinding> {
-    let summary = format!("voters: {}", facts.around.autopilot.as_ref()?);
-    let mut invalid = facts.around.invalid_settings.iter();
+    let summary = format!("voters: {}", facts.observed.autopilot.as_ref()?);
+    let mut invalid = facts.observed.invalid_settings.iter();
     let advice = match invalid.any(|(key, _)| key.starts_with("autopilot.")) {
         true => {
             "first correct or unset its invalid setting; `riftmesh raft status` shows what autopilot does"
@@ -85,13 +85,13 @@ fn blocked_autopilot(facts: &HealthFacts) -> Option<RuleFinding> {
         false => "start another voter; `riftmesh raft status` shows what autopilot does",
     };
     let nodes = facts.nodes.iter();
-    let lost = nodes.filter(|node| facts.around.voters.contains(&node.id) && !node.is_present());
+    let lost = nodes.filter(|node| facts.observed.voters.contains(&node.id) && !node.is_present());
     let finding = RuleFinding::new(Code::AutopilotBlocked, CLUSTER, summary, advice);
     Some(finding.caused_by(lost.map(NodeFacts::absence)))
 }
 
 fn invalid_settings(facts: &HealthFacts) -> Vec<RuleFinding> {
-    let invalid = facts.around.invalid_settings.iter().map(|(key, error)| {
+    let invalid = facts.observed.invalid_settings.iter().map(|(key, error)| {
         let advice = "correct or unset it; `riftmesh config history` shows who wrote it";
         RuleFinding::new(
             Code::SettingInvalid,

@@ -127,12 +127,12 @@ impl NodeRules<'_> {
             Some(MeshState::Left) => "has left",
             None => "is absent",
         };
-        let (around, (code, _)) = (&self.facts.around, self.node.absence());
+        let (observed, (code, _)) = (&self.facts.observed, self.node.absence());
         let advice = match self.node.role {
-            Role::Voter if !around.has_quorum => {
+            Role::Voter if !observed.has_quorum => {
                 "start it on its own data directory; no voter can be removed without a quorum"
             }
-            Role::Voter if !around.voters.contains(&self.node.id) => {
+            Role::Voter if !observed.voters.contains(&self.node.id) => {
                 "it has no vote, and `riftmesh node retire NODE --reason gone` forgets it; a spare can be started \
                  again, but a voter from before a restore or a recovery needs an empty directory"
             }
@@ -208,7 +208,7 @@ impl NodeRules<'_> {
             .vitals()
             .map(|vitals| vitals.certificate)
             .or(self.node.certificate)?;
-        let (what, advice) = match expires.since(self.facts.around.date) {
+        let (what, advice) = match expires.since(self.facts.observed.date) {
             left if left >= EXPIRY_WARNING => return None,
             Millis(0) => (
                 "has an expired certificate".to_owned(),
@@ -224,7 +224,7 @@ impl NodeRules<'_> {
 
     fn api_certificate(&self) -> Option<RuleFinding> {
         let validity = self.memory.vitals.get(&self.node.id)?.api_certificate?;
-        let warning = validity.warning(self.facts.around.date)?;
+        let warning = validity.warning(self.facts.observed.date)?;
         Some(self.finding(
             Code::CertificateExpiring,
             &format!("serves HTTPS with a certificate that {warning}"),

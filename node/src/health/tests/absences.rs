@@ -68,7 +68,7 @@ fn a_silence_covers_what_follows_from_its_problem_alone() {
     silence(&mut world, Code::WorkerGone, "n11");
     silence(&mut world, Code::WorkerGone, "n12");
     world.node(2).gossip.state = Some(MeshState::Left);
-    world.around.autopilot = Some("no standby".to_owned());
+    world.observed.autopilot = Some("no standby".to_owned());
     (11..13).for_each(|n| world.give_back(n, MeshState::Down));
     world.run(10);
     assert!(world.problem(Code::AutopilotBlocked).is_some());
@@ -89,12 +89,12 @@ fn the_advice_for_an_absent_voter_can_be_followed() {
         problem.unwrap().advice
     };
     assert!(advice(&world, Code::VoterDown).contains("remove-voter n3"));
-    world.around.has_quorum = false;
+    world.observed.has_quorum = false;
     assert!(!advice(&world, Code::VoterDown).contains("remove-voter"));
     assert!(advice(&world, Code::NoQuorum).contains("riftmesh recover"));
-    (world.around.has_quorum, world.around.voters) = (true, vec![NodeId(1)]);
+    (world.observed.has_quorum, world.observed.voters) = (true, vec![NodeId(1)]);
     assert!(advice(&world, Code::VoterDown).starts_with("it has no vote"));
-    world.around.autopilot = Some("paused".to_owned());
+    world.observed.autopilot = Some("paused".to_owned());
     world.set("autopilot.enabled", "False");
     assert!(advice(&world, Code::AutopilotBlocked).contains("invalid setting"));
 }

@@ -63,9 +63,9 @@ fn a_silence_covers_its_subject_until_it_ends() {
 #[test]
 fn time_without_a_quorum_is_not_standing_still() {
     let mut world = HealthWorld::new(2);
-    world.around.has_quorum = false;
+    world.observed.has_quorum = false;
     world.run(120);
-    world.around.has_quorum = true;
+    world.observed.has_quorum = true;
     world.node(11).hangs = true;
     world.run(5);
     assert_eq!(world.messages, []);

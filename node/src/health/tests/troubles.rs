@@ -52,13 +52,13 @@ fn troubles_of_the_cluster() {
         world.node(3).gossip.state = Some(MeshState::Down)
     });
     plant(2, (Code::LeaderUnstable, "cluster"), 6, |world| {
-        world.around.term = world.around.term.map(|term| term + 1)
+        world.observed.term = world.observed.term.map(|term| term + 1)
     });
     plant(2, (Code::AutopilotBlocked, "cluster"), 1, |world| {
-        world.around.autopilot = Some("no standby".to_owned())
+        world.observed.autopilot = Some("no standby".to_owned())
     });
     plant(2, (Code::AuthorityExpiring, "cluster"), 1, |world| {
-        world.around.authority = Some("soon".to_owned())
+        world.observed.authority = Some("soon".to_owned())
     });
     plant(2, (Code::SettingInvalid, "notify.after"), 1, |world| {
         world.set("notify.after", "soon")
