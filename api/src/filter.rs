@@ -84,11 +84,8 @@ impl ResolvedFilter {
 
     /// True if the job's kind, configuration and tenant, which never change, meet the conditions.
     pub fn admits_spec(&self, job: &StoredJob) -> bool {
-        meets(self.given.kind, Some(job.spec.kind))
-            && meets(
-                self.given.configuration.as_ref(),
-                Some(&job.spec.configuration),
-            )
+        meets(self.given.kind, job.spec.kind())
+            && meets(self.given.configuration.as_ref(), job.spec.configuration())
             && meets(self.given.tenant.as_ref(), Some(&job.terms.tenant))
     }
 

@@ -220,7 +220,7 @@ impl HistoryLook {
         }
         let id_matches = self.job.is_none_or(|job| job == record.id);
         if id_matches && self.filter.admits(record, node) {
-            self.answer.jobs.push(record.rendered());
+            self.answer.jobs.extend(record.rendered());
         }
         self.answer.jobs.len() >= self.limit
     }

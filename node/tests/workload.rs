@@ -11,14 +11,17 @@ use std::time::{Duration, Instant};
 
 use riftmesh_api::answers::StatusAnswer;
 use riftmesh_api::client::Asker;
-use riftmesh_api::orders::Order;
-use riftmesh_base::{ConfigurationName, Millis, Role};
+use riftmesh_base::{JobId, Millis, Role};
 use riftmesh_node::config::NodeConfig;
+use riftmesh_node::leader::scheduler::{Planner, Proposer};
+use riftmesh_node::view::VoterServices;
 use riftmesh_node::worker::JobProgram;
-use riftmesh_node::worker::handler::JobHandler;
+use riftmesh_node::worker::handler::{JobHandler, ProgramTask};
 use riftmesh_node::workload::Workload;
-use riftmesh_statemachine::job::{JobKind, JobSpec};
-use riftmesh_statemachine::terms::{JobRequest, Terms};
+use riftmesh_raft::RaftNode;
+use riftmesh_statemachine::Body;
+use riftmesh_statemachine::job::{JobOwner, Task, TaskSpec};
+use riftmesh_transport::link::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 /// The variable that makes this program a node.
@@ -26,17 +29,39 @@ const NODE_VARIABLE: &str = "WORKLOAD_TEST_NODE";
 const JOBS: u64 = 9;
 
 /// Jobs wait until the file `go` exists, and then write their assignments to the file `log`.
+const SCRIPT: &str = r#"read -r job; until [ -e go ]; do kill -0 $PPID || exit; sleep 0.1; done
+    echo "$job" >> log; echo '{"say":"done","made":null}'"#;
+
 struct Logging;
 
 impl Workload for Logging {
-    fn configurations(&self) -> Vec<ConfigurationName> {
-        vec!["logging".parse().unwrap()]
+    fn jobs(&self) -> Arc<dyn JobHandler> {
+        let (name, program) = ("log".to_owned(), JobProgram::new("/bin/sh", ["-c", SCRIPT]));
+        Arc::new(ProgramTask { name, program })
     }
 
-    fn jobs(&self) -> Arc<dyn JobHandler> {
-        let script = r#"read -r job; until [ -e go ]; do kill -0 $PPID || exit; sleep 0.1; done
-            echo "$job" >> log; echo '{"say":"done","made":null}'"#;
-        Arc::new(JobProgram::new("/bin/sh", ["-c", script]))
+    fn planner(&self, voter: &VoterServices) -> Option<Box<dyn Planner>> {
+        Some(Box::new(SubmitOnce(voter.raft.clone())))
+    }
+}
+
+struct SubmitOnce(RaftNode);
+
+impl Planner for SubmitOnce {
+    fn round<'a>(&'a mut self, proposer: &'a Proposer) -> BoxFuture<'a, ()> {
+        let job = |number: u64| TaskSpec::plain(Task::Named("log".to_owned()), number.to_string());
+        let (owner, jobs) = (
+            JobOwner::Planner,
+            (0..JOBS).map(|number| job(number).into()).collect(),
+        );
+        Box::pin(async move {
+            if self
+                .0
+                .read(|_, state| state.has_level_9() && state.job_record(JobId(1)).is_none())
+            {
+                proposer.propose(Body::SubmitTasks { owner, jobs }).await;
+            }
+        })
     }
 }
 
@@ -71,7 +96,7 @@ fn config(
         credential: Some("credential".into()),
         join: None,
         slots: 1,
-        kinds: JobKind::ALL.to_vec(),
+        kinds: Vec::new(),
         gpus: Vec::new(),
         gpu_memory_mib: 0,
         labels: BTreeSet::new(),
@@ -131,21 +156,6 @@ fn jobs_of_another_workload_survive_the_leader() {
         )
     });
     let cluster = Asker::new(&http.map(|address| address.to_string()));
-    status_when(&cluster, |status| status.sessions == 3);
-
-    let jobs = (0..JOBS).map(|number| JobRequest {
-        spec: JobSpec::plain(
-            JobKind::Evaluate,
-            Logging.configurations().remove(0),
-            number.to_string(),
-        ),
-        terms: Terms::default(),
-    });
-    let order = Order::SubmitJobs {
-        jobs: jobs.collect(),
-        give_way: false,
-    };
-    cluster.order(cluster.new_id(&order), &order).unwrap();
     let leader = status_when(&cluster, |status| status.jobs.running == 3)
         .leader
         .name

@@ -3,14 +3,14 @@
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
 use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use riftmesh_base::{LogIndex, decode, encode};
-use riftmesh_statemachine::{Batch, Effect, FrozenState, State};
+use riftmesh_statemachine::{Batch, Effect, State};
 use riftmesh_storage::{SavedSnapshot, SnapshotSlot, StorageError};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -28,7 +28,8 @@ use crate::watch::{Feed, Stamp};
 pub(crate) struct Applier(Arc<Shared>);
 
 struct Shared {
-    applied: RwLock<Replica>,
+    /// Readers only clone the `Arc`. Applying copies the replica if one still has it, which is cheap.
+    applied: RwLock<Arc<Replica>>,
     slot: Arc<dyn SnapshotSlot>,
     disk: Disk,
     /// Last log id of the snapshot in the slot; held while the slot is written.
@@ -82,7 +83,7 @@ impl Applier {
         let saved = applied.last;
         let index = watch::Sender::new(index_of(applied.last));
         Ok(Self(Arc::new(Shared {
-            applied: RwLock::new(applied),
+            applied: RwLock::new(Arc::new(applied)),
             slot,
             disk,
             saved: Mutex::new(saved),
@@ -93,9 +94,9 @@ impl Applier {
         })))
     }
 
-    /// Calls `look` with the applied index and the state. Keep it short, because it blocks applying.
+    /// Calls `look` with the applied index and a frozen view of the state. Applying goes on meanwhile.
     pub fn read<T>(&self, look: impl FnOnce(LogIndex, &State) -> T) -> T {
-        let applied = self.applied();
+        let applied = self.replica();
         look(index_of(applied.last), &applied.state)
     }
 
@@ -139,29 +140,13 @@ impl Applier {
         last > 0 && last >= index.0
     }
 
-    /// Returns a full copy of the replica.
-    pub fn replica(&self) -> Replica {
-        self.applied().clone()
+    /// Returns a frozen view of the replica.
+    pub fn replica(&self) -> Arc<Replica> {
+        let applied = self.0.applied.read();
+        Arc::clone(&applied.unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Captures the current state and its metadata for a snapshot. Blocks applying briefly.
-    fn freeze(&self) -> (SnapshotMeta, FrozenState) {
-        let applied = self.applied();
-        let meta = SnapshotMeta {
-            last_log_id: applied.last,
-            last_membership: applied.membership.clone(),
-        };
-        (meta, applied.state.freeze())
-    }
-
-    fn applied(&self) -> RwLockReadGuard<'_, Replica> {
-        self.0
-            .applied
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn applied_mut(&self) -> RwLockWriteGuard<'_, Replica> {
+    fn applied_mut(&self) -> RwLockWriteGuard<'_, Arc<Replica>> {
         self.0
             .applied
             .write()
@@ -179,6 +164,7 @@ impl Applier {
             EntryPayload::Blank | EntryPayload::Membership(_) => None,
         };
         let mut applied = self.applied_mut();
+        let applied = Arc::make_mut(&mut applied);
         let batch = batch.map(|batch| as_applied(batch, &applied.state));
         if let Some(batch) = &batch {
             let check = applied.state.check(batch);
@@ -250,7 +236,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
     type SnapshotBuilder = Frozen;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), io::Error> {
-        let applied = self.applied();
+        let applied = self.replica();
         Ok((applied.last, applied.membership.clone()))
     }
 
@@ -271,9 +257,8 @@ impl RaftStateMachine<TypeConfig> for Applier {
     }
 
     async fn get_snapshot_builder(&mut self) -> Frozen {
-        let applier = self.clone();
         Frozen {
-            view: self.0.disk.run(move || applier.freeze()).await,
+            view: self.replica(),
             applier: self.clone(),
         }
     }
@@ -293,11 +278,11 @@ impl RaftStateMachine<TypeConfig> for Applier {
             .map_err(|e| io::Error::other(format!("the leader's snapshot: {e}")))?;
         let saved = self.save_async(meta.clone(), image).await?;
         saved.map_err(io::Error::other)?;
-        *self.applied_mut() = Replica {
+        *self.applied_mut() = Arc::new(Replica {
             state,
             last: meta.last_log_id,
             membership: meta.last_membership.clone(),
-        };
+        });
         self.note_time();
         let index = index_of(meta.last_log_id);
         self.0.index.send_replace(index);
@@ -324,7 +309,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
 
 /// A captured state that is encoded and saved as a snapshot while applying continues.
 pub(crate) struct Frozen {
-    view: Result<(SnapshotMeta, FrozenState), io::Error>,
+    view: Arc<Replica>,
     applier: Applier,
 }
 
@@ -332,11 +317,14 @@ impl RaftSnapshotBuilder<TypeConfig> for Frozen {
     type SnapshotData = SnapshotBytes;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let built = Err(io::Error::other("a snapshot builder builds once"));
-        let (meta, state) = std::mem::replace(&mut self.view, built)?;
+        let view = Arc::clone(&self.view);
+        let meta = SnapshotMeta {
+            last_log_id: view.last,
+            last_membership: view.membership.clone(),
+        };
         let disk = &self.applier.0.disk;
         let image = disk
-            .run(move || SnapshotBytes(Arc::new(state.snapshot())))
+            .run(move || SnapshotBytes(Arc::new(view.state.snapshot())))
             .await?;
         let saved = self.applier.save_async(meta.clone(), image.clone()).await?;
         match saved {

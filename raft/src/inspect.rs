@@ -177,7 +177,7 @@ pub(crate) fn replay(
     }
     let applier = Applier::open(Arc::new(slot), Disk::Threads)?;
     let Some((first, last)) = entries else {
-        return Ok(applier.replica());
+        return Ok(Arc::unwrap_or_clone(applier.replica()));
     };
     let mut next = applier.replica().last.map_or(first, |id| id.index + 1);
     while next <= last {
@@ -192,7 +192,7 @@ pub(crate) fn replay(
             next = index + 1;
         }
     }
-    Ok(applier.replica())
+    Ok(Arc::unwrap_or_clone(applier.replica()))
 }
 
 #[cfg(test)]

@@ -310,8 +310,8 @@ impl RaftNode {
         }
     }
 
-    /// Calls `look` with the applied index and the local state, which may be stale. This blocks applying, so copy out
-    /// what you need and return.
+    /// Calls `look` with the applied index and a frozen view of the local state, which may be stale. Entries are
+    /// applied meanwhile, however long `look` takes.
     pub fn read<T>(&self, look: impl FnOnce(LogIndex, &State) -> T) -> T {
         self.0.applier.read(look)
     }

@@ -88,6 +88,15 @@ fn nothing_done(facts: &HealthFacts, progress: &LoopProgress) -> Option<RuleFind
     let has_player = working
         .flat_map(|node| &node.session)
         .any(|session| session.record.takes(JobKind::Selfplay));
+    let running = |is_own| {
+        facts.jobs(|count| {
+            count.phase == JobPhase::Leased && (count.configuration == progress.name) == is_own
+        })
+    };
+    if used >= slots && running(true) == 0 && running(false) > 0 {
+        // It is the turn of other configurations, which lasts for hours if this one's share is small.
+        return None;
+    }
     let (code, verb, why, advice) = match unfinished(facts, |count| {
         count.configuration == progress.name
     }) {
@@ -112,7 +121,6 @@ fn nothing_done(facts: &HealthFacts, progress: &LoopProgress) -> Option<RuleFind
             ),
             "check its devices with `riftmesh learn show`, and limits with `riftmesh queue status`",
         ),
-        // It is the turn of other configurations.
         None => return None,
     };
     let after = time_to_find(code, &facts.settings);
@@ -206,6 +214,19 @@ mod tests {
             61,
             |world| world.trains = false,
         );
+    }
+
+    #[test]
+    fn waiting_for_the_turn_of_another_configuration_is_no_problem() {
+        let mut world = learning(1);
+        (world.plans, world.trains) = (false, false);
+        world.node(11).job_minutes = 900;
+        world.submit(8, |job| {
+            (job.configuration, job.priority) = ("hex8_3p".parse().unwrap(), u8::MAX);
+        });
+        world.submit(1, |_| {});
+        world.run(90);
+        assert_eq!(world.notifications(Code::NothingFinished), (0, 0));
     }
 
     #[test]

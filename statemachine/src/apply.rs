@@ -9,9 +9,8 @@ use crate::command::{Batch, Body, Command};
 use crate::effect::Effect;
 use crate::outcome::Outcome;
 use crate::queue::attempt::AttemptEnd;
-use crate::queue::job::Output;
 use crate::queue::job::leases::Completion;
-use crate::queue::submission::Submission;
+use crate::queue::job::{Output, StoredJob};
 use crate::reply::{Refusal, Reply};
 use crate::state::{ApplyContext, State};
 
@@ -31,7 +30,7 @@ impl State {
             self.head.applied
         );
         self.head.applied = index;
-        self.charge_accounts(batch.now.since(self.head.now));
+        self.charge_accounts(batch.now);
         self.head.now = self.head.now.max(batch.now);
         self.record_date(batch.date);
         let mut context = ApplyContext {
@@ -71,7 +70,7 @@ impl State {
                     .store(origin, stored, at, self.head.bounds.clients_max);
                 outcome.into_reply(self.level())
             }
-            Seen::Repeat(stored) => stored.reply(&self.queue, self.level()),
+            Seen::Repeat(stored) => stored.outcome(&self.queue).into_reply(self.level()),
             Seen::Stale { last } => Reply::Refused(Refusal::StaleSequence {
                 seq: origin.seq,
                 last,
@@ -95,7 +94,7 @@ impl State {
                 session,
                 kinds,
                 jobs_max,
-            } => self.claim(context, *session, kinds, *jobs_max),
+            } => return self.claim(context, *session, kinds, *jobs_max),
             Body::Progress {
                 job,
                 token,
@@ -173,7 +172,14 @@ impl State {
                 model,
                 reason,
             } => self.reject_candidate(context, configuration, *model, reason),
-            Body::Submit(submission) => self.submit(context, submission),
+            Body::Submit(submission) => {
+                self.submit(context, self.records_of(submission), submission.ordered_at)
+            }
+            Body::SubmitTasks { owner, jobs } => {
+                let jobs = jobs.iter().map(|job| job.record(*owner, context.now));
+                let jobs = jobs.collect();
+                self.submit(context, jobs, None)
+            }
             Body::OpenSession {
                 node,
                 generation,
@@ -195,18 +201,20 @@ impl State {
     fn submit(
         &mut self,
         context: &mut ApplyContext,
-        submission: &Submission,
+        jobs: Vec<StoredJob>,
+        ordered_at: Option<NodeId>,
     ) -> Result<Reply, Cause> {
-        let jobs = self.records_of(submission);
         self.check_new_jobs(&jobs, |fresh| self.check_configurations(fresh))?;
         for job in &jobs {
             // Only jobs that enter were checked for room. Up to level 8 the others create their configurations too, and
             // may be refused halfway.
-            if !self.has_level_9() || self.queue.by_key(job).is_none() {
-                self.configuration_mut(&job.spec.configuration)?;
+            if let Some(name) = job.spec.configuration()
+                && (!self.has_level_9() || self.queue.by_key(job).is_none())
+            {
+                self.configuration_mut(name)?;
             }
         }
-        Ok(self.enter_submission(context, jobs, submission.ordered_at))
+        Ok(self.enter_submission(context, jobs, ordered_at))
     }
 
     fn complete_and_publish(
@@ -217,7 +225,8 @@ impl State {
         outputs: &[Output],
     ) -> Result<Reply, Cause> {
         match self.complete(context, job, token, outputs)? {
-            Completion::Accepted(configuration) => {
+            Completion::Accepted(None) => Ok(Reply::Done),
+            Completion::Accepted(Some(configuration)) => {
                 self.publish(context, &configuration, job, outputs);
                 Ok(Reply::Done)
             }

@@ -44,7 +44,8 @@ impl Form {
     ///
     /// # Errors
     /// Fails if the bytes are malformed, or name a field or variant that this build lacks. Skipping such a field would
-    /// let replicas diverge, or carry out half of a request.
+    /// let replicas diverge, or carry out half of a request. The check of fields goes by length, and so relies on later
+    /// builds writing every field that this build writes.
     pub fn decode<T: Serialize + DeserializeOwned>(self, bytes: &[u8]) -> Result<T, DecodeError> {
         if self == Self::Positional {
             return riftmesh_base::decode(bytes);

@@ -239,7 +239,7 @@ impl State {
         if !self.matches.is_consistent() {
             found.push(Violation::MatchIndex);
         }
-        for (name, configuration) in &self.configurations {
+        for (name, configuration) in self.configurations.iter() {
             check_ledger(name, configuration, &mut found);
             check_registry(name, configuration, &mut found);
         }

@@ -32,11 +32,13 @@ pub const LEVEL: u32 = 9;
 pub const BASE_LEVEL: u32 = 7;
 
 impl Body {
-    /// Returns the closest command that a cluster at `level` accepts. A time limit has no such form and is kept, so
-    /// that the submission is refused.
+    /// Returns the closest command that a cluster at `level` accepts. A time limit or a named task has no such form
+    /// and is kept, so that the command is refused.
     #[must_use]
     pub fn at_level(mut self, level: u32) -> Self {
-        if let (Self::OpenSession { offer, .. }, ..9) = (&mut self, level) {
+        if let (Self::OpenSession { offer, .. }, ..9) = (&mut self, level)
+            && offer.abilities.tasks.is_empty()
+        {
             offer.move_abilities_to_labels();
         }
         if level < 9
@@ -210,7 +212,7 @@ impl State {
             self.slicing.switch_off();
             self.queue.rebuild(true);
         }
-        self.level = Level(level);
+        *self.level = Level(level);
         self.derive_abilities();
         context.emit(Effect::LevelRaised { level });
 

@@ -30,6 +30,7 @@ mod queue;
 pub mod reply;
 #[cfg(feature = "script")]
 pub mod script;
+mod shared;
 mod snapshot;
 mod state;
 
@@ -49,5 +50,5 @@ pub use invariants::Violation;
 pub use queue::job::lifecycle::{check_job, check_name};
 pub use queue::tenants::check_label;
 pub use reply::{Refusal, Reply};
-pub use snapshot::{FrozenState, RestoreError};
+pub use snapshot::RestoreError;
 pub use state::State;

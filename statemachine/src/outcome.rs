@@ -8,6 +8,7 @@ use crate::learning::models::sprt;
 use crate::legacy::level7;
 use crate::level::BASE_LEVEL;
 use crate::note::ModelReason;
+use crate::queue::job::GrantedJob;
 use crate::reply::Reply;
 
 /// The result of a command. It contains no sentence, because the state keeps it for clients that retry.
@@ -22,6 +23,9 @@ pub(crate) enum Outcome {
         champion: Option<BlobHash>,
     },
     Refused(Cause),
+    /// The jobs of a claim, which the state keeps in a shorter form.
+    #[serde(skip)]
+    Granted(Vec<GrantedJob>),
 }
 
 impl Outcome {
@@ -30,6 +34,7 @@ impl Outcome {
         let is_frozen = level <= BASE_LEVEL;
         match self {
             Self::Reply(reply) => reply,
+            Self::Granted(jobs) => Reply::granting(&jobs),
             Self::Judged {
                 wins,
                 losses,

@@ -49,11 +49,11 @@ impl JobFilter {
         let spec = &record.spec;
         let node = record.state.lease().map(|lease| lease.node);
         self.phase.is_none_or(|p| p == record.state.phase())
-            && self.kind.is_none_or(|kind| kind == spec.kind)
+            && self.kind.is_none_or(|kind| Some(kind) == spec.kind())
             && self
                 .configuration
                 .as_ref()
-                .is_none_or(|c| *c == spec.configuration)
+                .is_none_or(|c| Some(c) == spec.configuration())
             && self.node.is_none_or(|wanted| node == Some(wanted))
             && self.before.is_none_or(|before| record.id < before)
     }
@@ -343,7 +343,7 @@ impl State {
 
     /// Returns the last changes of one setting or record, or of all [`settings`](Self::settings), newest first.
     pub fn setting_changes(&self, key: Option<&str>) -> impl Iterator<Item = &SettingChange> {
-        let table = key.map_or(&self.settings, |key| self.settings_table(key));
+        let table = key.map_or(&*self.settings, |key| self.settings_table(key));
         let changes = table.history().iter().rev();
         changes.filter(move |change| key.is_none_or(|key| change.key == key))
     }
@@ -528,7 +528,10 @@ impl State {
             };
             manifests.contains(blob)
                 || checkpoints.contains(blob)
-                || self.configurations.values().any(of_configuration)
+                || self
+                    .configurations
+                    .values()
+                    .any(|known| of_configuration(known))
         });
         named
     }

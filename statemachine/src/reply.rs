@@ -1,6 +1,5 @@
 //! The replies of the state machine. Every command gets exactly one reply, which may be a refusal.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, Millis, SessionId};
@@ -10,12 +9,10 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::trust::JoinFault;
 use crate::display::{list, short, token_position};
 use crate::learning::models::Verdict;
-use crate::legacy::level8;
 use crate::legacy::level8::slicing::TimeAccounts;
-use crate::queue::job::{Grant, JobOwner};
+use crate::queue::job::Grant;
 use crate::queue::preemption::JobCheckpoint;
-use crate::queue::submission::{JobOption, time_limit};
-use crate::state::State;
+use crate::queue::submission::JobOption;
 
 /// The answer to a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -145,71 +142,6 @@ impl fmt::Display for Reply {
                 write!(f, "granted {}; {}", list(grants), list(from.chain(options)))
             }
         }
-    }
-}
-
-/// The owners of the jobs that a claim was granted.
-pub type GrantedOwners = BTreeMap<JobId, JobOwner>;
-
-/// A granted job with its owner, checkpoint and time limit.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GrantedJob {
-    /// The job and its token.
-    pub grant: Grant,
-    /// The owner of the job.
-    pub owner: JobOwner,
-    /// The checkpoint from which to resume.
-    pub from: Option<JobCheckpoint>,
-    /// The maximum duration of this attempt.
-    pub time_limit: Option<Millis>,
-}
-
-impl Reply {
-    /// Returns the jobs that were granted. `owners` is from [`State::granted_owners`]. A leader of da96ae3 sends none,
-    /// and a job's key then tells its owner.
-    ///
-    /// # Errors
-    /// The reply itself, if it is not the answer to a claim.
-    pub fn granted(self, owners: &GrantedOwners) -> Result<Vec<GrantedJob>, Self> {
-        let (grants, checkpoints, options) = match self {
-            Self::Granted { grants } => (grants, Vec::new(), Vec::new()),
-            Self::GrantedFrom {
-                grants,
-                checkpoints,
-            } => (grants, checkpoints, Vec::new()),
-            Self::GrantedWith {
-                grants,
-                checkpoints,
-                options,
-            } => (grants, checkpoints, options),
-            other => return Err(other),
-        };
-        let mut checkpoints: BTreeMap<_, _> = checkpoints.into_iter().collect();
-        let options: BTreeMap<_, _> = options.into_iter().collect();
-        let jobs = grants.into_iter().map(|grant| GrantedJob {
-            owner: match owners.get(&grant.job) {
-                Some(owner) => *owner,
-                None => level8::owner(&grant.spec),
-            },
-            from: checkpoints.remove(&grant.job),
-            time_limit: options.get(&grant.job).and_then(|known| time_limit(known)),
-            grant,
-        });
-        Ok(jobs.collect())
-    }
-}
-
-impl State {
-    /// Returns the owners of the jobs that `reply` grants. A reply is public JSON, and has no place for them.
-    pub fn granted_owners(&self, reply: &Reply) -> GrantedOwners {
-        let (Reply::Granted { grants }
-        | Reply::GrantedFrom { grants, .. }
-        | Reply::GrantedWith { grants, .. }) = reply
-        else {
-            return GrantedOwners::new();
-        };
-        let records = grants.iter().filter_map(|grant| self.queue.get(grant.job));
-        records.map(|job| (job.id, job.owner)).collect()
     }
 }
 

@@ -205,7 +205,7 @@ impl Script {
             .jobs(&filter)
             .into_iter()
             .map(|job| {
-                let mut line = format!("{} {}{}: {}", job.id, job.spec, job.terms, job.state);
+                let mut line = format!("{} {}{}: {}", job.id, job.spec.task, job.terms, job.state);
                 let counters = [("failures", job.failures), ("losses", job.losses)];
                 for (name, count) in counters.into_iter().filter(|(_, count)| *count > 0) {
                     line += &format!(", {count} {name}");

@@ -72,23 +72,7 @@ pub enum RestoreError {
     Invalid(Vec<Violation>),
 }
 
-/// A point-in-time copy of the state, for encoding a snapshot while further entries are applied.
-#[derive(Debug)]
-pub struct FrozenState(State);
-
-impl FrozenState {
-    /// Encodes the snapshot that [`State::snapshot`] would have returned when the state was frozen.
-    pub fn snapshot(&self) -> Vec<u8> {
-        self.0.snapshot()
-    }
-}
-
 impl State {
-    /// Takes a point-in-time copy. Jobs and segments are copied on write, so this is much faster than encoding.
-    pub fn freeze(&self) -> FrozenState {
-        FrozenState(self.frozen())
-    }
-
     /// Encodes a snapshot. Equal states give equal bytes.
     pub fn snapshot(&self) -> Vec<u8> {
         let version = match self.level() {

@@ -15,7 +15,7 @@ use crate::cluster::trust::keys::KeyTable;
 use crate::cluster::trust::table::Trust;
 use crate::effect::Effect;
 use crate::form::Form;
-use crate::learning::configuration::{self, Configurations};
+use crate::learning::configuration::Configurations;
 use crate::learning::curves::Curves;
 use crate::learning::models::pairs::MatchIds;
 use crate::legacy::level8::slicing::Slicing;
@@ -26,30 +26,25 @@ use crate::queue::attempt::table::Attempts;
 use crate::queue::job::table::Queue;
 use crate::queue::preemption::table::Preemptions;
 use crate::queue::tenants::Tenants;
+use crate::shared::Shared;
 
 /// Defines [`State`] and its [`SECTIONS`] from one list of tables. Each entry has the name of the table's section, its
-/// field and type, and the function that copies it for a snapshot.
+/// field and its type.
 macro_rules! tables {
-    ($($(#[$doc:meta])* $name:literal => $field:ident: $table:ty, $copy:path;)*) => {
+    ($($(#[$doc:meta])* $name:literal => $field:ident: $table:ty;)*) => {
         /// Everything the voters agree on.
         ///
-        /// It changes only through [`State::apply`], and equal entries give equal states.
+        /// It changes only through [`State::apply`], and equal entries give equal states. A clone is a frozen
+        /// view that costs the same at any size.
         #[derive(Debug, Clone, Default, PartialEq, Eq)]
         pub struct State {
-            $($(#[$doc])* pub(crate) $field: $table,)*
-        }
-
-        impl State {
-            /// Returns a copy that lacks the indexes, and is only good for encoding.
-            pub(crate) fn frozen(&self) -> Self {
-                Self { $($field: $copy(&self.$field),)* }
-            }
+            $($(#[$doc])* pub(crate) $field: Shared<$table>,)*
         }
 
         /// The sections of a snapshot, in the order in which they are written.
         pub(crate) const SECTIONS: &[Section] = &[$(Section {
             name: $name,
-            is_empty: |state| state.$field == <$table>::default(),
+            is_empty: |state| *state.$field == <$table>::default(),
             encode: |state| state.form().encode(&state.$field),
             decode: |state, form, bytes| form.decode(bytes).map(|table| state.$field = table),
         }),*];
@@ -58,29 +53,29 @@ macro_rules! tables {
 
 // The names and their order are part of the snapshot format, so a new table goes to the end.
 tables! {
-    "head" => head: Head, Clone::clone;
-    "clients" => clients: Clients, Clone::clone;
-    "nodes" => nodes: Nodes, Clone::clone;
-    "queue" => queue: Queue, Queue::frozen;
-    "matches" => matches: MatchIds, MatchIds::frozen;
-    "configurations" => configurations: Configurations, configuration::frozen;
-    "locks" => locks: Locks, Clone::clone;
-    "settings" => settings: Settings, Clone::clone;
-    "tenants" => tenants: Tenants, Clone::clone;
-    "level" => level: Level, Clone::clone;
-    "trust" => trust: Trust, Clone::clone;
-    "holds" => preemptions: Preemptions, Clone::clone;
-    "archive" => archive: Archive, Clone::clone;
-    "drains" => drains: Drains, Clone::clone;
-    "authorities" => authorities: Authorities, Clone::clone;
-    "attempts" => attempts: Attempts, Attempts::frozen;
-    "dates" => dates: Dates, Clone::clone;
-    "curves" => curves: Curves, Clone::clone;
-    "keys" => keys: KeyTable, Clone::clone;
-    "slicing" => slicing: Slicing, Clone::clone;
+    "head" => head: Head;
+    "clients" => clients: Clients;
+    "nodes" => nodes: Nodes;
+    "queue" => queue: Queue;
+    "matches" => matches: MatchIds;
+    "configurations" => configurations: Configurations;
+    "locks" => locks: Locks;
+    "settings" => settings: Settings;
+    "tenants" => tenants: Tenants;
+    "level" => level: Level;
+    "trust" => trust: Trust;
+    "holds" => preemptions: Preemptions;
+    "archive" => archive: Archive;
+    "drains" => drains: Drains;
+    "authorities" => authorities: Authorities;
+    "attempts" => attempts: Attempts;
+    "dates" => dates: Dates;
+    "curves" => curves: Curves;
+    "keys" => keys: KeyTable;
+    "slicing" => slicing: Slicing;
     /// From level 9 on, the settings that are records of the leader.
-    "records" => leader_records: Settings, Clone::clone;
-    "accounts" => accounts: Accounts, Clone::clone;
+    "records" => leader_records: Settings;
+    "accounts" => accounts: Accounts;
 }
 
 /// The way of one table into a snapshot and back.
@@ -132,7 +127,8 @@ impl State {
             head: Head {
                 bounds,
                 ..Head::default()
-            },
+            }
+            .into(),
             ..Self::default()
         }
     }
@@ -161,7 +157,8 @@ impl State {
     pub(crate) fn rebuild(&mut self) {
         self.derive_abilities();
         self.clients.rebuild();
-        self.queue.rebuild(self.has_level_9());
+        let has_accounts = self.has_level_9();
+        self.queue.rebuild(has_accounts);
         self.matches.rebuild();
         self.locks.rebuild();
         self.attempts.rebuild();

@@ -3,11 +3,13 @@
 #![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU16;
 
-use riftmesh_base::{LogIndex, Millis, SessionId};
-use riftmesh_statemachine::job::{Grant, JobKind, JobSpec};
+use riftmesh_base::{JobId, LogIndex, Millis, SessionId};
+use riftmesh_statemachine::job::{JobKind, JobSpec, JobState, TaskGrant};
+use riftmesh_statemachine::purpose::JobPurpose;
 use riftmesh_statemachine::script::Script;
-use riftmesh_statemachine::submission::Submission;
+use riftmesh_statemachine::submission::{NewJob, Submission};
 use riftmesh_statemachine::terms::{JobRequest, TenantShare, Terms};
 use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
 
@@ -15,7 +17,7 @@ use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
 struct Cluster {
     state: State,
     now: Millis,
-    running: Vec<(Millis, Grant)>,
+    running: Vec<(Millis, TaskGrant)>,
 }
 
 impl Cluster {
@@ -83,7 +85,7 @@ impl Cluster {
                 kinds: JobKind::ALL.to_vec(),
                 jobs_max: 64,
             });
-            for job in reply.granted(&BTreeMap::new()).unwrap() {
+            for job in reply.granted().unwrap() {
                 let length = Millis::from_secs(job.grant.spec.payload.parse().unwrap());
                 self.running.push((self.now + length, job.grant));
             }
@@ -93,7 +95,7 @@ impl Cluster {
             self.now += Millis(1_000);
             let now = self.now;
             let ended: Vec<_> = self.running.extract_if(.., |run| run.0 <= now).collect();
-            for (_, Grant { job, token, .. }) in ended {
+            for (_, TaskGrant { job, token, .. }) in ended {
                 let outputs = Vec::new();
                 self.apply(Body::Complete {
                     job,
@@ -148,6 +150,9 @@ fn one_burst_of_claims_is_divided_by_weight() {
 #[test]
 fn an_idle_tenant_gains_no_credit() {
     let mut cluster = Cluster::new(9, 2);
+    // A tenant whose job cannot run must not keep the others' debts from being counted down.
+    cluster.share("stranded", 1, Some(0));
+    cluster.submit("stranded", 1, 1);
     cluster.submit("late", 1, 1);
     cluster.run(1, []);
     // No claim is granted while these jobs run.
@@ -167,12 +172,32 @@ fn a_tenant_that_was_held_back_by_its_limit_makes_up_for_minutes_only() {
 }
 
 #[test]
-fn the_debts_of_tenants_that_have_gone_do_not_pile_up() {
+fn retried_jobs_of_a_configuration_without_a_share_do_not_starve() {
     let mut cluster = Cluster::new(9, 1);
-    cluster.share("waiting", 1, Some(0));
-    for number in 0..1_100 {
-        cluster.submit(&format!("t{number}"), 1, 1);
-        cluster.run(1, [("waiting", 1)]);
+    let planned = |name: &str, jobs| {
+        let spec = JobSpec::plain(JobKind::Selfplay, name.parse().unwrap(), "60");
+        let mut job = NewJob::from(JobRequest {
+            spec,
+            terms: Terms::default(),
+        });
+        job.purpose = Some(JobPurpose::Selfplay);
+        Body::Submit(Submission {
+            jobs: vec![job; jobs],
+            yielding: false,
+            ordered_at: None,
+        })
+    };
+    let weights = [("hex8_2p".parse().unwrap(), NonZeroU16::MAX)].into();
+    cluster.apply(Body::SetWeights { weights });
+    cluster.apply(planned("hex8_3p", 2));
+    for job in [JobId(1), JobId(2)] {
+        cluster.apply(Body::cancel(job));
+        cluster.apply(Body::requeue(job));
     }
-    assert_eq!(cluster.state.validate(), Ok(()));
+    cluster.apply(planned("hex8_2p", 16));
+    cluster.run(200, []);
+    assert_eq!(
+        cluster.state.job_record(JobId(2)).unwrap().state,
+        JobState::Done
+    );
 }

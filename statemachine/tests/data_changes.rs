@@ -243,10 +243,7 @@ fn granted(state: &mut State, jobs: usize, device: DeviceNeed, terms: Terms) -> 
         kinds: JobKind::ALL.to_vec(),
         jobs_max: 8,
     };
-    let grants = apply(state, claim)
-        .granted(&Default::default())
-        .unwrap()
-        .len();
+    let grants = apply(state, claim).granted().unwrap().len();
     assert_survives_a_snapshot(state);
     grants
 }

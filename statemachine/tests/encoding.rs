@@ -22,8 +22,8 @@ use riftmesh_base::{
 use riftmesh_statemachine::attempt::ReplayDifference;
 use riftmesh_statemachine::command::{BatchError, Body, Loss};
 use riftmesh_statemachine::job::{
-    DeviceNeed, JobKind, JobSpec, MatchRecord, ModelRecord, Needs, Output, Player, RetryPolicy,
-    SegmentRecord,
+    DeviceNeed, JobKind, JobOwner, JobSpec, MatchRecord, ModelRecord, Needs, Output, Player,
+    RetryPolicy, SegmentRecord, Task, TaskSpec,
 };
 use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::lock::{LockGuard, LockVerb};
@@ -144,6 +144,7 @@ fn name(body: &Body) -> &'static str {
         Body::Checkpoint { .. } => "Checkpoint",
         Body::SetQuotas { .. } => "SetQuotas",
         Body::SetWeights { .. } => "SetWeights",
+        Body::SubmitTasks { .. } => "SubmitTasks",
         Body::ReportTime { .. } => "ReportTime",
         Body::Data { .. } => "Data",
         Body::UndrainNode { .. } => "UndrainNode",
@@ -512,6 +513,13 @@ fn attempts() -> Vec<Body> {
         }])
         .chain([Body::SetWeights {
             weights: [(configuration(), 600.try_into().unwrap())].into(),
+        }])
+        .chain([Body::SubmitTasks {
+            owner: JobOwner::Planner,
+            jobs: vec![
+                TaskSpec::plain(Task::Named("resize".to_owned()), "{}").into(),
+                TaskSpec::from(spec()).into(),
+            ],
         }])
         .collect()
 }

@@ -130,7 +130,7 @@ fn keys_need_level_8_and_survive_a_snapshot() {
             &Batch::new(Millis(0), vec![Command { origin: None, body }]),
         );
         assert_eq!(replies == [Reply::Done], level == 8);
-        let restored = State::restore(&state.freeze().snapshot()).unwrap();
+        let restored = State::restore(&state.snapshot()).unwrap();
         assert_eq!(
             restored.api_keys().verify(FIRST, HASH, Millis(0)).is_ok(),
             level == 8

@@ -9,7 +9,7 @@ use riftmesh_base::{JobId, LogIndex, SessionId};
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::job::JobOwner::{self, Planner, User};
 use riftmesh_statemachine::script::Script;
-use riftmesh_statemachine::{Batch, Body, Command, State};
+use riftmesh_statemachine::{Batch, Body, Command, Origin, State};
 
 /// Returns a cluster with one voter at `level`, after the given script lines. Their first entry has index 2.
 fn cluster(level: u32, lines: &[&str]) -> Script {
@@ -47,10 +47,13 @@ fn a_key_does_not_make_a_job_the_planners() {
         kinds: vec![JobKind::Train],
         jobs_max: 3,
     };
-    let batch = Batch::new(state.now(), vec![Command { origin: None, body }]);
-    let (mut replies, _) = state.apply(LogIndex(3), &batch);
-    let sent = state.granted_owners(&replies[0]);
-    let granted = replies.remove(0).granted(&sent).unwrap();
+    let origin = Origin { client: 1, seq: 1 };
+    let command = Command {
+        origin: Some(origin),
+        body,
+    };
+    state.apply(LogIndex(3), &Batch::new(state.now(), vec![command]));
+    let granted = state.granted_to(origin).unwrap();
     assert_eq!(
         Vec::from_iter(granted.iter().map(|job| job.owner)),
         [User, User, Planner]

@@ -41,7 +41,7 @@ fn apply(state: &mut State, body: Body) -> Reply {
         .apply(LogIndex(state.applied().0 + 1), &batch)
         .0
         .remove(0);
-    assert_eq!(State::restore(&state.freeze().snapshot()).unwrap(), *state);
+    assert_eq!(State::restore(&state.snapshot()).unwrap(), *state);
     reply
 }
 
@@ -83,7 +83,7 @@ fn claim(state: &mut State) -> Vec<u64> {
         kinds: JobKind::ALL.to_vec(),
         jobs_max: 9,
     };
-    let granted = apply(state, claim).granted(&Default::default()).unwrap();
+    let granted = apply(state, claim).granted().unwrap();
     granted.iter().map(|job| job.grant.job.0).collect()
 }
 

@@ -54,7 +54,7 @@ fn only_level_7_stores_sentences() {
     let state = cluster(8, SCRIPT).state().clone();
     assert_eq!(phrases(&state), 0);
     assert_eq!(State::restore(&state.snapshot()).as_ref(), Ok(&state));
-    let note = state.job_record(JobId(1)).unwrap().rendered().note;
+    let note = state.job_record(JobId(1)).unwrap().rendered().unwrap().note;
     assert!(
         note.starts_with("cancelled at ") && note.ends_with(" while it ran"),
         "{note}"

@@ -121,7 +121,7 @@ pub struct MatchRequest {
     pub candidate: Player,
     /// The player it is judged against.
     pub opponent: Player,
-    /// The total number of games, rounded up to whole jobs.
+    /// The total number of games, rounded up so that every seating is played equally often.
     pub games: u32,
     /// An idempotency key: a repeated request returns the jobs that the first one created.
     pub key: String,

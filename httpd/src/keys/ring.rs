@@ -1,4 +1,4 @@
-//! A server's copy of the API keys, so that checking a key needs neither the leader nor the state's lock.
+//! A server's copy of the API keys, so that checking a key needs neither the leader nor the state.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -42,7 +42,7 @@ impl BlobAccess {
     pub async fn obtain(
         &self,
         client: &NodeClient,
-        configuration: &ConfigurationName,
+        configuration: Option<&ConfigurationName>,
         wanted: &[BlobHash],
     ) -> anyhow::Result<Obtained> {
         self.gather(client, configuration, wanted, &[]).await
@@ -56,7 +56,7 @@ impl BlobAccess {
     pub async fn gather(
         &self,
         client: &NodeClient,
-        configuration: &ConfigurationName,
+        configuration: Option<&ConfigurationName>,
         needed: &[BlobHash],
         optional: &[BlobHash],
     ) -> anyhow::Result<Obtained> {
@@ -171,7 +171,7 @@ impl BlobAccess {
 /// holders still serve it, so its place is kept.
 async fn locate(
     client: &NodeClient,
-    configuration: &ConfigurationName,
+    configuration: Option<&ConfigurationName>,
     wanted: &[BlobHash],
     places: &mut BTreeMap<BlobHash, Located>,
 ) -> anyhow::Result<()> {

@@ -12,7 +12,8 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, Millis, NodeId};
 use riftmesh_statemachine::command::{Body, Command, Sequence};
-use riftmesh_statemachine::reply::{GrantedJob, GrantedOwners, Refusal, Reply};
+use riftmesh_statemachine::job::GrantedJob;
+use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_transport::link::{BoxFuture, CallError, Peer, SharedLink, Target};
 use tokio::sync::{Mutex, RwLock};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -92,7 +93,11 @@ impl NodeClient {
     /// # Errors
     /// See [`CallFailure`]. After `Unknown` the command may still take effect.
     pub async fn propose(&self, body: Body, deadline: Duration) -> Result<Reply, CallFailure> {
-        Ok(self.apply(body, deadline).await?.0)
+        match self.apply(body, deadline).await? {
+            Response::Applied { reply, .. } => Ok(reply),
+            Response::Granted { jobs, .. } => Ok(Reply::granting(&jobs)),
+            other => Err(CallFailure::Unknown(format!("unexpected answer {other:?}"))),
+        }
     }
 
     /// Proposes a claim like [`NodeClient::propose`], and returns the jobs that it was granted.
@@ -104,16 +109,13 @@ impl NodeClient {
         claim: Body,
         deadline: Duration,
     ) -> Result<Vec<GrantedJob>, CallFailure> {
-        let (reply, owners) = self.apply(claim, deadline).await?;
-        let granted = reply.granted(&owners);
-        granted.map_err(|other| CallFailure::Unknown(format!("unexpected answer {other:?}")))
+        match self.apply(claim, deadline).await? {
+            Response::Granted { jobs, .. } => Ok(jobs),
+            other => Err(CallFailure::Unknown(format!("unexpected answer {other:?}"))),
+        }
     }
 
-    async fn apply(
-        &self,
-        body: Body,
-        deadline: Duration,
-    ) -> Result<(Reply, GrantedOwners), CallFailure> {
+    async fn apply(&self, body: Body, deadline: Duration) -> Result<Response, CallFailure> {
         let end = Instant::now() + deadline;
         // Held across the call on purpose: the state machine remembers one command per client.
         let Ok(mut sequence) = timeout_at(end, self.sequence.lock()).await else {
@@ -125,29 +127,33 @@ impl NodeClient {
             command.origin = Some(sequence.advance());
             let request = Request::Propose(command);
             let left = end.saturating_duration_since(Instant::now());
-            let (index, reply, owners) = match self.ask(&request, left, true).await? {
-                Response::Applied { index, reply } => (index, reply, GrantedOwners::new()),
-                Response::Granted {
-                    index,
-                    reply,
-                    owners,
-                } => (index, reply, owners),
-                Response::Forbidden { reason } => {
-                    return Err(CallFailure::Refused(Refusal::Invalid(reason)));
-                }
-                other => {
-                    return Err(CallFailure::Unknown(format!("unexpected answer {other:?}")));
-                }
-            };
-            sequence.observe(index);
-            match (reply, request) {
+            let response = self.ask(&request, left, true).await?;
+            if let Response::Applied { index, .. } | Response::Granted { index, .. } = response {
+                sequence.observe(index);
+            }
+            match (response, request) {
                 // The client is not in the deduplication table, and its last seen index is too old. No attempt was
                 // lost, so the command was not applied. Retry with a new sequence number and the current index.
-                (Reply::Refused(Refusal::Forgotten { .. }), Request::Propose(again)) => {
+                (
+                    Response::Applied {
+                        reply: Reply::Refused(Refusal::Forgotten { .. }),
+                        ..
+                    },
+                    Request::Propose(again),
+                ) => {
                     command = again;
                 }
-                (Reply::Refused(refusal), _) => return Err(CallFailure::Refused(refusal)),
-                (reply, _) => return Ok((reply, owners)),
+                (
+                    Response::Applied {
+                        reply: Reply::Refused(refusal),
+                        ..
+                    },
+                    _,
+                ) => return Err(CallFailure::Refused(refusal)),
+                (Response::Forbidden { reason }, _) => {
+                    return Err(CallFailure::Refused(Refusal::Invalid(reason)));
+                }
+                (response, _) => return Ok(response),
             }
         }
     }
@@ -183,12 +189,12 @@ impl NodeClient {
     /// See [`CallFailure`].
     pub async fn locate(
         &self,
-        configuration: &ConfigurationName,
+        configuration: Option<&ConfigurationName>,
         blobs: Vec<BlobHash>,
         deadline: Duration,
     ) -> Result<Vec<Located>, CallFailure> {
         let request = Request::Locate {
-            configuration: configuration.clone(),
+            configuration: configuration.cloned(),
             blobs,
         };
         match self.ask_any(request, deadline).await? {

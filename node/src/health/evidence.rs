@@ -16,7 +16,7 @@ use riftmesh_statemachine::query::JobFilter;
 
 use super::drains::DrainRecord;
 
-/// The number of jobs that are examined in each state, newest first. They are copied under the state lock.
+/// The number of jobs that are examined in each state, newest first.
 const JOBS_MAX: usize = 2_000;
 /// Older attempts are ignored.
 const AGE_MAX: Millis = Millis::from_secs(24 * 3_600);
@@ -54,14 +54,22 @@ type Judged<'a> = (&'a StoredJob, &'a JobAttempt);
 impl RecentAttempts {
     pub fn of(state: &State) -> Self {
         let jobs = JobPhase::ALL.into_iter().flat_map(|phase| {
-            state.shared_jobs(&JobFilter {
-                phase: Some(phase),
-                limit: JOBS_MAX,
-                ..JobFilter::default()
-            })
+            state
+                .shared_jobs(&JobFilter {
+                    phase: Some(phase),
+                    limit: JOBS_MAX,
+                    ..JobFilter::default()
+                })
+                .collect::<Vec<_>>()
         });
         let jobs = jobs.map(|job| {
-            let attempts = state.attempts_as_values(job.id);
+            let mut attempts = state.attempts_as_values(job.id);
+            // A job that da96ae3 suspended between its turns was not slow.
+            if let (Some(last), Some(time)) = (attempts.last_mut(), state.attempt_time(job.id))
+                && last.end == AttemptEnd::Done
+            {
+                last.began += time.suspended;
+            }
             (job, attempts)
         });
         Self(jobs.collect())
@@ -124,8 +132,7 @@ impl RecentAttempts {
                     only.ended.since(only.began).0.saturating_mul(1_000),
                 );
                 let group = (
-                    &spec.configuration,
-                    spec.kind,
+                    spec.task.built_in(),
                     spec.needs.slots.max(1),
                     spec.needs.device == DeviceNeed::Cuda,
                 );
@@ -226,7 +233,6 @@ fn fails_everything(
 }
 
 fn is_similar(one: &StoredJob, other: &StoredJob) -> bool {
-    (&one.spec.configuration, one.spec.kind, one.spec.needs)
-        == (&other.spec.configuration, other.spec.kind, other.spec.needs)
+    (&one.spec.task, one.spec.needs) == (&other.spec.task, other.spec.needs)
         && one.terms == other.terms
 }

@@ -158,7 +158,7 @@ impl HealthFacts {
             settings: HealthSettings::of(state),
             workers_may_order: workers_may_order(state),
             nodes: nodes(state, &observed),
-            running: state.shared_jobs(&leased),
+            running: state.shared_jobs(&leased).collect(),
             counts: state.job_counts(),
             dead: dead.collect(),
             unschedulable: state.stranded(),

@@ -147,7 +147,7 @@ pub fn should_report_outage(own: NodeId, others: &[(NodeId, Vitals)], overdue: M
     let earlier = others.iter().filter(|(node, _)| *node < own).count() as u64;
     let is_needless = others
         .iter()
-        .any(|(_, vitals)| vitals.has_quorum || vitals.told_outage);
+        .any(|(_, vitals)| vitals.has_quorum || vitals.reported_outage);
     !is_needless && overdue.0 >= earlier * TURN.0
 }
 
@@ -160,7 +160,7 @@ mod tests {
         let reports = |own, has_quorum, has_reported, seconds| {
             let other = Vitals {
                 has_quorum,
-                told_outage: has_reported,
+                reported_outage: has_reported,
                 ..Vitals::default()
             };
             should_report_outage(

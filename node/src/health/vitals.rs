@@ -116,7 +116,7 @@ impl VitalsService {
                 .as_ref()
                 .map(|status| Millis(status.sync_p50_micros / 1_000)),
             has_quorum: self.raft.as_ref().is_some_and(has_quorum),
-            told_outage: is_outage_reported,
+            reported_outage: is_outage_reported,
         })
     }
 }
@@ -163,7 +163,7 @@ mod tests {
             disk_free_mib: Some(4),
             sync_median: Some(Millis(5)),
             has_quorum: true,
-            told_outage: false,
+            reported_outage: false,
         };
         let bytes = [2, 3, 1, 4, 1, 5, 1, 0];
         assert_eq!(encode(&vitals), bytes);

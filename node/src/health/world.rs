@@ -426,7 +426,7 @@ fn mend(world: &mut HealthWorld) {
         limit: usize::MAX,
         ..JobFilter::default()
     };
-    for job in world.state.shared_jobs(&ready) {
+    for job in world.state.shared_jobs(&ready).collect::<Vec<_>>() {
         world.apply(Body::cancel(job.id));
     }
     (world.plans, world.trains) = (true, true);

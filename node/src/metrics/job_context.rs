@@ -54,7 +54,7 @@ impl JobContext {
         let current = record.state.lease().map(|lease| (lease.since, lease.node));
         let holder = ended.chain(current).rfind(|(began, _)| *began <= at);
         Some(Self {
-            kind: record.spec.kind,
+            kind: record.spec.kind()?,
             tenant: record.terms.tenant.clone(),
             node: holder.map(|(_, node)| node),
             attempt: None,

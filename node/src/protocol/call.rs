@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use riftmesh_base::{DecodeError, TraceId};
 use riftmesh_httpd::context::{current_trace, with_trace};
-use riftmesh_statemachine::Form;
+use riftmesh_statemachine::{Body, Form};
 use riftmesh_transport::link::Refused;
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +36,7 @@ impl EncodedCall {
         let trace = current_trace();
         let positional = match newest {
             Some(TAGGED_PROTOCOL..) => None,
+            None if loses_nothing(request) => legacy::encode_request(&legacy::closest(request), trace),
             None => legacy::encode_request(request, trace),
             Some(old) => Some(legacy::encode_request(&legacy::closest(request), trace).ok_or_else(|| {
                 Refused(format!("the request needs protocol {TAGGED_PROTOCOL}, and the node speaks {old}; upgrade it"))
@@ -62,6 +63,14 @@ impl EncodedCall {
             form => form.decode(bytes),
         }
     }
+}
+
+/// Returns true for the opening of a session whose abilities a leader of any protocol can read from labels.
+fn loses_nothing(request: &Request) -> bool {
+    let Request::Propose(command) = request else {
+        return false;
+    };
+    matches!(&command.body, Body::OpenSession { offer, .. } if offer.fits_labels())
 }
 
 /// Decodes a call, lets `handle` answer it within the caller's trace, and encodes the response.
@@ -146,8 +155,14 @@ mod tests {
         let (mut typed, mut labelled) = (Offer::plain(1, false), Offer::plain(1, false));
         typed.abilities.reads_lists = true;
         labelled.labels.push("riftmesh.lists".to_owned());
-        let bytes = |offer| EncodedCall::new(&open(offer), Some(4)).unwrap().bytes;
-        assert_eq!(bytes(typed), bytes(labelled));
+        let bytes = |offer, newest| EncodedCall::new(&open(offer), newest).unwrap().bytes;
+        let old = bytes(labelled, Some(4));
+        assert_eq!(bytes(typed.clone(), Some(4)), old);
+        assert_eq!(
+            bytes(typed, None),
+            old,
+            "before gossip has told the protocol"
+        );
     }
 
     #[tokio::test]

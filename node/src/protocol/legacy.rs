@@ -1,5 +1,5 @@
 //! The calls of protocol 4, which da96ae3 speaks. They are frozen: a variant's position is its tag, and a message that
-//! is not listed here has no such form.
+//! is not listed here has no such form. The response for workers that slice time is left out, because this build does not.
 
 use riftmesh_api::answers::Query;
 use riftmesh_api::filter::JobListQuery;
@@ -54,9 +54,9 @@ pub fn encode_response(response: &Response) -> Option<Vec<u8>> {
     #[derive(Serialize)]
     struct Written<'a>(#[serde(with = "PositionalResponse")] &'a Response);
     let response = match response {
-        Response::Granted { index, reply, .. } => &Response::Applied {
+        Response::Granted { index, jobs } => &Response::Applied {
             index: *index,
-            reply: reply.clone(),
+            reply: Reply::granting(jobs),
         },
         other => other,
     };
@@ -66,7 +66,13 @@ pub fn encode_response(response: &Response) -> Option<Vec<u8>> {
 pub fn decode_response(bytes: &[u8]) -> Result<Response, DecodeError> {
     #[derive(Deserialize)]
     struct Read(#[serde(with = "PositionalResponse")] Response);
-    decode(bytes).map(|Read(response)| response)
+    Ok(match decode::<Read>(bytes)?.0 {
+        Response::Applied { index, reply } => match reply.granted() {
+            Ok(jobs) => Response::Granted { index, jobs },
+            Err(reply) => Response::Applied { index, reply },
+        },
+        other => other,
+    })
 }
 
 #[derive(Serialize, Deserialize)]
@@ -87,7 +93,8 @@ enum PositionalRequest {
         configuration: ConfigurationName,
     },
     Locate {
-        configuration: ConfigurationName,
+        #[serde(with = "required")]
+        configuration: Option<ConfigurationName>,
         blobs: Vec<BlobHash>,
     },
     Query(Query),
@@ -204,6 +211,29 @@ enum PositionalResponse {
         needs_key: bool,
     },
     Vitals(Vitals),
+}
+
+/// A field that became optional in protocol 5.
+mod required {
+    use riftmesh_base::ConfigurationName;
+    use serde::ser::Error;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub fn serialize<S: Serializer>(
+        name: &Option<ConfigurationName>,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        let name = name
+            .as_ref()
+            .ok_or_else(|| Error::custom("it needs protocol 5"));
+        name?.serialize(to)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<Option<ConfigurationName>, D::Error> {
+        ConfigurationName::deserialize(from).map(Some)
+    }
 }
 
 mod command {

@@ -14,8 +14,8 @@ use riftmesh_base::{
 };
 use riftmesh_raft::{MemberOrder, MemberProgress, SeedFact};
 use riftmesh_statemachine::command::Command;
-use riftmesh_statemachine::job::JobKind;
-use riftmesh_statemachine::reply::{GrantedOwners, Reply};
+use riftmesh_statemachine::job::{GrantedJob, JobKind};
+use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::rotation::RotationPhase;
 use riftmesh_transport::TokenSecret;
 use riftmesh_transport::link::Lane;
@@ -52,8 +52,8 @@ pub enum Request {
     SelfplayModel { configuration: ConfigurationName },
     /// Asks for the holders of segments and models. Answered by any voter.
     Locate {
-        /// The configuration that the blobs belong to.
-        configuration: ConfigurationName,
+        /// The configuration in which models are looked up.
+        configuration: Option<ConfigurationName>,
         /// At most [`LOCATE_BLOBS_MAX`].
         blobs: Vec<BlobHash>,
     },
@@ -198,11 +198,10 @@ pub enum Response {
         /// The state machine's reply.
         reply: Reply,
     },
-    /// Like [`Response::Applied`], for a claim that was granted jobs. A caller of protocol 4 gets `Applied` instead.
+    /// The claim was applied at `index`. A caller of protocol 4 gets [`Response::Applied`] instead.
     Granted {
         index: LogIndex,
-        reply: Reply,
-        owners: GrantedOwners,
+        jobs: Vec<GrantedJob>,
     },
     /// The keep-alive was recorded.
     KeptAlive {
@@ -394,8 +393,8 @@ pub struct Vitals {
     pub sync_median: Option<Millis>,
     /// True if a quorum has lately confirmed its state.
     pub has_quorum: bool,
-    /// True if it has told the webhook of a lost quorum, and not yet of its return.
-    pub told_outage: bool,
+    /// True if it has notified the webhook of a lost quorum, and not yet of its return.
+    pub reported_outage: bool,
 }
 
 #[cfg(test)]

@@ -82,7 +82,7 @@ pub fn read(
         let is_wanted = raft.read(|_, state| {
             let job = subjects.job.and_then(|job| state.job_record(job));
             change.text = effect_text(&logged.effect, state);
-            change.job = job.map(|job| status(state, job));
+            change.job = job.and_then(|job| status(state, job));
             admits(state, &filter, query.job, &logged, &subjects)
         });
         page.changes.extend(is_wanted.then_some(change));
@@ -193,7 +193,7 @@ fn entered_state(effect: &Effect) -> Option<JobPhase> {
 
 fn watched_jobs(state: &State, only: Option<JobId>, filter: &ResolvedFilter) -> Vec<JobStatus> {
     if let Some(job) = only {
-        return Vec::from_iter(state.job_record(job).map(|job| status(state, job)));
+        return Vec::from_iter(state.job_record(job).and_then(|job| status(state, job)));
     }
     let running = state.jobs(&JobFilter {
         phase: Some(JobPhase::Leased),
@@ -208,23 +208,24 @@ fn watched_jobs(state: &State, only: Option<JobId>, filter: &ResolvedFilter) -> 
         .filter(|job| filter.admits(job, last_node(state, job)));
     matching
         .take(RUNNING_MAX)
-        .map(|job| status(state, job))
+        .filter_map(|job| status(state, job))
         .collect()
 }
 
-fn status(state: &State, job: &StoredJob) -> JobStatus {
-    JobStatus {
+fn status(state: &State, job: &StoredJob) -> Option<JobStatus> {
+    let (kind, configuration) = job.spec.task.built_in()?;
+    Some(JobStatus {
         id: job.id,
-        kind: job.spec.kind,
+        kind,
         tenant: job.terms.tenant.clone(),
-        configuration: job.spec.configuration.clone(),
+        configuration: configuration.clone(),
         state: job.state.phase(),
         node: last_node(state, job),
         done: job.progress.0,
         total: job.progress.1,
         note: job.note.to_string(),
         trace: state.trace(job.id),
-    }
+    })
 }
 
 #[cfg(test)]

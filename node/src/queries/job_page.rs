@@ -59,44 +59,29 @@ fn phase_named(name: &str) -> Result<JobPhase, AnswerError> {
     })
 }
 
-/// Returns the matching jobs, newest first. Tenant, node and date have no index, so a search by them reads the state
-/// in steps, between which entries can be applied.
+/// Returns the matching jobs, newest first. Tenant, node and date have no index, so a search by them may scan the queue.
 pub fn select(raft: &RaftNode, query: &JobListQuery) -> Result<Vec<SharedJob>, AnswerError> {
-    let filter = raft
-        .read(|_, state| query.filter.resolve(state))
-        .map_err(AnswerError::Invalid)?;
-    let limit = query.limit.min(JOBS_LISTED_MAX) as usize;
-    let mut step = JobFilter {
+    let indexed = JobFilter {
         phase: query.filter.state,
         kind: query.filter.kind,
         configuration: query.filter.configuration.clone(),
         node: None,
         before: query.before,
-        limit,
+        limit: usize::MAX,
     };
-    let mut jobs = Vec::new();
-    loop {
-        step.before = raft.read(|_, state| {
-            let read = state.shared_jobs(&step);
-            let next = read
-                .last()
-                .filter(|_| read.len() == step.limit)
-                .map(|job| job.id);
-            let matching = read
-                .into_iter()
-                .filter(|job| filter.admits(job, last_node(state, job)));
-            jobs.extend(matching.take(limit - jobs.len()).map(|record| ListedJob {
-                submitted_date: records::date(state, record.submitted),
-                changed_date: records::date(state, record.changed),
-                record: SharedRecord(record),
-            }));
-            next
+    raft.read(|_, state| {
+        let filter = query.filter.resolve(state).map_err(AnswerError::Invalid)?;
+        let jobs = state.shared_jobs(&indexed);
+        let jobs = jobs.filter(|job| filter.admits(job, last_node(state, job)));
+        let listed = jobs.map(|record| ListedJob {
+            submitted_date: records::date(state, record.submitted),
+            changed_date: records::date(state, record.changed),
+            record: SharedRecord(record),
         });
-        if step.before.is_none() || jobs.len() == limit {
-            return Ok(jobs);
-        }
-        step.limit = JOBS_LISTED_MAX as usize;
-    }
+        Ok(listed
+            .take(query.limit.min(JOBS_LISTED_MAX) as usize)
+            .collect())
+    })
 }
 
 /// One page of a job list, newest first.

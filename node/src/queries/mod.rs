@@ -1,6 +1,6 @@
 //! Answers users' queries from a voter's state, its Raft status and gossip.
 //!
-//! Queries must not delay heartbeats. So answers are built outside the state lock, on blocking threads and with limited
+//! Queries must not delay heartbeats. So answers are built on blocking threads and with limited
 //! concurrency, and concurrent cluster-wide queries share one answer.
 
 pub(crate) mod cluster_view;
@@ -42,7 +42,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_millis(700);
 /// The timeout for asking other voters before a stale answer is given. Together with [`CONFIRM_TIMEOUT`] it stays below
 /// the HTTP client's 1.6 s per address.
 const FORWARD_TIMEOUT: Duration = Duration::from_millis(500);
-/// The maximum number of jobs per listing, because they are copied under the state lock.
+/// The maximum number of jobs per listing.
 pub const JOBS_LISTED_MAX: u32 = 1_000;
 /// The concurrency limit for queries that are not coalesced.
 const CONCURRENCY: usize = 4;

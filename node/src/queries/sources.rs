@@ -265,7 +265,7 @@ impl Sources {
     fn job(&self, job: JobId) -> Result<JobAnswer, AnswerError> {
         let record = self.raft.read(|_, state| {
             let record = state.job_record(job)?;
-            Some(records::job(state, record.rendered()))
+            Some(records::job(state, record.rendered()?))
         });
         record.ok_or_else(|| {
             AnswerError::NotFound(format!(

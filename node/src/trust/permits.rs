@@ -107,10 +107,9 @@ fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option
         | Body::Release { .. }
         | Body::TimedOut { .. }
         | Body::ReplayDiffered { .. }
+        | Body::Checkpoint { .. }
         // Operators may send these through any node.
         | Body::Submit(_)
-        // Either a checkpoint, which carries a fencing token, or a submission.
-        | Body::Checkpoint { .. }
         | Body::Cancel { .. }
         | Body::Requeue { .. }
         | Body::TakeBack { .. }
@@ -127,6 +126,7 @@ fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option
         | Body::ReportMatch { .. }
         | Body::SetQuotas { .. }
         | Body::SetWeights { .. }
+        | Body::SubmitTasks { .. }
         | Body::Tick
         | Body::UpgradeTo { .. }
         | Body::Trust(_) => false,

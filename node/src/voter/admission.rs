@@ -8,7 +8,7 @@ use riftmesh_base::ConfigurationName;
 use riftmesh_base::limits::NOTE_BYTES_MAX;
 use riftmesh_statemachine::cause::NameKind;
 use riftmesh_statemachine::command::Body;
-use riftmesh_statemachine::job::{JobKind, JobPhase};
+use riftmesh_statemachine::job::{JobKind, JobOwner, JobPhase};
 use riftmesh_statemachine::lock::LockVerb;
 use riftmesh_statemachine::{State, check_name};
 
@@ -62,6 +62,12 @@ impl Admission {
             }
             Body::Submit(submission) if submission.jobs.iter().any(|job| job.purpose.is_some()) => {
                 Err("only the scheduler can set the purpose of a job".to_owned())
+            }
+            Body::SubmitTasks { owner, .. } if *owner != JobOwner::User => {
+                Err("only the scheduler can submit jobs for the planner".to_owned())
+            }
+            Body::SubmitTasks { jobs, .. } => {
+                self.check_configurations(jobs.iter().filter_map(|job| job.spec.configuration()))
             }
             Body::RejectModel { reason, .. } | Body::Rollback { reason, .. }
                 if reason.value().is_some() =>

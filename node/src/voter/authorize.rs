@@ -93,9 +93,9 @@ impl VoterService {
             }
             Response::Applied { index, .. } => (Some(*index), asked),
             Response::Members {
-                progress: MemberProgress::Done(said),
+                progress: MemberProgress::Done(text),
                 members_index,
-            } => (*members_index, said.clone()),
+            } => (*members_index, text.clone()),
             _ => return response,
         };
         let event = describe::key_use(wall_clock(), &key, self.node_of(caller), &order);

@@ -15,12 +15,12 @@ use riftmesh_base::{
     BlobHash, Clock, ConfigurationName, FencingToken, JobId, LogIndex, Millis, NodeId, SessionId,
 };
 use riftmesh_raft::{MemberError, MemberOrder, ProposeError, RaftNode, SeedFact};
-use riftmesh_statemachine::State;
 use riftmesh_statemachine::cause::Cause;
 use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::job::JobState;
 use riftmesh_statemachine::level::{BASE_LEVEL, LEVEL};
 use riftmesh_statemachine::waiting::IdleWorker;
+use riftmesh_statemachine::{Origin, Reply, State};
 use riftmesh_transport::link::BoxFuture;
 use tokio::time::Instant;
 
@@ -147,6 +147,11 @@ impl VoterService {
             crate::protocol::trace::attach(&mut command.body);
         }
         let is_claim = matches!(command.body, Body::Claim { .. });
+        let origin = command.origin;
+        if is_claim && origin.is_none() {
+            let reason = "a claim needs an origin".to_owned();
+            return Response::Invalid { reason };
+        }
         let outcome = self.raft.propose(command, PROPOSE_TIMEOUT).await;
         if is_claim {
             self.waiting.claimed(node);
@@ -156,15 +161,10 @@ impl VoterService {
                 if current_trace().is_some() {
                     tracing::info!(index = index.0, from = %node, "committed");
                 }
-                let owners =
-                    is_claim.then(|| self.raft.read(|_, state| state.granted_owners(&reply)));
-                match owners.filter(|owners| !owners.is_empty()) {
-                    Some(owners) => Response::Granted {
-                        index,
-                        reply,
-                        owners,
-                    },
-                    None => Response::Applied { index, reply },
+                match reply {
+                    Reply::Refused(_) => Response::Applied { index, reply },
+                    _ if is_claim => self.granted(index, origin),
+                    _ => Response::Applied { index, reply },
                 }
             }
             Err(ProposeError::NotLeader { .. }) => self.not_leader(),
@@ -176,6 +176,16 @@ impl VoterService {
             }
             Err(ProposeError::Unknown(reason)) => Response::Unknown { reason },
             Err(ProposeError::Stopped(_)) => self.not_leader(),
+        }
+    }
+
+    /// Answers a claim from the state, because its reply is a released type with no place for owners and named tasks.
+    fn granted(&self, index: LogIndex, origin: Option<Origin>) -> Response {
+        match self.raft.read(|_, state| state.granted_to(origin?)) {
+            Some(jobs) => Response::Granted { index, jobs },
+            None => Response::Unknown {
+                reason: "the claim's reply is no longer stored".to_owned(),
+            },
         }
     }
 
@@ -335,11 +345,11 @@ impl VoterService {
         }
     }
 
-    fn locate(&self, configuration: &ConfigurationName, blobs: &[BlobHash]) -> Response {
+    fn locate(&self, configuration: Option<&ConfigurationName>, blobs: &[BlobHash]) -> Response {
         let found: Vec<_> = self.raft.read(|_, state| {
             let one = |blob: &BlobHash| {
-                let manifest = state
-                    .model(configuration, *blob)
+                let manifest = configuration
+                    .and_then(|name| state.model(name, *blob))
                     .map(|model| model.record.manifest);
                 let nodes = state.holders(*blob);
                 let nodes = nodes.into_iter().map(|node| {
@@ -409,7 +419,7 @@ impl LocalService for VoterService {
                     blobs,
                 } => match self.is_detached() {
                     true => self.not_leader(),
-                    false => self.locate(&configuration, &blobs),
+                    false => self.locate(configuration.as_ref(), &blobs),
                 },
                 Request::Query(query) => to_response(self.answers.answer(query).await),
                 Request::JobPage(query) => to_response(self.answers.job_page(query).await),

@@ -387,7 +387,7 @@ async fn leader_without_a_quorum_acks_no_keep_alives() {
     assert!(RaftTimings::patient().election_max < SESSION_GRACE);
 }
 
-/// The client lane has the same limit as HTTP, so that no listing holds the state lock for long.
+/// The client lane has the same limit as HTTP.
 #[tokio::test(start_paused = true)]
 async fn job_listing_is_capped() {
     let (_folder, blobs) = no_blobs();

@@ -15,8 +15,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// The time that a woken worker has to claim.
 const CLAIMS_WITHIN: Duration = Duration::from_secs(1);
-/// The minimum interval between checks. With many idle workers a check is slow, and it blocks the application of
-/// entries.
+/// The minimum interval between checks. With many idle workers a check is slow.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
 /// The maximum wait on an idle log, so that missing claims are noticed.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(500);

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use riftmesh_base::FencingToken;
-use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobSpec, Needs};
+use riftmesh_statemachine::job::{DeviceNeed, JobKind, Needs, TaskSpec};
 
 use super::warm::WarmRunner;
 use crate::gossip::metadata::COOLDOWN_REASON_BYTES_MAX;
@@ -37,12 +37,13 @@ struct DeviceState {
     jobs: BTreeMap<FencingToken, BoundJob>,
     cooldown: Option<Cooldown>,
     /// True from a preemption until the next job.
-    has_given_way: bool,
+    has_preempted: bool,
 }
 
 #[derive(Debug)]
 struct BoundJob {
-    kind: JobKind,
+    /// `None` for a named task.
+    kind: Option<JobKind>,
     needs: Needs,
     /// True for a job of the learning loop.
     is_planned: bool,
@@ -90,7 +91,7 @@ impl WorkerDevices {
             runner: runner.cloned(),
             jobs: BTreeMap::new(),
             cooldown: None,
-            has_given_way: false,
+            has_preempted: false,
         };
         Self(Mutex::new(match gpus {
             [] => vec![state(None)],
@@ -103,25 +104,26 @@ impl WorkerDevices {
     pub fn bind(
         self: &Arc<Self>,
         token: FencingToken,
-        spec: &JobSpec,
+        spec: &TaskSpec,
         is_planned: bool,
         now: Instant,
     ) -> BoundDevice {
-        let (kind, needs) = (spec.kind, spec.needs);
+        let (kind, needs) = (spec.kind(), spec.needs);
         let mut states = self.states();
         let load = |state: &DeviceState| {
             let jobs = || state.jobs.values().map(|job| job.needs);
             let is_taken = jobs().any(|needs| needs.device == DeviceNeed::Cuda);
             let same = state.jobs.values().filter(|job| job.kind == kind).count();
             let slots: u32 = jobs().map(|needs| u32::from(needs.slots)).sum();
+            let is_full = kind.is_some_and(|kind| !state.has_room(kind));
             let is_resting = state.cooldown_reason(now).is_some();
-            (is_resting, is_taken, !state.has_room(kind), same, slots)
+            (is_resting, is_taken, is_full, same, slots)
         };
         let loads = states.iter().map(load).enumerate();
         let least = loads.min_by_key(|(index, load)| (*load, *index));
         let index = least.map_or(0, |(index, _)| index);
         let state = &mut states[index];
-        state.has_given_way = false;
+        state.has_preempted = false;
         state.jobs.insert(
             token,
             BoundJob {
@@ -214,13 +216,13 @@ impl DeviceState {
     fn has_room(&self, kind: JobKind) -> bool {
         let same = || {
             let planned = self.jobs.values().filter(|job| job.is_planned);
-            planned.filter(|job| job.kind == kind)
+            planned.filter(|job| job.kind == Some(kind))
         };
         // Games that were planned for any device are too few to fill a batch.
         let filling = || same().filter(|job| job.needs.device == DeviceNeed::Cuda);
         match kind {
             // The state does not know these rules, and would preempt again if the urgent job were not claimed.
-            _ if self.runner.is_none() || self.has_given_way => true,
+            _ if self.runner.is_none() || self.has_preempted => true,
             JobKind::Selfplay => {
                 // Each job waits for a game of the one before, or small jobs would start and drain together.
                 let left: Option<u64> = filling().map(|job| job.left).sum();
@@ -290,8 +292,8 @@ impl BoundDevice {
     }
 
     /// Records that the job is being preempted.
-    pub fn give_way(&self) {
-        self.devices.states()[self.index].has_given_way = true;
+    pub fn record_preemption(&self) {
+        self.devices.states()[self.index].has_preempted = true;
     }
 
     /// Starts a cooldown and returns its length. A missing or hung device affects only itself; other faults affect all
@@ -328,17 +330,18 @@ impl Drop for BoundDevice {
 
 #[cfg(test)]
 mod tests {
+    use riftmesh_statemachine::job::Task;
+
     use super::*;
     use crate::worker::JobProgram;
 
-    fn spec(kind: JobKind, device: DeviceNeed) -> JobSpec {
-        JobSpec {
-            needs: Needs { slots: 1, device },
-            ..JobSpec::plain(kind, "hex8_2p".parse().unwrap(), "{}")
-        }
+    fn spec(kind: JobKind, device: DeviceNeed) -> TaskSpec {
+        let mut spec = TaskSpec::plain(Task::BuiltIn(kind, "hex8_2p".parse().unwrap()), "{}");
+        spec.needs.device = device;
+        spec
     }
 
-    fn needs(device: DeviceNeed) -> JobSpec {
+    fn needs(device: DeviceNeed) -> TaskSpec {
         spec(JobKind::Evaluate, device)
     }
 
@@ -383,9 +386,7 @@ mod tests {
     #[test]
     fn a_persons_job_keeps_no_other_from_a_gpu() {
         let (devices, now) = (gpus(&["cuda:0"]), Instant::now());
-        let own = |kind| JobSpec {
-            ..spec(kind, DeviceNeed::Cuda)
-        };
+        let own = |kind| spec(kind, DeviceNeed::Cuda);
         let bind = |(token, kind)| devices.bind(FencingToken(token), &own(kind), false, now);
         let _jobs: Vec<_> = (1..).zip(JobKind::ALL).map(bind).collect();
         assert_eq!(devices.kinds_with_room(&JobKind::ALL, now), JobKind::ALL);
@@ -405,7 +406,7 @@ mod tests {
         let kinds = || devices.kinds_with_room(&JobKind::ALL, now);
         let (_games, training) = (bind(1, JobKind::Selfplay), bind(2, JobKind::Train));
         assert_eq!(kinds(), [JobKind::Evaluate]);
-        training.give_way();
+        training.record_preemption();
         drop(training);
         assert_eq!(kinds(), JobKind::ALL);
         let _urgent = bind(3, JobKind::Selfplay);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Context;
 use riftmesh_base::{FencingToken, Millis, NodeId};
 use riftmesh_statemachine::command::Loss;
-use riftmesh_statemachine::job::Grant;
+use riftmesh_statemachine::job::TaskGrant;
 use riftmesh_statemachine::preemption::JobCheckpoint;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -169,8 +169,8 @@ impl GrantRunner {
     }
 
     /// Downloads the checkpoint. Returns `None` if it is unavailable, and the job then starts from scratch.
-    async fn fetch_checkpoint(&self, grant: &Grant, from: &JobCheckpoint) -> Option<PathBuf> {
-        let (job, configuration) = (grant.job, &grant.spec.configuration);
+    async fn fetch_checkpoint(&self, grant: &TaskGrant, from: &JobCheckpoint) -> Option<PathBuf> {
+        let (job, configuration) = (grant.job, grant.spec.configuration());
         let wanted = [from.blob];
         let obtained = self
             .blobs

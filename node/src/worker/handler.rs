@@ -1,9 +1,10 @@
 //! The steps of a job that depend on its workload.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use riftmesh_base::{BlobHash, NodeId};
-use riftmesh_statemachine::job::{Grant, Output};
+use riftmesh_statemachine::job::{Output, TaskGrant};
 use riftmesh_statemachine::terms::JobRequest;
 use riftmesh_transport::link::BoxFuture;
 use serde_json::{Value, json};
@@ -16,7 +17,7 @@ use crate::client::NodeClient;
 #[derive(Clone, Copy)]
 pub struct LocalJob<'a> {
     /// The job and its fencing token.
-    pub grant: &'a Grant,
+    pub grant: &'a TaskGrant,
     /// This node.
     pub node: NodeId,
     /// The job's own client.
@@ -51,6 +52,11 @@ pub struct InvalidJob(pub String);
 
 /// Runs a workload's jobs on a worker. The defaults are for jobs without files.
 pub trait JobHandler: Send + Sync + 'static {
+    /// Returns the names of its tasks, beside the built-in ones that [`NodeConfig::kinds`](crate::config::NodeConfig) selects.
+    fn tasks(&self) -> BTreeSet<String> {
+        BTreeSet::new()
+    }
+
     /// Checks a user's submission before it enters the log.
     ///
     /// # Errors
@@ -89,9 +95,20 @@ pub trait JobHandler: Send + Sync + 'static {
     }
 }
 
-/// A program is all that jobs without files need.
-impl JobHandler for JobProgram {
+/// A task without files, which needs only a name and a program.
+pub struct ProgramTask {
+    /// The name by which jobs ask for it.
+    pub name: String,
+    /// The program that runs its jobs.
+    pub program: JobProgram,
+}
+
+impl JobHandler for ProgramTask {
+    fn tasks(&self) -> BTreeSet<String> {
+        BTreeSet::from([self.name.clone()])
+    }
+
     fn program(&self) -> JobProgram {
-        self.clone()
+        self.program.clone()
     }
 }

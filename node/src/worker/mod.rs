@@ -28,8 +28,8 @@ use std::time::Duration;
 use riftmesh_base::limits::{KEEPALIVE_EVERY, SESSION_TTL};
 use riftmesh_base::{FencingToken, JobId, Millis, SessionId};
 use riftmesh_statemachine::command::{Body, Loss};
-use riftmesh_statemachine::job::{JobKind, JobOwner};
-use riftmesh_statemachine::reply::{GrantedJob, Refusal, Reply};
+use riftmesh_statemachine::job::{GrantedJob, JobKind, JobOwner};
+use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_statemachine::roster::NodeRecord;
 use riftmesh_statemachine::terms::Offer;
 use tokio::sync::watch;
@@ -203,7 +203,8 @@ impl WorkerAgent {
             labels: config.labels.iter().cloned().collect(),
             ..Offer::plain(config.slots, config.cuda)
         };
-        let offer = offer::with_abilities(given, &config.kinds, gpus);
+        let mut offer = offer::with_abilities(given, &config.kinds, gpus);
+        offer.abilities.tasks = config.handler.tasks();
         Body::OpenSession {
             node,
             generation,
@@ -312,6 +313,7 @@ impl WorkerAgent {
             self.free_slots(session),
             self.config.cuda,
             self.config.kinds.clone(),
+            !self.config.handler.tasks().is_empty(),
         )
     }
 
@@ -323,7 +325,7 @@ impl WorkerAgent {
             .config
             .devices
             .bind(grant.token, &grant.spec, is_planned, now);
-        tracing::info!(job = %grant.job, kind = %grant.spec.kind, token = %grant.token, device = device.name(), "granted");
+        tracing::info!(job = %grant.job, task = %grant.spec.task, token = %grant.token, device = device.name(), "granted");
         let (signal, signalled) = watch::channel(GrantSignal::Continue);
         session.held.insert(
             grant.job,
@@ -428,6 +430,7 @@ async fn claim(
     slots: u16,
     cuda: bool,
     taken: Vec<JobKind>,
+    has_tasks: bool,
 ) -> Result<Option<Vec<GrantedJob>>, CallFailure> {
     let room = || devices.kinds_with_room(&taken, Instant::now().into_std());
     let kinds = room();
@@ -443,7 +446,7 @@ async fn claim(
     };
     let deadline = WORK_WAIT_MAX.duration() + Duration::from_secs(1);
     let answer = tokio::select! {
-        answer = client.ask_leader(wait, deadline), if !kinds.is_empty() => answer?,
+        answer = client.ask_leader(wait, deadline), if has_tasks || !kinds.is_empty() => answer?,
         () = room_changed, if cuda => return Ok(None),
         else => return pause().await,
     };

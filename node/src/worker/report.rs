@@ -4,7 +4,7 @@ use riftmesh_api::client::CallFailure;
 use riftmesh_base::Millis;
 use riftmesh_statemachine::attempt::ReplayDifference;
 use riftmesh_statemachine::command::{Body, Loss};
-use riftmesh_statemachine::job::{Grant, Output};
+use riftmesh_statemachine::job::{Output, TaskGrant};
 use riftmesh_statemachine::preemption::JobCheckpoint;
 use riftmesh_statemachine::reply::{Refusal, Reply};
 
@@ -34,7 +34,7 @@ pub enum GrantEnd {
 }
 
 impl GrantRunner {
-    pub(super) async fn report_end(&self, grant: &Grant, end: GrantEnd) {
+    pub(super) async fn report_end(&self, grant: &TaskGrant, end: GrantEnd) {
         let job = grant.job;
         if let GrantEnd::Preempted(Some(checkpoint)) = &end {
             drop(self.report_checkpoint(grant, checkpoint.clone()).await);
@@ -77,7 +77,7 @@ impl GrantRunner {
     /// scratch.
     pub(super) async fn report_checkpoint(
         &self,
-        grant: &Grant,
+        grant: &TaskGrant,
         checkpoint: JobCheckpoint,
     ) -> Result<Reply, CallFailure> {
         let (job, token) = (grant.job, grant.token);
@@ -94,7 +94,7 @@ impl GrantRunner {
     }
 
     /// Fails an attempt whose outcome could not be recorded and whose lease may still be held.
-    async fn fail_unreported(&self, grant: &Grant, why: String, retry: bool) {
+    async fn fail_unreported(&self, grant: &TaskGrant, why: String, retry: bool) {
         let job = grant.job;
         tracing::warn!(%job, why, "the attempt has failed");
         let body = Body::Fail {
@@ -114,7 +114,7 @@ impl GrantRunner {
 }
 
 /// Returns the command that ends a grant.
-pub fn final_command(grant: &Grant, end: GrantEnd) -> Body {
+pub fn final_command(grant: &TaskGrant, end: GrantEnd) -> Body {
     let (job, token) = (grant.job, grant.token);
     match end {
         GrantEnd::Outputs(outputs) => Body::Complete {
@@ -177,12 +177,12 @@ mod tests {
 
     #[test]
     fn released_job_uses_no_attempt() {
-        let grant = Grant {
+        let grant = TaskGrant {
             job: JobId(7),
             token: FencingToken(3),
             attempt: 1,
             losses: 0,
-            spec: JobSpec::plain(JobKind::Selfplay, "hex8_2p".parse().unwrap(), "{}"),
+            spec: JobSpec::plain(JobKind::Selfplay, "hex8_2p".parse().unwrap(), "{}").into(),
         };
         let end = GrantEnd::Release(Loss::Process, "no such device".to_owned());
         let (job, token, reason) = (JobId(7), FencingToken(3), Loss::Process);

@@ -7,7 +7,7 @@ use riftmesh_api::client::CallFailure;
 use riftmesh_base::{BlobHash, Millis, NodeId};
 use riftmesh_statemachine::bounds::PREEMPTION_GRACE;
 use riftmesh_statemachine::command::Body;
-use riftmesh_statemachine::job::Grant;
+use riftmesh_statemachine::job::TaskGrant;
 use riftmesh_statemachine::preemption::JobCheckpoint;
 use riftmesh_statemachine::reply::{Refusal, Reply};
 use tokio::task::JoinSet;
@@ -79,7 +79,7 @@ impl GrantRunner {
         );
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut done, mut said) = ((0, 0), ((0, 0), Instant::now()));
+        let (mut done, mut reported) = ((0, 0), ((0, 0), Instant::now()));
         // The timer is effectively off until the job is preempted.
         let save = sleep_until(Instant::now() + Duration::from_secs(u64::from(u32::MAX)));
         tokio::pin!(save);
@@ -113,17 +113,17 @@ impl GrantRunner {
                     }
                 },
                 _ = rounds.tick() => {
-                    let is_due = done != said.0 || said.1.elapsed() >= PROGRESS_RESEND_INTERVAL;
+                    let is_due = done != reported.0 || reported.1.elapsed() >= PROGRESS_RESEND_INTERVAL;
                     if asked || !is_due {
                         continue;
                     }
-                    said = (done, Instant::now());
+                    reported = (done, Instant::now());
                     match self.progress(grant, done).await {
                         Instruction::Continue => {}
                         Instruction::Stop => return SupervisionEnd::GrantOver,
                         Instruction::Preempt => {
                             asked = true;
-                            self.device.give_way();
+                            self.device.record_preemption();
                             child.ask_to_save().await;
                             save.as_mut().reset(Instant::now() + SAVE_MAX);
                         }
@@ -135,7 +135,12 @@ impl GrantRunner {
     }
 
     /// Stores and records a checkpoint, then discards the previous one (`before`).
-    async fn record_checkpoint(&self, grant: &Grant, saved: Saved, before: &mut Option<BlobHash>) {
+    async fn record_checkpoint(
+        &self,
+        grant: &TaskGrant,
+        saved: Saved,
+        before: &mut Option<BlobHash>,
+    ) {
         let checkpoint = match self.keep(saved).await {
             Ok(checkpoint) => checkpoint,
             Err(error) => {
@@ -167,7 +172,7 @@ impl GrantRunner {
     }
 
     /// Reports progress and returns the instruction in the reply. Only the end of the lease stops the job.
-    async fn progress(&self, grant: &Grant, (done, total): (u64, u64)) -> Instruction {
+    async fn progress(&self, grant: &TaskGrant, (done, total): (u64, u64)) -> Instruction {
         let body = Body::Progress {
             job: grant.job,
             token: grant.token,

@@ -135,6 +135,11 @@ struct Fixture {
     blobs: Arc<BlobAccess>,
 }
 
+fn task(program: JobProgram) -> super::handler::ProgramTask {
+    let name = "test".to_owned();
+    super::handler::ProgramTask { name, program }
+}
+
 impl Fixture {
     fn new(leader: Leader) -> Self {
         let folder = tempfile::tempdir().unwrap();
@@ -159,12 +164,12 @@ impl Fixture {
     /// Runs a job with `script` as its process. Returns the last proposed command.
     async fn run(&self, script: &str) -> Body {
         let shell = JobProgram::new("/bin/sh", ["-c", script]);
-        self.run_with(shell, None).await
+        self.run_with(task(shell), None).await
     }
 
     async fn run_with(&self, handler: impl JobHandler, time_limit: Option<Millis>) -> Body {
         let token = FencingToken(3);
-        let spec = JobSpec::plain(JobKind::Evaluate, "test".parse().unwrap(), "{}");
+        let spec = JobSpec::plain(JobKind::Evaluate, "test".parse().unwrap(), "{}").into();
         let now = Instant::now().into_std();
         let runner = GrantRunner {
             client: Arc::new(self.client()),
@@ -225,7 +230,7 @@ impl JobHandler for Matches {
         Box::pin(async move {
             let obtained = job
                 .blobs
-                .obtain(job.client, &job.grant.spec.configuration, &self.inputs)
+                .obtain(job.client, job.grant.spec.configuration(), &self.inputs)
                 .await?;
             Ok(PreparedJob {
                 assignment: json!({}),
@@ -333,7 +338,7 @@ async fn only_a_lost_lease_stops_a_job_that_reports_progress() {
 async fn a_process_that_cannot_start_costs_no_attempt() {
     let fixture = Fixture::new(Leader::default());
     let gone = JobProgram::new(fixture.folder.path().join("deleted"), []);
-    let proposed = fixture.run_with(gone, None).await;
+    let proposed = fixture.run_with(task(gone), None).await;
     assert!(
         is_released(&proposed, MachineFault::CannotStart),
         "{proposed:?}"
@@ -426,7 +431,7 @@ async fn a_job_ends_at_its_time_limit() {
     let busy = r#"read job; while sleep 0.1; do echo '{"say":"working"}'; done"#;
     let shell = JobProgram::new("/bin/sh", ["-c", busy]);
     let limit = Millis::from_secs(2);
-    let proposed = fixture.run_with(shell, Some(limit)).await;
+    let proposed = fixture.run_with(task(shell), Some(limit)).await;
     let (job, token) = (JobId(7), FencingToken(3));
     assert_eq!(proposed, Body::TimedOut { job, token });
     assert!(!fixture.is_in_cooldown());
@@ -451,7 +456,9 @@ async fn gather_reports_missing_and_unlisted_segments() {
         let (fixture, client, configuration) = (&fixture, &client, &configuration);
         async move {
             let blobs = &fixture.blobs;
-            blobs.gather(client, configuration, &needed, &spare).await
+            blobs
+                .gather(client, Some(configuration), &needed, &spare)
+                .await
         }
     };
     let obtained = gather(Vec::new(), vec![kept, lost]).await.unwrap();
@@ -508,7 +515,7 @@ async fn a_worker_leaves_within_a_second() {
         cuda: false,
         devices: Arc::clone(&fixture.devices),
         dir: fixture.folder.path().to_owned(),
-        handler: Arc::new(JobProgram::own()),
+        handler: Arc::new(task(JobProgram::own())),
         silence: Millis::from_secs(900),
     };
     let client = Arc::new(fixture.client());

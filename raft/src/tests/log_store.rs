@@ -6,6 +6,8 @@ use std::sync::Arc;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{EntryPayload, LogId, StorageError};
+use riftmesh_base::Millis;
+use riftmesh_statemachine::{Batch, Form};
 use riftmesh_storage::{LogEngine, SegmentLog, SledLog};
 
 use crate::applier::Applier;
@@ -19,6 +21,27 @@ fn stores(store: RaftStore) -> (LogStore, Applier) {
         LogStore::open(store.log, store.disk.clone()).unwrap(),
         Applier::open(store.snapshots, store.disk).unwrap(),
     )
+}
+
+#[test]
+fn a_reader_does_not_hold_up_the_log() {
+    let (_, applier) = stores(RaftStore::in_memory());
+    let batch = Batch::new(Millis(5), Vec::new()).to_bytes(Form::Positional);
+    let entry = Entry {
+        log_id: LogId::new(
+            openraft::impls::leader_id_adv::LeaderId {
+                term: 1,
+                node_id: 1,
+            },
+            1,
+        ),
+        payload: EntryPayload::Normal(Payload(batch.unwrap().into())),
+    };
+    applier.read(|_, view| {
+        applier.replay(entry).unwrap();
+        assert_eq!(view.now(), Millis(0));
+    });
+    assert_eq!(applier.read(|_, state| state.now()), Millis(5));
 }
 
 struct InMemory;

@@ -80,11 +80,7 @@ fn played(level: u32, labels: Vec<String>) -> State {
             kinds: JobKind::ALL.to_vec(),
             jobs_max: 1,
         };
-        let grant = apply(&mut state, claim)
-            .granted(&Default::default())
-            .unwrap()
-            .remove(0)
-            .grant;
+        let grant = apply(&mut state, claim).granted().unwrap().remove(0).grant;
         let outputs = vec![Output::Segment(segment(number))];
         apply(
             &mut state,

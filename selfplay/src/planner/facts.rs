@@ -1,7 +1,6 @@
 //! The planner's input: a copy of the relevant state, and the facts derived from it.
 //!
-//! Reading the state blocks applying. So a round copies what it needs, which is little however long the queue is, and
-//! derives the facts outside the lock.
+//! A round copies what it needs, which is little however long the queue is, and derives the facts from that copy.
 
 use super::plan::{LoopFacts, ModelFact, SegmentFact};
 use super::settings::LoopSettings;
@@ -134,18 +133,20 @@ fn segments(
 fn own_jobs(state: &State, name: &ConfigurationName) -> Vec<OwnJob> {
     let jobs = state
         .scheduled_jobs()
-        .filter(|(job, _)| job.spec.configuration == *name);
+        .filter(|(job, _)| job.spec.configuration() == Some(name));
     let mut jobs: Vec<_> = jobs
-        .map(|(job, purpose)| OwnJob {
-            job: job.id,
-            purpose,
-            phase: job.state.phase(),
-            kind: job.spec.kind,
-            device: job.spec.needs.device,
-            gpu_memory_mib: job.terms.gpu_memory_mib,
-            labels: job.terms.labels.clone(),
-            submitted: job.submitted,
-            has_checkpoint: state.checkpoint(job.id).is_some(),
+        .filter_map(|(job, purpose)| {
+            Some(OwnJob {
+                job: job.id,
+                purpose,
+                phase: job.state.phase(),
+                kind: job.spec.kind()?,
+                device: job.spec.needs.device,
+                gpu_memory_mib: job.terms.gpu_memory_mib,
+                labels: job.terms.labels.clone(),
+                submitted: job.submitted,
+                has_checkpoint: state.checkpoint(job.id).is_some(),
+            })
         })
         .collect();
     jobs.sort_unstable_by_key(|job| std::cmp::Reverse(job.job));

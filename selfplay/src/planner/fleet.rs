@@ -82,7 +82,9 @@ impl Fleet {
     /// Copies the sessions. `gone` has the nodes that gossip reports as down or left.
     pub fn of(state: &State, gone: &BTreeSet<NodeId>, speeds: &BTreeMap<NodeId, f64>) -> Self {
         let jobs = state.scheduled_jobs().map(|(job, _)| job);
-        let trainings: Vec<_> = jobs.filter(|job| job.spec.kind == JobKind::Train).collect();
+        let trainings: Vec<_> = jobs
+            .filter(|job| job.spec.kind() == Some(JobKind::Train))
+            .collect();
         let workers = state.roster().into_iter().filter_map(|row| {
             let (node, session) = (row.node.record.id, row.session?);
             let is_failing = state

@@ -186,7 +186,7 @@ fn unwanted_jobs(state: &State, efforts: &[Effort]) -> Vec<JobId> {
     let jobs = state.scheduled_jobs().map(|(job, _)| job).filter(|job| {
         let effort = efforts
             .iter()
-            .find(|effort| effort.name == job.spec.configuration);
+            .find(|effort| Some(&effort.name) == job.spec.configuration());
         let phase = job.state.phase();
         match effort.map(|effort| effort.state) {
             // A guest needs no slot, and only a worker that slices time would claim it beside its other jobs.

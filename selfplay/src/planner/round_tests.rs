@@ -274,7 +274,7 @@ fn the_fastest_machine_trains_until_it_is_gone() {
     while !cluster
         .state
         .scheduled_jobs()
-        .any(|(job, _)| job.spec.kind == JobKind::Train)
+        .any(|(job, _)| job.spec.kind() == Some(JobKind::Train))
     {
         cluster.run(1);
     }

@@ -12,7 +12,7 @@ use super::keys::{START, setting_key};
 
 /// The number of done jobs to look at for each configuration, kind and device. They also give the speeds of nodes.
 const JOBS_MAX: usize = 24;
-/// The search for them passes at most this many jobs of other people, because it keeps the state locked.
+/// The search for them passes at most this many jobs of other people, because every round repeats it.
 const FOREIGN_JOBS_MAX: usize = 256;
 /// The number of recent jobs that give a speed.
 const SAMPLES: usize = 8;
@@ -92,7 +92,7 @@ fn sample(state: &State, job: &StoredJob) -> Option<Sample> {
 fn comparable_units(state: &State, job: &StoredJob) -> Option<u64> {
     match job.outputs.first()? {
         Output::Segment(segment) => {
-            let has_champion = state.champion(&job.spec.configuration).is_some();
+            let has_champion = state.champion(job.spec.configuration()?).is_some();
             (segment.model.is_some() == has_champion).then_some(segment.games.into())
         }
         Output::Match(played) => (played.opponent.simulations() > 0)

@@ -203,10 +203,10 @@ impl VirtualCluster {
                 jobs_max: 64,
             });
             for grant in reply
-                .granted(&Default::default())
+                .granted()
                 .unwrap()
                 .into_iter()
-                .map(|job| job.grant)
+                .map(|job| job.grant.with(job.grant.spec.released().unwrap()))
             {
                 let (node, began) = (session.node, self.now);
                 let (millis, output) = self.work(&grant, node);

@@ -1,4 +1,4 @@
-//! Copies the data for progress queries out of the state, holding the lock only briefly.
+//! Copies the data for progress queries out of the state.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -48,7 +48,7 @@ fn newest(
         limit,
         ..JobFilter::default()
     };
-    state.shared_jobs(&filter)
+    state.shared_jobs(&filter).collect()
 }
 
 /// Caches ratings until a match result or model is added. A fit takes about 0.1 s with hundreds of models.

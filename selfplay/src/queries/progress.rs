@@ -67,7 +67,7 @@ fn not_started(configuration: ConfigurationName, now_ms: u64) -> ProgressAnswer 
 fn one(facts: &StateFacts, view: &ConfigurationView, blobs: &BlobAccess) -> ProgressAnswer {
     let running = facts.running.iter().map(Arc::as_ref);
     let running: Vec<&StoredJob> = running
-        .filter(|job| job.spec.configuration == view.name)
+        .filter(|job| job.spec.configuration() == Some(&view.name))
         .collect();
     ProgressAnswer {
         configuration: view.name.clone(),
@@ -89,7 +89,7 @@ fn one(facts: &StateFacts, view: &ConfigurationView, blobs: &BlobAccess) -> Prog
         last_match: facts
             .matches
             .iter()
-            .find(|job| job.spec.configuration == view.name)
+            .find(|job| job.spec.configuration() == Some(&view.name))
             .and_then(|job| last_match(job)),
         losses: view
             .models
@@ -104,7 +104,7 @@ fn phase(running: &[&StoredJob]) -> String {
     let kinds = [JobKind::Selfplay, JobKind::Train, JobKind::Evaluate];
     let running: Vec<_> = kinds
         .into_iter()
-        .filter(|kind| running.iter().any(|job| job.spec.kind == *kind))
+        .filter(|kind| running.iter().any(|job| job.spec.kind() == Some(*kind)))
         .map(|kind| kind.to_string())
         .collect();
     if running.is_empty() {
@@ -119,7 +119,7 @@ fn running_answer(job: &StoredJob) -> Option<RunningAnswer> {
     let (done, total) = job.progress;
     Some(RunningAnswer {
         job: job.id,
-        kind: job.spec.kind,
+        kind: job.spec.kind()?,
         node: lease.node,
         done,
         total,

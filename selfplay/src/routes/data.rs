@@ -171,7 +171,7 @@ async fn locate(
 ) -> Result<Option<Located>, AnswerError> {
     let mut places = node
         .client
-        .locate(name, vec![hash], deadlines::COMMAND)
+        .locate(Some(name), vec![hash], deadlines::COMMAND)
         .await
         .map_err(unavailable)?;
     Ok(places

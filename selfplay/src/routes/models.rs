@@ -95,7 +95,10 @@ impl ModelHandler {
                 record.bytes
             )));
         }
-        let obtained = self.blobs.obtain(&self.client, &of, &[record.hash]).await;
+        let obtained = self
+            .blobs
+            .obtain(&self.client, Some(&of), &[record.hash])
+            .await;
         obtained.map_err(|error| away(format!("{error:#}")))?;
         let blobs = Arc::clone(&self.blobs);
         let read = tokio::task::spawn_blocking(move || {

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use riftmesh_api::orders::check_jobs;
 use riftmesh_api::payload::Payload;
-use riftmesh_base::{BlobHash, Millis};
+use riftmesh_base::{BlobHash, ConfigurationName, Millis};
 use riftmesh_learning::games::segment::Segment;
-use riftmesh_statemachine::job::{Grant, MatchRecord, ModelRecord, Output, SegmentRecord};
+use riftmesh_statemachine::job::{MatchRecord, ModelRecord, Output, SegmentRecord, TaskGrant};
 use riftmesh_statemachine::terms::JobRequest;
 use riftmesh_transport::link::BoxFuture;
 use serde_json::Value;
@@ -65,8 +65,15 @@ impl JobHandler for LearningJobs {
     }
 }
 
+fn configuration_of(job: LocalJob<'_>) -> Result<&ConfigurationName, InvalidJob> {
+    let spec = &job.grant.spec;
+    let unknown = || InvalidJob(format!("{} is not part of self-play", spec.task));
+    spec.configuration().ok_or_else(unknown)
+}
+
 async fn prepare(job: LocalJob<'_>, checkpoint: Option<PathBuf>) -> anyhow::Result<PreparedJob> {
     let (id, spec) = (job.grant.job, &job.grant.spec);
+    let configuration = configuration_of(job)?;
     let mut payload = Payload::from_json(&spec.payload)
         .map_err(|error| InvalidJob(format!("payload: {error}")))?;
     let (resume, champion) = match (&payload, checkpoint) {
@@ -85,7 +92,7 @@ async fn prepare(job: LocalJob<'_>, checkpoint: Option<PathBuf>) -> anyhow::Resu
     {
         order
             .segments
-            .extend(resolve_list(job.client, &spec.configuration, list).await?);
+            .extend(resolve_list(job.client, configuration, list).await?);
     }
     let (mut needed, games) = match &payload {
         Payload::Train(order) => (order.parent.into_iter().collect(), &order.segments[..]),
@@ -94,7 +101,7 @@ async fn prepare(job: LocalJob<'_>, checkpoint: Option<PathBuf>) -> anyhow::Resu
     needed.extend(champion);
     let obtained = job
         .blobs
-        .gather(job.client, &spec.configuration, &needed, games)
+        .gather(job.client, Some(configuration), &needed, games)
         .await?;
     if !obtained.missing.is_empty() {
         let missing = obtained.missing.len();
@@ -111,7 +118,7 @@ async fn prepare(job: LocalJob<'_>, checkpoint: Option<PathBuf>) -> anyhow::Resu
         .collect();
     let assignment = Assignment {
         job: id,
-        configuration: spec.configuration.clone(),
+        configuration: configuration.clone(),
         seed: payload.job_seed(id),
         payload,
         champion,
@@ -138,7 +145,7 @@ async fn player_of(job: LocalJob<'_>, games: &Path) -> anyhow::Result<Option<Blo
     let model = segment_model(games.to_owned()).await?;
     let wanted: Vec<_> = model.into_iter().collect();
     job.blobs
-        .obtain(job.client, &job.grant.spec.configuration, &wanted)
+        .obtain(job.client, job.grant.spec.configuration(), &wanted)
         .await?;
     Ok(model)
 }
@@ -146,7 +153,7 @@ async fn player_of(job: LocalJob<'_>, games: &Path) -> anyhow::Result<Option<Blo
 /// Asks the leader for the current self-play model. Running jobs keep the model that they started with.
 async fn selfplay_model(job: LocalJob<'_>) -> anyhow::Result<Option<BlobHash>> {
     let request = Request::SelfplayModel {
-        configuration: job.grant.spec.configuration.clone(),
+        configuration: configuration_of(job)?.clone(),
     };
     match job.client.ask_leader(request, deadlines::COMMAND).await? {
         Response::SelfplayModel { model } => Ok(model),
@@ -224,7 +231,7 @@ async fn store(
 }
 
 /// Logs a finished job's device utilization and check results.
-fn log_output(grant: &Grant, made: &JobOutput) {
+fn log_output(grant: &TaskGrant, made: &JobOutput) {
     let job = grant.job;
     match made {
         JobOutput::Segment { evaluator, .. } => {

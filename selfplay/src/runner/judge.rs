@@ -240,7 +240,6 @@ mod tests {
         reports
     }
 
-    /// A match against untrained networks sums all rounds and is deterministic.
     #[test]
     fn jobs_play_as_many_games_as_one_machine_would() {
         let sizes = |name: &str, seating, games, jobs| {
@@ -255,6 +254,7 @@ mod tests {
         );
     }
 
+    /// A match against untrained networks sums all rounds and is deterministic.
     #[test]
     fn rounds_add_up() {
         let bare = Player::Untrained { simulations: 0 };

@@ -3,6 +3,7 @@
 use riftmesh_api::answers::{Envelope, SettingAnswer};
 use riftmesh_node::settings::SettingRegistry;
 use riftmesh_selfplay::workload;
+use riftmesh_statemachine::setting::is_leader_record;
 
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
@@ -22,9 +23,13 @@ pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
     let mut settings = envelope.answer.iter();
     let found = settings.find(|setting| setting.record.key == key);
     let Some(setting) = found.cloned() else {
-        eprint_line(&format!(
-            "error: there is no setting `{key}`; `config get` lists them"
-        ));
+        eprint_line(&if is_leader_record(key) {
+            format!("error: `{key}` is a record of the leader; `config history {key}` shows it")
+        } else if workload::settings().get(key).is_some() {
+            format!("error: `{key}` is not set; `config show {key}` gives its default")
+        } else {
+            format!("error: there is no setting `{key}`; `config list` lists them")
+        });
         eprint_line(&source(&envelope));
         return Ok(Exit::Failed);
     };

@@ -206,6 +206,7 @@ pub enum Cause {
         player: Player,
     },
     Key(KeyFault),
+    OutputOfTask,
 }
 
 /// A part of the state that holds a limited number of items.
@@ -236,4 +237,5 @@ pub enum NameKind {
     SettingAuthor,
     Tenant,
     Label,
+    Task,
 }

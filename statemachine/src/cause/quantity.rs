@@ -10,8 +10,8 @@ use super::{Cause, NameKind};
 use crate::bounds::{
     AFTER_MAX, ATTEMPTS_MAX, AUTHORITY_BYTES_MAX, DRAIN_GRACE_MAX, EVERY_MIN, LABEL_BYTES_MAX,
     LABELS_MAX, LOCK_TTL_MAX, LOCK_TTL_MIN, NAME_BYTES_MAX, OUTPUTS_MAX, QUOTAS_MAX,
-    REPORTED_ATTEMPTS_MAX, SLOTS_MAX, TIME_LIMIT_MAX, TIME_LIMIT_MIN, TOKEN_LIFETIME_MAX,
-    TOKEN_USES_MAX, WEIGHT_MAX,
+    REPORTED_ATTEMPTS_MAX, SLOTS_MAX, TASKS_MAX, TIME_LIMIT_MAX, TIME_LIMIT_MIN,
+    TOKEN_LIFETIME_MAX, TOKEN_USES_MAX, WEIGHT_MAX,
 };
 use crate::queue::job::output::MATCH_GAMES_MAX;
 
@@ -45,6 +45,7 @@ pub enum Quantity {
     AuthorityBytes,
     Quotas,
     ReportedAttempts,
+    Tasks,
 }
 
 impl Quantity {
@@ -64,6 +65,7 @@ impl Quantity {
             Self::LabelBytes(_) => (0, LABEL_BYTES_MAX as u64),
             Self::Quotas => (0, QUOTAS_MAX as u64),
             Self::ReportedAttempts => (0, REPORTED_ATTEMPTS_MAX as u64),
+            Self::Tasks => (0, TASKS_MAX as u64),
             Self::Outputs => (0, OUTPUTS_MAX as u64),
             Self::CheckpointBytes => (1, BLOB_BYTES_MAX),
             Self::ShapeBytes => (0, NAME_BYTES_MAX as u64),

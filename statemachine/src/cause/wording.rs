@@ -162,6 +162,7 @@ impl From<Cause> for Refusal {
             Cause::GpuMemoryWithoutDevice => {
                 Invalid("a job that needs GPU memory must ask for a CUDA device".to_owned())
             }
+            Cause::OutputOfTask => Invalid("a named task has no outputs".to_owned()),
             Cause::LabelsUnsorted => Invalid("labels must be sorted and unique".to_owned()),
             Cause::JoinTokenForVoter => Invalid(
                 "a join token admits only workers; a voter needs the cluster's credential"
@@ -192,6 +193,7 @@ impl Display for NameKind {
             Self::SettingAuthor => "the author of a setting",
             Self::Tenant => "the name of a tenant",
             Self::Label => "a label",
+            Self::Task => "the name of a task",
         })
     }
 }
@@ -212,6 +214,7 @@ fn out_of_range(quantity: Quantity, value: u64) -> String {
         Quantity::LabelBytes(kind) => format!("{kind} has {value} bytes"),
         Quantity::Quotas => format!("{value} configurations have a quota"),
         Quantity::ReportedAttempts => format!("the report has {value} attempts"),
+        Quantity::Tasks => format!("the worker offers {value} tasks"),
         Quantity::Outputs => format!("the job has {value} outputs"),
         Quantity::CheckpointBytes => format!("the checkpoint has {value} bytes"),
         Quantity::ShapeBytes => format!("the name of the network shape has {value} bytes"),

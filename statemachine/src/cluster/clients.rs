@@ -1,26 +1,27 @@
 //! Deduplicates retried commands by storing the last reply to each client.
 
-use std::collections::BTreeMap;
-
+use imbl::OrdMap;
 use riftmesh_base::{FencingToken, JobId, LogIndex};
 use serde::{Deserialize, Serialize};
 
 use crate::command::Origin;
 use crate::level::BASE_LEVEL;
 use crate::outcome::Outcome;
-use crate::queue::job::Grant;
+use crate::queue::job::granted::GrantExtras;
 use crate::queue::job::table::Queue;
+use crate::queue::job::{Grant, GrantedJob};
 use crate::queue::preemption::JobCheckpoint;
 use crate::queue::submission::JobOption;
 use crate::reply::Reply;
+use crate::state::State;
 
 /// A bounded table that evicts the client whose last command is oldest. [`Clients::forgotten`] detects commands that
 /// may be retries of an evicted client.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Clients {
-    entries: BTreeMap<u64, ClientEntry>,
+    entries: OrdMap<u64, ClientEntry>,
     #[serde(skip)]
-    oldest: BTreeMap<Position, u64>,
+    oldest: OrdMap<Position, u64>,
 }
 
 /// The log index of a command and its ordinal within the entry.
@@ -60,68 +61,74 @@ pub(crate) struct StoredGrant {
 
 impl StoredReply {
     pub fn of(outcome: &Outcome, level: u32) -> Self {
-        let reply = match outcome {
-            Outcome::Reply(reply) => reply,
-            _ if level > BASE_LEVEL => return Self::Value(outcome.clone()),
-            _ => return Self::Other(outcome.clone().into_reply(level)),
-        };
-        match reply {
-            Reply::Granted { grants } => Self::Granted(stored(grants)),
-            Reply::GrantedFrom {
-                grants,
-                checkpoints,
-            } => Self::GrantedFrom(stored(grants), checkpoints.clone()),
-            Reply::GrantedWith {
-                grants,
-                checkpoints,
-                options,
-            } => Self::GrantedWith(stored(grants), checkpoints.clone(), options.clone()),
-            other => Self::Other(other.clone()),
+        match outcome {
+            Outcome::Granted(jobs) => Self::granting(jobs),
+            Outcome::Reply(reply) => Self::Other(reply.clone()),
+            _ if level > BASE_LEVEL => Self::Value(outcome.clone()),
+            _ => Self::Other(outcome.clone().into_reply(level)),
         }
     }
 
-    /// Reconstructs the reply. Grants of jobs that have since been archived are omitted.
-    pub fn reply(&self, queue: &Queue, level: u32) -> Reply {
-        match self {
-            Self::Value(outcome) => outcome.clone().into_reply(level),
-            Self::Other(reply) => reply.clone(),
-            Self::Granted(grants) => Reply::Granted {
-                grants: restored(grants, queue),
-            },
-            Self::GrantedFrom(grants, checkpoints) => Reply::GrantedFrom {
-                grants: restored(grants, queue),
-                checkpoints: checkpoints.clone(),
-            },
-            Self::GrantedWith(grants, checkpoints, options) => Reply::GrantedWith {
-                grants: restored(grants, queue),
-                checkpoints: checkpoints.clone(),
-                options: options.clone(),
-            },
-        }
-    }
-}
-
-fn stored(grants: &[Grant]) -> Vec<StoredGrant> {
-    let stored = grants.iter().map(|grant| StoredGrant {
-        job: grant.job,
-        token: grant.token,
-        attempt: grant.attempt,
-        losses: grant.losses,
-    });
-    stored.collect()
-}
-
-fn restored(grants: &[StoredGrant], queue: &Queue) -> Vec<Grant> {
-    let grants = grants.iter().filter_map(|grant| {
-        Some(Grant {
+    fn granting(jobs: &[GrantedJob]) -> Self {
+        let grants = jobs.iter().map(|GrantedJob { grant, .. }| StoredGrant {
             job: grant.job,
             token: grant.token,
             attempt: grant.attempt,
             losses: grant.losses,
-            spec: queue.get(grant.job)?.spec.clone(),
-        })
-    });
-    grants.collect()
+        });
+        let grants = grants.collect();
+        let GrantExtras {
+            checkpoints,
+            options,
+        } = GrantExtras::of(jobs);
+        match (checkpoints.is_empty(), options.is_empty()) {
+            (true, true) => Self::Granted(grants),
+            (false, true) => Self::GrantedFrom(grants, checkpoints),
+            (_, false) => Self::GrantedWith(grants, checkpoints, options),
+        }
+    }
+
+    /// Reconstructs the outcome. Grants of jobs that have since been archived are omitted.
+    pub fn outcome(&self, queue: &Queue) -> Outcome {
+        let (grants, checkpoints, options) = match self.clone() {
+            Self::Value(outcome) => return outcome,
+            Self::Other(reply) => return Outcome::Reply(reply),
+            Self::Granted(grants) => (grants, Vec::new(), Vec::new()),
+            Self::GrantedFrom(grants, checkpoints) => (grants, checkpoints, Vec::new()),
+            Self::GrantedWith(grants, checkpoints, options) => (grants, checkpoints, options),
+        };
+        let grants = grants.into_iter().filter_map(|stored| {
+            let record = queue.get(stored.job)?;
+            let grant = Grant {
+                job: stored.job,
+                token: stored.token,
+                attempt: stored.attempt,
+                losses: stored.losses,
+                spec: record.spec.clone(),
+            };
+            Some((grant, record.owner))
+        });
+        Outcome::Granted(
+            GrantExtras {
+                checkpoints,
+                options,
+            }
+            .join(grants),
+        )
+    }
+}
+
+impl State {
+    /// Returns the jobs that the claim with this origin was granted, for as long as its reply is stored.
+    pub fn granted_to(&self, origin: Origin) -> Option<Vec<GrantedJob>> {
+        let Seen::Repeat(stored) = self.clients.seen(origin) else {
+            return None;
+        };
+        match stored.outcome(&self.queue) {
+            Outcome::Granted(jobs) => Some(jobs),
+            _ => None,
+        }
+    }
 }
 
 /// The result of looking up an origin.
@@ -150,7 +157,7 @@ impl Clients {
     /// replies.
     pub fn forgotten(&self, origin: Origin, clients_max: usize) -> Option<LogIndex> {
         let earliest = origin.earliest()?;
-        let ((oldest, _), _) = self.oldest.first_key_value()?;
+        let ((oldest, _), _) = self.oldest.get_min()?;
         let full = self.entries.len() >= clients_max;
         let known = self.entries.contains_key(&origin.client);
         (full && !known && earliest <= *oldest).then_some(*oldest)
@@ -168,8 +175,9 @@ impl Clients {
         }
         self.oldest.insert(at, origin.client);
         while self.entries.len() > clients_max
-            && let Some((_, client)) = self.oldest.pop_first()
+            && let Some(&(at, client)) = self.oldest.get_min()
         {
+            self.oldest.remove(&at);
             self.entries.remove(&client);
         }
     }

@@ -19,9 +19,9 @@ use crate::level::BASE_LEVEL;
 use crate::note::{ModelReason, Note};
 use crate::queue::accounts::ConfigurationWeights;
 use crate::queue::attempt::ReplayDifference;
-use crate::queue::job::{JobKind, MatchRecord, ModelRecord, Output};
+use crate::queue::job::{JobKind, JobOwner, MatchRecord, ModelRecord, Output};
 use crate::queue::preemption::JobCheckpoint;
-use crate::queue::submission::Submission;
+use crate::queue::submission::{NewTask, Submission};
 use crate::queue::terms::{Offer, TenantShare};
 
 mod batch;
@@ -288,6 +288,13 @@ pub enum Body {
         /// The configurations that learn. Any other has weight 1.
         weights: ConfigurationWeights,
     },
+    /// Like [`Body::Submit`], whose released types cannot name a task. Needs level 9.
+    SubmitTasks {
+        /// The owner of the jobs. Only the scheduler may name the planner.
+        owner: JobOwner,
+        /// The jobs to submit, at most `SUBMIT_JOBS_MAX`.
+        jobs: Vec<NewTask>,
+    },
 }
 
 impl Body {
@@ -296,7 +303,7 @@ impl Body {
     pub(crate) fn first_level(&self) -> u32 {
         match self {
             Self::OpenSession { offer, .. } if !added::is_default(&offer.abilities) => 9,
-            Self::ReplayDiffered { .. } | Self::SetWeights { .. } => 9,
+            Self::ReplayDiffered { .. } | Self::SetWeights { .. } | Self::SubmitTasks { .. } => 9,
             Self::TimedOut { .. }
             | Self::Data { .. }
             | Self::SetQuotas { .. }
@@ -502,6 +509,12 @@ impl fmt::Display for Body {
             },
             Self::Trust(verb) => verb.fmt(f),
             Self::Submit(submission) => submission.fmt(f),
+            Self::SubmitTasks { jobs, .. } => {
+                let jobs = jobs
+                    .iter()
+                    .map(|job| format!("{}{}", job.spec.task, job.terms));
+                write!(f, "submit {}", list(jobs))
+            }
             Self::Data {
                 configuration,
                 verb,

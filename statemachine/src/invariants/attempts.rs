@@ -14,10 +14,10 @@ use crate::state::State;
 
 impl State {
     pub(super) fn check_attempts(&self, found: &mut Vec<Violation>) {
-        let (attempts, now) = (&self.attempts, self.head.now);
+        let (attempts, now) = (&*self.attempts, self.head.now);
         let is_empty = *attempts == Attempts::default()
-            && self.dates == Dates::default()
-            && self.slicing == Slicing::default()
+            && *self.dates == Dates::default()
+            && *self.slicing == Slicing::default()
             && self
                 .queue
                 .records()
@@ -51,7 +51,7 @@ impl State {
             }
         }
         let unknown = attempts.nodes().keys();
-        let unknown = unknown.filter(|node| !self.nodes.roster.contains_key(node));
+        let unknown = unknown.filter(|node| !self.nodes.roster.contains_key(*node));
         found.extend(unknown.map(|node| Violation::WorkRecord(*node)));
         let finished = self.ended().filter(|job| job.purpose.is_some());
         found.extend(finished.map(|job| Violation::Purpose(job.id)));
@@ -62,7 +62,7 @@ impl State {
         found.extend(misowned.map(|job| Violation::Owner(job.id)));
         let is_of_its_level = match self.has_level_9() {
             true => self.tenants.stride == Stride::default() && self.time_accounts().is_empty(),
-            false => self.accounts == Accounts::default(),
+            false => *self.accounts == Accounts::default(),
         };
         if !is_of_its_level || !self.accounts.is_sound() {
             found.push(Violation::Accounts);

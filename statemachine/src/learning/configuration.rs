@@ -13,6 +13,7 @@ use crate::legacy::level7;
 use crate::queue::job::lifecycle::{FreshJobs, check_full};
 use crate::queue::job::{Output, StoredJob};
 use crate::queue::purpose::JobPurpose;
+use crate::shared::Shared;
 use crate::state::{ApplyContext, State};
 
 /// The training data, models and scores of one board and player count.
@@ -24,20 +25,7 @@ pub(crate) struct Configuration {
 }
 
 /// The configurations by name.
-pub(crate) type Configurations = BTreeMap<ConfigurationName, Configuration>;
-
-/// Returns a copy without the indexes of the ledgers.
-pub(crate) fn frozen(configurations: &Configurations) -> Configurations {
-    let copies = configurations.iter().map(|(name, known)| {
-        let copy = Configuration {
-            ledger: known.ledger.frozen(),
-            registry: known.registry.clone(),
-            pairs: known.pairs.clone(),
-        };
-        (name.clone(), copy)
-    });
-    copies.collect()
-}
+pub(crate) type Configurations = BTreeMap<ConfigurationName, Shared<Configuration>>;
 
 impl State {
     /// Returns the configuration, creating it if necessary.
@@ -54,7 +42,7 @@ impl State {
 
     /// Checks that the configurations of new jobs fit beside the known ones.
     pub(crate) fn check_configurations(&self, jobs: &FreshJobs) -> Result<(), Cause> {
-        let named = jobs.iter().map(|(spec, _)| &spec.configuration);
+        let named = jobs.iter().filter_map(|(spec, _)| spec.configuration());
         let names: BTreeSet<_> = self.configurations.keys().chain(named).collect();
         let max = self.head.bounds.configurations_max;
         check_full(Capacity::Configurations, names.len() as u64, max as u64)

@@ -64,15 +64,6 @@ impl Ledger {
         self.segments.values().map(Arc::as_ref)
     }
 
-    /// Returns a copy without the index. The entries are shared.
-    pub fn frozen(&self) -> Self {
-        Self {
-            totals: self.totals,
-            segments: self.segments.clone(),
-            by_hash: BTreeMap::new(),
-        }
-    }
-
     pub fn listed(&self) -> usize {
         self.segments.len()
     }
@@ -238,6 +229,7 @@ impl State {
         }
         let mut known = self.add_archive_holder(context, blob, node);
         for configuration in self.configurations.values_mut() {
+            let configuration = &mut **configuration;
             let segment = configuration.ledger.holders_mut(blob);
             let lists = segment
                 .into_iter()

@@ -38,6 +38,7 @@ impl Abilities {
             further_gpus: gpus.map_or(0, |gpus| gpus.saturating_sub(1)),
             warm_gpu: labels.iter().any(|label| label == WARM_GPU_LABEL),
             reads_lists: labels.iter().any(|label| label == LISTS_LABEL),
+            ..Self::default()
         }
     }
 

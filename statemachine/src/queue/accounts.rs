@@ -2,9 +2,9 @@
 //!
 //! Every entry charges each account with the time for which its jobs have held slots since the entry before. A claim
 //! serves the account with the least debt for its weight. Debts count from the account that is furthest behind among
-//! those with ready or running jobs. So an idle account, whose debt cannot fall below zero, gains no credit.
+//! those whose jobs run or could run. So an idle account, whose debt cannot fall below zero, gains no credit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
 
 use riftmesh_base::{ConfigurationName, Millis};
@@ -87,7 +87,7 @@ impl State {
     pub(crate) fn set_weights(&mut self, weights: &ConfigurationWeights) -> Result<Reply, Cause> {
         let max = self.head.bounds.configurations_max;
         check_full(Capacity::Configurations, weights.len() as u64, max as u64)?;
-        let accounts = &mut self.accounts;
+        let accounts = &mut *self.accounts;
         // A configuration without a weight has no share against which its last jobs could have run up a debt.
         accounts.debts.retain(|account, _| match account {
             Account::Tenant(_) => true,
@@ -151,12 +151,12 @@ impl State {
         }
     }
 
-    /// Charges the running jobs for the time that has `passed`, and counts all debts from the least again.
-    pub(crate) fn charge_accounts(&mut self, passed: Millis) {
+    /// Charges the running jobs for the time up to `now`.
+    pub(crate) fn charge_accounts(&mut self, now: Millis) {
         if !self.has_level_9() {
             return;
         }
-        let mut least = BTreeMap::new();
+        let passed = now.since(self.head.now);
         for (account, slots) in self.queue.active_accounts() {
             self.accounts.add_debt(account, slot_micros(slots, passed));
             if let Account::Configuration(_, name) = account
@@ -165,6 +165,31 @@ impl State {
                 let used = self.accounts.used.entry(name.clone()).or_default();
                 *used += Millis(slots.saturating_mul(passed.0));
             }
+        }
+        // Only once a second, because this compares the waiting classes with the sessions.
+        if now.0 / 1_000 > self.head.now.0 / 1_000 {
+            self.count_debts_from_least();
+        }
+        self.forgive_smallest_debts();
+    }
+
+    /// Subtracts the least lead in each pool. An account whose jobs cannot run does not count, or it would keep the least
+    /// lead at zero, and a newcomer would start with its credit.
+    fn count_debts_from_least(&mut self) {
+        let running = self.queue.active_accounts().filter(|(_, slots)| *slots > 0);
+        let mut competing: BTreeSet<_> = running.map(|(account, _)| account.clone()).collect();
+        for (class, _) in self.queue.ready_classes() {
+            if class
+                .accounts()
+                .any(|account| !competing.contains(&account))
+                && class.is_within_share(&self.tenants)
+                && self.has_worker_for(class)
+            {
+                competing.extend(class.accounts());
+            }
+        }
+        let mut least = BTreeMap::new();
+        for account in &competing {
             let lead = least.entry(account.pool()).or_insert(u64::MAX);
             *lead = self.lead(account).min(*lead);
         }
@@ -175,7 +200,6 @@ impl State {
             *debt > 0
         });
         self.accounts.debts = debts;
-        self.forgive_smallest_debts();
     }
 
     /// Limits the credit of the accounts that are passed over for a job of `class`. An account that cannot use its
@@ -205,5 +229,23 @@ impl State {
                 debts.remove(account);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_table_forgives_the_smallest_debts() {
+        let mut state = State::new();
+        for debt in 1..=ACCOUNTS_MAX as u64 + 3 {
+            state
+                .accounts
+                .add_debt(&Account::Tenant(debt.to_string()), debt);
+        }
+        state.forgive_smallest_debts();
+        let debts = state.accounts.debts.values();
+        assert_eq!((debts.len(), debts.min()), (ACCOUNTS_MAX, Some(&4)));
     }
 }

@@ -21,6 +21,7 @@ use crate::form::Form;
 use crate::legacy::level8;
 use crate::queue::job::StoredJob;
 use crate::queue::job::table::weight;
+use crate::shared::Shared;
 use crate::snapshot::open_any;
 use crate::state::{ApplyContext, State};
 
@@ -193,7 +194,7 @@ pub(crate) struct Archive {
     /// Jobs that have left the queue since the last batch was closed, oldest first.
     pub open: Vec<StoredJob>,
     /// Batches that too few nodes have stored, by number.
-    pub outbox: BTreeMap<u64, Outgoing>,
+    pub outbox: BTreeMap<u64, Shared<Outgoing>>,
 }
 
 /// A batch that the state still has to keep.
@@ -218,7 +219,7 @@ impl Archive {
         &self.open
     }
 
-    pub fn outbox(&self) -> &BTreeMap<u64, Outgoing> {
+    pub fn outbox(&self) -> &BTreeMap<u64, Shared<Outgoing>> {
         &self.outbox
     }
 
@@ -229,7 +230,7 @@ impl Archive {
 
     /// Returns true if the outbox is full and its oldest batch has waited for `ARCHIVE_COPY_TIMEOUT`.
     fn is_stuck(&self, now: Millis) -> bool {
-        let closed = |outgoing: &Outgoing| ArchiveBatch::closed_in(&outgoing.bytes);
+        let closed = |outgoing: &Shared<Outgoing>| ArchiveBatch::closed_in(&outgoing.bytes);
         let oldest = self.outbox.values().next().and_then(closed);
         !self.has_room() && oldest.is_some_and(|closed| now.since(closed) >= ARCHIVE_COPY_TIMEOUT)
     }
@@ -260,7 +261,7 @@ impl Archive {
             bytes,
             holders: Vec::new(),
         };
-        self.outbox.insert(link.number, outgoing);
+        self.outbox.insert(link.number, outgoing.into());
         link
     }
 }
@@ -277,10 +278,11 @@ impl State {
             };
             self.attempts.forget_job(record.id);
             self.slicing.forget(record.id);
-            self.archive.open.push(match self.has_level_9() {
+            let record = match self.has_level_9() {
                 true => record,
                 false => level8::jobs::archived(record),
-            });
+            };
+            self.archive.open.push(record);
             if self.archive.is_due() {
                 let link = self
                     .archive

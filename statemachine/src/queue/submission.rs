@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use crate::cause::{Cause, Quantity};
 use crate::display::{list, ordered};
 use crate::legacy::level8;
-use crate::queue::job::{JobOwner, StoredJob};
+use crate::queue::job::{JobOwner, StoredJob, TaskSpec};
 use crate::queue::order::Ordered;
 use crate::queue::purpose::JobPurpose;
-use crate::queue::terms::JobRequest;
+use crate::queue::terms::{JobRequest, Terms};
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 
@@ -37,6 +37,40 @@ pub struct NewJob {
     /// The job's part in the learning loop. Only the scheduler sets it, and then owns the job.
     #[serde(default)]
     pub purpose: Option<JobPurpose>,
+}
+
+/// A job of any task, as [`Body::SubmitTasks`](crate::Body::SubmitTasks) holds it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewTask {
+    /// The work to do.
+    pub spec: TaskSpec,
+    /// The conditions under which the job is scheduled.
+    pub terms: Terms,
+    /// The job's options, at most one of each kind.
+    pub options: Vec<JobOption>,
+    /// True if more urgent jobs may preempt it.
+    pub is_preemptible: bool,
+}
+
+impl NewTask {
+    pub(crate) fn record(&self, owner: JobOwner, now: Millis) -> StoredJob {
+        StoredJob {
+            options: self.options.clone(),
+            is_preemptible: self.is_preemptible,
+            ..StoredJob::new(owner, self.spec.clone(), self.terms.clone(), now)
+        }
+    }
+}
+
+impl From<TaskSpec> for NewTask {
+    fn from(spec: TaskSpec) -> Self {
+        Self {
+            spec,
+            terms: Terms::default(),
+            options: Vec::new(),
+            is_preemptible: false,
+        }
+    }
 }
 
 impl From<JobRequest> for NewJob {
@@ -134,6 +168,7 @@ impl State {
     pub(crate) fn records_of(&self, submission: &Submission) -> Vec<StoredJob> {
         let records = submission.jobs.iter().map(|job| {
             let JobRequest { spec, terms } = job.request.clone();
+            let spec = spec.into();
             let owner = match job.purpose {
                 _ if !self.has_level_9() => level8::owner(&spec),
                 Some(_) => JobOwner::Planner,

@@ -10,7 +10,7 @@ use crate::effect::Effect;
 use crate::legacy::level8::stride::Stride;
 use crate::queue::job::lifecycle::{check_full, check_name};
 use crate::queue::job::table::Class;
-use crate::queue::job::{DeviceNeed, JobSpec};
+use crate::queue::job::{DeviceNeed, TaskSpec};
 use crate::queue::terms::{TenantShare, Terms};
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
@@ -64,12 +64,12 @@ impl State {
     }
 
     /// Checks that new jobs fit their tenants' shares and the limits on tenants and classes.
-    pub(crate) fn check_shares(&self, fresh: &[(&JobSpec, &Terms)]) -> Result<(), Cause> {
+    pub(crate) fn check_shares(&self, fresh: &[(&TaskSpec, &Terms)]) -> Result<(), Cause> {
         let mut jobs: BTreeMap<&str, u64> = BTreeMap::new();
         let mut classes = BTreeSet::new();
         for (spec, terms) in fresh {
             *jobs.entry(&terms.tenant).or_default() += 1;
-            if **terms != Terms::default() {
+            if **terms != Terms::default() || spec.kind().is_none() {
                 classes.insert(Class::of(spec, terms));
             }
         }
@@ -102,7 +102,7 @@ impl State {
 }
 
 /// Checks that the terms are within their limits and consistent with the job.
-pub(crate) fn check_terms(spec: &JobSpec, terms: &Terms) -> Result<(), Cause> {
+pub(crate) fn check_terms(spec: &TaskSpec, terms: &Terms) -> Result<(), Cause> {
     if !terms.tenant.is_empty() {
         check_label(NameKind::Tenant, &terms.tenant)?;
     }

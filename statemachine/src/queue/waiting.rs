@@ -46,15 +46,18 @@ pub struct UnschedulableJobs {
 }
 
 impl State {
+    /// Returns true if an open session could run such a job when it is idle.
+    pub(crate) fn has_worker_for(&self, class: &Class) -> bool {
+        let mut sessions = self.nodes.sessions.values();
+        sessions.any(|session| class.suits(session, &JobKind::ALL))
+    }
+
     /// Returns the ready jobs for which no open session offers the device, memory, labels or slots, if there are any.
     pub fn stranded(&self) -> Option<UnschedulableJobs> {
-        let fits = |class: &Class| {
-            let mut sessions = self.nodes.sessions.values();
-            sessions.any(|session| class.suits(session, &JobKind::ALL))
-        };
-        let unfit = self.queue.ready_classes().filter(|(class, _)| !fits(class));
+        let classes = self.queue.ready_classes();
+        let unfit = classes.filter(|(class, _)| !self.has_worker_for(class));
         let (jobs, first) = unfit.fold((0, None), |(jobs, first), (_, ready)| {
-            let head = ready.first();
+            let head = ready.get_min();
             let first = match (first, head) {
                 (Some(first), Some(head)) => Some(head.min(first)),
                 (first, head) => first.or(head),

@@ -27,7 +27,7 @@ fn tenant(job: &PlainJob) -> Name {
 
 fn configuration(job: &PlainJob) -> Option<Name> {
     let name = job.spec.configuration.to_string();
-    job.is_planned
+    job.has_purpose
         .then_some((Some(job.spec.needs.device), name))
 }
 
@@ -94,7 +94,8 @@ impl Reference {
         others.all(|other| other.0 != own.0 || self.place(&other) >= self.place(&own))
     }
 
-    pub fn charge_accounts(&mut self, millis: u64) {
+    pub fn charge_accounts(&mut self, now: u64) {
+        let millis = now.saturating_sub(self.now);
         if self.level < 9 {
             return;
         }
@@ -103,14 +104,30 @@ impl Reference {
             for name in names(job) {
                 *self.accounts.debts.entry(name).or_default() += 1_000 * time;
             }
-            if job.is_planned {
+            if job.has_purpose {
                 let name = job.spec.configuration.to_string();
                 *self.accounts.used.entry(name).or_default() += time;
             }
         }
+        if now / 1_000 <= self.now / 1_000 {
+            return;
+        }
+        let could_run = |job: &PlainJob| {
+            let max = self
+                .shares
+                .get(&job.terms.tenant)
+                .and_then(|share| share.slots_max);
+            job.phase == JobPhase::Ready
+                && max.is_none_or(|max| u32::from(job.spec.needs.slots) <= max)
+                && self.sessions.iter().any(|session| self.suits(session, job))
+        };
+        let jobs = self.jobs.iter();
+        let jobs =
+            jobs.filter(|job| job.holder.is_some() && job.spec.needs.slots > 0 || could_run(job));
+        let competing: Vec<_> = jobs.flat_map(names).collect();
         let debts = self.accounts.debts.iter().map(|(name, debt)| {
-            let rivals = self.rivals(name).into_iter();
-            let least = rivals.map(|other| self.debt(&other) / self.weight(&other));
+            let rivals = competing.iter().filter(|other| other.0 == name.0);
+            let least = rivals.map(|other| self.debt(other) / self.weight(other));
             let paid = least.min().unwrap_or(0) * self.weight(name);
             (name.clone(), debt.saturating_sub(paid))
         });

@@ -119,7 +119,7 @@ fn plain(record: &StoredJob, reference: &PlainJob) -> PlainJob {
     };
     PlainJob {
         id: record.id,
-        spec: record.spec.clone(),
+        spec: record.spec.released().unwrap(),
         phase: record.state.phase(),
         until,
         holder: record.state.lease().map(|lease| lease.session),

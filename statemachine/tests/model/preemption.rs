@@ -128,7 +128,7 @@ impl Reference {
         if self.fits_somewhere(urgent) {
             return None;
         }
-        let takes_turns = urgent.is_planned && self.level > 8;
+        let takes_turns = urgent.has_purpose && self.level > 8;
         let held = self.jobs.iter();
         let mut held: Vec<&PlainJob> = held
             .filter(|job| job.phase == JobPhase::Leased && job.yields)

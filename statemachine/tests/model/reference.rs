@@ -85,7 +85,7 @@ impl Reference {
     pub fn begin(&mut self, index: u64, now: u64) {
         self.index = index;
         self.ordinal = 0;
-        self.charge_accounts(now.saturating_sub(self.now));
+        self.charge_accounts(now);
         self.now = self.now.max(now);
         let now = self.now;
         self.services.locks.retain(|lock| lock.until > now);
@@ -211,6 +211,7 @@ impl Reference {
             Body::Release { job, token, reason } => self.release(*job, *token, *reason),
             Body::TimedOut { .. } if self.level < 8 => Err("conflict"),
             Body::SetQuotas { .. } | Body::ReportTime { .. } if self.level < 8 => Err("conflict"),
+            Body::SubmitTasks { .. } => unreachable!("`tasks.rs` tests named tasks"),
             Body::SetWeights { .. } if self.level < 9 => Err("conflict"),
             Body::SetWeights { weights } => self.set_weights(weights),
             Body::SetQuotas { .. } if self.level > 8 => Ok(Answer::Done),

@@ -66,7 +66,7 @@ fn stalled_jobs(facts: &HealthFacts) -> Vec<RuleFinding> {
         let node = names.get(&lease.node)?;
         let summary = format!(
             "{} job {id} on {node} has made no progress for over {after}",
-            job.spec.kind
+            job.spec.kind()?
         );
         let advice = format!("`riftmesh job release {id}` puts it back in the queue");
         Some(

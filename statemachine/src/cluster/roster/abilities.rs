@@ -32,6 +32,8 @@ pub struct Abilities {
     pub warm_gpu: bool,
     /// True if it reads segment lists and merged files.
     pub reads_lists: bool,
+    /// The named tasks that it runs, at most `TASKS_MAX`. Below level 9 there are none.
+    pub tasks: BTreeSet<String>,
 }
 
 impl Abilities {
@@ -45,6 +47,7 @@ impl Abilities {
             further_gpus: gpus.saturating_sub(1).try_into().unwrap_or(u16::MAX),
             warm_gpu: gpus > 0,
             reads_lists: true,
+            ..Self::default()
         }
     }
 }

@@ -1,27 +1,29 @@
 //! The roster and the sessions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use imbl::OrdMap;
 use riftmesh_base::limits::SESSION_TTL;
 use riftmesh_base::{ClusterId, JobId, NodeId, SessionId};
 use serde::{Deserialize, Serialize};
 
-use crate::cause::{Capacity, Cause, Quantity};
+use crate::cause::{Capacity, Cause, NameKind, Quantity};
 use crate::cluster::roster::abilities::AbilityIndex;
 use crate::cluster::roster::{NodeEntry, NodeRecord, SessionRecord};
 use crate::command::Loss;
 use crate::effect::Effect;
 use crate::queue::job::{DeviceNeed, Needs};
-use crate::queue::tenants::check_labels;
+use crate::queue::tenants::{check_label, check_labels};
 use crate::queue::terms::{Offer, Terms};
 use crate::reply::Reply;
+use crate::shared::change_values;
 use crate::state::{ApplyContext, State};
 
 /// The admitted nodes and their open sessions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Nodes {
-    pub roster: BTreeMap<NodeId, NodeEntry>,
-    pub sessions: BTreeMap<SessionId, Session>,
+    pub roster: OrdMap<NodeId, NodeEntry>,
+    pub sessions: OrdMap<SessionId, Session>,
     /// The number of sessions opened so far.
     pub opened: u64,
 }
@@ -125,8 +127,9 @@ impl State {
     /// Indexes the sessions' abilities, after a restore or an upgrade.
     pub(crate) fn derive_abilities(&mut self) {
         let level = self.level();
-        let sessions = self.nodes.sessions.values_mut();
-        sessions.for_each(|session| session.derive_abilities(level));
+        change_values(&mut self.nodes.sessions, |session| {
+            session.derive_abilities(level)
+        });
     }
 
     pub(crate) fn found(
@@ -227,6 +230,10 @@ impl State {
         let slots = offer.slots;
         Quantity::OfferedSlots.check(slots)?;
         check_labels(&offer.labels)?;
+        Quantity::Tasks.check(offer.abilities.tasks.len())?;
+        for task in &offer.abilities.tasks {
+            check_label(NameKind::Task, task)?;
+        }
         self.trust
             .check_not_revoked(node)
             .map_err(Cause::NotWelcome)?;

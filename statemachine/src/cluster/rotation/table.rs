@@ -179,7 +179,7 @@ impl State {
                     present: present.fingerprint,
                     retired: rotation.present.fingerprint,
                 };
-                self.authorities = Authorities {
+                *self.authorities = Authorities {
                     present: Some(present),
                     rotation: None,
                 };

@@ -182,7 +182,8 @@ impl State {
 
     fn spend_token(&mut self, context: &mut ApplyContext, spend: &Spend) -> Result<Reply, Cause> {
         self.check_join(spend).map_err(Cause::NotWelcome)?;
-        let (node, certificates) = (spend.node, &mut self.trust.certificates);
+        let trust = &mut *self.trust;
+        let (node, certificates) = (spend.node, &mut trust.certificates);
         if !certificates.contains_key(&node) {
             make_room(certificates, CERTIFICATES_MAX, spend.at, |known| {
                 known.expires
@@ -190,7 +191,7 @@ impl State {
             let after = certificates.len() as u64 + 1;
             check_full(Capacity::Certificates, after, CERTIFICATES_MAX as u64)?;
         }
-        let token = self.trust.tokens.get_mut(&spend.token);
+        let token = trust.tokens.get_mut(&spend.token);
         let token = token.ok_or(Cause::NotWelcome(JoinFault::UnknownToken))?;
         token.spent.insert(node, spend.key);
         let record = CertificateRecord {

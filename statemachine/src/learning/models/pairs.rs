@@ -101,14 +101,6 @@ impl MatchIds {
         self.order.len()
     }
 
-    /// Returns a copy without the index.
-    pub fn frozen(&self) -> Self {
-        Self {
-            order: self.order.clone(),
-            known: BTreeSet::new(),
-        }
-    }
-
     /// Returns true if the index agrees with the list.
     pub fn is_consistent(&self) -> bool {
         self.known.len() == self.order.len() && self.order.iter().all(|id| self.known.contains(id))

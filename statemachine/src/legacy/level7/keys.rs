@@ -2,7 +2,7 @@
 
 use riftmesh_base::JobId;
 
-use crate::queue::job::{JobSpec, Player};
+use crate::queue::job::{Player, TaskSpec};
 use crate::queue::purpose::JobPurpose;
 use crate::state::State;
 
@@ -16,16 +16,17 @@ pub(crate) fn purposes(state: &State) -> impl Iterator<Item = (JobId, JobPurpose
     jobs.filter_map(|job| Some((job.id, purpose(state, &job.spec)?)))
 }
 
-fn purpose(state: &State, spec: &JobSpec) -> Option<JobPurpose> {
+fn purpose(state: &State, spec: &TaskSpec) -> Option<JobPurpose> {
+    let configuration = spec.configuration()?;
     let find = |short: &str| {
-        let registry = &state.configurations.get(&spec.configuration)?.registry;
+        let registry = &state.configurations.get(configuration)?.registry;
         let mut hashes = registry.models().map(|model| model.record.hash);
         hashes.rfind(|hash| hash.short() == short)
     };
     let parts: Vec<_> = spec.unique_key.as_ref()?.split('/').collect();
     Some(match parts[..] {
-        ["selfplay", name, _] if name == spec.configuration.as_str() => JobPurpose::Selfplay,
-        ["train", name, _] if name == spec.configuration.as_str() => JobPurpose::Training,
+        ["selfplay", name, _] if name == configuration.as_str() => JobPurpose::Selfplay,
+        ["train", name, _] if name == configuration.as_str() => JobPurpose::Training,
         ["match", candidate, champion, _] => JobPurpose::Promotion {
             candidate: find(candidate)?,
             champion: find(champion),

@@ -169,6 +169,7 @@ fn name(kind: NameKind) -> &'static str {
         NameKind::SettingAuthor => "the author of a setting",
         NameKind::Tenant => "the name of a tenant",
         NameKind::Label => "a label",
+        NameKind::Task => "the name of a task",
     }
 }
 
@@ -200,7 +201,7 @@ fn out_of_range(quantity: Quantity, value: u64) -> String {
             "{} has {value} bytes, at most {max} are allowed",
             name(kind)
         ),
-        Quantity::Quotas | Quantity::ReportedAttempts => {
+        Quantity::Quotas | Quantity::ReportedAttempts | Quantity::Tasks => {
             format!("{value} entries, at most {max} are allowed")
         }
         Quantity::Outputs => format!("{value} outputs, at most {max} are allowed"),

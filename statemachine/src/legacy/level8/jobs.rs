@@ -4,7 +4,7 @@
 //! were listed in `holds`. The encoding is positional, so a tuple has the bytes of a struct, and a list of pairs has
 //! those of a map.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use riftmesh_base::{DecodeError, JobId, decode, encode};
@@ -24,12 +24,15 @@ pub(crate) static SECTIONS: &[Section] = &[
         is_empty: |_| false,
         encode: |state| {
             let queue = &state.queue;
-            let jobs: Vec<_> = queue.records().map(|job| (job.id, old(job))).collect();
+            let jobs: Vec<_> = queue
+                .records()
+                .filter_map(old)
+                .map(|job| (job.id, job))
+                .collect();
             encode(&(queue.entered, jobs, &queue.finished))
         },
         decode: |state, _, bytes| {
-            let (entered, jobs, finished): (_, BTreeMap<JobId, OldJob>, VecDeque<_>) =
-                decode(bytes)?;
+            let (entered, jobs, finished): (_, BTreeMap<JobId, OldJob>, _) = decode(bytes)?;
             let jobs = jobs.into_iter().map(|(id, job)| (id, Arc::new(new(job))));
             state.queue.jobs = jobs.collect();
             (state.queue.entered, state.queue.finished) = (entered, finished);
@@ -62,7 +65,7 @@ pub(crate) static SECTIONS: &[Section] = &[
         is_empty: |_| false,
         encode: |state| {
             let archive = &state.archive;
-            let open: Vec<_> = archive.open.iter().map(old).collect();
+            let open: Vec<_> = archive.open.iter().filter_map(old).collect();
             encode(&(archive.head, archive.jobs, open, &archive.outbox))
         },
         decode: |state, _, bytes| {
@@ -95,7 +98,7 @@ pub(crate) static SECTIONS: &[Section] = &[
 
 /// Encodes the jobs of an archive batch.
 pub(crate) fn encode_jobs(jobs: &[StoredJob]) -> Vec<u8> {
-    encode(&jobs.iter().map(old).collect::<Vec<_>>())
+    encode(&jobs.iter().filter_map(old).collect::<Vec<_>>())
 }
 
 /// Decodes the jobs of an archive batch.
@@ -113,24 +116,13 @@ pub(crate) fn archived(job: StoredJob) -> StoredJob {
     }
 }
 
-/// Returns the fields of an [`OldJob`] without copying them.
-fn old(job: &StoredJob) -> impl Serialize {
-    let counts = (job.failures, job.losses, job.progress);
-    let times = (job.submitted, job.changed);
-    (
-        job.id,
-        job.last_token,
-        &job.spec,
-        &job.state,
-        counts,
-        times,
-        &job.note,
-        &job.outputs,
-        &job.terms,
-    )
+/// Every job has this form, because named tasks need level 9.
+fn old(job: &StoredJob) -> Option<OldJob> {
+    job.released(job.note.clone())
 }
 
 fn new(job: OldJob) -> StoredJob {
+    let spec = job.spec.into();
     StoredJob {
         id: job.id,
         last_token: job.last_token,
@@ -141,7 +133,7 @@ fn new(job: OldJob) -> StoredJob {
         changed: job.changed,
         note: job.note,
         outputs: job.outputs,
-        ..StoredJob::new(super::owner(&job.spec), job.spec, job.terms, job.submitted)
+        ..StoredJob::new(super::owner(&spec), spec, job.terms, job.submitted)
     }
 }
 

@@ -1,10 +1,10 @@
 //! Recovers the owners of jobs, which were not stored up to level 8.
 
-use crate::queue::job::{JobOwner, JobSpec};
+use crate::queue::job::{JobOwner, TaskSpec};
 use crate::state::State;
 
 /// Returns the planner if the job's unique key looks like one of the planner's.
-pub(crate) fn owner(spec: &JobSpec) -> JobOwner {
+pub(crate) fn owner(spec: &TaskSpec) -> JobOwner {
     let key = spec.unique_key.as_deref();
     match key.and_then(|key| key.split_once('/')) {
         Some(("selfplay" | "train" | "match" | "floor" | "yardstick", rest))

@@ -140,7 +140,8 @@ impl State {
                 added.0.saturating_mul(now.since(slicing.since).0) / now.since(charged_at).0.max(1),
             );
         }
-        if let Some(account) = slicing.accounts.get_mut(&record.spec.configuration) {
+        let name = record.spec.configuration();
+        if let Some(account) = name.and_then(|name| slicing.accounts.get_mut(name)) {
             account.used += added;
         }
     }

@@ -4,9 +4,10 @@
 //! node. A job that fails on several nodes does not count against them. A node on which several jobs in a row have a
 //! fault enters a cooldown.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use imbl::{OrdMap, OrdSet};
 use riftmesh_base::{FencingToken, JobId, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -22,16 +23,17 @@ use crate::note::JobEvent;
 use crate::queue::attempt::{AttemptEnd, JobAttempt, NodeCooldown, WorkRecord};
 use crate::queue::job::table::{Class, class};
 use crate::queue::job::{JobKind, JobState};
+use crate::shared::change_values;
 use crate::state::{ApplyContext, State};
 
 /// The recent attempts of each job, and the record of each node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Attempts {
     /// The attempts of the jobs in the queue, oldest first. Shared with frozen copies.
-    jobs: BTreeMap<JobId, Arc<Vec<JobAttempt>>>,
+    jobs: OrdMap<JobId, Arc<Vec<JobAttempt>>>,
     /// Jobs that prefer another node after a fault, with the time at which the preference expires.
-    preferences: BTreeMap<JobId, Millis>,
-    nodes: BTreeMap<NodeId, WorkRecord>,
+    preferences: OrdMap<JobId, Millis>,
+    nodes: OrdMap<NodeId, WorkRecord>,
     #[serde(skip)]
     index: AttemptIndex,
 }
@@ -39,7 +41,7 @@ pub(crate) struct Attempts {
 /// Data that is derived from [`Attempts`] and not stored in snapshots.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct AttemptIndex {
-    preferences: BTreeSet<(Millis, JobId)>,
+    preferences: OrdSet<(Millis, JobId)>,
     /// Bytes of all errors.
     error_bytes: u64,
 }
@@ -62,11 +64,11 @@ impl Attempts {
         jobs.map(|(job, attempts)| (*job, attempts.as_slice()))
     }
 
-    pub fn nodes(&self) -> &BTreeMap<NodeId, WorkRecord> {
+    pub fn nodes(&self) -> &OrdMap<NodeId, WorkRecord> {
         &self.nodes
     }
 
-    pub fn preferences(&self) -> &BTreeMap<JobId, Millis> {
+    pub fn preferences(&self) -> &OrdMap<JobId, Millis> {
         &self.preferences
     }
 
@@ -89,16 +91,6 @@ impl Attempts {
         self.index = self.derived_index();
     }
 
-    /// Returns a copy without the index.
-    pub fn frozen(&self) -> Self {
-        Self {
-            jobs: self.jobs.clone(),
-            preferences: self.preferences.clone(),
-            nodes: self.nodes.clone(),
-            index: AttemptIndex::default(),
-        }
-    }
-
     fn push(&mut self, job: JobId, mut attempt: JobAttempt) {
         if let AttemptEnd::Failed(error) = &mut attempt.end {
             let left = ATTEMPT_ERRORS_BYTES_MAX.saturating_sub(self.index.error_bytes);
@@ -119,11 +111,10 @@ impl Attempts {
 
     /// Replaces the sentences of level 8 in the stored attempts with their values.
     pub fn convert_sentences(&mut self) {
-        for attempts in self.jobs.values_mut() {
-            Arc::make_mut(attempts)
-                .iter_mut()
-                .for_each(level8::convert_sentence);
-        }
+        change_values(&mut self.jobs, |attempts| {
+            let attempts = Arc::make_mut(attempts).iter_mut();
+            attempts.for_each(level8::convert_sentence);
+        });
         self.rebuild();
     }
 
@@ -166,7 +157,7 @@ impl Attempts {
 
     /// Drops the preferences that have expired.
     pub fn end_preferences(&mut self, now: Millis) {
-        while let Some((until, job)) = self.index.preferences.first().copied()
+        while let Some((until, job)) = self.index.preferences.get_min().copied()
             && until <= now
         {
             self.drop_preference(job);
@@ -180,7 +171,7 @@ impl Attempts {
             .values()
             .filter_map(|record| record.cooldown_until);
         let cooldowns = cooldowns.filter(|until| *until > now);
-        let preference = self.index.preferences.first().map(|(until, _)| *until);
+        let preference = self.index.preferences.get_min().map(|(until, _)| *until);
         cooldowns.chain(preference).min()
     }
 }

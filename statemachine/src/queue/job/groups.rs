@@ -1,63 +1,60 @@
-//! An index of jobs by configuration, kind and state.
+//! An index of the jobs of built-in tasks by configuration, kind and state.
 //!
-//! Queries use it to avoid scanning the queue, which may hold 200,000 jobs, because a reader blocks the applying of
-//! entries.
+//! Queries use it to avoid scanning the queue, which may hold 200,000 jobs.
 
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use imbl::{OrdMap, OrdSet};
 use riftmesh_base::{ConfigurationName, JobId, Millis};
 use serde::{Deserialize, Serialize};
 
 use crate::query::{JobCount, JobFilter};
+use crate::queue::job::table::drop_member;
 use crate::queue::job::{DeviceNeed, JobKind, JobPhase, StoredJob};
 use crate::state::State;
 
-/// The ids of all jobs in the queue, including finished jobs.
+/// The ids of the jobs in the queue, including finished jobs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct JobGroups {
-    groups: BTreeMap<ConfigurationName, BTreeMap<(JobKind, JobPhase), BTreeSet<JobId>>>,
+    groups: OrdMap<(ConfigurationName, JobKind, JobPhase), OrdSet<JobId>>,
     /// The jobs that are done, by the work that they did.
-    done: BTreeSet<(ConfigurationName, JobKind, DeviceNeed, JobId)>,
+    done: OrdSet<(ConfigurationName, JobKind, DeviceNeed, JobId)>,
     /// Ready jobs, sorted by the time at which they became ready.
-    ready_since: BTreeSet<(Millis, JobId)>,
+    ready_since: OrdSet<(Millis, JobId)>,
 }
 
 impl JobGroups {
     pub fn add(&mut self, record: &StoredJob) {
-        let name = &record.spec.configuration;
-        if !self.groups.contains_key(name) {
-            self.groups.insert(name.clone(), BTreeMap::new());
-        }
-        if let Some(groups) = self.groups.get_mut(name) {
-            groups.entry(key(record)).or_default().insert(record.id);
-        }
-        if record.state.phase() == JobPhase::Ready {
+        let phase = record.state.phase();
+        if phase == JobPhase::Ready {
             self.ready_since.insert((record.changed, record.id));
         }
-        self.done.extend(done_key(record));
+        let Some((kind, name)) = record.spec.task.built_in() else {
+            return;
+        };
+        let group = self.groups.entry((name.clone(), kind, phase));
+        group.or_default().insert(record.id);
+        if phase == JobPhase::Done {
+            self.done
+                .insert((name.clone(), kind, record.spec.needs.device, record.id));
+        }
     }
 
     /// Undoes [`JobGroups::add`]. Empty groups are removed, so that equal queues have equal indexes.
     pub fn remove(&mut self, record: &StoredJob) {
-        let name = &record.spec.configuration;
-        if let Some(groups) = self.groups.get_mut(name) {
-            if let Some(jobs) = groups.get_mut(&key(record)) {
-                jobs.remove(&record.id);
-                if jobs.is_empty() {
-                    groups.remove(&key(record));
-                }
-            }
-            if groups.is_empty() {
-                self.groups.remove(name);
-            }
-        }
-        if record.state.phase() == JobPhase::Ready {
+        let phase = record.state.phase();
+        if phase == JobPhase::Ready {
             self.ready_since.remove(&(record.changed, record.id));
         }
-        if let Some(key) = done_key(record) {
-            self.done.remove(&key);
+        let Some((kind, name)) = record.spec.task.built_in() else {
+            return;
+        };
+        drop_member(&mut self.groups, (name.clone(), kind, phase), &record.id);
+        if phase == JobPhase::Done {
+            self.done
+                .remove(&(name.clone(), kind, record.spec.needs.device, record.id));
         }
     }
 
@@ -67,30 +64,23 @@ impl JobGroups {
         name: &ConfigurationName,
         kind: JobKind,
         phase: JobPhase,
-    ) -> Option<&BTreeSet<JobId>> {
-        self.groups.get(name)?.get(&(kind, phase))
+    ) -> Option<&OrdSet<JobId>> {
+        self.groups.get(&(name.clone(), kind, phase))
     }
 
     /// Returns the jobs of the groups that a filter admits, newest first.
     fn newest<'a>(&'a self, filter: &JobFilter) -> impl Iterator<Item = JobId> + use<'a> {
-        let admitted = |(kind, phase): &(JobKind, JobPhase)| {
+        let admitted = |(name, kind, phase): &(ConfigurationName, JobKind, JobPhase)| {
             let is_held = matches!(phase, JobPhase::Leased | JobPhase::Cancelling);
-            filter.kind.is_none_or(|wanted| wanted == *kind)
+            filter.configuration.iter().all(|wanted| wanted == name)
+                && filter.kind.is_none_or(|wanted| wanted == *kind)
                 && filter.phase.is_none_or(|wanted| wanted == *phase)
                 && (filter.node.is_none() || is_held)
         };
         let end = filter.before.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut groups = Vec::new();
-        for (name, of_configuration) in &self.groups {
-            if filter
-                .configuration
-                .as_ref()
-                .is_none_or(|wanted| wanted == name)
-            {
-                let some = of_configuration.iter().filter(|(key, _)| admitted(key));
-                groups.extend(some.map(|(_, jobs)| jobs.range((Bound::Unbounded, end)).rev()));
-            }
-        }
+        let groups = self.groups.iter().filter(|(key, _)| admitted(key));
+        let groups = groups.map(|(_, jobs)| jobs.range((Bound::Unbounded, end)).rev());
+        let mut groups: Vec<_> = groups.collect();
         let mut heads = BinaryHeap::new();
         for (at, jobs) in groups.iter_mut().enumerate() {
             heads.extend(jobs.next().map(|job| (*job, at)));
@@ -101,23 +91,6 @@ impl JobGroups {
             Some(job)
         })
     }
-}
-
-fn key(record: &StoredJob) -> (JobKind, JobPhase) {
-    (record.spec.kind, record.state.phase())
-}
-
-fn done_key(record: &StoredJob) -> Option<(ConfigurationName, JobKind, DeviceNeed, JobId)> {
-    let spec = &record.spec;
-    let key = || {
-        (
-            spec.configuration.clone(),
-            spec.kind,
-            spec.needs.device,
-            record.id,
-        )
-    };
-    (record.state.phase() == JobPhase::Done).then(key)
 }
 
 /// The dead jobs of one configuration and kind that are newer than its last completed job.
@@ -147,11 +120,11 @@ impl State {
     }
 
     /// Like [`State::jobs`], but returns shared records that outlive the borrow without copying their payloads.
-    pub fn shared_jobs(&self, filter: &JobFilter) -> Vec<Arc<StoredJob>> {
+    pub fn shared_jobs(&self, filter: &JobFilter) -> impl Iterator<Item = Arc<StoredJob>> {
         let newest = self.groups().newest(filter);
         let records = newest.filter_map(|job| self.queue.shared(job));
         let matching = records.filter(|record| filter.admits(record));
-        matching.take(filter.limit).cloned().collect()
+        matching.take(filter.limit).cloned()
     }
 
     /// Returns the jobs of one configuration, kind and device that are done, newest first.
@@ -168,13 +141,12 @@ impl State {
 
     /// Counts the jobs by configuration, kind and state.
     pub fn job_counts(&self) -> Vec<JobCount> {
-        let groups = self.groups().groups.iter().flat_map(|(name, groups)| {
-            groups.iter().map(move |((kind, phase), jobs)| JobCount {
-                configuration: name.clone(),
-                kind: *kind,
-                phase: *phase,
-                jobs: jobs.len() as u64,
-            })
+        let groups = self.groups().groups.iter();
+        let groups = groups.map(|((name, kind, phase), jobs)| JobCount {
+            configuration: name.clone(),
+            kind: *kind,
+            phase: *phase,
+            jobs: jobs.len() as u64,
         });
         groups.collect()
     }
@@ -183,15 +155,16 @@ impl State {
     pub fn ready_counts(&self) -> BTreeMap<(String, JobKind), usize> {
         let mut counts = BTreeMap::new();
         for (class, jobs) in self.queue.ready_classes() {
-            let key = (class.tenant().to_owned(), class.kind());
-            *counts.entry(key).or_default() += jobs.len();
+            if let Some(kind) = class.kind() {
+                *counts.entry((class.tenant().to_owned(), kind)).or_default() += jobs.len();
+            }
         }
         counts
     }
 
     /// Returns the job that has been ready for longest, and since when.
     pub fn longest_ready(&self) -> Option<(JobId, Millis)> {
-        let (since, job) = self.groups().ready_since.first()?;
+        let (since, job) = self.groups().ready_since.get_min()?;
         Some((*job, *since))
     }
 
@@ -202,20 +175,17 @@ impl State {
 
     /// Returns the dead jobs that are newer than the last completed job of their configuration and kind.
     pub fn dead_jobs(&self) -> Vec<DeadJobs> {
-        let mut all = Vec::new();
-        for name in self.groups().groups.keys() {
-            for kind in JobKind::ALL {
-                let dead = self.dead_since_done(name, kind);
-                let (jobs, newest) = dead.fold((0, None), |(jobs, _), job| (jobs + 1, Some(job)));
-                all.extend(newest.map(|newest| DeadJobs {
-                    configuration: name.clone(),
-                    kind,
-                    jobs,
-                    newest,
-                }));
-            }
-        }
-        all
+        let groups = self.groups().groups.keys();
+        let groups = groups.filter(|(.., phase)| *phase == JobPhase::Dead);
+        let all = groups.filter_map(|(name, kind, _)| {
+            Some(DeadJobs {
+                configuration: name.clone(),
+                kind: *kind,
+                jobs: self.deaths_in_a_row(name, *kind),
+                newest: self.dead_since_done(name, *kind).last()?,
+            })
+        });
+        all.collect()
     }
 
     /// Returns the dead jobs after the last completed job, oldest first.
@@ -225,7 +195,7 @@ impl State {
         kind: JobKind,
     ) -> impl Iterator<Item = JobId> + use<'_> {
         let done = self.groups().of(name, kind, JobPhase::Done);
-        let last_done = done.and_then(|jobs| jobs.last()).copied();
+        let last_done = done.and_then(|jobs| jobs.get_max()).copied();
         let begin = last_done.map_or(Bound::Unbounded, Bound::Excluded);
         let dead = self.groups().of(name, kind, JobPhase::Dead).into_iter();
         dead.flat_map(move |jobs| jobs.range((begin, Bound::Unbounded)).copied())
@@ -301,8 +271,10 @@ mod tests {
             }
             let mut counts = BTreeMap::new();
             for record in state.queue.records() {
-                let name = record.spec.configuration.clone();
-                *counts.entry((name, key(record))).or_insert(0) += 1;
+                let (kind, name) = record.spec.task.built_in().unwrap();
+                *counts
+                    .entry((name.clone(), (kind, record.state.phase())))
+                    .or_insert(0) += 1;
             }
             let actual = state.job_counts().into_iter();
             let actual = actual.map(|row| ((row.configuration, (row.kind, row.phase)), row.jobs));

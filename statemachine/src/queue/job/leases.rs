@@ -10,7 +10,9 @@ use crate::cluster::roster::table::Session;
 use crate::command::Loss;
 use crate::effect::Effect;
 use crate::note::{JobEvent, Note};
+use crate::outcome::Outcome;
 use crate::queue::attempt::AttemptEnd;
+use crate::queue::job::GrantedJob;
 use crate::queue::job::output::check_outputs;
 use crate::queue::job::table::{Class, Head};
 use crate::queue::job::{Grant, JobKind, JobState, Lease, Output, RetryPolicy, StoredJob};
@@ -29,7 +31,7 @@ impl State {
         session: SessionId,
         kinds: &[JobKind],
         jobs_max: u16,
-    ) -> Result<Reply, Cause> {
+    ) -> Result<Outcome, Cause> {
         let Some(claimant) = self.nodes.sessions.get(&session) else {
             return Err(Cause::SessionOver(session));
         };
@@ -45,32 +47,7 @@ impl State {
         {
             grants.push(grant);
         }
-        let from = grants.iter().filter_map(|grant| {
-            let checkpoint = self.preemptions.checkpoint(grant.job)?;
-            Some((grant.job, checkpoint.clone()))
-        });
-        let checkpoints: Vec<_> = from.collect();
-        let options = grants.iter().filter_map(|grant| {
-            let mut options = self.queue.get(grant.job)?.options.clone();
-            // Workers of the first release cannot decode a grant with options.
-            options.retain(|option| option.trace().is_none());
-            (!options.is_empty()).then_some((grant.job, options))
-        });
-        let options: Vec<_> = options.collect();
-        if !options.is_empty() {
-            return Ok(Reply::GrantedWith {
-                grants,
-                checkpoints,
-                options,
-            });
-        }
-        if checkpoints.is_empty() {
-            return Ok(Reply::Granted { grants });
-        }
-        Ok(Reply::GrantedFrom {
-            grants,
-            checkpoints,
-        })
+        Ok(Outcome::Granted(grants))
     }
 
     fn grant_head(
@@ -78,7 +55,7 @@ impl State {
         context: &mut ApplyContext,
         session: SessionId,
         kinds: &[JobKind],
-    ) -> Option<Grant> {
+    ) -> Option<GrantedJob> {
         let ordinal = u16::try_from(context.grants).ok()?;
         let claimant = self.nodes.sessions.get(&session)?;
         let (job, in_turn) = self.next_for(claimant, kinds)?;
@@ -112,12 +89,17 @@ impl State {
         self.attempts.drop_preference(job);
         let record = self.queue.get(job)?;
         self.preemptions.grant(record);
-        Some(Grant {
-            job,
-            token,
-            attempt: record.failures + 1,
-            losses: record.losses,
-            spec: record.spec.clone(),
+        Some(GrantedJob {
+            grant: Grant {
+                job,
+                token,
+                attempt: record.failures + 1,
+                losses: record.losses,
+                spec: record.spec.clone(),
+            },
+            owner: record.owner,
+            from: self.preemptions.checkpoint(job).cloned(),
+            time_limit: record.time_limit(),
         })
     }
 
@@ -206,11 +188,11 @@ impl State {
         }
         let held = self.fence(job, token)?;
         let record = self.job(job)?;
-        check_outputs(record.spec.kind, outputs)?;
+        check_outputs(&record.spec.task, outputs)?;
         if held == Held::Cancelling {
             return Ok(Completion::Ignored(self.end_cancelled(context, job)));
         }
-        let configuration = record.spec.configuration.clone();
+        let configuration = record.spec.configuration().cloned();
         self.give_back(context, job, AttemptEnd::Done);
         self.queue
             .change(job, context.now, |record| record.outputs = outputs.to_vec());
@@ -377,8 +359,8 @@ fn deduplicate(named: &[JobKind]) -> Vec<JobKind> {
 /// The result of a valid completion, which says whether its outputs are published.
 #[derive(Debug)]
 pub(crate) enum Completion {
-    /// The job has just finished, so its outputs are to be published for this configuration.
-    Accepted(ConfigurationName),
+    /// The job has just finished, so its outputs are to be published for its configuration.
+    Accepted(Option<ConfigurationName>),
     /// The completion is a repeat, or the job was cancelled.
     Ignored(Reply),
 }

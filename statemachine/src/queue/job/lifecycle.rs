@@ -8,16 +8,16 @@ use crate::cause::{Capacity, Cause, NameKind, Quantity};
 use crate::effect::Effect;
 use crate::note::JobEvent;
 use crate::queue::job::table::estimated_bytes;
-use crate::queue::job::{JobPhase, JobSpec, JobState, StoredJob};
+use crate::queue::job::{JobPhase, JobSpec, JobState, StoredJob, TaskSpec};
 use crate::queue::order::Ordered;
 use crate::queue::submission::check_options;
-use crate::queue::tenants::check_terms;
+use crate::queue::tenants::{check_label, check_terms};
 use crate::queue::terms::{AfterPolicy, Terms};
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 
 /// The jobs of a submission that no unfinished job already stands for by its unique key.
-pub(crate) type FreshJobs<'a> = [(&'a JobSpec, &'a Terms)];
+pub(crate) type FreshJobs<'a> = [(&'a TaskSpec, &'a Terms)];
 
 impl State {
     /// Checks that all of `jobs` can enter. `check_workload` checks for room in tables that the queue does not know.
@@ -57,7 +57,12 @@ impl State {
     }
 
     /// Returns the initial state of a job.
-    pub(crate) fn first_state(&self, spec: &JobSpec, policy: AfterPolicy, now: Millis) -> JobState {
+    pub(crate) fn first_state(
+        &self,
+        spec: &TaskSpec,
+        policy: AfterPolicy,
+        now: Millis,
+    ) -> JobState {
         if self.waits(spec, policy) {
             JobState::Waiting
         } else if spec.not_before > now {
@@ -70,7 +75,7 @@ impl State {
     }
 
     /// Returns true if a job must wait for its dependencies.
-    pub(crate) fn waits(&self, spec: &JobSpec, policy: AfterPolicy) -> bool {
+    pub(crate) fn waits(&self, spec: &TaskSpec, policy: AfterPolicy) -> bool {
         let live = spec.after.iter().any(|job| self.queue.is_live(*job));
         match policy {
             AfterPolicy::AllDone | AfterPolicy::AllOver => live,
@@ -84,7 +89,7 @@ impl State {
     }
 
     /// Checks that the dependencies of a new job exist and can still satisfy its policy.
-    fn check_after(&self, spec: &JobSpec, policy: AfterPolicy) -> Result<(), Cause> {
+    fn check_after(&self, spec: &TaskSpec, policy: AfterPolicy) -> Result<(), Cause> {
         let mut failed = 0;
         for job in &spec.after {
             let Some(record) = self.queue.get(*job) else {
@@ -259,12 +264,16 @@ pub fn check_name(kind: NameKind, name: &str) -> Result<(), Cause> {
 /// # Errors
 /// Fails if a field is invalid or out of range.
 pub fn check_job(spec: &JobSpec, terms: &Terms) -> Result<(), Cause> {
+    let spec = &spec.clone().into();
     check_spec(spec, false)?;
     check_terms(spec, terms)
 }
 
-fn check_spec(spec: &JobSpec, may_be_guest: bool) -> Result<(), Cause> {
+fn check_spec(spec: &TaskSpec, may_be_guest: bool) -> Result<(), Cause> {
     let key_bytes = spec.unique_key.as_ref().map_or(0, String::len);
+    if let Some(name) = spec.task.name() {
+        check_label(NameKind::Task, name)?;
+    }
     Quantity::PayloadBytes.check(spec.payload.len())?;
     Quantity::UniqueKeyBytes.check(key_bytes)?;
     Quantity::Dependencies.check(spec.after.len())?;

@@ -1,12 +1,14 @@
 //! Jobs: the specification that a client submits and the record that the cluster keeps.
 
 mod finish;
+pub(crate) mod granted;
 pub(crate) mod groups;
 pub(crate) mod leases;
 pub(crate) mod lifecycle;
 pub(crate) mod output;
 mod stored;
 pub(crate) mod table;
+mod task;
 
 use std::fmt;
 use std::str::FromStr;
@@ -18,8 +20,10 @@ use serde::{Deserialize, Serialize};
 use crate::display::token_position;
 use crate::queue::terms::Terms;
 
+pub use granted::GrantedJob;
 pub use output::{MatchRecord, ModelRecord, Output, Player, SegmentRecord};
 pub use stored::{JobOwner, StoredJob};
+pub use task::{Task, TaskGrant, TaskSpec};
 
 /// The kind of work. The worker agent has one runner for each.
 #[derive(
@@ -126,37 +130,20 @@ pub struct JobSpec {
 }
 
 impl JobSpec {
-    /// Creates a job with defaults: priority 100, one slot on any device, no delay, and three attempts with a backoff
-    /// that starts at one second.
+    /// Creates a job with the defaults of [`TaskSpec::plain`].
     pub fn plain(
         kind: JobKind,
         configuration: ConfigurationName,
         payload: impl Into<String>,
     ) -> Self {
-        Self {
-            kind,
-            configuration,
-            payload: payload.into(),
-            priority: 100,
-            unique_key: None,
-            after: Vec::new(),
-            not_before: Millis(0),
-            needs: Needs {
-                slots: 1,
-                device: DeviceNeed::Any,
-            },
-            retry: RetryPolicy {
-                attempts_max: 3,
-                backoff: Millis::from_secs(1),
-                backoff_max: Millis::from_secs(60),
-            },
-        }
+        let task = Task::BuiltIn(kind, configuration.clone());
+        TaskSpec::plain(task, payload).into_released(kind, configuration)
     }
 }
 
 /// A grant of a job to a session. Every command of the worker about the job carries the token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Grant {
+pub struct Grant<S = JobSpec> {
     /// The job's id.
     pub job: JobId,
     /// The fencing token of this grant.
@@ -166,7 +153,20 @@ pub struct Grant {
     /// The number of earlier losses of this job.
     pub losses: u32,
     /// The job's specification.
-    pub spec: JobSpec,
+    pub spec: S,
+}
+
+impl<S> Grant<S> {
+    /// Returns the same grant with another form of its specification.
+    pub fn with<T>(&self, spec: T) -> Grant<T> {
+        Grant {
+            job: self.job,
+            token: self.token,
+            attempt: self.attempt,
+            losses: self.losses,
+            spec,
+        }
+    }
 }
 
 /// A worker's exclusive right to run a job.
@@ -384,7 +384,7 @@ impl fmt::Display for JobState {
     }
 }
 
-impl fmt::Display for Grant {
+impl<S> fmt::Display for Grant<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} under {}", self.job, token_position(self.token))?;
         write!(f, " (attempt {}, {} losses)", self.attempt, self.losses)

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::cause::{Cause, Quantity};
 use crate::display::short;
 use crate::queue::job::JobKind;
+use crate::queue::job::Task;
 
 /// The maximum number of games in one match record.
 pub(crate) const MATCH_GAMES_MAX: u32 = 1_000_000;
@@ -210,8 +211,11 @@ impl fmt::Display for MatchRecord {
 }
 
 /// Checks that a job of this kind may report these outputs.
-pub(super) fn check_outputs(kind: JobKind, outputs: &[Output]) -> Result<(), Cause> {
+pub(super) fn check_outputs(task: &Task, outputs: &[Output]) -> Result<(), Cause> {
     Quantity::Outputs.check(outputs.len())?;
+    let Task::BuiltIn(kind, _) = *task else {
+        return outputs.is_empty().then_some(()).ok_or(Cause::OutputOfTask);
+    };
     outputs
         .iter()
         .try_for_each(|output| check_output(kind, output))

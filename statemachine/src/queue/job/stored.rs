@@ -4,7 +4,7 @@ use riftmesh_base::{FencingToken, JobId, Millis, TraceId};
 use serde::{Deserialize, Serialize};
 
 use crate::note::{JobEvent, Note};
-use crate::queue::job::{JobRecord, JobSpec, JobState, Output};
+use crate::queue::job::{JobRecord, JobState, Output, TaskSpec};
 use crate::queue::purpose::JobPurpose;
 use crate::queue::submission::{JobOption, time_limit};
 use crate::queue::terms::Terms;
@@ -29,7 +29,7 @@ pub struct StoredJob {
     /// The owner, which a recurring job passes on to its successor.
     pub owner: JobOwner,
     /// The specification as it was submitted.
-    pub spec: JobSpec,
+    pub spec: TaskSpec,
     /// The terms it was submitted on.
     pub terms: Terms,
     /// Its time limit and trace, in the order in which they were submitted.
@@ -60,7 +60,7 @@ pub struct StoredJob {
 
 impl StoredJob {
     /// Creates the record of a job that has yet to enter the queue, which gives it its id and its state.
-    pub(crate) fn new(owner: JobOwner, spec: JobSpec, terms: Terms, now: Millis) -> Self {
+    pub(crate) fn new(owner: JobOwner, spec: TaskSpec, terms: Terms, now: Millis) -> Self {
         Self {
             id: JobId(0),
             owner,
@@ -96,21 +96,25 @@ impl StoredJob {
         self.options.iter().find_map(JobOption::trace)
     }
 
-    /// Returns the job as clients see it, with its note as a sentence.
-    pub fn rendered(&self) -> JobRecord {
-        JobRecord {
+    /// Returns the job as released clients see it, with its note as a sentence. They cannot read a named task.
+    pub fn rendered(&self) -> Option<JobRecord> {
+        self.released(self.note.to_string())
+    }
+
+    pub(crate) fn released<N>(&self, note: N) -> Option<JobRecord<N>> {
+        Some(JobRecord {
             id: self.id,
             last_token: self.last_token,
-            spec: self.spec.clone(),
+            spec: self.spec.released()?,
             state: self.state.clone(),
             failures: self.failures,
             losses: self.losses,
             progress: self.progress,
             submitted: self.submitted,
             changed: self.changed,
-            note: self.note.to_string(),
+            note,
             outputs: self.outputs.clone(),
             terms: self.terms.clone(),
-        }
+        })
     }
 }

@@ -1,8 +1,9 @@
 //! The table of jobs and its indexes. All state changes go through [`Queue::amend`], which updates the indexes.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use imbl::{OrdMap, OrdSet, Vector};
 use riftmesh_base::{ConfigurationName, JobId, Millis};
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +11,7 @@ use crate::bounds::{AGE_PER_PRIORITY, Bounds, CANCEL_GRACE, SKIPPED_JOBS_MAX};
 use crate::cluster::roster::table::Session;
 use crate::queue::accounts::Account;
 use crate::queue::job::groups::JobGroups;
-use crate::queue::job::{DeviceNeed, JobKind, JobOwner, JobPhase, JobSpec, JobState, StoredJob};
+use crate::queue::job::{DeviceNeed, JobKind, JobOwner, JobPhase, JobState, StoredJob, TaskSpec};
 use crate::queue::tenants::Tenants;
 use crate::queue::terms::{KeyScope, Terms};
 
@@ -20,9 +21,9 @@ pub(crate) struct Queue {
     /// The number of jobs entered so far.
     pub entered: u64,
     /// Records are shared with frozen copies and copied on write.
-    pub jobs: BTreeMap<JobId, Arc<StoredJob>>,
+    pub jobs: OrdMap<JobId, Arc<StoredJob>>,
     /// The finished jobs, in the order in which they finished.
-    pub finished: VecDeque<JobId>,
+    pub finished: Vector<JobId>,
     #[serde(skip)]
     index: QueueIndex,
 }
@@ -33,21 +34,21 @@ pub(crate) struct QueueIndex {
     /// True from level 9 on, where the ready jobs of each learning configuration have classes of their own.
     has_accounts: bool,
     /// The use of each account with ready or running jobs. Other jobs are not counted.
-    accounts: BTreeMap<Account, QueueUse>,
-    ready: BTreeMap<Class, BTreeSet<(Rank, JobId)>>,
-    delayed: BTreeSet<(Millis, JobId)>,
+    accounts: OrdMap<Account, QueueUse>,
+    ready: OrdMap<Class, OrdSet<(Rank, JobId)>>,
+    delayed: OrdSet<(Millis, JobId)>,
     /// Cancelled and still held, by the time of the cancellation.
-    cancelling: BTreeSet<(Millis, JobId)>,
-    keys: BTreeMap<Key, JobId>,
+    cancelling: OrdSet<(Millis, JobId)>,
+    keys: OrdMap<Key, JobId>,
     /// The unfinished jobs that have a purpose.
-    purposeful: BTreeSet<JobId>,
+    purposeful: OrdSet<JobId>,
     /// The number of unfinished jobs per class.
-    classes: BTreeMap<Class, u64>,
+    classes: OrdMap<Class, u64>,
     /// The usage of each tenant with unfinished jobs.
-    tenants: BTreeMap<String, QueueUse>,
+    tenants: OrdMap<String, QueueUse>,
     /// Maps a job to the waiting jobs that depend on it.
-    dependants: BTreeMap<JobId, BTreeSet<JobId>>,
-    counts: BTreeMap<JobPhase, u64>,
+    dependants: OrdMap<JobId, OrdSet<JobId>>,
+    counts: OrdMap<JobPhase, u64>,
     groups: JobGroups,
     live_bytes: u64,
     finished_bytes: u64,
@@ -56,7 +57,10 @@ pub(crate) struct QueueIndex {
 /// The requirements and tenant of a job. Jobs of one class can run on the same workers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Class {
-    kind: JobKind,
+    /// The kind of a built-in task.
+    kind: Option<JobKind>,
+    /// The name of any other task.
+    task: Option<String>,
     device: DeviceNeed,
     slots: u16,
     gpu_memory_mib: u32,
@@ -67,9 +71,10 @@ pub(crate) struct Class {
 }
 
 impl Class {
-    pub fn of(spec: &JobSpec, terms: &Terms) -> Self {
+    pub fn of(spec: &TaskSpec, terms: &Terms) -> Self {
         Self {
-            kind: spec.kind,
+            kind: spec.kind(),
+            task: spec.task.name().map(str::to_owned),
             device: spec.needs.device,
             slots: spec.needs.slots,
             gpu_memory_mib: terms.gpu_memory_mib,
@@ -79,7 +84,7 @@ impl Class {
         }
     }
 
-    pub fn kind(&self) -> JobKind {
+    pub fn kind(&self) -> Option<JobKind> {
         self.kind
     }
 
@@ -107,7 +112,7 @@ impl Class {
     }
 
     /// Returns true if its tenant may hold such a job when it holds nothing else.
-    fn is_within_share(&self, tenants: &Tenants) -> bool {
+    pub fn is_within_share(&self, tenants: &Tenants) -> bool {
         let share = tenants.share(&self.tenant);
         let max = share.and_then(|share| share.slots_max);
         max.is_none_or(|max| u32::from(self.slots) <= max)
@@ -120,9 +125,14 @@ impl Class {
             DeviceNeed::Any => true,
             DeviceNeed::Cuda => offer.cuda && self.gpu_memory_mib <= offer.gpu_memory_mib,
         };
+        let takes =
+            |kind| kinds.contains(&kind) && !session.abilities.refused_kinds.contains(&kind);
         device
-            && kinds.contains(&self.kind)
-            && !session.abilities.refused_kinds.contains(&self.kind)
+            && self.kind.is_none_or(takes)
+            && self
+                .task
+                .iter()
+                .all(|name| offer.abilities.tasks.contains(name))
             && self.slots <= offer.slots
             && self.labels.iter().all(|label| session.has_label(label))
     }
@@ -136,7 +146,10 @@ pub(crate) fn key_of(job: &StoredJob) -> Option<Key> {
     let key = job.spec.unique_key.clone()?;
     let space = match job.terms.scope {
         KeyScope::Cluster => String::new(),
-        KeyScope::Configuration => job.spec.configuration.to_string(),
+        KeyScope::Configuration => job
+            .spec
+            .configuration()
+            .map_or_else(String::new, ToString::to_string),
         KeyScope::Tenant => job.terms.tenant.clone(),
     };
     Some((job.terms.scope, space, key, job.owner))
@@ -168,10 +181,11 @@ pub(crate) fn class(record: &StoredJob) -> Class {
 }
 
 /// Estimates the size of a job in bytes. The estimate decides refusals, so changing it needs a new level.
-pub(crate) fn estimated_bytes(spec: &JobSpec, terms: &Terms) -> u64 {
+pub(crate) fn estimated_bytes(spec: &TaskSpec, terms: &Terms) -> u64 {
     let key = spec.unique_key.as_ref().map_or(0, String::len);
     let labels: usize = terms.labels.iter().map(|label| 24 + label.len()).sum();
-    (200 + spec.payload.len() + key + 8 * spec.after.len() + labels + terms.tenant.len()) as u64
+    let text = spec.payload.len() + spec.task.name().map_or(0, str::len);
+    (200 + text + key + 8 * spec.after.len() + labels + terms.tenant.len()) as u64
 }
 
 pub(crate) fn weight(record: &StoredJob) -> u64 {
@@ -199,21 +213,11 @@ impl Queue {
         self.jobs.values().map(Arc::as_ref)
     }
 
-    /// Returns a copy without the indexes. The records are shared.
-    pub fn frozen(&self) -> Self {
-        Self {
-            entered: self.entered,
-            jobs: self.jobs.clone(),
-            finished: self.finished.clone(),
-            index: QueueIndex::default(),
-        }
-    }
-
     pub fn entered(&self) -> u64 {
         self.entered
     }
 
-    pub fn finished(&self) -> &VecDeque<JobId> {
+    pub fn finished(&self) -> &Vector<JobId> {
         &self.finished
     }
 
@@ -265,13 +269,13 @@ impl Queue {
     }
 
     /// Returns the ready jobs of each class.
-    pub fn ready_classes(&self) -> impl Iterator<Item = (&Class, &BTreeSet<(Rank, JobId)>)> {
+    pub fn ready_classes(&self) -> impl Iterator<Item = (&Class, &OrdSet<(Rank, JobId)>)> {
         self.index.ready.iter()
     }
 
     /// Returns the number of ready jobs of a class.
     pub fn ready_of(&self, class: &Class) -> usize {
-        self.index.ready.get(class).map_or(0, BTreeSet::len)
+        self.index.ready.get(class).map_or(0, OrdSet::len)
     }
 
     pub fn live(&self) -> usize {
@@ -293,7 +297,7 @@ impl Queue {
 
     /// Returns true if a named tenant has an unfinished job. The default tenant's empty name sorts first.
     pub fn has_tenants(&self) -> bool {
-        let last = self.index.tenants.last_key_value();
+        let last = self.index.tenants.get_max();
         last.is_some_and(|(tenant, _)| !tenant.is_empty())
     }
 
@@ -323,7 +327,7 @@ impl Queue {
 
     /// Returns the earliest time a delayed job waits for.
     pub fn next_deadline(&self) -> Option<Millis> {
-        self.index.delayed.first().map(|(until, _)| *until)
+        self.index.delayed.get_min().map(|(until, _)| *until)
     }
 
     /// Returns the delayed jobs whose time has come.
@@ -345,7 +349,7 @@ impl Queue {
 
     /// Returns the earliest time at which the grace of a cancelled job has ended.
     pub fn next_cancellation(&self) -> Option<Millis> {
-        let first = self.index.cancelling.first();
+        let first = self.index.cancelling.get_min();
         first.map(|(since, _)| *since + CANCEL_GRACE)
     }
 
@@ -433,7 +437,7 @@ impl Queue {
             let is_late = class.is_within_share(tenants) && !self.may_hold(class, tenants);
             if is_late
                 && could(class)
-                && let Some(first) = jobs.first()
+                && let Some(first) = jobs.get_min()
             {
                 let known = awaiting.entry(class.tenant.clone()).or_insert(*first);
                 *known = *first.min(known);
@@ -453,7 +457,7 @@ impl Queue {
         could: impl Fn(&Class) -> bool,
     ) -> Vec<(Rank, JobId, Class)> {
         let firsts = self.index.ready.iter();
-        let firsts = firsts.filter_map(|(class, jobs)| Some((jobs.first()?, class)));
+        let firsts = firsts.filter_map(|(class, jobs)| Some((jobs.get_min()?, class)));
         let mut heads: Vec<_> = firsts
             .filter(|((rank, _), class)| *rank < than && self.may_hold(class, tenants))
             .filter(|(first, class)| !is_behind(awaiting, class, first))
@@ -555,9 +559,10 @@ fn is_behind(awaiting: &BlockedByShare, class: &Class, first: &(Rank, JobId)) ->
 
 impl QueueIndex {
     fn class(&self, record: &StoredJob) -> Class {
-        let is_charged = self.has_accounts && record.is_planned();
+        // A job that an operator has retried has no purpose, and its configuration may have no share any more.
+        let is_charged = self.has_accounts && record.purpose.is_some();
         Class {
-            configuration: is_charged.then(|| record.spec.configuration.clone()),
+            configuration: record.spec.configuration().filter(|_| is_charged).cloned(),
             ..class(record)
         }
     }
@@ -655,13 +660,13 @@ fn held_slots(record: &StoredJob) -> u64 {
     u64::from(held) * u64::from(record.spec.needs.slots)
 }
 
-fn add_use<K: Ord>(uses: &mut BTreeMap<K, QueueUse>, key: K, record: &StoredJob) {
+fn add_use<K: Ord + Clone>(uses: &mut OrdMap<K, QueueUse>, key: K, record: &StoredJob) {
     let used = uses.entry(key).or_default();
     used.jobs += 1;
     used.slots += held_slots(record);
 }
 
-fn drop_use<K: Ord>(uses: &mut BTreeMap<K, QueueUse>, key: &K, record: &StoredJob) {
+fn drop_use<K: Ord + Clone>(uses: &mut OrdMap<K, QueueUse>, key: &K, record: &StoredJob) {
     if let Some(used) = uses.get_mut(key) {
         used.jobs -= 1;
         used.slots -= held_slots(record);
@@ -671,7 +676,7 @@ fn drop_use<K: Ord>(uses: &mut BTreeMap<K, QueueUse>, key: &K, record: &StoredJo
     }
 }
 
-fn drop_one<K: Ord>(counts: &mut BTreeMap<K, u64>, key: K) {
+fn drop_one<K: Ord + Clone>(counts: &mut OrdMap<K, u64>, key: K) {
     if let Some(count) = counts.get_mut(&key) {
         *count -= 1;
         if *count == 0 {
@@ -680,7 +685,11 @@ fn drop_one<K: Ord>(counts: &mut BTreeMap<K, u64>, key: K) {
     }
 }
 
-fn drop_member<K: Ord, V: Ord>(sets: &mut BTreeMap<K, BTreeSet<V>>, key: K, member: &V) {
+pub(super) fn drop_member<K: Ord + Clone, V: Ord + Clone>(
+    sets: &mut OrdMap<K, OrdSet<V>>,
+    key: K,
+    member: &V,
+) {
     if let Some(set) = sets.get_mut(&key) {
         set.remove(member);
         if set.is_empty() {

@@ -224,7 +224,7 @@ impl State {
     pub(crate) fn reserved_for(&self, session: &Session, kinds: &[JobKind]) -> Option<JobId> {
         let record = self.reserved_job()?;
         let class = class(record);
-        let fits = kinds.contains(&record.spec.kind)
+        let fits = record.spec.kind().is_none_or(|kind| kinds.contains(&kind))
             && class.fits(session)
             && !self.prefers_other_node(record.id, &class, session.record.node);
         fits.then_some(record.id)

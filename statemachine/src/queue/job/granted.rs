@@ -1,0 +1,115 @@
+//! The result of a claim, and its conversion to and from the three released replies.
+
+use std::collections::BTreeMap;
+
+use riftmesh_base::{JobId, Millis};
+use serde::{Deserialize, Serialize};
+
+use crate::legacy::level8;
+use crate::queue::job::{JobOwner, TaskGrant, TaskSpec};
+use crate::queue::preemption::JobCheckpoint;
+use crate::queue::submission::{JobOption, time_limit};
+use crate::reply::Reply;
+
+/// A granted job with its owner, checkpoint and time limit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GrantedJob {
+    /// The job and its token.
+    pub grant: TaskGrant,
+    /// The owner of the job.
+    pub owner: JobOwner,
+    /// The checkpoint from which to resume.
+    pub from: Option<JobCheckpoint>,
+    /// The maximum duration of this attempt.
+    pub time_limit: Option<Millis>,
+}
+
+/// The checkpoints and options of those grants that have any.
+#[derive(Default)]
+pub(crate) struct GrantExtras {
+    pub checkpoints: Vec<(JobId, JobCheckpoint)>,
+    pub options: Vec<(JobId, Vec<JobOption>)>,
+}
+
+impl GrantExtras {
+    pub fn of(jobs: &[GrantedJob]) -> Self {
+        let mut extras = Self::default();
+        for granted in jobs {
+            let job = granted.grant.job;
+            let limit = granted.time_limit.map(JobOption::TimeLimit);
+            extras.options.extend(limit.map(|limit| (job, vec![limit])));
+            extras
+                .checkpoints
+                .extend(granted.from.clone().map(|from| (job, from)));
+        }
+        extras
+    }
+
+    pub fn join(self, grants: impl Iterator<Item = (TaskGrant, JobOwner)>) -> Vec<GrantedJob> {
+        let mut checkpoints: BTreeMap<_, _> = self.checkpoints.into_iter().collect();
+        let options: BTreeMap<_, _> = self.options.into_iter().collect();
+        let jobs = grants.map(|(grant, owner)| GrantedJob {
+            owner,
+            from: checkpoints.remove(&grant.job),
+            time_limit: options.get(&grant.job).and_then(|known| time_limit(known)),
+            grant,
+        });
+        jobs.collect()
+    }
+}
+
+impl Reply {
+    /// Returns the oldest reply that can hold these jobs. None has a place for owners or named tasks, so workers get
+    /// [`State::granted_to`](crate::State::granted_to) instead.
+    pub fn granting(jobs: &[GrantedJob]) -> Self {
+        let grants = jobs.iter().map(|job| &job.grant);
+        let grants = grants.filter_map(|grant| Some(grant.with(grant.spec.released()?)));
+        let grants = grants.collect();
+        let GrantExtras {
+            checkpoints,
+            options,
+        } = GrantExtras::of(jobs);
+        match (checkpoints.is_empty(), options.is_empty()) {
+            (true, true) => Self::Granted { grants },
+            (false, true) => Self::GrantedFrom {
+                grants,
+                checkpoints,
+            },
+            (_, false) => Self::GrantedWith {
+                grants,
+                checkpoints,
+                options,
+            },
+        }
+    }
+
+    /// Returns the jobs of a reply from a leader of da96ae3, whose keys tell their owners.
+    ///
+    /// # Errors
+    /// The reply itself, if it is not the answer to a claim.
+    pub fn granted(self) -> Result<Vec<GrantedJob>, Self> {
+        let (grants, checkpoints, options) = match self {
+            Self::Granted { grants } => (grants, Vec::new(), Vec::new()),
+            Self::GrantedFrom {
+                grants,
+                checkpoints,
+            } => (grants, checkpoints, Vec::new()),
+            Self::GrantedWith {
+                grants,
+                checkpoints,
+                options,
+            } => (grants, checkpoints, options),
+            other => return Err(other),
+        };
+        let grants = grants.iter().map(|grant| {
+            let spec = TaskSpec::from(grant.spec.clone());
+            let owner = level8::owner(&spec);
+            (grant.with(spec), owner)
+        });
+        Ok(GrantExtras {
+            checkpoints,
+            options,
+        }
+        .join(grants))
+    }
+}

@@ -1,0 +1,138 @@
+//! The work of a job as the state knows it. The released [`JobSpec`] can describe only the three built-in tasks.
+
+use std::fmt::{self, Display, Formatter};
+
+use riftmesh_base::{ConfigurationName, JobId, Millis};
+use serde::{Deserialize, Serialize};
+
+use crate::queue::job::{DeviceNeed, Grant, JobKind, JobSpec, Needs, RetryPolicy};
+
+/// The program that a job runs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Task {
+    /// Self-play, training or a match, whose outputs go to the configuration.
+    BuiltIn(JobKind, ConfigurationName),
+    /// A task that workers offer under this name. It needs level 9, and has no outputs.
+    Named(String),
+}
+
+impl Task {
+    /// Returns the kind and the configuration of a built-in task.
+    pub fn built_in(&self) -> Option<(JobKind, &ConfigurationName)> {
+        match self {
+            Self::BuiltIn(kind, configuration) => Some((*kind, configuration)),
+            Self::Named(_) => None,
+        }
+    }
+
+    /// Returns the name of any other task.
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Self::BuiltIn(..) => None,
+            Self::Named(name) => Some(name),
+        }
+    }
+}
+
+/// A job's task with its parameters and limits. The other fields mean what they mean in a [`JobSpec`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TaskSpec {
+    /// The program to run.
+    pub task: Task,
+    /// The parameters, which only the task understands.
+    pub payload: String,
+    /// Higher is granted first.
+    pub priority: u8,
+    /// The deduplication key.
+    pub unique_key: Option<String>,
+    /// The job's dependencies.
+    pub after: Vec<JobId>,
+    /// The cluster time before which the job is not granted.
+    pub not_before: Millis,
+    /// The resources that the job needs.
+    pub needs: Needs,
+    /// The policy for retries after a failure.
+    pub retry: RetryPolicy,
+}
+
+/// A grant of any task.
+pub type TaskGrant = Grant<TaskSpec>;
+
+impl TaskSpec {
+    /// Creates a job with defaults: priority 100, one slot on any device, no delay, and three attempts with a backoff
+    /// that starts at one second.
+    pub fn plain(task: Task, payload: impl Into<String>) -> Self {
+        Self {
+            task,
+            payload: payload.into(),
+            priority: 100,
+            unique_key: None,
+            after: Vec::new(),
+            not_before: Millis(0),
+            needs: Needs {
+                slots: 1,
+                device: DeviceNeed::Any,
+            },
+            retry: RetryPolicy {
+                attempts_max: 3,
+                backoff: Millis::from_secs(1),
+                backoff_max: Millis::from_secs(60),
+            },
+        }
+    }
+
+    /// Returns the kind of a built-in task.
+    pub fn kind(&self) -> Option<JobKind> {
+        Some(self.task.built_in()?.0)
+    }
+
+    /// Returns the configuration of a built-in task.
+    pub fn configuration(&self) -> Option<&ConfigurationName> {
+        Some(self.task.built_in()?.1)
+    }
+
+    /// Returns the job in the form that released clients read, if its task is built in.
+    pub fn released(&self) -> Option<JobSpec> {
+        let (kind, configuration) = self.task.built_in()?;
+        Some(self.clone().into_released(kind, configuration.clone()))
+    }
+
+    pub(super) fn into_released(self, kind: JobKind, configuration: ConfigurationName) -> JobSpec {
+        JobSpec {
+            kind,
+            configuration,
+            payload: self.payload,
+            priority: self.priority,
+            unique_key: self.unique_key,
+            after: self.after,
+            not_before: self.not_before,
+            needs: self.needs,
+            retry: self.retry,
+        }
+    }
+}
+
+impl From<JobSpec> for TaskSpec {
+    fn from(spec: JobSpec) -> Self {
+        Self {
+            task: Task::BuiltIn(spec.kind, spec.configuration),
+            payload: spec.payload,
+            priority: spec.priority,
+            unique_key: spec.unique_key,
+            after: spec.after,
+            not_before: spec.not_before,
+            needs: spec.needs,
+            retry: spec.retry,
+        }
+    }
+}
+
+impl Display for Task {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::BuiltIn(kind, configuration) => write!(f, "{kind} for {configuration}"),
+            Self::Named(name) => write!(f, "task {name}"),
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Jobs of named tasks have no board, and go only to workers that offer their task.
+
+#![expect(
+    clippy::unwrap_used,
+    reason = "a test that cannot be set up has failed"
+)]
+
+use riftmesh_base::{JobId, LogIndex, NodeId, SessionId};
+use riftmesh_statemachine::job::{
+    GrantedJob, JobKind, JobOwner, JobState, MatchRecord, Output, Player, Task, TaskSpec,
+};
+use riftmesh_statemachine::script::Script;
+use riftmesh_statemachine::terms::Offer;
+use riftmesh_statemachine::{Batch, Body, Command, Origin, Reply, State};
+
+fn cluster(level: u32) -> State {
+    let mut script = Script::new();
+    script.line("admit n1 voter").unwrap();
+    for level in 2..=level {
+        script.line(&format!("upgrade {level} n1")).unwrap();
+    }
+    script.state().clone()
+}
+
+fn apply_from(state: &mut State, origin: Option<Origin>, body: Body) -> Reply {
+    let batch = Batch::new(state.now(), vec![Command { origin, body }]);
+    let (mut replies, _) = state.apply(LogIndex(state.applied().0 + 1), &batch);
+    assert_eq!(State::restore(&state.snapshot()).as_ref(), Ok(&*state));
+    replies.remove(0)
+}
+
+fn apply(state: &mut State, body: Body) -> Reply {
+    apply_from(state, None, body)
+}
+
+fn submit(task: &str) -> Body {
+    Body::SubmitTasks {
+        owner: JobOwner::User,
+        jobs: vec![TaskSpec::plain(Task::Named(task.to_owned()), "{}").into()],
+    }
+}
+
+fn open(task: &str) -> Body {
+    let mut offer = Offer::plain(4, false);
+    offer.abilities.tasks.insert(task.to_owned());
+    Body::OpenSession {
+        node: NodeId(1),
+        generation: 1,
+        offer,
+    }
+}
+
+fn claim(state: &mut State, session: u64) -> Vec<GrantedJob> {
+    let origin = Origin {
+        client: session,
+        seq: 1,
+    };
+    let body = Body::Claim {
+        session: SessionId(session),
+        kinds: JobKind::ALL.to_vec(),
+        jobs_max: 4,
+    };
+    apply_from(state, Some(origin), body);
+    state.granted_to(origin).unwrap()
+}
+
+#[test]
+fn a_job_waits_for_a_worker_with_its_task() {
+    let mut state = cluster(9);
+    apply(&mut state, submit("resize"));
+    apply(&mut state, open("crop"));
+    assert_eq!(claim(&mut state, 1), []);
+    assert_eq!(state.stranded().unwrap().first, JobId(1));
+
+    apply(&mut state, open("resize"));
+    let granted = claim(&mut state, 2);
+    assert_eq!(claim(&mut state, 2), granted, "a retry gets the same grant");
+    let (job, token) = (granted[0].grant.job, granted[0].grant.token);
+    let complete = |outputs| Body::Complete {
+        job,
+        token,
+        outputs,
+    };
+    let played = MatchRecord {
+        candidate: Player::Random,
+        opponent: Player::Heuristic,
+        wins: 1,
+        losses: 1,
+    };
+    let reply = apply(&mut state, complete(vec![Output::Match(played)]));
+    assert_eq!(reply.to_string(), "refused: a named task has no outputs");
+    assert_eq!(apply(&mut state, complete(Vec::new())), Reply::Done);
+
+    let record = state.job_record(job).unwrap();
+    assert_eq!((&record.state, record.rendered()), (&JobState::Done, None));
+    assert_eq!(state.configurations().count(), 0);
+}
+
+#[test]
+fn bad_names_and_earlier_levels_are_refused() {
+    for (level, task) in [
+        (9, ""),
+        (9, "two words"),
+        (9, &"x".repeat(65)),
+        (8, "resize"),
+    ] {
+        for body in [submit(task), open(task)] {
+            let reply = apply(&mut cluster(level), body.at_level(level));
+            assert!(matches!(reply, Reply::Refused(_)), "{task}: {reply}");
+        }
+    }
+}
+
+#[test]
+fn a_clone_does_not_see_later_entries() {
+    let mut state = cluster(9);
+    apply(&mut state, submit("resize"));
+    let (view, before) = (state.clone(), state.snapshot());
+    apply(&mut state, open("resize"));
+    assert_eq!(claim(&mut state, 1).len(), 1);
+    assert_eq!((view.snapshot(), view.validate()), (before, Ok(())));
+}
