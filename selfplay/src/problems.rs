@@ -1,9 +1,11 @@
 //! Rules about learning that stands still.
 
+use std::sync::Arc;
+
 use riftmesh_api::problem::ProblemCode as Code;
 use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_statemachine::State;
-use riftmesh_statemachine::job::{JobKind, JobPhase};
+use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
 use riftmesh_statemachine::models::RejectReason;
 use riftmesh_statemachine::query::{JobCount, JobFilter};
 
@@ -88,12 +90,9 @@ fn nothing_done(facts: &HealthFacts, progress: &LoopProgress) -> Option<RuleFind
     let has_player = working
         .flat_map(|node| &node.session)
         .any(|session| session.record.takes(JobKind::Selfplay));
-    let running = |is_own| {
-        facts.jobs(|count| {
-            count.phase == JobPhase::Leased && (count.configuration == progress.name) == is_own
-        })
-    };
-    if used >= slots && running(true) == 0 && running(false) > 0 {
+    let is_own = |job: &Arc<StoredJob>| job.spec.configuration() == Some(&progress.name);
+    let is_learning = |job: &Arc<StoredJob>| job.purpose.is_some();
+    if used >= slots && !facts.running.iter().any(is_own) && facts.running.iter().any(is_learning) {
         // It is the turn of other configurations, which lasts for hours if this one's share is small.
         return None;
     }
@@ -167,7 +166,9 @@ fn nothing_learned(
 mod tests {
     use riftmesh_base::NodeId;
     use riftmesh_statemachine::Body;
+    use riftmesh_statemachine::job::JobSpec;
     use riftmesh_statemachine::note::{ModelReason, Note};
+    use riftmesh_statemachine::purpose::JobPurpose;
 
     use super::*;
     use crate::data::window::UsableFiles;
@@ -218,15 +219,23 @@ mod tests {
 
     #[test]
     fn waiting_for_the_turn_of_another_configuration_is_no_problem() {
-        let mut world = learning(1);
-        (world.plans, world.trains) = (false, false);
-        world.node(11).job_minutes = 900;
-        world.submit(8, |job| {
-            (job.configuration, job.priority) = ("hex8_3p".parse().unwrap(), u8::MAX);
-        });
-        world.submit(1, |_| {});
-        world.run(90);
-        assert_eq!(world.notifications(Code::NothingFinished), (0, 0));
+        for (purpose, firing) in [(Some(JobPurpose::Selfplay), 0), (None, 1)] {
+            let mut world = learning(1);
+            (world.plans, world.trains) = (false, false);
+            world.node(11).job_minutes = 900;
+            let spec = JobSpec::plain(JobKind::Selfplay, "hex8_3p".parse().unwrap(), "{}");
+            let mut other = Body::submit(vec![spec; 8]);
+            if let Body::Submit(submission) = &mut other {
+                submission
+                    .jobs
+                    .iter_mut()
+                    .for_each(|job| job.purpose.clone_from(&purpose));
+            }
+            world.apply(other);
+            world.submit(1, |_| {});
+            world.run(90);
+            assert_eq!(world.notifications(Code::NothingFinished), (firing, 0));
+        }
     }
 
     #[test]

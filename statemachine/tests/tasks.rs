@@ -120,3 +120,39 @@ fn a_clone_does_not_see_later_entries() {
     assert_eq!(claim(&mut state, 1).len(), 1);
     assert_eq!((view.snapshot(), view.validate()), (before, Ok(())));
 }
+
+/// The trees of a state that grew, was restored or was shared have different shapes.
+#[test]
+fn the_shape_of_large_tables_changes_nothing() {
+    let entry = |state: &mut State, bodies: Vec<Body>| {
+        let commands = bodies
+            .into_iter()
+            .map(|body| Command { origin: None, body });
+        let batch = Batch::new(state.now(), commands.collect());
+        let (replies, _) = state.apply(LogIndex(state.applied().0 + 1), &batch);
+        assert!(
+            !replies
+                .iter()
+                .any(|reply| matches!(reply, Reply::Refused(_)))
+        );
+    };
+    let mut grown = cluster(9);
+    entry(&mut grown, vec![submit("resize"); 5_000]);
+    entry(
+        &mut grown,
+        (1..=5_000).map(JobId).map(Body::cancel).collect(),
+    );
+    let (view, before) = (grown.clone(), grown.snapshot());
+    let mut restored = State::restore(&before).unwrap();
+    for state in [&mut grown, &mut restored] {
+        entry(
+            state,
+            (1..=200)
+                .map(|step| Body::requeue(JobId(step * 23)))
+                .collect(),
+        );
+    }
+    assert!(grown == restored && grown != view);
+    assert!(grown.snapshot() == restored.snapshot() && view.snapshot() == before);
+    assert_eq!(grown.validate(), Ok(()));
+}

@@ -166,6 +166,35 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_named_task_is_never_dropped_from_a_response() {
+        use riftmesh_statemachine::job::{GrantedJob, JobOwner, Task, TaskGrant, TaskSpec};
+        let grant = TaskGrant {
+            job: riftmesh_base::JobId(1),
+            token: riftmesh_base::FencingToken(1),
+            attempt: 1,
+            losses: 0,
+            spec: TaskSpec::plain(Task::Named("resize".to_owned()), ""),
+        };
+        let jobs = vec![GrantedJob {
+            grant,
+            owner: JobOwner::User,
+            from: None,
+            time_limit: None,
+        }];
+        let granted = Response::Granted {
+            index: LogIndex(1),
+            jobs,
+        };
+        let received = async |newest| {
+            let call = traced(&Request::Level, newest).await;
+            let bytes = answer(&call.bytes, |_| ready(granted.clone())).await;
+            call.response(&bytes.unwrap()).unwrap()
+        };
+        assert_eq!(received(Some(5)).await, granted);
+        assert!(matches!(received(None).await, Response::Unknown { .. }));
+    }
+
+    #[tokio::test]
     async fn golden_bytes() {
         let call = traced(&Request::Level, Some(5)).await;
         assert_eq!(

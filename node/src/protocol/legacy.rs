@@ -54,6 +54,12 @@ pub fn encode_response(response: &Response) -> Option<Vec<u8>> {
     #[derive(Serialize)]
     struct Written<'a>(#[serde(with = "PositionalResponse")] &'a Response);
     let response = match response {
+        // The reply would lack the job, which would then stay leased to a worker that never hears of it.
+        Response::Granted { jobs, .. }
+            if jobs.iter().any(|job| job.grant.spec.kind().is_none()) =>
+        {
+            return None;
+        }
         Response::Granted { index, jobs } => &Response::Applied {
             index: *index,
             reply: Reply::granting(jobs),

@@ -263,14 +263,15 @@ impl Sources {
     }
 
     fn job(&self, job: JobId) -> Result<JobAnswer, AnswerError> {
-        let record = self.raft.read(|_, state| {
-            let record = state.job_record(job)?;
-            Some(records::job(state, record.rendered()?))
+        let found = self.raft.read(|_, state| {
+            let record = state.job_record(job).ok_or_else(|| {
+                format!("there is no job {job} among the unfinished and recently finished jobs; `job history {job}` looks further")
+            })?;
+            let (task, phase) = (&record.spec.task, record.state.phase());
+            let rendered = record.rendered();
+            let rendered = rendered.ok_or_else(|| format!("{job} ({task}, {phase}) has no form in this API"));
+            rendered.map(|record| records::job(state, record))
         });
-        record.ok_or_else(|| {
-            AnswerError::NotFound(format!(
-                "there is no job {job} among the unfinished and recently finished jobs; `job history {job}` looks further"
-            ))
-        })
+        found.map_err(AnswerError::NotFound)
     }
 }

@@ -28,13 +28,7 @@ fn a_reader_does_not_hold_up_the_log() {
     let (_, applier) = stores(RaftStore::in_memory());
     let batch = Batch::new(Millis(5), Vec::new()).to_bytes(Form::Positional);
     let entry = Entry {
-        log_id: LogId::new(
-            openraft::impls::leader_id_adv::LeaderId {
-                term: 1,
-                node_id: 1,
-            },
-            1,
-        ),
+        log_id: id(1),
         payload: EntryPayload::Normal(Payload(batch.unwrap().into())),
     };
     applier.read(|_, view| {

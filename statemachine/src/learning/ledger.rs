@@ -229,6 +229,12 @@ impl State {
         }
         let mut known = self.add_archive_holder(context, blob, node);
         for configuration in self.configurations.values_mut() {
+            // Look first, because a write copies a configuration that a reader still has.
+            if configuration.ledger.holders(blob).is_none()
+                && configuration.registry.get(blob).is_none()
+            {
+                continue;
+            }
             let configuration = &mut **configuration;
             let segment = configuration.ledger.holders_mut(blob);
             let lists = segment

@@ -299,11 +299,12 @@ impl State {
         blob: BlobHash,
         node: NodeId,
     ) -> bool {
-        let mut outbox = self.archive.outbox.values_mut();
-        let Some(outgoing) = outbox.find(|known| known.hash == blob) else {
+        let mut outbox = self.archive.outbox.iter();
+        let Some((&number, _)) = outbox.find(|(_, known)| known.hash == blob) else {
             return false;
         };
-        add_holder(&mut outgoing.holders, node);
+        let outgoing = self.archive.outbox.entry(number);
+        outgoing.and_modify(|known| add_holder(&mut known.holders, node));
         self.settle_outbox(context);
         true
     }

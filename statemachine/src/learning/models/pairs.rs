@@ -1,7 +1,8 @@
 //! Match results, summed per pair of players.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeMap;
 
+use imbl::{OrdSet, Vector};
 use riftmesh_base::{BlobHash, ConfigurationName};
 use serde::{Deserialize, Serialize};
 
@@ -77,15 +78,15 @@ impl Pairs {
 /// The ids of the most recently reported matches, for deduplication.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MatchIds {
-    order: VecDeque<BlobHash>,
+    order: Vector<BlobHash>,
     #[serde(skip)]
-    known: BTreeSet<BlobHash>,
+    known: OrdSet<BlobHash>,
 }
 
 impl MatchIds {
     /// Remembers `id`; false if it was known.
     fn insert(&mut self, id: BlobHash, kept: usize) -> bool {
-        if !self.known.insert(id) {
+        if self.known.insert(id).is_some() {
             return false;
         }
         self.order.push_back(id);
