@@ -90,9 +90,12 @@ pub struct BinaryArgs {
     /// The binary under test [default: `riftmesh` beside this program]
     #[arg(long)]
     pub binary: Option<PathBuf>,
-    /// Another build that speaks the same protocol, for the faults mix-versions and upgrade
+    /// Another build of the same level, for the fault mix-versions
     #[arg(long)]
     pub binary_other: Option<PathBuf>,
+    /// A build of a lower level, for the fault upgrade
+    #[arg(long)]
+    pub binary_old: Option<PathBuf>,
 }
 
 impl BinaryArgs {
@@ -103,6 +106,7 @@ impl BinaryArgs {
     pub fn find(self) -> anyhow::Result<Binaries> {
         Ok(Binaries {
             other: self.other()?,
+            old: self.old()?,
             tested: binary(self.binary)?,
         })
     }
@@ -110,6 +114,11 @@ impl BinaryArgs {
     fn other(&self) -> anyhow::Result<Option<PathBuf>> {
         let other = self.binary_other.as_ref().map(std::path::absolute);
         other.transpose().context("--binary-other")
+    }
+
+    fn old(&self) -> anyhow::Result<Option<PathBuf>> {
+        let old = self.binary_old.as_ref().map(std::path::absolute);
+        old.transpose().context("--binary-old")
     }
 }
 
@@ -183,6 +192,7 @@ impl RunPlanArgs {
             schedule,
             configuration: self.configuration.clone(),
             other: self.binaries.other()?,
+            old: self.binaries.old()?,
         })
     }
 }

@@ -66,9 +66,10 @@ impl Runner {
     /// Fails if the store cannot be listed, or the process cannot be started or waited for.
     pub fn attempt(&self, plan: &RunPlan) -> anyhow::Result<Attempt> {
         let before = run_folders(&self.store)?;
-        let other = self.binaries.other.clone();
+        let (other, old) = (self.binaries.other.clone(), self.binaries.old.clone());
         let plan = RunPlan {
             other: other.or_else(|| plan.other.clone()),
+            old: old.or_else(|| plan.old.clone()),
             ..plan.clone()
         };
         let mut command = Command::new(&self.program);

@@ -70,8 +70,10 @@ pub struct Site {
 pub struct Binaries {
     /// The build under test.
     pub tested: PathBuf,
-    /// A second, protocol-compatible build for mixed-version clusters and upgrades.
+    /// Another build of the same level, for mixed-version clusters.
     pub other: Option<PathBuf>,
+    /// A build of a lower level, from which a cluster is upgraded.
+    pub old: Option<PathBuf>,
 }
 
 /// A cluster of processes on this machine.
@@ -99,7 +101,7 @@ impl Cluster {
         seed: u64,
     ) -> anyhow::Result<Self> {
         let binary = &binaries.tested;
-        for binary in [Some(binary), binaries.other.as_ref()]
+        for binary in [Some(binary), binaries.other.as_ref(), binaries.old.as_ref()]
             .into_iter()
             .flatten()
         {
@@ -133,9 +135,9 @@ impl Cluster {
         &self.site.wire
     }
 
-    /// Returns the second build, if any.
-    pub fn other(&self) -> Option<&Path> {
-        self.binaries.other.as_deref()
+    /// Returns the builds.
+    pub fn binaries(&self) -> &Binaries {
+        &self.binaries
     }
 
     /// Leaves the founding of the cluster to `build`, which writes the credential and runs every node.
@@ -148,7 +150,7 @@ impl Cluster {
         create_credential(build, &self.folder)
     }
 
-    /// True if a node is set to run the second build.
+    /// True if a node is set to run another build than the tested one.
     pub fn has_other_build(&self) -> bool {
         let is_other = |mode: &LaunchMode| matches!(mode, LaunchMode::Program(_));
         lock(&self.launch_modes).iter().any(is_other)
@@ -222,7 +224,7 @@ impl Cluster {
             }
             option("slots", "0".to_owned());
             // Test both log engines, except in mixed-version runs, because the other build may lack this option.
-            if number % 2 == 1 && self.other().is_none() {
+            if number % 2 == 1 && self.binaries.other.is_none() {
                 option("log-engine", "segments".to_owned());
             }
         } else {

@@ -91,6 +91,8 @@ fn replay(folder: &Path, binaries: BinaryArgs, in_room: bool) -> anyhow::Result<
     let mut binaries = binaries.find()?;
     plan.other = binaries.other.take().or(plan.other);
     binaries.other.clone_from(&plan.other);
+    plan.old = binaries.old.take().or(plan.old);
+    binaries.old.clone_from(&plan.old);
     run_plan(&plan, &binaries, store, in_room)
 }
 
@@ -244,6 +246,7 @@ fn test_mutants(args: &MutantsArgs) -> anyhow::Result<Validity> {
     let binaries = Binaries {
         tested: std::path::absolute(&args.binary).context("--binary")?,
         other: None,
+        old: None,
     };
     let mut runner = Runner::new(&binaries, &std::path::absolute(&args.store)?)?;
     let budget = MutantBudget {

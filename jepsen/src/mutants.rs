@@ -213,6 +213,7 @@ impl MutantTest {
             schedule: Vec::new(),
             configuration: "hex8_2p".to_owned(),
             other: None,
+            old: None,
         })
     }
 

@@ -37,6 +37,8 @@ pub struct RunPlan {
     pub configuration: String,
     /// A second build for mixed-version clusters.
     pub other: Option<PathBuf>,
+    /// The build from which the cluster is upgraded.
+    pub old: Option<PathBuf>,
 }
 
 impl RunPlan {
@@ -64,6 +66,9 @@ impl RunPlan {
         arguments.extend([name.to_owned(), value]);
         if let Some(other) = &self.other {
             arguments.extend(["--binary-other".to_owned(), other.display().to_string()]);
+        }
+        if let Some(old) = &self.old {
+            arguments.extend(["--binary-old".to_owned(), old.display().to_string()]);
         }
         arguments
     }
@@ -99,6 +104,10 @@ impl RunPlan {
                 "the {workload} workload needs --workers"
             );
         }
+        ensure!(
+            self.layout.workers > 0 || !self.faults.contains(&Fault::Upgrade),
+            "the upgrade fault needs --workers: the old build must show a job that is done"
+        );
         let votes_move = self.workloads.contains(&WorkloadKind::Members);
         ensure!(
             !votes_move || self.layout.voters >= 5,
@@ -130,6 +139,7 @@ impl RunPlan {
             "schedule": listed(&self.schedule),
             "configuration": self.configuration,
             "binary_other": self.other,
+            "binary_old": self.old,
             "command": self.command(),
         });
         let path = folder.join(PLAN_FILE);
@@ -181,6 +191,7 @@ impl RunPlan {
             schedule: read_schedule(text("schedule").unwrap_or_default())?,
             configuration: text("configuration")?.to_owned(),
             other: text("binary_other").ok().map(PathBuf::from),
+            old: text("binary_old").ok().map(PathBuf::from),
         })
     }
 }
@@ -228,7 +239,8 @@ mod tests {
             faults: Fault::parse_list("bridge,loss").unwrap(),
             schedule: Schedule::new(&[Fault::Loss], 1).take(2).collect(),
             configuration: "hex8_2p".to_owned(),
-            other: Some("/old/riftmesh".into()),
+            other: Some("/other/riftmesh".into()),
+            old: Some("/old/riftmesh".into()),
         };
         let folder = tempfile::tempdir().unwrap();
         plan.write(folder.path()).unwrap();
@@ -236,10 +248,23 @@ mod tests {
         assert_eq!(format!("{read:?}"), format!("{plan:?}"));
         assert!(plan.command().contains("--nodes 5"));
         let schedule = format!("{},{}", plan.schedule[0], plan.schedule[1]);
-        let end = format!("{schedule} --binary-other /old/riftmesh");
+        let end = format!("{schedule} --binary-other /other/riftmesh --binary-old /old/riftmesh");
         assert!(plan.command().ends_with(&end), "{}", plan.command());
         std::fs::write(folder.path().join(PLAN_FILE), "{}").unwrap();
         let error = RunPlan::read(folder.path()).unwrap_err();
         assert!(format!("{error:#}").ends_with("`net` is not a string"));
+    }
+
+    #[test]
+    fn an_upgrade_needs_workers() {
+        let check = |workers: u16| {
+            let plan = json!({
+                "net": "loopback", "workload": "register", "nemesis": "upgrade", "nodes": 3, "workers": workers,
+                "clients": 1, "time": 60, "seed": 1, "port": 17_700, "configuration": "hex8_2p",
+            });
+            RunPlan::from_json(&plan).unwrap().check()
+        };
+        check(1).unwrap();
+        assert!(check(0).unwrap_err().to_string().contains("--workers"));
     }
 }

@@ -52,7 +52,7 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
     site.wire.log(frames);
     let cluster = Arc::new(Cluster::create(binaries.clone(), &folder, site, plan.seed)?);
     let upgrades = plan.faults.contains(&Fault::Upgrade);
-    let old = cluster.other().filter(|_| upgrades);
+    let old = binaries.old.as_deref().filter(|_| upgrades);
     if let Some(old) = old {
         cluster.found_with(old)?;
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::cluster::Binaries;
 use crate::nemesis::{FAULTS, Fault, missing};
 use crate::net::Isolation;
 use crate::workload::WorkloadKind;
@@ -113,9 +114,9 @@ const KINDS: &[RunKind] = &[
 ];
 
 /// Returns the faults that this machine cannot inject, each with the reason.
-pub fn impossible(has_other: bool) -> BTreeMap<String, String> {
+pub fn impossible(binaries: &Binaries) -> BTreeMap<String, String> {
     let reasons = FAULTS.iter().filter_map(|(fault, name, ..)| {
-        let why = missing(*fault, has_other)?;
+        let why = missing(*fault, binaries)?;
         Some(((*name).to_owned(), why))
     });
     reasons.collect()

@@ -176,6 +176,7 @@ mod tests {
             binaries: Binaries {
                 tested: PathBuf::new(),
                 other: None,
+                old: None,
             },
             store: store.path().to_owned(),
             net: Isolation::Loopback,

@@ -51,7 +51,7 @@ pub struct Campaign {
 /// Fails if a run cannot be started, the summary cannot be written, or the store holds another campaign.
 pub fn run(campaign: &Campaign) -> anyhow::Result<Validity> {
     let runner = Runner::new(&campaign.binaries, &campaign.store)?;
-    let impossible = impossible(campaign.binaries.other.is_some());
+    let impossible = impossible(&campaign.binaries);
     let subject = subject(&campaign.binaries.tested)?;
     let mut ledger = Ledger::open(campaign, subject, impossible)?;
     let (before, began) = (ledger.seconds, Instant::now());
@@ -129,5 +129,6 @@ fn plan(campaign: &Campaign, kind: &RunKind, faults: &[Fault], number: u64) -> R
         schedule: Vec::new(),
         configuration: "hex8_2p".to_owned(),
         other: campaign.binaries.other.clone(),
+        old: campaign.binaries.old.clone(),
     }
 }

@@ -83,7 +83,7 @@ pub enum Fault {
     Revoke,
     /// A voter is restarted from another build, and later from the build under test.
     MixVersions,
-    /// The cluster is founded by another build, and upgraded node by node to the build under test.
+    /// The cluster is founded by an older build, and upgraded node by node to the build under test.
     Upgrade,
     /// A worker is drained with a deadline of up to two seconds, and later undrained.
     Drain,
@@ -346,7 +346,7 @@ pub const FAULTS: &[(Fault, &str, &str, &str)] = &[
         Fault::Upgrade,
         "upgrade",
         "release",
-        "the cluster starts on an older build and is upgraded, once and first; needs --binary-other",
+        "the cluster starts on an older build and is upgraded, once and first; needs --binary-old",
     ),
     (
         Fault::Drain,

@@ -110,7 +110,7 @@ impl<'a> FaultInjector<'a> {
     /// # Errors
     /// Fails if the harness cannot control a process or disk.
     pub fn begin(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
-        if let Some(why) = missing(fault, self.cluster.other().is_some()) {
+        if let Some(why) = missing(fault, self.cluster.binaries()) {
             return Ok(FaultStart::Skipped(why));
         }
         match fault.kind() {
@@ -133,7 +133,7 @@ impl<'a> FaultInjector<'a> {
                 self.relaunch(fault)
             }
             Fault::Expire | Fault::MixVersions => self.relaunch(fault),
-            Fault::Upgrade => Ok(self.active(&[], "on the other build", Undo::Upgrade)),
+            Fault::Upgrade => Ok(self.active(&[], "on the old build", Undo::Upgrade)),
             Fault::Revoke => self.revoke(),
             Fault::Copy => self.copy(fault),
             _ => self.break_wire(fault),
@@ -586,7 +586,7 @@ impl<'a> FaultInjector<'a> {
             ));
         };
         let file = self.cluster.harness_file(victim, "clock");
-        let (launch_mode, wall) = match (fault, self.cluster.other()) {
+        let (launch_mode, wall) = match (fault, self.cluster.binaries().other.as_deref()) {
             (Fault::MixVersions, Some(other)) => (LaunchMode::Program(other.to_owned()), None),
             _ => clock(fault, file, &mut self.rng)?,
         };

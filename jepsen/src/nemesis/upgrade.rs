@@ -1,4 +1,4 @@
-//! The `upgrade` fault: moves a running cluster from the other build to the tested one, in the documented order.
+//! The `upgrade` fault: moves a running cluster from the old build to the tested one, in the documented order.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -139,7 +139,7 @@ fn cluster_level(cluster: &Cluster) -> anyhow::Result<u32> {
     levels.max().context("no voter reports the level")
 }
 
-/// Checks that the command line of the other build reads the upgraded cluster, as text and as JSON.
+/// Checks that the command line of the old build reads the upgraded cluster, as text and as JSON.
 pub fn old_commands_still_read(cluster: &Cluster) -> Finding {
     const PROPERTY: &str = "old commands still read";
     let both_ways = |command: &str| {
@@ -160,10 +160,11 @@ pub fn old_commands_still_read(cluster: &Cluster) -> Finding {
     }
 }
 
-/// Runs a command of the other build against the first voter, and returns its output if it exits with 0.
+/// Runs a command of the old build against the first voter, and returns its output if it exits with 0.
 fn run_old(cluster: &Cluster, arguments: &str) -> anyhow::Result<Vec<u8>> {
     let voter = &cluster.nodes()[0];
-    let mut command = Command::new(cluster.other().context("there is no other build")?);
+    let old = cluster.binaries().old.as_ref();
+    let mut command = Command::new(old.context("there is no old build")?);
     command
         .args(arguments.split(' '))
         .args(["--addr", &voter.http.to_string()])

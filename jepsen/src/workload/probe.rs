@@ -178,6 +178,7 @@ mod tests {
         let binaries = Binaries {
             tested: "/bin/true".into(),
             other: None,
+            old: None,
         };
         let cluster = Cluster::create(binaries, folder, site, 1).unwrap();
         let recorder = Recorder::new(Box::new(std::io::sink()));
