@@ -10,7 +10,7 @@ use crate::verdict::Finding;
 /// Checks that:
 /// - entries arrive once and in log order, even when a watch resumes on another voter;
 /// - all voters report the same events for an entry;
-/// - setting revisions are consecutive, unless the stream reports a gap.
+/// - setting revisions are consecutive, unless a gap or a record of the leader lies between them.
 pub fn deliver_each_event_once(history: &History) -> Finding {
     const PROPERTY: &str = "watches tell everything";
     let mut digests: BTreeMap<i64, (String, usize)> = BTreeMap::new();
@@ -42,13 +42,15 @@ pub fn deliver_each_event_once(history: &History) -> Finding {
                 return Finding::invalid(PROPERTY, detail);
             }
             for next in &change.revisions {
-                if let Some(known) = revision.filter(|known| *next != known + 1) {
+                if let (Some(known), Some(next)) = (revision, *next)
+                    && next != known + 1
+                {
                     let detail = format!(
                         "event {at}: at entry {index} revision {next} arrived after revision {known}, and no gap between them"
                     );
                     return Finding::invalid(PROPERTY, detail);
                 }
-                revision = Some(*next);
+                revision = *next;
             }
             let (digest, by) = digests.entry(index).or_insert((change.digest.clone(), at));
             if *digest != change.digest {
@@ -78,7 +80,7 @@ mod tests {
         Some(ObservedChange {
             index,
             digest: format!("{revisions:?}"),
-            revisions: revisions.to_vec(),
+            revisions: revisions.iter().copied().map(Some).collect(),
             steps: Vec::new(),
         })
     }
@@ -133,6 +135,19 @@ mod tests {
         assert_eq!(of(&[line(13, &[4]), None, line(19, &[9])]), Validity::Valid);
         let late = [None, line(19, &[9]), line(20, &[11])];
         assert_eq!(of(&late), Validity::Invalid, "lost behind a gap");
+    }
+
+    /// A record takes a revision of the settings at level 8, and none at level 9.
+    #[test]
+    fn a_record_of_the_leader_is_not_a_hole() {
+        let of = |revisions: &[i64]| {
+            let mut record = line(13, &[]).unwrap();
+            record.revisions.push(None);
+            deliver_each_event_once(&watched(&[Some(record), line(14, revisions)])).validity
+        };
+        assert_eq!(of(&[5, 6]), Validity::Valid, "level 8");
+        assert_eq!(of(&[4, 5]), Validity::Valid, "level 9");
+        assert_eq!(of(&[5, 7]), Validity::Invalid, "lost behind a record");
     }
 
     #[test]

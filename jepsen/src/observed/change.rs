@@ -20,8 +20,9 @@ pub struct ObservedChange {
     pub index: i64,
     /// A digest of all effects.
     pub digest: String,
-    /// The revisions of the settings written, without the leader's records. They are consecutive across all settings.
-    pub revisions: Vec<i64>,
+    /// The revisions of the settings written, which are consecutive across all settings. A record of the leader is
+    /// `None`: it takes one of these revisions only below level 9, so any revision may follow it.
+    pub revisions: Vec<Option<i64>>,
     /// The effects on jobs, sessions and models, in order.
     pub steps: Vec<ObservedEffect>,
 }
@@ -83,7 +84,8 @@ impl ObservedChange {
             let change = &effect["setting-changed"];
             let key = change["key"].as_str().unwrap_or_default();
             let is_record = LEADER_RECORDS.iter().any(|start| key.starts_with(start));
-            change["revision"].as_i64().filter(|_| !is_record)
+            let revision = change["revision"].as_i64()?;
+            Some((!is_record).then_some(revision))
         };
         let mut digest = DefaultHasher::new();
         line["applied"]["effects"].to_string().hash(&mut digest);
@@ -102,7 +104,7 @@ impl ObservedChange {
     pub fn to_edn(change: Option<&Self>) -> Edn {
         change.map_or(Edn::Nil, |change| {
             let first = [Edn::Int(change.index), Edn::from(change.digest.as_str())];
-            let revisions = change.revisions.iter().copied().map(Edn::Int);
+            let revisions = change.revisions.iter().copied().map(Edn::from);
             let steps = change.steps.iter().map(ObservedEffect::to_edn);
             Edn::Vector(first.into_iter().chain(revisions).chain(steps).collect())
         })
@@ -116,7 +118,11 @@ impl ObservedChange {
         let [index, digest, rest @ ..] = value.items()? else {
             return None;
         };
-        let revisions: Vec<_> = rest.iter().map_while(Edn::int).collect();
+        let revision = |item: &Edn| match item {
+            Edn::Nil => Some(None),
+            _ => item.int().map(Some),
+        };
+        let revisions: Vec<_> = rest.iter().map_while(revision).collect();
         let steps = rest[revisions.len()..].iter().map(ObservedEffect::from_edn);
         Some(Some(Self {
             index: index.int()?,
@@ -136,7 +142,7 @@ mod tests {
         let line = r#"{"applied":{"index":7,"effects":[{"job-granted":{"job":"j1","token":"t9"}},{"setting-changed":{"key":"a","revision":4}}]}}"#;
         let change = ObservedChange::from_line(line).unwrap();
         let seen = change.clone().unwrap();
-        assert_eq!((seen.index, seen.revisions), (7, vec![4]));
+        assert_eq!((seen.index, seen.revisions), (7, vec![Some(4)]));
         let [step] = &seen.steps[..] else {
             panic!("{:?}", seen.steps);
         };
@@ -146,7 +152,14 @@ mod tests {
         );
         let other = ObservedChange::from_line(&line.replace("\"a\"", "\"b\"")).unwrap();
         assert_ne!(change, other, "everything that happened is compared");
-        for change in [change, ObservedChange::from_line("\"gap\"").unwrap()] {
+        let record =
+            ObservedChange::from_line(&line.replace("\"a\"", "\"health.told.x\"")).unwrap();
+        assert_eq!(record.as_ref().unwrap().revisions, [None]);
+        for change in [
+            change,
+            record,
+            ObservedChange::from_line("\"gap\"").unwrap(),
+        ] {
             let edn = ObservedChange::to_edn(change.as_ref());
             assert_eq!(ObservedChange::from_edn(&edn), Some(change));
         }

@@ -14,7 +14,7 @@ use crate::phase::RunPhase;
 #[derive(Debug, Clone)]
 struct Seen {
     index: i64,
-    /// The last setting revision seen, or `None` after a gap.
+    /// The last setting revision seen, or `None` after a gap or a record of the leader.
     revision: Option<i64>,
     /// The voter that sent the last entry.
     by: Option<String>,
@@ -102,7 +102,7 @@ fn advance(seen: Option<Seen>, change: Option<ObservedChange>, by: &str) -> Opti
     let before = seen.and_then(|seen| seen.revision);
     Some(Seen {
         index: change.index,
-        revision: change.revisions.last().copied().or(before),
+        revision: change.revisions.last().copied().unwrap_or(before),
         by: Some(by.to_owned()),
     })
 }
