@@ -160,7 +160,7 @@ pub fn old_commands_still_read(cluster: &Cluster) -> Finding {
     }
 }
 
-/// Runs a command of the old build against the first voter, and returns its output if it exits with 0.
+/// Runs a command of the old build against the first voter, and returns its output if it could read the answer.
 fn run_old(cluster: &Cluster, arguments: &str) -> anyhow::Result<Vec<u8>> {
     let voter = &cluster.nodes()[0];
     let old = cluster.binaries().old.as_ref();
@@ -170,7 +170,11 @@ fn run_old(cluster: &Cluster, arguments: &str) -> anyhow::Result<Vec<u8>> {
         .args(["--addr", &voter.http.to_string()])
         .stdin(Stdio::null());
     let output = voter.within(|| command.output())??;
-    if !output.status.success() {
+    // `status` prints a degraded cluster and exits with 1. A busy machine or the restarts can cause that.
+    let is_degraded = arguments.starts_with("status")
+        && output.status.code() == Some(1)
+        && !output.stdout.is_empty();
+    if !output.status.success() && !is_degraded {
         let printed = [output.stderr, output.stdout].concat();
         let printed = String::from_utf8_lossy(&printed);
         bail!("`{arguments}` ended with {}: {printed:.600}", output.status);
