@@ -144,8 +144,8 @@ fn loses_a_job_process(cluster: &Cluster) {
     });
 }
 
-/// Kills the worker. It must restart, open a new session and resume self-play. The other nodes see it die before it
-/// returns, sooner than SWIM could detect, because `up` reports the exit.
+/// Kills the worker. Its jobs' processes must end, and it must restart, open a new session and resume self-play. The
+/// other nodes see it die before it returns, sooner than SWIM could detect, because `up` reports the exit.
 fn loses_its_worker(cluster: &Cluster) {
     let session = |cluster: &Cluster| {
         let members = cluster.ask("/v1/members")?;
@@ -157,7 +157,14 @@ fn loses_its_worker(cluster: &Cluster) {
         worker["session"].as_str().map(str::to_owned)
     };
     let old = session(cluster);
+    let jobs = cluster.wait(MINUTE, "a job's process", || {
+        let jobs = cluster.children("w1");
+        (!jobs.is_empty()).then_some(jobs)
+    });
     cluster.node("w1").expect("the worker's process").kill();
+    cluster.wait(SHORT_TIMEOUT, "the end of its jobs' processes", || {
+        (!jobs.iter().any(|job| job.is_running())).then_some(())
+    });
     cluster.wait(MINUTE, "a new session", || {
         session(cluster).filter(|new| Some(new) != old.as_ref())
     });
