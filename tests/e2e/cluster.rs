@@ -136,6 +136,15 @@ impl Cluster {
         })
     }
 
+    /// Returns the metrics of all nodes, one scrape after the other.
+    pub fn metrics(&self) -> Option<String> {
+        let scrape = |address: String| {
+            let bytes = Asker::new(&[address]).download("/metrics", 1 << 24).ok()?;
+            String::from_utf8(bytes).ok()
+        };
+        self.addresses().into_iter().map(scrape).collect()
+    }
+
     /// Returns the progress of the learning loop.
     pub fn progress(&self) -> Option<Value> {
         let answer = self.ask("/v1/progress")?;

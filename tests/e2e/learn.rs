@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::MINUTE;
 use crate::cluster::Cluster;
+use crate::reference::check_rare_metrics;
 
 fn learn(cluster: &Cluster, words: &str) -> Result<String, String> {
     let words: Vec<_> = ["learn"].into_iter().chain(words.split(' ')).collect();
@@ -145,6 +146,7 @@ fn three_players_start_from_the_two_player_champion_and_up_reports_both() {
             .eq(["hex8_3p", "hex8_2p"]),
         "{lineage}"
     );
+    check_rare_metrics(&cluster);
     learn(&cluster, "set hex8_3p budget 3").unwrap();
     learn(&cluster, "set hex8_2p budget 2").unwrap();
     assert!(cluster.stop());

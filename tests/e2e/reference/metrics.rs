@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use super::page::{code, prose, table};
 use super::sources;
+use crate::MINUTE;
+use crate::cluster::Cluster;
 use crate::machine::{Machine, wait};
 use crate::serve::server::ServeProcess;
 
@@ -55,9 +57,8 @@ pub fn render(node: &Machine, serve: &ServeProcess) -> String {
         missing.is_none().then_some(metrics)
     });
     for (name, labels) in RARE {
-        let is_counter = name.ends_with("_total");
         let metric = Metric {
-            kind: if is_counter { "counter" } else { "gauge" }.to_owned(),
+            kind: rare_kind(name).to_owned(),
             labels: labels.iter().map(ToString::to_string).collect(),
             help: (*declared.get(name).expect(name)).to_owned(),
         };
@@ -71,6 +72,41 @@ pub fn render(node: &Machine, serve: &ServeProcess) -> String {
         [code(&name), metric.kind, labels.join(", "), help]
     });
     table(["Name", "Type", "Labels", "Help"], rows)
+}
+
+/// Compares [`RARE`] with the scrapes of a cluster that has a champion. They must have the metrics of learning.
+pub fn check_rare_metrics(cluster: &Cluster) {
+    // Only a champion that is newer than the leader's sample needs a second try.
+    let scraped = cluster.wait(MINUTE, "the metrics of learning", || {
+        let (leader, _) = cluster.leader()?;
+        let progress = cluster.ask_voter(&leader, "/v1/progress")?.answer;
+        let mut expected = vec!["champion_number", "games_total", "rows_total"];
+        for one in progress.as_array()? {
+            if one["champion"]["rating_milli_elo"].is_number() {
+                expected.extend(["champion_elo", "champion_error_elo"]);
+            }
+            if one["losses"][0].is_array() {
+                expected.push("training_loss");
+            }
+        }
+        let scraped = parse(&cluster.metrics()?);
+        expected.retain(|name| !scraped.contains_key(&format!("riftmesh_{name}")));
+        eprintln!("the metrics without a sample: {expected:?}");
+        expected.is_empty().then_some(scraped)
+    });
+    for (name, labels) in RARE {
+        if let Some(metric) = scraped.get(*name) {
+            assert_eq!(metric.kind, rare_kind(name), "{name} in RARE");
+            assert_eq!(metric.labels, *labels, "{name} in RARE");
+        }
+    }
+}
+
+fn rare_kind(name: &str) -> &'static str {
+    match name.ends_with("_total") {
+        true => "counter",
+        false => "gauge",
+    }
 }
 
 /// Finds each string literal that is a metric's name and is followed by a sentence, its help.

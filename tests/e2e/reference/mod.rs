@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use riftmesh_api::problem::ProblemCode;
 use serde_json::Value;
 
+pub use self::metrics::check_rare_metrics;
 use self::page::{Page, code, prose, table};
 use crate::cluster::free_ports;
 use crate::join::make_credential;
