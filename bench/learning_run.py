@@ -24,7 +24,6 @@ PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 class Charge:
     """Processor seconds that a job used since the previous poll."""
 
-    at: float
     job: str
     seconds: float
 
@@ -116,15 +115,15 @@ class Run:
                 seconds, size = seconds_and_bytes(pid)
                 resident += size
                 if added := seconds - self.counted[pid]:
-                    self.charges.append(Charge(self.elapsed(), self.jobs[pid], added))
+                    self.charges.append(Charge(self.jobs[pid], added))
                     self.counted[pid] = seconds
                     self.total += added
         self.peak_bytes = max(self.peak_bytes, resident)
 
-    def used(self, since: float = 0, until: float = float("inf")) -> dict[str, float]:
-        """Returns each configuration's processor seconds in a period."""
+    def used(self) -> dict[str, float]:
+        """Returns each configuration's processor seconds so far."""
         used: dict[str, float] = {}
-        for charge in (charge for charge in self.charges if since <= charge.at < until):
+        for charge in self.charges:
             if charge.job not in self.configurations:
                 self.configurations[charge.job] = self.get(f"/v1/jobs/{charge.job}")["spec"]["configuration"]
             name = self.configurations[charge.job]

@@ -26,8 +26,8 @@ def report(result: str, **figures: Any) -> None:
     print(json.dumps({"result": result, **figures}), flush=True)
 
 
-def report_shares(result: str, run: Run, since: float, until: float) -> None:
-    used = sorted(run.used(since, until).items())
+def report_shares(result: str, run: Run) -> None:
+    used = sorted(run.used().items())
     total = sum(seconds for _, seconds in used)
     percent = {name: round(100 * seconds / total, 1) for name, seconds in used}
     report(result, percent=percent, seconds={name: round(seconds) for name, seconds in used}, **run.machine())
@@ -62,10 +62,10 @@ def together(options: argparse.Namespace) -> None:
     with cluster(options, "{}=3,{},{}".format(*names), 3) as run:
         run.command("learn", "set", "all", "transfer", "on")
         run.measure(lambda: run.elapsed() >= options.seconds / 2)
-        report_shares("3:1:1 until the leader is killed", run, 0, run.elapsed())
+        report_shares("3:1:1 until the leader is killed", run)
         run.kill_leader()
         run.measure(lambda: run.elapsed() >= options.seconds)
-        report_shares("3:1:1", run, 0, run.elapsed())
+        report_shares("3:1:1", run)
         champions = list(run.champions.values())
         weights = dict(zip(names, (3, 1, 1), strict=True))
         report("deviation", percent_of_target=deviation(run.used(), weights))
@@ -87,7 +87,7 @@ def alone(options: argparse.Namespace) -> None:
             run.command("learn", "set", name, "transfer", "on")
             crown(run, name.rpartition("_")[0] + "_2p", options.source)
         run.measure(lambda: run.used().get(name, 0) >= options.seconds)
-        report_shares("alone", run, 0, run.elapsed())
+        report_shares("alone", run)
     own = [champion for champion in run.champions.values() if champion.configuration == name]
     report_strength(options.worker_binary, own)
 
@@ -101,7 +101,7 @@ def twelve(options: argparse.Namespace) -> None:
         # With a twelfth of a core, a large board would need an hour for its first training.
         run.command("learn", "set", "all", "training-rows", str(options.training_rows))
         run.measure(lambda: run.elapsed() >= options.seconds)
-        report_shares("twelve", run, 0, run.elapsed())
+        report_shares("twelve", run)
         jobs = [run.get(f"/v1/jobs/{job}") for job in run.configurations]
     spans = [(attempt["began"], attempt["ended"]) for job in jobs for attempt in job["attempts"] if attempt["ended"]]
     trainings = [job for job in jobs if job["spec"]["kind"] == "train" and job["attempts"]]

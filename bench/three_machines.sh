@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the README's "Three machines by hand": three voters and a worker that joins with a token, each in its own network
+# Runs "Three machines" of docs/start/setup.md: three voters and a worker that joins with a token, each in its own network
 # namespace. Then cuts and restores the leader's link. Needs root, iproute2 and python3. Run by `cargo xtask netns`.
 #
 #     bench/three_machines.sh target/release/riftmesh

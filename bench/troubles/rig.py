@@ -48,12 +48,12 @@ class Rig:
         self.voters: dict[str, str] = {}
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self.closed = threading.Event()
-        self.told: list[dict[str, Any]] = []
-        told = self.told
+        self.notified: list[dict[str, Any]] = []
+        notified = self.notified
 
         class Webhook(BaseHTTPRequestHandler):
             def do_POST(self) -> None:
-                told.extend(json.loads(self.rfile.read(int(self.headers["content-length"])))["firing"])
+                notified.extend(json.loads(self.rfile.read(int(self.headers["content-length"])))["firing"])
                 self.send_response_only(204)
                 self.end_headers()
 

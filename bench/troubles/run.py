@@ -139,7 +139,7 @@ def observe(trouble: Trouble, rig: Rig, args: argparse.Namespace, result: dict[s
     rig.fault("authority", "clock-seconds", -trouble.authority_days * DAY)
     rig.start(trouble.voters, trouble.workers)
     rig.run(f"config set notify.after {args.notify_after}s")
-    checks: dict[str, Callable[[], object]] = {"status": is_named, "webhook": lambda: matching(rig.told)}
+    checks: dict[str, Callable[[], object]] = {"status": is_named, "webhook": lambda: matching(rig.notified)}
     if args.prometheus:
         rules = rig.folder / "alerts.yml"
         rules.write_text(RULES.read_text().replace("for: 2m", f"for: {args.notify_after}s"))
@@ -151,7 +151,7 @@ def observe(trouble: Trouble, rig: Rig, args: argparse.Namespace, result: dict[s
         result[name] = round(time.monotonic() - planted)
     # Long enough for a second voter's turn to tell of a lost quorum.
     time.sleep(40 if trouble.code == "no-quorum" else 6)
-    result["told"] = len(matching(rig.told))
+    result["notified"] = len(matching(rig.notified))
 
 
 def check(trouble: Trouble, faults: Path, args: argparse.Namespace) -> bool:
@@ -164,7 +164,7 @@ def check(trouble: Trouble, faults: Path, args: argparse.Namespace) -> bool:
     finally:
         rig.close()
     result["leaks"] = [str(path) for path in rig.leaks()]
-    passed = result.get("told") == 1 and not result["leaks"]
+    passed = result.get("notified") == 1 and not result["leaks"]
     if passed:
         shutil.rmtree(rig.folder)
     else:

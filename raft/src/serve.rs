@@ -49,6 +49,7 @@ impl RaftNode {
         }
         let response = match header {
             Some(header) => self.answer_run(peer, &header, request).await?,
+            // Only tests and the mutant `copied-voter` send no header. The mutant must be served to break its rule.
             None => encode(&self.answer_if_ready(request).await?),
         };
         Ok(response.into())

@@ -12,8 +12,8 @@ MARKUP = "<script>alert(1)</script>"
 
 def submit_long_job(node: Server, *options: str) -> str:
     payload = json.dumps({"do": "selfplay", "seed": 1, "games": 1_000_000, "simulations": 2, "shape": "tiny"})
-    said = node.run("job", "submit", "--configuration", "hex8_2p", "--priority", "255", "--payload", payload, *options)
-    return str(re.findall(r"j\d+", said)[0])
+    out = node.run("job", "submit", "--configuration", "hex8_2p", "--priority", "255", "--payload", payload, *options)
+    return str(re.findall(r"j\d+", out)[0])
 
 
 def order(page: Page, action: str, answer: str | None = None) -> None:

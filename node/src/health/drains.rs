@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::settings::leader_write;
 
-/// The prefix of the records' settings. A node's id follows.
+/// The prefix of the records' keys. A node's id follows.
 pub const PREFIX: &str = "health.drained.";
 /// The value with which an operator lets a node's games train again.
 const TRUSTED: &str = "trusted";
@@ -36,7 +36,7 @@ pub struct DrainRecord {
 }
 
 impl DrainRecord {
-    /// Parses a setting. Returns `None` if it is not a valid record.
+    /// Parses a stored record. Returns `None` if it has another key or an invalid value.
     pub fn read(setting: &SettingRecord) -> Option<(NodeId, Self)> {
         let node = setting.key.strip_prefix(PREFIX)?.parse().ok()?;
         let mut record = match setting.value.as_str() {
@@ -97,7 +97,7 @@ pub fn drain_reason(state: &State, node: NodeId) -> Option<String> {
 pub struct ExcludedGames(BTreeMap<NodeId, DrainRecord>);
 
 impl ExcludedGames {
-    /// Reads the drains from the settings.
+    /// Reads the drains from the leader's records.
     pub fn of(state: &State) -> Self {
         Self(
             state

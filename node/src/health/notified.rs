@@ -14,7 +14,7 @@ use super::settings::{HealthSettings, leader_write};
 use super::tracker::ProblemKey;
 use crate::protocol::Vitals;
 
-/// The prefix of the records' settings. A problem code follows.
+/// The prefix of the records' keys. A problem code follows.
 pub const PREFIX: &str = "health.told.";
 
 /// The problems of one code that were told and are not yet over.
@@ -26,7 +26,7 @@ pub struct NotifiedRecord {
 }
 
 impl NotifiedRecord {
-    /// Parses a setting. Returns `None` if it is not a valid record.
+    /// Parses a stored record. Returns `None` if it has another key or an invalid value.
     pub fn read(setting: &SettingRecord) -> Option<(ProblemCode, Self)> {
         let code = setting.key.strip_prefix(PREFIX)?.parse().ok()?;
         let subjects = serde_json::from_str(&setting.value).ok()?;
@@ -39,7 +39,7 @@ impl NotifiedRecord {
         ))
     }
 
-    /// Adds a subject. Returns false if it is known, or must wait because the setting is full.
+    /// Adds a subject. Returns false if it is known, or must wait because the record is full.
     fn add(&mut self, subject: &str, since: Millis) -> bool {
         if self.subjects.contains_key(subject) {
             return false;

@@ -32,7 +32,7 @@ pub struct VitalsReading {
     pub api_certificate: Option<ChainValidity>,
 }
 
-/// Asks a member. Returns `None` if it does not answer, or runs a build that does not know the request.
+/// Asks a member. Returns `None` if it does not answer.
 pub async fn ask(client: &NodeClient, member: &MeshMember) -> Option<VitalsReading> {
     let Response::Vitals(vitals) = client
         .ask_one(target(member), &Request::Vitals, TIMEOUT)
