@@ -3,13 +3,12 @@
 //! In the tagged form, the names of fields and variants are part of the format, and their order is not. A type that has
 //! been stored gains a field with the attributes of [`added`].
 
+mod decoder;
+
 use riftmesh_base::DecodeError;
 use rmp_serde::config::BytesMode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-/// The deepest nesting of maps and arrays. No type is recursive, so only the value of an unknown field can reach it.
-const DEPTH_MAX: usize = 32;
 
 /// A way to turn values into bytes. Both give equal bytes for equal values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,23 +43,12 @@ impl Form {
     ///
     /// # Errors
     /// Fails if the bytes are malformed, or name a field or variant that this build lacks. Skipping such a field would
-    /// let replicas diverge, or carry out half of a request. The check of fields goes by length, and so relies on later
-    /// builds writing every field that this build writes.
-    pub fn decode<T: Serialize + DeserializeOwned>(self, bytes: &[u8]) -> Result<T, DecodeError> {
-        if self == Self::Positional {
-            return riftmesh_base::decode(bytes);
+    /// let replicas diverge, or carry out half of a request.
+    pub fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, DecodeError> {
+        match self {
+            Self::Positional => riftmesh_base::decode(bytes),
+            Self::Tagged => decoder::decode(bytes).map_err(|error| malformed(&error.to_string())),
         }
-        let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
-        deserializer.set_max_depth(DEPTH_MAX);
-        let value =
-            T::deserialize(&mut deserializer).map_err(|error| malformed(&error.to_string()))?;
-        // Serde skips what it does not know without a word, but the value then encodes to fewer bytes.
-        if self.encode(&value).len() < bytes.len() {
-            return Err(malformed(
-                "it has a field that this build does not know, or bytes are left over",
-            ));
-        }
-        Ok(value)
     }
 }
 
@@ -140,6 +128,13 @@ pub mod added {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+    use std::net::{IpAddr, SocketAddr};
+
+    use proptest::collection::{btree_map, vec};
+    use proptest::prelude::*;
+    use proptest::sample::Index;
+    use proptest::test_runner::RngSeed;
     use riftmesh_base::BlobHash;
     use serde::Deserialize;
 
@@ -166,7 +161,7 @@ mod tests {
         New::Put { size, copies, name }
     }
 
-    fn error<T: Serialize + DeserializeOwned + std::fmt::Debug>(bytes: &[u8]) -> String {
+    fn error<T: DeserializeOwned + std::fmt::Debug>(bytes: &[u8]) -> String {
         Form::Tagged.decode::<T>(bytes).unwrap_err().to_string()
     }
 
@@ -191,6 +186,8 @@ mod tests {
             field.contains("a field that this build does not know"),
             "{field}"
         );
+        let beside_a_missing_one = b"\x81\xa6Cancel\x82\xa3job\x01\xa5force\xc3";
+        assert_eq!(error::<crate::Body>(beside_a_missing_one), field);
         let variant = error::<Old>(&Form::Tagged.encode(&New::Drop));
         assert!(variant.contains("unknown variant `Drop`"), "{variant}");
     }
@@ -203,6 +200,58 @@ mod tests {
             count: u8,
         }
         assert_eq!(Form::Tagged.decode(b"\x80"), Ok(Counted { count: 0 }));
+    }
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum Every {
+        Unit,
+        Newtype(Option<i64>),
+        Tuple(Vec<u8>, (u8, u8), (u8, String), [u8; 3]),
+        Struct {
+            map: BTreeMap<(u16, bool), Vec<u32>>,
+            address: SocketAddr,
+            float: f64,
+            unit: (),
+        },
+    }
+
+    fn every() -> impl Strategy<Value = Vec<Every>> {
+        let map = btree_map(any::<(u16, bool)>(), any::<Vec<u32>>(), 0..3);
+        let one = prop_oneof![
+            any::<()>().prop_map(|()| Every::Unit),
+            any::<Option<i64>>().prop_map(Every::Newtype),
+            any::<(Vec<u8>, (u8, u8), (u8, String), [u8; 3])>()
+                .prop_map(|(a, b, c, d)| Every::Tuple(a, b, c, d)),
+            (map, any::<(IpAddr, u16)>(), -1e9..1e9).prop_map(|(map, address, float)| {
+                Every::Struct {
+                    map,
+                    address: address.into(),
+                    float,
+                    unit: (),
+                }
+            }),
+        ];
+        vec(one, 0..20)
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(9), failure_persistence: None, ..ProptestConfig::default() })]
+
+        /// A damaged value may be refused where `rmp-serde` is lenient, but is never read differently.
+        #[test]
+        fn the_decoder_agrees_with_that_of_rmp_serde(value in every(), changes in any::<[(Index, u8); 8]>()) {
+            let bytes = Form::Tagged.encode(&value);
+            prop_assert_eq!(Form::Tagged.decode(&bytes), Ok(value));
+            for (at, byte) in changes {
+                let mut damaged = bytes.clone();
+                *at.get_mut(&mut damaged) = byte;
+                if let Ok(ours) = Form::Tagged.decode::<Vec<Every>>(&damaged) {
+                    let theirs: Vec<Every> = rmp_serde::from_slice(&damaged).unwrap();
+                    prop_assert_eq!(format!("{ours:?}"), format!("{theirs:?}"));
+                }
+                prop_assert!(Form::Tagged.decode::<Vec<Every>>(&bytes[..at.index(bytes.len())]).is_err());
+            }
+        }
     }
 
     #[test]
@@ -219,7 +268,7 @@ mod tests {
             assert!(Form::Tagged.decode::<String>(&huge).is_err());
         }
         let deep = [&b"\x81\xa3Put\x81\xa1x"[..], &vec![0x91; 1 << 20]].concat();
-        assert!(error::<Old>(&deep).contains("depth"));
+        assert!(error::<Old>(&deep).contains("does not know"));
         for extra in 0..=u8::MAX {
             let longer = [Form::Tagged.encode(&put(0)), vec![extra]].concat();
             assert!(error::<New>(&longer).contains("left over"), "{extra}");

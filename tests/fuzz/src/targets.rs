@@ -14,6 +14,7 @@ use riftmesh_base::{HostAddress, Millis};
 use riftmesh_learning::games::game_validation::GameValidator;
 use riftmesh_learning::games::segment::{Segment, SegmentIndex, merge, split};
 use riftmesh_node::{EventSearch, EventStore};
+use riftmesh_statemachine::{Batch, Form};
 use riftmesh_userio::size::parse_mebibytes;
 use riftmesh_userio::text::{decode_text, named_file};
 use riftmesh_userio::time::{parse_moment, parse_query_time};
@@ -21,14 +22,23 @@ use riftmesh_userio::time::{parse_moment, parse_query_time};
 pub type FuzzTarget = fn(&[u8]);
 
 /// Each target, with the name of its folder in `corpus`.
-pub const ALL: [(&str, FuzzTarget); 6] = [
+pub const ALL: [(&str, FuzzTarget); 7] = [
     ("values", values),
     ("segments", segments),
     ("merged", merged),
     ("events", events),
+    ("entries", entries),
     ("engine", |input| engine_input(input).unwrap()),
     ("positions", |input| drop(game_server_request(input))),
 ];
+
+/// Every log entry that is accepted reads back from the tagged form.
+fn entries(input: &[u8]) {
+    if let Ok(batch) = Batch::from_bytes(input) {
+        let bytes = batch.to_bytes(Form::Tagged).unwrap();
+        assert_eq!(Batch::from_bytes(&bytes), Ok(batch));
+    }
+}
 
 /// Every value that is accepted is printed in a form that reads back.
 fn values(input: &[u8]) {
