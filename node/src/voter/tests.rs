@@ -472,7 +472,12 @@ async fn one_new_job_brings_few_claims() {
                 kinds: kinds(),
                 jobs_max: 1,
             };
-            ask(Request::Propose(Command { origin: None, body })).await;
+            let origin = Some(
+                riftmesh_statemachine::Sequence::new(rand::random(), riftmesh_base::LogIndex(0))
+                    .advance(),
+            );
+            let response = ask(Request::Propose(Command { origin, body })).await;
+            assert!(matches!(response, Response::Granted { .. }), "{response:?}");
         }
     });
     let new_job = async {
