@@ -169,6 +169,7 @@ mod tests {
     use riftmesh_statemachine::job::JobSpec;
     use riftmesh_statemachine::note::{ModelReason, Note};
     use riftmesh_statemachine::purpose::JobPurpose;
+    use riftmesh_statemachine::query::JobFilter;
 
     use super::*;
     use crate::data::window::UsableFiles;
@@ -222,6 +223,23 @@ mod tests {
         for (purpose, firing) in [(Some(JobPurpose::Selfplay), 0), (None, 1)] {
             let mut world = learning(1);
             (world.plans, world.trains) = (false, false);
+            let earlier = world.state.jobs(&JobFilter {
+                limit: usize::MAX,
+                ..JobFilter::default()
+            });
+            for job in earlier.iter().map(|job| job.id).collect::<Vec<_>>() {
+                if !world
+                    .state
+                    .job_record(job)
+                    .unwrap()
+                    .state
+                    .phase()
+                    .is_final()
+                {
+                    world.apply(Body::cancel(job));
+                }
+            }
+            world.run(2);
             world.node(11).job_minutes = 900;
             let spec = JobSpec::plain(JobKind::Selfplay, "hex8_3p".parse().unwrap(), "{}");
             let mut other = Body::submit(vec![spec; 8]);
