@@ -24,10 +24,22 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
 
     lint(root)?;
 
-    // No test builds this code. clippy has just checked the dependencies that it shares with other builds.
+    check_gpu_code(root)
+}
+
+/// Lints the code for GPUs and tests its networks on the CPU. `cargo test` leaves both out, because burn is slow to build.
+fn check_gpu_code(root: &Path) -> anyhow::Result<()> {
+    let cargo = |line: &str| shell::run(root, "cargo", &Vec::from_iter(line.split(' ')), &[], "");
     step("GPU builds");
-    let gpu = "clippy --locked --workspace --features riftmesh/cuda,riftmesh/wgpu -- -D warnings";
-    shell::run(root, "cargo", &gpu.split(' ').collect::<Vec<_>>(), &[], "")
+    let features = "riftmesh/cuda,riftmesh/wgpu,riftmesh-learning/burn-cpu";
+    cargo(&format!(
+        "clippy --locked --workspace --all-targets --features {features} -- -D warnings"
+    ))?;
+
+    step("burn on the CPU");
+    cargo(
+        "test --locked -p riftmesh-learning --features burn-cpu --lib --test suite -- burn networks",
+    )
 }
 
 /// Runs clippy and rustdoc with warnings denied.

@@ -53,6 +53,7 @@ pub fn chain(
 }
 
 #[cfg(test)]
+#[cfg(feature = "burn-cpu")]
 mod tests {
     use super::*;
 

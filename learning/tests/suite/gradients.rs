@@ -3,17 +3,13 @@
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::Seed;
-use riftmesh_learning::burn::{BurnTrainer, Device};
-use riftmesh_learning::net::device::Precision;
 use riftmesh_learning::net::evaluator::dims_of;
 use riftmesh_learning::net::frame::Frame;
 use riftmesh_learning::reference::ReferenceNet;
-use riftmesh_learning::train::loss::{HeadLosses, LossWeights};
-use riftmesh_learning::train::optimizer::OptimizerSettings;
+use riftmesh_learning::train::loss::LossWeights;
 use riftmesh_learning::train::rows::TrainingRow;
-use riftmesh_learning::train::trainer::{Trainer, TrainerState, first_gradient, trainer};
 use riftmesh_learning::train::{RowStream, RowStreamSettings};
-use riftmesh_learning::{Backend, CpuGradient, NetShape, Weights};
+use riftmesh_learning::{CpuGradient, NetShape, Weights};
 use riftmesh_rules::{Board, Configuration};
 
 use crate::common::{configuration, games, hex8, job, window};
@@ -37,178 +33,11 @@ fn noisy_weights(configuration: Configuration, channels: usize, blocks: usize) -
     weights
 }
 
-/// Returns a trainer on burn's CPU device.
-fn with_burn(weights: &Weights, frame: &Frame, precision: Precision) -> BurnTrainer {
-    BurnTrainer::new(
-        TrainerState::fresh(weights),
-        frame,
-        &Device::flex(),
-        precision,
-    )
-    .unwrap()
-}
-
 fn norm(values: impl Iterator<Item = f32>) -> f64 {
     values
         .map(|value| f64::from(value).powi(2))
         .sum::<f64>()
         .sqrt()
-}
-
-/// Compares the losses and every tensor's gradient with burn's. The tolerances are:
-///
-/// - 1e-5 for losses. They sum a few thousand terms, and this is a few dozen `f32` rounding errors.
-/// - 1e-4 of a tensor's gradient norm. Cancellation in the sum over rows and cells costs about one more digit.
-/// - 1e-7 of the whole gradient's norm for a tensor whose gradient nearly vanishes, such as for a rare, well-predicted
-///   action. It is a difference of nearly equal numbers.
-///
-/// If the implementations disagree on the sign of a near-zero activation, a gradient changes by one cell's
-/// contribution, which is also within the tolerance.
-fn assert_agreement(configuration: Configuration, weights: &Weights, rows: &[TrainingRow]) {
-    let frame = Frame::of(configuration.board());
-    let loss = LossWeights::default();
-    let mut ours = CpuGradient::new(frame);
-    let mut theirs = with_burn(weights, frame, Precision::F32);
-    let (our_losses, our_gradient) = ours.gradient(weights, rows, &loss);
-    let (their_losses, their_gradient) = first_gradient(&mut theirs, rows, &loss).unwrap();
-    for ((head, ours), (_, theirs)) in our_losses.named().into_iter().zip(their_losses.named()) {
-        assert!(
-            (ours - theirs).abs() <= 1e-5 * theirs.abs(),
-            "{head}: {ours} {theirs}"
-        );
-    }
-    assert_eq!(ours.losses(weights, rows, &loss), our_losses);
-    let floor = 1e-3 * norm(their_gradient.iter().copied());
-    let mut worst = (0.0, "");
-    for tensor in weights.layout.tensors() {
-        let (a, b) = (
-            &our_gradient[tensor.range.clone()],
-            &their_gradient[tensor.range.clone()],
-        );
-        let error = norm(a.iter().zip(b).map(|(a, b)| a - b)) / (norm(b.iter().copied()) + floor);
-        if error > worst.0 {
-            worst = (error, &tensor.name);
-        }
-    }
-    assert!(worst.0 < 1e-4, "{configuration}: {worst:?}");
-}
-
-/// Covers square and hexagonal frames, partial chunks, empty seats and multiple chunks.
-#[test]
-fn the_gradient_agrees_with_burn() {
-    for (board, players, count) in [
-        (Board::Hex8, 2, 27),
-        (Board::Square8, 2, 16),
-        (Board::Square8, 4, 21),
-        (Board::Square8, 3, 5),
-    ] {
-        let configuration = configuration(board, players);
-        let weights = noisy_weights(configuration, 32, 3);
-        assert_agreement(configuration, &weights, &rows(configuration, count));
-    }
-}
-
-/// With mixed precision on burn's CPU device, the gradient is within 3 % of `f32` and is non-zero for every tensor.
-#[test]
-fn bf16_gradient_is_close_to_f32() {
-    let weights = noisy_weights(hex8(), 32, 3);
-    let (rows, loss, frame) = (
-        rows(hex8(), 27),
-        LossWeights::default(),
-        Frame::of(Board::Hex8),
-    );
-    let gradient = |precision| {
-        first_gradient(&mut with_burn(&weights, frame, precision), &rows, &loss).unwrap()
-    };
-    let (full_losses, full) = gradient(Precision::F32);
-    let (half_losses, half) = gradient(Precision::Bf16);
-    let apart = norm(full.iter().zip(&half).map(|(a, b)| a - b)) / norm(full.iter().copied());
-    assert!(apart > 1e-5 && apart < 0.03, "{apart}");
-    let total = |losses: HeadLosses| losses.total(&loss);
-    let (full, half_total) = (total(full_losses), total(half_losses));
-    assert!(
-        (full - half_total).abs() < 0.01 * full,
-        "{full} {half_total}"
-    );
-    for tensor in weights.layout.tensors() {
-        let derivative = &half[tensor.range.clone()];
-        assert!(
-            derivative.iter().any(|value| *value != 0.0),
-            "{}",
-            tensor.name
-        );
-    }
-}
-
-/// Covers a board with unused kernel taps, and a channel count that is not a multiple of the SIMD width.
-#[test]
-fn unused_taps_and_odd_widths_agree_with_burn() {
-    let large = configuration(Board::Hexagonal, 2);
-    assert_agreement(large, &noisy_weights(large, 16, 2), &rows(large, 9));
-    assert_agreement(hex8(), &noisy_weights(hex8(), 13, 1), &rows(hex8(), 9));
-}
-
-/// Covers more chunks than the engine holds at once, and reusing an engine with different network dimensions.
-#[test]
-fn large_batches_agree_with_burn() {
-    let weights = noisy_weights(hex8(), 16, 1);
-    let few = rows(hex8(), 60);
-    let many: Vec<_> = few.iter().cycle().take(150).cloned().collect();
-    assert_agreement(hex8(), &weights, &many);
-    let mut engine = CpuGradient::new(Frame::of(Board::Hex8));
-    let loss = LossWeights::default();
-    let other = noisy_weights(hex8(), 32, 2);
-    let fresh = CpuGradient::new(Frame::of(Board::Hex8)).gradient(&other, &few, &loss);
-    engine.gradient(&weights, &few, &loss);
-    assert_eq!(engine.gradient(&other, &few, &loss), fresh);
-}
-
-/// burn's trainer follows the CPU's through clipping, warm-up, strong decay, the average, the best weights, and a short
-/// batch that it pads.
-#[test]
-fn optimiser_steps_agree_with_burn() {
-    let (weights, frame) = (noisy_weights(hex8(), 8, 1), Frame::of(Board::Hex8));
-    let (rows, loss) = (rows(hex8(), 12), LossWeights::default());
-    let settings = OptimizerSettings {
-        warmup_steps: 2,
-        decay: 1.0,
-        clip: 0.5,
-        ..OptimizerSettings::default()
-    };
-    let run = |trainer: &mut dyn Trainer| {
-        for (step, rows) in rows.chunks(4).chain([&rows[..3]]).enumerate() {
-            trainer.step(rows, &loss, &settings).unwrap();
-            match step {
-                0 => trainer.keep_best(),
-                1 => trainer.restore_best(),
-                _ => {}
-            }
-        }
-        let mut losses = trainer.take_losses().unwrap();
-        losses.push(trainer.validate(&rows[5..7], &loss).unwrap());
-        (losses, trainer.state().unwrap())
-    };
-    let mut cpu = trainer(Backend::Cpu, TrainerState::fresh(&weights), frame).unwrap();
-    let (our_losses, ours) = run(cpu.as_mut());
-    let (their_losses, theirs) = run(&mut with_burn(&weights, frame, Precision::F32));
-    assert_eq!((their_losses.len(), theirs.optimizer.steps), (5, 4));
-    for (ours, theirs) in our_losses.iter().zip(&their_losses) {
-        assert!(
-            (ours.total(&loss) - theirs.total(&loss)).abs() < 1e-4,
-            "{ours:?} {theirs:?}"
-        );
-        assert!((ours.policy_entropy - theirs.policy_entropy).abs() < 1e-4);
-    }
-    let apart = |a: &[f32], b: &[f32]| norm(a.iter().zip(b).map(|(a, b)| a - b));
-    for (name, ours, theirs) in [
-        ("live", &ours.optimizer.live, &theirs.optimizer.live),
-        ("average", &ours.average.values, &theirs.average.values),
-        ("best", &ours.best, &theirs.best),
-    ] {
-        let share = apart(ours, theirs) / apart(ours, &weights.values);
-        // Adam takes a full step for a gradient near zero, whose sign depends on rounding.
-        assert!(share < 1e-2, "{name}: {share}");
-    }
 }
 
 /// Checks the gradient without burn. Its dot product with a direction must equal the reference network's directional
@@ -265,4 +94,185 @@ fn threads_do_not_change_the_gradient() {
         })
     };
     assert_eq!(run(1), run(3));
+}
+
+#[cfg(feature = "burn-cpu")]
+mod with_burn {
+    use riftmesh_learning::Backend;
+    use riftmesh_learning::burn::{BurnTrainer, Device};
+    use riftmesh_learning::net::device::Precision;
+    use riftmesh_learning::train::loss::HeadLosses;
+    use riftmesh_learning::train::optimizer::OptimizerSettings;
+    use riftmesh_learning::train::trainer::{Trainer, TrainerState, first_gradient, trainer};
+
+    use super::*;
+
+    /// Returns a trainer on burn's CPU device.
+    fn with_burn(weights: &Weights, frame: &Frame, precision: Precision) -> BurnTrainer {
+        BurnTrainer::new(
+            TrainerState::fresh(weights),
+            frame,
+            &Device::flex(),
+            precision,
+        )
+        .unwrap()
+    }
+
+    /// Compares the losses and every tensor's gradient with burn's. The tolerances are:
+    ///
+    /// - 1e-5 for losses. They sum a few thousand terms, and this is a few dozen `f32` rounding errors.
+    /// - 1e-4 of a tensor's gradient norm. Cancellation in the sum over rows and cells costs about one more digit.
+    /// - 1e-7 of the whole gradient's norm for a tensor whose gradient nearly vanishes, such as for a rare, well-predicted
+    ///   action. It is a difference of nearly equal numbers.
+    ///
+    /// If the implementations disagree on the sign of a near-zero activation, a gradient changes by one cell's
+    /// contribution, which is also within the tolerance.
+    fn assert_agreement(configuration: Configuration, weights: &Weights, rows: &[TrainingRow]) {
+        let frame = Frame::of(configuration.board());
+        let loss = LossWeights::default();
+        let mut ours = CpuGradient::new(frame);
+        let mut theirs = with_burn(weights, frame, Precision::F32);
+        let (our_losses, our_gradient) = ours.gradient(weights, rows, &loss);
+        let (their_losses, their_gradient) = first_gradient(&mut theirs, rows, &loss).unwrap();
+        for ((head, ours), (_, theirs)) in our_losses.named().into_iter().zip(their_losses.named())
+        {
+            assert!(
+                (ours - theirs).abs() <= 1e-5 * theirs.abs(),
+                "{head}: {ours} {theirs}"
+            );
+        }
+        assert_eq!(ours.losses(weights, rows, &loss), our_losses);
+        let floor = 1e-3 * norm(their_gradient.iter().copied());
+        let mut worst = (0.0, "");
+        for tensor in weights.layout.tensors() {
+            let (a, b) = (
+                &our_gradient[tensor.range.clone()],
+                &their_gradient[tensor.range.clone()],
+            );
+            let error =
+                norm(a.iter().zip(b).map(|(a, b)| a - b)) / (norm(b.iter().copied()) + floor);
+            if error > worst.0 {
+                worst = (error, &tensor.name);
+            }
+        }
+        assert!(worst.0 < 1e-4, "{configuration}: {worst:?}");
+    }
+
+    /// Covers square and hexagonal frames, partial chunks, empty seats and multiple chunks.
+    #[test]
+    fn the_gradient_agrees_with_burn() {
+        for (board, players, count) in [
+            (Board::Hex8, 2, 27),
+            (Board::Square8, 2, 16),
+            (Board::Square8, 4, 21),
+            (Board::Square8, 3, 5),
+        ] {
+            let configuration = configuration(board, players);
+            let weights = noisy_weights(configuration, 32, 3);
+            assert_agreement(configuration, &weights, &rows(configuration, count));
+        }
+    }
+
+    /// With mixed precision on burn's CPU device, the gradient is within 3 % of `f32` and is non-zero for every tensor.
+    #[test]
+    fn bf16_gradient_is_close_to_f32() {
+        let weights = noisy_weights(hex8(), 32, 3);
+        let (rows, loss, frame) = (
+            rows(hex8(), 27),
+            LossWeights::default(),
+            Frame::of(Board::Hex8),
+        );
+        let gradient = |precision| {
+            first_gradient(&mut with_burn(&weights, frame, precision), &rows, &loss).unwrap()
+        };
+        let (full_losses, full) = gradient(Precision::F32);
+        let (half_losses, half) = gradient(Precision::Bf16);
+        let apart = norm(full.iter().zip(&half).map(|(a, b)| a - b)) / norm(full.iter().copied());
+        assert!(apart > 1e-5 && apart < 0.03, "{apart}");
+        let total = |losses: HeadLosses| losses.total(&loss);
+        let (full, half_total) = (total(full_losses), total(half_losses));
+        assert!(
+            (full - half_total).abs() < 0.01 * full,
+            "{full} {half_total}"
+        );
+        for tensor in weights.layout.tensors() {
+            let derivative = &half[tensor.range.clone()];
+            assert!(
+                derivative.iter().any(|value| *value != 0.0),
+                "{}",
+                tensor.name
+            );
+        }
+    }
+
+    /// Covers a board with unused kernel taps, and a channel count that is not a multiple of the SIMD width.
+    #[test]
+    fn unused_taps_and_odd_widths_agree_with_burn() {
+        let large = configuration(Board::Hexagonal, 2);
+        assert_agreement(large, &noisy_weights(large, 16, 2), &rows(large, 9));
+        assert_agreement(hex8(), &noisy_weights(hex8(), 13, 1), &rows(hex8(), 9));
+    }
+
+    /// Covers more chunks than the engine holds at once, and reusing an engine with different network dimensions.
+    #[test]
+    fn large_batches_agree_with_burn() {
+        let weights = noisy_weights(hex8(), 16, 1);
+        let few = rows(hex8(), 60);
+        let many: Vec<_> = few.iter().cycle().take(150).cloned().collect();
+        assert_agreement(hex8(), &weights, &many);
+        let mut engine = CpuGradient::new(Frame::of(Board::Hex8));
+        let loss = LossWeights::default();
+        let other = noisy_weights(hex8(), 32, 2);
+        let fresh = CpuGradient::new(Frame::of(Board::Hex8)).gradient(&other, &few, &loss);
+        engine.gradient(&weights, &few, &loss);
+        assert_eq!(engine.gradient(&other, &few, &loss), fresh);
+    }
+
+    /// burn's trainer follows the CPU's through clipping, warm-up, strong decay, the average, the best weights, and a short
+    /// batch that it pads.
+    #[test]
+    fn optimiser_steps_agree_with_burn() {
+        let (weights, frame) = (noisy_weights(hex8(), 8, 1), Frame::of(Board::Hex8));
+        let (rows, loss) = (rows(hex8(), 12), LossWeights::default());
+        let settings = OptimizerSettings {
+            warmup_steps: 2,
+            decay: 1.0,
+            clip: 0.5,
+            ..OptimizerSettings::default()
+        };
+        let run = |trainer: &mut dyn Trainer| {
+            for (step, rows) in rows.chunks(4).chain([&rows[..3]]).enumerate() {
+                trainer.step(rows, &loss, &settings).unwrap();
+                match step {
+                    0 => trainer.keep_best(),
+                    1 => trainer.restore_best(),
+                    _ => {}
+                }
+            }
+            let mut losses = trainer.take_losses().unwrap();
+            losses.push(trainer.validate(&rows[5..7], &loss).unwrap());
+            (losses, trainer.state().unwrap())
+        };
+        let mut cpu = trainer(Backend::Cpu, TrainerState::fresh(&weights), frame).unwrap();
+        let (our_losses, ours) = run(cpu.as_mut());
+        let (their_losses, theirs) = run(&mut with_burn(&weights, frame, Precision::F32));
+        assert_eq!((their_losses.len(), theirs.optimizer.steps), (5, 4));
+        for (ours, theirs) in our_losses.iter().zip(&their_losses) {
+            assert!(
+                (ours.total(&loss) - theirs.total(&loss)).abs() < 1e-4,
+                "{ours:?} {theirs:?}"
+            );
+            assert!((ours.policy_entropy - theirs.policy_entropy).abs() < 1e-4);
+        }
+        let apart = |a: &[f32], b: &[f32]| norm(a.iter().zip(b).map(|(a, b)| a - b));
+        for (name, ours, theirs) in [
+            ("live", &ours.optimizer.live, &theirs.optimizer.live),
+            ("average", &ours.average.values, &theirs.average.values),
+            ("best", &ours.best, &theirs.best),
+        ] {
+            let share = apart(ours, theirs) / apart(ours, &weights.values);
+            // Adam takes a full step for a gradient near zero, whose sign depends on rounding.
+            assert!(share < 1e-2, "{name}: {share}");
+        }
+    }
 }

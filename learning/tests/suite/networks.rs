@@ -3,11 +3,8 @@
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::Seed;
-use riftmesh_learning::burn::{BurnNet, Device};
 use riftmesh_learning::encode::{PLANE_FIELDS, PackedSquare};
-use riftmesh_learning::gpu::GpuNet;
 use riftmesh_learning::net::codec::Codec;
-use riftmesh_learning::net::device::Precision;
 use riftmesh_learning::net::evaluator::dims_of;
 use riftmesh_learning::net::frame::Frame;
 use riftmesh_learning::net::infer::{Inference, NetEvaluation, PositionInput};
@@ -73,17 +70,6 @@ fn noisy_weights(board: Board, shape: NetShape) -> Weights {
     weights
 }
 
-/// Evaluates `batch` on burn's CPU device, with some padding.
-fn with_burn(
-    weights: &Weights,
-    board: Board,
-    precision: Precision,
-    batch: &[PositionInput<'_>],
-) -> Vec<NetEvaluation> {
-    let mut net = BurnNet::new(weights, Frame::of(board), &Device::flex(), precision).unwrap();
-    net.compute(batch, batch.len() + 1).unwrap().evaluations
-}
-
 fn difference(a: &NetEvaluation, b: &NetEvaluation) -> f32 {
     assert_eq!(a.logits.len(), b.logits.len());
     let pairs = a
@@ -98,7 +84,7 @@ fn difference(a: &NetEvaluation, b: &NetEvaluation) -> f32 {
 
 /// Covers square and hexagonal frames, with and without the diagonal taps, and a partial chunk.
 #[test]
-fn cpu_network_agrees_with_burn_and_the_reference() {
+fn cpu_network_agrees_with_the_others() {
     for board in Board::ALL {
         let weights = noisy_weights(board, NetShape::Tiny);
         let inputs: Vec<_> = (0..11)
@@ -106,12 +92,9 @@ fn cpu_network_agrees_with_burn_and_the_reference() {
             .collect();
         let batch: Vec<_> = inputs.iter().map(RandomInput::input).collect();
         let ours = CpuNet::new(&weights, Frame::of(board)).infer(&batch);
-        let theirs = with_burn(&weights, board, Precision::F32, &batch);
-        for (ours, theirs) in ours.iter().zip(&theirs) {
-            assert!(
-                difference(ours, theirs) < 1e-4,
-                "{board}: {ours:?} {theirs:?}"
-            );
+        #[cfg(feature = "burn-cpu")]
+        with_burn::assert_agreement(&weights, board, &batch, &ours);
+        for ours in &ours {
             assert!((ours.values.iter().sum::<f32>() - 1.0).abs() < 1e-5);
         }
         let defined = ReferenceNet::new(&weights, Frame::of(board)).infer(&batch[..3]);
@@ -129,39 +112,6 @@ fn cpu_network_agrees_with_burn_and_the_reference() {
     }
 }
 
-/// Covers a channel count that is not a multiple of the SIMD width.
-#[test]
-fn odd_widths_agree_with_burn() {
-    let board = Board::Square8;
-    let mut dims = dims_of(NetShape::Tiny, configuration(board, 2));
-    dims.channels = 13;
-    let weights = Weights::fresh(dims, Seed(9));
-    let input = RandomInput::new(&weights, board, 3);
-    let ours = CpuNet::new(&weights, Frame::of(board)).infer(&[input.input()]);
-    let theirs = with_burn(&weights, board, Precision::F32, &[input.input()]);
-    assert!(difference(&ours[0], &theirs[0]) < 1e-4);
-}
-
-/// On burn's CPU device, `bf16` agrees with `f32` to two digits. The non-zero difference shows that 16 bits were used.
-#[test]
-fn bf16_outputs_are_close_to_f32() {
-    for board in [Board::Hex8, Board::Square19] {
-        let weights = noisy_weights(board, NetShape::Tiny);
-        let inputs: Vec<_> = (0..5)
-            .map(|seed| RandomInput::new(&weights, board, seed))
-            .collect();
-        let batch: Vec<_> = inputs.iter().map(RandomInput::input).collect();
-        let infer = |precision| with_burn(&weights, board, precision, &batch);
-        let (full, half) = (infer(Precision::F32), infer(Precision::Bf16));
-        let apart = full
-            .iter()
-            .zip(&half)
-            .map(|(full, half)| difference(full, half));
-        let worst = apart.fold(0.0, f32::max);
-        assert!(worst > 1e-5 && worst < 0.01, "{board}: {worst}");
-    }
-}
-
 /// Reproducible self-play requires that a position's evaluation is independent of the rest of the batch.
 #[test]
 fn a_position_evaluates_to_the_same_bits_in_every_batch() {
@@ -174,5 +124,72 @@ fn a_position_evaluates_to_the_same_bits_in_every_batch() {
     let together = net.infer(&batch);
     for (input, together) in batch.iter().zip(together).rev() {
         assert_eq!(net.infer(std::slice::from_ref(input)), [together]);
+    }
+}
+
+#[cfg(feature = "burn-cpu")]
+mod with_burn {
+    use riftmesh_learning::burn::{BurnNet, Device};
+    use riftmesh_learning::gpu::GpuNet;
+    use riftmesh_learning::net::device::Precision;
+
+    use super::*;
+
+    /// Evaluates `batch` on burn's CPU device, with some padding.
+    fn with_burn(
+        weights: &Weights,
+        board: Board,
+        precision: Precision,
+        batch: &[PositionInput<'_>],
+    ) -> Vec<NetEvaluation> {
+        let mut net = BurnNet::new(weights, Frame::of(board), &Device::flex(), precision).unwrap();
+        net.compute(batch, batch.len() + 1).unwrap().evaluations
+    }
+
+    /// Covers a channel count that is not a multiple of the SIMD width.
+    #[test]
+    fn odd_widths_agree_with_burn() {
+        let board = Board::Square8;
+        let mut dims = dims_of(NetShape::Tiny, configuration(board, 2));
+        dims.channels = 13;
+        let weights = Weights::fresh(dims, Seed(9));
+        let input = RandomInput::new(&weights, board, 3);
+        let ours = CpuNet::new(&weights, Frame::of(board)).infer(&[input.input()]);
+        assert_agreement(&weights, board, &[input.input()], &ours);
+    }
+
+    /// On burn's CPU device, `bf16` agrees with `f32` to two digits. The non-zero difference shows that 16 bits were used.
+    #[test]
+    fn bf16_outputs_are_close_to_f32() {
+        for board in [Board::Hex8, Board::Square19] {
+            let weights = noisy_weights(board, NetShape::Tiny);
+            let inputs: Vec<_> = (0..5)
+                .map(|seed| RandomInput::new(&weights, board, seed))
+                .collect();
+            let batch: Vec<_> = inputs.iter().map(RandomInput::input).collect();
+            let infer = |precision| with_burn(&weights, board, precision, &batch);
+            let (full, half) = (infer(Precision::F32), infer(Precision::Bf16));
+            let apart = full
+                .iter()
+                .zip(&half)
+                .map(|(full, half)| difference(full, half));
+            let worst = apart.fold(0.0, f32::max);
+            assert!(worst > 1e-5 && worst < 0.01, "{board}: {worst}");
+        }
+    }
+
+    pub fn assert_agreement(
+        weights: &Weights,
+        board: Board,
+        batch: &[PositionInput<'_>],
+        ours: &[NetEvaluation],
+    ) {
+        let theirs = with_burn(weights, board, Precision::F32, batch);
+        for (ours, theirs) in ours.iter().zip(&theirs) {
+            assert!(
+                difference(ours, theirs) < 1e-4,
+                "{board}: {ours:?} {theirs:?}"
+            );
+        }
     }
 }
