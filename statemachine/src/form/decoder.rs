@@ -32,6 +32,13 @@ impl<'de> Decoder<'de> {
         self.rest.first().map(|byte| Marker::from_u8(*byte))
     }
 
+    fn is_at_binary(&self) -> bool {
+        matches!(
+            self.peek(),
+            Some(Marker::Bin8 | Marker::Bin16 | Marker::Bin32)
+        )
+    }
+
     /// Reads a value that starts with a marker.
     fn read<T, E>(
         &mut self,
@@ -62,10 +69,7 @@ impl<'de> Decoder<'de> {
     }
 
     fn sequence(&mut self) -> Result<Items<'_, 'de>, Error> {
-        let is_binary = matches!(
-            self.peek(),
-            Some(Marker::Bin8 | Marker::Bin16 | Marker::Bin32)
-        );
+        let is_binary = self.is_at_binary();
         let left = match is_binary {
             true => self.read("a sequence", decode::read_bin_len)?,
             false => self.read("a sequence", decode::read_array_len)?,
@@ -203,7 +207,11 @@ impl<'de> de::Deserializer<'de> for &mut Decoder<'de> {
         deserialize_char() | deserialize_str() | deserialize_string() | deserialize_identifier() =>
             |decoder, visitor| visitor.visit_borrowed_str(decoder.text()?);
         deserialize_bytes() | deserialize_byte_buf() => |decoder, visitor| {
-            let length = decoder.read("bytes", decode::read_bin_len)?;
+            // A `Note` writes either, and reads both as bytes.
+            let length = match decoder.is_at_binary() {
+                true => decoder.read("bytes", decode::read_bin_len)?,
+                false => decoder.read("bytes or a string", decode::read_str_len)?,
+            };
             visitor.visit_borrowed_bytes(decoder.take(length)?)
         };
         deserialize_unit() => |decoder, visitor| {
