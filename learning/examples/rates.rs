@@ -1,6 +1,7 @@
 //! Measures evaluations and training rows per second for the native CPU network and for burn.
 //!
-//! `cargo run --release -p riftmesh-learning --features burn-cpu --example rates -- hex8_2p [inference|training [cpu|burn]]`
+//! `cargo run --release -p riftmesh-learning --features burn-cpu --example rates --
+//! hex8_2p [inference|training [cpu|burn]]`
 
 use std::error::Error;
 use std::io::Write;

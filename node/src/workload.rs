@@ -21,7 +21,8 @@ use riftmesh_httpd::route::Route;
 
 /// The work that a cluster does. All its nodes must have the same.
 pub trait Workload: Send + Sync + 'static {
-    /// Returns the configurations that built-in tasks may name. The state has room for only a few, and never removes any.
+    /// Returns the configurations that built-in tasks may name. The state has room for only a few, and never removes
+    /// any.
     fn configurations(&self) -> Vec<ConfigurationName> {
         Vec::new()
     }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-/// A value that is copied at its first write after a clone. A table that most entries write also keeps its large maps in
-/// `imbl`'s, so that this copy is small.
+/// A value that is copied at its first write after a clone. A table that most entries write also keeps its large maps
+/// in `imbl`'s, so that this copy is small.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Shared<T>(Arc<T>);

@@ -27,7 +27,8 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
     check_gpu_code(root)
 }
 
-/// Lints the code for GPUs and tests its networks on the CPU. `cargo test` leaves both out, because burn is slow to build.
+/// Lints the code for GPUs and tests its networks on the CPU. `cargo test` leaves both out, because burn is slow to
+/// build.
 fn check_gpu_code(root: &Path) -> anyhow::Result<()> {
     let cargo = |line: &str| shell::run(root, "cargo", &Vec::from_iter(line.split(' ')), &[], "");
     step("GPU builds");

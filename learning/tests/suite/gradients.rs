@@ -122,8 +122,8 @@ mod with_burn {
     ///
     /// - 1e-5 for losses. They sum a few thousand terms, and this is a few dozen `f32` rounding errors.
     /// - 1e-4 of a tensor's gradient norm. Cancellation in the sum over rows and cells costs about one more digit.
-    /// - 1e-7 of the whole gradient's norm for a tensor whose gradient nearly vanishes, such as for a rare, well-predicted
-    ///   action. It is a difference of nearly equal numbers.
+    /// - 1e-7 of the whole gradient's norm for a tensor whose gradient nearly vanishes, such as for a rare,
+    /// well-predicted   action. It is a difference of nearly equal numbers.
     ///
     /// If the implementations disagree on the sign of a near-zero activation, a gradient changes by one cell's
     /// contribution, which is also within the tolerance.
@@ -228,8 +228,8 @@ mod with_burn {
         assert_eq!(engine.gradient(&other, &few, &loss), fresh);
     }
 
-    /// burn's trainer follows the CPU's through clipping, warm-up, strong decay, the average, the best weights, and a short
-    /// batch that it pads.
+    /// burn's trainer follows the CPU's through clipping, warm-up, strong decay, the average, the best weights, and a
+    /// short batch that it pads.
     #[test]
     fn optimiser_steps_agree_with_burn() {
         let (weights, frame) = (noisy_weights(hex8(), 8, 1), Frame::of(Board::Hex8));

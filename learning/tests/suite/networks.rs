@@ -158,7 +158,8 @@ mod with_burn {
         assert_agreement(&weights, board, &[input.input()], &ours);
     }
 
-    /// On burn's CPU device, `bf16` agrees with `f32` to two digits. The non-zero difference shows that 16 bits were used.
+    /// On burn's CPU device, `bf16` agrees with `f32` to two digits. The non-zero difference shows that 16 bits were
+    /// used.
     #[test]
     fn bf16_outputs_are_close_to_f32() {
         for board in [Board::Hex8, Board::Square19] {

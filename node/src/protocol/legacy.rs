@@ -1,5 +1,6 @@
 //! The calls of protocol 4, which da96ae3 speaks. They are frozen: a variant's position is its tag, and a message that
-//! is not listed here has no such form. The response for workers that slice time is left out, because this build does not.
+//! is not listed here has no such form. The response for workers that slice time is left out, because this build does
+//! not.
 
 use riftmesh_api::answers::Query;
 use riftmesh_api::filter::JobListQuery;

@@ -59,7 +59,8 @@ fn phase_named(name: &str) -> Result<JobPhase, AnswerError> {
     })
 }
 
-/// Returns the matching jobs, newest first. Tenant, node and date have no index, so a search by them may scan the queue.
+/// Returns the matching jobs, newest first. Tenant, node and date have no index, so a search by them may scan the
+/// queue.
 pub fn select(raft: &RaftNode, query: &JobListQuery) -> Result<Vec<SharedJob>, AnswerError> {
     let indexed = JobFilter {
         phase: query.filter.state,

@@ -52,7 +52,8 @@ pub struct InvalidJob(pub String);
 
 /// Runs a workload's jobs on a worker. The defaults are for jobs without files.
 pub trait JobHandler: Send + Sync + 'static {
-    /// Returns the names of its tasks, beside the built-in ones that [`NodeConfig::kinds`](crate::config::NodeConfig) selects.
+    /// Returns the names of its tasks, beside the built-in ones that [`NodeConfig::kinds`](crate::config::NodeConfig)
+    /// selects.
     fn tasks(&self) -> BTreeSet<String> {
         BTreeSet::new()
     }

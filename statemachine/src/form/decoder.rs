@@ -1,8 +1,8 @@
 //! Decodes the MessagePack that `rmp-serde` writes.
 //!
-//! That crate's own decoder skips unknown fields in silence. It also lets the input choose the visitor's method, so every
-//! type gets code for every kind of value, which was half of this crate's machine code. Here the type chooses. No type is
-//! recursive and nothing is skipped, so the input cannot nest deeper than the types do.
+//! That crate's own decoder skips unknown fields in silence. It also lets the input choose the visitor's method, so
+//! every type gets code for every kind of value, which was half of this crate's machine code. Here the type chooses. No
+//! type is recursive and nothing is skipped, so the input cannot nest deeper than the types do.
 
 use rmp::{Marker, decode};
 use serde::de::value::{BorrowedStrDeserializer, Error};
@@ -90,7 +90,8 @@ impl<'de> Decoder<'de> {
     }
 }
 
-/// The elements of a sequence or the entries of a map. It gives no hint of its size, so a false length allocates nothing.
+/// The elements of a sequence or the entries of a map. It gives no hint of its size, so a false length allocates
+/// nothing.
 struct Items<'a, 'de> {
     decoder: &'a mut Decoder<'de>,
     left: u32,

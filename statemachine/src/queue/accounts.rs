@@ -173,8 +173,8 @@ impl State {
         self.forgive_smallest_debts();
     }
 
-    /// Subtracts the least lead in each pool. An account whose jobs cannot run does not count, or it would keep the least
-    /// lead at zero, and a newcomer would start with its credit.
+    /// Subtracts the least lead in each pool. An account whose jobs cannot run does not count, or it would keep the
+    /// least lead at zero, and a newcomer would start with its credit.
     fn count_debts_from_least(&mut self) {
         let running = self.queue.active_accounts().filter(|(_, slots)| *slots > 0);
         let mut competing: BTreeSet<_> = running.map(|(account, _)| account.clone()).collect();

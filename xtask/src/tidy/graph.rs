@@ -92,7 +92,10 @@ const EDGES: &[(&str, &[&str])] = &[
             "raft",
         ],
     ),
-    ("tests/fuzz", &["api", "base", "learning", "node", "userio"]),
+    (
+        "tests/fuzz",
+        &["api", "base", "learning", "node", "statemachine", "userio"],
+    ),
     ("xtask", &[]),
 ];
 
