@@ -123,7 +123,7 @@ mod with_burn {
     /// - 1e-5 for losses. They sum a few thousand terms, and this is a few dozen `f32` rounding errors.
     /// - 1e-4 of a tensor's gradient norm. Cancellation in the sum over rows and cells costs about one more digit.
     /// - 1e-7 of the whole gradient's norm for a tensor whose gradient nearly vanishes, such as for a rare,
-    /// well-predicted   action. It is a difference of nearly equal numbers.
+    ///   well-predicted action. It is a difference of nearly equal numbers.
     ///
     /// If the implementations disagree on the sign of a near-zero activation, a gradient changes by one cell's
     /// contribution, which is also within the tolerance.
