@@ -325,7 +325,9 @@ impl WorkerAgent {
             .config
             .devices
             .bind(grant.token, &grant.spec, is_planned, now);
-        tracing::info!(job = %grant.job, task = %grant.spec.task, token = %grant.token, device = device.name(), "granted");
+        let (kind, task) = (grant.spec.kind(), grant.spec.task.name());
+        let kind = kind.map(tracing::field::display);
+        tracing::info!(job = %grant.job, kind, task, token = %grant.token, device = device.name(), "granted");
         let (signal, signalled) = watch::channel(GrantSignal::Continue);
         session.held.insert(
             grant.job,
