@@ -1,6 +1,5 @@
 //! The calls of protocol 4, which da96ae3 speaks. They are frozen: a variant's position is its tag, and a message that
-//! is not listed here has no such form. The response for workers that slice time is left out, because this build does
-//! not.
+//! is not listed here has no such form. Workers of this build never slice time, so the response for that is left out.
 
 use riftmesh_api::answers::Query;
 use riftmesh_api::filter::JobListQuery;
