@@ -133,6 +133,8 @@ pub struct HistoryLook {
     skip_through: Option<JobId>,
     /// The next batch to read.
     at: Option<ArchiveLink>,
+    /// The batches up to this number have been deleted.
+    trimmed: u64,
     answer: HistoryAnswer,
 }
 
@@ -170,6 +172,7 @@ impl HistoryLook {
             limit: limit as usize,
             skip_through: None,
             at: state.archive_head(),
+            trimmed: state.archive_trimmed(),
             answer: HistoryAnswer {
                 jobs: Vec::new(),
                 archived: state.archived_jobs(),
@@ -234,6 +237,7 @@ impl HistoryLook {
         mut read: impl FnMut(&BlobHash) -> Result<Vec<u8>, String>,
     ) -> Result<HistoryAnswer, String> {
         for _ in 0..HISTORY_BATCHES {
+            self.at.take_if(|link| link.number <= self.trimmed);
             let Some(link) = self.at else {
                 break;
             };

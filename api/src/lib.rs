@@ -10,6 +10,7 @@ pub mod dates;
 pub mod diagnosis;
 pub mod event_history;
 pub mod events;
+pub mod files;
 pub mod filter;
 pub mod history;
 pub mod job_text;

@@ -1,4 +1,7 @@
 //! The problems that a cluster reports about itself, their silences, and the webhook that tells of them.
+//!
+//! Released programs may match [`ProblemCode`] exhaustively, so it gains no variant. [`ProblemKind`] has all codes, and
+//! each type that holds a code exists for both.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,6 +12,16 @@ use serde::{Deserialize, Serialize};
 
 /// The setting that holds the encrypted address of the webhook.
 pub const WEBHOOK_SETTING: &str = "notify.webhook";
+
+/// The prefix of the settings that hold silences.
+pub const SILENCE_PREFIX: &str = "health.silence.";
+
+/// A [`ProblemEntry`] with a released code.
+pub type Problem = ProblemEntry<ProblemCode>;
+/// A [`SilenceEntry`] with a released code.
+pub type SilenceAnswer = SilenceEntry<ProblemCode>;
+/// A [`Silence`] with a released code.
+pub type ProblemSilence = Silence<ProblemCode>;
 
 /// The rank of a problem, from least to most urgent.
 #[derive(
@@ -36,18 +49,30 @@ impl Severity {
 }
 
 macro_rules! problem_codes {
-    ($(#[doc = $doc:literal] $code:ident = $name:literal, $severity:ident;)*) => {
-        /// The kind of a problem. Names are stable, so alerts and scripts can rely on them.
+    (released { $($released:tt)* } added { $($added:tt)* }) => {
+        problem_codes! {
+            /// The kind of a problem, as far as da96ae3 knows it.
+            ProblemCode { $($released)* }
+        }
+        problem_codes! {
+            /// The kind of a problem. Names are stable, so alerts and scripts can rely on them.
+            #[non_exhaustive]
+            #[schemars(rename = "ProblemCode")]
+            ProblemKind { $($released)* $($added)* }
+        }
+    };
+    ($(#[$meta:meta])* $type:ident { $(#[doc = $doc:literal] $code:ident = $name:literal, $severity:ident;)* }) => {
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-        pub enum ProblemCode {
+        $(#[$meta])*
+        pub enum $type {
             $(#[doc = $doc] #[serde(rename = $name)] $code,)*
             /// A code that only a newer build knows.
             #[serde(other, rename = "unknown")]
             Unknown,
         }
 
-        impl ProblemCode {
-            /// The codes that this build reports.
+        impl $type {
+            /// The codes that have a name.
             pub const ALL: [Self; [$($name),*].len()] = [$(Self::$code),*];
 
             /// Returns the name, such as `disk-full`.
@@ -58,7 +83,7 @@ macro_rules! problem_codes {
                 }
             }
 
-            /// Returns the usual severity of problems with this code. [`Problem::severity`] may be higher.
+            /// Returns the usual severity of problems with this code. [`ProblemEntry::severity`] may differ.
             pub fn severity(self) -> Severity {
                 match self {
                     $(Self::$code => Severity::$severity,)*
@@ -66,10 +91,25 @@ macro_rules! problem_codes {
                 }
             }
         }
+
+        impl fmt::Display for $type {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.pad(self.name())
+            }
+        }
+
+        impl FromStr for $type {
+            type Err = String;
+
+            fn from_str(text: &str) -> Result<Self, String> {
+                let known = Self::ALL.into_iter().find(|code| code.name() == text);
+                known.ok_or_else(|| format!("expected one of: {}", Self::ALL.map(Self::name).join(", ")))
+            }
+        }
     };
 }
 
-problem_codes! {
+problem_codes! { released {
     /// No quorum of voters can be confirmed.
     NoQuorum = "no-quorum", Critical;
     /// Raft has stopped on the answering voter.
@@ -126,28 +166,21 @@ problem_codes! {
     WorkerGone = "worker-gone", Note;
     /// Workers have an operator's rights.
     WorkersMayOrder = "workers-may-order", Note;
-}
-
-impl fmt::Display for ProblemCode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.name())
-    }
-}
-
-impl FromStr for ProblemCode {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let known = Self::ALL.into_iter().find(|code| code.name() == text);
-        known.ok_or_else(|| format!("expected one of: {}", Self::ALL.map(Self::name).join(", ")))
-    }
-}
+} added {
+    /// No running node has a champion. With a lower severity, some other networks or games of a training window.
+    DataLost = "data-lost", Critical;
+    /// Networks, checkpoints or games of a training window have too few copies.
+    DataAtRisk = "data-at-risk", Warning;
+    /// The newest backup is too old.
+    BackupOld = "backup-old", Warning;
+} }
 
 /// Something that is wrong, identified by its code and subject.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Problem {
+#[schemars(rename = "Problem")]
+pub struct ProblemEntry<C = ProblemKind> {
     /// The kind of problem.
-    pub code: ProblemCode,
+    pub code: C,
     /// The rank of the problem.
     pub severity: Severity,
     /// The name of the affected node, job, configuration or setting, or `cluster`.
@@ -161,10 +194,10 @@ pub struct Problem {
     /// The time since then.
     pub age_ms: u64,
     /// The silence that covers the problem, if any.
-    pub silenced: Option<SilenceAnswer>,
+    pub silenced: Option<SilenceEntry<C>>,
 }
 
-impl Problem {
+impl<C> ProblemEntry<C> {
     /// True if the problem degrades the cluster: it is neither a note nor silenced.
     pub fn needs_attention(&self) -> bool {
         self.severity > Severity::Note && self.silenced.is_none()
@@ -173,10 +206,11 @@ impl Problem {
 
 /// A silence that has not ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct SilenceAnswer {
+#[schemars(rename = "SilenceAnswer")]
+pub struct SilenceEntry<C = ProblemKind> {
     /// The silence as it was given.
     #[serde(flatten)]
-    pub silence: ProblemSilence,
+    pub silence: Silence<C>,
     /// The name of its author.
     pub by: String,
     /// The cluster time until it ends.
@@ -184,11 +218,12 @@ pub struct SilenceAnswer {
 }
 
 /// Keeps problems from degrading the cluster and from being sent. Stored as JSON in the setting
-/// [`ProblemSilence::key`].
+/// [`Silence::key`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ProblemSilence {
+#[schemars(rename = "ProblemSilence")]
+pub struct Silence<C = ProblemKind> {
     /// The code of the silenced problems.
-    pub code: ProblemCode,
+    pub code: C,
     /// Their subject, or `None` for all subjects.
     pub subject: Option<String>,
     /// The reason, for other operators.
@@ -199,16 +234,18 @@ pub struct ProblemSilence {
 
 impl ProblemSilence {
     /// The prefix of the settings that hold silences.
-    pub const PREFIX: &str = "health.silence.";
+    pub const PREFIX: &str = SILENCE_PREFIX;
+}
 
+impl<C: fmt::Display + PartialEq> Silence<C> {
     /// Returns the setting for a silence. The subject is hashed, because keys allow fewer characters than names.
-    pub fn key(code: ProblemCode, subject: Option<&str>) -> String {
+    pub fn key(code: C, subject: Option<&str>) -> String {
         let hash = subject.map(|subject| format!(".{}", BlobHash::of(subject.as_bytes()).short()));
-        format!("{}{code}{}", Self::PREFIX, hash.unwrap_or_default())
+        format!("{SILENCE_PREFIX}{code}{}", hash.unwrap_or_default())
     }
 
     /// True if the silence applies to this problem.
-    pub fn covers(&self, code: ProblemCode, subject: &str) -> bool {
+    pub fn covers(&self, code: C, subject: &str) -> bool {
         self.code == code && self.subject.as_ref().is_none_or(|own| own == subject)
     }
 }

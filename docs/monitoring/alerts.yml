@@ -32,6 +32,15 @@ groups:
           summary: A node's data directory has less free space than the reserve.
           description: Run `riftmesh status` for the subject and what to do.
 
+      - alert: RiftmeshDataLost
+        expr: >-
+          max by (job, code, severity) (riftmesh_problems{code="data-lost", severity!="note"}
+          or last_over_time(riftmesh_problems{code="data-lost", severity!="note"}[1m])) > 0
+        for: 2m
+        annotations:
+          summary: No running node has a champion, a latest network or much of a training window.
+          description: Run `riftmesh status` for the subject and what to do.
+
       - alert: RiftmeshReplayDiffers
         expr: job_code:riftmesh_problems:max{code="replay-differs"} > 0
         for: 2m
@@ -78,6 +87,22 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A node's wall clock differs from the cluster's.
+          description: Run `riftmesh status` for the subject and what to do.
+
+      - alert: RiftmeshDataAtRisk
+        expr: job_code:riftmesh_problems:max{code="data-at-risk"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Networks, checkpoints or games of a training window have too few copies.
+          description: Run `riftmesh status` for the subject and what to do.
+
+      - alert: RiftmeshBackupOld
+        expr: job_code:riftmesh_problems:max{code="backup-old"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The newest backup is too old.
           description: Run `riftmesh status` for the subject and what to do.
 
       - alert: RiftmeshDiskSlow

@@ -9,6 +9,7 @@ mod bootstrap;
 pub mod client;
 pub mod compose;
 pub mod config;
+pub mod disk;
 mod event_history;
 pub mod gossip;
 pub mod hardware;
@@ -55,11 +56,26 @@ use crate::workload::Workload;
 /// The shutdown timeout for each runtime.
 const RUNTIME_END: Duration = Duration::from_secs(2);
 
+/// The reason why a node has stopped without an error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeEnd {
+    /// It was signalled or asked to leave.
+    Asked,
+    /// It had no job for the time that it was given.
+    Idle,
+    /// It failed while its disk was full. A new process waits for room.
+    DiskFull,
+}
+
 /// Runs a node until it is signalled, is asked to leave, or fails. With `lifeline`, it also stops when stdin closes.
 ///
 /// # Errors
 /// Fails if the node cannot start or a component fails. A supervisor should restart it.
-pub fn run(config: NodeConfig, workload: Arc<dyn Workload>, lifeline: bool) -> anyhow::Result<()> {
+pub fn run(
+    config: NodeConfig,
+    workload: Arc<dyn Workload>,
+    lifeline: bool,
+) -> anyhow::Result<NodeEnd> {
     logging::LogSettings::from_environment()?.start();
     riftmesh_httpd::open_files::raise_limit();
     abort_on_panic();
@@ -78,23 +94,44 @@ pub fn run(config: NodeConfig, workload: Arc<dyn Workload>, lifeline: bool) -> a
             consensus: consensus.handle().clone(),
             work: work.handle().clone(),
         };
+        let dir = config.dir.clone();
+        let starting = async {
+            disk::ballast::wait_for_room(&dir).await;
+            compose::start(config, workload, runtimes).await
+        };
         let node = tokio::select! {
-            node = compose::start(config, workload, runtimes) => node?,
+            node = starting => match node {
+                Err(error) if disk::ballast::is_full(&dir) => {
+                    tracing::error!("cannot start with a full disk: {error:#}");
+                    return Ok(NodeEnd::DiskFull);
+                }
+                node => node?,
+            },
             reason = &mut ending => {
                 tracing::info!(reason, "stopping before the node has started");
                 end_within = Duration::ZERO;
-                return Ok(());
+                return Ok(NodeEnd::Asked);
             }
         };
         let reason = tokio::select! {
             reason = &mut ending => {
                 tracing::info!(reason, "stopping");
-                Ok(())
+                Ok(NodeEnd::Asked)
             }
-            reason = node.failure() => Err(anyhow::anyhow!(reason)),
+            reason = node.failure() => match disk::ballast::is_exhausted(&dir) {
+                true => {
+                    tracing::error!(reason, "stopping with a full disk");
+                    Ok(NodeEnd::DiskFull)
+                }
+                false => Err(anyhow::anyhow!(reason)),
+            },
+            idle = node.idle() => {
+                tracing::info!("leaving after {idle} without a job");
+                Ok(NodeEnd::Idle)
+            }
             () = node.leave_requested() => {
                 tracing::info!("leaving on an HTTP request");
-                Ok(())
+                Ok(NodeEnd::Asked)
             }
         };
         node.stop().await;

@@ -1,10 +1,13 @@
 //! A voter reads the answers, problems and metrics of its workload through this trait.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use riftmesh_api::answers::{ProgressAnswer, Query};
+use riftmesh_api::files::ConfigurationLoss;
 use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_raft::RaftNode;
+use riftmesh_statemachine::State;
 use serde_json::value::RawValue;
 
 use crate::blobs::BlobAccess;
@@ -33,6 +36,11 @@ pub trait WorkloadView: WorkloadRules {
     /// Returns the model that new self-play jobs of a configuration use.
     fn selfplay_model(&self, _configuration: &ConfigurationName) -> Option<BlobHash> {
         None
+    }
+
+    /// Says what the loss of these files means to each configuration.
+    fn losses(&self, _state: &State, _lost: &BTreeSet<BlobHash>) -> Vec<ConfigurationLoss> {
+        Vec::new()
     }
 
     /// Adds the workload's metrics to the leader's sample.

@@ -9,9 +9,10 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use riftmesh_api::answers::StatusAnswer;
+use riftmesh_api::answers::ClusterStatus;
 use riftmesh_api::client::Asker;
 use riftmesh_base::{JobId, Millis, Role};
+use riftmesh_node::config::FileConfig;
 use riftmesh_node::config::NodeConfig;
 use riftmesh_node::leader::scheduler::{Planner, Proposer};
 use riftmesh_node::view::VoterServices;
@@ -101,6 +102,9 @@ fn config(
         gpu_memory_mib: 0,
         labels: BTreeSet::new(),
         job_silence: Millis::from_secs(900),
+        files: FileConfig::default(),
+        stop_grace: Millis::from_secs(8),
+        leave_when_idle: None,
         log_engine: None,
         zone: None,
     }
@@ -118,10 +122,10 @@ fn start(folder: &Path, place: &Place) -> Child {
         .unwrap()
 }
 
-fn status_when(cluster: &Asker, holds: impl Fn(&StatusAnswer) -> bool) -> StatusAnswer {
+fn status_when(cluster: &Asker, holds: impl Fn(&ClusterStatus) -> bool) -> ClusterStatus {
     let end = Instant::now() + Duration::from_secs(120);
     loop {
-        match cluster.get::<StatusAnswer>("/v1/status") {
+        match cluster.get::<ClusterStatus>("/v1/status") {
             Ok(status) if status.answer.leader.confirmed && holds(&status.answer) => {
                 return status.answer;
             }
@@ -135,7 +139,8 @@ fn status_when(cluster: &Asker, holds: impl Fn(&StatusAnswer) -> bool) -> Status
 fn jobs_of_another_workload_survive_the_leader() {
     if let Ok(place) = std::env::var(NODE_VARIABLE) {
         let config = config(serde_json::from_str(&place).unwrap());
-        return riftmesh_node::run(config, Arc::new(Logging), true).unwrap();
+        riftmesh_node::run(config, Arc::new(Logging), true).unwrap();
+        return;
     }
     let scratch = tempfile::tempdir().unwrap();
     let folder = scratch.path();

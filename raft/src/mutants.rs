@@ -73,8 +73,8 @@ impl fmt::Display for Mutant {
     }
 }
 
-/// A deliberate bug in how a real process applies entries. The simulation does not use these, because the log world in
-/// `tests` plants the same bugs in its own replicas.
+/// A deliberate bug in how a real process applies entries or obeys them. The simulation does not use these, because the
+/// log world in `tests` plants the first three in its own replicas, and has no files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ApplyMutant {
     /// Each voter uses its own clock instead of the entry's timestamp.
@@ -83,11 +83,18 @@ pub enum ApplyMutant {
     NoTokenCheck,
     /// Retried commands are not deduplicated.
     NoRepeatCheck,
+    /// A store that needs room deletes copies without asking the log, trusting that another store has them.
+    DropUnasked,
 }
 
 impl ApplyMutant {
     /// Every variant of this enum.
-    pub const ALL: [Self; 3] = [Self::LocalClock, Self::NoTokenCheck, Self::NoRepeatCheck];
+    pub const ALL: [Self; 4] = [
+        Self::LocalClock,
+        Self::NoTokenCheck,
+        Self::NoRepeatCheck,
+        Self::DropUnasked,
+    ];
 
     /// Returns the name used on the command line.
     pub fn as_str(self) -> &'static str {
@@ -95,6 +102,7 @@ impl ApplyMutant {
             Self::LocalClock => "local-clock",
             Self::NoTokenCheck => "no-token-check",
             Self::NoRepeatCheck => "no-repeat-check",
+            Self::DropUnasked => "drop-unasked",
         }
     }
 }
@@ -113,6 +121,11 @@ mod intact {
 
     /// Always returns false, because the `mutants` feature is off.
     pub const fn is_planted(_: Mutant) -> bool {
+        false
+    }
+
+    /// Always returns false, because the `mutants` feature is off.
+    pub const fn drops_unasked() -> bool {
         false
     }
 
@@ -167,6 +180,11 @@ mod planted {
     /// Returns true if `mutant` is enabled in this process.
     pub fn is_planted(mutant: Mutant) -> bool {
         PLANTED.get() == Some(&mutant)
+    }
+
+    /// Returns true if [`ApplyMutant::DropUnasked`] is enabled in this process.
+    pub fn drops_unasked() -> bool {
+        APPLY_MUTANT.get() == Some(&ApplyMutant::DropUnasked)
     }
 
     /// Returns the batch to apply, altered by the planted state machine bug if there is one.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use riftmesh_api::problem::ProblemCode as Code;
+use riftmesh_api::problem::ProblemKind as Code;
 use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};

@@ -7,7 +7,6 @@ use riftmesh_rules::Configuration;
 use serde_json::{Value, json};
 
 use super::data::merger::SegmentMerger;
-use super::data::model_copies;
 use super::data::recorder::CurveRecorder;
 use super::planner::driver::LoopPlanner;
 use super::planner::keys;
@@ -66,9 +65,6 @@ impl Workload for Selfplay {
         };
         node.tasks.spawn(merger.run());
         if let Some(voter) = &node.voter {
-            let VoterServices { raft, mesh, blobs } = voter.clone();
-            node.tasks
-                .spawn(model_copies::run(raft, mesh, blobs, node.clients.make()));
             let VoterServices { raft, mesh, blobs } = voter.clone();
             let recorder = CurveRecorder {
                 raft,

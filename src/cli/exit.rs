@@ -15,6 +15,7 @@ Exit codes:
   2   no quorum
   3   no node could be reached, or none of them a leader; nothing was done
   4   outcome unknown: it may have been done; the output says how to find out
+  5   `node run --leave-when-idle` has left
   64  the command line is wrong
   130 ended by a second Ctrl-C";
 
@@ -31,6 +32,8 @@ pub enum Exit {
     Unreachable,
     /// The outcome is unknown: the change may have been applied, or may still be.
     NotKnown,
+    /// A node has left, because it had no job.
+    Idle,
     /// The command line is invalid.
     Usage,
 }
@@ -50,6 +53,7 @@ impl From<Exit> for ExitCode {
             Exit::NoQuorum => 2,
             Exit::Unreachable => 3,
             Exit::NotKnown => 4,
+            Exit::Idle => 5,
             Exit::Usage => 64,
         })
     }

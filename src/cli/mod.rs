@@ -115,7 +115,7 @@ enum Command {
     /// Acquire and release cluster-wide locks
     #[command(subcommand)]
     Lock(lock::LockCommand),
-    /// Save, inspect and restore backups of the cluster's state
+    /// Save, inspect and restore the cluster's state, without any weights
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
     /// Recover from a lost quorum using one surviving voter

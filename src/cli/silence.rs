@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use riftmesh_api::answers::StatusAnswer;
+use riftmesh_api::answers::ClusterStatus;
 use riftmesh_api::orders::Order;
-use riftmesh_api::problem::{ProblemCode, ProblemSilence};
+use riftmesh_api::problem::{ProblemKind, Silence};
 use riftmesh_base::Millis;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
@@ -54,7 +54,7 @@ Exit codes: 0 shown, 3 no node answered")]
 #[derive(Debug, Args)]
 pub struct SilenceTarget {
     /// Code of the problem as `status` shows it, such as `disk-full`
-    code: ProblemCode,
+    code: ProblemKind,
     /// Subject that follows the code there, such as a node's name. Default: all
     subject: Option<String>,
     /// Author to record
@@ -67,7 +67,7 @@ pub struct SilenceTarget {
 impl SilenceTarget {
     fn write(&self, value: Option<String>, outcome: &str) -> anyhow::Result<Exit> {
         let write = SettingWrite {
-            key: ProblemSilence::key(self.code, self.subject.as_deref()),
+            key: Silence::key(self.code, self.subject.as_deref()),
             value,
             expected: Expected::Any,
             author: self.by.clone(),
@@ -99,7 +99,7 @@ pub fn run(command: SilenceCommand) -> anyhow::Result<Exit> {
             target,
         } => {
             let length = Millis::from(length);
-            let silence = ProblemSilence {
+            let silence = Silence {
                 code: target.code,
                 subject: target.subject.clone(),
                 reason,
@@ -116,7 +116,7 @@ pub fn run(command: SilenceCommand) -> anyhow::Result<Exit> {
 }
 
 fn list(ask: &AskArgs) -> anyhow::Result<Exit> {
-    let mut envelope = match ask.asker().get::<StatusAnswer>("/v1/status") {
+    let mut envelope = match ask.asker().get::<ClusterStatus>("/v1/status") {
         Ok(envelope) => envelope,
         Err(error) => return Ok(report_failure(&error)),
     };
@@ -125,7 +125,7 @@ fn list(ask: &AskArgs) -> anyhow::Result<Exit> {
         return json(&envelope.with(silences)).map(|()| Exit::Ok);
     }
     let rows = silences.into_iter().map(|given| {
-        let ProblemSilence {
+        let Silence {
             code,
             subject,
             reason,

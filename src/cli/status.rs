@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use riftmesh_api::answers::{Envelope, Health, ProgressAnswer, StatusAnswer};
+use riftmesh_api::answers::{ClusterStatus, Envelope, Health, ProgressAnswer};
 use riftmesh_api::client::{AskError, CallFailure};
 use riftmesh_base::Millis;
 use riftmesh_base::duration::parse_duration;
@@ -80,14 +80,14 @@ pub fn run(args: &StatusArgs) -> anyhow::Result<Exit> {
 }
 
 /// Asks once, or with `--wait` until the answer is the awaited one or the time is up.
-fn fetch(args: &StatusArgs) -> Result<Envelope<StatusAnswer>, AskError> {
+fn fetch(args: &StatusArgs) -> Result<Envelope<ClusterStatus>, AskError> {
     let (mut asker, began, mut shown) = (args.ask.asker(), Instant::now(), String::new());
     if args.wait.is_some() {
         // This loop does the waiting at a rate limit, so that --timeout holds.
         asker = asker.with_patience(None);
     }
     loop {
-        let outcome = asker.get::<StatusAnswer>("/v1/status");
+        let outcome = asker.get::<ClusterStatus>("/v1/status");
         let obstacle = match &outcome {
             _ if args.wait.is_none() => return outcome,
             Err(CallFailure::Refused(_)) => return outcome,
@@ -108,7 +108,7 @@ fn fetch(args: &StatusArgs) -> Result<Envelope<StatusAnswer>, AskError> {
     }
 }
 
-fn obstacle(status: &StatusAnswer) -> String {
+fn obstacle(status: &ClusterStatus) -> String {
     let worst = status
         .problem_details
         .iter()
@@ -119,7 +119,7 @@ fn obstacle(status: &StatusAnswer) -> String {
     )
 }
 
-fn print_status(status: &StatusAnswer, all: bool) {
+fn print_status(status: &ClusterStatus, all: bool) {
     let colour = match status.health {
         Health::Healthy => Colour::Green,
         Health::Degraded => Colour::Yellow,

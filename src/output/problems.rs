@@ -1,7 +1,7 @@
 //! Formats the problems in `status`.
 
 use chrono::{DateTime, Local};
-use riftmesh_api::problem::{Problem, ProblemCode, Severity};
+use riftmesh_api::problem::{ProblemEntry, ProblemKind, Severity};
 use riftmesh_base::Millis;
 use riftmesh_base::text::printable;
 
@@ -13,13 +13,13 @@ const INDENT: &str = "    ";
 const ALIKE_MAX: usize = 3;
 
 /// Formats problems that are sorted by code. Unless `all` is set, long runs of one code are cut.
-pub fn problem_lines(problems: &[Problem], all: bool) -> Vec<String> {
+pub fn problem_lines(problems: &[ProblemEntry], all: bool) -> Vec<String> {
     let mut lines = Vec::new();
     for alike in
         problems.chunk_by(|one, next| (one.code, one.severity) == (next.code, next.severity))
     {
         if let [first, _, ..] = alike
-            && (first.code, first.severity, all) == (ProblemCode::WorkerGone, Severity::Note, false)
+            && (first.code, first.severity, all) == (ProblemKind::WorkerGone, Severity::Note, false)
         {
             let (note, gone) = (paint(Colour::Dim, first.severity.name()), alike.len());
             lines.push(format!(
@@ -60,7 +60,7 @@ pub fn problem_lines(problems: &[Problem], all: bool) -> Vec<String> {
     lines
 }
 
-fn heading(problem: &Problem) -> String {
+fn heading(problem: &ProblemEntry) -> String {
     let colour = match problem.severity {
         _ if !problem.needs_attention() => Colour::Dim,
         Severity::Critical => Colour::Red,
@@ -113,8 +113,8 @@ mod tests {
 
     #[test]
     fn commands_stay_whole_and_long_runs_are_cut() {
-        let problem = Problem {
-            code: ProblemCode::VoterDown,
+        let problem = ProblemEntry {
+            code: ProblemKind::VoterDown,
             severity: Severity::Warning,
             subject: "w".to_owned(),
             summary: "w is down".to_owned(),
@@ -130,7 +130,7 @@ mod tests {
         assert_eq!(problem_lines(&problems, true).len(), 20);
 
         for problem in &mut problems {
-            (problem.code, problem.severity) = (ProblemCode::WorkerGone, Severity::Note);
+            (problem.code, problem.severity) = (ProblemKind::WorkerGone, Severity::Note);
         }
         problems[0].severity = Severity::Warning;
         let folded = "  note worker-gone: 4 workers are gone; --all lists them";

@@ -20,7 +20,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use riftmesh_api::answers::StatusAnswer;
+use riftmesh_api::answers::ClusterStatus;
 use riftmesh_api::client::Asker;
 use riftmesh_learning::net::device::{Backend, DeviceChoice};
 use riftmesh_node::compose::exit_evidence::SupervisedNode;
@@ -288,7 +288,7 @@ fn watch(
     let begin = Instant::now();
     let mut verdicts_before = BTreeMap::new();
     loop {
-        let status = asker.get::<StatusAnswer>("/v1/status");
+        let status = asker.get::<ClusterStatus>("/v1/status");
         notices
             .try_iter()
             .for_each(|notice| view.event(&format!("{}: {}", notice.node, notice.text)));

@@ -3,7 +3,7 @@
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use riftmesh_api::answers::{MatchRequest, ProgressAnswer, StatusAnswer};
+use riftmesh_api::answers::{ClusterStatus, MatchRequest, ProgressAnswer};
 use riftmesh_api::client::{AskError, Asker};
 use riftmesh_rules::Configuration;
 use riftmesh_selfplay::planner::keys::ListState;
@@ -279,7 +279,7 @@ impl<'a> Report<'a> {
                 view.event(&outcome.unwrap_or_else(|failure| failure));
                 false
             });
-            let status = self.asker.get::<StatusAnswer>("/v1/status");
+            let status = self.asker.get::<ClusterStatus>("/v1/status");
             view.show(
                 begin.elapsed(),
                 status

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use riftmesh_api::answers::{ProgressAnswer, StatusAnswer};
+use riftmesh_api::answers::{ClusterStatus, ProgressAnswer};
 use riftmesh_base::{ConfigurationName, Millis};
 
 use super::block::{Block, TerminalSize};
@@ -58,7 +58,7 @@ impl View {
     }
 
     /// Shows the cluster's status, or the error from fetching it.
-    pub fn show(&mut self, elapsed: Duration, status: Result<&StatusAnswer, String>) {
+    pub fn show(&mut self, elapsed: Duration, status: Result<&ClusterStatus, String>) {
         if let Ok(status) = &status {
             self.answered = true;
             self.had_leader |= status.leader.confirmed;
@@ -144,7 +144,7 @@ impl View {
     }
 
     /// Returns the problems to show, hiding the transient problems of a cluster that is still forming.
-    fn problems<'a>(&self, elapsed: Duration, status: &'a StatusAnswer) -> &'a [String] {
+    fn problems<'a>(&self, elapsed: Duration, status: &'a ClusterStatus) -> &'a [String] {
         match self.had_leader || elapsed >= STARTUP_GRACE {
             true => &status.problems,
             false => &[],
@@ -152,7 +152,7 @@ impl View {
     }
 
     /// Formats the status for a terminal.
-    fn lines(&self, elapsed: Duration, status: &StatusAnswer) -> Vec<String> {
+    fn lines(&self, elapsed: Duration, status: &ClusterStatus) -> Vec<String> {
         let clock = Millis::from(elapsed);
         let (leader, quorum) = match (self.had_leader, status.quorum.confirmed) {
             (false, _) => ("waiting for a leader".to_owned(), ""),
@@ -199,7 +199,7 @@ impl View {
     }
 
     /// Formats the status as one line for a pipe.
-    fn line(&self, elapsed: Duration, status: &StatusAnswer) -> String {
+    fn line(&self, elapsed: Duration, status: &ClusterStatus) -> String {
         let clock = Millis::from(elapsed);
         let leader = match (&status.leader.name, status.leader.confirmed) {
             (Some(name), true) => format!("leader {name}"),
@@ -293,8 +293,8 @@ mod tests {
 
     use super::*;
 
-    fn status(confirmed: bool) -> StatusAnswer {
-        StatusAnswer {
+    fn status(confirmed: bool) -> ClusterStatus {
+        ClusterStatus {
             health: if confirmed {
                 Health::Healthy
             } else {

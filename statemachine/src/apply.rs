@@ -1,12 +1,13 @@
 //! Applies log entries. Each handler lives beside the part of the state that it changes. This file dispatches, and
-//! hands on to `learning` what concerns it, because neither `queue` nor `cluster` may use it.
+//! hands on to `learning` what concerns it, because none of `cluster`, `files` and `queue` may use it.
 
-use riftmesh_base::{FencingToken, JobId, LogIndex, NodeId};
+use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, NodeId};
 
 use crate::cause::Cause;
 use crate::cluster::clients::{Seen, StoredReply};
 use crate::command::{Batch, Body, Command};
 use crate::effect::Effect;
+use crate::legacy::level8;
 use crate::outcome::Outcome;
 use crate::queue::attempt::AttemptEnd;
 use crate::queue::job::leases::Completion;
@@ -150,6 +151,14 @@ impl State {
                 reason,
             } => self.roll_back(context, configuration, *model, *expected, reason),
             Body::AddHolder { blob, node } => self.add_holder(context, *blob, *node),
+            Body::Files { node, verb } => self
+                .change_files(*node, verb)
+                .inspect(|_| self.finish_merges()),
+            Body::Retain {
+                configuration,
+                retention,
+            } => self.retain(context, configuration, *retention),
+            Body::TrimArchive { through } => Ok(self.trim_archive(*through)),
             Body::Data {
                 configuration,
                 verb,
@@ -240,7 +249,28 @@ impl State {
         node: NodeId,
     ) -> Result<Reply, Cause> {
         let reply = self.forget(context, node)?;
-        self.drop_learning_holder(node);
+        match self.has_level_9() {
+            true => self.files.forget_node(node),
+            false => level8::holders::retain(self, |holder| *holder != node),
+        }
+        self.finish_merges();
         Ok(reply)
+    }
+
+    fn add_holder(
+        &mut self,
+        context: &mut ApplyContext,
+        blob: BlobHash,
+        node: NodeId,
+    ) -> Result<Reply, Cause> {
+        if self.node(node).is_none() {
+            return Err(Cause::NotInRoster { node });
+        }
+        let is_batch = self.add_archive_holder(context, blob, node);
+        if !self.list_holder(blob, node) && !is_batch {
+            return Err(Cause::UnknownBlob { blob });
+        }
+        self.finish_merges();
+        Ok(Reply::Done)
     }
 }

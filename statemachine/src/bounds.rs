@@ -25,6 +25,14 @@ pub const NAME_BYTES_MAX: usize = 256;
 pub const ATTEMPTS_MAX: u32 = 1_000;
 /// The maximum number of recorded holders of a blob.
 pub const HOLDERS_MAX: usize = 64;
+/// The number of stores that should hold each file.
+pub const COPIES: usize = 2;
+/// The maximum number of files in one list of a command.
+pub const FILES_NAMED_MAX: usize = 1_024;
+/// The maximum number of a configuration's merged files that wait for their copies.
+pub const MERGES_MAX: usize = 64;
+/// The jobs of a draining node are asked to save their work this long before its deadline.
+pub const DRAIN_NOTICE: Millis = Millis(30_000);
 /// The time that a worker has to confirm a cancellation. It covers one keep-alive and killing the process.
 pub const CANCEL_GRACE: Millis = Millis(60_000);
 /// The time that a preempted job has to write a checkpoint and release its lease.

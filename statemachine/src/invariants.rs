@@ -16,6 +16,7 @@ use crate::queue::terms::AfterPolicy;
 use crate::state::State;
 
 mod attempts;
+mod files;
 mod services;
 
 /// A broken invariant. It indicates a bug or a damaged snapshot, never a client's mistake.
@@ -200,11 +201,17 @@ pub enum Violation {
     /// The accounts are beyond their bounds, or the state has those of another level.
     #[error("the accounts are invalid, or not those of the cluster's level")]
     Accounts,
+    /// A file's owners differ from the segments, models and checkpoints that name it, or its holders are invalid.
+    #[error("file {0} has the wrong owners or holders")]
+    File(BlobHash),
+    /// A node outside the roster is a store.
+    #[error("node {0} is unknown and stores files")]
+    Store(NodeId),
     /// The date marks are not sorted.
     #[error("the dates of cluster time are not in order")]
     Dates,
-    /// A table of level 8 is in use below that level, where older builds would not have it.
-    #[error("the cluster is at level {0} and has attempts, options or dates")]
+    /// A table is in use below its level, where older builds would not have it.
+    #[error("the cluster is at level {0} and has attempts, options, dates or a table of files")]
     TooEarly(u32),
     /// A table exceeds its limit.
     #[error("{what}: {found} entries, at most {max} are allowed")]
@@ -236,6 +243,7 @@ impl State {
         self.check_preemptions(&mut found);
         self.check_archive(&mut found);
         self.check_attempts(&mut found);
+        self.check_files(&mut found);
         if !self.matches.is_consistent() {
             found.push(Violation::MatchIndex);
         }

@@ -8,7 +8,8 @@
 //! - Level 8 adds the history of attempts, cooldowns of nodes, time limits, dates, API keys, purposes of jobs and time
 //!   slicing. Notes, verdicts and refusals are stored as values instead of sentences. It is the behaviour of da96ae3.
 //! - Level 9 is that of this build, and may change until a release has it. Its entries and snapshots are
-//!   [tagged](crate::form), and the abilities of workers are fields instead of labels.
+//!   [tagged](crate::form), and the abilities of workers are fields instead of labels. One
+//!   [table](crate::files) lists all files, and a node that leaves or is drained costs its jobs no loss.
 
 use riftmesh_base::NodeId;
 use serde::{Deserialize, Serialize};
@@ -206,6 +207,7 @@ impl State {
         }
         if level == 9 {
             self.move_leader_records();
+            level8::holders::convert(self);
             level8::settle_owners(self);
             self.attempts.convert_sentences();
             self.tenants.stride = Stride::default();

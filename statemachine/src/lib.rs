@@ -8,6 +8,7 @@
 //! - A *loss* is caused by the infrastructure, a *failure* by the job.
 //! - A job is *live* until it is done, dead or cancelled. It is then *finished*, and stays until it is archived.
 //! - The *ledger* lists training data, and the *registry* lists models.
+//! - A *file* has *owners* and *holders*. A *store* is a node that offers to hold files.
 //! - A *lock* also has a fencing token, which can guard writes to *settings*.
 //! - A *join token* is unrelated to fencing: it admits a worker to the cluster.
 
@@ -18,7 +19,9 @@ mod cluster;
 pub mod command;
 mod display;
 pub mod effect;
+pub mod files;
 pub mod form;
+mod holders;
 pub mod invariants;
 mod learning;
 mod legacy;
@@ -28,6 +31,7 @@ mod outcome;
 pub mod query;
 mod queue;
 pub mod reply;
+mod restoration;
 #[cfg(feature = "script")]
 pub mod script;
 mod shared;
@@ -36,7 +40,7 @@ mod state;
 
 // The folders are private, because released programs name these modules at the top.
 pub use cluster::{lock, roster, rotation, setting, trust};
-pub use learning::{curves, data, models};
+pub use learning::{curves, data, models, retention};
 pub use legacy::level8::slicing;
 pub use queue::{
     accounts, archive, attempt, job, order, preemption, purpose, submission, terms, waiting,

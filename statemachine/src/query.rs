@@ -10,9 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::lock::LockRecord;
 use crate::cluster::roster::table::Session;
-use crate::cluster::roster::{NodeEntry, SessionRecord, add_holder};
+use crate::cluster::roster::{NodeEntry, SessionRecord};
 use crate::cluster::setting::{SettingChange, SettingRecord};
-use crate::learning::configuration::Configuration;
 pub use crate::learning::ledger::{LedgerTotals, SegmentEntry};
 pub use crate::learning::models::overview::{
     ConfigurationCopy, RatingInput, RatingVersion, Ratings,
@@ -284,7 +283,12 @@ impl State {
         self.archive.head()
     }
 
-    /// Returns the number of jobs in all archive batches.
+    /// Returns the number of the newest batch that has been deleted for room, or zero.
+    pub fn archive_trimmed(&self) -> u64 {
+        self.archive.trimmed
+    }
+
+    /// Returns the number of jobs in all archive batches, deleted ones included.
     pub fn archived_jobs(&self) -> u64 {
         self.archive.jobs()
     }
@@ -465,7 +469,8 @@ impl State {
         self.configurations.get(name)?.registry.get(model)
     }
 
-    /// Returns the models of a configuration, oldest first. For ratings, see [`State::configuration`].
+    /// Returns the models of a configuration, oldest first. For ratings, see [`State::configuration`], and for holders
+    /// [`State::models_with_holders`].
     pub fn models(&self, name: &ConfigurationName) -> impl Iterator<Item = &StoredModel> {
         let known = self.configurations.get(name).into_iter();
         known.flat_map(|known| known.registry.models())
@@ -493,47 +498,6 @@ impl State {
     pub fn segments(&self, name: &ConfigurationName) -> impl Iterator<Item = &SegmentEntry> {
         let known = self.configurations.get(name).into_iter();
         known.flat_map(|known| known.ledger.segments().rev())
-    }
-
-    /// Returns the nodes known to have a segment, the weights of a model, or a checkpoint.
-    pub fn holders(&self, blob: BlobHash) -> Vec<NodeId> {
-        let mut holders = Vec::new();
-        for configuration in self.configurations.values() {
-            let segment = configuration.ledger.holders(blob);
-            let model = configuration
-                .registry
-                .get(blob)
-                .map(|m| m.holders.as_slice());
-            let both = segment.into_iter().chain(model).flatten();
-            both.for_each(|node| add_holder(&mut holders, *node));
-        }
-        let checkpoints = self.preemptions.checkpoints().values();
-        let of_blob = checkpoints.filter(|checkpoint| checkpoint.blob == blob);
-        of_blob.for_each(|known| add_holder(&mut holders, known.holder));
-        holders
-    }
-
-    /// Returns the `blobs` that the state references as a segment, weights, a manifest or a checkpoint. Archive batches
-    /// are not included; see [`ArchiveBatch::magic`](crate::queue::archive::ArchiveBatch::magic).
-    pub fn named(&self, blobs: &[BlobHash]) -> BTreeSet<BlobHash> {
-        let mut named: BTreeSet<_> = blobs.iter().copied().collect();
-        let models = self.configurations.values();
-        let models = models.flat_map(|known| known.registry.models());
-        let manifests: BTreeSet<_> = models.map(|model| model.record.manifest).collect();
-        let checkpoints = self.preemptions.checkpoints().values();
-        let checkpoints: BTreeSet<_> = checkpoints.map(|known| known.blob).collect();
-        named.retain(|blob| {
-            let of_configuration = |known: &Configuration| {
-                known.ledger.holders(*blob).is_some() || known.registry.get(*blob).is_some()
-            };
-            manifests.contains(blob)
-                || checkpoints.contains(blob)
-                || self
-                    .configurations
-                    .values()
-                    .any(|known| of_configuration(known))
-        });
-        named
     }
 
     /// Returns all games of a configuration, per pair of players.

@@ -14,6 +14,7 @@ use crate::cluster::setting::table::Settings;
 use crate::cluster::trust::keys::KeyTable;
 use crate::cluster::trust::table::Trust;
 use crate::effect::Effect;
+use crate::files::FileTable;
 use crate::form::Form;
 use crate::learning::configuration::Configurations;
 use crate::learning::curves::Curves;
@@ -76,6 +77,7 @@ tables! {
     /// From level 9 on, the settings that are records of the leader.
     "records" => leader_records: Settings;
     "accounts" => accounts: Accounts;
+    "files" => files: FileTable;
 }
 
 /// The way of one table into a snapshot and back.

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use riftmesh_base::{BlobHash, JobId, LogIndex, Millis, NodeId};
-use riftmesh_statemachine::archive::{ArchiveLink, ArchiveWalk, walk};
+use riftmesh_statemachine::archive::{ArchiveBatch, ArchiveLink, ArchiveWalk, walk};
 use riftmesh_statemachine::bounds::{ARCHIVE_BATCH_JOBS, ARCHIVE_OUTBOX_MAX};
 use riftmesh_statemachine::job::{JobKind, JobSpec};
 use riftmesh_statemachine::roster::{NodeRecord, Role};
@@ -212,4 +212,33 @@ fn one_copy_is_enough_after_the_timeout() {
     assert!(!submit_and_cancel(&mut state), "a second one may come yet");
     apply_at(&mut state, 601_000, Vec::new());
     assert!(submit_and_cancel(&mut state));
+}
+
+#[test]
+fn trimming_spares_the_newest_batch_and_those_without_copies() {
+    let (mut state, mut store) = (cluster(9), BTreeMap::new());
+    while state.archive_head().is_none_or(|head| head.number < 4) {
+        copy(&mut state, &mut store);
+        submit_and_cancel(&mut state);
+    }
+    let mut numbers: Vec<_> = store
+        .values()
+        .filter_map(|bytes| ArchiveBatch::number_in(&bytes[..32]))
+        .collect();
+    numbers.sort_unstable();
+    assert_eq!(numbers, [1, 2, 3]);
+    while state.archive_head().is_some_and(|head| head.number < 5) {
+        submit_and_cancel(&mut state);
+    }
+    let trim = |state: &mut State, through| {
+        apply(state, vec![Body::TrimArchive { through }]);
+        state.archive_trimmed()
+    };
+    assert_eq!(
+        [2, 1, 9].map(|through| trim(&mut state, through)),
+        [2, 2, 3]
+    );
+    copy(&mut state, &mut store);
+    assert_eq!(trim(&mut state, 9), 4);
+    assert_eq!(State::restore(&state.snapshot()), Ok(state));
 }

@@ -14,12 +14,32 @@ use crate::durable;
 use crate::error::StorageError;
 
 const COPY_BYTES: usize = 256 << 10;
+/// The endings of a download that broke, and of a damaged blob that was set aside.
+const LEFTOVERS: [&str; 2] = [".part", DAMAGED];
+const DAMAGED: &str = ".damaged";
+
+/// Returns the hash in the name of a store's file, and whether the file is a leftover.
+fn parse_name(name: &str) -> Option<(BlobHash, bool)> {
+    let stem = LEFTOVERS
+        .iter()
+        .find_map(|ending| name.strip_suffix(ending));
+    Some((stem.unwrap_or(name).parse().ok()?, stem.is_some()))
+}
+
+/// The files of a store.
+#[derive(Debug, Default)]
+pub struct BlobListing {
+    /// The blobs, sorted by hash.
+    pub blobs: Vec<BlobHash>,
+    /// Partial downloads and damaged blobs, with their blobs' hashes. They survive a restart, and nothing serves them.
+    pub leftovers: Vec<(BlobHash, PathBuf)>,
+}
 
 /// A content-addressed store in a directory. A blob whose hash starts with `ab` is stored at `ab/ab12...`.
 ///
 /// A file with its final name is always complete, because it is written to a temporary file, synced and then renamed.
-/// The store is thread-safe. After a failed fsync it rejects writes, because it can no longer guarantee durability;
-/// reads still work.
+/// The store is thread-safe. After a failed fsync of a directory it rejects writes, because it can no longer
+/// guarantee durability; reads still work.
 #[derive(Debug)]
 pub struct BlobStore {
     disk: Arc<dyn FileSystem>,
@@ -61,7 +81,7 @@ impl BlobStore {
                     .create_directory(&directory)
                     .map_err(|e| StorageError::io("create", &directory, &e))?;
             }
-            let whole = |name: &str| directory != temp && name.parse::<BlobHash>().is_ok();
+            let whole = |name: &str| directory != temp && parse_name(name).is_some();
             for name in store.names(&directory)? {
                 if !whole(&name) {
                     durable::remove_if_present(&*store.disk, &directory.join(name))?;
@@ -73,7 +93,8 @@ impl BlobStore {
     }
 
     /// Returns the path of the blob, even if it does not exist. The parent directory always exists, so a download can
-    /// be written there and renamed. Files in it that are not named by a hash are removed at the next open.
+    /// be written there and renamed. Other files in it are removed at the next open, except
+    /// [leftovers](BlobListing).
     pub fn path(&self, hash: &BlobHash) -> PathBuf {
         place(&self.root, hash)
     }
@@ -160,38 +181,56 @@ impl BlobStore {
         check(&path, hash, BlobHash(*hasher.finalize().as_bytes()))
     }
 
-    /// Returns the hash and length of every blob, sorted by hash.
+    /// Lists the store without opening any file. It makes the folders again that someone has deleted inside it.
     ///
     /// # Errors
     /// [`StorageError::Io`].
-    pub fn list(&self) -> Result<Vec<(BlobHash, u64)>, StorageError> {
-        let mut blobs = Vec::new();
-        for shard in self.shards() {
+    pub fn list(&self) -> Result<BlobListing, StorageError> {
+        let mut listing = BlobListing::default();
+        for shard in self.shards().chain([self.temp_directory()]) {
+            if !self.disk.is_directory(&shard) && self.disk.is_directory(&self.root) {
+                durable::create_directory(&*self.disk, &shard)?;
+            }
             for name in self.names(&shard)? {
-                let Ok(hash) = name.parse::<BlobHash>() else {
-                    continue;
-                };
-                let path = shard.join(name);
-                let len = self.disk.open(&path, true).and_then(|file| file.length());
-                let len = len.map_err(|e| StorageError::io("inspect", &path, &e))?;
-                blobs.push((hash, len));
+                match parse_name(&name) {
+                    Some((hash, false)) if self.path(&hash) == shard.join(&name) => {
+                        listing.blobs.push(hash)
+                    }
+                    Some((hash, true)) => listing.leftovers.push((hash, shard.join(&name))),
+                    _ => {}
+                }
             }
         }
-        blobs.sort_unstable();
-        Ok(blobs)
+        listing.blobs.sort_unstable();
+        Ok(listing)
     }
 
-    /// Returns true if the blob starts with `expected`.
+    /// Returns the blob's length, and its first bytes.
     ///
     /// # Errors
     /// [`StorageError::Io`], also if the blob is missing.
-    pub fn begins_with(&self, hash: &BlobHash, expected: &[u8]) -> Result<bool, StorageError> {
-        let path = self.path(hash);
-        let mut found = vec![0; expected.len()];
+    pub fn peek(&self, hash: &BlobHash) -> Result<(u64, [u8; 32]), StorageError> {
+        let (path, mut start) = (self.path(hash), [0; 32]);
         let file = self.disk.open(&path, true);
-        let read = file.and_then(|file| file.fill_at(&mut found, 0));
-        let read = read.map_err(|e| StorageError::io("read", &path, &e))?;
-        Ok(&found[..read] == expected)
+        let length = file.and_then(|file| file.fill_at(&mut start, 0).and_then(|_| file.length()));
+        Ok((
+            length.map_err(|e| StorageError::io("read", &path, &e))?,
+            start,
+        ))
+    }
+
+    /// Turns a damaged blob into a leftover. It is not deleted at once, because no other node may have a better copy.
+    ///
+    /// # Errors
+    /// [`StorageError::Io`], also if the blob is missing.
+    pub fn set_aside(&self, hash: &BlobHash) -> Result<(), StorageError> {
+        self.touch(hash)?;
+        let path = self.path(hash);
+        durable::rename(
+            &*self.disk,
+            &path,
+            &path.with_file_name(format!("{hash}{DAMAGED}")),
+        )
     }
 
     /// Returns the wall-clock time at which the blob was last stored or touched.
@@ -274,7 +313,9 @@ impl BlobStore {
             offset += bytes.len() as u64;
             Ok(())
         })?;
-        self.stop_on_error(file.sync().map_err(|e| StorageError::io("sync", path, &e)))?;
+        // The store may go on, because the file is then removed and never synced again.
+        file.sync()
+            .map_err(|e| StorageError::io("sync", path, &e))?;
         Ok((BlobHash(*hasher.finalize().as_bytes()), bytes))
     }
 }
@@ -349,7 +390,11 @@ mod tests {
         let empty = store.put(b"").unwrap();
         let mut expected = [(hash, 600_000), (empty, 0)];
         expected.sort_unstable();
-        assert_eq!(store.list().unwrap(), expected);
+        let listed = store.list().unwrap().blobs.into_iter();
+        assert_eq!(
+            Vec::from_iter(listed.map(|hash| (hash, store.peek(&hash).unwrap().0))),
+            expected
+        );
         store.remove(&hash).unwrap();
         store.remove(&hash).unwrap();
         assert!(!store.contains(&hash) && store.contains(&empty));
@@ -372,22 +417,26 @@ mod tests {
         let store = BlobStore::open(dir.path()).unwrap();
         let error = store.put_reader(Broken(0)).unwrap_err();
         assert!(error.to_string().contains("unplugged"), "{error}");
-        assert!(store.list().unwrap().is_empty());
+        assert!(store.list().unwrap().blobs.is_empty());
         assert!(store.names(&store.temp_directory()).unwrap().is_empty());
     }
 
-    /// Opening removes partial files left by a crash and keeps complete blobs.
+    /// Opening removes partial files left by a crash and keeps complete blobs and downloads that can go on.
     #[test]
     fn partial_files_are_removed_at_open() {
         let dir = tempfile::tempdir().unwrap();
         let store = BlobStore::open(dir.path()).unwrap();
         let hash = store.put(b"whole").unwrap();
         fs::write(dir.path().join("tmp/0"), b"half").unwrap();
-        let stray = store.path(&hash).with_extension("part");
-        fs::write(&stray, b"half").unwrap();
+        let [stray, download] =
+            ["1f.borrowed", "part"].map(|ending| store.path(&hash).with_extension(ending));
+        for path in [&stray, &download] {
+            fs::write(path, b"half").unwrap();
+        }
         let store = BlobStore::open(dir.path()).unwrap();
-        assert_eq!(store.list().unwrap(), [(hash, 5)]);
+        assert_eq!(store.list().unwrap().blobs, [hash]);
         assert!(!stray.exists());
+        assert_eq!(store.list().unwrap().leftovers, [(hash, download)]);
         store.put(b"another").unwrap();
     }
 

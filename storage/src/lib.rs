@@ -30,7 +30,7 @@ mod log_suite;
 #[cfg(test)]
 mod power_tests;
 
-pub use blobs::BlobStore;
+pub use blobs::{BlobListing, BlobStore};
 pub use engine_choice::{LogKind, open_log};
 pub use error::StorageError;
 pub use format::DataDir;

@@ -404,7 +404,7 @@ fn blobs_survive_a_crash_at_every_step() {
                     .verify(hash)
                     .unwrap_or_else(|e| panic!("step {step}, {loss:?}: {e}"));
             }
-            for (hash, _) in store.list().unwrap() {
+            for hash in store.list().unwrap().blobs {
                 store.verify(&hash).unwrap();
             }
         }
@@ -437,7 +437,8 @@ fn stop_at(begin: usize, step: usize) -> FaultyDisk {
     assert_eq!(disk.steps(), begin);
     disk.fail_after(step, DiskFault::SyncFails);
     let outcome = store.put(b"weights");
-    if outcome.is_err() {
+    // Only a directory that could not be synced stops the store. A temporary file is simply given up.
+    if outcome.is_err() && store.contains(&riftmesh_base::BlobHash::of(b"weights")) {
         let refused = store.put(b"weights").unwrap_err();
         assert!(matches!(refused, StorageError::Stopped(_)), "{refused}");
     }

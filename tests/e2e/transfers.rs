@@ -75,51 +75,53 @@ fn commands_of_many_requests_wait_at_a_rate_limit() {
     );
 }
 
+fn flip_a_bit(file: &Path) {
+    let mut bytes = fs::read(file).unwrap();
+    bytes[40] ^= 1;
+    fs::write(file, bytes).unwrap();
+}
+
 #[test]
 fn a_node_keeps_no_games_that_it_only_reads_and_missing_ones_are_named() {
     let folder = tempfile::tempdir().unwrap();
-    let [voter, mut worker] = start(folder.path());
-    run(&worker, "data push a", 0);
-    wait("a sample of the games", &[&voter], || {
-        let curves = voter.ask("/v1/curves?configuration=square8_2p")?;
-        (curves[0]["points"].as_array()?.last()?["sampled_games"].as_u64()? > 0).then_some(())
-    });
-    let whole = run(&voter, "data pull square8_2p --out whole", 0);
+    let [voter, worker] = start(folder.path());
+    run(&voter, "data push a b", 0);
+    let whole = run(&worker, "data pull square8_2p --out whole", 0);
     assert!(
-        whole.starts_with("4 games") && !whole.contains("warning"),
+        whole.starts_with("8 games") && !whole.contains("warning"),
         "{whole}"
     );
-    wait("an empty store", &[&voter], || {
-        blobs(&voter).is_empty().then_some(())
+    wait("an empty store", &[&worker], || {
+        blobs(&worker).is_empty().then_some(())
     });
 
     let diagnosis = run(&worker, "diagnose --out diagnosis.tar.gz", 0);
     assert_has(&diagnosis, "through w, for at most 25 s");
     assert_has(&diagnosis, "warning: a worker");
 
-    run(&voter, "data push b", 0);
-    fs::remove_file(&blobs(&worker)[0]).unwrap();
-    let lost = run(&voter, "data pull square8_2p --out lost", 1);
+    let file = blobs(&voter).remove(0);
+    flip_a_bit(&file);
+    let lost = run(&worker, "data pull square8_2p --out lost", 1);
     assert_has(&lost, "left out 1 of the cluster's 8 games");
     assert_has(&lost, "could not be downloaded");
 
-    worker.terminate();
-    worker.wait_for_exit();
-    wait("the worker's absence", &[&voter], || {
-        (voter.ask("/v1/data/square8_2p")?.as_array()?.len() == 4).then_some(())
+    fs::remove_file(file).unwrap();
+    wait("the report of the loss", &[&voter], || {
+        (voter.ask("/v1/data/square8_2p")?.as_array()?.len() == 7).then_some(())
     });
     let part = run(&voter, "data pull square8_2p --out part --json", 0);
-    assert_has(&part, "left out 4 of the cluster's 8 games");
+    assert_has(&part, "left out 1 of the cluster's 8 games");
     assert_has(&part, r#""unavailable""#);
 }
 
 #[test]
-fn a_listed_window_waits_for_its_holder() {
+fn a_listed_window_waits_while_most_of_it_is_unavailable() {
     let folder = tempfile::tempdir().unwrap();
     let [voter, worker] = start(folder.path());
     run(&voter, "data push a b", 0);
-    let (file, hidden) = (blobs(&voter).remove(0), folder.path().join("hidden"));
-    fs::rename(&file, &hidden).unwrap();
+    // The voter would notice files that are missing, and leave them out of the window.
+    let files = blobs(&voter);
+    files[..5].iter().for_each(|file| flip_a_bit(file));
     let payload = json!({
         "do": "train", "seed": 1, "shape": "tiny", "parent": null, "steps": 1, "batch": 8, "rows": 0,
         "segments": [], "list": {"last": 8, "rows": 1_000_000},
@@ -132,7 +134,7 @@ fn a_listed_window_waits_for_its_holder() {
     wait("a failed download", &[&worker], || {
         worker.log().find("are unavailable")
     });
-    fs::rename(&hidden, &file).unwrap();
+    files[..5].iter().for_each(|file| flip_a_bit(file));
     wait("a model", &[&voter, &worker], || {
         voter.ask("/v1/models")?.as_array()?.first().map(drop)
     });

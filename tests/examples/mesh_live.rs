@@ -17,6 +17,7 @@ use bytes::Bytes;
 use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_membership::{MembershipSettings, NodeState};
 use riftmesh_tests::mesh::live::LiveMembers;
+use riftmesh_transport::BlobFetch;
 use riftmesh_transport::{
     BoxFuture, Handler, Lane, Link, NodeCredential, Peer, QuicLink, QuicSettings, Refused, Target,
 };
@@ -141,13 +142,15 @@ async fn compare(folder: &std::path::Path) -> Outcome {
     let name = format!("node.{}.riftmesh", authority.cluster());
     // Establish the connection before measuring.
     fetcher
-        .fetch(target, hash, &folder.join("warm"), DEADLINE)
+        .fetch(target, BlobFetch::new(hash, &folder.join("warm"), DEADLINE))
         .await?;
     let (mut quic, mut tcp) = (Vec::new(), Vec::new());
     for run in 0..BLOB_RUNS {
         let into = folder.join(format!("quic-{run}"));
         let begin = Instant::now();
-        fetcher.fetch(target, hash, &into, DEADLINE).await?;
+        fetcher
+            .fetch(target, BlobFetch::new(hash, &into, DEADLINE))
+            .await?;
         quic.push(megabytes_per_second(begin));
         let into = folder.join(format!("tcp-{run}"));
         let (source, server, client, name) = (

@@ -80,10 +80,10 @@ def test_rules_and_configuration() -> None:
 
 def test_each_problem_code_has_its_alert(voter: Server, tmp_path: Path) -> None:
     wait_for("the leader's metrics", lambda: "riftmesh_raft_is_leader 1" in scrape(voter))
-    codes = dict(re.findall(r'riftmesh_problems\{code="(.+?)",severity="(.+?)"', scrape(voter)))
+    kinds = re.findall(r'riftmesh_problems\{code="(.+?)",severity="(.+?)"', scrape(voter))
     rules = FILES / "alerts.yml"
-    assert set(re.findall(r'code="(.+?)"', rules.read_text())) == {code for code in codes if codes[code] != "note"}
-    cases = [rule_case(code, severity) for code, severity in codes.items()]
+    assert set(re.findall(r'code="(.+?)"', rules.read_text())) == {code for code, level in kinds if level != "note"}
+    cases = [rule_case(code, severity) for code, severity in kinds]
     tests = tmp_path / "tests.json"
     tests.write_text(json.dumps({"rule_files": [str(rules)], "evaluation_interval": "15s", "tests": cases}))
     promtool("test", "rules", tests)

@@ -189,6 +189,7 @@ def test_every_route_of_a_node_answers_as_described(cluster: list[Server]) -> No
         "/v1/raft/members": {"order": {"add-voter": {"node": ids["v1"], "address": voter.address}}},
         "/v1/webhook/seal": {"address": f"{voter.url}/hook"},
         "/v1/raft/snapshot": None,
+        "/v1/files/scrub": None,
         "/v1/certificate/renew": None,
         "/v1/authority/rotate": None,
     }

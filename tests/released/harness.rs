@@ -98,6 +98,8 @@ impl Sandbox {
 
     /// Like [`Self::stub_models`], for the hash on each line of `hashes`.
     pub fn stub_blobs(&self, dir: &str, hashes: &str) {
+        // A scrub would set the placeholders aside.
+        fs::write(self.path(dir).join("scrubbed"), "").unwrap();
         for hash in hashes.lines() {
             let folder = self.path(dir).join("blobs").join(&hash[..2]);
             fs::create_dir_all(&folder).unwrap();

@@ -67,6 +67,8 @@ fn every_released_route_answers_with_its_fields() {
     sandbox.stub_models("a");
     let first = sandbox.voter("a", a, &format!("--seeds {a}"));
     retire_lost_nodes(&first);
+    // The restored models have no holders.
+    first.until_exit(0, "model import network");
     for key in ["running", "ready"] {
         let job =
             format!("--configuration hex8_2p --priority 255 --key {key} --payload {LONG_MATCH}");

@@ -2,12 +2,13 @@
 //! wait in both directions. They are delayed, not lost.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use riftmesh_base::{BlobHash, NodeId};
+use riftmesh_transport::BlobFetch;
 use riftmesh_transport::{
     Attachment, BoxFuture, CallError, Handler, Lane, Link, MemoryLink, Peer, Refused, Target,
 };
@@ -103,12 +104,10 @@ impl Link for GatedLink {
 
     fn fetch<'a>(
         &'a self,
-        to: Target,
-        hash: BlobHash,
-        into: &'a Path,
-        deadline: Duration,
+        from: Target,
+        fetch: BlobFetch<'a>,
     ) -> BoxFuture<'a, Result<u64, CallError>> {
-        self.link.fetch(to, hash, into, deadline)
+        self.link.fetch(from, fetch)
     }
 
     fn identify(&self, at: Target, deadline: Duration) -> BoxFuture<'_, Result<NodeId, CallError>> {

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, ClusterId, Millis, NodeId, Role};
+use riftmesh_transport::BlobFetch;
 use riftmesh_transport::{
     BoxFuture, ClusterAuthority, Handler, Lane, Link, Peer, QuicLink, QuicSettings, Refused, Target,
 };
@@ -71,7 +72,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let started = Instant::now();
     let into = folder.path().join("arrived");
     let length = alice
-        .fetch(bob, BlobHash::of(&blob), &into, DEADLINE)
+        .fetch(bob, BlobFetch::new(BlobHash::of(&blob), &into, DEADLINE))
         .await?;
     let megabytes = length as f64 / 1e6;
     report(

@@ -1,124 +1,169 @@
-//! Receives a blob: writes it to a temporary file while hashing it, then fsyncs and renames the file if the hash
-//! matches.
+//! Receives a blob: appends to a partial file while hashing it, then fsyncs and renames the file if the hash matches.
 
+use std::fs::OpenOptions;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use riftmesh_base::BlobHash;
+use riftmesh_base::limits::BLOB_BYTES_MAX;
 use tokio::fs::File;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncSeekExt, AsyncWriteExt};
 
 use crate::link::{CallError, Target};
 
-/// An error from receiving a blob.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum BlobError {
-    /// A local I/O error.
-    #[error("{path}: {error}", path = .path.display())]
-    Disk { path: PathBuf, error: io::Error },
-    /// The received bytes do not match the requested hash.
-    #[error("asked for {expected}, received {length} bytes that hash to {found}")]
-    Hash {
-        expected: BlobHash,
-        found: BlobHash,
-        length: u64,
-    },
+/// A download. Only one may write to a path at a time.
+#[derive(Debug, Clone, Copy)]
+pub struct BlobFetch<'a> {
+    /// The blob.
+    pub hash: BlobHash,
+    /// The path at which it appears.
+    pub into: &'a Path,
+    /// The time without a byte after which the download ends.
+    pub silence: Duration,
+    /// A larger blob is refused before any of it is stored.
+    pub bytes_max: u64,
+    /// True if the peer can send a part of a blob, as nodes can from protocol 5 on. Otherwise it starts from the beginning.
+    pub has_ranges: bool,
 }
 
-/// Numbers this process's temporary files, so that concurrent fetches of one blob do not collide.
-static TEMP_FILE_COUNTER: AtomicU64 = AtomicU64::new(0);
+impl<'a> BlobFetch<'a> {
+    /// Describes a download of any size from a peer of this build.
+    pub fn new(hash: BlobHash, into: &'a Path, silence: Duration) -> Self {
+        Self {
+            hash,
+            into,
+            silence,
+            bytes_max: BLOB_BYTES_MAX,
+            has_ranges: true,
+        }
+    }
 
-/// A blob being received. Dropping it before [`BlobSink::finish`] removes the temporary file.
+    /// Returns the file in which a broken download leaves its bytes for the next one.
+    pub fn partial_path(into: &Path) -> PathBuf {
+        into.with_added_extension("part")
+    }
+}
+
+/// A blob being received. If it is dropped, the partial file stays unless it is empty.
 pub(crate) struct BlobSink {
     file: File,
-    temporary: TempFile,
-    into: PathBuf,
+    partial: PathBuf,
     hasher: blake3::Hasher,
-    length: u64,
 }
 
 impl BlobSink {
-    /// Creates a temporary file next to `into`.
-    pub(crate) async fn create(into: &Path) -> Result<Self, BlobError> {
-        let number = TEMP_FILE_COUNTER.fetch_add(1, Ordering::Relaxed);
-        let mut name = into.file_name().unwrap_or_default().to_owned();
-        name.push(format!(".{}-{number}.part", std::process::id()));
-        let path = into.with_file_name(name);
-        let file = File::create_new(&path).await.map_err(disk(&path))?;
-        Ok(Self {
-            file,
-            temporary: TempFile(Some(path)),
-            into: into.to_owned(),
-            hasher: blake3::Hasher::new(),
-            length: 0,
-        })
+    /// Opens the partial file of a download, and hashes what an earlier one has left in it.
+    pub(crate) async fn open(fetch: &BlobFetch<'_>) -> Result<Self, CallError> {
+        let partial = BlobFetch::partial_path(fetch.into);
+        let opening = tokio::task::spawn_blocking(move || {
+            let mut options = OpenOptions::new();
+            options.read(true).write(true).create(true).truncate(false);
+            let file = options.open(&partial).map_err(local(&partial))?;
+            let mut hasher = blake3::Hasher::new();
+            hasher.update_reader(&file).map_err(local(&partial))?;
+            Ok(Self {
+                file: file.into(),
+                partial,
+                hasher,
+            })
+        });
+        opening
+            .await
+            .map_err(|error| CallError::Local(error.to_string()))?
     }
 
-    pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<(), BlobError> {
-        self.hasher.update(bytes);
-        self.length += bytes.len() as u64;
-        self.file.write_all(bytes).await.map_err(disk(&self.into))
+    /// Returns the number of bytes that it has.
+    pub(crate) fn length(&self) -> u64 {
+        self.hasher.count()
     }
 
-    /// Verifies the hash, fsyncs the file and renames it into place. Returns its length.
-    pub(crate) async fn finish(mut self, expected: BlobHash) -> Result<u64, BlobError> {
-        let found = BlobHash(*self.hasher.finalize().as_bytes());
-        if found != expected {
-            return Err(BlobError::Hash {
-                expected,
-                found,
-                length: self.length,
+    /// Checks the size that the peer announces, and prepares for its bytes.
+    pub(crate) async fn expect(
+        &mut self,
+        fetch: &BlobFetch<'_>,
+        bytes: u64,
+    ) -> Result<(), CallError> {
+        let max = fetch.bytes_max.min(BLOB_BYTES_MAX);
+        if bytes > max {
+            return Err(CallError::TooLarge {
+                what: "blob",
+                bytes,
+                max,
             });
         }
-        let into = disk(&self.into);
-        self.file.flush().await.map_err(&into)?;
-        self.file.sync_all().await.map_err(&into)?;
-        if let Some(path) = &self.temporary.0 {
-            tokio::fs::rename(path, &self.into).await.map_err(&into)?;
+        if !fetch.has_ranges {
+            self.hasher.reset();
+            self.file.set_len(0).await.map_err(local(&self.partial))?;
+            self.file.rewind().await.map_err(local(&self.partial))?;
         }
-        self.temporary.0 = None;
-        sync_folder(&self.into).await.map_err(&into)?;
-        Ok(self.length)
+        Ok(())
+    }
+
+    pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<(), CallError> {
+        self.hasher.update(bytes);
+        self.file
+            .write_all(bytes)
+            .await
+            .map_err(local(&self.partial))
+    }
+
+    /// Ends a transfer from `peer` that had the outcome `received`. If all bytes are there, verifies the hash, fsyncs the
+    /// file, renames it into place and returns its length.
+    pub(crate) async fn finish(
+        mut self,
+        peer: Target,
+        fetch: &BlobFetch<'_>,
+        received: Result<(), CallError>,
+    ) -> Result<u64, CallError> {
+        // The last write is still under way, and must not race with the next download.
+        let flushed = self.file.flush().await.map_err(local(&self.partial));
+        let (length, found) = (self.length(), BlobHash(*self.hasher.finalize().as_bytes()));
+        let stored = match received.and(flushed) {
+            Ok(()) if found == fetch.hash => {
+                self.store(fetch.into).await.map_err(local(fetch.into))
+            }
+            Ok(()) => Err(CallError::Corrupt {
+                target: peer,
+                reason: format!(
+                    "asked for {}, received {length} bytes that hash to {found}",
+                    fetch.hash
+                ),
+            }),
+            Err(error) => Err(error),
+        };
+        // The pages of a file that failed to sync may read back correctly and yet never reach the disk.
+        if let Err(CallError::Corrupt { .. } | CallError::Local(_)) = stored {
+            self.hasher.reset();
+        }
+        stored.map(|()| length)
+    }
+
+    async fn store(&self, into: &Path) -> io::Result<()> {
+        self.file.sync_all().await?;
+        tokio::fs::rename(&self.partial, into).await?;
+        let folder = into
+            .parent()
+            .filter(|folder| !folder.as_os_str().is_empty());
+        File::open(folder.unwrap_or(Path::new(".")))
+            .await?
+            .sync_all()
+            .await
     }
 }
 
-/// A temporary file that is removed on drop unless it was renamed.
-struct TempFile(Option<PathBuf>);
-
-impl Drop for TempFile {
+impl Drop for BlobSink {
     fn drop(&mut self) {
-        if let Some(path) = &self.0
-            && let Err(error) = std::fs::remove_file(path)
+        if self.length() == 0
+            && let Err(error) = std::fs::remove_file(&self.partial)
+            && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(path = %path.display(), %error, "a partial blob was left behind");
+            tracing::warn!(path = %self.partial.display(), %error, "a partial blob was left behind");
         }
     }
 }
 
-/// Fsyncs the parent directory of `file`, which makes a rename durable.
-async fn sync_folder(file: &Path) -> io::Result<()> {
-    let folder = match file.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() => folder,
-        _ => Path::new("."),
-    };
-    File::open(folder).await?.sync_all().await
-}
-
-fn disk(path: &Path) -> impl Fn(io::Error) -> BlobError {
-    move |error| BlobError::Disk {
-        path: path.to_owned(),
-        error,
-    }
-}
-
-/// Converts a [`BlobError`] to a [`CallError`].
-pub(crate) fn classify(target: Target, error: BlobError) -> CallError {
-    match error {
-        BlobError::Disk { .. } => CallError::Local(error.to_string()),
-        BlobError::Hash { .. } => CallError::Corrupt {
-            target,
-            reason: error.to_string(),
-        },
-    }
+fn local(path: &Path) -> impl Fn(io::Error) -> CallError + use<> {
+    let path = path.display().to_string();
+    move |error| CallError::Local(format!("{path}: {error}"))
 }

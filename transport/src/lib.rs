@@ -30,6 +30,7 @@ mod tls;
 mod token;
 
 pub use authority::ClusterAuthority;
+pub use blob::BlobFetch;
 pub use identity::{CertificateFacts, CredentialError, NodeCredential, NodeName};
 pub use key::{KeyRequest, NodeKey};
 pub use link::{

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::future::Future;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +11,8 @@ use bytes::Bytes;
 use riftmesh_base::{BlobHash, NodeId, Role};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
+
+use crate::blob::BlobFetch;
 
 /// A boxed future, for traits used as objects.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -281,14 +282,12 @@ pub trait Link: Send + Sync + 'static {
     /// Sends a best-effort datagram of at most `DATAGRAM_BYTES_MAX`. An error means that it was not sent.
     fn datagram(&self, to: Target, payload: Bytes) -> BoxFuture<'_, Result<(), CallError>>;
 
-    /// Downloads a blob to `into` and returns its length. The file appears atomically, after it has been verified
-    /// against `hash` and fsynced.
+    /// Downloads a blob and returns its length. The file appears atomically, after it has been verified against its hash
+    /// and fsynced. A download that breaks or is dropped leaves its bytes for the next one, from whichever peer.
     fn fetch<'a>(
         &'a self,
-        to: Target,
-        hash: BlobHash,
-        into: &'a Path,
-        deadline: Duration,
+        from: Target,
+        fetch: BlobFetch<'a>,
     ) -> BoxFuture<'a, Result<u64, CallError>>;
 
     /// Dials `at` and returns the node id in its certificate.

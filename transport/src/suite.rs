@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout};
 use self::addresses::{
     closed_ports_count_only_at_verified_addresses, the_address_that_answers_is_found,
 };
+use crate::BlobFetch;
 use crate::{
     BoxFuture, CallError, ClusterAuthority, Handler, Lane, Link, MemoryNetwork, NodeCredential,
     Peer, QuicLink, QuicSettings, Refused, SharedLink, Target, relayed,
@@ -352,6 +353,65 @@ async fn datagrams_arrive(rig: &impl Rig) {
     }
 }
 
+/// The server's copy is wrong at its start, so a download succeeds only if it leaves that part out.
+async fn broken_downloads_go_on_where_they_broke(rig: &impl Rig) {
+    let folder = tempfile::tempdir().unwrap();
+    let bytes: Vec<u8> = (0..1_000_000_u32).map(|at| (at % 251) as u8).collect();
+    let (hash, source) = (BlobHash::of(&bytes), folder.path().join("source"));
+    std::fs::write(&source, [&[0; 300_000], &bytes[300_000..]].concat()).unwrap();
+    let blobs = [(hash, source)].into();
+    let (alice, bob) = pair(
+        rig,
+        Script {
+            blobs,
+            ..Script::default()
+        },
+    );
+    let into = folder.path().join("blob");
+    let (partial, fetch) = (
+        BlobFetch::partial_path(&into),
+        BlobFetch::new(hash, &into, DEADLINE),
+    );
+
+    let too_long = vec![1; 1_000_001];
+    for (left, has_ranges) in [
+        (&bytes[..300_000], false),
+        (&bytes[1..300_001], true),
+        (&too_long[..], true),
+    ] {
+        std::fs::write(&partial, left).unwrap();
+        let wrong = alice
+            .fetch(
+                bob,
+                BlobFetch {
+                    has_ranges,
+                    ..fetch
+                },
+            )
+            .await;
+        assert!(matches!(wrong, Err(CallError::Corrupt { .. })), "{wrong:?}");
+        assert!(!partial.exists() && !into.exists());
+    }
+
+    std::fs::write(&partial, &bytes[..300_000]).unwrap();
+    let refused = alice
+        .fetch(
+            bob,
+            BlobFetch {
+                bytes_max: 999_999,
+                ..fetch
+            },
+        )
+        .await;
+    assert!(
+        matches!(refused, Err(CallError::TooLarge { .. })),
+        "{refused:?}"
+    );
+    assert_eq!(alice.fetch(bob, fetch).await, Ok(1_000_000));
+    assert_eq!(std::fs::read(&into).unwrap(), bytes);
+    assert!(!partial.exists());
+}
+
 /// A blob appears complete or not at all. Missing and corrupt blobs leave no files.
 async fn blobs_are_verified(rig: &impl Rig) {
     let folder = tempfile::tempdir().unwrap();
@@ -372,10 +432,15 @@ async fn blobs_are_verified(rig: &impl Rig) {
     let into = arrivals.join("blob");
 
     let missing = alice
-        .fetch(bob, BlobHash::of(b"missing"), &into, DEADLINE)
+        .fetch(
+            bob,
+            BlobFetch::new(BlobHash::of(b"missing"), &into, DEADLINE),
+        )
         .await;
     assert!(matches!(missing, Err(CallError::Refused(_))), "{missing:?}");
-    let corrupt = alice.fetch(bob, damaged, &into, DEADLINE).await;
+    let corrupt = alice
+        .fetch(bob, BlobFetch::new(damaged, &into, DEADLINE))
+        .await;
     assert!(
         matches!(corrupt, Err(CallError::Corrupt { .. })),
         "{corrupt:?}"
@@ -383,13 +448,17 @@ async fn blobs_are_verified(rig: &impl Rig) {
     assert_eq!(std::fs::read_dir(&arrivals).unwrap().count(), 0);
 
     assert_eq!(
-        alice.fetch(bob, whole, &into, DEADLINE).await,
+        alice
+            .fetch(bob, BlobFetch::new(whole, &into, DEADLINE))
+            .await,
         Ok(bytes.len() as u64)
     );
     assert_eq!(std::fs::read(&into).unwrap(), bytes);
     assert_eq!(std::fs::read_dir(&arrivals).unwrap().count(), 1);
     let nowhere = folder.path().join("no-such-folder/blob");
-    let local = alice.fetch(bob, whole, &nowhere, DEADLINE).await;
+    let local = alice
+        .fetch(bob, BlobFetch::new(whole, &nowhere, DEADLINE))
+        .await;
     assert!(matches!(local, Err(CallError::Local(_))), "{local:?}");
 }
 
@@ -547,7 +616,9 @@ async fn dial_out_nodes_are_reached_through_a_relay(rig: &impl Rig) {
         let (sender, received) = timeout(DEADLINE, datagrams.recv()).await.unwrap().unwrap();
         assert_eq!((sender.node, received), (name, payload));
         let into = folder.path().join(name.to_string());
-        let fetched = from.fetch(to_bob, hash, &into, 4 * DEADLINE).await;
+        let fetched = from
+            .fetch(to_bob, BlobFetch::new(hash, &into, 4 * DEADLINE))
+            .await;
         assert_eq!(fetched, Ok(bytes.len() as u64));
         assert_eq!(from.identify(to_bob, DEADLINE).await, Ok(BOB));
     }
@@ -655,6 +726,7 @@ conformance!(
     addresses_are_identified,
     datagrams_arrive,
     blobs_are_verified,
+    broken_downloads_go_on_where_they_broke,
     many_calls_run_at_once,
     closing_is_final,
     a_killed_peer_is_noticed,

@@ -12,6 +12,7 @@ mod cases {
     use riftmesh_base::limits::DATAGRAM_BYTES_MAX;
     use riftmesh_base::time::wall_clock;
     use riftmesh_base::{BlobHash, ClusterId, Millis, NodeId, Role};
+    use riftmesh_transport::BlobFetch;
     use riftmesh_transport::{
         BoxFuture, CallError, ClusterAuthority, Handler, Lane, Link, OversizeCounts, Peer,
         PeerTraffic, QuicLink, QuicSettings, Refused, Target,
@@ -71,7 +72,10 @@ mod cases {
         }
         let folder = tempfile::tempdir().unwrap();
         let into = folder.path().join("blob");
-        let fetched = alice.fetch(target(&bob), BlobHash([7; 32]), &into, DEADLINE);
+        let fetched = alice.fetch(
+            target(&bob),
+            BlobFetch::new(BlobHash([7; 32]), &into, DEADLINE),
+        );
         assert!(fetched.await.is_err(), "there is none");
         for _ in 0..3 {
             alice.datagram(target(&bob), "x".into()).await.unwrap();

@@ -18,7 +18,7 @@ use super::data::DataQuery;
 use super::events::EventPageQuery;
 use super::filter::{JobListQuery, ListFilter};
 use super::history::HistoryQuery;
-use super::problem::{Problem, SilenceAnswer};
+use super::problem::{ProblemCode, ProblemEntry, ProblemKind, SilenceEntry};
 
 pub use job::{
     AttemptAnswer, JobAnswer, LockAnswer, SettingAnswer, SettingChangeAnswer, WorkAnswer,
@@ -202,19 +202,24 @@ impl std::fmt::Display for Health {
     }
 }
 
+/// A [`ClusterStatus`] that reads the problems of newer builds as `unknown`.
+pub type StatusAnswer = ClusterStatus<ProblemCode>;
+
 /// The response to `status`: an overview of the cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct StatusAnswer {
+#[serde(bound(deserialize = "C: Deserialize<'de>"))]
+#[schemars(rename = "StatusAnswer", bound = "C: JsonSchema + Serialize")]
+pub struct ClusterStatus<C = ProblemKind> {
     /// The overall health.
     pub health: Health,
     /// The summary of each problem that needs attention. Empty if the cluster is healthy.
     pub problems: Vec<String>,
     /// All problems, including notes and silenced ones, worst first.
     #[serde(default)]
-    pub problem_details: Vec<Problem>,
+    pub problem_details: Vec<ProblemEntry<C>>,
     /// The silences that have not ended.
     #[serde(default)]
-    pub silences: Vec<SilenceAnswer>,
+    pub silences: Vec<SilenceEntry<C>>,
     /// The cluster's id, none before it is founded.
     pub cluster: Option<String>,
     /// The current leader.

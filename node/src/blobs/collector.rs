@@ -1,219 +1,206 @@
-//! Garbage collection of local blobs: segments and models that the state has dropped, and checkpoints of finished jobs.
+//! The one collector: deletes files that the state no longer names, and makes room when a disk needs it.
 //!
-//! Each sweep touches the files of referenced blobs and removes blobs that have been unreferenced for the retention
-//! period. File times survive a restart, and a node that was down for days asks the leader before it removes anything.
+//! Each sweep touches the named files, so a file's time says how long it has been unnamed, also across a restart.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::bail;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, Millis};
-use riftmesh_statemachine::State;
-use riftmesh_statemachine::archive::ArchiveBatch;
-use riftmesh_storage::{BlobStore, StorageError};
-use tokio::time::sleep;
+use riftmesh_raft::mutants;
+use riftmesh_storage::StorageError;
 
-use crate::client::{NodeClient, deadlines};
-use crate::protocol::{LOCATE_BLOBS_MAX, Request, Response};
-use crate::settings::{Setting, declare};
+use super::BlobAccess;
+use super::inventory::Inventory;
+use crate::protocol::files::{CopyWorth, FilePolicy, FileStanding};
 
-declare! {
-    /// The time for which nodes keep a file that the state no longer names. A backup that is restored within this time
-    /// still finds all of its files.
-    const KEEP_UNNAMED: Setting<Millis> = Setting::new("blobs.keep-unnamed", Millis::from_secs(24 * 3_600));
-}
-
+/// A node makes room once its files take this percentage of its budget, until they take the second.
+const FILL_HIGH: u64 = 80;
+const FILL_LOW: u64 = 75;
+/// A younger unnamed file may be a job's output whose completion is on its way.
+const OUTPUT_AGE_MAX: Millis = Millis::from_secs(120);
 /// The sweep interval is a quarter of the retention period, clamped to these bounds.
 const EVERY_MIN: Duration = Duration::from_secs(1);
 const EVERY_MAX: Duration = Duration::from_secs(600);
 
-/// Returns the configured retention period of unreferenced blobs.
-///
-/// # Errors
-/// Fails if the setting is not a valid duration.
-pub fn retention(state: &State) -> Result<Millis, String> {
-    KEEP_UNNAMED.read(state)
+/// Returns the time between two sweeps of a disk that has room.
+pub fn sweep_interval(policy: &FilePolicy) -> Duration {
+    policy.keep_unnamed.map_or(EVERY_MAX, |keep| {
+        (keep.duration() / 4).clamp(EVERY_MIN, EVERY_MAX)
+    })
 }
 
-/// A node's blob garbage collector.
-pub struct BlobCollector {
-    pub store: Arc<BlobStore>,
-    pub client: NodeClient,
+/// Returns the size of the unlisted files that no sweep could delete now: inputs in use and fresh outputs.
+/// The voters cannot see them, so they come off the budget. It blocks.
+pub fn bytes_in_use(
+    blobs: &BlobAccess,
+    inventory: &Inventory,
+    standings: &[(BlobHash, Option<FileStanding>)],
+) -> u64 {
+    let is_fresh = |blob| {
+        blobs
+            .store
+            .last_use(blob)
+            .is_ok_and(|at| wall_clock().since(at) < OUTPUT_AGE_MAX)
+    };
+    let in_use = standings.iter().filter(|(blob, standing)| match standing {
+        Some(standing) => !standing.worth.is_listed() && blobs.is_pinned(*blob),
+        None => blobs.is_pinned(*blob) || is_fresh(blob),
+    });
+    let in_use = in_use.filter_map(|(blob, _)| inventory.blobs.get(blob));
+    in_use
+        .filter(|blob| blob.batch.is_none())
+        .map(|blob| blob.bytes)
+        .sum()
 }
 
-/// The local blobs, split into referenced and unreferenced, and the retention period.
-struct Classified {
-    referenced: Vec<BlobHash>,
-    unreferenced: BTreeSet<BlobHash>,
-    keep: Millis,
-}
-
-impl BlobCollector {
-    /// Sweeps for ever.
-    pub async fn run(self) {
-        let mut before = BTreeSet::new();
-        loop {
-            let keep = match self.sweep(&before).await {
-                Ok(found) => {
-                    before = found.unreferenced;
-                    found.keep
-                }
-                Err(error) => {
-                    tracing::warn!("blob garbage collection failed: {error:#}");
-                    KEEP_UNNAMED.default
-                }
-            };
-            sleep((keep.duration() / 4).clamp(EVERY_MIN, EVERY_MAX)).await;
-        }
+/// Returns the bytes to free if the files take `used` of `budget`.
+pub fn excess(used: u64, budget: u64) -> u64 {
+    match used > budget / 100 * FILL_HIGH {
+        true => used - budget / 100 * FILL_LOW,
+        false => 0,
     }
+}
 
-    /// Runs one sweep. A blob is removed only if it was also unreferenced in the previous sweep (`before`), so that a
-    /// clock jump cannot remove a new blob that is about to be referenced.
-    async fn sweep(&self, before: &BTreeSet<BlobHash>) -> anyhow::Result<Classified> {
-        let store = Arc::clone(&self.store);
-        let here = tokio::task::spawn_blocking(move || store.list()).await??;
-        let here: Vec<_> = here.into_iter().map(|(hash, _)| hash).collect();
-        let found = self.classify(&here).await?;
-        let candidates: Vec<_> = found.unreferenced.intersection(before).copied().collect();
-        let (store, referenced, keep) = (
-            Arc::clone(&self.store),
-            found.referenced.clone(),
-            found.keep,
-        );
-        let removal =
-            move || touch_and_remove(&store, &referenced, &candidates, wall_clock(), keep);
-        let removed = tokio::task::spawn_blocking(removal).await??;
-        if removed > 0 {
-            tracing::info!(removed, "removed blobs that were unreferenced for {keep}");
-        }
-        Ok(found)
-    }
+/// The memory from one sweep to the next.
+#[derive(Debug, Default)]
+pub struct Collector {
+    /// The blobs that the last sweep found unnamed. Only those are deleted, so that a clock jump cannot remove a new blob
+    /// that is about to be named.
+    unnamed: BTreeSet<BlobHash>,
+}
 
-    async fn classify(&self, here: &[BlobHash]) -> anyhow::Result<Classified> {
-        let mut found = Classified {
-            referenced: Vec::new(),
-            unreferenced: here.iter().copied().collect(),
-            keep: KEEP_UNNAMED.default,
-        };
-        // Send a request even without blobs, because the response determines the sweep interval.
-        let nothing = here.is_empty().then_some(here);
-        for blobs in here.chunks(LOCATE_BLOBS_MAX).chain(nothing) {
-            let blobs = blobs.to_vec();
-            let request = Request::Referenced { blobs };
-            match self.client.ask_leader(request, deadlines::COMMAND).await? {
-                Response::Referenced { blobs, keep } => {
-                    found.referenced.extend(blobs);
-                    found.keep = keep;
+/// The input of one sweep.
+pub struct Sweep {
+    pub policy: FilePolicy,
+    pub standings: Vec<(BlobHash, Option<FileStanding>)>,
+    /// The bytes to free.
+    pub excess: u64,
+    pub now: Millis,
+}
+
+impl Collector {
+    /// Deletes unnamed files that are old or whose room is needed, and then caches. Returns the listed copies that have
+    /// to go as well, for which the log must agree first. It blocks.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be deleted.
+    pub fn sweep(
+        &mut self,
+        blobs: &BlobAccess,
+        inventory: &mut Inventory,
+        mut sweep: Sweep,
+    ) -> Result<BTreeMap<BlobHash, CopyWorth>, StorageError> {
+        // Another task may delete a file at any time. The next look at the disk notices that.
+        let age = |blob: &BlobHash| Some(sweep.now.since(blobs.store.last_use(blob).ok()?));
+        let (mut named, mut unnamed) = (Vec::new(), Vec::new());
+        for (blob, standing) in std::mem::take(&mut sweep.standings) {
+            let Some(age) = age(&blob) else { continue };
+            let batch = inventory.blobs.get(&blob).and_then(|local| local.batch);
+            match (standing, batch) {
+                (Some(standing), _) => {
+                    if age.duration() >= sweep_interval(&sweep.policy) / 2 {
+                        drop(blobs.store.touch(&blob));
+                    }
+                    let worth = if mutants::drops_unasked() {
+                        CopyWorth::Cache
+                    } else {
+                        standing.worth
+                    };
+                    named.push((FileStanding { worth, ..standing }, blob));
                 }
-                Response::Invalid { reason } => bail!(reason),
-                other => bail!("unexpected answer {other:?}"),
+                (None, Some(number)) if number > sweep.policy.archive_trimmed => {}
+                (None, Some(_)) => unnamed.push((Millis(u64::MAX), blob)),
+                (None, None) => unnamed.push((age, blob)),
             }
         }
-        for blob in &found.referenced {
-            found.unreferenced.remove(blob);
-        }
-        Ok(found)
-    }
-}
-
-/// Touches the `referenced` blobs, and removes the `candidates` blobs that are older than `keep` and not part of the
-/// job archive. Returns the number removed.
-fn touch_and_remove(
-    store: &BlobStore,
-    referenced: &[BlobHash],
-    candidates: &[BlobHash],
-    now: Millis,
-    keep: Millis,
-) -> Result<usize, StorageError> {
-    for blob in referenced.iter().filter(|blob| store.contains(blob)) {
-        store.touch(blob)?;
-    }
-    let mut removed = 0;
-    for blob in candidates.iter().filter(|blob| store.contains(blob)) {
-        let is_old = now.since(store.last_use(blob)?) >= keep;
-        if is_old && !store.begins_with(blob, ArchiveBatch::magic())? {
-            store.remove(blob)?;
-            removed += 1;
-        }
-    }
-    Ok(removed)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::fs::File;
-    use std::time::UNIX_EPOCH;
-
-    use riftmesh_statemachine::archive::{ArchiveLink, walk};
-
-    use super::*;
-
-    const NOW: Millis = Millis(2_000_000_000_000);
-    const KEEP: Millis = Millis::from_secs(60);
-
-    /// Stores a blob that was last used `age` before `NOW`.
-    fn put(store: &BlobStore, bytes: &[u8], age: Millis) -> BlobHash {
-        let hash = store.put(bytes).unwrap();
-        let file = File::open(store.path(&hash)).unwrap();
-        let at = UNIX_EPOCH + NOW.since(age).duration();
-        file.set_modified(at).unwrap();
-        hash
-    }
-
-    /// Referenced blobs are touched, and archive batches are never removed.
-    #[test]
-    fn only_old_unreferenced_blobs_are_removed() {
-        let dir = tempfile::tempdir().unwrap();
-        let store = BlobStore::open(dir.path()).unwrap();
-        let old = KEEP + Millis(1);
-        let batch = ArchiveBatch {
-            number: 1,
-            previous: None,
-            cluster: None,
-            closed: Millis(0),
-            jobs: Vec::new(),
+        let before = std::mem::replace(
+            &mut self.unnamed,
+            unnamed.iter().map(|(_, blob)| *blob).collect(),
+        );
+        unnamed.sort_unstable();
+        let is_due = |age: Millis, excess: u64| {
+            sweep.policy.keep_unnamed.is_some_and(|keep| age >= keep)
+                || (excess > 0 && age >= OUTPUT_AGE_MAX)
         };
-        let archived = put(
-            &store,
-            &batch.to_bytes(riftmesh_statemachine::level::LEVEL),
-            old,
-        );
-        let [referenced, useless] = [b"named", b"loose"].map(|bytes| put(&store, bytes, old));
-        let young = put(&store, b"young", KEEP.since(Millis(1)));
-        let news = put(&store, b"not looked at twice", old);
-        let candidates = [archived, useless, young];
-        assert_eq!(
-            touch_and_remove(&store, &[referenced], &candidates, NOW, KEEP).unwrap(),
-            1
-        );
-        let here: BTreeSet<_> = store
-            .list()
-            .unwrap()
+        let (mut excess, mut removed) = (sweep.excess, 0);
+        for leftover in std::mem::take(&mut inventory.leftovers) {
+            let modified = leftover.path.metadata().and_then(|file| file.modified());
+            let age = modified
+                .ok()
+                .and_then(|at| at.elapsed().ok())
+                .unwrap_or_default();
+            let is_replaced = inventory.blobs.contains_key(&leftover.hash);
+            if (is_replaced || is_due(age.into(), excess))
+                && blobs.unless_pinned(leftover.hash, || {
+                    std::fs::remove_file(&leftover.path).is_ok()
+                }) == Some(true)
+            {
+                excess = excess.saturating_sub(leftover.bytes);
+            }
+        }
+        for (age, blob) in unnamed
             .into_iter()
-            .map(|(hash, _)| hash)
-            .collect();
-        assert_eq!(here, BTreeSet::from([archived, referenced, young, news]));
-        // Touching uses the real clock, so only check that the time has changed.
-        assert_ne!(store.last_use(&referenced).unwrap(), NOW.since(old));
-        let head = ArchiveLink {
-            number: 1,
-            hash: archived,
-        };
-        let read = |hash: &BlobHash| store.read(hash).map_err(|error| error.to_string());
-        assert_eq!(walk(Some(head), 2, read).broken, None);
+            .rev()
+            .filter(|(_, blob)| before.contains(blob))
+        {
+            if is_due(age, excess) && remove(blobs, blob)? {
+                excess = excess.saturating_sub(inventory.forget(blob));
+                removed += 1;
+            }
+        }
+        // The next sweep can delete the files that this one has only just found unnamed.
+        let next = self
+            .unnamed
+            .difference(&before)
+            .filter(|blob| age(blob).is_some_and(|age| age >= OUTPUT_AGE_MAX));
+        excess = excess.saturating_sub(
+            next.filter_map(|blob| inventory.blobs.get(blob))
+                .map(|blob| blob.bytes)
+                .sum(),
+        );
+        named.retain(|(standing, blob)| {
+            standing.worth < CopyWorth::Needed && !blobs.is_pinned(*blob)
+        });
+        named.sort_unstable_by_key(|(standing, blob)| (standing.worth, standing.made, *blob));
+        let mut listed = BTreeMap::new();
+        for (standing, blob) in named {
+            if excess == 0 {
+                break;
+            } else if standing.worth.is_listed() {
+                excess = excess
+                    .saturating_sub(inventory.blobs.get(&blob).map_or(0, |local| local.bytes));
+                listed.insert(blob, standing.worth);
+            } else if remove(blobs, blob)? {
+                excess = excess.saturating_sub(inventory.forget(blob));
+                removed += 1;
+            }
+        }
+        if removed > 0 {
+            tracing::info!(removed, "deleted unnamed and cached files");
+        }
+        Ok(listed)
     }
+}
 
-    #[test]
-    fn storing_a_blob_again_resets_its_age() {
-        let dir = tempfile::tempdir().unwrap();
-        let store = BlobStore::open(dir.path()).unwrap();
-        let blob = put(&store, b"again", NOW);
-        assert_eq!(store.last_use(&blob).unwrap(), Millis(0));
-        let before = wall_clock();
-        store.put(b"again").unwrap();
-        // File systems may keep seconds only.
-        assert!(store.last_use(&blob).unwrap() + Millis::from_secs(2) >= before);
+/// Deletes a blob, unless a job or a download uses it.
+pub fn remove(blobs: &BlobAccess, blob: BlobHash) -> Result<bool, StorageError> {
+    let removed = blobs.unless_pinned(blob, || blobs.store.remove(&blob));
+    removed.transpose().map(|removed| removed.is_some())
+}
+
+impl Sweep {
+    /// Describes a sweep that begins now.
+    pub fn new(
+        policy: FilePolicy,
+        standings: Vec<(BlobHash, Option<FileStanding>)>,
+        excess: u64,
+    ) -> Self {
+        Self {
+            policy,
+            standings,
+            excess,
+            now: wall_clock(),
+        }
     }
 }

@@ -9,7 +9,8 @@ use futures::stream::FuturesUnordered;
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 use tokio::time::{Instant, sleep};
 
-use super::BlobAccess;
+use super::download::Source;
+use super::{BlobAccess, BlobPin};
 use crate::client::{NodeClient, deadlines};
 use crate::job::fault::MachineFault;
 use crate::protocol::{LOCATE_BLOBS_MAX, Located};
@@ -30,8 +31,8 @@ pub struct Obtained {
     pub manifests: BTreeMap<BlobHash, PathBuf>,
     /// Segments that no node could serve.
     pub missing: BTreeSet<BlobHash>,
-    /// Local segments for which the state does not list this node as a holder.
-    pub unlisted: BTreeSet<BlobHash>,
+    /// Keep the files on this disk.
+    pub pins: Vec<BlobPin>,
 }
 
 impl BlobAccess {
@@ -49,7 +50,7 @@ impl BlobAccess {
     }
 
     /// Like [`Self::obtain`], but the `optional` blobs are optional: unavailable ones are listed in
-    /// `Obtained::missing`.
+    /// `Obtained::missing`. They are waited for only while most of them are missing.
     ///
     /// # Errors
     /// Fails if a `needed` blob cannot be downloaded in time.
@@ -76,7 +77,7 @@ impl BlobAccess {
                     has_tried = true;
                     open.retain(|hash| refused.contains_key(hash));
                     let lacking = needed.iter().find_map(|hash| refused.remove(hash));
-                    if lacking.is_none() && (open.is_empty() || is_last) {
+                    if lacking.is_none() && (2 * open.len() <= optional.len() || is_last) {
                         obtained.missing = open.into_iter().collect();
                         return Ok(obtained);
                     }
@@ -136,7 +137,7 @@ impl BlobAccess {
                 Ok(got) => {
                     obtained.files.extend(got.files);
                     obtained.manifests.extend(got.manifests);
-                    obtained.unlisted.extend(got.unlisted);
+                    obtained.pins.extend(got.pins);
                 }
                 Err(error) if MachineFault::of(&error) == Some(MachineFault::NoSpace) => {
                     return Err(error);
@@ -154,13 +155,19 @@ impl BlobAccess {
         silent: &mut BTreeSet<NodeId>,
     ) -> anyhow::Result<Obtained> {
         let holders = place.map_or(&[][..], |place| place.holders.as_slice());
-        let file = self.fetch_from(hash, holders, silent).await?;
-        let mut obtained = Obtained::default();
+        let mut obtained = Obtained {
+            pins: vec![self.pin(hash)],
+            ..Obtained::default()
+        };
+        let file = self
+            .fetch_from(hash, Source::any_size(holders), silent)
+            .await?;
         if let Some(manifest) = place.and_then(|place| place.manifest) {
-            let manifest = self.fetch_manifest(manifest, holders).await?;
+            obtained.pins.push(self.pin(manifest));
+            let manifest = self
+                .fetch_from(manifest, Source::manifest(holders), silent)
+                .await?;
             obtained.manifests.insert(hash, manifest);
-        } else if holders.iter().all(|holder| holder.node != self.node) {
-            obtained.unlisted.insert(hash);
         }
         obtained.files.insert(hash, file);
         Ok(obtained)

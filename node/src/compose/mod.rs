@@ -3,6 +3,7 @@
 pub mod api;
 mod data_watch;
 pub mod exit_evidence;
+mod files;
 mod gpus;
 mod monitoring;
 mod router;
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use rand::RngExt;
-use riftmesh_base::{ClusterId, NodeId};
+use riftmesh_base::{ClusterId, Millis, NodeId};
 use riftmesh_membership::{
     AdvertisedRole, GenerationFile, Membership, MembershipSettings, NodeMetadata, PeerFile, Seeds,
 };
@@ -25,6 +26,7 @@ use riftmesh_transport::link::SharedLink;
 use riftmesh_transport::{QuicLink, QuicSettings, relayed};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use self::router::{NodeHandler, NonVoterService};
@@ -38,7 +40,6 @@ use super::trust::{
     self, AuthorityRing, CertificateKeeper, Issuer, poll_authorities, poll_revocations,
 };
 use super::worker::{AgentConfig, WorkerAgent, WorkerDevices};
-use crate::blobs::collector::BlobCollector;
 use crate::client::factory::ClientFactory;
 use crate::config::NodeConfig;
 use crate::config::reach::NodeAddresses;
@@ -48,6 +49,7 @@ use crate::gossip::view::Gossip;
 use crate::health::VitalsService;
 use crate::http::commands::CommandHandler;
 use crate::http::events::Watchers;
+use crate::http::files::FileHandler;
 use crate::http::mesh::MeshHandler;
 use crate::logging::recent as recent_log;
 use crate::metrics::node::NodeMetrics;
@@ -65,8 +67,8 @@ pub(super) const GENERATION_FILE: &str = "generation";
 /// The file in the data directory that lists known members.
 pub(super) const PEERS_FILE: &str = "peers";
 
-/// The interval for checking whether the blob store has failed.
-const BLOB_STORE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval for checking whether the node has been idle for long enough to leave.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A running node.
 pub struct Node {
@@ -75,6 +77,10 @@ pub struct Node {
     raft: Option<RaftNode>,
     tasks: Tasks,
     leaving: watch::Receiver<bool>,
+    files: Arc<FileHandler>,
+    devices: Arc<WorkerDevices>,
+    stop_grace: Millis,
+    leave_when_idle: Option<Millis>,
     /// Holds the directory's lock.
     _data: DataDir,
 }
@@ -137,11 +143,14 @@ pub async fn start(
     let identity = trust::obtain(&config, &mut data).await?;
     work.spawn(recent_log::keep_in(data.path()));
     let (node, authority) = (data.node(), identity.authority.clone());
-    let quic = QuicLink::bind(reach.listen, &identity.credential, QuicSettings::default())
-        .context("--listen")?;
+    let settings = QuicSettings {
+        upload_limit: config.files.upload_limit,
+        download_limit: config.files.download_limit,
+        ..QuicSettings::default()
+    };
+    let quic = QuicLink::bind(reach.listen, &identity.credential, settings).context("--listen")?;
     let link: SharedLink = Arc::clone(&quic) as SharedLink;
     let store = Arc::new(BlobStore::open(&data.blobs())?);
-    let blobs = Arc::new(BlobAccess::new(Arc::clone(&store), Arc::clone(&link), node));
     let listener = work.spawn(listener::bind(config.http)).await??;
     let tasks = Tasks::on(work.clone());
     duplicates::ensure_duplicate_gone(data.path(), &link, node, reach.address).await?;
@@ -154,6 +163,8 @@ pub async fn start(
         .map(drop)
         .context("the mesh did not start")?;
     let mesh: SharedMesh = Arc::new(Gossip::new(membership.clone(), Arc::clone(&quic)));
+    let blobs =
+        Arc::new(BlobAccess::new(store, Arc::clone(&link), node).with_mesh(Arc::clone(&mesh)));
     let mesh_log = MeshLog::default();
     let mesh_handler = {
         let (log, link) = (mesh_log.clone(), Arc::clone(&link));
@@ -234,7 +245,8 @@ pub async fn start(
         tasks: tasks.clone(),
         voter,
     };
-    let routes = parts.routes(&services).await?;
+    let files = parts.start_files(&clients);
+    let routes = parts.routes(&services, &files).await?;
 
     let devices = Arc::clone(&parts.devices);
     let cooldown_reason = move || devices.cooldown_reason(Instant::now().into_std());
@@ -249,18 +261,6 @@ pub async fn start(
             tracing::error!("stopped publishing this node's load: {error:#}");
         }
     });
-    let watched = Arc::clone(&store);
-    tasks.fail_on(async move {
-        while !watched.is_stopped() {
-            sleep(BLOB_STORE_CHECK_INTERVAL).await;
-        }
-        "a blob could not be written durably; restart the node to recover the blob store".to_owned()
-    });
-    let collector = BlobCollector {
-        store,
-        client: clients.make(),
-    };
-    tasks.spawn(collector.run());
     parts.start_agent(clients)?;
     let addresses = parts.reach.to_watch();
     tasks.fail_on(async move {
@@ -281,6 +281,10 @@ pub async fn start(
         raft,
         tasks,
         leaving: parts.mesh_handler.leaving(),
+        files,
+        devices: parts.devices,
+        stop_grace: parts.config.stop_grace,
+        leave_when_idle: parts.config.leave_when_idle,
         _data: parts.data,
     })
 }
@@ -478,6 +482,8 @@ impl Parts {
             dir: self.config.dir.clone(),
             handler: self.workload.jobs(),
             silence: self.config.job_silence,
+            // The rest of the grace is for handing over the files.
+            save_within: self.config.stop_grace.duration() * 2 / 3,
         };
         let session = Arc::new(clients.make());
         let agent = WorkerAgent::new(
@@ -510,9 +516,56 @@ impl Node {
         }
     }
 
-    /// Stops jobs, then transfers leadership and leaves the mesh.
+    /// Waits until the node has had no job for the time after which it should leave, and returns that time. It also waits
+    /// for copies of its files, because the machine will be given back.
+    pub async fn idle(&self) -> Millis {
+        let (start, Some(limit)) = (Instant::now().into_std(), self.leave_when_idle) else {
+            return std::future::pending().await;
+        };
+        let is_idle = || {
+            self.devices
+                .idle_since(start)
+                .is_some_and(|since| since.elapsed() >= limit.duration())
+        };
+        let mut has_warned = false;
+        loop {
+            sleep(IDLE_CHECK_INTERVAL).await;
+            if !is_idle() {
+                has_warned = false;
+                continue;
+            }
+            match self.files.table.reason_to_stay().await {
+                Some(reason) if self.has_files().await => {
+                    if !has_warned {
+                        tracing::warn!(reason, "this idle node does not leave yet");
+                    }
+                    has_warned = true;
+                }
+                _ if is_idle() => return limit,
+                _ => {}
+            }
+        }
+    }
+
+    async fn has_files(&self) -> bool {
+        let blobs = Arc::clone(&self.files.blobs);
+        spawn_blocking(move || !blobs.is_empty())
+            .await
+            .unwrap_or(true)
+    }
+
+    /// Lets the jobs save their work and the stores fetch its files. Then transfers leadership and leaves the mesh.
     pub async fn stop(self) {
+        let end = Instant::now() + self.stop_grace.duration();
         self.tasks.stop().await;
+        let is_served = !self.tasks.has_failed()
+            && self
+                .raft
+                .as_ref()
+                .is_none_or(|raft| raft.status().has_quorum);
+        if is_served && Instant::now() < end && self.has_files().await {
+            self.files.table.hand_over(end).await;
+        }
         if let Some(raft) = &self.raft {
             raft.shutdown().await;
         }

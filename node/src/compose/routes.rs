@@ -7,6 +7,7 @@ use tokio::net::TcpListener;
 
 use super::Parts;
 use super::api::BoundApi;
+use crate::http::files::FileHandler;
 use crate::http::{self, HttpHandlers};
 use crate::workload::NodeServices;
 use riftmesh_httpd::guard::Guard;
@@ -21,7 +22,11 @@ pub(super) struct GuardedRoutes {
 
 impl Parts {
     /// Collects the routes, and starts the workload and the probes.
-    pub(super) async fn routes(&self, services: &NodeServices) -> anyhow::Result<GuardedRoutes> {
+    pub(super) async fn routes(
+        &self,
+        services: &NodeServices,
+        files: &Arc<FileHandler>,
+    ) -> anyhow::Result<GuardedRoutes> {
         let NodeServices {
             handlers, clients, ..
         } = services;
@@ -38,6 +43,7 @@ impl Parts {
             self.authority.clone(),
             Arc::clone(&self.inspector),
         ));
+        routes.extend(http::files::routes(files));
         routes.extend(http::monitoring::routes(&self.inspector));
         routes.extend(self.probes(handlers).await?);
         let (guard, key_routes) = self.guard(clients);

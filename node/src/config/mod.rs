@@ -5,6 +5,7 @@ pub mod reach;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::path::PathBuf;
 
 use riftmesh_base::{HostAddress, Millis, Role};
@@ -66,6 +67,23 @@ pub struct NodeConfig {
     pub log_engine: Option<LogKind>,
     /// The operator's name for the machine's location.
     pub zone: Option<String>,
+    /// The room and the bandwidth for files.
+    pub files: FileConfig,
+    /// The time that a stopping node has to save its jobs and hand over its files.
+    pub stop_grace: Millis,
+    /// The time without a job after which the node leaves.
+    pub leave_when_idle: Option<Millis>,
+}
+
+/// A node's limits for files.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct FileConfig {
+    /// The bytes that its files may take. With this a worker stores copies, as every voter does.
+    pub store: Option<u64>,
+    /// The bytes of files that it sends per second.
+    pub upload_limit: Option<NonZeroU64>,
+    /// The bytes of files that it receives per second.
+    pub download_limit: Option<NonZeroU64>,
 }
 
 /// The settings of the HTTPS listener that always asks for a key.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use riftmesh_api::answers::MeshLine;
 use riftmesh_api::dates::rfc3339;
 use riftmesh_api::event_history::{EventKind, StoredEvent};
-use riftmesh_api::problem::Problem;
+use riftmesh_api::problem::ProblemEntry;
 use riftmesh_base::{ApiKeyId, Millis, NodeId, Term};
 use riftmesh_statemachine::trust::TrustEvent;
 use riftmesh_statemachine::trust::keys::KeyRecord;
@@ -129,8 +129,8 @@ pub fn leader(time: Millis, (node, term): (NodeId, Term), leads: bool) -> Stored
 }
 
 /// Describes the problems that ended or began between two checks.
-pub fn problems(time: Millis, before: &[Problem], now: &[Problem]) -> Vec<StoredEvent> {
-    let describe = |problem: &Problem, what, text| StoredEvent {
+pub fn problems(time: Millis, before: &[ProblemEntry], now: &[ProblemEntry]) -> Vec<StoredEvent> {
+    let describe = |problem: &ProblemEntry, what, text| StoredEvent {
         detail: json!({ "code": problem.code, "subject": problem.subject }),
         ..event(time, EventKind::Problem, what, text)
     };
@@ -145,7 +145,10 @@ pub fn problems(time: Millis, before: &[Problem], now: &[Problem]) -> Vec<Stored
     ended.chain(began).collect()
 }
 
-fn only_in<'a>(these: &'a [Problem], others: &'a [Problem]) -> impl Iterator<Item = &'a Problem> {
+fn only_in<'a>(
+    these: &'a [ProblemEntry],
+    others: &'a [ProblemEntry],
+) -> impl Iterator<Item = &'a ProblemEntry> {
     let others: BTreeSet<_> = others.iter().map(|one| (one.code, &one.subject)).collect();
     these
         .iter()

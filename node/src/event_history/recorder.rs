@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_api::event_history::{EventKind, StoredEvent};
-use riftmesh_api::problem::Problem;
+use riftmesh_api::problem::ProblemEntry;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, NodeId, Term};
 use riftmesh_raft::{Change, RaftNode, RaftStatus};
@@ -51,7 +51,7 @@ struct Recording {
     /// The last term that had a leader.
     led_term: Option<Term>,
     voters: Vec<NodeId>,
-    problems: Arc<Vec<Problem>>,
+    problems: Arc<Vec<ProblemEntry>>,
     /// The time from which events are lost, while writes fail.
     lost_from: Option<Millis>,
 }

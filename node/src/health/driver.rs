@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
+use riftmesh_base::NodeId;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::{HealthMonitor, Notifier, vitals};
 use crate::client::{NodeClient, deadlines};
+use crate::disk::chosen_reserve;
 use crate::gossip::MeshMember;
 use crate::tasks::Tasks;
 use crate::tasks::leadership::Leadership;
@@ -89,11 +91,12 @@ impl HealthDriver {
         loop {
             let mut members = self.monitor.mesh.members();
             members.retain(|member| !member.state.is_gone());
-            // A missed answer keeps the last reading, so that one lost packet does not end a problem.
-            self.monitor
-                .memory()
-                .vitals
-                .retain(|node, _| members.iter().any(|member| member.node == *node));
+            // A missed answer keeps the last reading, so that one lost packet does not end a problem. That of a voter may
+            // also say why it is gone.
+            let voters = self.monitor.voters();
+            self.monitor.memory().vitals.retain(|node, _| {
+                voters.contains(node) || members.iter().any(|member| member.node == *node)
+            });
             let round = futures::stream::iter(members).for_each_concurrent(
                 ASKED_AT_ONCE,
                 |member| async move {
@@ -101,7 +104,46 @@ impl HealthDriver {
                     sleep(ASK_PAUSE).await;
                 },
             );
-            tokio::join!(round.boxed(), sleep(REVIEW_EVERY));
+            let round = async {
+                round.boxed().await;
+                self.lead_from_a_sound_disk().await;
+            };
+            tokio::join!(round, sleep(REVIEW_EVERY));
+        }
+    }
+
+    /// Hands the leadership to a voter that has room, if this one has less than its reserve.
+    async fn lead_from_a_sound_disk(&self) {
+        let raft = &self.monitor.raft;
+        let reserve = raft.read(|_, state| chosen_reserve(state));
+        let is_short = |node: &NodeId| {
+            Some(
+                self.monitor
+                    .memory()
+                    .vitals
+                    .get(node)?
+                    .vitals
+                    .disk()?
+                    .is_short(reserve),
+            )
+        };
+        if !raft.leads() || is_short(&raft.node()) != Some(true) {
+            return;
+        }
+        for voter in self
+            .monitor
+            .voters()
+            .into_iter()
+            .filter(|voter| is_short(voter) == Some(false))
+        {
+            match raft.transfer_leader(Some(voter), deadlines::QUERY).await {
+                Ok(_) => {
+                    return tracing::warn!(to = %voter, "handed over the leadership, because this disk is almost full");
+                }
+                Err(error) => {
+                    tracing::info!(to = %voter, %error, "cannot hand over the leadership")
+                }
+            }
         }
     }
 }

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use riftmesh_api::problem::ProblemCode;
+use riftmesh_api::problem::ProblemKind;
 use riftmesh_base::{JobId, Millis, NodeId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::attempt::{AttemptEnd, JobAttempt};
@@ -33,7 +33,7 @@ const COMPARABLE_MIN: usize = 5;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeFault {
     /// `NodeFailing` or `ReplayDiffers`.
-    pub code: ProblemCode,
+    pub code: ProblemKind,
     pub reason: String,
 }
 
@@ -162,7 +162,7 @@ fn miscomputes(attempts: &[Judged<'_>]) -> Option<NodeFault> {
         .iter()
         .find(|(_, attempt)| matches!(attempt.end, AttemptEnd::ReplayDiffered(_)))?;
     Some(NodeFault {
-        code: ProblemCode::ReplayDiffers,
+        code: ProblemKind::ReplayDiffers,
         reason: format!("in {}, {}", job.id, attempt.end),
     })
 }
@@ -187,7 +187,7 @@ fn fails_sound_jobs(
         .last_key_value()
         .filter(|_| failed.len() >= FAILURES_MIN)?;
     Some(NodeFault {
-        code: ProblemCode::NodeFailing,
+        code: ProblemKind::NodeFailing,
         reason: format!(
             "it failed {} jobs that other nodes then completed, such as {job}: {end}",
             failed.len()
@@ -222,7 +222,7 @@ fn fails_everything(
     });
     let successes: usize = successes.sum();
     (successes >= ATTEMPTS_JUDGED).then(|| NodeFault {
-        code: ProblemCode::NodeFailing,
+        code: ProblemKind::NodeFailing,
         reason: format!(
             "it failed {} jobs in a row while other nodes completed {successes} like them, last {}: {}",
             failed.len(),

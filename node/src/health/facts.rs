@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use riftmesh_api::problem::ProblemCode;
+use riftmesh_api::problem::ProblemKind;
 use riftmesh_base::text::printable;
 use riftmesh_base::{Millis, NodeId, Role};
 use riftmesh_statemachine::State;
@@ -15,6 +15,7 @@ use riftmesh_statemachine::waiting::UnschedulableJobs;
 use super::drains::DrainRecord;
 use super::settings::HealthSettings;
 use super::tracker::{ProblemKey, RuleFinding};
+use crate::blobs::survey::FileSurvey;
 use crate::gossip::MeshState;
 use crate::trust::workers_may_order;
 
@@ -42,6 +43,8 @@ pub struct VoterObservations {
     pub gossip: BTreeMap<NodeId, GossipFacts>,
     /// The key and error of each unusable setting. An older build lets those through.
     pub invalid_settings: Vec<(String, String)>,
+    /// The copies of the files.
+    pub files: Arc<FileSurvey>,
 }
 
 /// A node's state according to gossip.
@@ -86,8 +89,8 @@ impl NodeFacts {
     /// Returns the problem that the node has while it is not up.
     pub fn absence(&self) -> ProblemKey {
         let code = match self.role {
-            Role::Voter => ProblemCode::VoterDown,
-            Role::Worker => ProblemCode::WorkerGone,
+            Role::Voter => ProblemKind::VoterDown,
+            Role::Worker => ProblemKind::WorkerGone,
         };
         (code, self.name.clone())
     }

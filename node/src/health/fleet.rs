@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_api::problem::ProblemCode;
+use riftmesh_api::problem::ProblemKind;
 use riftmesh_base::{NodeId, Role};
 
 use super::facts::{HealthFacts, NodeFacts};
@@ -62,7 +62,7 @@ impl SlotHistory {
     /// A voter that starts after a loss has not seen it, and would tell the webhook that it is over. It assumes one
     /// slot for each absent worker.
     fn adopt_notified_loss(&mut self, facts: &HealthFacts) {
-        let record = facts.settings.notified.get(&ProblemCode::WorkerGone);
+        let record = facts.settings.notified.get(&ProblemKind::WorkerGone);
         if record.is_some_and(|record| record.subjects.contains_key(CLUSTER)) {
             for node in facts.nodes.iter().filter(|node| has_vanished(node)) {
                 let slots = self.nodes.entry(node.id).or_default();

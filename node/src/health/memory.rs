@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_api::problem::Problem;
+use riftmesh_api::problem::ProblemEntry;
 use riftmesh_base::{NodeId, Role};
 
 use super::evidence::NodeEvidence;
@@ -28,7 +28,7 @@ pub struct HealthMemory {
 
 impl HealthMemory {
     /// Records a periodic check and returns its problems.
-    pub fn check(&mut self, facts: &HealthFacts) -> Vec<Problem> {
+    pub fn check(&mut self, facts: &HealthFacts) -> Vec<ProblemEntry> {
         self.trends.update(facts);
         self.slots.update(facts);
         let findings = rules::apply(facts, self);
@@ -37,7 +37,7 @@ impl HealthMemory {
     }
 
     /// Returns the problems of a moment between two checks.
-    pub fn problems(&self, facts: &HealthFacts) -> Vec<Problem> {
+    pub fn problems(&self, facts: &HealthFacts) -> Vec<ProblemEntry> {
         self.tracker.problems(rules::apply(facts, self), facts)
     }
 

@@ -132,18 +132,18 @@ fn text(cluster: &str, sender: &str, news: &ProblemNews) -> String {
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_api::problem::ProblemCode;
+    use riftmesh_api::problem::ProblemKind;
     use serde_json::Value;
 
     use super::*;
     use crate::health::tracker::RuleFinding;
 
     fn render(host: &str, problems: usize) -> WebhookMessage {
-        let problem = RuleFinding::new(ProblemCode::DiskFull, "w", "<!here> is full", "make room")
+        let problem = RuleFinding::new(ProblemKind::DiskFull, "w", "<!here> is full", "make room")
             .into_problem();
         let news = ProblemNews {
             firing: vec![problem; problems],
-            resolved: vec![(ProblemCode::ClockSkew, "v2".to_owned())],
+            resolved: vec![(ProblemKind::ClockSkew, "v2".to_owned())],
         };
         MessageFormat::of_host(host).render("0123456789", "v1", &news)
     }

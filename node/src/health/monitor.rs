@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use riftmesh_api::problem::{Problem, SilenceAnswer};
+use riftmesh_api::problem::{ProblemEntry, SilenceEntry};
 use riftmesh_base::NodeId;
 use riftmesh_base::time::wall_clock;
 use riftmesh_raft::{AutopilotReport, RaftNode};
@@ -15,6 +15,7 @@ use super::evidence::RecentAttempts;
 use super::facts::{GossipFacts, HealthFacts, VoterObservations, WorkloadRules};
 use super::memory::HealthMemory;
 use super::{actions, vitals};
+use crate::blobs::surveyor::Surveyor;
 use crate::bootstrap::Introductions;
 use crate::gossip::SharedMesh;
 use crate::settings::SettingRegistry;
@@ -23,9 +24,9 @@ use crate::trust::Expiries;
 /// The part of `status` that is about problems.
 pub struct HealthReport {
     /// All problems, worst first.
-    pub problems: Vec<Problem>,
+    pub problems: Vec<ProblemEntry>,
     /// The silences that have not ended.
-    pub silences: Vec<SilenceAnswer>,
+    pub silences: Vec<SilenceEntry>,
     /// The workers that are still in the roster, but have been absent for too long to count as members.
     pub forgotten: Vec<NodeId>,
 }
@@ -35,13 +36,14 @@ pub struct HealthMonitor {
     pub(super) raft: RaftNode,
     pub(super) mesh: SharedMesh,
     pub(super) started: Instant,
+    pub(crate) files: Surveyor,
     expires: watch::Receiver<Expiries>,
     autopilot: watch::Receiver<AutopilotReport>,
     settings: SettingRegistry,
     workload: Arc<dyn WorkloadRules>,
     bootstrap: OnceLock<Arc<Introductions>>,
     memory: Mutex<HealthMemory>,
-    current: watch::Sender<Arc<Vec<Problem>>>,
+    current: watch::Sender<Arc<Vec<ProblemEntry>>>,
 }
 
 impl HealthMonitor {
@@ -55,6 +57,7 @@ impl HealthMonitor {
         workload: Arc<dyn WorkloadRules>,
     ) -> Self {
         Self {
+            files: Surveyor::new(raft.clone(), Arc::clone(&mesh)),
             raft,
             mesh,
             started: Instant::now(),
@@ -74,7 +77,7 @@ impl HealthMonitor {
     }
 
     /// Returns the problems of the last periodic check, without waiting for the state.
-    pub fn current(&self) -> Arc<Vec<Problem>> {
+    pub fn current(&self) -> Arc<Vec<ProblemEntry>> {
         Arc::clone(&self.current.borrow())
     }
 
@@ -146,6 +149,7 @@ impl HealthMonitor {
             autopilot: self.autopilot.borrow().problem.clone(),
             authority: self.expires.borrow().authority_warning(date),
             gossip: self.gossip(),
+            files: self.files.current(),
             ..VoterObservations::default()
         };
         self.raft.read(|_, state| {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_api::problem::{Problem, ProblemCode};
+use riftmesh_api::problem::{ProblemEntry, ProblemKind};
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::bounds::SETTING_BYTES_MAX;
 use riftmesh_statemachine::command::Body;
@@ -27,7 +27,7 @@ pub struct NotifiedRecord {
 
 impl NotifiedRecord {
     /// Parses a stored record. Returns `None` if it has another key or an invalid value.
-    pub fn read(setting: &SettingRecord) -> Option<(ProblemCode, Self)> {
+    pub fn read(setting: &SettingRecord) -> Option<(ProblemKind, Self)> {
         let code = setting.key.strip_prefix(PREFIX)?.parse().ok()?;
         let subjects = serde_json::from_str(&setting.value).ok()?;
         Some((
@@ -62,7 +62,7 @@ impl NotifiedRecord {
 /// The contents of one message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProblemNews {
-    pub firing: Vec<Problem>,
+    pub firing: Vec<ProblemEntry>,
     pub resolved: Vec<ProblemKey>,
 }
 
@@ -77,7 +77,7 @@ impl NewsPlanner {
     /// Returns the news, if any, and the commands to propose once it is delivered. `date` is the wall clock.
     pub fn plan(
         &mut self,
-        problems: &[Problem],
+        problems: &[ProblemEntry],
         settings: &HealthSettings,
         uptime: Millis,
         date: Millis,
@@ -106,7 +106,7 @@ impl NewsPlanner {
         for problem in problems.iter().filter(|problem| is_due(problem, settings)) {
             let is_leaders = !matches!(
                 problem.code,
-                ProblemCode::NoQuorum | ProblemCode::WebhookFailing
+                ProblemKind::NoQuorum | ProblemKind::WebhookFailing
             );
             if is_leaders
                 && notified
@@ -128,7 +128,7 @@ impl NewsPlanner {
 }
 
 /// True if a problem has stood long enough to be told.
-pub fn is_due(problem: &Problem, settings: &HealthSettings) -> bool {
+pub fn is_due(problem: &ProblemEntry, settings: &HealthSettings) -> bool {
     problem.needs_attention() && Millis(problem.age_ms) >= settings.notify_after
 }
 

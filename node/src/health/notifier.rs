@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_api::client::CallFailure;
-use riftmesh_api::problem::ProblemCode;
+use riftmesh_api::problem::ProblemKind;
 use riftmesh_base::Millis;
 use riftmesh_base::time::wall_clock;
 use riftmesh_statemachine::command::Body;
@@ -197,11 +197,11 @@ impl Notifier {
         let problems = self.monitor.current();
         let Some(outage) = problems
             .iter()
-            .find(|problem| problem.code == ProblemCode::NoQuorum)
+            .find(|problem| problem.code == ProblemKind::NoQuorum)
         else {
             let is_back = self.is_outage_reported
                 && is_over(self.last_without_quorum.elapsed().into(), settings);
-            let resolved = vec![(ProblemCode::NoQuorum, CLUSTER.to_owned())];
+            let resolved = vec![(ProblemKind::NoQuorum, CLUSTER.to_owned())];
             return is_back.then_some(ProblemNews {
                 firing: Vec::new(),
                 resolved,

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_api::problem::{ProblemCode, ProblemSilence, SilenceAnswer, WEBHOOK_SETTING};
+use riftmesh_api::files::BACKUP_RECORD;
+use riftmesh_api::problem::SILENCE_PREFIX;
+use riftmesh_api::problem::{ProblemKind, Silence, SilenceEntry, WEBHOOK_SETTING};
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
@@ -12,7 +14,8 @@ use super::drains::{self, DrainRecord};
 use super::message::MessageFormat;
 use super::notified::{self, NotifiedRecord};
 use super::seal;
-use crate::settings::{Mebibytes, Setting, SettingRole, SettingSpec, SettingValue, declare};
+use crate::disk::chosen_reserve;
+use crate::settings::{Setting, SettingRole, SettingSpec, SettingValue, declare};
 
 declare! {
     /// The address that is told of problems. `config set` reads it from a file and has it encrypted.
@@ -26,13 +29,19 @@ declare! {
     const STALLED_AFTER: Setting<Millis> = Setting::new("health.stalled-after", Millis::from_secs(30 * 60));
     /// The absence after which a worker is forgotten.
     const FORGET_AFTER: Setting<Millis> = Setting::new("health.forget-after", Millis::from_secs(72 * 3_600));
-    /// The free space below which a disk counts as full.
-    const DISK_RESERVE: Setting<Mebibytes> = Setting::new("health.disk-reserve-mib", Mebibytes(1_024));
+    /// The age of the newest backup that is a problem. A cluster that has never had a backup has none until this is set.
+    const BACKUP_AGE: Setting<Millis> = Setting::new("health.backup-age", Millis::from_secs(48 * 3_600));
+    /// The date of the newest backup, in milliseconds since 1970. `riftmesh backup create` writes it.
+    const BACKED_UP: RecordKind = RecordKind {
+        prefix: BACKUP_RECORD,
+        error: "expected a number; use `riftmesh backup create`",
+        is_valid: |record| record.value.parse::<u64>().is_ok(),
+    };
     /// Lets the leader drain faulty nodes.
     const DRAIN: Setting<bool> = Setting::new("health.drain", true);
     /// A silence, which `riftmesh silence` writes and lists.
     const SILENCES: RecordKind = RecordKind {
-        prefix: ProblemSilence::PREFIX,
+        prefix: SILENCE_PREFIX,
         error: "not a silence; use `riftmesh silence add`",
         is_valid: |record| read_silence(record).is_some(),
     };
@@ -108,20 +117,25 @@ pub struct HealthSettings {
     pub stalled_after: Millis,
     /// The time after which an absent worker is forgotten.
     pub forget_after: Millis,
-    /// A disk with less free space counts as full.
-    pub disk_reserve_mib: u64,
+    /// A disk with less free space counts as full. `None` goes by its size.
+    pub disk_reserve_mib: Option<u64>,
+    /// The date of the newest backup.
+    pub backed_up: Option<Millis>,
+    /// The age at which a backup is too old, if backups are expected.
+    pub backup_age: Option<Millis>,
     /// True if the leader may drain faulty nodes.
     pub drain: bool,
     /// All silences with their settings, including those that have ended.
-    pub silences: Vec<(ProblemSilence, SettingRecord)>,
+    pub silences: Vec<(Silence, SettingRecord)>,
     pub drained: BTreeMap<NodeId, DrainRecord>,
-    pub notified: BTreeMap<ProblemCode, NotifiedRecord>,
+    pub notified: BTreeMap<ProblemKind, NotifiedRecord>,
 }
 
 impl HealthSettings {
     /// Reads the settings and records. An invalid one counts as absent, and is a problem.
     pub fn of(state: &State) -> Self {
         let records = || state.settings_and_records();
+        let backup = state.setting(BACKUP_RECORD);
         let silences = records().filter_map(|record| Some((read_silence(record)?, record.clone())));
         Self {
             webhook: WEBHOOK
@@ -132,7 +146,11 @@ impl HealthSettings {
             notify_after: NOTIFY_AFTER.read_or_default(state),
             stalled_after: STALLED_AFTER.read_or_default(state),
             forget_after: FORGET_AFTER.read_or_default(state),
-            disk_reserve_mib: DISK_RESERVE.read_or_default(state).0,
+            disk_reserve_mib: chosen_reserve(state),
+            backed_up: backup.and_then(|record| record.value.parse().ok().map(Millis)),
+            backup_age: backup
+                .or(state.setting(BACKUP_AGE.key))
+                .map(|_| BACKUP_AGE.read_or_default(state)),
             drain: DRAIN.read_or_default(state),
             silences: silences.collect(),
             drained: records().filter_map(DrainRecord::read).collect(),
@@ -141,8 +159,8 @@ impl HealthSettings {
     }
 
     /// Returns the silences that have not ended at cluster time `now`.
-    pub fn silences(&self, now: Millis) -> Vec<SilenceAnswer> {
-        let all = self.silences.iter().map(|(silence, record)| SilenceAnswer {
+    pub fn silences(&self, now: Millis) -> Vec<SilenceEntry> {
+        let all = self.silences.iter().map(|(silence, record)| SilenceEntry {
             silence: silence.clone(),
             by: record.author.clone(),
             left_ms: (record.changed + Millis(silence.for_ms)).since(now).0,
@@ -151,10 +169,10 @@ impl HealthSettings {
     }
 }
 
-fn read_silence(record: &SettingRecord) -> Option<ProblemSilence> {
-    record.key.strip_prefix(ProblemSilence::PREFIX)?;
-    let silence: ProblemSilence = serde_json::from_str(&record.value).ok()?;
-    let has_its_key = record.key == ProblemSilence::key(silence.code, silence.subject.as_deref());
+fn read_silence(record: &SettingRecord) -> Option<Silence> {
+    record.key.strip_prefix(SILENCE_PREFIX)?;
+    let silence: Silence = serde_json::from_str(&record.value).ok()?;
+    let has_its_key = record.key == Silence::key(silence.code, silence.subject.as_deref());
     (has_its_key && !silence.reason.trim().is_empty()).then_some(silence)
 }
 

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
 use riftmesh_api::dates::rfc3339;
-use riftmesh_api::problem::{Problem, ProblemCode, Severity, SilenceAnswer};
+use riftmesh_api::problem::{ProblemEntry, ProblemKind, Severity, SilenceEntry};
 use riftmesh_base::Millis;
 use riftmesh_base::text::printable;
 
 use super::facts::HealthFacts;
 
 /// The identity of a problem: its code and subject.
-pub type ProblemKey = (ProblemCode, String);
+pub type ProblemKey = (ProblemKind, String);
 
 /// A condition that holds now.
 #[derive(Debug, Clone)]
@@ -32,7 +32,7 @@ pub struct RuleFinding {
 impl RuleFinding {
     /// Creates a finding that is a problem at once.
     pub fn new(
-        code: ProblemCode,
+        code: ProblemKind,
         subject: &str,
         summary: impl Into<String>,
         advice: impl Into<String>,
@@ -48,8 +48,8 @@ impl RuleFinding {
         }
     }
 
-    /// Makes the finding more urgent than its code.
-    pub fn raised_to(self, severity: Severity) -> Self {
+    /// Gives the finding another severity than its code has.
+    pub fn with_severity(self, severity: Severity) -> Self {
         Self { severity, ..self }
     }
 
@@ -60,7 +60,7 @@ impl RuleFinding {
     }
 
     /// Returns the silence that covers the finding for longest, itself or through all its causes.
-    fn silence<'a>(&self, silences: &'a [SilenceAnswer]) -> Option<&'a SilenceAnswer> {
+    fn silence<'a>(&self, silences: &'a [SilenceEntry]) -> Option<&'a SilenceEntry> {
         let longest = |(code, subject): &ProblemKey| {
             let all = silences.iter();
             all.filter(|one| one.silence.covers(*code, subject))
@@ -86,9 +86,9 @@ impl RuleFinding {
     }
 
     /// Converts the finding to a problem of unknown age.
-    pub fn into_problem(self) -> Problem {
+    pub fn into_problem(self) -> ProblemEntry {
         let (code, subject) = self.key;
-        Problem {
+        ProblemEntry {
             code,
             severity: self.severity,
             subject,
@@ -153,7 +153,7 @@ impl ProblemTracker {
     }
 
     /// Returns the findings that are problems, worst first. They may be newer than the last update.
-    pub fn problems(&self, findings: Vec<RuleFinding>, facts: &HealthFacts) -> Vec<Problem> {
+    pub fn problems(&self, findings: Vec<RuleFinding>, facts: &HealthFacts) -> Vec<ProblemEntry> {
         let (silences, observed) = (facts.settings.silences(facts.now), &facts.observed);
         let problems = findings.into_iter().filter_map(|finding| {
             let standing = self.standing(&finding).unwrap_or_default();

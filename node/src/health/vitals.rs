@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
 use crate::client::{Caller, LocalService, NodeClient};
+use crate::disk::DiskSpace;
 use crate::gossip::MeshMember;
 use crate::protocol::{Request, Response, Vitals};
 use crate::trust::CertificateKeeper;
@@ -103,15 +104,15 @@ impl VitalsService {
         let dir = self.dir.clone();
         let (disk, is_outage_reported) = spawn_blocking(move || {
             let _permit = permit;
-            (rustix::fs::statvfs(&dir), dir.join(OUTAGE_FILE).exists())
+            (DiskSpace::of(&dir), dir.join(OUTAGE_FILE).exists())
         })
         .await?;
-        let disk = disk.ok().filter(|disk| disk.f_blocks > 0);
         let status = self.raft.as_ref().map(RaftNode::status);
         Ok(Vitals {
             date: wall_clock(),
             certificate: self.keeper.expires().borrow().certificate,
-            disk_free_mib: disk.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >> 20),
+            disk_free_mib: disk.map(|disk| disk.free >> 20),
+            disk_mib: disk.map(|disk| disk.total >> 20),
             sync_median: status
                 .as_ref()
                 .map(|status| Millis(status.sync_p50_micros / 1_000)),
@@ -164,6 +165,7 @@ mod tests {
             sync_median: Some(Millis(5)),
             has_quorum: true,
             reported_outage: false,
+            disk_mib: None,
         };
         let bytes = [2, 3, 1, 4, 1, 5, 1, 0];
         assert_eq!(encode(&vitals), bytes);

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_api::problem::{Problem, ProblemCode};
+use riftmesh_api::problem::{ProblemEntry, ProblemKind};
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, LogIndex, Millis, NodeId, Role, Seed};
 use riftmesh_statemachine::attempt::ReplayDifference;
@@ -63,7 +63,7 @@ pub struct HealthWorld {
     pub plans: bool,
     pub trains: bool,
     /// The leader's current problems.
-    pub problems: Vec<Problem>,
+    pub problems: Vec<ProblemEntry>,
     pub messages: Vec<ProblemNews>,
     voters: [Voter; 3],
     leader: usize,
@@ -195,12 +195,12 @@ impl HealthWorld {
         &self.voters[self.leader].memory
     }
 
-    pub fn problem(&self, code: ProblemCode) -> Option<&Problem> {
+    pub fn problem(&self, code: ProblemKind) -> Option<&ProblemEntry> {
         self.problems.iter().find(|problem| problem.code == code)
     }
 
     /// Counts how often problems with this code were told, and how often their end was.
-    pub fn notifications(&self, code: ProblemCode) -> (usize, usize) {
+    pub fn notifications(&self, code: ProblemKind) -> (usize, usize) {
         let firing = self
             .messages
             .iter()
@@ -374,7 +374,7 @@ impl HealthWorld {
 /// Applies `trouble` every minute, and expects `code` of `subject` within `minutes`. Then mends it.
 pub fn plant_in(
     mut world: HealthWorld,
-    (code, subject): (ProblemCode, &str),
+    (code, subject): (ProblemKind, &str),
     minutes: u64,
     trouble: impl Fn(&mut HealthWorld),
 ) {
@@ -463,7 +463,7 @@ pub fn spend_ten_healthy_hours(mut world: HealthWorld) {
             world
                 .problems
                 .iter()
-                .all(|problem| problem.code == ProblemCode::WorkerGone),
+                .all(|problem| problem.code == ProblemKind::WorkerGone),
             "{:?}",
             world.problems
         );

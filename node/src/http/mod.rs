@@ -5,6 +5,7 @@ pub(crate) mod commands;
 pub mod consistency;
 mod event_stream;
 pub mod events;
+pub mod files;
 pub(crate) mod keys;
 pub mod lists;
 pub(crate) mod mesh;

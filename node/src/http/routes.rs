@@ -6,9 +6,9 @@ use axum::extract::{Path, Query as UrlQuery, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
 use riftmesh_api::answers::{
-    AuthorityAnswer, CertificatesAnswer, Envelope, JobAnswer, LeaderAnswer, LockAnswer,
-    MemberAnswer, MemberChangeAnswer, MemberRequest, MeshLine, PingAnswer, PingRequest, Query,
-    QuorumAnswer, RaftAnswer, SettingAnswer, SettingChangeAnswer, SnapshotAnswer, StatusAnswer,
+    AuthorityAnswer, CertificatesAnswer, ClusterStatus, Envelope, JobAnswer, LeaderAnswer,
+    LockAnswer, MemberAnswer, MemberChangeAnswer, MemberRequest, MeshLine, PingAnswer, PingRequest,
+    Query, QuorumAnswer, RaftAnswer, SettingAnswer, SettingChangeAnswer, SnapshotAnswer,
     TimingAnswer,
 };
 use riftmesh_api::certificate::NodeCertificates;
@@ -52,7 +52,7 @@ pub fn routes(node: &HttpHandlers) -> Vec<Route> {
 
 fn cluster_routes(node: &HttpHandlers) -> Vec<Route> {
     vec![
-        query_route::<StatusAnswer>(
+        query_route::<ClusterStatus>(
             node,
             "/v1/status",
             Read,

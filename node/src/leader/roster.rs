@@ -11,7 +11,7 @@ use riftmesh_statemachine::command::Body;
 ///
 /// An evicted worker is admitted again when it returns, but its blob locations and job statistics are lost. A draining
 /// worker is kept, because it would otherwise get work again. So is a worker that joined with the cluster credential,
-/// because its record keeps others from taking its id.
+/// because its record keeps others from taking its id, and a store, which may run without a session.
 pub fn evict_absent_workers(state: &State, now: Millis) -> Vec<Body> {
     let max = state.bounds().nodes_max;
     let (roomy, tight) = (max / 4 * 3, max / 8 * 7);
@@ -35,6 +35,8 @@ pub fn evict_absent_workers(state: &State, now: Millis) -> Vec<Body> {
     for (expires, node) in away {
         if left <= roomy || (left <= tight && expires > now) {
             break;
+        } else if expires > now && state.is_store(node) {
+            continue;
         }
         tracing::info!(%node, "evicting an absent worker: the roster is nearly full");
         bodies.push(Body::ForgetNode { node });
@@ -45,7 +47,10 @@ pub fn evict_absent_workers(state: &State, now: Millis) -> Vec<Body> {
 
 #[cfg(test)]
 mod tests {
+    use riftmesh_base::LogIndex;
+    use riftmesh_statemachine::files::{FileVerb, StoreOffer};
     use riftmesh_statemachine::script::Script;
+    use riftmesh_statemachine::{Batch, Command};
 
     use super::*;
 
@@ -86,6 +91,30 @@ mod tests {
         assert!(forgotten(&script(14), 1).is_empty());
         assert_eq!(forgotten(&script(16), 1), [2, 3]);
         assert_eq!(forgotten(&script(16), WEEK + 4), [2, 3, 4]);
+    }
+
+    #[test]
+    fn a_store_is_evicted_only_once_its_certificate_has_expired() {
+        let mut state = script(16).state().clone();
+        let advertised = vec![NodeId(1)];
+        let upgrades = (2..=9).map(|level| Body::UpgradeTo {
+            level,
+            advertised: advertised.clone(),
+        });
+        let verb = FileVerb::Offer(Some(StoreOffer::default()));
+        for body in upgrades.chain([Body::Files {
+            node: NodeId(2),
+            verb,
+        }]) {
+            let batch = Batch::new(state.now(), vec![Command { origin: None, body }]);
+            state.apply(LogIndex(state.applied().0 + 1), &batch);
+        }
+        let first =
+            |hours: u64| evict_absent_workers(&state, Millis::from_secs(hours * 3_600)).remove(0);
+        assert_eq!(
+            [1, 9 * WEEK].map(first),
+            [3, 2].map(|node| Body::ForgetNode { node: NodeId(node) })
+        );
     }
 
     /// Workers that have a session, are draining, or joined with the credential are not evicted.

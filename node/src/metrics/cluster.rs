@@ -14,7 +14,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::jobs::JobMetrics;
-use super::{consensus, problems};
+use super::{consensus, files, problems};
 use crate::health::HealthMonitor;
 use crate::tasks::leadership::Leadership;
 use crate::view::WorkloadView;
@@ -95,6 +95,9 @@ impl VoterMetrics {
         spawn_blocking(move || {
             let (mut out, status) = (Exposition::default(), self.raft.status());
             self.write_state(&mut out, &status);
+            let survey = self.health.files.current();
+            self.raft
+                .read(|_, state| files::write(&mut out, &survey, state));
             workload.write_metrics(&mut out);
             self.jobs().write(&mut out);
             Ok((status.term, out.text()?.into()))

@@ -68,7 +68,9 @@ impl Default for JobMetrics {
         let hung_again = ("lost", loss_label(Loss::Stalled));
         let outcomes = [DONE, FAILED, TIMED_OUT, PREEMPTED, CANCELLED, hung_again]
             .into_iter()
-            .chain(losses);
+            .chain(losses)
+            // From level 9 on these cost no loss.
+            .chain([Loss::Left, Loss::Drained].map(|reason| ("returned", loss_label(reason))));
         let kinds = || JobKind::ALL.into_iter();
         Self {
             jobs: ends

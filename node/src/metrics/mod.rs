@@ -5,6 +5,7 @@
 
 pub(crate) mod cluster;
 pub(crate) mod consensus;
+mod files;
 pub(crate) mod job_context;
 pub(crate) mod jobs;
 pub(crate) mod node;

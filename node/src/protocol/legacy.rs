@@ -64,6 +64,10 @@ pub fn encode_response(response: &Response) -> Option<Vec<u8>> {
             index: *index,
             reply: Reply::granting(jobs),
         },
+        Response::Vitals(vitals) => &Response::Vitals(Vitals {
+            disk_mib: None,
+            ..vitals.clone()
+        }),
         other => other,
     };
     postcard::to_stdvec(&Written(response)).ok()

@@ -3,6 +3,7 @@
 //! The names of the variants and fields of [`Request`] and [`Response`] are part of the protocol.
 
 pub mod call;
+pub mod files;
 mod legacy;
 pub mod trace;
 
@@ -14,6 +15,7 @@ use riftmesh_base::{
 };
 use riftmesh_raft::{MemberOrder, MemberProgress, SeedFact};
 use riftmesh_statemachine::command::Command;
+use riftmesh_statemachine::form::added;
 use riftmesh_statemachine::job::{GrantedJob, JobKind};
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::rotation::RotationPhase;
@@ -22,6 +24,7 @@ use riftmesh_transport::link::Lane;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::Zeroizing;
 
+use crate::disk::DiskSpace;
 use riftmesh_api::answers::Query;
 use riftmesh_api::filter::JobListQuery;
 use riftmesh_api::keys::{ApiKey, KeyList};
@@ -84,7 +87,7 @@ pub enum Request {
         /// The hash of its certificate.
         authority: BlobHash,
     },
-    /// Asks which of these blobs the state references.
+    /// Asks which of these blobs the state references. Only nodes of protocol 4 send it.
     Referenced {
         /// At most [`LOCATE_BLOBS_MAX`].
         blobs: Vec<BlobHash>,
@@ -106,6 +109,8 @@ pub enum Request {
     },
     /// Asks for the validity of a node's `--api-cert`. Answered by any node of protocol 5.
     ApiCertificate,
+    /// A question about files.
+    Files(files::FileRequest),
 }
 
 impl Request {
@@ -303,6 +308,19 @@ pub enum Response {
     Vitals(Vitals),
     /// The answer to [`Request::ApiCertificate`]. `None` if the node has no `--api-cert`.
     ApiCertificate(Option<ChainValidity>),
+    /// The answer to [`Request::Files`].
+    Files(files::FileResponse),
+}
+
+impl Vitals {
+    /// Returns the room on the node's disk. One of unknown size counts as large.
+    pub fn disk(&self) -> Option<DiskSpace> {
+        let bytes = |mib: u64| mib.saturating_mul(1 << 20);
+        Some(DiskSpace {
+            free: bytes(self.disk_free_mib?),
+            total: self.disk_mib.map_or(u64::MAX, bytes),
+        })
+    }
 }
 
 /// The only version of [`JoinRequest`] so far.
@@ -395,6 +413,9 @@ pub struct Vitals {
     pub has_quorum: bool,
     /// True if it has notified the webhook of a lost quorum, and not yet of its return.
     pub reported_outage: bool,
+    /// The size of its disk, from protocol 5 on.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub disk_mib: Option<u64>,
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use super::name_of;
 use crate::gossip::{MemberMetadata, MeshMember, MeshState};
 use crate::health::HealthReport;
 use riftmesh_api::answers::{
-    Health, JobCounts, LeaderAnswer, MemberAnswer, QuorumAnswer, ReportAnswer, StatusAnswer,
+    ClusterStatus, Health, JobCounts, LeaderAnswer, MemberAnswer, QuorumAnswer, ReportAnswer,
     VoterAnswer,
 };
 
@@ -211,7 +211,7 @@ pub struct ClusterView<'a> {
 
 impl ClusterView<'_> {
     /// Answers the `status` query.
-    pub fn status(self) -> StatusAnswer {
+    pub fn status(self) -> ClusterStatus {
         let status = self.status;
         let quorum = quorum(&self.roster, status, self.confirmed, self.mesh);
         let mut members = members(&self.roster, self.mesh, self.now);
@@ -227,7 +227,7 @@ impl ClusterView<'_> {
             (true, false) => Health::Degraded,
             (true, true) => Health::Healthy,
         };
-        StatusAnswer {
+        ClusterStatus {
             health,
             problems,
             problem_details: self.report.problems,

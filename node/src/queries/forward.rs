@@ -17,8 +17,8 @@ use crate::health::no_voter_answers;
 use crate::protocol::{Request, Response};
 use crate::service::{QueryService, unconfirmed};
 use riftmesh_api::answers::{
-    Envelope, Health, JobCounts, LeaderAnswer, Query, QuorumAnswer, ReadMode, ReadWish,
-    StatusAnswer, VoterAnswer, is_confirmed,
+    ClusterStatus, Envelope, Health, JobCounts, LeaderAnswer, Query, QuorumAnswer, ReadMode,
+    ReadWish, VoterAnswer, is_confirmed,
 };
 use riftmesh_api::client::CallFailure;
 use riftmesh_httpd::answer::{AnswerError, to_json};
@@ -112,7 +112,7 @@ impl QueryForwarder {
                 add_metadata(&mut answers, self.mesh.bodies());
                 self.wrap(answers)
             }
-            Query::Status => self.wrap(StatusAnswer {
+            Query::Status => self.wrap(ClusterStatus {
                 health: Health::NoQuorum,
                 problems: vec![no_voter_answers(why).summary],
                 problem_details: vec![no_voter_answers(why)],

@@ -251,6 +251,11 @@ fn options(config: &NodeConfig) -> serde_json::Value {
         "job_silence_ms": config.job_silence,
         "log_engine": config.log_engine.map(|engine| format!("{engine:?}").to_lowercase()),
         "zone": config.zone,
+        "store_bytes": config.files.store,
+        "upload_limit": config.files.upload_limit,
+        "download_limit": config.files.download_limit,
+        "stop_grace_ms": config.stop_grace,
+        "leave_when_idle_ms": config.leave_when_idle,
     })
 }
 

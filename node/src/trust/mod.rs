@@ -19,5 +19,6 @@ pub(crate) use permits::permit;
 pub use rights::workers_may_order;
 pub(crate) use rights::{founding_setting, is_order, permit_key, permit_token_worker};
 pub(crate) use ring::AuthorityRing;
-pub(crate) use rotation::{authority_state, poll_authorities, watch_authorities};
+pub use rotation::authority_state;
+pub(crate) use rotation::{poll_authorities, watch_authorities};
 pub(crate) use watch::{poll_revocations, watch_revocations};

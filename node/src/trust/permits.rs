@@ -3,6 +3,7 @@
 
 use riftmesh_base::{NodeId, Role, SessionId};
 use riftmesh_statemachine::command::{Body, Command};
+use riftmesh_statemachine::job::Output;
 use riftmesh_statemachine::rotation::RotationVerb;
 use riftmesh_statemachine::trust::TrustVerb;
 
@@ -33,6 +34,7 @@ pub fn permit(
         | Request::SelfplayModel { .. }
         | Request::Locate { .. }
         | Request::Referenced { .. }
+        | Request::Files(_)
         | Request::Query(_)
         | Request::JobPage(_)
         | Request::Introduce
@@ -90,7 +92,8 @@ fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option
     match body {
         Body::AdmitNode(record) => record.id == worker && record.role == Role::Worker,
         Body::OpenSession { node, .. }
-        | Body::AddHolder { node, .. } => *node == worker,
+        | Body::AddHolder { node, .. }
+        | Body::Files { node, .. } => *node == worker,
         // A worker may import only games and models that it holds itself.
         Body::Data { verb, .. } => verb.holder() == Some(worker),
         Body::RegisterModel { model, .. } => model.holder == worker,
@@ -100,14 +103,18 @@ fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option
         | Body::ReportTime { session, .. } => is_own(worker, *session, owner),
         // A worker may report only its own progress in an authority rotation.
         Body::Trust(TrustVerb::Rotate(RotationVerb::Adopt { node, .. })) => *node == worker,
-        // The fencing token authorizes these.
+        // The fencing token authorizes these, but not the claim that another node has a file.
+        Body::Checkpoint { checkpoint, .. } => checkpoint.holder == worker,
+        Body::Complete { outputs, .. } => outputs.iter().all(|output| match output {
+            Output::Segment(segment) => segment.holder == worker,
+            Output::Model(model) => model.holder == worker,
+            Output::Match(_) => true,
+        }),
         Body::Progress { .. }
-        | Body::Complete { .. }
         | Body::Fail { .. }
         | Body::Release { .. }
         | Body::TimedOut { .. }
         | Body::ReplayDiffered { .. }
-        | Body::Checkpoint { .. }
         // Operators may send these through any node.
         | Body::Submit(_)
         | Body::Cancel { .. }
@@ -127,6 +134,8 @@ fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option
         | Body::SetQuotas { .. }
         | Body::SetWeights { .. }
         | Body::SubmitTasks { .. }
+        | Body::Retain { .. }
+        | Body::TrimArchive { .. }
         | Body::Tick
         | Body::UpgradeTo { .. }
         | Body::Trust(_) => false,
@@ -135,8 +144,9 @@ fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_base::{BlobHash, JoinTokenId, Millis};
-    use riftmesh_statemachine::job::ModelRecord;
+    use riftmesh_base::{BlobHash, FencingToken, JobId, JoinTokenId, Millis};
+    use riftmesh_statemachine::job::{ModelRecord, SegmentRecord};
+    use riftmesh_statemachine::preemption::JobCheckpoint;
     use riftmesh_statemachine::roster::NodeRecord;
     use riftmesh_statemachine::rotation::RotationPhase;
     use riftmesh_statemachine::setting::{Expected, SettingWrite};
@@ -164,6 +174,41 @@ mod tests {
             role,
             address: String::new(),
         })
+    }
+
+    #[test]
+    fn workers_name_only_themselves_as_holders() {
+        let (job, token, hash) = (JobId(1), FencingToken(1), BlobHash([1; 32]));
+        for holder in [WORKER, NodeId(1)] {
+            let checkpoint = JobCheckpoint {
+                blob: hash,
+                bytes: 1,
+                done: 1,
+                holder,
+            };
+            let outputs = vec![Output::Segment(SegmentRecord {
+                hash,
+                bytes: 1,
+                games: 1,
+                rows: 1,
+                model: None,
+                holder,
+            })];
+            for body in [
+                Body::Checkpoint {
+                    job,
+                    token,
+                    checkpoint,
+                },
+                Body::Complete {
+                    job,
+                    token,
+                    outputs,
+                },
+            ] {
+                assert_eq!(asked_by(Role::Worker, body).is_ok(), holder == WORKER);
+            }
+        }
     }
 
     /// Only voters may fetch the authority's private key.

@@ -66,6 +66,7 @@ pub fn is_order(body: &Body) -> bool {
             | Body::Claim { .. }
             | Body::ReportTime { .. }
             | Body::AddHolder { .. }
+            | Body::Files { .. }
             | Body::Data {
                 verb: DataVerb::Merge(_),
                 ..

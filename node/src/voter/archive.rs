@@ -1,26 +1,36 @@
 //! Stores the archive of finished jobs on every voter. New batches come from the state's outbox, and missed ones from
-//! other voters.
+//! other voters. The leader has the oldest deleted when the archive passes its limit.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use riftmesh_base::NodeId;
+use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::archive::{ArchiveLink, walk};
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::roster::Role;
+use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::blobs::BlobAccess;
 use crate::client::{NodeClient, deadlines};
 use crate::gossip::SharedMesh;
 use crate::protocol::Holder;
+use crate::settings::{Mebibytes, Setting, declare};
+
+declare! {
+    /// The size of the archive of finished jobs on each voter. Beyond it the oldest jobs are deleted.
+    const LIMIT: Setting<Mebibytes> = Setting::new("blobs.archive-limit-mib", Mebibytes(1_024));
+}
 
 /// The interval between checks.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The number of batches verified per check, so that a long archive does not delay new batches.
 const BATCHES_PER_CHECK: usize = 64;
+/// The number of verified batches whose files are looked for per check.
+const LOOKS_PER_CHECK: usize = 256;
 
 /// The archive of one voter.
 pub struct ArchiveKeeper {
@@ -32,11 +42,73 @@ pub struct ArchiveKeeper {
 
 /// The progress of verifying the archive's hash chain.
 #[derive(Debug, Default)]
-struct Known {
-    /// This batch and all earlier ones are stored locally.
-    whole: Option<ArchiveLink>,
-    /// The head of the current walk, and the next link to verify.
-    following: Option<(ArchiveLink, ArchiveLink)>,
+struct ChainCheck {
+    /// The hashes and sizes of the batches that were found whole on this disk, by number.
+    intact: BTreeMap<u64, (BlobHash, u64)>,
+    /// The batches of the chain that are missing or have not been read yet.
+    wanted: BTreeMap<u64, BlobHash>,
+    /// The number from which the next check looks whether whole batches still exist.
+    next_look: u64,
+}
+
+impl ChainCheck {
+    fn want(&mut self, link: ArchiveLink) {
+        if !self.intact.contains_key(&link.number) {
+            self.wanted.insert(link.number, link.hash);
+        }
+    }
+
+    /// Verifies the next part of the chain after `trimmed`, and returns the batches that are missing or damaged.
+    fn check(&mut self, blobs: &BlobAccess, trimmed: u64) -> Vec<ArchiveLink> {
+        self.intact = self.intact.split_off(&(trimmed + 1));
+        let some = self.intact.range(self.next_look..).take(LOOKS_PER_CHECK);
+        let some: Vec<_> = some.map(|(number, (hash, _))| (*number, *hash)).collect();
+        self.next_look = some
+            .get(LOOKS_PER_CHECK - 1)
+            .map_or(0, |(number, _)| number + 1);
+        for (number, hash) in some
+            .into_iter()
+            .filter(|(_, hash)| blobs.local(hash).is_none())
+        {
+            self.intact.remove(&number);
+            self.wanted.insert(number, hash);
+        }
+        let mut broken = Vec::new();
+        for _ in 0..BATCHES_PER_CHECK {
+            let Some((number, hash)) = self
+                .wanted
+                .pop_last()
+                .filter(|(number, _)| *number > trimmed)
+            else {
+                break;
+            };
+            let (link, mut bytes) = (ArchiveLink { number, hash }, 0);
+            let walked = walk(Some(link), 1, |hash| {
+                blobs
+                    .read_whole(hash)
+                    .inspect(|read| bytes = read.len() as u64)
+            });
+            if let Some((_, problem)) = walked.broken {
+                tracing::warn!(%link, problem, "an archive batch is missing; asking the other voters");
+                broken.push(link);
+                continue;
+            }
+            self.intact.insert(number, (hash, bytes));
+            walked.next.into_iter().for_each(|before| self.want(before));
+        }
+        broken.iter().for_each(|link| self.want(*link));
+        broken
+    }
+
+    /// Returns the number of the newest batch that does not fit into `limit` bytes.
+    fn first_beyond(&self, limit: u64) -> Option<u64> {
+        let (mut newest_first, mut total) = (self.intact.iter().rev(), 0);
+        let beyond = newest_first.find(|(_, (_, bytes))| {
+            total += bytes;
+            total > limit
+        });
+        beyond.map(|(number, _)| *number)
+    }
 }
 
 impl ArchiveKeeper {
@@ -44,7 +116,7 @@ impl ArchiveKeeper {
     pub async fn run(self) {
         let mut checks = interval(INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut known = Known::default();
+        let mut known = ChainCheck::default();
         loop {
             checks.tick().await;
             let own = self.raft.node();
@@ -53,9 +125,39 @@ impl ArchiveKeeper {
                     tracing::warn!(%error, %link, "cannot store an archive batch; retrying");
                 }
             }
-            if let Some(head) = self.raft.read(|_, state| state.archive_head()) {
-                self.follow(head, &mut known).await;
+            let (head, trimmed) = self
+                .raft
+                .read(|_, state| (state.archive_head(), state.archive_trimmed()));
+            let Some(head) = head else { continue };
+            known.want(head);
+            let blobs = Arc::clone(&self.blobs);
+            let Ok((broken, checked)) =
+                spawn_blocking(move || (known.check(&blobs, trimmed), known)).await
+            else {
+                return;
+            };
+            known = checked;
+            for link in broken {
+                self.fetch(link).await;
             }
+            self.trim(&known, head).await;
+        }
+    }
+
+    async fn trim(&self, known: &ChainCheck, head: ArchiveLink) {
+        let limit = self
+            .raft
+            .read(|_, state| LIMIT.read(state).ok().filter(|_| state.has_level_9()));
+        let beyond = limit.and_then(|limit| known.first_beyond(limit.0.saturating_mul(1 << 20)));
+        let older = beyond.map(|through| through.min(head.number - 1));
+        if let Some(through) =
+            older.filter(|through| known.intact.contains_key(through) && self.raft.leads())
+            && let Err(error) = self
+                .client
+                .propose(Body::TrimArchive { through }, deadlines::COMMAND)
+                .await
+        {
+            tracing::warn!(%error, "cannot trim the archive; retrying");
         }
     }
 
@@ -68,43 +170,8 @@ impl ArchiveKeeper {
         Ok(())
     }
 
-    /// Verifies the next part of the chain, and fetches a missing batch from other voters.
-    async fn follow(&self, head: ArchiveLink, known: &mut Known) {
-        if known.whole == Some(head) {
-            return;
-        }
-        let (head, from) = known.following.unwrap_or((head, head));
-        let left = known.whole.map_or(from.number, |whole| {
-            from.number.saturating_sub(whole.number)
-        });
-        let max = BATCHES_PER_CHECK.min(usize::try_from(left).unwrap_or(BATCHES_PER_CHECK));
-        let blobs = Arc::clone(&self.blobs);
-        let looked = tokio::task::spawn_blocking(move || {
-            walk(Some(from), max, |hash| blobs.read_whole(hash))
-        });
-        let Ok(looked) = looked.await else {
-            return;
-        };
-        let reached = looked.next.map_or(0, |next| next.number);
-        known.following = match (looked.broken, looked.next) {
-            (Some((link, problem)), _) => {
-                tracing::warn!(%link, problem, "an archive batch is missing; asking the other voters");
-                self.fetch(link).await;
-                Some((head, link))
-            }
-            (None, Some(next)) if known.whole.is_none_or(|whole| reached > whole.number) => {
-                Some((head, next))
-            }
-            (None, _) => {
-                known.whole = Some(head);
-                None
-            }
-        };
-    }
-
     async fn fetch(&self, link: ArchiveLink) {
-        let here = self.blobs.local(&link.hash).into_iter().collect();
-        self.blobs.drop_damaged(here).await;
+        self.blobs.set_damaged_aside(vec![link.hash]).await;
         let voters = self.raft.read(|_, state| voters(state));
         let members = self.mesh.members();
         let holders = voters.into_iter().filter_map(|(node, roster)| {

@@ -4,6 +4,7 @@ mod admission;
 pub mod archive;
 mod authorize;
 pub mod autopilot;
+mod files;
 #[cfg(test)]
 mod tests;
 mod waiting_room;
@@ -12,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use riftmesh_base::{
-    BlobHash, Clock, ConfigurationName, FencingToken, JobId, LogIndex, Millis, NodeId, SessionId,
+    Clock, ConfigurationName, FencingToken, JobId, LogIndex, Millis, NodeId, SessionId,
 };
 use riftmesh_raft::{MemberError, MemberOrder, ProposeError, RaftNode, SeedFact};
 use riftmesh_statemachine::cause::Cause;
@@ -22,6 +23,7 @@ use riftmesh_statemachine::level::{BASE_LEVEL, LEVEL};
 use riftmesh_statemachine::waiting::IdleWorker;
 use riftmesh_statemachine::{Origin, Reply, State};
 use riftmesh_transport::link::BoxFuture;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 pub use self::admission::Admission;
@@ -29,11 +31,11 @@ use self::admission::error_bytes_max;
 use self::waiting_room::WaitingRoom;
 use super::client::{Caller, LocalService};
 use super::gossip::SharedMesh;
-use super::protocol::{Holder, LOCATE_BLOBS_MAX, Located, Request, Response, WORK_WAIT_MAX};
+use super::protocol::{Holder, LOCATE_BLOBS_MAX, Request, Response, WORK_WAIT_MAX};
 use super::queries::QueryHandler;
 use super::trust::{Issuer, authority_state, keys_response};
-use crate::blobs::collector as blob_gc;
 use crate::event_history::key_uses::KeyUses;
+use crate::protocol::files::FileRequest;
 use crate::queries::to_response;
 use crate::sessions::KeepAlives;
 use riftmesh_httpd::context::current_trace;
@@ -52,6 +54,8 @@ pub struct VoterService {
     keep_alives: Arc<KeepAlives>,
     waiting: Arc<WaitingRoom>,
     key_uses: KeyUses,
+    /// Each answer about risk reads the whole table, and many stopping workers may ask at once.
+    risk_turns: Arc<Semaphore>,
     introduction: Box<dyn Fn() -> SeedFact + Send + Sync>,
     /// Set after construction, because the issuer depends on this service.
     issuer: OnceLock<Arc<Issuer>>,
@@ -72,6 +76,7 @@ impl VoterService {
             keep_alives: Arc::new(KeepAlives::new(raft.clone(), clock)),
             waiting: WaitingRoom::open(raft.clone()),
             key_uses: KeyUses::default(),
+            risk_turns: Arc::new(Semaphore::new(1)),
             raft,
             mesh,
             answers,
@@ -327,58 +332,6 @@ impl VoterService {
             model: self.answers.workload().selfplay_model(configuration),
         }
     }
-
-    async fn referenced(&self, blobs: &[BlobHash]) -> Response {
-        // A stale state would let the caller delete recently registered blobs.
-        if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
-            return self.not_leader();
-        }
-        let (keep, named) = self
-            .raft
-            .read(|_, state| (blob_gc::retention(state), state.named(blobs)));
-        match keep {
-            Ok(keep) => Response::Referenced {
-                blobs: named.into_iter().collect(),
-                keep,
-            },
-            Err(reason) => Response::Invalid { reason },
-        }
-    }
-
-    fn locate(&self, configuration: Option<&ConfigurationName>, blobs: &[BlobHash]) -> Response {
-        let found: Vec<_> = self.raft.read(|_, state| {
-            let one = |blob: &BlobHash| {
-                let manifest = configuration
-                    .and_then(|name| state.model(name, *blob))
-                    .map(|model| model.record.manifest);
-                let nodes = state.holders(*blob);
-                let nodes = nodes.into_iter().map(|node| {
-                    (
-                        node,
-                        state.node(node).map(|entry| entry.record.address.clone()),
-                    )
-                });
-                (*blob, manifest, nodes.collect::<Vec<_>>())
-            };
-            blobs.iter().map(one).collect()
-        });
-        let holder = |(node, roster): (NodeId, Option<String>)| {
-            let address = self
-                .mesh
-                .address_of(node)
-                .or_else(|| roster?.parse().ok())?;
-            Some(Holder { node, address })
-        };
-        let blobs = found
-            .into_iter()
-            .map(|(blob, manifest, nodes)| Located {
-                blob,
-                manifest,
-                holders: nodes.into_iter().filter_map(holder).collect(),
-            })
-            .collect();
-        Response::Located { blobs }
-    }
 }
 
 impl LocalService for VoterService {
@@ -388,7 +341,9 @@ impl LocalService for VoterService {
                 Ok(request) => request,
                 Err(denial) => return denial,
             };
-            if let Request::Locate { blobs, .. } | Request::Referenced { blobs } = &request
+            if let Request::Locate { blobs, .. }
+            | Request::Referenced { blobs }
+            | Request::Files(FileRequest::Standings { blobs }) = &request
                 && blobs.len() > LOCATE_BLOBS_MAX
             {
                 let reason = format!(
@@ -414,6 +369,7 @@ impl LocalService for VoterService {
                     self.selfplay_model(&configuration).await
                 }
                 Request::Referenced { blobs } => self.referenced(&blobs).await,
+                Request::Files(request) => self.files(self.node_of(caller), request).await,
                 Request::Locate {
                     configuration,
                     blobs,

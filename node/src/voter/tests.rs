@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::config::FileConfig;
 use bytes::Bytes;
 use futures::future::join_all;
 use riftmesh_base::limits::{SESSION_GRACE, SUBMIT_JOBS_MAX};
@@ -79,6 +80,9 @@ fn config(i: u64) -> NodeConfig {
         gpus: Vec::new(),
         gpu_memory_mib: 0,
         job_silence: Millis::from_secs(900),
+        files: FileConfig::default(),
+        stop_grace: Millis::from_secs(8),
+        leave_when_idle: None,
         log_engine: None,
         labels: BTreeSet::new(),
         zone: None,

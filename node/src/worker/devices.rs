@@ -38,6 +38,10 @@ struct DeviceState {
     cooldown: Option<Cooldown>,
     /// True from a preemption until the next job.
     has_preempted: bool,
+    /// True while the node's disk has less than its reserve.
+    is_disk_short: bool,
+    /// The time at which its last job ended.
+    last_used: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -55,6 +59,7 @@ struct BoundJob {
 #[derive(Debug)]
 struct Cooldown {
     failures: u32,
+    fault: MachineFault,
     /// The time of the last fault.
     failed: Instant,
     until: Instant,
@@ -92,6 +97,8 @@ impl WorkerDevices {
             jobs: BTreeMap::new(),
             cooldown: None,
             has_preempted: false,
+            is_disk_short: false,
+            last_used: None,
         };
         Self(Mutex::new(match gpus {
             [] => vec![state(None)],
@@ -204,6 +211,27 @@ impl WorkerDevices {
         jobs.collect()
     }
 
+    /// Takes no jobs while the disk is short of room. Once it is not, a cooldown for a failed write ends.
+    pub fn set_disk_short(&self, is_short: bool) {
+        for state in self.states().iter_mut() {
+            if std::mem::replace(&mut state.is_disk_short, is_short) && !is_short {
+                state
+                    .cooldown
+                    .take_if(|cooldown| cooldown.fault == MachineFault::NoSpace);
+            }
+        }
+    }
+
+    /// Returns the time since which no job has run, and at the earliest `start`. `None` while one runs.
+    pub fn idle_since(&self, start: Instant) -> Option<Instant> {
+        let states = self.states();
+        let last = states.iter().filter_map(|state| state.last_used).max();
+        states
+            .iter()
+            .all(|state| state.jobs.is_empty())
+            .then_some(last.unwrap_or(start))
+    }
+
     fn states(&self) -> MutexGuard<'_, Vec<DeviceState>> {
         // Ignore poisoning, because no update can be interrupted halfway.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
@@ -250,6 +278,7 @@ impl DeviceState {
         let cooldown = (first * (1 << doublings)).min(longest);
         self.cooldown = Some(Cooldown {
             failures,
+            fault,
             failed: now,
             until: now + cooldown,
             why: format!("{fault}: {why}"),
@@ -259,6 +288,9 @@ impl DeviceState {
 
     /// Returns the reason for the current cooldown, if any.
     fn cooldown_reason(&self, now: Instant) -> Option<&str> {
+        if self.is_disk_short {
+            return Some("its disk has less than the reserve");
+        }
         let cooldown = self
             .cooldown
             .as_ref()
@@ -324,7 +356,9 @@ impl BoundDevice {
 
 impl Drop for BoundDevice {
     fn drop(&mut self) {
-        self.devices.states()[self.index].jobs.remove(&self.token);
+        let state = &mut self.devices.states()[self.index];
+        state.jobs.remove(&self.token);
+        state.last_used = Some(tokio::time::Instant::now().into_std());
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use futures::FutureExt;
 use riftmesh_base::{FencingToken, Millis, NodeId};
 use riftmesh_statemachine::command::Loss;
 use riftmesh_statemachine::job::TaskGrant;
@@ -20,7 +21,7 @@ use super::handler::{InvalidJob, JobHandler, LocalJob, PreparedJob};
 use super::process::{ChildEnd, RunnerProcess, RunnerUse, RunningJob, STOP_WAIT};
 use super::report::GrantEnd;
 use super::supervise::SupervisionEnd;
-use crate::blobs::BlobAccess;
+use crate::blobs::{BlobAccess, BlobPin};
 use crate::client::NodeClient;
 use crate::job::fault::MachineFault;
 
@@ -48,6 +49,8 @@ pub struct GrantRunner {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GrantSignal {
     Continue,
+    /// The node is stopping. The job saves its work and is released.
+    Save,
     /// The grant was fenced or cancelled. A cancellation waits for the job to end.
     Over,
     /// The session ends for this reason, and all its grants with it.
@@ -59,6 +62,7 @@ impl GrantSignal {
     fn end(self) -> GrantEnd {
         GrantEnd::Stopped(match self {
             Self::Leaving(reason) => reason,
+            Self::Save => Loss::Left,
             Self::Continue | Self::Over => Loss::TakenBack,
         })
     }
@@ -128,11 +132,14 @@ impl GrantRunner {
         };
         let pid = child.runner().pid();
         tracing::info!(job = %granted.grant.job, pid, "job process started");
+        let is_over =
+            |signal: &GrantSignal| matches!(signal, GrantSignal::Over | GrantSignal::Leaving(_));
+        let stopping = signal.clone();
         let supervised = tokio::select! {
             // When the session ends, another job may kill a shared runner before this one has seen the signal.
             biased;
-            _ = signal.changed() => SupervisionEnd::GrantOver,
-            supervised = self.supervise(granted, &prepared.unlisted, &mut child) => supervised,
+            () = signal.wait_for(is_over).map(drop) => SupervisionEnd::GrantOver,
+            supervised = self.supervise(granted, stopping, &mut child) => supervised,
         };
         let is_hung = matches!(supervised, SupervisionEnd::Stalled(_));
         let end = match supervised {
@@ -140,7 +147,7 @@ impl GrantRunner {
             SupervisionEnd::GrantOver => signal.borrow().end(),
             SupervisionEnd::Overdue => GrantEnd::Release(
                 Loss::Process,
-                "its process did not stop in time for a more urgent job".to_owned(),
+                "its process did not stop in time to save its work".to_owned(),
             ),
             SupervisionEnd::OverTime(limit) => GrantEnd::TimedOut(limit),
             SupervisionEnd::Stalled(why) => self.cannot_run(MachineFault::Stalled, why),
@@ -165,11 +172,18 @@ impl GrantRunner {
             Some(from) => self.fetch_checkpoint(job.grant, from).await,
             None => None,
         };
-        self.handler.prepare(job, checkpoint).await
+        let (checkpoint, pins) = checkpoint.unzip();
+        let mut prepared = self.handler.prepare(job, checkpoint).await?;
+        prepared.pins.extend(pins.into_iter().flatten());
+        Ok(prepared)
     }
 
     /// Downloads the checkpoint. Returns `None` if it is unavailable, and the job then starts from scratch.
-    async fn fetch_checkpoint(&self, grant: &TaskGrant, from: &JobCheckpoint) -> Option<PathBuf> {
+    async fn fetch_checkpoint(
+        &self,
+        grant: &TaskGrant,
+        from: &JobCheckpoint,
+    ) -> Option<(PathBuf, Vec<BlobPin>)> {
         let (job, configuration) = (grant.job, grant.spec.configuration());
         let wanted = [from.blob];
         let obtained = self
@@ -179,7 +193,7 @@ impl GrantRunner {
         match obtained {
             Ok(mut obtained) => {
                 tracing::info!(%job, %from, "resuming the job from a checkpoint");
-                obtained.files.remove(&from.blob)
+                Some((obtained.files.remove(&from.blob)?, obtained.pins))
             }
             Err(error) => {
                 tracing::warn!(%job, %error, "the checkpoint is unavailable; starting from scratch");
@@ -215,7 +229,7 @@ impl GrantRunner {
                 None => None,
             }),
             ChildEnd::Failed { error, retry } => {
-                match self.blobs.drop_damaged(prepared.replaceable).await {
+                match self.blobs.set_damaged_aside(prepared.replaceable).await {
                     0 => GrantEnd::Fail { error, retry },
                     damaged => GrantEnd::Release(
                         Loss::Process,

@@ -10,7 +10,7 @@ use riftmesh_transport::link::BoxFuture;
 use serde_json::{Value, json};
 
 use super::process::JobProgram;
-use crate::blobs::BlobAccess;
+use crate::blobs::{BlobAccess, BlobPin};
 use crate::client::NodeClient;
 
 /// A granted job, and the means to fetch and store its files.
@@ -39,10 +39,10 @@ pub struct LocalJob<'a> {
 pub struct PreparedJob {
     /// The JSON object that the runner reads.
     pub assignment: Value,
-    /// Local blobs for which this node has yet to register as a holder.
-    pub unlisted: Vec<BlobHash>,
-    /// Inputs that other nodes can supply again. If the job fails, those that are damaged are dropped.
-    pub replaceable: Vec<PathBuf>,
+    /// Keep the inputs on this disk until the job has ended.
+    pub pins: Vec<BlobPin>,
+    /// Inputs that other nodes can supply again. If the job fails, those that are damaged are set aside.
+    pub replaceable: Vec<BlobHash>,
 }
 
 /// The error of a job that no attempt can run.

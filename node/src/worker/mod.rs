@@ -34,7 +34,7 @@ use riftmesh_statemachine::roster::NodeRecord;
 use riftmesh_statemachine::terms::Offer;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
@@ -85,6 +85,8 @@ pub struct AgentConfig {
     pub handler: Arc<dyn JobHandler>,
     /// The minimum time without output before a job counts as hung.
     pub silence: Millis,
+    /// The time that jobs get to save their work when the node stops.
+    pub save_within: Duration,
 }
 
 /// Claims and runs jobs for one node.
@@ -217,16 +219,31 @@ impl WorkerAgent {
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut beats: JoinSet<(Instant, Result<Response, CallFailure>)> = JoinSet::new();
         let mut claims: JoinSet<Result<Option<Vec<GrantedJob>>, CallFailure>> = JoinSet::new();
+        let mut saving: Option<Instant> = None;
         let end = loop {
+            if saving.is_some() && session.held.is_empty() {
+                break SessionEnd::Stopping;
+            }
             if session.silence() >= session.ttl {
                 tracing::warn!("no leader for a whole TTL: giving up the session and its jobs");
                 break SessionEnd::Over;
             }
-            if claims.is_empty() && self.may_claim(&session) {
+            if saving.is_none() && claims.is_empty() && self.may_claim(&session) {
                 claims.spawn(self.claim(&session));
             }
             tokio::select! {
-                () = stop.cancelled() => break SessionEnd::Stopping,
+                () = stop.cancelled(), if saving.is_none() => {
+                    if !session.has_leader() {
+                        break SessionEnd::Stopping;
+                    }
+                    claims.shutdown().await;
+                    session.ask_to_save();
+                    saving = Some(Instant::now() + self.config.save_within);
+                }
+                () = sleep_until(saving.unwrap_or_else(Instant::now)), if saving.is_some() => {
+                    tracing::warn!(jobs = session.held.len(), "some jobs have not saved their work in time");
+                    break SessionEnd::Stopping;
+                }
                 _ = beat.tick() => {
                     if beats.is_empty() {
                         beats.spawn(keep_alive(Arc::clone(&self.session_client), session.request()));
@@ -365,6 +382,21 @@ impl Session {
 
     fn silence(&self) -> Duration {
         self.acked.elapsed()
+    }
+
+    /// False after two keep-alives without an answer. Saved work could then hardly be recorded.
+    fn has_leader(&self) -> bool {
+        self.silence() < 3 * KEEPALIVE_EVERY.duration()
+    }
+
+    fn ask_to_save(&self) {
+        let running = self
+            .held
+            .values()
+            .filter(|held| *held.signal.borrow() == GrantSignal::Continue);
+        for held in running {
+            held.signal.send_replace(GrantSignal::Save);
+        }
     }
 
     /// Past 60 % of the TTL without an acknowledgement nothing new is started, because the jobs may be granted to

@@ -149,7 +149,7 @@ pub fn final_command(grant: &TaskGrant, end: GrantEnd) -> Body {
         }
         GrantEnd::Preempted(checkpoint) => {
             let from = checkpoint.map_or_else(|| "nothing".to_owned(), |from| from.to_string());
-            tracing::info!(%job, from, "the job was preempted; the next grant resumes it");
+            tracing::info!(%job, from, "the job has stopped; the next grant resumes it");
             let reason = Loss::Left;
             Body::Release { job, token, reason }
         }

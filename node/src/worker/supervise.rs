@@ -1,23 +1,23 @@
 //! Monitors a running job: forwards progress and checkpoints, and handles preemption and hangs.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use riftmesh_api::client::CallFailure;
-use riftmesh_base::{BlobHash, Millis, NodeId};
+use riftmesh_base::{BlobHash, Millis};
 use riftmesh_statemachine::bounds::PREEMPTION_GRACE;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::TaskGrant;
 use riftmesh_statemachine::preemption::JobCheckpoint;
 use riftmesh_statemachine::reply::{Refusal, Reply};
-use tokio::task::JoinSet;
+use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use super::GrantedJob;
-use super::grant::GrantRunner;
+use super::grant::{GrantRunner, GrantSignal};
 use super::process::{ChildEnd, RunningJob};
 use super::stall::{CHECK_INTERVAL, JobLimits, JobPace, ProgressWatch};
-use crate::client::{NodeClient, deadlines};
+use crate::client::deadlines;
 use crate::job::wire::{ChildLine, Saved};
 
 /// The minimum interval between progress commands, because each is written to the log.
@@ -55,17 +55,10 @@ impl GrantRunner {
     pub(super) async fn supervise(
         &self,
         granted: &GrantedJob,
-        unlisted: &[BlobHash],
+        mut signal: watch::Receiver<GrantSignal>,
         child: &mut RunningJob,
     ) -> SupervisionEnd {
         let grant = &granted.grant;
-        // Aborted on return. The next training job on this node registers any remaining segments.
-        let mut registering = JoinSet::new();
-        registering.spawn(register_holder(
-            Arc::clone(&self.client),
-            self.node,
-            unlisted.to_vec(),
-        ));
         let begin = Instant::now();
         let clock = || Millis::from(begin.elapsed());
         let limits = JobLimits {
@@ -128,6 +121,11 @@ impl GrantRunner {
                             save.as_mut().reset(Instant::now() + SAVE_MAX);
                         }
                     }
+                }
+                // The agent has its own deadline.
+                true = signal.wait_for(|signal| *signal == GrantSignal::Save).map(|seen| seen.is_ok()), if !asked => {
+                    asked = true;
+                    child.ask_to_save().await;
                 }
                 () = &mut save => return SupervisionEnd::Overdue,
             }
@@ -196,31 +194,13 @@ impl GrantRunner {
                 Instruction::Stop
             }
             Ok(Reply::Yield { .. }) => {
-                tracing::info!(job = %grant.job, "preempted by a more urgent job");
+                tracing::info!(job = %grant.job, "asked to save its work, for a more urgent job or a drain");
                 Instruction::Preempt
             }
             Ok(_)
             | Err(
                 CallFailure::Unavailable(_) | CallFailure::Unknown(_) | CallFailure::Forgotten(_),
             ) => Instruction::Continue,
-        }
-    }
-}
-
-/// Registers `node` as a holder of these segments, so that they survive the worker that played them.
-async fn register_holder(client: Arc<NodeClient>, node: NodeId, segments: Vec<BlobHash>) {
-    for blob in segments {
-        let body = Body::AddHolder { blob, node };
-        match client.propose(body, deadlines::COMMAND).await {
-            Ok(_) => {}
-            // The state has dropped the segment meanwhile.
-            Err(CallFailure::Refused(refusal)) => {
-                tracing::debug!(blob = blob.short(), %refusal, "holder registration was refused");
-            }
-            Err(error) => {
-                tracing::info!(%error, "cannot register as a segment holder; the next training job retries");
-                return;
-            }
         }
     }
 }

@@ -234,7 +234,7 @@ impl JobHandler for Matches {
                 .await?;
             Ok(PreparedJob {
                 assignment: json!({}),
-                unlisted: obtained.unlisted.into_iter().collect(),
+                pins: obtained.pins,
                 replaceable: Vec::new(),
             })
         })
@@ -437,9 +437,9 @@ async fn a_job_ends_at_its_time_limit() {
     assert!(!fixture.is_in_cooldown());
 }
 
-/// Segments on a dead node are skipped. Fetched segments are returned for registration as copies.
+/// Segments on a dead node are skipped, and cost no wait while half of the segments are there.
 #[tokio::test(start_paused = true)]
-async fn gather_reports_missing_and_unlisted_segments() {
+async fn gather_reports_missing_segments() {
     let theirs = tempfile::tempdir().unwrap();
     let store = BlobStore::open(theirs.path()).unwrap();
     let kept = store.put(b"games").unwrap();
@@ -461,9 +461,13 @@ async fn gather_reports_missing_and_unlisted_segments() {
                 .await
         }
     };
+    let begin = Instant::now();
     let obtained = gather(Vec::new(), vec![kept, lost]).await.unwrap();
     assert_eq!(obtained.missing, [lost].into());
-    assert_eq!(obtained.unlisted, [kept].into());
+    assert!(
+        begin.elapsed() < Duration::from_secs(30),
+        "the clock is virtual"
+    );
     assert_eq!(std::fs::read(&obtained.files[&kept]).unwrap(), b"games");
     // A missing required input is a machine fault if some node holds it, and the job's fault otherwise.
     let error = gather(vec![lost], Vec::new()).await.unwrap_err();
@@ -471,26 +475,6 @@ async fn gather_reports_missing_and_unlisted_segments() {
     let unknown = BlobHash::of(b"never played");
     let error = gather(vec![unknown], Vec::new()).await.unwrap_err();
     assert_eq!(MachineFault::of(&error), None, "{error:#}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_worker_registers_as_a_holder_of_its_inputs() {
-    let theirs = tempfile::tempdir().unwrap();
-    let store = BlobStore::open(theirs.path()).unwrap();
-    let kept = store.put(b"games").unwrap();
-    let fixture = Fixture::new(Leader {
-        segments: [(kept, GIVER)].into(),
-        ..Leader::default()
-    });
-    let server = fixture.network.link(GIVER, address(GIVER));
-    server.serve(Arc::new(BlobServer(store)));
-    let script = r#"read job; sleep 0.2; echo '{"say":"stopped","saved":null}'"#;
-    fixture.run_with(Matches::new(script, &[kept]), None).await;
-    let holder = Body::AddHolder {
-        blob: kept,
-        node: WORKER,
-    };
-    assert!(fixture.leader.proposed().contains(&holder));
 }
 
 /// An unanswered claim must not delay shutdown.
@@ -507,6 +491,7 @@ async fn a_worker_leaves_within_a_second() {
             role: Role::Worker,
             address: address(WORKER).to_string(),
         },
+        save_within: Duration::from_secs(5),
         generation: 1,
         slots: 1,
         kinds: riftmesh_statemachine::job::JobKind::ALL.to_vec(),

@@ -1,7 +1,7 @@
 //! Merges a node's small segments, so that the ledger's 8,192 entries can hold a large window.
 //!
 //! Each node merges only what it played or imported. That needs no transfer, and the games of a faulty node can still
-//! be told apart. Garbage collection removes the originals.
+//! be told apart. The parts stay listed until the merged file has its copies.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use riftmesh_api::data::{DataQuery, GameFile};
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 use riftmesh_learning::games::segment::merge;
+use riftmesh_statemachine::bounds::MERGES_MAX;
 use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
 use riftmesh_statemachine::level::BASE_LEVEL;
 use riftmesh_statemachine::{Body, State};
@@ -39,7 +40,16 @@ pub(super) fn mergeable(state: &State, node: NodeId) -> Mergeable {
         .configurations()
         .filter(|_| state.level() > BASE_LEVEL);
     let files = names.map(|name| {
+        let waiting = state.waiting_merges(name);
+        let taken: BTreeSet<_> = waiting.iter().flat_map(|merge| &merge.parts).collect();
+        // A backlog is merged a few groups at a time, or new merges would push out those that wait for their copies.
+        // Those of nodes that are gone are meant to be pushed out.
+        let live = waiting
+            .iter()
+            .filter(|merge| usable.is_running(merge.holder));
+        let has_room = live.count() < MERGES_MAX / 2;
         let older = state.segments(name).skip(NEWEST_KEPT);
+        let older = older.filter(|entry| has_room && !taken.contains(&entry.record.hash));
         let own = older.filter(|entry| entry.record.holder == node && usable.contains(entry));
         let small: Vec<_> = own
             .filter(|entry| entry.record.bytes < MERGED_BYTES / 2)
@@ -94,7 +104,7 @@ impl SegmentMerger {
         for (name, mut files) in mergeable {
             files.retain(|file| self.blobs.local(&file.hash).is_some());
             let groups = groups(files.iter().map(|file| (file.hash, file.bytes)));
-            for group in groups {
+            for group in groups.into_iter().take(MERGES_MAX / 4) {
                 self.merge_group(name.clone(), group).await?;
             }
         }

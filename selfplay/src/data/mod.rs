@@ -2,12 +2,13 @@
 
 mod curves;
 pub mod fetch;
+pub mod lost;
 pub mod merger;
-pub mod model_copies;
 pub mod naming;
 pub mod queries;
 mod ratings;
 pub mod recorder;
+pub mod retention;
 #[cfg(test)]
 mod tests;
 pub mod window;

@@ -6,11 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use riftmesh_base::limits::MANIFEST_BYTES_MAX;
 use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_learning::games::replay::replay;
 use riftmesh_learning::games::segment::SegmentIndex;
-use riftmesh_learning::net::checkpoint::Manifest;
+use riftmesh_learning::net::checkpoint::{Manifest, read_manifest_bytes};
 use riftmesh_raft::RaftNode;
 use riftmesh_rules::{Configuration, RuleOptions, VictoryRule};
 use riftmesh_statemachine::curves::{CURVE_LOSSES, CurveSample, GameTally};
@@ -143,12 +142,11 @@ impl CurveRecorder {
             return Ok([None; 4]);
         };
         let hash = latest.entry.record.manifest;
-        self.blobs
-            .fetch_manifest(hash, &reachable(&self.mesh, &latest.entry.holders))
+        let blob = self
+            .blobs
+            .borrow_blob(hash, &reachable(&self.mesh, &latest.entry.holders))
             .await?;
-        let bytes = self.blobs.read(&hash, MANIFEST_BYTES_MAX as u64);
-        let manifest: Manifest =
-            serde_json::from_slice(&bytes.context("the manifest is damaged")?)?;
+        let manifest: Manifest = serde_json::from_slice(&read_manifest_bytes(blob.path())?)?;
         Ok(CURVE_LOSSES.map(|name| manifest.metrics.get(name).map(|loss| (loss * 1e6) as u32)))
     }
 
@@ -161,7 +159,10 @@ impl CurveRecorder {
             if entry.record.bytes > FILE_BYTES_MAX || tally.games as usize >= SAMPLE_GAMES {
                 continue;
             }
-            let holders = reachable(&self.mesh, &entry.holders);
+            let holders = reachable(
+                &self.mesh,
+                &self.raft.read(|_, state| state.holders(entry.record.hash)),
+            );
             let blob = self.blobs.borrow_blob(entry.record.hash, &holders).await?;
             tally = spawn_blocking(move || add_games(tally, blob.path(), configuration)).await??;
         }

@@ -19,6 +19,14 @@ const NAMED_MAX: usize = (JOB_PAYLOAD_BYTES_MAX - 512) / 67;
 /// The holders listed per file, which keeps a whole ledger within one message.
 const HOLDERS_LISTED: usize = 4;
 
+/// Returns the nodes whose files can be fetched, as far as the state knows: voters, stores, and workers with a session.
+pub fn keepers(state: &State) -> impl Iterator<Item = NodeId> {
+    let nodes = state.nodes().filter(|node| {
+        node.record.role == Role::Voter || node.session.is_some() || state.is_store(node.record.id)
+    });
+    nodes.map(|node| node.record.id)
+}
+
 /// Decides which of the ledger's files can be trained on.
 pub struct UsableFiles<'a> {
     state: &'a State,
@@ -29,12 +37,7 @@ pub struct UsableFiles<'a> {
 impl<'a> UsableFiles<'a> {
     /// `gone` holds the nodes that gossip reports as down or left.
     pub fn of(state: &'a State, gone: &BTreeSet<NodeId>) -> Self {
-        let nodes = state
-            .nodes()
-            .filter(|node| node.record.role == Role::Voter || node.session.is_some());
-        let running = nodes
-            .map(|node| node.record.id)
-            .filter(|node| !gone.contains(node));
+        let running = keepers(state).filter(|node| !gone.contains(node));
         Self {
             state,
             running: running.collect(),
@@ -42,9 +45,17 @@ impl<'a> UsableFiles<'a> {
         }
     }
 
+    /// Returns true if the node's files can be fetched.
+    pub fn is_running(&self, node: NodeId) -> bool {
+        self.running.contains(&node)
+    }
+
     /// Returns true if a running node has the file and its games are trusted.
     pub fn contains(&self, entry: &SegmentEntry) -> bool {
-        entry.holders.iter().any(|node| self.running.contains(node))
+        self.state
+            .holders(entry.record.hash)
+            .iter()
+            .any(|node| self.running.contains(node))
             && !self.excluded.contains(entry)
     }
 
@@ -75,9 +86,10 @@ impl<'a> UsableFiles<'a> {
 
     /// Describes a file for clients.
     pub fn describe(&self, entry: &SegmentEntry) -> GameFile {
-        let holders = entry
-            .holders
-            .iter()
+        let holders = self
+            .state
+            .holders(entry.record.hash)
+            .into_iter()
             .filter(|node| self.running.contains(node));
         GameFile {
             hash: entry.record.hash,
@@ -87,7 +99,7 @@ impl<'a> UsableFiles<'a> {
             bytes: entry.record.bytes,
             model: entry.record.model,
             origin: entry.record.holder,
-            holders: holders.take(HOLDERS_LISTED).copied().collect(),
+            holders: holders.take(HOLDERS_LISTED).collect(),
         }
     }
 }

@@ -2,21 +2,27 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, NodeId};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::command::Body;
 use riftmesh_transport::link::BoxFuture;
+use tokio::time::Instant;
 
 use super::list::LearningList;
 use super::round::{RoundInput, record_start};
 use super::start::StartOptions;
 use super::steps::{Judged, judged_by};
 use super::transfer::due_transfers;
+use crate::data::retention;
 use riftmesh_node::blobs::BlobAccess;
 use riftmesh_node::gossip::SharedMesh;
 use riftmesh_node::leader::scheduler::{Planner, Proposer};
 use riftmesh_node::view::VoterServices;
+
+/// The windows move with every segment, but an entry for each move would double the log.
+const RETENTION_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The planner of all learning loops, for one term.
 pub struct LoopPlanner {
@@ -29,6 +35,8 @@ pub struct LoopPlanner {
     transfers: BTreeSet<(BlobHash, ConfigurationName)>,
     /// The applied index of the last plan.
     planned: LogIndex,
+    /// The time at which the windows are moved next.
+    next_retention: Instant,
 }
 
 impl LoopPlanner {
@@ -46,7 +54,16 @@ impl LoopPlanner {
             judged: Judged::new(),
             transfers: BTreeSet::new(),
             planned: LogIndex(0),
+            next_retention: Instant::now(),
         }
+    }
+
+    fn gone(&self) -> BTreeSet<NodeId> {
+        let members = self.mesh.members().into_iter();
+        members
+            .filter(|member| member.state.is_gone())
+            .map(|member| member.node)
+            .collect()
     }
 
     /// Returns the commands for the learning loops, if the state has changed since the last plan.
@@ -58,9 +75,7 @@ impl LoopPlanner {
             return Vec::new();
         }
         self.planned = index;
-        let members = self.mesh.members().into_iter();
-        let gone = members.filter(|member| member.state.is_gone());
-        let gone: BTreeSet<NodeId> = gone.map(|member| member.node).collect();
+        let gone = self.gone();
         let mut round = self.raft.read(|_, state| RoundInput::of(state, &gone));
         if self.transfer(&round, proposer).await {
             round = self.raft.read(|_, state| RoundInput::of(state, &gone));
@@ -94,6 +109,15 @@ impl LoopPlanner {
 impl Planner for LoopPlanner {
     fn round<'a>(&'a mut self, proposer: &'a Proposer) -> BoxFuture<'a, ()> {
         Box::pin(async move {
+            if Instant::now() >= self.next_retention {
+                self.next_retention = Instant::now() + RETENTION_INTERVAL;
+                for body in self
+                    .raft
+                    .read(|_, state| retention::due_commands(state, &self.gone()))
+                {
+                    proposer.propose(body).await;
+                }
+            }
             for body in self.plan(proposer).await {
                 let judged = judged_by(&body);
                 if !proposer.propose(body).await {

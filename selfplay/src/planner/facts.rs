@@ -6,6 +6,7 @@ use super::plan::{LoopFacts, ModelFact, SegmentFact};
 use super::settings::LoopSettings;
 use super::sizing::Sizing;
 use super::transfer::transferred_models;
+use crate::data::window::keepers;
 use crate::data::window::{TrainingInputs, UsableFiles, training_inputs};
 use crate::promotion::baseline::{BaselineStatus, score};
 use crate::promotion::gate::regression;
@@ -17,7 +18,6 @@ use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase, Player};
 use riftmesh_statemachine::models::{Evidence, ModelState, StoredModel};
 use riftmesh_statemachine::purpose::JobPurpose;
 use riftmesh_statemachine::query::{LedgerTotals, PairView};
-use riftmesh_statemachine::roster::Role;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An unfinished job that the scheduler submitted.
@@ -51,8 +51,10 @@ pub struct LoopSnapshot {
     pub transferred: BTreeSet<BlobHash>,
     /// Candidates that a verdict would promote now.
     pub favoured: BTreeSet<BlobHash>,
-    /// Voters, and workers with a session. Blobs on these nodes are not lost.
+    /// Voters, stores, and workers with a session. Blobs on these nodes are not lost.
     pub keepers: BTreeSet<NodeId>,
+    /// The cluster time at which the newest voter was admitted. After a restore, its files are not listed at once.
+    pub voter_since: Millis,
     pub pairs: Vec<PairView>,
     pub champion: Option<BlobHash>,
     pub previous_champion: Option<BlobHash>,
@@ -69,17 +71,8 @@ impl LoopSnapshot {
     /// as down or left, are skipped.
     pub fn of(state: &State, settings: &LoopSettings, gone: &BTreeSet<NodeId>) -> Self {
         let name = &settings.configuration;
-        let keepers = state.nodes().filter(|node| {
-            let votes = node.record.role == Role::Voter;
-            votes || node.session.is_some()
-        });
-        let keepers: BTreeSet<_> = keepers.map(|node| node.record.id).collect();
         let rows = state.ledger(name).rows;
-        // A window smaller than the rows that a training waits for must not hide them.
-        let wanted = settings
-            .window(rows)
-            .max(settings.rows_first)
-            .max(settings.rows_step);
+        let wanted = settings.rows_needed(rows);
         let segments = segments(state, name, wanted, &UsableFiles::of(state, gone));
         let candidates = state.candidates(name).map(|model| model.record.hash);
         let favoured = candidates.filter(|model| state.passes_promotion_test(name, *model));
@@ -87,12 +80,13 @@ impl LoopSnapshot {
             let deaths = state.deaths_in_a_row(name, kind);
             (kind, u32::try_from(deaths).unwrap_or(u32::MAX))
         });
+        let voters = state.nodes().filter(|node| state.is_voter(node.record.id));
         Self {
             own_jobs: own_jobs(state, name),
             ledger: state.ledger(name),
             window: training_inputs(state, name, settings.window(rows), gone),
             segments,
-            models: state.models(name).cloned().collect(),
+            models: state.models_with_holders(name).collect(),
             transferred: transferred_models(state, name),
             favoured: favoured.collect(),
             pairs: state.pairs(name),
@@ -101,7 +95,8 @@ impl LoopSnapshot {
             deaths: deaths.into(),
             now: state.now(),
             serial: state.applied().0,
-            keepers,
+            keepers: keepers(state).collect(),
+            voter_since: voters.map(|voter| voter.admitted).max().unwrap_or_default(),
         }
     }
 }
@@ -227,7 +222,8 @@ fn model(
     ModelFact {
         hash,
         is_candidate,
-        is_lost: !has_live_holder && copy.now.since(entry.registered) > LOST_AFTER,
+        is_lost: !has_live_holder
+            && copy.now.since(entry.registered.max(copy.voter_since)) > LOST_AFTER,
         was_promoted: matches!(entry.state, ModelState::Promoted | ModelState::Superseded),
         is_transferred: copy.transferred.contains(&hash),
         shape: entry.record.shape.clone(),

@@ -10,6 +10,7 @@ use clap::ValueEnum;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::{ConfigurationName, Engine, EngineMix, Millis, Seed};
 use riftmesh_rules::Configuration;
+use riftmesh_userio::size::parse_mebibytes;
 
 use super::list::LearningList;
 use super::settings::{LoopSettings, Preset};
@@ -242,6 +243,20 @@ pub const KEYS: &[LearningKey] = &[
                 unless(OFF, text, |text| within(text, 1..=FLOOR_MAX)),
             )
         },
+    },
+    LearningKey {
+        name: "keep-games",
+        takes: "a number of MiB, or a size",
+        help: "The size of all games beyond which the oldest are deleted. The training window always stays.",
+        read: |of| format!("{}MiB", of.keep_games_mib),
+        write: |to, text| store(&mut to.keep_games_mib, parse_mebibytes(text)),
+    },
+    LearningKey {
+        name: "keep-networks",
+        takes: "a number of MiB, or a size",
+        help: "The size of all networks beyond which the oldest are deleted. Candidates and two champions always stay.",
+        read: |of| format!("{}MiB", of.keep_networks_mib),
+        write: |to, text| store(&mut to.keep_networks_mib, parse_mebibytes(text)),
     },
 ];
 

@@ -74,6 +74,10 @@ pub struct LoopSettings {
     pub batch: u32,
     /// The window never shrinks below this many rows.
     pub window_floor: u64,
+    /// The size of all listed games beyond which those before the window are retired.
+    pub keep_games_mib: u64,
+    /// The size of all weights beyond which old networks are retired.
+    pub keep_networks_mib: u64,
     /// Games that each new champion plays against random without search.
     pub bare_games: u32,
     /// Minimum win rates, which become binding for candidates once the champion clears them.
@@ -120,6 +124,11 @@ impl LoopSettings {
         settings
     }
 
+    /// Returns the newest rows that the loop needs, of `rows` in all: the window, or those that a training waits for.
+    pub fn rows_needed(&self, rows: u64) -> u64 {
+        self.window(rows).max(self.rows_first).max(self.rows_step)
+    }
+
     /// Returns the device policy for a kind of job.
     pub fn device(&self, kind: JobKind) -> DevicePolicy {
         match kind {
@@ -147,6 +156,8 @@ impl LoopSettings {
             train_device: DevicePolicy::Auto,
             match_device: DevicePolicy::Auto,
             transfer: false,
+            keep_games_mib: 32 << 10,
+            keep_networks_mib: 4 << 10,
             engines: EngineMix::default(),
             temperature: None,
             pie_rule: false,

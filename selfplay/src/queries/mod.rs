@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use riftmesh_api::answers::{LearningState, ModelAnswer, ProgressAnswer, Query};
+use riftmesh_api::files::ConfigurationLoss;
 use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
@@ -145,10 +146,14 @@ impl WorkloadView for LearningView {
         let voters = members.filter(|member| member.voter);
         let voters: Vec<_> = voters.map(|member| member.node).collect();
         let (models, champion) = self.raft.read(|_, state| {
-            let models = state.models(configuration).cloned();
+            let models = state.models_with_holders(configuration);
             (models.collect::<Vec<_>>(), state.champion(configuration))
         });
         lineage::selfplay_model(&models, champion, &voters)
+    }
+
+    fn losses(&self, state: &State, lost: &BTreeSet<BlobHash>) -> Vec<ConfigurationLoss> {
+        data::retention::losses(state, lost)
     }
 
     fn write_metrics(&self, out: &mut Exposition) {
@@ -171,6 +176,7 @@ impl WorkloadRules for LearningView {
             .flat_map(|effort| {
                 problems::findings(state, facts, &effort.name, due.contains(&effort.name))
             })
+            .chain(data::lost::findings(state, facts))
             .collect()
     }
 

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use axum::body::Body as HttpBody;
 use axum::extract::{Path, Query as UrlQuery, State};
 use axum::http::{HeaderMap, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use bytes::Bytes;
 use riftmesh_api::answers::{Envelope, Query, ReadMode};
 use riftmesh_api::data::{
@@ -22,7 +21,6 @@ use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::job::SegmentRecord;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tokio::io::AsyncReadExt;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -33,12 +31,11 @@ use riftmesh_httpd::route::Route;
 use riftmesh_node::client::deadlines;
 use riftmesh_node::http::HttpHandlers;
 use riftmesh_node::http::consistency::{ReadParameter, Reader};
+use riftmesh_node::http::files::file_response;
 use riftmesh_node::protocol::Located;
 
 /// The uploads that are replayed at a time.
 const CHECKS_MAX: usize = 2;
-/// The size of the pieces in which a file is sent.
-const CHUNK_BYTES: usize = 256 << 10;
 
 type Answer = Result<Response, AnswerError>;
 
@@ -198,20 +195,7 @@ async fn download(
         .borrow_blob(hash, &place.holders)
         .await
         .map_err(unavailable)?;
-    // The open file outlives its name.
-    let file = tokio::fs::File::open(blob.path())
-        .await
-        .map_err(unavailable)?;
-    let chunks = futures::stream::try_unfold(file, |mut file| async move {
-        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-        let read = file.read_buf(&mut chunk).await;
-        read.map(|bytes| (bytes > 0).then_some((chunk, file)))
-    });
-    Ok((
-        [(header::CONTENT_TYPE, FILE)],
-        HttpBody::from_stream(chunks),
-    )
-        .into_response())
+    file_response(blob).await
 }
 
 async fn import(

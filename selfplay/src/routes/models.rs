@@ -19,7 +19,8 @@ use riftmesh_api::answers::{
 use riftmesh_api::model_bundle::{BUNDLE_BYTES_MAX, pack, unpack};
 use riftmesh_httpd::answer::{AnswerError, to_json};
 use riftmesh_node::blobs::BlobAccess;
-use riftmesh_node::client::NodeClient;
+use riftmesh_node::client::{NodeClient, deadlines};
+use riftmesh_node::protocol::Holder;
 use riftmesh_node::service::QueryService;
 
 /// The timeout for registering a model once its files are stored, or for submitting a match.
@@ -95,21 +96,34 @@ impl ModelHandler {
                 record.bytes
             )));
         }
-        let obtained = self
-            .blobs
-            .obtain(&self.client, Some(&of), &[record.hash])
+        let places = self
+            .client
+            .locate(Some(&of), vec![record.hash], deadlines::COMMAND)
             .await;
-        obtained.map_err(|error| away(format!("{error:#}")))?;
-        let blobs = Arc::clone(&self.blobs);
-        let read = tokio::task::spawn_blocking(move || {
-            // Limit the read, because the recorded size comes from an untrusted worker.
-            let read = |blob| blobs.read(blob, BUNDLE_BYTES_MAX as u64);
-            let files = read(&record.manifest).zip(read(&record.hash));
-            let (manifest, weights) = files.ok_or("its files are damaged or too large")?;
-            Ok::<_, String>(pack(&manifest, &weights))
-        });
-        let read = read.await.map_err(|error| away(error.to_string()))?;
-        read.map_err(away)
+        let holders = places
+            .map_err(|error| away(error.to_string()))?
+            .into_iter()
+            .flat_map(|place| place.holders);
+        let holders: Vec<_> = holders.collect();
+        let read = async |file| {
+            self.read(file, &holders)
+                .await
+                .map_err(|error| away(format!("{error:#}")))
+        };
+        Ok(pack(
+            &read(record.manifest).await?,
+            &read(record.hash).await?,
+        ))
+    }
+
+    /// Reads a file of a model without storing it on this node.
+    async fn read(&self, file: BlobHash, holders: &[Holder]) -> anyhow::Result<Vec<u8>> {
+        self.blobs.set_damaged_aside(vec![file]).await;
+        let blob = self.blobs.borrow_blob(file, holders).await?;
+        // Limit the read, because the recorded size comes from an untrusted worker.
+        let length = tokio::fs::metadata(blob.path()).await?.len();
+        anyhow::ensure!(length <= BUNDLE_BYTES_MAX as u64, "its files are too large");
+        Ok(tokio::fs::read(blob.path()).await?)
     }
 
     /// Returns the current row count. Training continues from an imported model once enough rows are added to it.

@@ -108,14 +108,13 @@ async fn prepare(job: LocalJob<'_>, checkpoint: Option<PathBuf>) -> anyhow::Resu
         tracing::warn!(job = %id, missing, "some segments are unavailable; training without them");
     }
     // Voters can resupply networks. A segment may be the only copy, and training skips corrupt ones.
-    let weights = obtained
-        .manifests
-        .keys()
-        .filter_map(|model| obtained.files.get(model));
-    let replaceable = weights
-        .chain(obtained.manifests.values())
-        .cloned()
-        .collect();
+    let networks = obtained.manifests.iter().flat_map(|(model, manifest)| {
+        let manifest = manifest
+            .file_name()
+            .and_then(|name| name.to_str()?.parse().ok());
+        manifest.into_iter().chain([*model])
+    });
+    let replaceable = networks.collect();
     let assignment = Assignment {
         job: id,
         configuration: configuration.clone(),
@@ -134,7 +133,7 @@ async fn prepare(job: LocalJob<'_>, checkpoint: Option<PathBuf>) -> anyhow::Resu
     };
     Ok(PreparedJob {
         assignment: serde_json::to_value(assignment)?,
-        unlisted: obtained.unlisted.into_iter().collect(),
+        pins: obtained.pins,
         replaceable,
     })
 }

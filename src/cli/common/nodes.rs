@@ -110,6 +110,11 @@ pub fn require_listed(wanted: &str, found: ResolvedNode) -> Result<MemberAnswer,
     found.member.ok_or_else(unknown)
 }
 
+/// True unless gossip has lost the member.
+pub fn is_running(member: &MemberAnswer) -> bool {
+    matches!(member.state.as_str(), "up" | "suspect")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

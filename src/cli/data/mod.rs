@@ -5,11 +5,14 @@ mod inspect;
 mod list;
 mod pull;
 mod push;
+mod risk;
+mod scrub;
 
 use std::path::PathBuf;
 
 use clap::Subcommand;
 
+pub use self::risk::risk_path;
 use crate::cli::Exit;
 use crate::cli::common::remote::with_request_exit;
 
@@ -22,6 +25,10 @@ pub enum DataCommand {
     Pull(pull::PullArgs),
     /// Upload games to a cluster, which checks them against the rules and trains on them
     Push(push::PushArgs),
+    /// List the stores, and say which games and networks would be lost without some nodes
+    Risk(risk::RiskArgs),
+    /// Have a node compare its files with their hashes now
+    Scrub(scrub::ScrubArgs),
     /// Export recorded games as arrays for numpy and PyTorch
     #[command(
         after_help = "docs/programming/python.md describes the arrays, with scripts that read them.\n\n\
@@ -45,6 +52,8 @@ pub fn run(command: &DataCommand) -> anyhow::Result<Exit> {
         DataCommand::List(args) => list::run(args),
         DataCommand::Pull(args) => with_request_exit(pull::run(args)),
         DataCommand::Push(args) => with_request_exit(push::run(args)),
+        DataCommand::Risk(args) => with_request_exit(risk::run(args)),
+        DataCommand::Scrub(args) => with_request_exit(scrub::run(args)),
         DataCommand::Export(args) => export::run(args),
         DataCommand::Inspect {
             segments: given,

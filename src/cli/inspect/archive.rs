@@ -92,7 +92,7 @@ fn check(
 ) -> ArchiveCheck {
     let mut found = ArchiveCheck::default();
     let mut at = state.archive_head();
-    while let Some(link) = at {
+    while let Some(link) = at.filter(|link| link.number > state.archive_trimmed()) {
         let (mut bytes, mut alone) = (0, false);
         let walked = walk(Some(link), 1, |hash| {
             let here = read(hash)?;

@@ -7,10 +7,10 @@ use riftmesh_api::orders::Order;
 use riftmesh_base::Millis;
 use riftmesh_base::duration::parse_duration;
 
-use super::target::{NamedNode, member_of, target, wait_until_idle};
+use super::target::{NamedNode, target, wait_until_idle};
 use crate::cli::Exit;
 use crate::cli::common::order::{report_failure, send_order};
-use crate::output::{json, print_line};
+use crate::output::{eprint_line, json, print_line};
 
 /// The examples in the help of `node drain` and `node undrain`.
 pub const DRAIN_EXAMPLES: &str = "\
@@ -18,9 +18,9 @@ Examples, on a voter's machine:
   riftmesh node drain gpu-1                        no new work; running jobs finish
   riftmesh node drain gpu-1 --within 10m --wait 11m
   riftmesh node undrain gpu-1
-The drain status survives restarts; `node list` and `members` show it. A job that is taken back is requeued
-immediately, which counts as a loss and not as a failed attempt.
-Exit codes: 0 it is drained (with --wait: and holds no job), 1 refused or not in time, 3 no node answered, 4 outcome unknown";
+The drain status survives restarts; `node list` and `members` show it. Jobs save their work in the last 30 s
+of --within and go on elsewhere. Stores copy the files that only this node has.
+Exit codes: 0 it is drained (with --wait: and holds no job, nor the only copy of a needed file), 1 refused or not in time, 3 no node answered, 4 outcome unknown";
 
 /// Options of `node drain`.
 #[derive(Debug, Clone, Args)]
@@ -31,7 +31,7 @@ pub struct DrainArgs {
     /// Requeue the node's remaining jobs after this time, such as 10m. Default: let them finish
     #[arg(long, value_parser = parse_duration)]
     within: Option<Duration>,
-    /// Wait up to this long for the node to become idle
+    /// Wait up to this long for its jobs to end and its files to be copied
     #[arg(long, value_parser = parse_duration)]
     wait: Option<Duration>,
 }
@@ -44,18 +44,16 @@ pub fn run(args: &DrainArgs) -> anyhow::Result<Exit> {
         let within = args.within.map(Millis::from);
         let node = member.node;
         let envelope = send_order(ask, Order::DrainNode { node, within })?;
-        let member = match end {
-            Some(end) => wait_until_idle(ask, node, end)?,
-            None => member_of(ask, node)?.unwrap_or(member),
-        };
-        Ok((envelope, member))
+        let progress = wait_until_idle(ask, node, end.unwrap_or_else(Instant::now))?;
+        Ok((envelope, progress))
     });
-    let (envelope, member) = match drained {
+    let (envelope, progress) = match drained {
         Ok(drained) => drained,
         Err(error) => return Ok(report_failure(&error)),
     };
+    let member = &progress.member;
     if ask.json {
-        json(&envelope.with(&member))?;
+        json(&envelope.with(&progress))?;
     } else {
         let name = &member.name;
         print_line(&match (member.jobs, member.drained_in_ms) {
@@ -66,6 +64,17 @@ pub fn run(args: &DrainArgs) -> anyhow::Result<Exit> {
                 Millis(left)
             ),
         });
+        match (progress.copying(), progress.warning()) {
+            (0, None) => {}
+            (0, Some(warning)) => eprint_line(&format!(
+                "warning: {warning}; see `riftmesh data risk --without {name}`"
+            )),
+            (copying, _) => print_line(&format!(
+                "files that stores have yet to copy from it: {copying}"
+            )),
+        }
     }
-    Ok(Exit::of(end.is_none() || member.jobs == 0))
+    Ok(Exit::of(
+        end.is_none() || (progress.is_settled() && !progress.is_needed()),
+    ))
 }

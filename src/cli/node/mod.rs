@@ -3,6 +3,7 @@
 mod api_args;
 pub mod config_file;
 mod drain;
+mod file_args;
 mod gpus;
 mod list;
 mod logs;

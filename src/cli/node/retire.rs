@@ -21,7 +21,7 @@ use crate::output::{eprint_line, json, print_line};
 #[command(after_help = "\
 Example, on a voter's machine:
   riftmesh node retire gpu-1 --reason \"rental ended\" --within 10m
-The node is drained, its certificate is revoked and it is unregistered; its data directory can never rejoin.
+The node is drained, stores copy its files, its certificate is revoked and it is unregistered; its data directory can never rejoin.
 If interrupted, run the command again. Remove a voter with `raft remove-voter` first. A voter holds the certificate
 authority's key, so only deleting the credential from its machine keeps it out.
 Exit codes: 0 retired, 1 refused or not in time (run it again to resume), 3 no node answered, 4 outcome unknown")]
@@ -37,6 +37,9 @@ pub struct RetireArgs {
     /// Extra time to wait for the node after --within
     #[arg(long, value_parser = parse_duration, default_value = "1m")]
     wait: Duration,
+    /// Retire a running node although stores cannot copy some files that only it has
+    #[arg(long)]
+    lose_files: bool,
 }
 
 /// Runs `node retire`.
@@ -48,14 +51,16 @@ pub fn run(args: &RetireArgs) -> anyhow::Result<Exit> {
             Ok(Exit::Ok)
         }
         Ok(None) => {
-            eprint_line("it still holds jobs; run the same command again to resume");
+            eprint_line(
+                "it still holds jobs, or files without a copy; run the same command again to resume, or add --lose-files",
+            );
             Ok(Exit::Failed)
         }
         Err(error) => Ok(report_failure(&error)),
     }
 }
 
-/// Drains, revokes and removes the node. Each step is safe to repeat. Returns `None` if the node still holds jobs.
+/// Drains, revokes and removes the node. Each step is safe to repeat. Returns `None` if the node is not idle yet.
 fn retire_node(args: &RetireArgs) -> Result<Option<Envelope<OrderAnswer>>, AskError> {
     let ask = &args.target.ask;
     let found = find(&args.target.node, fetch_members(ask)?.answer).map_err(AskError::Refused)?;
@@ -72,8 +77,17 @@ fn retire_node(args: &RetireArgs) -> Result<Option<Envelope<OrderAnswer>>, AskEr
         send_order(ask, Order::DrainNode { node, within })?;
     }
     let end = Instant::now() + args.within + args.wait;
-    if wait_until_idle(ask, node, end)?.jobs > 0 {
+    let progress = wait_until_idle(ask, node, end)?;
+    if progress.member.jobs > 0 || !(progress.is_settled() || args.lose_files) {
         return Ok(None);
+    }
+    if let Some(warning) = progress.warning() {
+        if progress.is_needed() && !args.lose_files {
+            return Err(AskError::Refused(format!(
+                "{warning}, and no store has room; see `riftmesh data risk --without {node}`, or add --lose-files"
+            )));
+        }
+        eprint_line(&format!("warning: {warning}"));
     }
     if member.role != Some(Role::Voter) {
         let reason = args.reason.clone();

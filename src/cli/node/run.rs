@@ -2,14 +2,18 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, value_parser};
+use riftmesh_base::duration::parse_duration;
 use riftmesh_base::{HostAddress, Millis, Role, Seed};
-use riftmesh_node::JOBS_PER_GPU;
 use riftmesh_node::config::{JOIN_VARIABLE, NodeConfig};
+use riftmesh_node::{JOBS_PER_GPU, NodeEnd};
 use riftmesh_selfplay::planner::settings::Preset;
 use riftmesh_selfplay::planner::start::{StartOptions, WeightedConfigurations};
 use riftmesh_selfplay::planner::tuning::Tuning;
@@ -20,6 +24,7 @@ use riftmesh_storage::LogKind;
 use riftmesh_userio::size::parse_mebibytes;
 
 use super::api_args::ApiArgs;
+use super::file_args::FileArgs;
 use super::gpus::{find_devices, parse_gpu};
 use super::run_values::{
     LogEngineArg, parse_label, parse_name, parse_silence, parse_tolerance, parse_zone, read_token,
@@ -132,9 +137,20 @@ pub struct RunArgs {
     /// new log
     #[arg(long, value_enum)]
     log_engine: Option<LogEngineArg>,
-    /// Where the machine is located, such as `rack-3` or `eu-west`; `members` shows it and filters by it
+    /// Where the machine is located, such as `rack-3` or `eu-west`; copies go to two zones, and `members`
+    /// shows it
     #[arg(long, value_parser = parse_zone)]
     zone: Option<String>,
+    #[command(flatten)]
+    files: FileArgs,
+    /// Time that the node takes at most, once it is told to stop, to save its jobs and hand over its files. Keep it two
+    /// seconds below the time after which it is killed
+    #[arg(long, value_parser = parse_duration, default_value = "8s")]
+    stop_grace: Duration,
+    /// Leave with exit code 5 after this time without a job, such as `30m`, so that a script can end a rental. It
+    /// first waits until other nodes have its files
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    leave_when_idle: Option<Duration>,
     /// Boards and player counts that a new cluster trains, such as `hex8_2p,square8_2p=2` or `all`. The first leader's
     /// learning options count; afterwards, use `riftmesh learn`
     #[arg(long, value_delimiter = ',', default_value = "hex8_2p")]
@@ -194,6 +210,10 @@ impl RunArgs {
             role == Role::Worker || !self.dial_out,
             "--dial-out is for workers: the other voters must be able to dial a voter"
         );
+        anyhow::ensure!(
+            self.leave_when_idle.is_none() || (role == Role::Worker && self.files.store.is_none()),
+            "--leave-when-idle is for rentals: the cluster needs its voters and stores also when they have no job"
+        );
         let cores = std::thread::available_parallelism();
         let cores = cores.map_or(1, |n| u16::try_from(n.get()).unwrap_or(SLOTS_MAX));
         let usual = if role == Role::Worker { cores } else { 0 };
@@ -237,10 +257,16 @@ impl RunArgs {
             job_silence: self.job_silence,
             log_engine: self.log_engine.map(LogKind::from),
             zone: self.zone,
+            files: self.files.check()?,
+            stop_grace: self.stop_grace.into(),
+            leave_when_idle: self.leave_when_idle.map(Millis::from),
         };
         Ok((config, Selfplay { start: learning }))
     }
 }
+
+/// Keeps a node from spinning if its full disk was not the cause of its failure.
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs `node run`.
 pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
@@ -254,8 +280,22 @@ pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
             .slots
             .max(gpus.saturating_mul(JOBS_PER_GPU).min(SLOTS_MAX));
     }
-    riftmesh_node::run(config, Arc::new(workload), lifeline)?;
-    Ok(Exit::Ok)
+    // Found now, because the path of a binary that has been replaced is no longer reported.
+    let program = std::env::current_exe();
+    match riftmesh_node::run(config, Arc::new(workload), lifeline)? {
+        NodeEnd::Asked => Ok(Exit::Ok),
+        NodeEnd::Idle => Ok(Exit::Idle),
+        // After a failed write only a new process can know what the disk holds.
+        NodeEnd::DiskFull => {
+            std::thread::park_timeout(RESTART_PAUSE);
+            let mut arguments = std::env::args_os();
+            let error = Command::new(program?)
+                .arg0(arguments.next().unwrap_or_default())
+                .args(arguments)
+                .exec();
+            Err(error).context("the disk is full, and the node cannot start itself again")
+        }
+    }
 }
 
 #[cfg(test)]

@@ -3,12 +3,17 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use indicatif::{ProgressBar, ProgressFinish};
 use riftmesh_api::answers::MemberAnswer;
 use riftmesh_api::client::AskError;
+use riftmesh_api::files::RiskAnswer;
 use riftmesh_base::NodeId;
+use serde::Serialize;
 
-use crate::cli::common::nodes::{fetch_members, fetch_named_member};
+use crate::cli::common::nodes::{fetch_members, fetch_named_member, is_running};
 use crate::cli::common::query::AskArgs;
+use crate::cli::data::risk_path;
+use crate::output::count;
 
 /// The interval at which a draining node is polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,19 +36,90 @@ pub fn member_of(ask: &AskArgs, node: NodeId) -> Result<Option<MemberAnswer>, As
     Ok(members.into_iter().find(|member| member.node == node))
 }
 
-/// Waits until the node holds no job or `end` has passed, and returns its latest state.
+/// The jobs and files that a draining node still has.
+#[derive(Serialize)]
+pub struct DrainProgress {
+    #[serde(flatten)]
+    pub member: MemberAnswer,
+    /// The risk of losing it. `None` if the cluster cannot tell, as an older one.
+    pub risk: Option<RiskAnswer>,
+    #[serde(skip)]
+    pub risk_error: Option<AskError>,
+}
+
+impl DrainProgress {
+    fn fetch(ask: &AskArgs, node: NodeId) -> Result<Self, AskError> {
+        let member = member_of(ask, node)?;
+        let member = member
+            .ok_or_else(|| AskError::Refused(format!("node {node} was removed in the meantime")))?;
+        let (risk, risk_error) = match ask.asker().get(&risk_path(&[node])) {
+            Ok(envelope) => (Some(envelope.answer), None),
+            Err(error) => (None, Some(error)),
+        };
+        Ok(Self {
+            member,
+            risk,
+            risk_error,
+        })
+    }
+
+    /// Returns the number of its files that stores have yet to copy.
+    pub fn copying(&self) -> u64 {
+        self.risk.as_ref().map_or(0, |risk| risk.copying)
+    }
+
+    /// True if it holds no job, and waiting would bring no more copies.
+    pub fn is_settled(&self) -> bool {
+        let is_known = matches!(self.risk_error, None | Some(AskError::Refused(_)));
+        self.member.jobs == 0 && self.copying() == 0 && is_known
+    }
+
+    /// True if it runs and is the only node with files that the cluster should have copied.
+    pub fn is_needed(&self) -> bool {
+        is_running(&self.member)
+            && self
+                .risk
+                .as_ref()
+                .is_some_and(|risk| risk.copies_games && risk.protected_sole_copies > 0)
+    }
+
+    /// Says what could be lost with it.
+    pub fn warning(&self) -> Option<String> {
+        if let Some(error) = &self.risk_error {
+            return Some(format!(
+                "cannot tell whether other nodes have its files: {error}"
+            ));
+        }
+        let sole = self
+            .risk
+            .as_ref()
+            .map(|risk| risk.sole_copies)
+            .filter(|sole| *sole > 0)?;
+        Some(format!(
+            "only {} has {}",
+            self.member.name,
+            count(sole as usize, "file")
+        ))
+    }
+}
+
+/// Waits until the node holds no job and stores have copied its files, or `end` has passed.
 pub fn wait_until_idle(
     ask: &AskArgs,
     node: NodeId,
     end: Instant,
-) -> Result<MemberAnswer, AskError> {
+) -> Result<DrainProgress, AskError> {
+    let line = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
     loop {
-        let member = member_of(ask, node)?;
-        let member = member
-            .ok_or_else(|| AskError::Refused(format!("node {node} was removed in the meantime")))?;
-        if member.jobs == 0 || Instant::now() >= end {
-            return Ok(member);
+        let progress = DrainProgress::fetch(ask, node)?;
+        if progress.is_settled() || Instant::now() >= end {
+            return Ok(progress);
         }
+        let (jobs, files) = (
+            count(progress.member.jobs, "job"),
+            count(progress.copying() as usize, "file"),
+        );
+        line.set_message(format!("waiting for {jobs}, and for copies of {files}"));
         std::thread::park_timeout(POLL_INTERVAL);
     }
 }

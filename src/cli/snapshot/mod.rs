@@ -1,8 +1,9 @@
-//! `snapshot`: saves, inspects and restores backups of the replicated state.
+//! `snapshot`: saves, inspects and restores the replicated state. `backup` also saves the files.
 
 mod file;
 mod inspect;
 mod restore;
+mod restored_node;
 mod save;
 
 use std::path::PathBuf;
@@ -10,6 +11,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use riftmesh_base::HostAddress;
 
+pub use self::restored_node::{RestoreAnswer, RestoredNode, SavedState};
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
 
@@ -21,6 +23,7 @@ pub enum SnapshotCommand {
 Example:
   riftmesh snapshot save backup.snapshot
 A new snapshot is taken first, so it includes every acknowledged change if the responding voter is up to date.
+It holds no weights and no games; `riftmesh backup create` saves those too.
 Exit codes: 0 saved, 1 the file exists or the node has no state, 3 no node answered")]
     Save {
         /// File to write; an existing file is not overwritten
@@ -42,11 +45,12 @@ Exit codes: 0 the file is intact, 1 it is not")]
     },
     /// Restore a saved snapshot into an empty data directory, whose node becomes the only voter
     #[command(after_help = "\
-Example, with every voter lost and a backup at hand:
+Example, with every voter lost and no backup but a snapshot:
   riftmesh snapshot restore backup.snapshot --dir data --listen 10.0.0.1:7700
   riftmesh node run --dir data --name a --credential cluster.credential --listen 10.0.0.1:7700 --seeds 10.0.0.1:7700
   riftmesh raft add-voter b        once other nodes run on empty directories
 The cluster keeps its credential. It starts a new epoch, and nodes from the old epoch are refused.
+A snapshot holds no weights and no games. All copies are forgotten, and running workers report theirs.
 Exit codes: 0 restored, 1 refused, and nothing was changed")]
     Restore {
         /// A saved snapshot

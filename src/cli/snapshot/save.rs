@@ -9,6 +9,7 @@ use super::file::FileAnswer;
 use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
+use crate::output::eprint_line;
 
 /// Runs `snapshot save`.
 pub fn run(file: &Path, ask: &AskArgs) -> anyhow::Result<Exit> {
@@ -24,5 +25,10 @@ pub fn run(file: &Path, ask: &AskArgs) -> anyhow::Result<Exit> {
     let answer = FileAnswer::of(file, &bytes)?;
     write_file(file, &bytes, Replace::Nothing)?;
     answer.print(ask.json)?;
+    if !ask.json {
+        eprint_line(
+            "a snapshot holds no weights and no games; `riftmesh backup create` saves them",
+        );
+    }
     Ok(Exit::Ok)
 }

@@ -3,14 +3,15 @@
 use riftmesh_base::Millis;
 use riftmesh_base::limits::{
     BLOB_BYTES_MAX, JOB_PAYLOAD_BYTES_MAX, NODE_NAME_BYTES_MAX, NOTE_BYTES_MAX, SUBMIT_JOBS_MAX,
+    ZONE_BYTES_MAX,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{Cause, NameKind};
 use crate::bounds::{
-    AFTER_MAX, ATTEMPTS_MAX, AUTHORITY_BYTES_MAX, DRAIN_GRACE_MAX, EVERY_MIN, LABEL_BYTES_MAX,
-    LABELS_MAX, LOCK_TTL_MAX, LOCK_TTL_MIN, NAME_BYTES_MAX, OUTPUTS_MAX, QUOTAS_MAX,
-    REPORTED_ATTEMPTS_MAX, SLOTS_MAX, TASKS_MAX, TIME_LIMIT_MAX, TIME_LIMIT_MIN,
+    AFTER_MAX, ATTEMPTS_MAX, AUTHORITY_BYTES_MAX, DRAIN_GRACE_MAX, EVERY_MIN, FILES_NAMED_MAX,
+    LABEL_BYTES_MAX, LABELS_MAX, LOCK_TTL_MAX, LOCK_TTL_MIN, NAME_BYTES_MAX, OUTPUTS_MAX,
+    QUOTAS_MAX, REPORTED_ATTEMPTS_MAX, SLOTS_MAX, TASKS_MAX, TIME_LIMIT_MAX, TIME_LIMIT_MIN,
     TOKEN_LIFETIME_MAX, TOKEN_USES_MAX, WEIGHT_MAX,
 };
 use crate::queue::job::output::MATCH_GAMES_MAX;
@@ -46,6 +47,8 @@ pub enum Quantity {
     Quotas,
     ReportedAttempts,
     Tasks,
+    Files,
+    ZoneBytes,
 }
 
 impl Quantity {
@@ -66,6 +69,8 @@ impl Quantity {
             Self::Quotas => (0, QUOTAS_MAX as u64),
             Self::ReportedAttempts => (0, REPORTED_ATTEMPTS_MAX as u64),
             Self::Tasks => (0, TASKS_MAX as u64),
+            Self::Files => (0, FILES_NAMED_MAX as u64),
+            Self::ZoneBytes => (0, ZONE_BYTES_MAX as u64),
             Self::Outputs => (0, OUTPUTS_MAX as u64),
             Self::CheckpointBytes => (1, BLOB_BYTES_MAX),
             Self::ShapeBytes => (0, NAME_BYTES_MAX as u64),

@@ -215,6 +215,8 @@ fn out_of_range(quantity: Quantity, value: u64) -> String {
         Quantity::Quotas => format!("{value} configurations have a quota"),
         Quantity::ReportedAttempts => format!("the report has {value} attempts"),
         Quantity::Tasks => format!("the worker offers {value} tasks"),
+        Quantity::Files => format!("the command names {value} files"),
+        Quantity::ZoneBytes => format!("the zone has {value} bytes"),
         Quantity::Outputs => format!("the job has {value} outputs"),
         Quantity::CheckpointBytes => format!("the checkpoint has {value} bytes"),
         Quantity::ShapeBytes => format!("the name of the network shape has {value} bytes"),

@@ -12,8 +12,10 @@ use crate::cluster::roster::NodeRecord;
 use crate::cluster::setting::SettingWrite;
 use crate::cluster::trust::TrustVerb;
 use crate::display::{list, ordered, short, token_position};
+use crate::files::FileVerb;
 use crate::form::added;
 use crate::learning::data::DataVerb;
+use crate::learning::retention::Retention;
 use crate::legacy::level8::slicing::{AttemptTime, TimeQuotas};
 use crate::level::BASE_LEVEL;
 use crate::note::{ModelReason, Note};
@@ -295,6 +297,25 @@ pub enum Body {
         /// The jobs to submit, at most `SUBMIT_JOBS_MAX`.
         jobs: Vec<NewTask>,
     },
+    /// Changes what a node offers or holds in the table of files. Needs level 9.
+    Files {
+        /// The node, which must be in the roster.
+        node: NodeId,
+        /// The change.
+        verb: FileVerb,
+    },
+    /// Moves a configuration's training window, and retires games and models beyond its limits. Needs level 9.
+    Retain {
+        /// The configuration's name, such as `hex8_2p`.
+        configuration: ConfigurationName,
+        /// The window and the limits.
+        retention: Retention,
+    },
+    /// Lets voters delete the oldest batches of the archive. The newest and those in the outbox stay. Needs level 9.
+    TrimArchive {
+        /// The number of the newest batch to delete.
+        through: u64,
+    },
 }
 
 impl Body {
@@ -303,7 +324,12 @@ impl Body {
     pub(crate) fn first_level(&self) -> u32 {
         match self {
             Self::OpenSession { offer, .. } if !added::is_default(&offer.abilities) => 9,
-            Self::ReplayDiffered { .. } | Self::SetWeights { .. } | Self::SubmitTasks { .. } => 9,
+            Self::ReplayDiffered { .. }
+            | Self::SetWeights { .. }
+            | Self::SubmitTasks { .. }
+            | Self::Files { .. }
+            | Self::Retain { .. }
+            | Self::TrimArchive { .. } => 9,
             Self::TimedOut { .. }
             | Self::Data { .. }
             | Self::SetQuotas { .. }
@@ -466,6 +492,18 @@ impl fmt::Display for Body {
                 )
             }
             Self::AddHolder { blob, node } => write!(f, "{node} holds {}", blob.short()),
+            Self::Files { node, verb } => write!(f, "{node} {verb}"),
+            Self::Retain {
+                configuration,
+                retention,
+            } => {
+                write!(
+                    f,
+                    "start the window of {configuration} at segment {}",
+                    retention.window_start
+                )
+            }
+            Self::TrimArchive { through } => write!(f, "delete the archive up to batch {through}"),
             Self::Tick => f.write_str("tick"),
             Self::DrainNode { node, grace: None } => write!(f, "drain {node}"),
             Self::UndrainNode { node } => write!(f, "stop draining {node}"),

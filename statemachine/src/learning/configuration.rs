@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use riftmesh_base::{ConfigurationName, JobId, NodeId};
+use riftmesh_base::{ConfigurationName, JobId};
 use serde::{Deserialize, Serialize};
 
 use crate::cause::{Capacity, Cause};
@@ -62,14 +62,6 @@ impl State {
                 Output::Model(model) => self.enter_model(context, configuration, model),
                 Output::Match(result) => self.count_match(context, configuration, result),
             }
-        }
-    }
-
-    /// Forgets that a node holds segments and models.
-    pub(crate) fn drop_learning_holder(&mut self, node: NodeId) {
-        for configuration in self.configurations.values_mut() {
-            configuration.ledger.drop_holder(node);
-            configuration.registry.drop_holder(node);
         }
     }
 

@@ -20,7 +20,8 @@ pub enum DataVerb {
     /// Lists a segment that its holder has checked; a listed one only gains the holder. Refused if the segment is
     /// empty or the holder is not in the roster.
     Import(SegmentRecord),
-    /// Replaces files by one that contains them. The totals of games and rows stay the same.
+    /// Replaces files by one that contains them, from level 9 on once that has its copies.
+    /// The totals of games and rows stay the same.
     Merge(SegmentMerge),
     /// Appends a point to the curve.
     Record(Box<CurveSample>),
@@ -84,10 +85,7 @@ impl State {
                 self.configuration_mut(name)?;
                 self.accept(context, name, NO_JOB, record);
             }
-            DataVerb::Merge(merge) => {
-                let configuration = self.configurations.get_mut(name).ok_or_else(unknown)?;
-                configuration.ledger.merge(merge)?;
-            }
+            DataVerb::Merge(merge) => self.begin_merge(name, merge)?,
             DataVerb::Record(sample) => {
                 self.configurations.get(name).ok_or_else(unknown)?;
                 self.record_sample(name, sample);

@@ -1,6 +1,7 @@
 //! The training data of a configuration: the accepted segments and their totals.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, NodeId};
@@ -9,9 +10,11 @@ use serde::{Deserialize, Serialize};
 use crate::cause::Cause;
 use crate::cluster::roster::add_holder;
 use crate::effect::Effect;
+use crate::files::table::OwnedFile;
+use crate::form::added;
 use crate::learning::data::{NO_JOB, SegmentMerge};
+use crate::learning::retention;
 use crate::queue::job::SegmentRecord;
-use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 
 /// The newest segments, and totals that include retired segments. A listed hash is never counted twice.
@@ -22,6 +25,12 @@ pub(crate) struct Ledger {
     segments: BTreeMap<u64, Arc<SegmentEntry>>,
     #[serde(skip)]
     by_hash: BTreeMap<BlobHash, u64>,
+    /// Segments with a lower serial number are old games.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    window_start: u64,
+    /// The merges whose files wait for their copies, oldest first.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub merging: Vec<SegmentMerge>,
 }
 
 /// Everything ever accepted, retired segments included.
@@ -48,7 +57,7 @@ pub struct SegmentEntry {
     pub record: SegmentRecord,
     /// The job that made it, or [`NO_JOB`] for an imported or merged file.
     pub job: JobId,
-    /// Nodes known to have the bytes, at most `HOLDERS_MAX`, oldest first.
+    /// Empty from level 9 on. [`State::holders`] works at every level.
     pub holders: Vec<NodeId>,
     /// Cluster time of acceptance.
     pub accepted: Millis,
@@ -68,11 +77,52 @@ impl Ledger {
         self.segments.len()
     }
 
-    fn accept(&mut self, record: &SegmentRecord, job: JobId, now: Millis) -> bool {
-        if let Some(serial) = self.by_hash.get(&record.hash) {
-            if let Some(entry) = self.segments.get_mut(serial) {
-                add_holder(&mut Arc::make_mut(entry).holders, record.holder);
-            }
+    pub fn bytes_listed(&self) -> u64 {
+        self.segments()
+            .map(|entry| entry.record.bytes)
+            .fold(0, u64::saturating_add)
+    }
+
+    pub fn get(&self, blob: BlobHash) -> Option<&SegmentEntry> {
+        self.segments.get(self.by_hash.get(&blob)?).map(Arc::as_ref)
+    }
+
+    pub fn range(&self, serials: Range<u64>) -> impl Iterator<Item = &SegmentEntry> {
+        self.segments
+            .range(serials)
+            .map(|(_, entry)| entry.as_ref())
+    }
+
+    pub fn window_start(&self) -> u64 {
+        self.window_start
+    }
+
+    pub fn set_window_start(&mut self, serial: u64) {
+        self.window_start = serial;
+    }
+
+    /// Describes the file of one of its segments.
+    pub fn file(&self, name: &ConfigurationName, entry: &SegmentEntry) -> OwnedFile {
+        OwnedFile {
+            hash: entry.record.hash,
+            bytes: entry.record.bytes,
+            owner: retention::owner(name, entry, self.window_start),
+            made: entry.accepted,
+        }
+    }
+
+    /// Returns false if the segment is listed already. Its entry lists `holder`.
+    fn accept(
+        &mut self,
+        record: &SegmentRecord,
+        job: JobId,
+        now: Millis,
+        holder: Option<NodeId>,
+    ) -> bool {
+        if let Some(holders) = self.holders_mut(record.hash) {
+            holder
+                .into_iter()
+                .for_each(|holder| add_holder(holders, holder));
             return false;
         }
         self.totals.segments += 1;
@@ -84,7 +134,7 @@ impl Ledger {
             serial,
             record: record.clone(),
             job,
-            holders: vec![record.holder],
+            holders: holder.into_iter().collect(),
             accepted: now,
         };
         self.by_hash.insert(record.hash, serial);
@@ -93,11 +143,12 @@ impl Ledger {
     }
 
     /// Replaces the parts by one entry. It takes the oldest part's place, so that old games never pass for new ones,
-    /// and the newest part's time, so that it is excluded whenever one of its parts would be.
-    pub fn merge(&mut self, merge: &SegmentMerge) -> Result<(), Cause> {
-        if self.by_hash.contains_key(&merge.hash) {
-            return Ok(());
-        }
+    /// and the newest part's time, so that it is excluded whenever one of its parts would be. Returns the parts.
+    pub fn merge(
+        &mut self,
+        merge: &SegmentMerge,
+        holder: Option<NodeId>,
+    ) -> Result<Vec<Arc<SegmentEntry>>, Cause> {
         let parts = self.parts(merge)?;
         let (oldest, newest) = parts.first().zip(parts.last()).ok_or(Cause::EmptySegment)?;
         let records = || parts.iter().map(|part| &part.record);
@@ -113,7 +164,7 @@ impl Ledger {
                 ..newest.record
             },
             job: NO_JOB,
-            holders: vec![merge.holder],
+            holders: holder.into_iter().collect(),
             accepted: newest.accepted,
         };
         for part in &parts {
@@ -123,11 +174,11 @@ impl Ledger {
         self.totals.retired += parts.len() as u64 - 1;
         self.by_hash.insert(merge.hash, entry.serial);
         self.segments.insert(entry.serial, Arc::new(entry));
-        Ok(())
+        Ok(parts)
     }
 
     /// Finds the entries of a merge. Their serials must rise, which rules out repeats and bounds their number.
-    fn parts(&self, merge: &SegmentMerge) -> Result<Vec<Arc<SegmentEntry>>, Cause> {
+    pub fn parts(&self, merge: &SegmentMerge) -> Result<Vec<Arc<SegmentEntry>>, Cause> {
         let mut parts: Vec<Arc<SegmentEntry>> = Vec::new();
         for &blob in &merge.parts {
             let after = parts.last().map_or(0, |part| part.serial);
@@ -139,23 +190,17 @@ impl Ledger {
                 entry.filter(|entry| entry.serial > after && entry.record.holder == merge.holder);
             parts.push(Arc::clone(entry.ok_or(Cause::UnknownBlob { blob })?));
         }
-        Ok(parts)
-    }
-
-    /// Takes the oldest segment off the list if there are more than `kept`.
-    fn retire(&mut self, kept: usize) -> Option<BlobHash> {
-        if self.segments.len() <= kept {
-            return None;
+        match parts.is_empty() {
+            true => Err(Cause::EmptySegment),
+            false => Ok(parts),
         }
-        let (_, entry) = self.segments.pop_first()?;
-        self.by_hash.remove(&entry.record.hash);
-        self.totals.retired += 1;
-        Some(entry.record.hash)
     }
 
-    pub fn holders(&self, blob: BlobHash) -> Option<&[NodeId]> {
-        let serial = self.by_hash.get(&blob)?;
-        Some(&self.segments.get(serial)?.holders)
+    /// Takes a segment off the list.
+    fn retire(&mut self, segment: BlobHash) -> Option<Arc<SegmentEntry>> {
+        let entry = self.segments.remove(&self.by_hash.remove(&segment)?)?;
+        self.totals.retired += 1;
+        Some(entry)
     }
 
     pub fn holders_mut(&mut self, blob: BlobHash) -> Option<&mut Vec<NodeId>> {
@@ -164,12 +209,10 @@ impl Ledger {
         Some(&mut Arc::make_mut(entry).holders)
     }
 
-    pub fn drop_holder(&mut self, node: NodeId) {
-        let held = |entry: &&mut Arc<SegmentEntry>| entry.holders.contains(&node);
-        for entry in self.segments.values_mut().filter(held) {
-            Arc::make_mut(entry)
-                .holders
-                .retain(|holder| *holder != node);
+    pub fn retain_holders(&mut self, keeps: impl Fn(&NodeId) -> bool) {
+        let changed = |entry: &&mut Arc<SegmentEntry>| !entry.holders.iter().all(&keeps);
+        for entry in self.segments.values_mut().filter(changed) {
+            Arc::make_mut(entry).holders.retain(&keeps);
         }
     }
 
@@ -199,56 +242,57 @@ impl State {
         job: JobId,
         record: &SegmentRecord,
     ) {
-        let kept = self.head.bounds.segments_kept;
+        let (kept, listed) = (
+            self.head.bounds.segments_kept,
+            self.holder_to_list(record.holder),
+        );
         let Some(configuration) = self.configurations.get_mut(name) else {
             return;
         };
         let ledger = &mut configuration.ledger;
-        if ledger.accept(record, job, context.now) {
+        if ledger.accept(record, job, context.now, listed) {
             context.emit(Effect::SegmentAccepted {
                 configuration: name.clone(),
                 segment: record.hash,
             });
         }
-        while let Some(segment) = ledger.retire(kept) {
+        let excess = ledger.segments().take(ledger.listed().saturating_sub(kept));
+        let excess: Vec<_> = excess.map(|entry| entry.record.hash).collect();
+        if let Some(file) = ledger
+            .get(record.hash)
+            .map(|entry| ledger.file(name, entry))
+        {
+            self.enter_file(file, record.holder);
+        }
+        for segment in excess {
+            self.retire_segment(context, name, segment);
+        }
+    }
+
+    pub(crate) fn retire_segment(
+        &mut self,
+        context: &mut ApplyContext,
+        name: &ConfigurationName,
+        segment: BlobHash,
+    ) {
+        if let Some(ledger) = self
+            .configurations
+            .get_mut(name)
+            .map(|known| &mut known.ledger)
+            && let Some(entry) = ledger.retire(segment)
+        {
+            let owner = ledger.file(name, &entry).owner;
+            self.files.disown(segment, &owner);
+            let configuration = name.clone();
             context.emit(Effect::SegmentRetired {
-                configuration: name.clone(),
+                configuration,
                 segment,
             });
         }
     }
 
-    pub(crate) fn add_holder(
-        &mut self,
-        context: &mut ApplyContext,
-        blob: BlobHash,
-        node: NodeId,
-    ) -> Result<Reply, Cause> {
-        if !self.nodes.roster.contains_key(&node) {
-            return Err(Cause::NotInRoster { node });
-        }
-        let mut known = self.add_archive_holder(context, blob, node);
-        for configuration in self.configurations.values_mut() {
-            // Look first, because a write copies a configuration that a reader still has.
-            if configuration.ledger.holders(blob).is_none()
-                && configuration.registry.get(blob).is_none()
-            {
-                continue;
-            }
-            let configuration = &mut **configuration;
-            let segment = configuration.ledger.holders_mut(blob);
-            let lists = segment
-                .into_iter()
-                .chain(configuration.registry.holders_mut(blob));
-            for holders in lists {
-                add_holder(holders, node);
-                known = true;
-            }
-        }
-        if known {
-            Ok(Reply::Done)
-        } else {
-            Err(Cause::UnknownBlob { blob })
-        }
+    /// Returns the holder for the list in a segment's or model's entry, which is used only below level 9.
+    pub(crate) fn holder_to_list(&self, holder: NodeId) -> Option<NodeId> {
+        (!self.has_level_9()).then_some(holder)
     }
 }

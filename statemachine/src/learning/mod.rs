@@ -4,4 +4,6 @@ pub(crate) mod configuration;
 pub mod curves;
 pub mod data;
 pub(crate) mod ledger;
+mod merges;
 pub mod models;
+pub mod retention;

@@ -17,10 +17,11 @@ use crate::bounds::{
 use crate::cluster::roster::Role;
 use crate::cluster::roster::add_holder;
 use crate::effect::Effect;
-use crate::form::Form;
+use crate::form::{Form, added};
 use crate::legacy::level8;
 use crate::queue::job::StoredJob;
 use crate::queue::job::table::weight;
+use crate::reply::Reply;
 use crate::shared::Shared;
 use crate::snapshot::open_any;
 use crate::state::{ApplyContext, State};
@@ -169,6 +170,14 @@ impl ArchiveBatch {
         &MAGIC
     }
 
+    /// Returns the number of the batch that starts with these bytes, or `None` for any other blob. 32 bytes suffice.
+    pub fn number_in(start: &[u8]) -> Option<u64> {
+        let payload = start
+            .get(codec::SEAL_BYTES..)
+            .filter(|_| start.starts_with(&MAGIC))?;
+        Some(codec::decode_first::<u64>(payload).ok()?.0)
+    }
+
     /// Returns the link to the previous batch, or `None` for the first batch.
     pub fn before(&self) -> Option<ArchiveLink> {
         Some(ArchiveLink {
@@ -195,6 +204,9 @@ pub(crate) struct Archive {
     pub open: Vec<StoredJob>,
     /// Batches that too few nodes have stored, by number.
     pub outbox: BTreeMap<u64, Shared<Outgoing>>,
+    /// The batches up to this number have been deleted for room.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub trimmed: u64,
 }
 
 /// A batch that the state still has to keep.
@@ -292,6 +304,14 @@ impl State {
         }
     }
 
+    pub(crate) fn trim_archive(&mut self, through: u64) -> Reply {
+        let archive = &mut *self.archive;
+        let kept = archive.outbox.keys().next().copied();
+        let kept = kept.or(archive.head.map(|head| head.number)).unwrap_or(0);
+        archive.trimmed = archive.trimmed.max(through.min(kept.saturating_sub(1)));
+        Reply::Done
+    }
+
     /// Records that a node has a batch of the outbox; false if there is no such batch.
     pub(crate) fn add_archive_holder(
         &mut self,
@@ -360,7 +380,8 @@ pub struct ArchiveWalk {
 
 /// Verifies at most `max` batches, starting at `from`. `read` loads the bytes stored under a hash.
 ///
-/// Starting at the state's newest batch and continuing until `next` is `None` visits every archived job.
+/// Starting at the state's newest batch and continuing until `next` is `None` visits every archived job. A caller stops
+/// at [`State::archive_trimmed`].
 pub fn walk(
     from: Option<ArchiveLink>,
     max: usize,

@@ -2,9 +2,11 @@
 
 use std::fmt::Write;
 
-use riftmesh_base::Millis;
+use riftmesh_base::{BlobHash, Millis};
 use riftmesh_statemachine::command::{BatchError, COMMAND_VERSION, Origin};
+use riftmesh_statemachine::files::{FileVerb, StoreOffer};
 use riftmesh_statemachine::job::JobKind;
+use riftmesh_statemachine::retention::Retention;
 use riftmesh_statemachine::roster::abilities::Abilities;
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::{Batch, Body, Command, Form};
@@ -15,11 +17,42 @@ fn level_9() -> Vec<Body> {
     let mut offer = Offer::plain(4, true);
     offer.abilities = Abilities::new(&[JobKind::Train], 2);
     let (node, generation) = (crate::NODE, 3);
-    vec![Body::OpenSession {
-        node,
-        generation,
-        offer,
-    }]
+    let file = || vec![BlobHash([0xa1; 32])];
+    let verbs = [
+        FileVerb::Offer(Some(StoreOffer {
+            budget: 1 << 40,
+            zone: Some("eu".to_owned()),
+        })),
+        FileVerb::Report {
+            found: file(),
+            lost: Vec::new(),
+        },
+        FileVerb::Drop {
+            spare: Vec::new(),
+            old: file(),
+        },
+    ];
+    let retention = Retention {
+        window_start: 7,
+        game_bytes: 1 << 35,
+        network_bytes: 1 << 32,
+    };
+    let others = [
+        Body::OpenSession {
+            node,
+            generation,
+            offer,
+        },
+        Body::Retain {
+            configuration: crate::configuration(),
+            retention,
+        },
+        Body::TrimArchive { through: 300 },
+    ];
+    others
+        .into_iter()
+        .chain(verbs.map(|verb| Body::Files { node, verb }))
+        .collect()
 }
 
 /// Every command encodes to its recorded bytes and decodes to itself. Only those of level 9 lack a positional form.

@@ -23,9 +23,13 @@ pub const DIFFERENCE: ReplayDifference = ReplayDifference {
 const MINUTE: u64 = 60_000;
 const FAULTS: [&str; 3] = ["failed", "crashed", "returned"];
 
-/// The state reports the crash of a job's process as a loss.
+/// The state reports the crash of a job's process as a loss, and a job that was handed over as returned.
 fn reported(word: &str) -> &str {
-    if word == "crashed" { "lost" } else { word }
+    match word {
+        "crashed" => "lost",
+        "handed over" => "returned",
+        word => word,
+    }
 }
 
 impl Reference {
@@ -158,7 +162,9 @@ impl Reference {
 
     /// Requeues a job that its worker cannot run.
     pub fn take_return(&mut self, id: JobId, reason: Loss) {
-        self.note_with(id, "returned", reason != Loss::MissingInput);
+        let is_excused =
+            reason == Loss::MissingInput || (reason == Loss::NoSpace && self.level >= 9);
+        self.note_with(id, "returned", !is_excused);
         let job = self.job(id).unwrap();
         let last = job.attempts.iter().rev();
         let returns = last.take_while(|(_, word)| *word == "returned").count();

@@ -87,8 +87,18 @@ impl PlainData {
         let is_known = state.configurations().any(|name| *name == configuration());
         assert_eq!(is_known, self.exists);
         assert_eq!(state.ledger(&name), self.totals());
-        let newest_first = Vec::from_iter(self.segments.iter().rev());
-        assert_eq!(Vec::from_iter(state.segments(&name)), newest_first);
+        let mut newest_first = Vec::from_iter(self.segments.iter().rev().cloned());
+        for entry in newest_first.iter_mut().filter(|_| state.has_level_9()) {
+            let listed = state.holders(entry.record.hash);
+            // A model or a checkpoint with the same hash may add others.
+            assert!(
+                entry
+                    .holders
+                    .drain(..)
+                    .all(|holder| listed.contains(&holder))
+            );
+        }
+        assert_eq!(Vec::from_iter(state.segments(&name).cloned()), newest_first);
         assert_eq!(state.curve(&name), self.curve);
     }
 }

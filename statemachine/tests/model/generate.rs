@@ -262,6 +262,8 @@ fn released() -> impl Strategy<Value = Loss> {
         3 => Just(Loss::Process),
         2 => Just(Loss::CannotStart),
         1 => Just(Loss::MissingInput),
+        1 => Just(Loss::NoSpace),
+        1 => Just(Loss::Left),
     ]
 }
 

@@ -6,6 +6,7 @@
 )]
 
 use riftmesh_base::{FencingToken, JobId};
+use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::job::JobPhase;
 use riftmesh_statemachine::preemption::JobCheckpoint;
 
@@ -34,7 +35,16 @@ impl Reference {
             Some(preemption) if self.needs_slots(&preemption) => {
                 Answer::Yield(id, preemption.until)
             }
-            _ => Answer::Done,
+            _ => match self.nodes[&self.job(id).unwrap().node.unwrap()].drained_by {
+                Some(until)
+                    if self.level >= 9
+                        && until <= self.now + 30_000
+                        && self.job(id).unwrap().spec.kind != JobKind::Evaluate =>
+                {
+                    Answer::Yield(id, until)
+                }
+                _ => Answer::Done,
+            },
         }
     }
 

@@ -212,6 +212,9 @@ impl Reference {
             Body::TimedOut { .. } if self.level < 8 => Err("conflict"),
             Body::SetQuotas { .. } | Body::ReportTime { .. } if self.level < 8 => Err("conflict"),
             Body::SubmitTasks { .. } => unreachable!("`tasks.rs` tests named tasks"),
+            Body::Files { .. } | Body::Retain { .. } | Body::TrimArchive { .. } => {
+                unreachable!("`files.rs` and `archive.rs` test these")
+            }
             Body::SetWeights { .. } if self.level < 9 => Err("conflict"),
             Body::SetWeights { weights } => self.set_weights(weights),
             Body::SetQuotas { .. } if self.level > 8 => Ok(Answer::Done),

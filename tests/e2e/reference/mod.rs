@@ -8,7 +8,7 @@ mod sources;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use riftmesh_api::problem::ProblemCode;
+use riftmesh_api::problem::ProblemKind;
 use serde_json::Value;
 
 pub use self::metrics::check_rare_metrics;
@@ -64,9 +64,9 @@ fn variables_are_current() {
 #[test]
 fn problem_codes_are_current() {
     let page = Page::read("problems");
-    let schema = schemars::schema_for!(ProblemCode).to_value();
+    let schema = schemars::schema_for!(ProblemKind).to_value();
     let variants = schema["oneOf"].as_array().unwrap();
-    let rows = ProblemCode::ALL.map(|problem| {
+    let rows = ProblemKind::ALL.map(|problem| {
         let name = problem.name();
         let variant = variants.iter().find(|variant| variant["const"] == name);
         [

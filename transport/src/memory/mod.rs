@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
+use std::io::SeekFrom;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
-use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -16,13 +16,13 @@ use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use riftmesh_base::limits::{DATAGRAM_BYTES_MAX, MESSAGE_BYTES_MAX};
-use riftmesh_base::{BlobHash, NodeId, Role, Seed};
-use tokio::io::AsyncReadExt;
+use riftmesh_base::{NodeId, Role, Seed};
+use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::address_book::{AddressBook, first};
-use crate::blob::{BlobSink, classify};
+use crate::blob::{BlobFetch, BlobSink};
 use crate::link::{Attachment, BoxFuture, CallError, Handler, Lane, Link, Peer, Refused, Target};
 use crate::relayed;
 
@@ -357,28 +357,45 @@ impl MemoryLink {
         }
     }
 
-    async fn copy(&self, to: Target, hash: BlobHash, into: &Path) -> Result<u64, CallError> {
-        let reached = self.reach(to).await?;
+    async fn download(&self, from: Target, fetch: BlobFetch<'_>) -> Result<u64, CallError> {
+        let mut sink = BlobSink::open(&fetch).await?;
+        let received = self.copy(from, &fetch, &mut sink).await;
+        sink.finish(from, &fetch, received).await
+    }
+
+    async fn copy(
+        &self,
+        from: Target,
+        fetch: &BlobFetch<'_>,
+        sink: &mut BlobSink,
+    ) -> Result<(), CallError> {
+        let reached = self.bounded(fetch.silence, self.reach(from)).await?;
         let endpoint = &reached.endpoint;
         let lost = || CallError::Lost(format!("connection to {}", endpoint.node));
-        let handler = endpoint.handler().await.ok_or_else(lost)?;
-        let missing = || CallError::Refused(format!("no blob {hash} here"));
-        let path = handler.blob(self.peer(), hash).ok_or_else(missing)?;
+        let handler = self
+            .bounded(fetch.silence, async {
+                endpoint.handler().await.ok_or_else(lost)
+            })
+            .await?;
+        let missing = || CallError::Refused(format!("no blob {} here", fetch.hash));
+        let path = handler.blob(self.peer(), fetch.hash).ok_or_else(missing)?;
         let mut file = tokio::fs::File::open(path).await.map_err(|_| missing())?;
-        let mut sink = BlobSink::create(into).await.map_err(|e| classify(to, e))?;
+        let length = file.metadata().await.map_err(|_| missing())?.len();
+        sink.expect(fetch, length).await?;
+        file.seek(SeekFrom::Start(sink.length()))
+            .await
+            .map_err(|_| missing())?;
         let mut chunk = vec![0; CHUNK_BYTES];
         loop {
-            self.back(&reached).await;
-            if !endpoint.is_running() {
-                return Err(lost());
+            let arrival = async {
+                self.back(&reached).await;
+                endpoint.is_running().then_some(()).ok_or_else(lost)
+            };
+            self.bounded(fetch.silence, arrival).await?;
+            match file.read(&mut chunk).await.map_err(|_| missing())? {
+                0 => return Ok(()),
+                read => sink.write(&chunk[..read]).await?,
             }
-            let read = file.read(&mut chunk).await.map_err(|_| missing())?;
-            if read == 0 {
-                return sink.finish(hash).await.map_err(|e| classify(to, e));
-            }
-            sink.write(&chunk[..read])
-                .await
-                .map_err(|e| classify(to, e))?;
         }
     }
 
@@ -551,12 +568,10 @@ impl Link for MemoryLink {
 
     fn fetch<'a>(
         &'a self,
-        to: Target,
-        hash: BlobHash,
-        into: &'a Path,
-        deadline: Duration,
+        from: Target,
+        fetch: BlobFetch<'a>,
     ) -> BoxFuture<'a, Result<u64, CallError>> {
-        Box::pin(self.bounded(deadline, self.copy(to, hash, into)))
+        Box::pin(self.download(from, fetch))
     }
 
     fn identify(&self, at: Target, deadline: Duration) -> BoxFuture<'_, Result<NodeId, CallError>> {

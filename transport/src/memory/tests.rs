@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use riftmesh_base::BlobHash;
 use tokio::time::Instant;
 
 use super::*;

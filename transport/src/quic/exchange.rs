@@ -1,19 +1,12 @@
 //! Requests that use a dedicated stream, and the conversion of responses to call results.
 
-use std::path::Path;
-
 use bytes::Bytes;
 use quinn::{RecvStream, SendStream};
-use riftmesh_base::BlobHash;
-use riftmesh_base::limits::{BLOB_BYTES_MAX, MESSAGE_BYTES_MAX};
+use riftmesh_base::limits::MESSAGE_BYTES_MAX;
 
 use super::frame::{self, FrameError, Kind, Outcome};
 use super::pool::Dialled;
-use crate::blob::{BlobSink, classify};
 use crate::link::{CallError, Lane, Target};
-
-/// The chunk size for reading a blob.
-const CHUNK_BYTES: usize = 256 << 10;
 
 /// One request's stream and the connection it runs on.
 pub(super) struct Stream {
@@ -33,48 +26,6 @@ impl Stream {
             .await
             .map_err(|error| unanswered(to, &error))?;
         call_result(to, frame::read_reply(&mut self.recv).await)
-    }
-
-    pub(super) async fn receive(
-        &mut self,
-        to: Target,
-        hash: BlobHash,
-        into: &Path,
-    ) -> Result<u64, CallError> {
-        let request = Bytes::copy_from_slice(&hash.0);
-        let announced = self.ask(to, Kind::Blob, request).await?;
-        let announced = <[u8; 8]>::try_from(&announced[..]).map(u64::from_be_bytes);
-        let announced = announced
-            .map_err(|_| CallError::Unknown(format!("{to} announced a blob in a malformed way")))?;
-        if announced > BLOB_BYTES_MAX {
-            return Err(CallError::TooLarge {
-                what: "blob",
-                bytes: announced,
-                max: BLOB_BYTES_MAX,
-            });
-        }
-        let mut sink = BlobSink::create(into).await.map_err(|e| classify(to, e))?;
-        let mut received = 0;
-        while let Some(chunk) = self
-            .recv
-            .read_chunk(CHUNK_BYTES, true)
-            .await
-            .map_err(|error| CallError::Unknown(format!("{to}: {error}")))?
-        {
-            received += chunk.bytes.len() as u64;
-            if received > announced {
-                let reason = format!("received more bytes than the {announced} announced");
-                return Err(CallError::Corrupt { target: to, reason });
-            }
-            sink.write(&chunk.bytes)
-                .await
-                .map_err(|e| classify(to, e))?;
-        }
-        if received < announced {
-            let reason = format!("{to} sent {received} of {announced} bytes of a blob");
-            return Err(CallError::Unknown(reason));
-        }
-        sink.finish(hash).await.map_err(|e| classify(to, e))
     }
 }
 

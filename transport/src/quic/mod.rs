@@ -13,6 +13,7 @@ mod exchange;
 mod frame;
 mod id_prefix;
 mod join_endpoint;
+mod pace;
 mod peer_stats;
 mod pool;
 mod relay;
@@ -20,11 +21,11 @@ mod serve;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod transfer;
 mod udp;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -33,7 +34,7 @@ use bytes::Bytes;
 use quinn::{ConnectionError, Endpoint, ServerConfig, TokioRuntime, VarInt};
 use riftmesh_base::limits::{DATAGRAM_BYTES_MAX, MESSAGE_BYTES_MAX};
 use riftmesh_base::traffic::PeerTraffic;
-use riftmesh_base::{BlobHash, ClusterId, NodeId};
+use riftmesh_base::{ClusterId, NodeId};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -54,6 +55,7 @@ use self::serve::Server;
 pub use self::settings::QuicSettings;
 use self::udp::Udp;
 use crate::address_book::AddressBook;
+use crate::blob::BlobFetch;
 use crate::identity::{CredentialError, NodeCredential};
 use crate::link::{Attachment, BoxFuture, CallError, Handler, Lane, Link, Target, retry_if_lost};
 
@@ -103,6 +105,7 @@ pub struct QuicLink {
     join_endpoint: Arc<JoinEndpoint>,
     /// The server configuration for gossip connections.
     gossip: watch::Sender<Arc<ServerConfig>>,
+    download_pace: Option<pace::Pace>,
     settings: QuicSettings,
     runtime: Handle,
     serving: AtomicBool,
@@ -172,6 +175,7 @@ impl QuicLink {
             checks,
             join_endpoint: Arc::new(JoinEndpoint::new(credential)?),
             gossip: watch::Sender::new(server.gossip),
+            download_pace: settings.download_limit.map(pace::Pace::new),
             settings,
             runtime: Handle::current(),
             serving: AtomicBool::new(false),
@@ -340,6 +344,21 @@ impl QuicLink {
         }
     }
 
+    async fn open_stream(
+        &self,
+        to: Target,
+        class: Class,
+        until: Until,
+    ) -> Result<Stream, CallError> {
+        let open = async |dialled: &Dialled| dialled.connection.open_bi().await;
+        let (dialled, (send, recv)) = self.begin_before(to, class, until, open).await?;
+        Ok(Stream {
+            dialled,
+            send,
+            recv,
+        })
+    }
+
     /// Opens a stream and runs `exchange` on it, all before the deadline.
     async fn request<T>(
         &self,
@@ -349,13 +368,8 @@ impl QuicLink {
         exchange: impl AsyncFnOnce(&mut Stream) -> Result<T, CallError>,
     ) -> Result<T, CallError> {
         let until = Until::now(deadline);
-        let open = async |dialled: &Dialled| dialled.connection.open_bi().await;
-        let (dialled, (send, recv)) = self.begin_before(to, class, until, open).await?;
-        let mut stream = Stream {
-            dialled: dialled.clone(),
-            send,
-            recv,
-        };
+        let mut stream = self.open_stream(to, class, until).await?;
+        let dialled = stream.dialled.clone();
         let exchange = exchange(&mut stream);
         self.await_response(to, class, until, &dialled, exchange)
             .await
@@ -561,17 +575,10 @@ impl Link for QuicLink {
 
     fn fetch<'a>(
         &'a self,
-        to: Target,
-        hash: BlobHash,
-        into: &'a Path,
-        deadline: Duration,
+        from: Target,
+        fetch: BlobFetch<'a>,
     ) -> BoxFuture<'a, Result<u64, CallError>> {
-        Box::pin(
-            self.request(to, Class::Bulk, deadline, async move |stream| {
-                stream.dialled.traffic.call_made();
-                stream.receive(to, hash, into).await
-            }),
-        )
+        Box::pin(self.download(from, fetch))
     }
 
     fn identify(&self, at: Target, deadline: Duration) -> BoxFuture<'_, Result<NodeId, CallError>> {

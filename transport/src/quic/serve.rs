@@ -4,11 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use quinn::{Connection, Endpoint, Incoming, RecvStream, SendStream, ServerConfig};
-use riftmesh_base::BlobHash;
-use riftmesh_base::limits::{BLOB_BYTES_MAX, DATAGRAM_BYTES_MAX, MESSAGE_BYTES_MAX};
-use tokio::io::AsyncReadExt;
+use riftmesh_base::limits::{DATAGRAM_BYTES_MAX, MESSAGE_BYTES_MAX};
 use tokio::sync::mpsc::{self, OwnedPermit};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch};
 use tokio::time::timeout;
@@ -17,9 +15,11 @@ use super::certificate_checks::CertificateChecks;
 use super::chunks::{self, ChunkReader, Message};
 use super::frame::{self, FrameError, Kind, Outcome};
 use super::join_endpoint::JoinEndpoint;
+use super::pace::Pace;
 use super::peer_stats::{ConnectionStats, PeerPermits};
 use super::relay::{FRAME_BYTES_MAX, RelayServer, TunnelEnd, canonical};
 use super::settings::QuicSettings;
+use super::transfer::{self, BlobRange};
 use super::{REJECTED, id_prefix};
 use crate::address_book::AddressBook;
 use crate::identity::CertificateFacts;
@@ -33,12 +33,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECTIONS_PER_NODE_MAX: usize = 32;
 /// The timeout for reading a request, and again for writing its response.
 const PEER_TIMEOUT: Duration = Duration::from_secs(30);
-/// The timeout for writing each chunk of a blob.
-const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
-/// The chunk size for reading a blob from disk.
-const CHUNK_BYTES: usize = 256 << 10;
-/// Blob streams have a lower priority than all other streams.
-const BULK_PRIORITY: i32 = -1;
 
 /// The size limit of a unidirectional stream, which carries one oversized datagram or tunnel message.
 const ONE_WAY_BYTES_MAX: usize = if DATAGRAM_BYTES_MAX > FRAME_BYTES_MAX {
@@ -94,6 +88,7 @@ pub(super) struct Server {
     client: Semaphore,
     mesh: Semaphore,
     blobs: Semaphore,
+    upload_pace: Option<Pace>,
     connections: Arc<Semaphore>,
     connections_max: usize,
     calls_per_peer_max: usize,
@@ -122,6 +117,7 @@ impl Server {
             client: lane(),
             mesh: lane(),
             blobs: Semaphore::new(settings.blobs_served_max),
+            upload_pace: settings.upload_limit.map(Pace::new),
             connections: Arc::new(Semaphore::new(settings.connections_accepted_max)),
             connections_max: settings.connections_accepted_max,
             calls_per_peer_max: settings.calls_per_peer_max,
@@ -406,29 +402,21 @@ impl Server {
             return reply(send, Outcome::Refused, self.overloaded("blob")).await;
         };
         let body = with_peer_timeout(frame::read_body(&mut recv, length)).await?;
-        let Ok(hash) = <[u8; 32]>::try_from(&body[..]) else {
-            return reply(send, Outcome::Refused, "a blob hash has 32 bytes".into()).await;
-        };
-        let hash = BlobHash(hash);
-        let Some(path) = self.handler.blob(from, hash) else {
+        let Some(range) = BlobRange::from_bytes(&body) else {
             return reply(
                 send,
                 Outcome::Refused,
-                format!("no blob {hash} here").into(),
+                "malformed request for a blob".into(),
             )
             .await;
         };
-        match tokio::fs::File::open(&path).await {
-            Ok(file) => send_blob(file, send).await,
-            Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "a blob cannot be read");
-                reply(
-                    send,
-                    Outcome::Refused,
-                    format!("blob {hash} cannot be read here").into(),
-                )
-                .await
-            }
+        let opened = match self.handler.blob(from, range.hash) {
+            Some(path) => transfer::open_range(&path, range).await,
+            None => Err(format!("no blob {} here", range.hash)),
+        };
+        match opened {
+            Ok(file) => transfer::send_range(file, range, self.upload_pace.as_ref(), send).await,
+            Err(reason) => reply(send, Outcome::Refused, reason.into()).await,
         }
     }
 
@@ -499,30 +487,6 @@ async fn with_peer_timeout<T>(
             "the peer took over {PEER_TIMEOUT:?}"
         )))
     })
-}
-
-/// Sends the file's length as the response, followed by its contents.
-async fn send_blob(mut file: tokio::fs::File, mut send: SendStream) -> Result<(), FrameError> {
-    let disk = |error: std::io::Error| FrameError::Lost(format!("reading the blob: {error}"));
-    let length = file.metadata().await.map_err(disk)?.len();
-    if length > BLOB_BYTES_MAX {
-        let reason = format!("the blob has {length} bytes, over the limit of {BLOB_BYTES_MAX}");
-        return reply(send, Outcome::Refused, reason.into()).await;
-    }
-    // Fails only on a stream that has ended; writing would report that.
-    send.set_priority(BULK_PRIORITY).ok();
-    let announced = Bytes::copy_from_slice(&length.to_be_bytes());
-    with_peer_timeout(frame::write_head(&mut send, Outcome::Done, announced)).await?;
-    loop {
-        let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
-        if file.read_buf(&mut chunk).await.map_err(disk)? == 0 {
-            send.finish().ok();
-            return Ok(());
-        }
-        timeout(CHUNK_TIMEOUT, send.write_chunk(chunk.freeze()))
-            .await
-            .map_err(|_| FrameError::Lost("the peer stopped reading the blob".to_owned()))??;
-    }
 }
 
 /// Receives a datagram that was sent as a stream because it did not fit a packet.

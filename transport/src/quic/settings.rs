@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,6 +46,10 @@ pub struct QuicSettings {
     pub calls_per_peer_max: usize,
     /// Maximum blobs served concurrently.
     pub blobs_served_max: usize,
+    /// The bytes of blobs that are sent per second, to all peers together.
+    pub upload_limit: Option<NonZeroU64>,
+    /// The bytes of blobs that are received per second, from all peers together.
+    pub download_limit: Option<NonZeroU64>,
     /// Maximum nodes attached to this node as their relay. Four times as many may call them through it.
     pub relay_attached_max: usize,
     /// The rate limit for each node that sends through this relay.
@@ -67,6 +72,8 @@ impl Default for QuicSettings {
             calls_per_lane_max: CALLS_PER_LANE_MAX,
             calls_per_peer_max: 512,
             blobs_served_max: 32,
+            upload_limit: None,
+            download_limit: None,
             relay_attached_max: 512,
             relay_bytes_per_second: 8 << 20,
             permit_timeout: Duration::from_secs(1),

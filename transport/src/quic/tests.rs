@@ -10,7 +10,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{Millis, Role};
+use riftmesh_base::{BlobHash, Millis, Role};
 use tokio::net::UdpSocket;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 

@@ -1,6 +1,7 @@
 //! Conformance cases for multiple addresses and closed-port detection.
 
 use super::*;
+use crate::BlobFetch;
 
 /// A closed port counts only at an address where the node was authenticated, whichever side dialled. A private address
 /// from another network may belong to a different machine here.
@@ -61,7 +62,9 @@ pub(super) async fn the_address_that_answers_is_found(rig: &impl Rig) {
     let (_, received) = timeout(DEADLINE, datagrams.recv()).await.unwrap().unwrap();
     assert_eq!(received, payload);
     let into = folder.path().join("blob");
-    let fetched = alice.fetch(announced, hash, &into, DEADLINE).await;
+    let fetched = alice
+        .fetch(announced, BlobFetch::new(hash, &into, DEADLINE))
+        .await;
     assert_eq!(fetched, Ok(bytes.len() as u64));
     assert_eq!(alice.identify(announced, DEADLINE).await, Ok(BOB));
     let short = Duration::from_millis(300);

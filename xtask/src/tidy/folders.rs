@@ -23,7 +23,7 @@ const CRATES: &[Layers] = &[
     // The modules at the top define the commands and the state of all three, so they have no layer.
     Layers {
         source: "statemachine/src/",
-        order: &["cluster queue", "learning"],
+        order: &["cluster files queue", "learning"],
         is_complete: false,
     },
     Layers {
@@ -39,6 +39,7 @@ const CRATES: &[Layers] = &[
             "config",
             "protocol",
             "client",
+            "disk",
             "blobs",
             "trust",
             "bootstrap",

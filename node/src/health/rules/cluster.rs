@@ -1,6 +1,6 @@
 //! Rules about consensus, trust and settings.
 
-use riftmesh_api::problem::{Problem, ProblemCode as Code};
+use riftmesh_api::problem::{ProblemEntry, ProblemKind as Code};
 use riftmesh_base::limits::SESSION_TTL;
 
 use super::CLUSTER;
@@ -104,7 +104,7 @@ fn invalid_settings(facts: &HealthFacts) -> Vec<RuleFinding> {
 }
 
 /// Returns the only problem that a worker knows when it reaches no voter.
-pub fn no_voter_answers(why: &str) -> Problem {
+pub fn no_voter_answers(why: &str) -> ProblemEntry {
     let summary = format!("no voter answers this node: {why}");
     RuleFinding::new(Code::NoQuorum, CLUSTER, summary, QUORUM_ADVICE).into_problem()
 }

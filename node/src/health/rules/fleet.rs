@@ -1,6 +1,6 @@
 //! Rules about the workers as a whole.
 
-use riftmesh_api::problem::{ProblemCode as Code, Severity};
+use riftmesh_api::problem::{ProblemKind as Code, Severity};
 
 use super::CLUSTER;
 use crate::health::facts::{HealthFacts, NodeFacts};
@@ -68,7 +68,7 @@ fn most_slots_gone(facts: &HealthFacts, memory: &HealthMemory) -> Option<RuleFin
     let finding = RuleFinding::new(Code::WorkerGone, CLUSTER, summary, advice);
     Some(
         finding
-            .raised_to(Severity::Warning)
+            .with_severity(Severity::Warning)
             .caused_by(gone.into_iter().map(NodeFacts::absence)),
     )
 }

@@ -1,11 +1,12 @@
 //! The rules: pure functions from facts to findings.
 
 mod cluster;
+mod files;
 mod fleet;
 mod nodes;
 mod progress;
 
-use riftmesh_api::problem::ProblemCode;
+use riftmesh_api::problem::ProblemKind;
 use riftmesh_base::Millis;
 
 pub use self::cluster::no_voter_answers;
@@ -24,6 +25,7 @@ pub const FIRST_ANSWERS: Millis = Millis::from_secs(10);
 pub fn apply(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> {
     let groups = [
         cluster::findings,
+        files::findings,
         fleet::findings,
         nodes::findings,
         progress::findings,
@@ -36,13 +38,14 @@ pub fn apply(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> {
 }
 
 /// Returns the time for which a voter must watch to find a problem. Before that, it cannot say that one is over.
-pub fn time_to_find(code: ProblemCode, settings: &HealthSettings) -> Millis {
+pub fn time_to_find(code: ProblemKind, settings: &HealthSettings) -> Millis {
     let stalled = settings.stalled_after;
     match code {
-        ProblemCode::GpuIdle | ProblemCode::NothingPlanned => Millis(stalled.0 / 3),
-        ProblemCode::JobStalled | ProblemCode::QueueGrowing => stalled,
-        ProblemCode::NothingFinished | ProblemCode::NothingLearned => stalled + stalled,
-        ProblemCode::LinkFlapping | ProblemCode::LeaderUnstable => RECENT,
+        ProblemKind::GpuIdle | ProblemKind::NothingPlanned => Millis(stalled.0 / 3),
+        ProblemKind::JobStalled | ProblemKind::QueueGrowing => stalled,
+        ProblemKind::NothingFinished | ProblemKind::NothingLearned => stalled + stalled,
+        ProblemKind::LinkFlapping | ProblemKind::LeaderUnstable => RECENT,
+        ProblemKind::DataAtRisk => files::COPY_TIME,
         _ => FIRST_ANSWERS,
     }
 }

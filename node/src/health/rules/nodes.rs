@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_api::problem::ProblemCode as Code;
+use riftmesh_api::problem::ProblemKind as Code;
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::{Millis, Role};
 
@@ -45,10 +45,13 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
             node,
             target,
         };
-        found.extend([rules.absence(), rules.flapping()].into_iter().flatten());
+        found.extend(
+            [rules.absence(), rules.flapping(), rules.disk_full()]
+                .into_iter()
+                .flatten(),
+        );
         if node.is_present() {
             let machine = [
-                rules.disk_full(),
                 rules.disk_slow(),
                 rules.clock_skew(clock),
                 rules.certificate().or_else(|| rules.api_certificate()),
@@ -162,17 +165,19 @@ impl NodeRules<'_> {
     }
 
     fn disk_full(&self) -> Option<RuleFinding> {
-        let reserve = self.facts.settings.disk_reserve_mib;
-        let free = self
+        let chosen = self.facts.settings.disk_reserve_mib;
+        let is_watched = self.node.is_present() || self.node.role == Role::Voter;
+        let disk = self
             .vitals()?
-            .disk_free_mib
-            .filter(|free| *free < reserve)?;
+            .disk()
+            .filter(|disk| is_watched && disk.is_short(chosen))?;
+        let (free, reserve) = (disk.free >> 20, disk.reserve(chosen).div_ceil(1 << 20));
         let what =
             format!("has {free} MiB of disk space left, less than the reserve of {reserve} MiB");
         Some(self.finding(
             Code::DiskFull,
             &what,
-            "make room for its data directory; until then, `riftmesh node drain NODE`",
+            "make room; it takes no jobs or copies until then, and `riftmesh data risk` shows what it stores",
         ))
     }
 
@@ -259,7 +264,10 @@ impl NodeRules<'_> {
     }
 
     fn cooldown(&self) -> Option<RuleFinding> {
-        self.node.session.as_ref().filter(|_| !self.node.draining)?;
+        self.node
+            .session
+            .as_ref()
+            .filter(|_| !self.node.draining && self.disk_full().is_none())?;
         let what = match (&self.node.gossip.cooldown, &self.node.cooldown) {
             (Some(why), _) => format!("takes no jobs: {why}"),
             (None, Some(trial)) if trial.left == Millis(0) => {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_api::problem::ProblemCode as Code;
+use riftmesh_api::problem::ProblemKind as Code;
 use riftmesh_base::Millis;
 
 use super::{CLUSTER, time_to_find};

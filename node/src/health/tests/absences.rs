@@ -1,6 +1,6 @@
 //! Nodes that are gone: when that is a warning, what a silence covers, and what the advice is.
 
-use riftmesh_api::problem::{Problem, ProblemCode as Code, ProblemSilence};
+use riftmesh_api::problem::{ProblemEntry, ProblemKind as Code, Silence};
 use riftmesh_base::NodeId;
 use riftmesh_statemachine::Body;
 use serde_json::json;
@@ -16,10 +16,7 @@ fn urgent(world: &HealthWorld) -> Vec<Code> {
 fn silence(world: &mut HealthWorld, code: Code, subject: &str) {
     let value =
         json!({ "code": code, "subject": subject, "reason": "repair", "for_ms": 3_600_000 });
-    world.set(
-        &ProblemSilence::key(code, Some(subject)),
-        &value.to_string(),
-    );
+    world.set(&Silence::key(code, Some(subject)), &value.to_string());
 }
 
 #[test]
@@ -84,7 +81,7 @@ fn the_advice_for_an_absent_voter_can_be_followed() {
     let mut world = HealthWorld::new(1);
     world.node(3).gossip.state = None;
     let advice = |world: &HealthWorld, code| {
-        let problems: Vec<Problem> = world.memory().problems(&world.facts(world.now));
+        let problems: Vec<ProblemEntry> = world.memory().problems(&world.facts(world.now));
         let problem = problems.into_iter().find(|problem| problem.code == code);
         problem.unwrap().advice
     };

@@ -3,7 +3,7 @@
 mod absences;
 mod troubles;
 
-use riftmesh_api::problem::{ProblemCode as Code, ProblemSilence};
+use riftmesh_api::problem::{ProblemKind as Code, Silence};
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::Body;
@@ -41,10 +41,7 @@ fn a_rental_that_left_is_forgotten() {
 #[test]
 fn a_silence_covers_its_subject_until_it_ends() {
     let mut world = HealthWorld::new(2);
-    let (code, key) = (
-        Code::DiskFull,
-        ProblemSilence::key(Code::DiskFull, Some("n11")),
-    );
+    let (code, key) = (Code::DiskFull, Silence::key(Code::DiskFull, Some("n11")));
     world.set(
         &key,
         r#"{"code":"disk-full","subject":"n11","reason":"known","for_ms":600000}"#,

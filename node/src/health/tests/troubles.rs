@@ -1,6 +1,6 @@
 //! Each trouble must be named in time and told once, whoever leads, and so must its end.
 
-use riftmesh_api::problem::ProblemCode as Code;
+use riftmesh_api::problem::ProblemKind as Code;
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::Body;
 

@@ -10,8 +10,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::lock::LockGuard;
 
-/// The starts of the keys that hold silences, drains and sent messages. They are part of level 9.
-const RECORD_PREFIXES: [&str; 3] = ["health.drained.", "health.silence.", "health.told."];
+/// The starts of the keys that hold backups, drains, silences and sent messages. They are part of level 9.
+const RECORD_PREFIXES: [&str; 4] = [
+    "health.backup.",
+    "health.drained.",
+    "health.silence.",
+    "health.told.",
+];
 
 /// True if a key holds a record of the leader. From level 9 on these have their own capacity, revisions and history.
 pub fn is_leader_record(key: &str) -> bool {

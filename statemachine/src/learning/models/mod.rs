@@ -70,7 +70,8 @@ pub struct ModelEntry<N = String> {
     pub evidence: Evidence,
     /// The explanation of the latest verdict. Empty before the first verdict.
     pub verdict: N,
-    /// Nodes known to have the weights, at most `HOLDERS_MAX`, oldest first.
+    /// Nodes known to have the weights, oldest first. From level 9 on the state lists them in its table of files, and
+    /// fills this in for readers.
     pub holders: Vec<NodeId>,
     /// Cluster time of registration.
     pub registered: Millis,

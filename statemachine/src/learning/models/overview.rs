@@ -136,8 +136,10 @@ impl State {
     /// Returns a configuration without its ratings.
     pub fn configuration_copy(&self, name: &ConfigurationName) -> Option<ConfigurationCopy> {
         let known = self.configurations.get(name)?;
-        let models = known.registry.models();
-        let models = models.map(|entry| (entry.clone(), known.registry.evidence(entry)));
+        let models = self.models_with_holders(name).map(|entry| {
+            let evidence = known.registry.evidence(&entry);
+            (entry, evidence)
+        });
         let listed = known.ledger.segments().map(|s| u64::from(s.record.rows));
         Some(ConfigurationCopy {
             name: name.clone(),

@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::cause::{Cause, Quantity};
 use crate::cluster::roster::add_holder;
 use crate::effect::Effect;
+use crate::files::FileOwner;
+use crate::files::table::OwnedFile;
 use crate::learning::models::sprt;
 use crate::learning::models::{Evidence, ModelState, StoredModel};
 use crate::note::{ModelReason, Note};
@@ -85,10 +87,12 @@ impl Registry {
         self.registered
     }
 
-    /// Registers a candidate and returns its number, or `None` if it is already registered.
-    fn enter(&mut self, record: &ModelRecord, now: Millis) -> Option<u32> {
+    /// Registers a candidate and returns its number, or `None` if it is already registered. Its entry lists `holder`.
+    fn enter(&mut self, record: &ModelRecord, now: Millis, holder: Option<NodeId>) -> Option<u32> {
         if let Some(known) = self.get_mut(record.hash) {
-            add_holder(&mut known.holders, record.holder);
+            holder
+                .into_iter()
+                .for_each(|holder| add_holder(&mut known.holders, holder));
             return None;
         }
         self.registered += 1;
@@ -99,7 +103,7 @@ impl Registry {
             state: ModelState::Candidate,
             evidence: Evidence::default(),
             verdict: Note::default(),
-            holders: vec![record.holder],
+            holders: holder.into_iter().collect(),
             registered: now,
             changed: now,
         };
@@ -108,20 +112,33 @@ impl Registry {
         Some(number)
     }
 
-    /// Takes the oldest model off the list that is neither champion nor its predecessor nor the latest, if there are
-    /// more than `kept`.
-    fn retire(&mut self, kept: usize) -> Option<BlobHash> {
-        if self.models.len() <= kept {
-            return None;
-        }
+    /// Returns the size of all weights.
+    pub fn bytes(&self) -> u64 {
+        self.models()
+            .map(|model| model.record.bytes)
+            .fold(0, u64::saturating_add)
+    }
+
+    /// Returns the models that are neither champion nor its predecessor nor the latest, oldest first.
+    fn dispensable(&self) -> impl Iterator<Item = &StoredModel> {
         let spared = [self.champion(), self.previous(), self.latest()];
-        let mut models = self.models.values();
-        let oldest = models.find(|model| !spared.contains(&Some(model.record.hash)))?;
-        let (number, hash) = (oldest.number, oldest.record.hash);
-        self.models.remove(&number);
-        self.by_hash.remove(&hash);
-        self.champions.retain(|champion| *champion != hash);
-        Some(hash)
+        self.models()
+            .filter(move |model| !spared.contains(&Some(model.record.hash)))
+    }
+
+    /// Returns the oldest dispensable model that is no candidate.
+    pub fn oldest_judged(&self) -> Option<BlobHash> {
+        let judged = self
+            .dispensable()
+            .find(|model| model.state != ModelState::Candidate);
+        judged.map(|model| model.record.hash)
+    }
+
+    fn retire(&mut self, model: BlobHash) {
+        if let Some(number) = self.by_hash.remove(&model) {
+            self.models.remove(&number);
+        }
+        self.champions.retain(|champion| *champion != model);
     }
 
     /// Adds a match to a candidate's evidence if it was played against the champion (or the untrained network if there
@@ -225,9 +242,9 @@ impl Registry {
         self.get_mut(blob).map(|entry| &mut entry.holders)
     }
 
-    pub fn drop_holder(&mut self, node: NodeId) {
+    pub fn retain_holders(&mut self, keeps: impl Fn(&NodeId) -> bool) {
         for entry in self.models.values_mut() {
-            entry.holders.retain(|holder| *holder != node);
+            entry.holders.retain(&keeps);
         }
     }
 
@@ -266,24 +283,67 @@ impl State {
         name: &ConfigurationName,
         record: &ModelRecord,
     ) {
-        let kept = self.head.bounds.models_kept;
+        let (kept, listed) = (
+            self.head.bounds.models_kept,
+            self.holder_to_list(record.holder),
+        );
         let Some(configuration) = self.configurations.get_mut(name) else {
             return;
         };
-        if let Some(number) = configuration.registry.enter(record, context.now) {
+        if let Some(number) = configuration.registry.enter(record, context.now, listed) {
             context.emit(Effect::ModelRegistered {
                 configuration: name.clone(),
                 model: record.hash,
                 number,
             });
         }
-        while let Some(model) = configuration.registry.retire(kept) {
-            configuration.pairs.drop_model(model);
-            context.emit(Effect::ModelRetired {
-                configuration: name.clone(),
-                model,
-            });
+        // A model that was registered before keeps its first manifest.
+        let files = configuration
+            .registry
+            .get(record.hash)
+            .map(|model| model_files(name, model));
+        for file in files
+            .into_iter()
+            .flatten()
+            .filter(|file| [record.hash, record.manifest].contains(&file.hash))
+        {
+            self.enter_file(file, record.holder);
         }
+        while let Some(registry) = self.configurations.get(name).map(|known| &known.registry)
+            && registry.models.len() > kept
+            && let Some(model) = {
+                registry
+                    .dispensable()
+                    .next()
+                    .map(|oldest| oldest.record.hash)
+            }
+        {
+            self.retire_model(context, name, model);
+        }
+    }
+
+    pub(crate) fn retire_model(
+        &mut self,
+        context: &mut ApplyContext,
+        name: &ConfigurationName,
+        model: BlobHash,
+    ) {
+        if let Some(configuration) = self.configurations.get_mut(name) {
+            let files = configuration
+                .registry
+                .get(model)
+                .map(|model| model_files(name, model));
+            for file in files.into_iter().flatten() {
+                self.files.disown(file.hash, &file.owner);
+            }
+            configuration.registry.retire(model);
+            configuration.pairs.drop_model(model);
+        }
+        let configuration = name.clone();
+        context.emit(Effect::ModelRetired {
+            configuration,
+            model,
+        });
     }
 
     fn registry_mut(&mut self, name: &ConfigurationName) -> Result<&mut Registry, Cause> {
@@ -425,6 +485,25 @@ impl Registry {
         }
         self.set_state(model, ModelState::Promoted, now);
     }
+}
+
+/// Describes a model's weights and its manifest.
+pub(crate) fn model_files(name: &ConfigurationName, model: &StoredModel) -> [OwnedFile; 2] {
+    let (record, made) = (&model.record, model.registered);
+    [
+        (record.hash, record.bytes, FileOwner::Network(name.clone())),
+        (
+            record.manifest,
+            0,
+            FileOwner::Manifest(name.clone(), record.hash),
+        ),
+    ]
+    .map(|(hash, bytes, owner)| OwnedFile {
+        hash,
+        bytes,
+        owner,
+        made,
+    })
 }
 
 fn check_candidate(entry: &StoredModel) -> Result<(), Cause> {

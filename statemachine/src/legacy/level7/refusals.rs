@@ -201,7 +201,11 @@ fn out_of_range(quantity: Quantity, value: u64) -> String {
             "{} has {value} bytes, at most {max} are allowed",
             name(kind)
         ),
-        Quantity::Quotas | Quantity::ReportedAttempts | Quantity::Tasks => {
+        Quantity::Quotas
+        | Quantity::ReportedAttempts
+        | Quantity::Tasks
+        | Quantity::Files
+        | Quantity::ZoneBytes => {
             format!("{value} entries, at most {max} are allowed")
         }
         Quantity::Outputs => format!("{value} outputs, at most {max} are allowed"),

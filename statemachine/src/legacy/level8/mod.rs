@@ -1,6 +1,7 @@
 //! The forms that a cluster stores up to level 8. They are data formats: never change them.
 
 mod attempts;
+pub(crate) mod holders;
 pub(crate) mod jobs;
 mod owners;
 pub mod slicing;

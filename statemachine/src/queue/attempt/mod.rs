@@ -58,7 +58,7 @@ pub struct ReplayDifference {
 impl AttemptEnd {
     /// Returns true for a fault: a failure or a return. The next attempt then prefers another node.
     pub fn is_fault(&self) -> bool {
-        self.is_failure() || matches!(self, Self::Returned(_))
+        self.is_failure() || matches!(self, Self::Returned(reason) if reason.is_return())
     }
 
     /// Returns true if the job failed, timed out, crashed or hung again. The cause may be the job or the node.

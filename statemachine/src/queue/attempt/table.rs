@@ -139,8 +139,10 @@ impl Attempts {
     /// Counts the consecutive returns at the end of the job's stored attempts.
     fn returns(&self, job: JobId) -> usize {
         let last = self.of(job).iter().rev();
-        last.take_while(|known| matches!(known.end, AttemptEnd::Returned(_)))
-            .count()
+        last.take_while(
+            |known| matches!(known.end, AttemptEnd::Returned(reason) if reason.is_return()),
+        )
+        .count()
     }
 
     fn set_preference(&mut self, job: JobId, until: Millis) {
@@ -211,6 +213,7 @@ impl State {
         if !self.nodes.roster.contains_key(&node) {
             return;
         }
+        let watches_its_disk = self.has_level_9();
         let record = self.attempts.nodes.entry(node).or_default();
         match end {
             AttemptEnd::Done => {
@@ -226,8 +229,10 @@ impl State {
             }
             AttemptEnd::Returned(reason) => {
                 record.returned += 1;
-                // A missing input is not the node's fault.
-                if *reason != Loss::MissingInput {
+                // A missing input is not the node's fault, and a cooldown would outlast a full disk.
+                let is_excused =
+                    *reason == Loss::MissingInput || (*reason == Loss::NoSpace && watches_its_disk);
+                if end.is_fault() && !is_excused {
                     self.record_fault(context, node, job, end);
                 }
             }

@@ -308,6 +308,10 @@ impl State {
             | JobState::Cancelled
             | JobState::Dead => return,
         };
+        // A node that goes on purpose says nothing about the job.
+        if self.has_level_9() && matches!(reason, Loss::Left | Loss::Drained) {
+            return self.pass_on(context, job, token, reason);
+        }
         let losses = record.losses + 1;
         context.emit(Effect::JobLost { job, token, reason });
         self.give_back(context, job, AttemptEnd::Lost(reason));
@@ -327,6 +331,22 @@ impl State {
             self.prefer_others(job, context.now);
             context.emit(Effect::JobReady { job });
         }
+    }
+
+    /// Makes a job ready again at no cost to the job or its node.
+    fn pass_on(
+        &mut self,
+        context: &mut ApplyContext,
+        job: JobId,
+        token: FencingToken,
+        reason: Loss,
+    ) {
+        context.emit(Effect::JobReturned { job, token, reason });
+        self.give_back(context, job, AttemptEnd::Returned(reason));
+        let note = self.job_note(JobEvent::Returned(reason));
+        self.queue
+            .change(job, context.now, |record| record.note = note);
+        self.make_ready(context, job);
     }
 
     /// Ends a cancelled job whose worker has stopped it or is gone.

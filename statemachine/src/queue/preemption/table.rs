@@ -9,10 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use riftmesh_base::{FencingToken, JobId, Millis};
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::{PREEMPTION_CLASSES_MAX, PREEMPTION_GRACE};
+use crate::bounds::{DRAIN_NOTICE, PREEMPTION_CLASSES_MAX, PREEMPTION_GRACE};
 use crate::cause::{Cause, Quantity};
 use crate::cluster::roster::table::Session;
 use crate::effect::Effect;
+use crate::files::FileOwner;
+use crate::files::table::OwnedFile;
 use crate::note::JobEvent;
 use crate::queue::attempt::AttemptEnd;
 use crate::queue::job::leases::Held;
@@ -125,6 +127,16 @@ impl Preemptions {
     }
 }
 
+/// Describes the file of a job's checkpoint.
+pub(crate) fn checkpoint_file(job: JobId, checkpoint: &JobCheckpoint, made: Millis) -> OwnedFile {
+    OwnedFile {
+        hash: checkpoint.blob,
+        bytes: checkpoint.bytes,
+        owner: FileOwner::Checkpoint(job),
+        made,
+    }
+}
+
 impl State {
     pub(crate) fn record_checkpoint(
         &mut self,
@@ -138,7 +150,12 @@ impl State {
         let blob = checkpoint.blob;
         let before = self.preemptions.checkpoints.insert(job, checkpoint.clone());
         context.emit(Effect::JobCheckpointed { job, token, blob });
+        self.enter_file(
+            checkpoint_file(job, checkpoint, context.now),
+            checkpoint.holder,
+        );
         if let Some(before) = before.filter(|before| before.blob != blob) {
+            self.files.disown(before.blob, &FileOwner::Checkpoint(job));
             context.emit(Effect::CheckpointRetired {
                 job,
                 blob: before.blob,
@@ -155,8 +172,22 @@ impl State {
                 job,
                 until: request.until,
             },
-            (Held::Leased, _) => Reply::Done,
+            (Held::Leased, _) => match self.imminent_drain(job) {
+                Some(until) => Reply::Yield { job, until },
+                None => Reply::Done,
+            },
         }
+    }
+
+    /// Returns the deadline of the drain that will soon take a running job back. A match cannot save its work, so it
+    /// runs to the last moment.
+    fn imminent_drain(&self, job: JobId) -> Option<Millis> {
+        let job = self
+            .queue
+            .get(job)
+            .filter(|job| job.spec.kind() != Some(JobKind::Evaluate))?;
+        let deadline = self.drained_by(job.state.lease()?.node)?;
+        (self.has_level_9() && deadline <= self.now() + DRAIN_NOTICE).then_some(deadline)
     }
 
     /// Returns true if the urgent job still waits. A worker that has seen the request may release its job regardless.
@@ -168,6 +199,8 @@ impl State {
     /// Retires the checkpoint of a finished job.
     pub(crate) fn drop_checkpoint(&mut self, context: &mut ApplyContext, job: JobId) {
         if let Some(checkpoint) = self.preemptions.checkpoints.remove(&job) {
+            self.files
+                .disown(checkpoint.blob, &FileOwner::Checkpoint(job));
             context.emit(Effect::CheckpointRetired {
                 job,
                 blob: checkpoint.blob,

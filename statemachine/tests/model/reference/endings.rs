@@ -80,14 +80,11 @@ impl Reference {
             self.take_return(id, reason);
             return Ok(Answer::Done);
         }
-        self.lose_as(
-            id,
-            if reason == Loss::Process {
-                "crashed"
-            } else {
-                "lost"
-            },
-        );
+        match reason {
+            Loss::Left => self.hand_over(id),
+            Loss::Process => self.lose_as(id, "crashed"),
+            _ => self.lose(id),
+        }
         Ok(if cancelling {
             Answer::Cancelled
         } else {
@@ -101,6 +98,16 @@ impl Reference {
         }
         self.lose(id);
         Ok(Answer::Done)
+    }
+
+    /// Takes a job from a node that leaves or is drained. That is free from level 9 on.
+    pub(super) fn hand_over(&mut self, id: JobId) {
+        if self.level < 9 || self.job(id).unwrap().phase == JobPhase::Cancelling {
+            return self.lose(id);
+        }
+        self.note(id, "handed over");
+        let job = self.job_mut(id);
+        (job.holder, job.phase) = (None, JobPhase::Ready);
     }
 
     pub(super) fn lose(&mut self, id: JobId) {

@@ -53,7 +53,7 @@ impl Reference {
             let session = self.sessions.iter().find(|s| s.node == node);
             let held = session.map(|session| self.held_by(session.id).map(|job| job.id));
             for job in held.into_iter().flatten().collect::<BTreeSet<_>>() {
-                self.lose(job);
+                self.hand_over(job);
             }
         }
     }

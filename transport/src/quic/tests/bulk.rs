@@ -1,8 +1,10 @@
 //! Tests that bulk transfers on a saturated path do not block small messages.
 
+use std::path::Path;
 use std::sync::atomic::AtomicUsize;
 
 use super::*;
+use crate::BlobFetch;
 
 /// The path's bandwidth in each direction. `ROUTER_BYTES` is the size of its queue.
 const PATH_BYTES_PER_SECOND: usize = 600_000;
@@ -86,7 +88,7 @@ async fn assert_small_messages_pass(
     folder: &Path,
 ) {
     let into = folder.join("blob");
-    let fetching = reader.fetch(to, blob_server.hash, &into, 12 * DEADLINE);
+    let fetching = reader.fetch(to, BlobFetch::new(blob_server.hash, &into, 12 * DEADLINE));
     let answered = AtomicUsize::new(0);
     let calling = async {
         for lane in [Lane::Client, Lane::Mesh, Lane::Raft].into_iter().cycle() {

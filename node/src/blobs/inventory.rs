@@ -1,0 +1,90 @@
+//! The files on a node's disk. Looking again costs a listing of names, so deleted files are noticed within seconds.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use riftmesh_base::BlobHash;
+use riftmesh_statemachine::archive::ArchiveBatch;
+use riftmesh_storage::{BlobStore, StorageError};
+
+/// A blob on this disk.
+#[derive(Debug, Clone, Copy)]
+pub struct LocalBlob {
+    pub bytes: u64,
+    /// Its number, if it is a batch of the archive.
+    pub batch: Option<u64>,
+}
+
+/// A partial download or a damaged blob.
+#[derive(Debug, Clone)]
+pub struct Leftover {
+    pub hash: BlobHash,
+    pub path: PathBuf,
+    pub bytes: u64,
+}
+
+/// The contents of the blob store at the last look, and the copies since.
+#[derive(Debug, Default)]
+pub struct Inventory {
+    pub blobs: BTreeMap<BlobHash, LocalBlob>,
+    pub leftovers: Vec<Leftover>,
+    /// The size of all of them.
+    pub bytes: u64,
+    /// The size of the archive's batches.
+    pub archive_bytes: u64,
+}
+
+impl Inventory {
+    /// Looks at the disk, and returns the blobs that have appeared or vanished.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be listed.
+    pub fn refresh(&mut self, store: &BlobStore) -> Result<Vec<BlobHash>, StorageError> {
+        let listing = store.list()?;
+        let known = self.blobs.keys().copied();
+        let mut changed: Vec<_> = known
+            .filter(|blob| listing.blobs.binary_search(blob).is_err())
+            .collect();
+        for vanished in &changed {
+            self.blobs.remove(vanished);
+        }
+        for blob in listing.blobs {
+            if self.add(store, blob) {
+                changed.push(blob);
+            }
+        }
+        let leftovers = listing.leftovers.into_iter().filter_map(|(hash, path)| {
+            let bytes = path.metadata().ok()?.len();
+            Some(Leftover { hash, path, bytes })
+        });
+        self.leftovers = leftovers.collect();
+        let batches = self.blobs.values().filter(|blob| blob.batch.is_some());
+        self.archive_bytes = batches.map(|blob| blob.bytes).sum();
+        let sizes = self.blobs.values().map(|blob| blob.bytes);
+        self.bytes = sizes
+            .chain(self.leftovers.iter().map(|leftover| leftover.bytes))
+            .sum();
+        Ok(changed)
+    }
+
+    /// Notes a blob, and returns true if it is new. One that cannot be read now is tried at the next look.
+    pub fn add(&mut self, store: &BlobStore, blob: BlobHash) -> bool {
+        if self.blobs.contains_key(&blob) {
+            return false;
+        }
+        let Ok((bytes, start)) = store.peek(&blob) else {
+            return false;
+        };
+        let batch = ArchiveBatch::number_in(&start);
+        self.blobs.insert(blob, LocalBlob { bytes, batch });
+        self.bytes += bytes;
+        true
+    }
+
+    /// Notes that this node has deleted a blob, and returns its size.
+    pub fn forget(&mut self, blob: BlobHash) -> u64 {
+        let bytes = self.blobs.remove(&blob).map_or(0, |blob| blob.bytes);
+        self.bytes = self.bytes.saturating_sub(bytes);
+        bytes
+    }
+}

@@ -1,0 +1,356 @@
+//! A node's loop over its files: it offers room, copies, compares its disk with the table, and collects.
+//!
+//! One task makes all reports and deletions, so a copy is never deleted between the check that it exists and its report.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use riftmesh_base::BlobHash;
+use riftmesh_statemachine::command::Body;
+use riftmesh_statemachine::files::{FileVerb, StoreOffer};
+use riftmesh_statemachine::roster::{NodeRecord, Role};
+use tokio::sync::watch;
+use tokio::task::block_in_place;
+use tokio::time::{Instant, sleep_until};
+
+use super::BlobAccess;
+use super::collector::{self, Collector, Sweep};
+use super::copier::Copier;
+use super::inventory::Inventory;
+use super::table_client::TableClient;
+use crate::client::deadlines;
+use crate::disk::DiskSpace;
+use crate::protocol::files::{CopyWorth, FilePlan, FilePolicy, FileStanding};
+
+/// The interval at which a store asks for orders. A stopping worker waits for it.
+const STORE_INTERVAL: Duration = Duration::from_millis(300);
+/// The interval of any other node, which only needs the settings.
+const IDLE_INTERVAL: Duration = Duration::from_secs(3);
+/// The shortest time between two looks at the disk, and between two sweeps under pressure.
+const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+/// Either waits this many times as long as it took, which bounds its share of a core.
+const REST_FACTOR: u32 = 30;
+/// The bytes of found files that one round verifies, so that copying goes on meanwhile.
+const VERIFIED_BYTES_MAX: u64 = 256 << 20;
+/// A voter without `--store` uses a fifth of its disk, up to this.
+const DEFAULT_BUDGET_MAX: u64 = 50 << 30;
+
+/// The settings of a [`FileKeeper`].
+pub struct KeeperConfig {
+    pub record: NodeRecord,
+    pub dir: PathBuf,
+    pub zone: Option<String>,
+    /// The value of `--store`, in bytes.
+    pub store: Option<u64>,
+}
+
+/// Keeps the files of one node.
+pub struct FileKeeper {
+    config: KeeperConfig,
+    blobs: Arc<BlobAccess>,
+    table: TableClient,
+    policy: watch::Sender<Option<FilePolicy>>,
+    copier: Copier,
+    collector: Collector,
+    inventory: Inventory,
+    /// The copies that have not been reported yet.
+    copied: Vec<BlobHash>,
+    /// The blobs that have appeared or vanished, and that the table may not reflect yet.
+    changed: BTreeSet<BlobHash>,
+    /// The bytes that all files may take now.
+    budget: u64,
+    /// The unlisted files that the last sweep found in use.
+    bytes_in_use: u64,
+    next_look: Instant,
+    /// The end and the duration of the last sweep, and whether the cluster had the table then.
+    swept: Option<(Instant, Duration, bool)>,
+}
+
+impl FileKeeper {
+    /// Creates a keeper that passes the cluster's settings on to `policy`.
+    pub fn new(
+        config: KeeperConfig,
+        blobs: Arc<BlobAccess>,
+        table: TableClient,
+        policy: watch::Sender<Option<FilePolicy>>,
+    ) -> Self {
+        Self {
+            copier: Copier::new(Arc::clone(&blobs)),
+            config,
+            blobs,
+            table,
+            policy,
+            collector: Collector::default(),
+            inventory: Inventory::default(),
+            copied: Vec::new(),
+            changed: BTreeSet::new(),
+            budget: 0,
+            bytes_in_use: 0,
+            next_look: Instant::now(),
+            swept: None,
+        }
+    }
+
+    /// Runs for ever. It needs a runtime with several threads.
+    pub async fn run(mut self) {
+        let mut has_failed = false;
+        loop {
+            let outcome = self.round().await;
+            if let Err(error) = &outcome
+                && !has_failed
+            {
+                tracing::info!("cannot keep this node's files just now: {error:#}");
+            }
+            has_failed = outcome.is_err();
+            let next = Instant::now()
+                + if self.is_store() {
+                    STORE_INTERVAL
+                } else {
+                    IDLE_INTERVAL
+                };
+            loop {
+                let used = self.inventory.bytes + self.copier.bytes_running();
+                self.copier.begin(self.budget.saturating_sub(used));
+                tokio::select! {
+                    file = self.copier.next() => if let Some(file) = file {
+                        // Otherwise a look could not notice that it has vanished again.
+                        self.inventory.add(&self.blobs.store, file);
+                        self.copied.push(file);
+                    },
+                    () = sleep_until(next) => break,
+                }
+            }
+        }
+    }
+
+    fn is_store(&self) -> bool {
+        self.config.store.is_some() || self.config.record.role == Role::Voter
+    }
+
+    async fn round(&mut self) -> anyhow::Result<()> {
+        let known = *self.policy.borrow();
+        if let Some(policy) = known {
+            self.report_copies(&policy).await?;
+        }
+        let plan = self.table.plan().await?;
+        let policy = plan.policy;
+        self.policy
+            .send_if_modified(|known| known.replace(policy) != Some(policy));
+        if Instant::now() >= self.next_look {
+            self.look(&policy).await?;
+        }
+        if !plan.is_admitted {
+            // It may have been forgotten with all its copies.
+            self.swept = None;
+            // A worker with slots registers when it opens a session, and a voter when it starts.
+            if self.config.store.is_some() && self.config.record.role == Role::Worker {
+                self.table
+                    .client
+                    .propose(
+                        Body::AdmitNode(self.config.record.clone()),
+                        deadlines::COMMAND,
+                    )
+                    .await?;
+            }
+            return Ok(());
+        }
+        self.offer(&plan).await?;
+        self.copier.plan(plan.copies);
+        if self.is_sweep_due(&policy) {
+            self.sweep(policy).await?;
+        } else if !self.changed.is_empty() {
+            let standings = self
+                .table
+                .standings(&Vec::from_iter(self.changed.iter().copied()))
+                .await?;
+            self.reconcile(&policy, &standings).await?;
+        }
+        Ok(())
+    }
+
+    async fn report_copies(&mut self, policy: &FilePolicy) -> anyhow::Result<()> {
+        // The next plan orders them again if this fails.
+        let mut found = std::mem::take(&mut self.copied);
+        found.retain(|file| self.blobs.local(file).is_some());
+        self.table.report(policy.has_table, &found, &[]).await
+    }
+
+    /// Returns the bytes that are left of `bytes` for the files of the table. Offers and sweeps must use the same base,
+    /// or old games would be copied and deleted in turns.
+    fn for_table(&self, bytes: u64) -> u64 {
+        bytes.saturating_sub(self.inventory.archive_bytes + self.bytes_in_use)
+    }
+
+    fn excess(&self) -> u64 {
+        collector::excess(
+            self.for_table(self.inventory.bytes),
+            self.for_table(self.budget),
+        )
+    }
+
+    /// Lists the disk, and sets the budget to what it has room for.
+    async fn look(&mut self, policy: &FilePolicy) -> anyhow::Result<()> {
+        let begin = Instant::now();
+        let (changed, space) = block_in_place(|| {
+            (
+                self.inventory.refresh(&self.blobs.store),
+                DiskSpace::of(&self.config.dir),
+            )
+        });
+        self.changed.extend(changed?);
+        let usual = space.map_or(DEFAULT_BUDGET_MAX, |space| {
+            (space.total / 5).min(DEFAULT_BUDGET_MAX)
+        });
+        let chosen = self
+            .config
+            .store
+            .unwrap_or(if self.is_store() { usual } else { u64::MAX });
+        let room = space.map(|space| {
+            (self.inventory.bytes + space.free).saturating_sub(space.reserve(policy.reserve_mib))
+        });
+        self.budget = chosen.min(room.unwrap_or(u64::MAX));
+        self.next_look = Instant::now() + (begin.elapsed() * REST_FACTOR).max(LOOK_INTERVAL);
+        Ok(())
+    }
+
+    /// Brings this node's offer up to date, unless its budget has moved by under 2 %.
+    async fn offer(&self, plan: &FilePlan) -> anyhow::Result<()> {
+        let offer = self.is_store().then(|| StoreOffer {
+            budget: self.for_table(self.budget),
+            zone: self.config.zone.clone(),
+        });
+        let is_current = match (&offer, &plan.offer) {
+            (Some(own), Some(listed)) => {
+                own.zone == listed.zone && own.budget.abs_diff(listed.budget) <= own.budget / 50
+            }
+            (own, listed) => own == listed,
+        };
+        match plan.policy.has_table && !is_current {
+            true => self.table.change(FileVerb::Offer(offer)).await,
+            false => Ok(()),
+        }
+    }
+
+    fn is_sweep_due(&self, policy: &FilePolicy) -> bool {
+        self.swept.is_none_or(|(at, took, had_table)| {
+            let rest = match self.excess() {
+                0 if self.bytes_in_use <= self.budget / 10 => collector::sweep_interval(policy),
+                _ => (took * REST_FACTOR)
+                    .max(LOOK_INTERVAL)
+                    .min(collector::sweep_interval(policy)),
+            };
+            at.elapsed() >= rest || had_table != policy.has_table
+        })
+    }
+
+    /// Reports the listed files that this node lacks, and the wanted ones that it has.
+    async fn reconcile(
+        &mut self,
+        policy: &FilePolicy,
+        standings: &[(BlobHash, Option<FileStanding>)],
+    ) -> anyhow::Result<()> {
+        let (mut found, mut lost, mut postponed, mut verified) =
+            (Vec::new(), Vec::new(), BTreeSet::new(), 0);
+        for &(file, standing) in standings {
+            match (
+                standing.map(|standing| standing.worth),
+                self.inventory.blobs.get(&file),
+            ) {
+                (Some(worth), None) if worth.is_listed() && self.blobs.local(&file).is_none() => {
+                    lost.push(file)
+                }
+                (Some(CopyWorth::Wanted), Some(_)) if verified >= VERIFIED_BYTES_MAX => {
+                    postponed.extend([file])
+                }
+                (Some(CopyWorth::Wanted), Some(local)) if local.batch.is_none() => {
+                    verified += local.bytes;
+                    self.blobs.set_damaged_aside(vec![file]).await;
+                    found.extend(self.blobs.local(&file).map(|_| file));
+                }
+                _ => {}
+            }
+        }
+        if !lost.is_empty() {
+            tracing::error!(files = lost.len(), "files are missing from this disk");
+        }
+        if !policy.has_table && self.is_store() {
+            self.refetch(&lost).await?;
+        }
+        self.table.report(policy.has_table, &found, &lost).await?;
+        self.changed = postponed;
+        Ok(())
+    }
+
+    /// Below level 9 a voter stays listed for what it has lost, so no order would bring it back.
+    async fn refetch(&self, lost: &[BlobHash]) -> anyhow::Result<()> {
+        for &file in lost {
+            let places = self
+                .table
+                .client
+                .locate(None, vec![file], deadlines::COMMAND)
+                .await?;
+            let holders: Vec<_> = places.into_iter().flat_map(|place| place.holders).collect();
+            if let Err(error) = self.blobs.fetch(file, &holders).await {
+                tracing::warn!("cannot fetch a lost file: {error:#}");
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Compares the whole disk with the table, and collects.
+    async fn sweep(&mut self, policy: FilePolicy) -> anyhow::Result<()> {
+        let begin = Instant::now();
+        self.look(&policy).await?;
+        let held = self.table.holdings().await?;
+        let blobs: BTreeSet<_> = self.inventory.blobs.keys().copied().chain(held).collect();
+        let standings = self.table.standings(&Vec::from_iter(blobs)).await?;
+        self.reconcile(&policy, &standings).await?;
+        self.bytes_in_use =
+            block_in_place(|| collector::bytes_in_use(&self.blobs, &self.inventory, &standings));
+        let sweep = Sweep::new(policy, standings, self.excess());
+        let listed = block_in_place(|| {
+            self.collector
+                .sweep(&self.blobs, &mut self.inventory, sweep)
+        });
+        self.swept = Some((Instant::now(), begin.elapsed(), policy.has_table));
+        self.give_up(listed?).await
+    }
+
+    /// Asks the log to drop these copies, and deletes those for which it has agreed.
+    async fn give_up(&mut self, copies: BTreeMap<BlobHash, CopyWorth>) -> anyhow::Result<()> {
+        let (old, spare): (Vec<_>, Vec<_>) = copies
+            .keys()
+            .partition(|file| copies[file] == CopyWorth::OldAndLast);
+        self.table
+            .change_lists((&spare, &old), |spare, old| FileVerb::Drop { spare, old })
+            .await?;
+        let mut removed = 0;
+        for (file, standing) in self.table.standings(&[&spare[..], &old].concat()).await? {
+            match standing.map(|standing| standing.worth) {
+                // Its other holders have just vanished, so it is reported again.
+                Some(CopyWorth::Wanted) if copies[&file] == CopyWorth::Spare => {
+                    self.changed.extend([file])
+                }
+                Some(worth)
+                    if !worth.is_listed()
+                        && block_in_place(|| collector::remove(&self.blobs, file))? =>
+                {
+                    self.inventory.forget(file);
+                    removed += 1;
+                }
+                _ => {}
+            }
+        }
+        if removed > 0 {
+            tracing::info!(
+                removed,
+                last_copies_of_old_games = old.len(),
+                "gave up copies to make room"
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,191 @@
+//! Chooses the stores of a file. It is a pure function, so all voters choose alike while gossip agrees.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use riftmesh_base::{BlobHash, NodeId};
+use riftmesh_statemachine::bounds::COPIES;
+use riftmesh_statemachine::files::{FileClass, FileRecord};
+
+use crate::protocol::Holder;
+use crate::protocol::files::CopyWorth;
+
+/// The holders that one order names.
+const SOURCES_MAX: usize = 4;
+
+/// A store as a voter sees it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Store {
+    pub node: NodeId,
+    pub zone: Option<String>,
+    pub budget: u64,
+    pub is_voter: bool,
+    pub is_draining: bool,
+    /// True if it has been gone for so long that its copies are made again.
+    pub is_given_up: bool,
+}
+
+/// The nodes that could hold files.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StoreFleet {
+    /// The stores, in the order of their ids.
+    pub stores: Vec<Store>,
+    /// All nodes that gossip has not lost, stores or not.
+    pub running: BTreeMap<NodeId, SocketAddr>,
+    /// False below level 9, where a store could never give up games again.
+    pub copies_games: bool,
+}
+
+/// The bytes that each store holds or is about to.
+pub type StoreUse = BTreeMap<NodeId, u64>;
+
+/// Returns the percentage of its budget up to which a store takes files of a class. The rest is kept for more valuable
+/// ones. Old games stop below the point at which the collector deletes them, or they would be copied again and again.
+fn fill_max(class: FileClass) -> u64 {
+    match class {
+        FileClass::Network | FileClass::Checkpoint => 100,
+        FileClass::Games | FileClass::Merge => 90,
+        _ => 70,
+    }
+}
+
+impl Store {
+    /// Weighted rendezvous hashing: each file ranks the stores in its own order, in which larger ones tend to be early.
+    fn rank(&self, file: BlobHash) -> f64 {
+        let [a, b, c, d, e, f, g, h, ..] = file.0;
+        let mixed = (u64::from_le_bytes([a, b, c, d, e, f, g, h]) ^ self.node.0)
+            .wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let mixed = (mixed ^ (mixed >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let uniform = ((mixed >> 11) + 1) as f64 / (1_u64 << 53) as f64;
+        // Budgets that follow the free space of a disk must not reorder the stores each time they move a little.
+        -uniform.ln() / f64::from(self.budget.max(1).ilog2()).exp2()
+    }
+}
+
+impl StoreFleet {
+    pub fn store(&self, node: NodeId) -> Option<&Store> {
+        let place = self.stores.binary_search_by_key(&node, |store| store.node);
+        self.stores.get(place.ok()?)
+    }
+
+    pub fn is_running(&self, node: NodeId) -> bool {
+        self.running.contains_key(&node)
+    }
+
+    /// Returns the number of stores that should hold a file.
+    pub fn wanted(&self, record: &FileRecord) -> usize {
+        match self.copies_games || record.class() == FileClass::Network {
+            true => COPIES.min(self.stores.len()),
+            false => 0,
+        }
+    }
+
+    /// Counts the stores that hold a file and have not been given up.
+    pub fn copies(&self, record: &FileRecord) -> usize {
+        let stores = record
+            .holders
+            .iter()
+            .filter_map(|holder| self.store(*holder));
+        stores.filter(|store| !store.is_given_up).count()
+    }
+
+    /// Returns the stores that should hold a file: two, in two zones if possible, and for a network all voters.
+    ///
+    /// Files stay where they are if they can. The first copy of all but old games is a voter's, because any worker can
+    /// claim to be a store.
+    pub fn targets(&self, file: BlobHash, record: &FileRecord, used: &StoreUse) -> Vec<&Store> {
+        let class = record.class();
+        let holds = |store: &Store| record.holders.contains(&store.node);
+        let has_room = |store: &Store| {
+            let after = used
+                .get(&store.node)
+                .copied()
+                .unwrap_or(0)
+                .saturating_add(record.bytes);
+            after <= store.budget / 100 * fill_max(class)
+        };
+        let is_able = |store: &&Store| match holds(store) {
+            true => !store.is_given_up,
+            false => self.is_running(store.node) && has_room(store),
+        };
+        let able = || self.stores.iter().filter(is_able);
+        let mut chosen: Vec<_> = able()
+            .filter(|store| store.is_voter && class == FileClass::Network)
+            .collect();
+        while chosen.len() < self.wanted(record) {
+            let needs_voter = chosen.is_empty() && class != FileClass::OldGames;
+            let drawbacks = |store: &Store| {
+                let shares_zone = chosen.iter().any(|other| other.zone == store.zone);
+                (
+                    needs_voter && !store.is_voter,
+                    store.is_draining,
+                    shares_zone,
+                    !holds(store),
+                )
+            };
+            let others = able().filter(|store| chosen.iter().all(|other| other.node != store.node));
+            let best = others.min_by(|a, b| {
+                let by_rank = || a.rank(file).total_cmp(&b.rank(file));
+                drawbacks(a).cmp(&drawbacks(b)).then_with(by_rank)
+            });
+            let Some(best) = best else { break };
+            chosen.push(best);
+        }
+        chosen
+    }
+
+    /// Returns the running holders, stores first. Their order differs from file to file, which spreads the load.
+    pub fn sources(&self, file: BlobHash, holders: &[NodeId]) -> Vec<Holder> {
+        let running = holders.iter().filter_map(|&node| {
+            Some(Holder {
+                node,
+                address: *self.running.get(&node)?,
+            })
+        });
+        let mut running: Vec<_> = running.collect();
+        let turn = usize::from(file.0[31]) % running.len().max(1);
+        running.rotate_left(turn);
+        running.sort_by_key(|holder| self.store(holder.node).is_none());
+        running.truncate(SOURCES_MAX);
+        running
+    }
+
+    /// Returns what `node`'s copy of a file is worth.
+    pub fn worth(
+        &self,
+        node: NodeId,
+        file: BlobHash,
+        record: &FileRecord,
+        used: &StoreUse,
+    ) -> CopyWorth {
+        let holds = |holder: NodeId| record.holders.contains(&holder);
+        if !holds(node) {
+            let running = record
+                .holders
+                .iter()
+                .filter(|holder| self.is_running(**holder));
+            let is_safe = self.copies_games && self.copies(record) >= self.wanted(record).max(1);
+            return match running.count() {
+                COPIES.. => CopyWorth::Cache,
+                1.. if is_safe => CopyWorth::Cache,
+                _ => CopyWorth::Wanted,
+            };
+        }
+        if !self.copies_games {
+            return CopyWorth::Needed;
+        }
+        let mut targets = self.targets(file, record, used);
+        let is_target = targets.iter().any(|store| store.node == node);
+        targets.retain(|store| store.node != node);
+        let done = targets
+            .iter()
+            .filter(|store| holds(store.node) && self.is_running(store.node));
+        let done = done.count();
+        match record.class() {
+            _ if !is_target && done >= self.wanted(record).max(1) => CopyWorth::Spare,
+            FileClass::OldGames if done > 0 => CopyWorth::Old,
+            FileClass::OldGames if targets.is_empty() => CopyWorth::OldAndLast,
+            _ => CopyWorth::Needed,
+        }
+    }
+}

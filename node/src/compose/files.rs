@@ -1,0 +1,87 @@
+//! Starts the tasks that keep a node's files and watch its disk.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use riftmesh_base::Role;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use super::Parts;
+use crate::blobs::keeper::{FileKeeper, KeeperConfig};
+use crate::blobs::scrub::Scrubber;
+use crate::blobs::table_client::TableClient;
+use crate::client::factory::ClientFactory;
+use crate::disk::{DiskSpace, ballast};
+use crate::http::files::FileHandler;
+use crate::protocol::files::FilePolicy;
+use crate::worker::WorkerDevices;
+
+/// The interval at which the blob store and the free space are checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+impl Parts {
+    pub(super) fn start_files(&self, clients: &ClientFactory) -> Arc<FileHandler> {
+        let (tasks, dir) = (&self.tasks, self.data.path().to_owned());
+        let table = || TableClient {
+            node: self.node,
+            client: clients.make(),
+        };
+        let (policy, policies) = watch::channel(None);
+        let config = KeeperConfig {
+            record: self.record(),
+            dir: dir.clone(),
+            zone: self.config.zone.clone(),
+            store: self.config.files.store,
+        };
+        // It outlives the stop signal, so that nodes which stop together still fetch each other's files.
+        self.work
+            .spawn(FileKeeper::new(config, Arc::clone(&self.blobs), table(), policy).run());
+        let scrubber = Arc::new(Scrubber::new(Arc::clone(&self.blobs), &dir));
+        tasks.spawn(Arc::clone(&scrubber).run(policies.clone()));
+        if self.config.role == Role::Voter {
+            tasks.spawn(ballast::keep(dir.clone()));
+        }
+        if self.config.slots > 0 {
+            self.devices
+                .set_disk_short(DiskSpace::of(&dir).is_some_and(|space| space.is_short(None)));
+            tasks.spawn(pause_while_short(dir, policies, Arc::clone(&self.devices)));
+        }
+        let blobs = Arc::clone(&self.blobs);
+        tasks.fail_on(async move {
+            while !blobs.has_failed() {
+                sleep(CHECK_INTERVAL).await;
+            }
+            "a blob could not be written durably; restart the node to recover the blob store"
+                .to_owned()
+        });
+        Arc::new(FileHandler {
+            name: self.config.name.clone(),
+            blobs: Arc::clone(&self.blobs),
+            table: table(),
+            scrubber,
+        })
+    }
+}
+
+/// Keeps the devices from claiming jobs while the disk has less than its reserve.
+async fn pause_while_short(
+    dir: PathBuf,
+    policy: watch::Receiver<Option<FilePolicy>>,
+    devices: Arc<WorkerDevices>,
+) {
+    loop {
+        let (dir, reserve) = (
+            dir.clone(),
+            policy.borrow().and_then(|policy| policy.reserve_mib),
+        );
+        let space = spawn_blocking(move || DiskSpace::of(&dir))
+            .await
+            .ok()
+            .flatten();
+        devices.set_disk_short(space.is_some_and(|space| space.is_short(reserve)));
+        sleep(CHECK_INTERVAL).await;
+    }
+}

@@ -1,0 +1,100 @@
+//! The calls by which a node keeps its disk and the table of files in agreement. They need protocol 5.
+
+use riftmesh_api::files::RiskAnswer;
+use riftmesh_base::{BlobHash, Millis, NodeId};
+use riftmesh_statemachine::files::{FileClass, StoreOffer};
+use serde::{Deserialize, Serialize};
+
+use super::Holder;
+
+/// A question about the caller's files. Any voter answers it, and all but `Plan` only with a quorum.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FileRequest {
+    /// Asks what to copy.
+    Plan,
+    /// Asks what at most [`LOCATE_BLOBS_MAX`](super::LOCATE_BLOBS_MAX) blobs are to the caller.
+    Standings { blobs: Vec<BlobHash> },
+    /// Asks for the next files that list the caller as a holder. An empty answer is the last.
+    Holdings { after: Option<BlobHash> },
+    /// Asks what would be lost with these nodes.
+    Risk { without: Vec<NodeId> },
+}
+
+/// The answer to the [`FileRequest`] of the same name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FileResponse {
+    Plan(FilePlan),
+    /// One for each blob, in their order. `None` if the state does not name it.
+    Standings(Vec<Option<FileStanding>>),
+    Holdings(Vec<BlobHash>),
+    Risk(RiskAnswer),
+}
+
+/// A node's orders, and the settings that it needs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FilePlan {
+    pub policy: FilePolicy,
+    /// True if the caller is in the roster.
+    pub is_admitted: bool,
+    /// The caller's offer as the state has it.
+    pub offer: Option<StoreOffer>,
+    /// The most urgent files to copy, in that order.
+    pub copies: Vec<CopyOrder>,
+}
+
+/// The parts of the state that rule every node's disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FilePolicy {
+    /// True from level 9 on. Before that a node can neither offer room nor give up a copy.
+    pub has_table: bool,
+    /// The time for which unnamed files stay. `None` if the setting is invalid; they then stay until room is needed.
+    pub keep_unnamed: Option<Millis>,
+    pub scrub_every: Millis,
+    /// The reserve that the operator has chosen.
+    pub reserve_mib: Option<u64>,
+    /// The archive's batches up to this number may be deleted.
+    pub archive_trimmed: u64,
+}
+
+/// A file that a store should fetch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyOrder {
+    pub file: BlobHash,
+    /// Its size as the table has it.
+    pub bytes: u64,
+    pub class: FileClass,
+    /// Some running holders, the best first.
+    pub holders: Vec<Holder>,
+}
+
+/// What a node's copy of a file is worth.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileStanding {
+    pub worth: CopyWorth,
+    /// The cluster time at which its contents were made.
+    pub made: Millis,
+}
+
+/// The worth of a node's copy. A node that needs room gives up the first four, in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum CopyWorth {
+    /// The node is not listed as a holder, and need not be.
+    Cache,
+    /// It is listed, and the file has its copies without it.
+    Spare,
+    /// It is listed for old games that another store has too.
+    Old,
+    /// It is listed for old games for which no other store has room.
+    OldAndLast,
+    /// It is listed, and the cluster relies on it.
+    Needed,
+    /// It is not listed, but the file has too few copies.
+    Wanted,
+}
+
+impl CopyWorth {
+    /// True if the table lists the node as a holder.
+    pub fn is_listed(self) -> bool {
+        !matches!(self, Self::Cache | Self::Wanted)
+    }
+}

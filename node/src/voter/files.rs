@@ -1,0 +1,102 @@
+//! A voter's answers about files.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
+use riftmesh_statemachine::State;
+use tokio::task::spawn_blocking;
+
+use super::{READ_TIMEOUT, VoterService};
+use crate::blobs::surveyor::retention;
+use crate::protocol::files::FileRequest;
+use crate::protocol::{Holder, Located, Response};
+
+impl VoterService {
+    pub(super) async fn files(&self, node: NodeId, request: FileRequest) -> Response {
+        // A stale state would let the caller delete what was registered lately. A stale plan only wastes a copy.
+        let is_usable = match request {
+            FileRequest::Plan => !self.is_detached(),
+            _ => self.raft.linearizable(READ_TIMEOUT).await.is_ok(),
+        };
+        if !is_usable {
+            return self.not_leader();
+        }
+        let turn = match request {
+            FileRequest::Risk { .. } => Arc::clone(&self.risk_turns).acquire_owned().await.ok(),
+            _ => None,
+        };
+        let (health, workload) = (self.answers.health(), self.answers.workload());
+        let answer = move || {
+            let _turn = turn;
+            health
+                .files
+                .answer(node, request, |state, lost| workload.losses(state, lost))
+        };
+        spawn_blocking(answer)
+            .await
+            .map_or_else(|_| self.not_leader(), Response::Files)
+    }
+
+    pub(super) async fn referenced(&self, blobs: &[BlobHash]) -> Response {
+        if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
+            return self.not_leader();
+        }
+        let (raft, blobs) = (self.raft.clone(), blobs.to_vec());
+        match spawn_blocking(move || raft.read(|_, state| (retention(state), state.named(&blobs))))
+            .await
+        {
+            Ok((Ok(keep), named)) => Response::Referenced {
+                blobs: named.into_iter().collect(),
+                keep,
+            },
+            Ok((Err(reason), _)) => Response::Invalid { reason },
+            Err(_) => self.not_leader(),
+        }
+    }
+
+    /// Lists the holders that gossip has lost last, and among the others the voters first. Each dead holder costs the
+    /// caller a timeout.
+    pub(super) fn locate(
+        &self,
+        configuration: Option<&ConfigurationName>,
+        blobs: &[BlobHash],
+    ) -> Response {
+        let members: BTreeMap<_, _> = self
+            .mesh
+            .members()
+            .into_iter()
+            .map(|it| (it.node, it))
+            .collect();
+        let holder = |state: &State, node: NodeId| {
+            let (member, entry) = (members.get(&node), state.node(node));
+            let address = member
+                .map(|it| it.address)
+                .or_else(|| entry?.record.address.parse().ok())?;
+            let is_gone = member.is_none_or(|it| it.state.is_gone());
+            let is_worker = !state.is_voter(node);
+            Some((
+                (is_gone, is_worker, rand::random::<u8>()),
+                Holder { node, address },
+            ))
+        };
+        let blobs = self.raft.read(|_, state| {
+            let located = blobs.iter().map(|&blob| {
+                let nodes = state.holders(blob);
+                let mut holders: Vec<_> = nodes
+                    .into_iter()
+                    .filter_map(|node| holder(state, node))
+                    .collect();
+                holders.sort_unstable();
+                let model = configuration.and_then(|name| state.model(name, blob));
+                Located {
+                    blob,
+                    manifest: model.map(|model| model.record.manifest),
+                    holders: holders.into_iter().map(|(_, holder)| holder).collect(),
+                }
+            });
+            located.collect()
+        });
+        Response::Located { blobs }
+    }
+}

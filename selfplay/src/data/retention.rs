@@ -1,0 +1,251 @@
+//! Says which games are a configuration's training window, and what a loss of files costs it.
+
+use std::collections::BTreeSet;
+
+use riftmesh_api::files::ConfigurationLoss;
+use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
+use riftmesh_statemachine::query::SegmentEntry;
+use riftmesh_statemachine::retention::Retention;
+use riftmesh_statemachine::{Body, State};
+
+use super::window::UsableFiles;
+use crate::planner::list::LearningList;
+use crate::planner::settings::LoopSettings;
+
+/// No row is stored in fewer bytes.
+const ROW_BYTES_MIN: u64 = 8;
+
+/// Returns the serial number at which the window starts, or zero if it has all segments. `rows` says how much of it
+/// a file fills.
+fn window_start(
+    state: &State,
+    settings: &LoopSettings,
+    rows: impl Fn(&SegmentEntry) -> u64,
+) -> u64 {
+    let name = &settings.configuration;
+    let mut left = settings.rows_needed(state.ledger(name).rows);
+    let mut newest_first = state.segments(name);
+    let oldest = newest_first.find(|entry| {
+        left = left.saturating_sub(rows(entry));
+        left == 0
+    });
+    oldest.map_or(0, |entry| entry.serial)
+}
+
+/// True if a voter made the file, or another node has fetched it and so checked its size. The mere word of a worker
+/// must not push older files out.
+fn is_confirmed(state: &State, file: BlobHash, origin: NodeId) -> bool {
+    state.is_voter(origin) || state.holders(file).iter().any(|holder| *holder != origin)
+}
+
+/// Returns a limit in bytes against which only confirmed files count. Each file comes with its size and origin.
+fn limit(
+    state: &State,
+    mebibytes: u64,
+    files: impl Iterator<Item = (BlobHash, u64, NodeId)>,
+) -> u64 {
+    let claimed = files.filter(|(file, _, origin)| !is_confirmed(state, *file, *origin));
+    claimed.fold(mebibytes.saturating_mul(1 << 20), |limit, (_, bytes, _)| {
+        limit.saturating_add(bytes)
+    })
+}
+
+/// Returns the commands that move the windows and apply the limits in bytes. `gone` holds the nodes that gossip has lost.
+pub fn due_commands(state: &State, gone: &BTreeSet<NodeId>) -> Vec<Body> {
+    if !state.has_level_9() {
+        return Vec::new();
+    }
+    let usable = UsableFiles::of(state, gone);
+    // A setting that cannot be read may be the one that keeps the files.
+    let entries = LearningList::of(state)
+        .entries()
+        .into_iter()
+        .filter(|entry| entry.invalid.is_none());
+    let due = entries.filter_map(|entry| {
+        let name = &entry.settings.configuration;
+        let games = state
+            .segments(name)
+            .map(|entry| (entry.record.hash, entry.record.bytes, entry.record.holder));
+        let networks = state
+            .models(name)
+            .map(|model| (model.record.hash, model.record.bytes, model.record.holder));
+        let rows = |segment: &SegmentEntry| {
+            let record = &segment.record;
+            let counts =
+                usable.contains(segment) && is_confirmed(state, record.hash, record.holder);
+            u64::from(counts) * u64::from(record.rows).min(record.bytes / ROW_BYTES_MIN)
+        };
+        let retention = Retention {
+            window_start: window_start(state, &entry.settings, rows),
+            game_bytes: limit(state, entry.settings.keep_games_mib, games),
+            network_bytes: limit(state, entry.settings.keep_networks_mib, networks),
+        };
+        let configuration = entry.settings.configuration;
+        state
+            .is_retention_due(&configuration, retention)
+            .then_some(Body::Retain {
+                configuration,
+                retention,
+            })
+    });
+    due.collect()
+}
+
+/// Describes the `lost` files of each configuration that has some.
+pub fn losses(state: &State, lost: &BTreeSet<BlobHash>) -> Vec<ConfigurationLoss> {
+    if lost.is_empty() {
+        return Vec::new();
+    }
+    let list = LearningList::of(state);
+    let losses = state
+        .configurations()
+        .map(|name| loss(state, name, &list, lost));
+    let is_harmed = |loss: &ConfigurationLoss| {
+        loss.lost_window_rows + loss.lost_old_rows > 0 || !loss.lost_networks.is_empty()
+    };
+    losses.filter(is_harmed).collect()
+}
+
+fn loss(
+    state: &State,
+    name: &ConfigurationName,
+    list: &LearningList,
+    lost: &BTreeSet<BlobHash>,
+) -> ConfigurationLoss {
+    let mut loss = ConfigurationLoss::none(name.clone());
+    let start = list.entry(name).map_or(0, |entry| {
+        window_start(state, &entry.settings, |segment| segment.record.rows.into())
+    });
+    for entry in state.segments(name) {
+        let rows = u64::from(entry.record.rows);
+        let lost_rows = rows * u64::from(lost.contains(&entry.record.hash));
+        if entry.serial >= start {
+            loss.window_rows += rows;
+            loss.lost_window_rows += lost_rows;
+        } else {
+            loss.lost_old_rows += lost_rows;
+        }
+    }
+    for model in state
+        .models(name)
+        .filter(|model| lost.contains(&model.record.hash) || lost.contains(&model.record.manifest))
+    {
+        loss.lost_networks.push(model.number);
+        if state.champion(name) == Some(model.record.hash) {
+            loss.lost_champion = Some(model.number);
+        }
+    }
+    loss
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_base::{LogIndex, Millis, Role};
+    use riftmesh_statemachine::data::DataVerb;
+    use riftmesh_statemachine::job::SegmentRecord;
+    use riftmesh_statemachine::roster::NodeRecord;
+    use riftmesh_statemachine::setting::{Expected, SettingWrite};
+    use riftmesh_statemachine::{Batch, Command, Reply};
+
+    use super::*;
+
+    const VOTER: NodeId = NodeId(1);
+    const WORKER: NodeId = NodeId(2);
+
+    fn apply(state: &mut State, body: Body) {
+        let batch = Batch::new(Millis(0), vec![Command { origin: None, body }]);
+        let replies = state.apply(LogIndex(state.applied().0 + 1), &batch).0;
+        assert!(!matches!(replies[0], Reply::Refused(_)), "{replies:?}");
+    }
+
+    fn play(state: &mut State, file: u8, (rows, bytes): (u32, u64), holder: NodeId) {
+        let hash = BlobHash([file; 32]);
+        let verb = DataVerb::Import(SegmentRecord {
+            hash,
+            bytes,
+            games: 1,
+            rows,
+            model: None,
+            holder,
+        });
+        apply(
+            state,
+            Body::Data {
+                configuration: "hex8_2p".parse().unwrap(),
+                verb,
+            },
+        );
+    }
+
+    /// Ten files of 1 MiB, of which the window needs one and the limit keeps four.
+    fn state() -> State {
+        let mut state = State::new();
+        for (id, role) in [(VOTER, Role::Voter), (WORKER, Role::Worker)] {
+            apply(
+                &mut state,
+                Body::AdmitNode(NodeRecord {
+                    id,
+                    name: "n".to_owned(),
+                    role,
+                    address: String::new(),
+                }),
+            );
+        }
+        for level in 2..=9 {
+            apply(
+                &mut state,
+                Body::UpgradeTo {
+                    level,
+                    advertised: vec![VOTER],
+                },
+            );
+        }
+        for (key, value) in [
+            ("state", "learning"),
+            ("preset", "smoke"),
+            ("window", "10000"),
+            ("keep-games", "4MiB"),
+        ] {
+            let (key, value) = (format!("learning.hex8_2p.{key}"), Some(value.to_owned()));
+            let write = SettingWrite {
+                key,
+                value,
+                expected: Expected::Any,
+                author: "me".to_owned(),
+                guard: None,
+            };
+            apply(&mut state, Body::WriteSetting(write));
+        }
+        (1..=10).for_each(|file| play(&mut state, file, (100_000, 1 << 20), VOTER));
+        state
+    }
+
+    fn kept(state: &mut State) -> Vec<u8> {
+        due_commands(state, &BTreeSet::new())
+            .into_iter()
+            .for_each(|body| apply(state, body));
+        let name = "hex8_2p".parse().unwrap();
+        state
+            .segments(&name)
+            .map(|entry| entry.record.hash.0[0])
+            .collect()
+    }
+
+    #[test]
+    fn a_workers_claim_retires_nothing() {
+        let mut state = state();
+        assert_eq!(kept(&mut state), [10, 9, 8, 7]);
+        play(&mut state, 11, (u32::MAX, 1 << 40), WORKER);
+        assert_eq!(kept(&mut state), [11, 10, 9, 8, 7]);
+    }
+
+    #[test]
+    fn lost_rows_are_divided_at_the_window() {
+        let lost = [10, 8, 1].map(|file| BlobHash([file; 32])).into();
+        let loss = losses(&state(), &lost).remove(0);
+        assert_eq!(
+            (loss.window_rows, loss.lost_window_rows, loss.lost_old_rows),
+            (100_000, 100_000, 200_000)
+        );
+    }
+}

@@ -1,0 +1,146 @@
+//! `data risk`: lists the stores, and says what would be lost without some nodes.
+
+use clap::Args;
+use riftmesh_api::answers::MemberAnswer;
+use riftmesh_api::client::AskError;
+use riftmesh_api::files::{ConfigurationLoss, RiskAnswer};
+use riftmesh_base::NodeId;
+
+use crate::cli::Exit;
+use crate::cli::common::nodes::{fetch_members, find_member};
+use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::cli::common::units::megabytes;
+use crate::output::{count, print_line, table};
+
+/// Options of `data risk`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  riftmesh data risk                    what no running node has now
+  riftmesh data risk --without gpu-1
+  riftmesh data risk --without eu-west,nas
+Exit codes: 0 nothing would be lost, 1 something would, 3 no node answered")]
+pub struct RiskArgs {
+    /// Nodes, by name or id, or whole zones
+    #[arg(long, value_name = "NODE|ZONE", value_delimiter = ',')]
+    without: Vec<String>,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+/// Returns the path that asks for the risk without `nodes`.
+pub fn risk_path(nodes: &[NodeId]) -> String {
+    let ids: Vec<_> = nodes.iter().map(ToString::to_string).collect();
+    format!("/v1/files/risk?without={}", ids.join(","))
+}
+
+/// Runs `data risk`.
+pub fn run(args: &RiskArgs) -> anyhow::Result<Exit> {
+    let members = fetch_members(&args.ask)?.answer;
+    let mut nodes = Vec::new();
+    for wanted in &args.without {
+        nodes.extend(resolve(wanted, &members)?);
+    }
+    let is_safe = |risk: &RiskAnswer| risk.configurations.is_empty() && risk.checkpoints == 0;
+    let print = |risk: &RiskAnswer| {
+        print_stores(risk);
+        print_line("");
+        let without = args.without.join(", ");
+        print_line(&match (is_safe(risk), without.is_empty()) {
+            (true, true) => "nothing is lost".to_owned(),
+            (true, false) => format!("nothing would be lost without {without}"),
+            (false, true) => "no running node has:".to_owned(),
+            (false, false) => format!("without {without}, no running node would have:"),
+        });
+        print_losses(risk);
+    };
+    ask_and_print(&args.ask, &risk_path(&nodes), print, |risk| {
+        Exit::of(is_safe(risk))
+    })
+}
+
+/// A name that is both a zone's and a node's means all of them.
+fn resolve(wanted: &str, members: &[MemberAnswer]) -> Result<Vec<NodeId>, AskError> {
+    let in_zone = members
+        .iter()
+        .filter(|member| member.zone.as_deref() == Some(wanted));
+    let mut nodes: Vec<_> = in_zone.map(|member| member.node).collect();
+    match find_member(wanted, members.to_vec()) {
+        Ok(member) => nodes.push(member.node),
+        Err(error) if nodes.is_empty() => {
+            return Err(AskError::Refused(format!(
+                "{error}; no zone has that name either"
+            )));
+        }
+        Err(_) => {}
+    }
+    Ok(nodes)
+}
+
+fn print_stores(risk: &RiskAnswer) {
+    let mut stores: Vec<_> = risk.stores.iter().collect();
+    stores.sort_by_key(|store| &store.name);
+    let rows = stores.into_iter().map(|store| {
+        vec![
+            store.name.clone(),
+            store.zone.clone().unwrap_or_else(|| "-".to_owned()),
+            if store.is_up { "up" } else { "down" }.to_owned(),
+            store.files.to_string(),
+            megabytes(store.bytes),
+            store.budget.map_or_else(
+                || "-".to_owned(),
+                |budget| format!("{:.2} GB", budget as f64 / 1e9),
+            ),
+        ]
+    });
+    table(&["STORE", "ZONE", "STATE", "FILES", "SIZE", "BUDGET"], rows);
+    if !risk.copies_games {
+        print_line("only networks are copied until `riftmesh cluster upgrade`");
+    }
+}
+
+fn print_losses(risk: &RiskAnswer) {
+    for loss in &risk.configurations {
+        describe(loss)
+            .iter()
+            .for_each(|part| print_line(&format!("  {}: {part}", loss.configuration)));
+    }
+    if risk.checkpoints > 0 {
+        print_line(&format!(
+            "  the checkpoints of {}",
+            count(risk.checkpoints as usize, "job")
+        ));
+    }
+    if risk.copying > 0 {
+        print_line(&format!(
+            "stores are about to copy {}",
+            count(risk.copying as usize, "file")
+        ));
+    }
+}
+
+fn describe(loss: &ConfigurationLoss) -> Vec<String> {
+    let others = loss
+        .lost_networks
+        .iter()
+        .rev()
+        .filter(|number| Some(**number) != loss.lost_champion);
+    let mut others: Vec<_> = others.map(ToString::to_string).collect();
+    let networks = count(others.len(), "other network");
+    if others.len() > 8 {
+        others.splice(8.., ["...".to_owned()]);
+    }
+    let parts = [
+        loss.lost_champion
+            .map(|number| format!("the champion, network {number}")),
+        (!others.is_empty()).then(|| format!("{networks}: {}", others.join(", "))),
+        (loss.lost_window_rows > 0).then(|| {
+            format!(
+                "{} of the {} rows in the training window",
+                loss.lost_window_rows, loss.window_rows
+            )
+        }),
+        (loss.lost_old_rows > 0).then(|| format!("{} older rows", loss.lost_old_rows)),
+    ];
+    parts.into_iter().flatten().collect()
+}

@@ -1,0 +1,69 @@
+//! `data scrub`: has a node check its files now.
+
+use std::time::Duration;
+
+use clap::Args;
+use riftmesh_api::answers::Envelope;
+use riftmesh_api::files::ScrubAnswer;
+
+use crate::cli::Exit;
+use crate::cli::common::query::AskArgs;
+use crate::cli::common::remote::progress_bar;
+use crate::cli::common::units::megabytes;
+use crate::output::{count, json, print_line};
+
+const PATH: &str = "/v1/files/scrub";
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Options of `data scrub`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Example:
+  riftmesh data scrub --addr 127.0.0.1:7701
+The node that answers reads all its files. It sets damaged ones aside, and stores
+copy them again. Every node also does this by itself: `config show blobs.scrub-every`.
+Exit codes: 0 none is damaged, 1 some were damaged or it failed, 3 no node answered")]
+pub struct ScrubArgs {
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+/// Runs `data scrub`.
+pub fn run(args: &ScrubArgs) -> anyhow::Result<Exit> {
+    let (_, node) = args.ask.asker().get_and_pin::<ScrubAnswer>(PATH)?;
+    let mut scrub: Envelope<ScrubAnswer> = node.post(PATH, &())?;
+    let bar = progress_bar(0, "files")?;
+    while scrub.answer.is_running {
+        std::thread::park_timeout(POLL_INTERVAL);
+        scrub = node.get(PATH)?;
+        bar.set_length(scrub.answer.files);
+        bar.set_position(scrub.answer.checked);
+    }
+    bar.finish_and_clear();
+    let name = &scrub.name;
+    anyhow::ensure!(
+        !scrub.answer.has_failed,
+        "the scrub failed; `riftmesh node logs {name}` says why"
+    );
+    let ScrubAnswer {
+        checked,
+        bytes,
+        damaged,
+        ..
+    } = scrub.answer;
+    if args.ask.json {
+        json(&scrub)?;
+    } else {
+        let read = format!(
+            "{} read {} ({})",
+            scrub.name,
+            count(checked as usize, "file"),
+            megabytes(bytes)
+        );
+        print_line(&match damaged {
+            0 => format!("{read}; none is damaged"),
+            _ => format!("{read} and set {damaged} aside; see `riftmesh data risk`"),
+        });
+    }
+    Ok(Exit::of(damaged == 0))
+}

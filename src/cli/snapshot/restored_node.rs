@@ -1,0 +1,128 @@
+//! Makes the data directory of a restored cluster's first voter, from a snapshot or a backup.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use rand::RngExt;
+use riftmesh_base::{HostAddress, LogIndex, NodeId, Role};
+use riftmesh_raft::snapshot_file::SnapshotFile;
+use riftmesh_raft::{RaftStore, epoch, inspect, recovery};
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::roster::NodeRecord;
+use riftmesh_storage::DataDir;
+use riftmesh_storage::format::is_user_file;
+use riftmesh_userio::path::ShownPaths;
+use serde::Serialize;
+
+use crate::output::{eprint_line, print_line};
+
+/// A saved snapshot that has been decoded and validated.
+pub struct SavedState {
+    pub file: SnapshotFile,
+    pub state: State,
+}
+
+impl SavedState {
+    pub fn read(bytes: &[u8]) -> anyhow::Result<Self> {
+        let file = SnapshotFile::from_bytes(bytes)?;
+        let state = inspect::snapshot(&file.snapshot)?.state;
+        Ok(Self { file, state })
+    }
+}
+
+/// A directory that no node starts on until it is finished.
+pub struct RestoredNode {
+    pub home: DataDir,
+    dir: PathBuf,
+}
+
+/// The finished node.
+#[derive(Debug, Serialize)]
+pub struct RestoreAnswer {
+    node: NodeId,
+    #[serde(serialize_with = "ShownPaths::serialize")]
+    dir: PathBuf,
+    epoch: u64,
+    last: LogIndex,
+}
+
+impl RestoredNode {
+    pub fn begin(dir: &Path) -> anyhow::Result<Self> {
+        let is_free = !dir.exists() || DataDir::is_unfinished(dir) || !has_content(dir)?;
+        anyhow::ensure!(
+            is_free,
+            "{} is not empty; a restore goes into a new directory, never over what is there",
+            dir.display()
+        );
+        Ok(Self {
+            home: DataDir::begin(dir, NodeId(rand::rng().random()))?,
+            dir: dir.to_owned(),
+        })
+    }
+
+    /// Writes the state, which `prepare` first fits to the new node.
+    pub fn finish(
+        mut self,
+        SavedState {
+            mut file,
+            mut state,
+        }: SavedState,
+        address: SocketAddr,
+        prepare: impl FnOnce(&mut State, &NodeRecord),
+    ) -> anyhow::Result<RestoreAnswer> {
+        let (node, address) = (self.home.node(), address.to_string());
+        // The node replaces this name with its own when it starts.
+        let record = NodeRecord {
+            id: node,
+            name: "restored".to_owned(),
+            role: Role::Voter,
+            address: address.clone(),
+        };
+        prepare(&mut state, &record);
+        file.snapshot.image = state.snapshot();
+        if let Some(cluster) = file.origin.cluster {
+            self.home.join_cluster(cluster)?;
+        }
+        let store = RaftStore::on_disk(&self.home.raft(), None)?;
+        let last = recovery::restore(
+            &store,
+            &file.snapshot,
+            file.origin.epoch,
+            node,
+            address,
+            rand::rng().random(),
+        )?;
+        self.home.finish()?;
+        Ok(RestoreAnswer {
+            node,
+            dir: self.dir,
+            epoch: store.epoch.get(),
+            last,
+        })
+    }
+}
+
+impl RestoreAnswer {
+    /// Prints the node, and the command that starts it.
+    pub fn print(&self, listen: &HostAddress) {
+        let Self {
+            node,
+            dir,
+            epoch,
+            last,
+        } = self;
+        let (dir, epoch) = (dir.display(), epoch::name(*epoch));
+        print_line(&format!(
+            "{dir} is node {node}, the only voter of epoch {epoch} with the state after entry {last}"
+        ));
+        eprint_line(&format!(
+            "next: riftmesh node run --dir {dir} --name NAME --credential FILE --listen {listen} --seeds {listen}"
+        ));
+    }
+}
+
+fn has_content(dir: &Path) -> std::io::Result<bool> {
+    let names = std::fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name()));
+    let names = names.collect::<std::io::Result<Vec<_>>>()?;
+    Ok(names.iter().any(|name| is_user_file(name)))
+}

@@ -1,0 +1,82 @@
+//! The files of the state and their holders, at any level. They belong to both `learning` and `queue`.
+
+use std::collections::BTreeSet;
+
+use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
+
+use crate::files::FileTable;
+use crate::files::table::OwnedFile;
+use crate::learning::models::StoredModel;
+use crate::learning::models::registry::model_files;
+use crate::legacy::level8;
+use crate::queue::preemption::table::checkpoint_file;
+use crate::state::State;
+
+impl State {
+    /// Returns the table of files. Below level 9 it is built for the call, and its stores are the voters.
+    pub fn file_table(&self) -> FileTable {
+        match self.has_level_9() {
+            true => FileTable::clone(&self.files),
+            false => level8::holders::as_table(self),
+        }
+    }
+
+    /// Returns the nodes known to have a file.
+    pub fn holders(&self, blob: BlobHash) -> Vec<NodeId> {
+        match self.has_level_9() {
+            true => self
+                .files
+                .get(blob)
+                .map(|record| record.holders.clone())
+                .unwrap_or_default(),
+            false => level8::holders::of(self, blob),
+        }
+    }
+
+    /// Returns the models of a configuration with their holders, oldest first.
+    pub fn models_with_holders(
+        &self,
+        name: &ConfigurationName,
+    ) -> impl Iterator<Item = StoredModel> {
+        self.models(name).map(|model| StoredModel {
+            holders: self.holders(model.record.hash),
+            ..model.clone()
+        })
+    }
+
+    /// Returns the `blobs` that are files of the table. Archive batches are not.
+    pub fn named(&self, blobs: &[BlobHash]) -> BTreeSet<BlobHash> {
+        let table = self.file_table();
+        blobs
+            .iter()
+            .copied()
+            .filter(|blob| table.get(*blob).is_some())
+            .collect()
+    }
+
+    /// Returns every file once for each of its owners, as the owner describes it.
+    pub(crate) fn owned_files(&self) -> impl Iterator<Item = OwnedFile> {
+        let learned = self.configurations.iter().flat_map(|(name, known)| {
+            let (ledger, models) = (&known.ledger, known.registry.models());
+            let segments = ledger.segments().map(|entry| ledger.file(name, entry));
+            let merges = ledger
+                .merging
+                .iter()
+                .map(|merge| ledger.merged_file(name, merge));
+            let networks = models.flat_map(|model| model_files(name, model));
+            segments.chain(merges).chain(networks)
+        });
+        let checkpoints = self.preemptions.checkpoints().iter();
+        learned.chain(
+            checkpoints.map(|(job, checkpoint)| checkpoint_file(*job, checkpoint, self.now())),
+        )
+    }
+
+    /// Lists a holder of a file. Returns false if the file is unknown.
+    pub(crate) fn list_holder(&mut self, blob: BlobHash, node: NodeId) -> bool {
+        match self.has_level_9() {
+            true => self.files.add_holder(blob, node),
+            false => level8::holders::add(self, blob, node),
+        }
+    }
+}

@@ -1,0 +1,453 @@
+//! The table of files: holders, stores, giving up copies, merges that wait, limits in bytes, and restores.
+
+#![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
+
+use proptest::prelude::*;
+use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, Millis, NodeId, Role};
+use riftmesh_statemachine::bounds::{FILES_NAMED_MAX, HOLDERS_MAX};
+use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
+use riftmesh_statemachine::files::{FileClass, FileVerb, StoreOffer};
+use riftmesh_statemachine::job::{ModelRecord, SegmentRecord};
+use riftmesh_statemachine::note::Note;
+use riftmesh_statemachine::retention::Retention;
+use riftmesh_statemachine::roster::NodeRecord;
+use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
+
+const VOTERS: [u64; 3] = [1, 2, 3];
+/// Two workers that store, and one that does not.
+const NAS: [u64; 2] = [4, 5];
+const RENTAL: u64 = 6;
+
+fn name() -> ConfigurationName {
+    "hex8_2p".parse().unwrap()
+}
+
+fn hash(file: u8) -> BlobHash {
+    BlobHash([file; 32])
+}
+
+fn hashes(files: &[u8]) -> Vec<BlobHash> {
+    files.iter().copied().map(hash).collect()
+}
+
+fn record(node: u64) -> NodeRecord {
+    let role = if VOTERS.contains(&node) {
+        Role::Voter
+    } else {
+        Role::Worker
+    };
+    NodeRecord {
+        id: NodeId(node),
+        name: format!("n{node}"),
+        role,
+        address: String::new(),
+    }
+}
+
+struct Cluster(State);
+
+impl Cluster {
+    fn at(level: u32) -> Self {
+        let mut cluster = Self(State::new());
+        (1..=RENTAL).for_each(|node| cluster.apply(Body::AdmitNode(record(node))));
+        (2..=level).for_each(|level| cluster.upgrade(level));
+        cluster
+    }
+
+    fn with_stores() -> Self {
+        let mut cluster = Self::at(9);
+        for node in VOTERS.into_iter().chain(NAS) {
+            cluster.change(node, FileVerb::Offer(Some(StoreOffer::default())));
+        }
+        cluster
+    }
+
+    fn reply(&mut self, body: Body) -> Reply {
+        let index = self.0.applied().0 + 1;
+        let batch = Batch::new(
+            Millis::from_secs(index),
+            vec![Command { origin: None, body }],
+        );
+        let reply = self.0.apply(LogIndex(index), &batch).0.remove(0);
+        self.0.validate().unwrap();
+        reply
+    }
+
+    fn apply(&mut self, body: Body) {
+        assert_eq!(self.reply(body), Reply::Done);
+    }
+
+    fn upgrade(&mut self, level: u32) {
+        self.apply(Body::UpgradeTo {
+            level,
+            advertised: VOTERS.map(NodeId).to_vec(),
+        });
+    }
+
+    fn change(&mut self, node: u64, verb: FileVerb) {
+        self.apply(Body::Files {
+            node: NodeId(node),
+            verb,
+        });
+    }
+
+    fn play(&mut self, file: u8) {
+        let (hash, holder) = (hash(file), NodeId(RENTAL));
+        let verb = DataVerb::Import(SegmentRecord {
+            hash,
+            bytes: 100,
+            games: 2,
+            rows: 30,
+            model: None,
+            holder,
+        });
+        self.apply(Body::Data {
+            configuration: name(),
+            verb,
+        });
+    }
+
+    /// The manifest is the next file.
+    fn train(&mut self, file: u8) {
+        let model = ModelRecord {
+            hash: hash(file),
+            bytes: 1_000,
+            manifest: hash(file + 1),
+            parent: None,
+            shape: "tiny".to_owned(),
+            rows: 0,
+            steps: 1,
+            holder: NodeId(RENTAL),
+        };
+        self.apply(Body::RegisterModel {
+            configuration: name(),
+            model,
+        });
+    }
+
+    fn merge(&mut self, parts: &[u8], file: u8) -> Reply {
+        let merge = SegmentMerge {
+            parts: hashes(parts),
+            hash: hash(file),
+            bytes: 150,
+            holder: NodeId(RENTAL),
+        };
+        self.reply(Body::Data {
+            configuration: name(),
+            verb: DataVerb::Merge(merge),
+        })
+    }
+
+    fn retain(&mut self, window_start: u64, game_bytes: u64, network_bytes: u64) {
+        let retention = Retention {
+            window_start,
+            game_bytes,
+            network_bytes,
+        };
+        self.apply(Body::Retain {
+            configuration: name(),
+            retention,
+        });
+        assert!(!self.0.is_retention_due(&name(), retention));
+    }
+
+    fn copy(&mut self, file: u8, nodes: &[u64]) {
+        for node in nodes {
+            self.change(
+                *node,
+                FileVerb::Report {
+                    found: vec![hash(file)],
+                    lost: Vec::new(),
+                },
+            );
+        }
+    }
+
+    /// Returns true if the node may give up its copy as a spare one.
+    fn drops(&mut self, file: u8, node: u64) -> bool {
+        self.change(
+            node,
+            FileVerb::Drop {
+                spare: vec![hash(file)],
+                old: Vec::new(),
+            },
+        );
+        !self.holders(file).contains(&node)
+    }
+
+    fn holders(&self, file: u8) -> Vec<u64> {
+        self.0
+            .holders(hash(file))
+            .into_iter()
+            .map(|node| node.0)
+            .collect()
+    }
+
+    fn class(&self, file: u8) -> Option<FileClass> {
+        self.0
+            .file_table()
+            .get(hash(file))
+            .map(|record| record.class())
+    }
+
+    fn segments(&self) -> Vec<u8> {
+        let mut files: Vec<_> = self
+            .0
+            .segments(&name())
+            .map(|entry| entry.record.hash.0[0])
+            .collect();
+        files.reverse();
+        files
+    }
+}
+
+#[test]
+fn the_lists_of_level_8_become_the_table() {
+    let mut cluster = Cluster::at(8);
+    cluster.play(1);
+    cluster.train(10);
+    cluster.apply(Body::AddHolder {
+        blob: hash(10),
+        node: NodeId(2),
+    });
+    let offer = Body::Files {
+        node: NodeId(1),
+        verb: FileVerb::Offer(None),
+    };
+    assert!(matches!(cluster.reply(offer), Reply::Refused(_)));
+    let before = cluster.0.file_table();
+    cluster.upgrade(9);
+    assert!(cluster.0.file_table().iter().eq(before.iter()));
+    assert_eq!(
+        (cluster.holders(1), cluster.holders(10)),
+        (vec![RENTAL], vec![RENTAL, 2])
+    );
+    let shown = cluster.0.configuration(&name()).unwrap();
+    assert_eq!(shown.models[0].entry.holders, [NodeId(RENTAL), NodeId(2)]);
+    assert_eq!(
+        cluster.0.named(&hashes(&[1, 2, 10, 11])),
+        hashes(&[1, 10, 11]).into_iter().collect()
+    );
+    assert_eq!(State::restore(&cluster.0.snapshot()).unwrap(), cluster.0);
+}
+
+#[test]
+fn two_nodes_cannot_each_trust_the_others_copy() {
+    let mut cluster = Cluster::with_stores();
+    cluster.play(1);
+    cluster.copy(1, &[1]);
+    assert!(!cluster.drops(1, RENTAL), "one store is too few");
+    cluster.copy(1, &[2, 3]);
+    assert!(cluster.drops(1, RENTAL) && cluster.drops(1, 1));
+    assert!(!cluster.drops(1, 2) && !cluster.drops(1, 3));
+    cluster.change(
+        2,
+        FileVerb::Drop {
+            spare: Vec::new(),
+            old: vec![hash(1)],
+        },
+    );
+    assert_eq!(cluster.holders(1), [2, 3], "it is in the window");
+}
+
+#[test]
+fn voters_keep_networks_and_never_rely_on_workers_alone() {
+    let mut cluster = Cluster::with_stores();
+    cluster.play(1);
+    cluster.copy(1, &[1, 4, 5]);
+    assert!(!cluster.drops(1, 1));
+    cluster.train(10);
+    cluster.copy(10, &[1, 2, 3, 4]);
+    assert!(!cluster.drops(10, 3) && cluster.drops(10, 4));
+}
+
+#[test]
+fn many_caches_do_not_push_out_a_store() {
+    let mut cluster = Cluster::with_stores();
+    cluster.play(1);
+    cluster.copy(1, &[1, 2]);
+    for node in 100..100 + HOLDERS_MAX as u64 {
+        cluster.apply(Body::AdmitNode(record(node)));
+        cluster.copy(1, &[node]);
+    }
+    assert_eq!(cluster.holders(1)[..3], [1, 2, 102]);
+    let found = vec![hash(1); FILES_NAMED_MAX + 1];
+    let long = Body::Files {
+        node: NodeId(1),
+        verb: FileVerb::Report {
+            found,
+            lost: Vec::new(),
+        },
+    };
+    assert!(matches!(cluster.reply(long), Reply::Refused(_)));
+}
+
+#[test]
+fn a_merged_file_replaces_its_parts_once_it_has_its_copies() {
+    let mut cluster = Cluster::with_stores();
+    (1..=5).for_each(|file| cluster.play(file));
+    assert_eq!(cluster.merge(&[1, 2], 20), Reply::Done);
+    assert_eq!(cluster.merge(&[3, 4], 21), Reply::Done);
+    cluster.copy(20, &[1]);
+    assert_eq!(
+        (cluster.segments(), cluster.class(20)),
+        (vec![1, 2, 3, 4, 5], Some(FileClass::Merge))
+    );
+    cluster.copy(20, &[4]);
+    assert_eq!(
+        (cluster.segments(), cluster.class(20)),
+        (vec![20, 3, 4, 5], Some(FileClass::Games))
+    );
+    assert_eq!(
+        (cluster.class(1), cluster.holders(20)),
+        (None, vec![RENTAL, 1, 4])
+    );
+
+    // The other merge loses a part while it waits.
+    cluster.retain(4, 200, u64::MAX);
+    cluster.copy(21, &[1, 2]);
+    assert_eq!((cluster.segments(), cluster.class(21)), (vec![4, 5], None));
+}
+
+#[test]
+fn a_merge_needs_a_voters_copy_and_ends_with_its_last_holder() {
+    for mut cluster in [Cluster::at(9), Cluster::with_stores()] {
+        (1..=2).for_each(|file| cluster.play(file));
+        assert_eq!(cluster.merge(&[1, 2], 20), Reply::Done);
+        cluster.copy(20, &NAS);
+        assert_eq!(cluster.segments(), [1, 2]);
+        for node in [NAS[0], NAS[1], RENTAL].map(NodeId) {
+            cluster.apply(Body::ForgetNode { node });
+        }
+        assert_eq!((cluster.segments(), cluster.class(20)), (vec![1, 2], None));
+    }
+}
+
+/// A transfer from four players to three changes only the manifest.
+#[test]
+fn the_same_weights_keep_the_manifests_of_two_configurations() {
+    let mut cluster = Cluster::with_stores();
+    cluster.train(10);
+    let first = cluster.0.models(&name()).next().unwrap().record.clone();
+    for (configuration, manifest) in [("hex8_3p", 12), ("hex8_2p", 13)] {
+        let model = ModelRecord {
+            manifest: hash(manifest),
+            ..first.clone()
+        };
+        cluster.apply(Body::RegisterModel {
+            configuration: configuration.parse().unwrap(),
+            model,
+        });
+    }
+    let network = Some(FileClass::Network);
+    assert_eq!(
+        [10, 11, 12, 13].map(|file| cluster.class(file)),
+        [network, network, network, None]
+    );
+}
+
+#[test]
+fn limits_spare_the_window_and_the_networks_in_use() {
+    let mut cluster = Cluster::with_stores();
+    (1..=6).for_each(|file| cluster.play(file));
+    cluster.retain(5, 500, u64::MAX);
+    assert_eq!(cluster.segments(), [2, 3, 4, 5, 6]);
+    assert_eq!(
+        (cluster.class(4), cluster.class(5)),
+        (Some(FileClass::OldGames), Some(FileClass::Games))
+    );
+    cluster.change(
+        RENTAL,
+        FileVerb::Drop {
+            spare: vec![hash(2)],
+            old: vec![hash(3)],
+        },
+    );
+    assert_eq!(
+        (cluster.holders(2), cluster.holders(3)),
+        (vec![RENTAL], vec![])
+    );
+    cluster.retain(4, 0, u64::MAX);
+    assert_eq!(
+        (cluster.segments(), cluster.class(4)),
+        (vec![4, 5, 6], Some(FileClass::Games))
+    );
+
+    for model in [10, 12, 14, 16] {
+        cluster.train(model);
+    }
+    for model in [10, 14, 16] {
+        cluster.apply(Body::RejectModel {
+            configuration: name(),
+            model: hash(model),
+            reason: Note::text("no"),
+        });
+    }
+    cluster.retain(4, 0, 0);
+    let left = [10, 12, 14, 16].map(|model| cluster.class(model).is_some());
+    assert_eq!(
+        left,
+        [false, true, false, true],
+        "the candidate and the latest stay"
+    );
+}
+
+#[test]
+fn a_restored_state_forgets_the_old_voters_and_their_copies() {
+    for level in [8, 9] {
+        let mut cluster = Cluster::at(level);
+        (1..=2).for_each(|file| cluster.play(file));
+        [10, 12].into_iter().for_each(|model| cluster.train(model));
+        if level == 9 {
+            assert_eq!(cluster.merge(&[1, 2], 20), Reply::Done);
+        }
+        let new = NodeRecord {
+            role: Role::Voter,
+            ..record(9)
+        };
+        cluster
+            .0
+            .restart_on(&new, |file| hashes(&[2, 10, 11]).contains(&file));
+        cluster.0.forget_other_voters(new.id);
+        assert!(cluster.0.waiting_merges(&name()).is_empty());
+        assert_eq!(cluster.0.retire_lost_games(), 30);
+        assert_eq!(cluster.segments(), [2]);
+        assert_eq!(
+            [2, 10, 11, 12].map(|file| cluster.holders(file)),
+            [vec![9], vec![9], vec![9], vec![]]
+        );
+        assert_eq!(
+            Vec::from_iter(cluster.0.nodes().map(|node| node.record.id.0)),
+            [4, 5, 6, 9]
+        );
+        assert_eq!(State::restore(&cluster.0.snapshot()).unwrap(), cluster.0);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 64, rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    /// Whatever the nodes ask for and in whichever order, no game of the window loses its second store.
+    #[test]
+    fn giving_up_copies_and_merging_never_endanger_the_window(steps in prop::collection::vec((0..8_u8, 0..16_u8, 1..=RENTAL), 0..120)) {
+        let mut cluster = Cluster::with_stores();
+        let stored = |cluster: &Cluster, file| cluster.holders(file).iter().filter(|node| **node != RENTAL).count().min(2);
+        for (verb, file, node) in steps {
+            let before: Vec<_> = cluster.segments().into_iter().map(|file| (file, stored(&cluster, file))).collect();
+            match verb {
+                0 => cluster.play(file % 12),
+                1..=3 => cluster.copy(file, &[node]),
+                4 | 5 => cluster.change(node, FileVerb::Drop { spare: vec![hash(file)], old: vec![hash(file)] }),
+                6 => drop(cluster.merge(&[file % 12, (file + node as u8) % 12], 12 + file % 4)),
+                _ if before.is_empty() => {}
+                _ => cluster.retain(node, u64::MAX, u64::MAX),
+            }
+            for file in cluster.segments().into_iter().filter(|file| cluster.class(*file) == Some(FileClass::Games)) {
+                let known = before.iter().find(|(known, _)| *known == file).map(|(_, copies)| *copies);
+                let least = known.unwrap_or(if file < 12 { 0 } else { 2 });
+                prop_assert!(stored(&cluster, file) >= least);
+            }
+        }
+        prop_assert_eq!(State::restore(&cluster.0.snapshot()).unwrap(), cluster.0);
+    }
+}
