@@ -32,7 +32,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Operating a cluster",
         &[
-            "cluster", "token", "key", "cert", "raft", "snapshot", "recover", "inspect",
+            "cluster", "token", "key", "cert", "raft", "backup", "snapshot", "recover", "inspect",
         ],
     ),
     (

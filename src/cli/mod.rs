@@ -3,6 +3,7 @@
 //!
 //! Data goes to stdout and messages to stderr. Text and `--json` output are built from the same values.
 
+mod backup;
 mod cert;
 mod cluster;
 mod common;
@@ -115,6 +116,9 @@ enum Command {
     /// Acquire and release cluster-wide locks
     #[command(subcommand)]
     Lock(lock::LockCommand),
+    /// Create, check and restore backups of the state, networks and games
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
     /// Save, inspect and restore the cluster's state, without any weights
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
@@ -243,6 +247,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Model(command) => model::run(&command),
         Command::Config(command) => config::run(command),
         Command::Lock(command) => lock::run(command),
+        Command::Backup(command) => backup::run(&command),
         Command::Snapshot(command) => snapshot::run(&command),
         Command::Recover(args) => recover::run(&args),
         Command::Events(command) => events::run(&command),

@@ -1,0 +1,303 @@
+//! The folder of backups.
+//!
+//! `files/` has every file once, laid out like a node's `blobs`. Each backup is a manifest in `backups/`, which is
+//! written last. So a backup that was interrupted does not exist, and the next one uses the files that it left.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, TryLockError};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+use chrono::{DateTime, NaiveDateTime, Utc};
+use clap::Args;
+use riftmesh_base::limits::BLOB_BYTES_MAX;
+use riftmesh_base::{BlobHash, ClusterId, Millis};
+use riftmesh_storage::format::is_user_file;
+use riftmesh_userio::output::{Replace, write_file};
+use serde::{Deserialize, Serialize};
+
+use crate::output::eprint_line;
+
+/// The version of the manifest.
+pub const VERSION: u32 = 1;
+const FILES: &str = "files";
+const BACKUPS: &str = "backups";
+const NAME_FORMAT: &str = "%Y-%m-%dT%H%M%S%.3fZ";
+const ENDING: &str = ".json";
+
+/// One backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupManifest {
+    pub version: u32,
+    /// The date at which the state was saved, in milliseconds since 1970.
+    pub created: Millis,
+    pub cluster: Option<ClusterId>,
+    /// The file that `snapshot save` would have written.
+    pub snapshot: BlobHash,
+    pub has_games: bool,
+    /// False if a file is missing that should have been there.
+    pub is_complete: bool,
+    /// All other files.
+    pub files: BTreeSet<BlobHash>,
+}
+
+/// The options that name one backup.
+#[derive(Debug, Args)]
+pub struct ChosenBackup {
+    /// Folder that `backup create` wrote
+    #[arg(value_name = "DIR")]
+    pub folder: PathBuf,
+    /// Name of the backup, such as 2026-12-26T030000.000Z. Default: the newest complete one
+    #[arg(long)]
+    backup: Option<String>,
+}
+
+impl ChosenBackup {
+    /// Opens the folder, and returns it with the backup's name and manifest.
+    pub fn open(&self) -> anyhow::Result<(BackupFolder, String, BackupManifest)> {
+        let folder = BackupFolder::open(&self.folder, Use::Read)?;
+        let mut names = folder.finished_names()?;
+        if let Some(wanted) = &self.backup {
+            let wanted = wanted.trim_end_matches(ENDING);
+            let newest = names
+                .iter()
+                .rev()
+                .take(5)
+                .cloned()
+                .collect::<Vec<_>>()
+                .join(", ");
+            ensure!(
+                names.iter().any(|name| name == wanted),
+                "there is no backup {wanted}; the newest are {newest}"
+            );
+            names = vec![wanted.to_owned()];
+        }
+        let newest = names.last().cloned().unwrap_or_default();
+        for name in names.into_iter().rev() {
+            let manifest = folder.manifest(&name)?;
+            if manifest.is_complete {
+                if name != newest {
+                    eprint_line(&format!(
+                        "warning: the backups after {name} are incomplete; --backup chooses one"
+                    ));
+                }
+                return Ok((folder, name, manifest));
+            }
+        }
+        let manifest = folder.manifest(&newest)?;
+        Ok((folder, newest, manifest))
+    }
+}
+
+/// The kind of access. Readers share the folder; pruning beside a new backup could delete its files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Use {
+    Read,
+    Write,
+}
+
+/// An open and locked folder.
+pub struct BackupFolder {
+    root: PathBuf,
+    _lock: File,
+}
+
+impl BackupFolder {
+    /// Opens a folder for writing, and makes it if it is missing or empty.
+    pub fn create(root: &Path) -> anyhow::Result<Self> {
+        if ![BACKUPS, FILES].iter().all(|part| root.join(part).is_dir()) {
+            let names = if root.exists() {
+                names_in(root)?
+            } else {
+                Vec::new()
+            };
+            ensure!(
+                !names.iter().any(|name| is_user_file(name.as_ref())),
+                "{} has other files and no backups; name an empty or new folder",
+                root.display()
+            );
+            // The state holds the hashes of keys and tokens.
+            let mut private = fs::DirBuilder::new();
+            std::os::unix::fs::DirBuilderExt::mode(private.recursive(true), 0o700);
+            for part in [BACKUPS, FILES] {
+                private
+                    .create(root.join(part))
+                    .with_context(|| format!("cannot make {}", root.display()))?;
+            }
+        }
+        Self::open(root, Use::Write)
+    }
+
+    pub fn open(root: &Path, access: Use) -> anyhow::Result<Self> {
+        let lock = File::open(root.join(BACKUPS));
+        let lock = lock.with_context(|| {
+            format!(
+                "{} is not a folder that `riftmesh backup create` wrote",
+                root.display()
+            )
+        })?;
+        let locked = match access {
+            Use::Read => lock.try_lock_shared(),
+            Use::Write => lock.try_lock(),
+        };
+        match locked {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => bail!(
+                "another `riftmesh backup` uses {}; try again later",
+                root.display()
+            ),
+            Err(TryLockError::Error(error)) => eprint_line(&format!(
+                "warning: {} cannot be locked ({error}); never prune it while a backup runs",
+                root.display()
+            )),
+        }
+        Ok(Self {
+            root: root.to_owned(),
+            _lock: lock,
+        })
+    }
+
+    pub fn path(&self, file: BlobHash) -> PathBuf {
+        let name = file.to_string();
+        self.root.join(FILES).join(&name[..2]).join(name)
+    }
+
+    /// Reads a file and checks it against its hash.
+    pub fn read(&self, file: BlobHash) -> anyhow::Result<Vec<u8>> {
+        let path = self.path(file);
+        let length = fs::metadata(&path)
+            .with_context(|| format!("{} is missing", path.display()))?
+            .len();
+        ensure!(length <= BLOB_BYTES_MAX, "{} is damaged", path.display());
+        let bytes = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        ensure!(
+            BlobHash::of(&bytes) == file,
+            "{} is damaged",
+            path.display()
+        );
+        Ok(bytes)
+    }
+
+    /// Stores a file durably.
+    pub fn put(&self, file: BlobHash, bytes: &[u8]) -> anyhow::Result<()> {
+        let path = self.path(file);
+        if let Some(shard) = path.parent().filter(|shard| !shard.is_dir()) {
+            fs::create_dir_all(shard)
+                .with_context(|| format!("cannot make {}", shard.display()))?;
+        }
+        Ok(write_file(&path, bytes, Replace::AnyFile)?)
+    }
+
+    /// Returns all files, with their paths.
+    pub fn files(&self) -> anyhow::Result<Vec<(BlobHash, PathBuf)>> {
+        let shards = (0..=u8::MAX).map(|shard| self.root.join(FILES).join(format!("{shard:02x}")));
+        let mut files = Vec::new();
+        for shard in shards.filter(|shard| shard.is_dir()) {
+            let names = names_in(&shard)?.into_iter();
+            files.extend(names.filter_map(|name| Some((name.parse().ok()?, shard.join(name)))));
+        }
+        Ok(files)
+    }
+
+    /// Returns the names of the backups, oldest first.
+    pub fn names(&self) -> anyhow::Result<Vec<String>> {
+        let names = names_in(&self.root.join(BACKUPS))?;
+        let names = names.iter().filter_map(|name| name.strip_suffix(ENDING));
+        let own = names.filter(|name| NaiveDateTime::parse_from_str(name, NAME_FORMAT).is_ok());
+        let mut names: Vec<_> = own.map(str::to_owned).collect();
+        names.sort();
+        Ok(names)
+    }
+
+    /// Like [`Self::names`], but fails if there are none.
+    pub fn finished_names(&self) -> anyhow::Result<Vec<String>> {
+        let names = self.names()?;
+        ensure!(
+            !names.is_empty(),
+            "{} has no finished backup",
+            self.root.display()
+        );
+        Ok(names)
+    }
+
+    pub fn manifest_path(&self, name: &str) -> PathBuf {
+        self.root.join(BACKUPS).join(format!("{name}{ENDING}"))
+    }
+
+    pub fn manifest(&self, name: &str) -> anyhow::Result<BackupManifest> {
+        let path = self.manifest_path(name);
+        let read = || BackupManifest::from_bytes(&fs::read(&path)?);
+        read().with_context(|| format!("cannot read {}", path.display()))
+    }
+
+    /// Finishes a backup, and returns its name.
+    pub fn commit(&self, manifest: &BackupManifest) -> anyhow::Result<String> {
+        // The files are synced, but not yet the new folders that hold them.
+        for folder in [self.root.join(FILES), self.root.clone()] {
+            File::open(&folder)
+                .and_then(|folder| folder.sync_all())
+                .with_context(|| format!("cannot sync {}", folder.display()))?;
+        }
+        let date = DateTime::<Utc>::from_timestamp_millis(manifest.created.0.try_into()?)
+            .context("the clock is wrong")?;
+        let name = date.format(NAME_FORMAT).to_string();
+        write_file(
+            &self.manifest_path(&name),
+            &serde_json::to_vec_pretty(manifest)?,
+            Replace::Nothing,
+        )?;
+        Ok(name)
+    }
+}
+
+impl BackupManifest {
+    fn from_bytes(bytes: &[u8]) -> anyhow::Result<Self> {
+        #[derive(Deserialize)]
+        struct Versioned {
+            version: u32,
+        }
+        const DAMAGED: &str = "it is damaged; delete it to go on with the other backups";
+        let Versioned { version } = serde_json::from_slice(bytes).context(DAMAGED)?;
+        ensure!(
+            version == VERSION,
+            "it has version {version}, and this build reads {VERSION}; upgrade riftmesh"
+        );
+        serde_json::from_slice(bytes).context(DAMAGED)
+    }
+}
+
+fn names_in(folder: &Path) -> anyhow::Result<Vec<String>> {
+    let list = || {
+        let names = fs::read_dir(folder)?
+            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+        names.collect::<std::io::Result<Vec<_>>>()
+    };
+    list().with_context(|| format!("cannot list {}", folder.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_files_are_never_taken_for_backups() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir(root.path().join(BACKUPS)).unwrap();
+        fs::write(root.path().join(BACKUPS).join("2019-export.json"), "{}").unwrap();
+        assert!(BackupFolder::create(root.path()).is_err());
+        let folder = BackupFolder::open(root.path(), Use::Write).unwrap();
+        assert!(folder.finished_names().is_err());
+    }
+
+    #[test]
+    fn golden_bytes() {
+        let (snapshot, file) = (BlobHash([1; 32]), BlobHash([2; 32]));
+        let text = format!(
+            r#"{{"version":1,"created":1798144257000,"cluster":null,"snapshot":"{snapshot}","has_games":true,"is_complete":false,"files":["{file}"]}}"#
+        );
+        let manifest = BackupManifest::from_bytes(text.as_bytes()).unwrap();
+        assert_eq!(serde_json::to_string(&manifest).unwrap(), text);
+        let newer = BackupManifest::from_bytes(br#"{"version":2,"files":7}"#).unwrap_err();
+        assert!(newer.to_string().contains("upgrade"), "{newer}");
+    }
+}

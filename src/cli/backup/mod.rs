@@ -1,0 +1,36 @@
+//! `backup`: saves a cluster's state and files in a folder, checks that folder, and starts a new cluster from it.
+
+mod create;
+mod drill;
+mod folder;
+mod prune;
+mod restore;
+mod verify;
+
+use clap::Subcommand;
+
+use crate::cli::Exit;
+use crate::cli::common::remote::with_request_exit;
+
+/// The `backup` family.
+#[derive(Debug, Subcommand)]
+pub enum BackupCommand {
+    /// Add a backup to a folder: the state, all networks, the job archive and optionally the games
+    Create(create::CreateArgs),
+    /// Check that a backup is whole, and optionally that its champions play
+    Verify(verify::VerifyArgs),
+    /// Delete old backups, and the files that only they need
+    Prune(prune::PruneArgs),
+    /// Restore a backup into an empty data directory, whose node becomes the only voter
+    Restore(restore::RestoreArgs),
+}
+
+/// Runs a `backup` command.
+pub fn run(command: &BackupCommand) -> anyhow::Result<Exit> {
+    match command {
+        BackupCommand::Create(args) => with_request_exit(create::run(args)),
+        BackupCommand::Verify(args) => verify::run(args),
+        BackupCommand::Prune(args) => prune::run(args),
+        BackupCommand::Restore(args) => restore::run(args),
+    }
+}

@@ -1,0 +1,98 @@
+//! `backup prune`: deletes old manifests, and then the files that no manifest names.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::path::PathBuf;
+
+use anyhow::Context;
+use clap::{Args, value_parser};
+use serde::Serialize;
+
+use super::folder::{BackupFolder, Use};
+use crate::cli::Exit;
+use crate::cli::common::units::megabytes;
+use crate::output::{count, json, print_line};
+
+/// Options of `backup prune`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Example:
+  riftmesh backup prune /var/backups/riftmesh --keep 14
+Exit codes: 0 pruned, 1 refused or failed; the backups to keep are whole either way")]
+pub struct PruneArgs {
+    /// Folder that `backup create` wrote
+    #[arg(value_name = "DIR")]
+    folder: PathBuf,
+    /// Number of complete backups to keep; incomplete ones between them stay too
+    #[arg(long, value_parser = value_parser!(u32).range(1..))]
+    keep: u32,
+    /// Only say what would be deleted
+    #[arg(long)]
+    dry_run: bool,
+    /// Print as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct PruneAnswer {
+    kept: Vec<String>,
+    deleted: Vec<String>,
+    deleted_files: usize,
+    deleted_bytes: u64,
+}
+
+/// Runs `backup prune`.
+pub fn run(args: &PruneArgs) -> anyhow::Result<Exit> {
+    let folder = BackupFolder::open(&args.folder, Use::Write)?;
+    let (mut answer, mut needed, mut complete) = (PruneAnswer::default(), BTreeSet::new(), 0);
+    answer.deleted = folder.finished_names()?;
+    while complete < args.keep
+        && let Some(name) = answer.deleted.pop()
+    {
+        let manifest = folder.manifest(&name)?;
+        complete += u32::from(manifest.is_complete);
+        needed.extend(manifest.files.into_iter().chain([manifest.snapshot]));
+        answer.kept.insert(0, name);
+    }
+    let remove = |path: &std::path::Path| match args.dry_run {
+        true => Ok(()),
+        false => fs::remove_file(path).with_context(|| format!("cannot delete {}", path.display())),
+    };
+    let manifests: Vec<_> = answer
+        .deleted
+        .iter()
+        .map(|name| folder.manifest_path(name))
+        .collect();
+    manifests.iter().try_for_each(|path| remove(path))?;
+    // After a power cut no manifest may come back whose files are gone.
+    if let Some(backups) = manifests.first().and_then(|path| path.parent()) {
+        File::open(backups)?.sync_all()?;
+    }
+    for (_, path) in folder
+        .files()?
+        .into_iter()
+        .filter(|(file, _)| !needed.contains(file))
+    {
+        answer.deleted_bytes += path.metadata().map_or(0, |file| file.len());
+        answer.deleted_files += 1;
+        remove(&path)?;
+    }
+    if args.json {
+        json(&answer)?;
+    } else {
+        print_line(&format!(
+            "{} {} and {} ({}); {} left",
+            if args.dry_run {
+                "would delete"
+            } else {
+                "deleted"
+            },
+            count(answer.deleted.len(), "backup"),
+            count(answer.deleted_files, "file"),
+            megabytes(answer.deleted_bytes),
+            count(answer.kept.len(), "backup")
+        ));
+    }
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,109 @@
+//! `backup restore`: creates a single-voter cluster with the state and the files of a backup.
+
+use std::path::PathBuf;
+
+use anyhow::Context;
+use clap::Args;
+use riftmesh_base::HostAddress;
+use riftmesh_node::config::reach::own_address;
+use riftmesh_storage::BlobStore;
+use serde::Serialize;
+
+use super::folder::ChosenBackup;
+use crate::cli::Exit;
+use crate::cli::common::remote::progress_bar;
+use crate::cli::snapshot::{RestoreAnswer, RestoredNode, SavedState};
+use crate::output::{count, eprint_line, json, print_line};
+
+/// Options of `backup restore`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Example, with every voter lost:
+  riftmesh backup restore /var/backups/riftmesh --dir data --listen 10.0.0.1:7700
+  riftmesh node run --dir data --name a --credential cluster.credential --listen 10.0.0.1:7700 --seeds 10.0.0.1:7700
+  riftmesh raft add-voter b        once other nodes run on empty directories
+The old voters are forgotten, and games that the backup lacks are no longer listed.
+Exit codes: 0 restored, 1 refused, or restored without some files")]
+pub struct RestoreArgs {
+    #[command(flatten)]
+    chosen: ChosenBackup,
+    /// Data directory of the new node: empty, or missing
+    #[arg(long)]
+    dir: PathBuf,
+    /// Address at which other nodes will reach the new node (its `--listen`)
+    #[arg(long)]
+    listen: HostAddress,
+    /// Print as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct BackupRestoreAnswer {
+    backup: String,
+    #[serde(flatten)]
+    node: RestoreAnswer,
+    files: usize,
+    /// The rows of the games that the backup does not have.
+    rows_left_out: u64,
+    faults: Vec<String>,
+}
+
+/// Runs `backup restore`.
+pub fn run(args: &RestoreArgs) -> anyhow::Result<Exit> {
+    let address = own_address(&args.listen).context("--listen")?;
+    let (folder, backup, manifest) = args.chosen.open()?;
+    let snapshot = folder
+        .read(manifest.snapshot)
+        .context("choose an older backup with --backup")?;
+    let saved = SavedState::read(&snapshot)?;
+    let node = RestoredNode::begin(&args.dir)?;
+    let (blobs, mut faults) = (BlobStore::open(&node.home.blobs())?, Vec::new());
+    for file in progress_bar(manifest.files.len() as u64, "files")?.wrap_iter(manifest.files.iter())
+    {
+        match folder.read(*file) {
+            Ok(bytes) => drop(blobs.put(&bytes)?),
+            Err(error) => faults.push(error.to_string()),
+        }
+    }
+    let mut rows_left_out = 0;
+    let node = node.finish(saved, address, |state, record| {
+        state.restart_on(record, |file| blobs.contains(&file));
+        state.forget_other_voters(record.id);
+        rows_left_out = state.retire_lost_games();
+    })?;
+    let files = manifest.files.len() - faults.len();
+    if !manifest.is_complete {
+        faults.push(
+            "the backup was incomplete when it was made; `riftmesh status` will name what is lost"
+                .to_owned(),
+        );
+    }
+    let answer = BackupRestoreAnswer {
+        backup,
+        node,
+        files,
+        rows_left_out,
+        faults,
+    };
+    if args.json {
+        json(&answer)?;
+    } else {
+        let left_out = if rows_left_out > 0 {
+            format!(", without {rows_left_out} rows of games")
+        } else {
+            String::new()
+        };
+        print_line(&format!(
+            "restored backup {} with {}{left_out}",
+            answer.backup,
+            count(files, "file")
+        ));
+        answer
+            .faults
+            .iter()
+            .for_each(|fault| eprint_line(&format!("error: {fault}")));
+        answer.node.print(&args.listen);
+    }
+    Ok(Exit::of(answer.faults.is_empty()))
+}
