@@ -5,6 +5,7 @@
 mod clients;
 mod cluster;
 mod exec;
+mod files;
 mod fuzz;
 mod games;
 mod gpu_runner;
