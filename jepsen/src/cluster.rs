@@ -87,6 +87,8 @@ pub struct Cluster {
     launch_modes: Mutex<Vec<LaunchMode>>,
     /// Nodes whose disk was wiped. They must not bootstrap a cluster again.
     wiped: Mutex<BTreeSet<usize>>,
+    /// The voters' `--store`, if the run limits it.
+    pub store: Option<&'static str>,
 }
 
 impl Cluster {
@@ -122,6 +124,7 @@ impl Cluster {
             children: Mutex::new(children),
             launch_modes: Mutex::new(launch_modes),
             wiped: Mutex::default(),
+            store: None,
         })
     }
 
@@ -223,6 +226,12 @@ impl Cluster {
                 option("bootstrap-expect", voters.len().to_string());
             }
             option("slots", "0".to_owned());
+            if let Some(store) = self
+                .store
+                .filter(|_| self.binaries.old.is_none() && self.binaries.other.is_none())
+            {
+                option("store", store.to_owned());
+            }
             // Test both log engines, except in mixed-version runs, because the other build may lack this option.
             if number % 2 == 1 && self.binaries.other.is_none() {
                 option("log-engine", "segments".to_owned());
@@ -304,6 +313,12 @@ impl Cluster {
     pub fn harness_file(&self, number: usize, name: &str) -> PathBuf {
         self.folder
             .join(format!("{}.{name}", self.nodes()[number].name))
+    }
+
+    /// Returns the path at which a node would store the blob with this hash.
+    pub fn blob_path(&self, node: &NodePlan, hash: &str) -> PathBuf {
+        let blobs = self.folder.join(&node.name).join("blobs");
+        blobs.join(hash.get(..2).unwrap_or_default()).join(hash)
     }
 
     /// Empties a stopped node's data directory. A wiped voter restarts with a new id and must be added again.

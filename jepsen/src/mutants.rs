@@ -16,7 +16,7 @@ use crate::site::SiteLayout;
 use crate::verdict::Validity;
 use crate::workload::WorkloadKind;
 
-use WorkloadKind::{Lock, Members, Queue, Register, Repeat, Watch};
+use WorkloadKind::{Files, Lock, Members, Queue, Register, Repeat, Watch};
 
 /// The text that a node logs when a mutant is enabled. If it is missing, the run tested an unmodified build.
 const MUTANT_LOG_MARKER: &str = "breaks a rule on purpose";
@@ -136,6 +136,15 @@ pub const MUTANT_TESTS: &[MutantTest] = &[
         workloads: &[Queue],
         faults: "kill-leader",
         why: "an order repeated after its job is done creates a second job",
+    },
+    MutantTest {
+        mutant: "drop-unasked",
+        voters: 3,
+        workers: 2,
+        clients: 4,
+        workloads: &[Files],
+        faults: "wipe-worker",
+        why: "all stores delete their copies of the same file",
     },
     MutantTest {
         mutant: "no-token-check",

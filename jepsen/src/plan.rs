@@ -97,7 +97,12 @@ impl RunPlan {
             (1..=86_400).contains(&self.time.as_secs()),
             "--time takes 1 to 86400 seconds"
         );
-        let works = |of: &&WorkloadKind| matches!(of, WorkloadKind::Queue | WorkloadKind::Model);
+        let works = |of: &&WorkloadKind| {
+            matches!(
+                of,
+                WorkloadKind::Queue | WorkloadKind::Model | WorkloadKind::Files
+            )
+        };
         if let Some(workload) = self.workloads.iter().find(works) {
             ensure!(
                 self.layout.workers > 0,

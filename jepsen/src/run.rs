@@ -17,7 +17,7 @@ use crate::plan::RunPlan;
 use crate::report;
 use crate::site;
 use crate::verdict::Finding;
-use crate::workload::{Clients, Process, WorkloadKind};
+use crate::workload::{Clients, Process, STORE, WorkloadKind};
 
 /// The time allowed for the cluster to form.
 const FORM_MAX: Duration = Duration::from_secs(90);
@@ -50,7 +50,12 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
     let names: Vec<_> = site.plans.iter().map(|plan| plan.name.as_str()).collect();
     let frames = FrameLog::create(&folder, recorder.started(), &names)?;
     site.wire.log(frames);
-    let cluster = Arc::new(Cluster::create(binaries.clone(), &folder, site, plan.seed)?);
+    let mut cluster = Cluster::create(binaries.clone(), &folder, site, plan.seed)?;
+    cluster.store = plan
+        .workloads
+        .contains(&WorkloadKind::Files)
+        .then_some(STORE);
+    let cluster = Arc::new(cluster);
     let upgrades = plan.faults.contains(&Fault::Upgrade);
     let old = binaries.old.as_deref().filter(|_| upgrades);
     if let Some(old) = old {

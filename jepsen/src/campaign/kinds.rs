@@ -19,7 +19,7 @@ pub struct RunKind {
     disks: bool,
 }
 
-use WorkloadKind::{Lock, Members, Model, Queue, Register, Repeat, Watch};
+use WorkloadKind::{Files, Lock, Members, Model, Queue, Register, Repeat, Watch};
 
 const fn kind(
     voters: u16,
@@ -91,6 +91,7 @@ const KINDS: &[RunKind] = &[
         false,
     ),
     kind(3, 2, &[Queue], "jobs", false),
+    kind(3, 2, &[Files], "wipe-worker,wipe,kill-leader", false),
     kind(3, 1, &[Queue], "trust,kill-leader", false),
     kind(
         3,

@@ -2,6 +2,7 @@
 
 mod chains;
 mod clocks;
+mod copies;
 pub mod coverage;
 mod delays;
 mod disks;
@@ -100,6 +101,7 @@ pub fn judge(history: &History, faults: &[Fault], workloads: &[WorkloadKind]) ->
             ]),
             WorkloadKind::Members => findings.push(members::follow_orders(history)),
             WorkloadKind::Watch => findings.push(watches::deliver_each_event_once(history)),
+            WorkloadKind::Files => findings.push(copies::two_copies_survive(history)),
             WorkloadKind::Model => findings.extend([
                 models::champions_follow_each_other(history),
                 models::promotions_have_evidence(history),

@@ -93,6 +93,8 @@ pub enum Fault {
     NoFiles,
     /// A voter is restarted with an empty disk.
     Wipe,
+    /// A worker is killed, and a new one starts on an empty disk.
+    WipeWorker,
     /// A voter and a copy of its data directory run at the same time.
     Copy,
     /// [`Fault::Starve`] on the leader.
@@ -371,6 +373,12 @@ pub const FAULTS: &[(Fault, &str, &str, &str)] = &[
         "wipe",
         "replace",
         "a voter restarts with an empty disk",
+    ),
+    (
+        Fault::WipeWorker,
+        "wipe-worker",
+        "rentals",
+        "a worker is killed, and a new one starts on an empty disk",
     ),
     (
         Fault::Copy,

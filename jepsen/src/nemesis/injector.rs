@@ -125,6 +125,7 @@ impl<'a> FaultInjector<'a> {
             Fault::DiskFull => self.fill_disk(fault),
             _ if fault.cuts_power() => self.break_disk(fault),
             Fault::Wipe => self.wipe(fault),
+            Fault::WipeWorker => self.wipe_worker(),
             Fault::Drain => self.drain(),
             Fault::HangJob => self.hang_job(),
             Fault::NoFiles => self.limit_files(),
@@ -433,6 +434,18 @@ impl<'a> FaultInjector<'a> {
         self.cluster.kill(victim)?;
         self.cluster.wipe(victim)?;
         Ok(self.active(&victims, "killed and wiped", Undo::Replace(victim, old)))
+    }
+
+    fn wipe_worker(&mut self) -> anyhow::Result<FaultStart> {
+        let victims = self.one_of(&self.running(false));
+        let Some(victim) = victims.first().copied() else {
+            return Ok(FaultStart::Skipped(
+                "no suitable node is running".to_owned(),
+            ));
+        };
+        self.cluster.kill(victim)?;
+        self.cluster.wipe(victim)?;
+        Ok(self.active(&victims, "killed and wiped", Undo::Start(vec![victim])))
     }
 
     fn drain(&mut self) -> anyhow::Result<FaultStart> {

@@ -2,6 +2,7 @@
 
 mod chains;
 mod delays;
+mod files;
 mod jobs;
 mod locks;
 mod members;
@@ -28,6 +29,7 @@ use crate::edn::Edn;
 use crate::history::{Actor, Kind, Recorder};
 use crate::phase::RunPhase;
 
+pub use files::STORE;
 use locks::Counters;
 pub use queue::{JOBS_LISTED, KEY_PREFIX};
 
@@ -48,6 +50,8 @@ pub enum WorkloadKind {
     Watch,
     /// Train, evaluate, promote, reject and roll back models.
     Model,
+    /// Count the copies of games and networks on the disks, while small stores must make room.
+    Files,
 }
 
 impl std::fmt::Display for WorkloadKind {
@@ -60,6 +64,7 @@ impl std::fmt::Display for WorkloadKind {
             Self::Members => "members",
             Self::Watch => "watch",
             Self::Model => "model",
+            Self::Files => "files",
         })
     }
 }
@@ -75,6 +80,7 @@ impl WorkloadKind {
             Self::Members => &["members", "remove-voter", "add-voter"],
             Self::Watch => &["watch"],
             Self::Model => &["lesson", "judge", "models", "watch"],
+            Self::Files => &["copies"],
         }
     }
 
@@ -84,7 +90,7 @@ impl WorkloadKind {
             // A learner must stay caught up for ten seconds to become a voter, and only then is the next voter removed.
             Self::Members => 150,
             // The first champion needs self-play, training and a few hundred games.
-            Self::Model => 90,
+            Self::Model | Self::Files => 90,
             Self::Queue | Self::Register | Self::Lock | Self::Repeat | Self::Watch => 0,
         })
     }
@@ -173,6 +179,9 @@ impl Clients {
                 WorkloadKind::Watch => {
                     let one: Work = |process, phase| process.watch_until(phase);
                     work.extend(vec![one; threads.div_ceil(2)]);
+                }
+                WorkloadKind::Files => {
+                    work.push(|process, phase| process.count_copies_until(phase))
                 }
                 // Two clients judge concurrently, so that either may act on a stale champion.
                 WorkloadKind::Model => {

@@ -1,0 +1,84 @@
+//! Checks that a file with two copies survives.
+
+use std::collections::BTreeMap;
+
+use crate::edn::Edn;
+use crate::history::{Actor, History, Kind};
+use crate::nemesis::FAULTS;
+use crate::verdict::Finding;
+
+/// Checks that a protected file which two voters had is never on none, unless two voters have lost a disk since.
+pub fn two_copies_survive(history: &History) -> Finding {
+    const PROPERTY: &str = "files survive";
+    let loses_a_disk = |name: &str| {
+        FAULTS
+            .iter()
+            .any(|(fault, own, ..)| *own == name && fault.replaces())
+    };
+    // The disks that had been lost when the count began in which each file last had two copies.
+    let mut doubled = BTreeMap::new();
+    let (mut disks_lost, mut before_count) = (0, 0);
+    for event in &history.events {
+        match (event.actor, event.kind) {
+            (Actor::Nemesis, Kind::Invoke) if loses_a_disk(&event.f) => disks_lost += 1,
+            // The fault was skipped.
+            (Actor::Nemesis, Kind::Fail) if loses_a_disk(&event.f) => disks_lost -= 1,
+            (_, Kind::Invoke) if event.f == "copies" => before_count = disks_lost,
+            (_, Kind::Ok) if event.f == "copies" => {
+                for copies in event.value.items().unwrap_or_default() {
+                    let file = copies.get("file").and_then(Edn::text).unwrap_or_default();
+                    match (copies.get("voters").and_then(Edn::int), doubled.get(file)) {
+                        (Some(2..), _) => doubled.extend([(file, before_count)]),
+                        (Some(0), Some(then)) if disks_lost - then < 2 => {
+                            let detail = format!(
+                                "file {file} had two copies, and no voter has it at {}",
+                                event.index
+                            );
+                            return Finding::invalid(PROPERTY, detail);
+                        }
+                        _ => {}
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    match doubled.len() {
+        0 => Finding::unknown(PROPERTY, "no file got two copies"),
+        files => Finding::valid(PROPERTY, format!("{files} files with two copies")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checker::builder::HistoryBuilder;
+    use crate::nemesis::Fault;
+    use crate::verdict::Validity;
+
+    #[test]
+    fn only_two_lost_disks_excuse_a_lost_file() {
+        let seen = |voters| {
+            Edn::Vector(vec![Edn::map([
+                ("file", Edn::from("ab")),
+                ("voters", Edn::Int(voters)),
+            ])])
+        };
+        let verdict = |first, faults: &[Fault]| {
+            let mut history = HistoryBuilder::default().ok("copies", seen(first));
+            for fault in faults {
+                history = history.event(Actor::Nemesis, Kind::Invoke, &fault.to_string(), Edn::Nil);
+            }
+            two_copies_survive(&history.ok("copies", seen(0)).0).validity
+        };
+        assert_eq!(verdict(1, &[]), Validity::Unknown);
+        assert_eq!(
+            verdict(2, &[Fault::Wipe, Fault::WipeWorker]),
+            Validity::Invalid
+        );
+        assert_eq!(
+            verdict(2, &[Fault::Wipe, Fault::WipeLeader]),
+            Validity::Valid
+        );
+    }
+}

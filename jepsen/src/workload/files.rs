@@ -1,0 +1,99 @@
+//! Counts the copies of the newest games and networks on the disks themselves, whatever the cluster says of them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::{Process, fresh_list};
+use crate::client::{Api, RequestFailure};
+use crate::cluster::{Cluster, NodePlan};
+use crate::edn::Edn;
+use crate::phase::RunPhase;
+
+/// The voters' budget. A few networks and a minute of games fill it.
+pub const STORE: &str = "4MiB";
+/// The settings under which little else takes that room, and repairs begin at once.
+const SETTINGS: [(&str, &str); 3] = [
+    ("learning.keep-networks", "1MiB"),
+    ("blobs.keep-unnamed", "2s"),
+    ("blobs.repair-after", "1s"),
+];
+/// The preset `smoke` has at least this many rows in its window.
+const WINDOW_ROWS: u64 = 500;
+
+impl Process<'_> {
+    /// Records the copies of the protected files twice a second, until the phase ends.
+    ///
+    /// # Errors
+    /// Fails if the history cannot be written.
+    pub fn count_copies_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
+        for (key, value) in SETTINGS {
+            let order = Self::write_setting(key, value, &json!("any"), &Value::Null);
+            while !self.send_order(&order) && phase.wait(Duration::from_millis(500)) {}
+        }
+        let (clients, mut segments) = (self.clients, BTreeMap::new());
+        while phase.wait(Duration::from_millis(500)) {
+            let voter = self.any_voter();
+            self.operation("copies", Edn::Nil, |api| {
+                let before = protected(api, &voter, &clients.configuration, &mut segments)?;
+                let counted: Vec<_> = before
+                    .iter()
+                    .map(|file| (file, count(&clients.cluster, file)))
+                    .collect();
+                // A file may have lost its protection while the disks were read.
+                let after = protected(api, &voter, &clients.configuration, &mut segments)?;
+                let still = counted.into_iter().filter(|(file, _)| after.contains(file));
+                Ok(Edn::Vector(still.map(|(_, copies)| copies).collect()))
+            })?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the newest games, the champion and the latest network. `segments` remembers the hash and rows of each serial
+/// number, because the cluster stops listing a file that it has lost.
+fn protected(
+    api: &Api,
+    voter: &NodePlan,
+    configuration: &str,
+    segments: &mut BTreeMap<u64, (String, u64)>,
+) -> Result<Vec<String>, RequestFailure> {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    for file in fresh_list(&api.get(
+        voter,
+        &format!("/v1/data/{configuration}?rows={WINDOW_ROWS}"),
+    )?)? {
+        let number = |field: &str| file[field].as_u64().unwrap_or(0);
+        segments.insert(number("serial"), (text(&file["hash"]), number("rows")));
+    }
+    let mut newer = 0;
+    let window = segments.values().rev().take_while(|(_, rows)| {
+        newer += rows;
+        newer - rows < WINDOW_ROWS
+    });
+    let mut files: Vec<_> = window.map(|(hash, _)| hash.clone()).collect();
+    let models = api.get(voter, "/v1/models")?;
+    let newest_first = fresh_list(&models)?
+        .iter()
+        .filter(|model| model["configuration"] == configuration);
+    let needed = newest_first
+        .enumerate()
+        .filter(|(age, model)| *age == 0 || model["champion"] == true);
+    files.extend(needed.map(|(_, model)| text(&model["entry"]["record"]["hash"])));
+    Ok(files)
+}
+
+fn count(cluster: &Cluster, file: &str) -> Edn {
+    let holders = cluster
+        .nodes()
+        .iter()
+        .filter(|node| cluster.blob_path(node, file).exists());
+    Edn::map([
+        ("file", Edn::from(file.get(..12).unwrap_or(file))),
+        (
+            "voters",
+            Edn::Int(holders.map(|node| i64::from(node.voter)).sum()),
+        ),
+    ])
+}
