@@ -293,7 +293,12 @@ impl Pool {
         expected: Option<NodeId>,
         class: Class,
     ) -> Result<Dialled, DialFailure> {
-        let dialled = self.entry(address, class).await?;
+        let mut dialled = self.entry(address, class).await?;
+        // The connection may have outlived a node whose address has gone to a new one.
+        if expected.is_some_and(|node| node != dialled.node()) {
+            self.suspect(class, &dialled);
+            dialled = self.entry(address, class).await?;
+        }
         match expected {
             Some(node) if node != dialled.node() => {
                 let reason = format!("the address belongs to node {}", dialled.node());

@@ -115,3 +115,38 @@ fn prepare_and_identify_survive_a_peer_restart() {
         bob.runtime.shutdown_background();
     });
 }
+
+/// A wiped machine comes back as another node, while the pool still has a connection to the old one.
+#[test]
+fn a_new_node_is_reached_at_the_address_of_a_killed_one() {
+    let authority = ClusterAuthority::create(ClusterId([9; 16]), wall_clock()).unwrap();
+    let issue = |node| {
+        authority
+            .issue(
+                NodeId(node),
+                Role::Voter,
+                Millis::from_secs(3_600),
+                wall_clock(),
+            )
+            .unwrap()
+    };
+    let any_port = (Ipv4Addr::LOCALHOST, 0).into();
+    let bob = KillableNode::start(issue(2), QuicSettings::default(), any_port);
+    Runtime::new().unwrap().block_on(async {
+        let alice = QuicLink::bind(any_port, &issue(1), QuicSettings::default()).unwrap();
+        alice.pool.get(bob.target(), Class::Bulk).await.unwrap();
+        let carol = KillableNode {
+            credential: issue(3),
+            ..bob
+        }
+        .restart()
+        .await;
+        let mut tries = 0;
+        while alice.pool.get(carol.target(), Class::Bulk).await.is_err() && tries < 3 {
+            sleep(Duration::from_secs(2)).await;
+            tries += 1;
+        }
+        carol.runtime.shutdown_background();
+        assert!(tries < 3);
+    });
+}
