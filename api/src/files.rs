@@ -18,8 +18,8 @@ pub struct RiskAnswer {
     pub checkpoints: u64,
     /// The files of these nodes that no other running node has.
     pub sole_copies: u64,
-    /// Those of them that are networks, checkpoints or games of a training window.
-    pub protected_sole_copies: u64,
+    /// Their networks, checkpoints and games of a training window that no other running store has.
+    pub needed_copies: u64,
     /// The files of these nodes that no other store has yet, and that one is about to copy.
     pub copying: u64,
     /// False below level 9, where only networks are copied.

@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import os
 import shutil
 import subprocess
 import time
@@ -72,9 +73,10 @@ class Machine:
     def blob_bytes(self) -> int:
         """Counts partial and damaged files too."""
         total = 0
-        for path in self.data.glob("blobs/*/*"):
-            with suppress(FileNotFoundError):
-                total += path.stat().st_size
+        for folder, _, names in os.walk(self.data / "blobs"):
+            for name in names:
+                with suppress(FileNotFoundError):
+                    total += os.stat(f"{folder}/{name}").st_size
         return total
 
     def memory(self, field: str) -> int:

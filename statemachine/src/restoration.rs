@@ -11,7 +11,7 @@ use crate::state::{ApplyContext, State};
 
 impl State {
     /// Ends all sessions, and forgets all copies of files. `node` is admitted, and holds the files for which `has` is
-    /// true. Workers that still run report their copies again.
+    /// true. Workers that still run report their copies again; below level 9 they stay listed.
     pub fn restart_on(&mut self, node: &NodeRecord, has: impl Fn(BlobHash) -> bool) {
         let mut context = self.outside_the_log();
         for session in self
@@ -30,7 +30,13 @@ impl State {
             .collect();
         gone.into_iter()
             .for_each(|holder| self.files.forget_node(holder));
-        level8::holders::retain(self, |_| false);
+        // Workers of the last release would never report theirs again.
+        let voters: BTreeSet<_> = self
+            .nodes()
+            .map(|entry| entry.record.id)
+            .filter(|node| self.is_voter(*node))
+            .collect();
+        level8::holders::retain(self, |holder| !voters.contains(holder));
         // The node asks for its admission again when it starts, and reports what goes wrong then.
         drop(self.admit(&mut context, node));
         for (file, _) in table.iter().filter(|(file, _)| has(*file)) {

@@ -410,6 +410,12 @@ fn a_restored_state_forgets_the_old_voters_and_their_copies() {
             .restart_on(&new, |file| hashes(&[2, 10, 11]).contains(&file));
         cluster.0.forget_other_voters(new.id);
         assert!(cluster.0.waiting_merges(&name()).is_empty());
+        if level == 8 {
+            assert_eq!(cluster.holders(2), [RENTAL, 9]);
+            cluster.apply(Body::ForgetNode {
+                node: NodeId(RENTAL),
+            });
+        }
         assert_eq!(cluster.0.retire_lost_games(), 30);
         assert_eq!(cluster.segments(), [2]);
         assert_eq!(
@@ -417,8 +423,8 @@ fn a_restored_state_forgets_the_old_voters_and_their_copies() {
             [vec![9], vec![9], vec![9], vec![]]
         );
         assert_eq!(
-            Vec::from_iter(cluster.0.nodes().map(|node| node.record.id.0)),
-            [4, 5, 6, 9]
+            [1, 4, 9].map(|node| cluster.0.node(NodeId(node)).is_some()),
+            [false, true, true]
         );
         assert_eq!(State::restore(&cluster.0.snapshot()).unwrap(), cluster.0);
     }

@@ -7,12 +7,12 @@ use std::time::Duration;
 use anyhow::ensure;
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
 use riftmesh_base::{BlobHash, NodeId};
-use riftmesh_statemachine::archive::ArchiveBatch;
 use riftmesh_statemachine::files::FileClass;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
 use super::download::Source;
+use super::inventory::LocalBlob;
 use super::{BlobAccess, collector};
 use crate::protocol::files::CopyOrder;
 
@@ -25,8 +25,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(8);
 /// The pause for a file that another download would not mend.
 const PAUSE_UNFIT: Duration = Duration::from_secs(3_600);
 
-/// The error for a file that has its hash, but is not what its worker said. The limits in bytes rely on the size, and
-/// the collector would take a false batch for a part of the archive.
+/// The error for a file that has its hash, but is not what its worker said.
 #[derive(Debug, thiserror::Error)]
 #[error("file {} is smaller than it was registered, or poses as a part of the archive", .0.short())]
 struct UnfitFile(BlobHash);
@@ -145,8 +144,7 @@ async fn copy(blobs: &BlobAccess, order: &CopyOrder) -> anyhow::Result<()> {
         bytes_max: order.bytes.max(MANIFEST_BYTES_MAX as u64),
     };
     blobs.fetch_from(file, source, &mut BTreeSet::new()).await?;
-    let (bytes, start) = blobs.store.peek(&file)?;
-    let is_fit = bytes >= order.bytes && ArchiveBatch::number_in(&start).is_none();
+    let is_fit = LocalBlob::read(&blobs.store, file)?.is_fit(order.bytes);
     if !is_fit && !is_cached {
         collector::remove(blobs, file)?;
     }

@@ -17,6 +17,8 @@ use crate::protocol::{LOCATE_BLOBS_MAX, Located};
 
 /// The time for retrying downloads after the first round: long enough for a holder to restart.
 const OBTAIN_MAX: Duration = Duration::from_secs(30);
+/// The rounds after which a job does without optional blobs that their holders refuse.
+const BUSY_ROUNDS: u32 = 3;
 /// The delay before a blob is located again.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Downloads at a time, which hides the round trips and the syncs of small files.
@@ -63,10 +65,13 @@ impl BlobAccess {
     ) -> anyhow::Result<Obtained> {
         let (mut end, mut obtained) = (None, Obtained::default());
         let mut open: Vec<_> = needed.iter().chain(optional).copied().collect();
-        let (mut places, mut has_tried) = (BTreeMap::new(), false);
+        let (mut places, mut silent, mut rounds) = (BTreeMap::new(), BTreeSet::new(), 0);
         loop {
             let tried = match locate(client, configuration, &open, &mut places).await {
-                Ok(()) => self.try_each(&open, &places, &mut obtained).await,
+                Ok(()) => {
+                    self.try_each(&open, &places, &mut silent, &mut obtained)
+                        .await
+                }
                 Err(error) => Err(error),
             };
             // The first round of a large window may take longer than all retries.
@@ -74,10 +79,22 @@ impl BlobAccess {
             let is_last = Instant::now() + PAUSE >= end;
             let error = match tried {
                 Ok(mut refused) => {
-                    has_tried = true;
+                    rounds += 1;
                     open.retain(|hash| refused.contains_key(hash));
                     let lacking = needed.iter().find_map(|hash| refused.remove(hash));
-                    if lacking.is_none() && (2 * open.len() <= optional.len() || is_last) {
+                    let has_most = lacking.is_none() && 2 * open.len() <= optional.len();
+                    // A holder that has answered may only have been busy.
+                    let may_come = open
+                        .iter()
+                        .filter_map(|hash| places.get(hash))
+                        .flat_map(|place| &place.holders)
+                        .any(|holder| !silent.contains(&holder.node));
+                    if !has_most {
+                        silent.clear();
+                    }
+                    if (has_most && (!may_come || rounds >= BUSY_ROUNDS))
+                        || (lacking.is_none() && is_last)
+                    {
                         obtained.missing = open.into_iter().collect();
                         return Ok(obtained);
                     }
@@ -89,7 +106,7 @@ impl BlobAccess {
                 }
                 // The leader may be away just now. That must not fail a job that has all it needs.
                 Err(_)
-                    if is_last && has_tried && !needed.iter().any(|hash| open.contains(hash)) =>
+                    if is_last && rounds > 0 && !needed.iter().any(|hash| open.contains(hash)) =>
                 {
                     open.retain(|hash| !obtained.files.contains_key(hash));
                     obtained.missing = open.into_iter().collect();
@@ -112,9 +129,10 @@ impl BlobAccess {
         &self,
         wanted: &[BlobHash],
         places: &BTreeMap<BlobHash, Located>,
+        silent: &mut BTreeSet<NodeId>,
         obtained: &mut Obtained,
     ) -> anyhow::Result<BTreeMap<BlobHash, anyhow::Error>> {
-        let (mut refused, mut silent) = (BTreeMap::new(), BTreeSet::new());
+        let mut refused = BTreeMap::new();
         let (mut waiting, mut running) = (wanted.iter(), FuturesUnordered::new());
         loop {
             while running.len() < DOWNLOADS

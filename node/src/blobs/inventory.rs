@@ -15,6 +15,23 @@ pub struct LocalBlob {
     pub batch: Option<u64>,
 }
 
+impl LocalBlob {
+    /// Reads the size and the first bytes of a blob.
+    pub fn read(store: &BlobStore, blob: BlobHash) -> Result<Self, StorageError> {
+        let (bytes, start) = store.peek(&blob)?;
+        Ok(Self {
+            bytes,
+            batch: ArchiveBatch::number_in(&start),
+        })
+    }
+
+    /// True if it can be the file that a worker has registered with this size. The limits in bytes rely on the size, and
+    /// the collector would take a false batch for a part of the archive.
+    pub fn is_fit(self, registered_bytes: u64) -> bool {
+        self.bytes >= registered_bytes && self.batch.is_none()
+    }
+}
+
 /// A partial download or a damaged blob.
 #[derive(Debug, Clone)]
 pub struct Leftover {
@@ -72,12 +89,11 @@ impl Inventory {
         if self.blobs.contains_key(&blob) {
             return false;
         }
-        let Ok((bytes, start)) = store.peek(&blob) else {
+        let Ok(local) = LocalBlob::read(store, blob) else {
             return false;
         };
-        let batch = ArchiveBatch::number_in(&start);
-        self.blobs.insert(blob, LocalBlob { bytes, batch });
-        self.bytes += bytes;
+        self.blobs.insert(blob, local);
+        self.bytes += local.bytes;
         true
     }
 

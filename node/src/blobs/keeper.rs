@@ -12,16 +12,18 @@ use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::files::{FileVerb, StoreOffer};
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use tokio::sync::watch;
-use tokio::task::block_in_place;
+use tokio::task::{block_in_place, yield_now};
 use tokio::time::{Instant, sleep_until};
 
 use super::BlobAccess;
 use super::collector::{self, Collector, Sweep};
 use super::copier::Copier;
+use super::download::Source;
 use super::inventory::Inventory;
 use super::table_client::TableClient;
 use crate::client::deadlines;
 use crate::disk::DiskSpace;
+use crate::protocol::LOCATE_BLOBS_MAX;
 use crate::protocol::files::{CopyWorth, FilePlan, FilePolicy, FileStanding};
 
 /// The interval at which a store asks for orders. A stopping worker waits for it.
@@ -193,12 +195,13 @@ impl FileKeeper {
     /// Lists the disk, and sets the budget to what it has room for.
     async fn look(&mut self, policy: &FilePolicy) -> anyhow::Result<()> {
         let begin = Instant::now();
-        let (changed, space) = block_in_place(|| {
+        let (changed, space) = blocking(|| {
             (
                 self.inventory.refresh(&self.blobs.store),
                 DiskSpace::of(&self.config.dir),
             )
-        });
+        })
+        .await;
         self.changed.extend(changed?);
         let usual = space.map_or(DEFAULT_BUDGET_MAX, |space| {
             (space.total / 5).min(DEFAULT_BUDGET_MAX)
@@ -210,6 +213,8 @@ impl FileKeeper {
         let room = space.map(|space| {
             (self.inventory.bytes + space.free).saturating_sub(space.reserve(policy.reserve_mib))
         });
+        // Below level 9 no game can be given up, so a budget would only keep the networks out.
+        let chosen = if policy.has_table { chosen } else { u64::MAX };
         self.budget = chosen.min(room.unwrap_or(u64::MAX));
         self.next_look = Instant::now() + (begin.elapsed() * REST_FACTOR).max(LOOK_INTERVAL);
         Ok(())
@@ -264,7 +269,9 @@ impl FileKeeper {
                 (Some(CopyWorth::Wanted), Some(_)) if verified >= VERIFIED_BYTES_MAX => {
                     postponed.extend([file])
                 }
-                (Some(CopyWorth::Wanted), Some(local)) if local.batch.is_none() => {
+                (Some(CopyWorth::Wanted), Some(local))
+                    if standing.is_some_and(|standing| local.is_fit(standing.bytes)) =>
+                {
                     verified += local.bytes;
                     self.blobs.set_damaged_aside(vec![file]).await;
                     found.extend(self.blobs.local(&file).map(|_| file));
@@ -285,16 +292,21 @@ impl FileKeeper {
 
     /// Below level 9 a voter stays listed for what it has lost, so no order would bring it back.
     async fn refetch(&self, lost: &[BlobHash]) -> anyhow::Result<()> {
-        for &file in lost {
-            let places = self
+        let mut silent = BTreeSet::new();
+        for files in lost.chunks(LOCATE_BLOBS_MAX) {
+            for place in self
                 .table
                 .client
-                .locate(None, vec![file], deadlines::COMMAND)
-                .await?;
-            let holders: Vec<_> = places.into_iter().flat_map(|place| place.holders).collect();
-            if let Err(error) = self.blobs.fetch(file, &holders).await {
-                tracing::warn!("cannot fetch a lost file: {error:#}");
-                break;
+                .locate(None, files.to_vec(), deadlines::COMMAND)
+                .await?
+            {
+                if let Err(error) = self
+                    .blobs
+                    .fetch_from(place.blob, Source::any_size(&place.holders), &mut silent)
+                    .await
+                {
+                    tracing::debug!("cannot fetch a lost file: {error:#}");
+                }
             }
         }
         Ok(())
@@ -309,12 +321,13 @@ impl FileKeeper {
         let standings = self.table.standings(&Vec::from_iter(blobs)).await?;
         self.reconcile(&policy, &standings).await?;
         self.bytes_in_use =
-            block_in_place(|| collector::bytes_in_use(&self.blobs, &self.inventory, &standings));
+            blocking(|| collector::bytes_in_use(&self.blobs, &self.inventory, &standings)).await;
         let sweep = Sweep::new(policy, standings, self.excess());
-        let listed = block_in_place(|| {
+        let listed = blocking(|| {
             self.collector
                 .sweep(&self.blobs, &mut self.inventory, sweep)
-        });
+        })
+        .await;
         self.swept = Some((Instant::now(), begin.elapsed(), policy.has_table));
         self.give_up(listed?).await
     }
@@ -336,7 +349,7 @@ impl FileKeeper {
                 }
                 Some(worth)
                     if !worth.is_listed()
-                        && block_in_place(|| collector::remove(&self.blobs, file))? =>
+                        && blocking(|| collector::remove(&self.blobs, file)).await? =>
                 {
                     self.inventory.forget(file);
                     removed += 1;
@@ -353,4 +366,12 @@ impl FileKeeper {
         }
         Ok(())
     }
+}
+
+/// Does file I/O on this thread. The runtime may shut down meanwhile, and then panics at the next timer unless the task
+/// yields first.
+async fn blocking<T>(work: impl FnOnce() -> T) -> T {
+    let outcome = block_in_place(work);
+    yield_now().await;
+    outcome
 }

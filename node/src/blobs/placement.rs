@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_statemachine::bounds::COPIES;
-use riftmesh_statemachine::files::{FileClass, FileRecord};
+use riftmesh_statemachine::files::{FileClass, FileOwner, FileRecord};
 
 use crate::protocol::Holder;
 use crate::protocol::files::CopyWorth;
@@ -21,6 +21,8 @@ pub struct Store {
     pub budget: u64,
     pub is_voter: bool,
     pub is_draining: bool,
+    /// True if it has missed probes. Gossip takes many seconds to be sure, and new files must not wait for that.
+    pub is_suspect: bool,
     /// True if it has been gone for so long that its copies are made again.
     pub is_given_up: bool,
 }
@@ -89,7 +91,8 @@ impl StoreFleet {
         stores.filter(|store| !store.is_given_up).count()
     }
 
-    /// Returns the stores that should hold a file: two, in two zones if possible, and for a network all voters.
+    /// Returns the stores that should hold a file: two, in two zones if possible, for a network all voters, and
+    /// for a manifest all stores.
     ///
     /// Files stay where they are if they can. The first copy of all but old games is a voter's, because any worker can
     /// claim to be a store.
@@ -109,14 +112,17 @@ impl StoreFleet {
             false => self.is_running(store.node) && has_room(store),
         };
         let able = || self.stores.iter().filter(is_able);
+        // Readers ask the holders of the weights for the manifest.
+        let is_manifest = matches!(record.owners.last(), Some(FileOwner::Manifest(..)));
         let mut chosen: Vec<_> = able()
-            .filter(|store| store.is_voter && class == FileClass::Network)
+            .filter(|store| is_manifest || (store.is_voter && class == FileClass::Network))
             .collect();
         while chosen.len() < self.wanted(record) {
             let needs_voter = chosen.is_empty() && class != FileClass::OldGames;
             let drawbacks = |store: &Store| {
                 let shares_zone = chosen.iter().any(|other| other.zone == store.zone);
                 (
+                    store.is_suspect && !holds(store),
                     needs_voter && !store.is_voter,
                     store.is_draining,
                     shares_zone,

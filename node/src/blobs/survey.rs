@@ -12,6 +12,8 @@ use crate::protocol::files::CopyOrder;
 
 /// The orders that a store gets at once.
 const ORDERS_MAX: usize = 256;
+/// Those of them with the same first holder, so that a slow one with a backlog does not hide all others.
+const HOLDER_ORDERS_MAX: usize = 64;
 
 /// The files of one class.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -125,12 +127,18 @@ impl FileSurvey {
             *used = used.saturating_add(record.bytes);
             let orders = self.orders.entry(store.node).or_default();
             if orders.len() < ORDERS_MAX {
-                orders.push(CopyOrder {
-                    file,
-                    bytes: record.bytes,
-                    class: record.class(),
-                    holders: fleet.sources(file, &record.holders),
-                });
+                let holders = fleet.sources(file, &record.holders);
+                let alike = orders
+                    .iter()
+                    .filter(|order| order.holders.first() == holders.first());
+                if alike.count() < HOLDER_ORDERS_MAX {
+                    orders.push(CopyOrder {
+                        file,
+                        bytes: record.bytes,
+                        class: record.class(),
+                        holders,
+                    });
+                }
             }
         }
     }
@@ -176,15 +184,15 @@ impl FileSurvey {
             if others().next().is_none() && (is_theirs || without.is_empty()) {
                 lost.insert(file);
                 answer.sole_copies += u64::from(is_theirs);
-                answer.protected_sole_copies +=
-                    u64::from(is_theirs && record.class().is_protected());
                 answer.checkpoints += u64::from(record.class() == FileClass::Checkpoint);
             }
-            if theirs().any(|holder| fleet.is_running(*holder))
-                && others().all(|holder| fleet.store(*holder).is_none())
-            {
+            if is_theirs && others().all(|holder| fleet.store(*holder).is_none()) {
+                answer.needed_copies += u64::from(record.class().is_protected());
                 let targets = fleet.targets(file, record, &held);
-                answer.copying += u64::from(targets.iter().any(|store| stays(&store.node)));
+                answer.copying += u64::from(
+                    theirs().any(|holder| fleet.is_running(*holder))
+                        && targets.iter().any(|store| stays(&store.node)),
+                );
             }
         }
         answer.copies_games = fleet.copies_games;

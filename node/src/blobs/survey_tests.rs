@@ -54,6 +54,7 @@ impl World {
                 budget,
                 is_voter,
                 is_draining: false,
+                is_suspect: false,
                 is_given_up: false,
             });
         }
@@ -242,6 +243,17 @@ fn the_window_comes_before_old_games_and_a_lack_of_room_is_named() {
 }
 
 #[test]
+fn new_files_avoid_a_suspect_store_and_old_ones_stay() {
+    let mut world = World::new(&[("a", 1 << 30, true); 3]);
+    world.play(50);
+    world.settle();
+    let held = world.held_by(1);
+    world.fleet.stores[0].is_suspect = true;
+    world.play(50);
+    assert_eq!((world.settle(), world.held_by(1)), (100, held));
+}
+
+#[test]
 fn a_store_that_old_games_have_filled_still_takes_merged_files() {
     let mut world = World::new(&[("a", 1_000, true); 2]);
     world.play(8);
@@ -280,6 +292,13 @@ fn the_risk_counts_sole_copies_until_a_store_has_them() {
     );
     world.settle();
     assert_eq!(risk(&world, &[RENTAL, NodeId(1)]), (0, 0, 0));
+    let stores = [NodeId(1), NodeId(2)].into();
+    let (_, answer) = world.survey().risk(&world.state.file_table(), &stores);
+    assert_eq!(
+        (answer.sole_copies, answer.needed_copies),
+        (0, 3),
+        "a rental's copies are no safety"
+    );
     assert_eq!(risk(&world, &[RENTAL, NodeId(1), NodeId(2)]), (3, 3, 0));
 }
 
@@ -342,6 +361,7 @@ fn room_is_made_from_the_least_valuable_files() {
             let (_, worth) = named.iter().find(|(known, _)| *known == hash)?;
             Some(FileStanding {
                 worth: *worth,
+                bytes: 100,
                 made: Millis(0),
             })
         };

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::placement::{Store, StoreFleet};
 use super::survey::FileSurvey;
 use crate::disk::chosen_reserve;
-use crate::gossip::SharedMesh;
+use crate::gossip::{MeshState, SharedMesh};
 use crate::protocol::files::{FilePlan, FilePolicy, FileRequest, FileResponse, FileStanding};
 use crate::settings::{Setting, declare};
 
@@ -98,6 +98,9 @@ impl Surveyor {
                 budget: offer.budget,
                 is_voter: entry.record.role == Role::Voter,
                 is_draining: entry.draining,
+                is_suspect: members
+                    .iter()
+                    .any(|member| member.node == node && member.state == MeshState::Suspect),
                 is_given_up: absence(node).is_some_and(|absence| absence >= repair_after),
             })
         });
@@ -168,6 +171,7 @@ fn standings(
         let record = table.get(*blob)?;
         Some(FileStanding {
             worth: survey.fleet.worth(node, *blob, record, &survey.used),
+            bytes: record.bytes,
             made: record.made,
         })
     };

@@ -197,8 +197,8 @@ impl TableClient {
     /// Returns why this node must not vanish now, if it must not.
     pub async fn reason_to_stay(&self) -> Option<String> {
         match self.risk(vec![self.node], STOPPING_WAIT).await {
-            Ok(risk) if risk.protected_sole_copies == 0 => None,
-            Ok(_) => Some("no other running node has some of its files".to_owned()),
+            Ok(risk) if risk.needed_copies == 0 => None,
+            Ok(_) => Some("no running store has some of its files".to_owned()),
             Err(error) => Some(format!(
                 "it cannot tell whether other nodes have its files: {error}"
             )),

@@ -71,6 +71,8 @@ pub struct CopyOrder {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileStanding {
     pub worth: CopyWorth,
+    /// The file's size as the table has it.
+    pub bytes: u64,
     /// The cluster time at which its contents were made.
     pub made: Millis,
 }

@@ -32,10 +32,14 @@ fn window_start(
     oldest.map_or(0, |entry| entry.serial)
 }
 
-/// True if a voter made the file, or another node has fetched it and so checked its size. The mere word of a worker
+/// True if a voter made the file, or a store has fetched it and so checked its size. The mere word of a worker
 /// must not push older files out.
 fn is_confirmed(state: &State, file: BlobHash, origin: NodeId) -> bool {
-    state.is_voter(origin) || state.holders(file).iter().any(|holder| *holder != origin)
+    state.is_voter(origin)
+        || state
+            .holders(file)
+            .iter()
+            .any(|holder| *holder != origin && state.is_store(*holder))
 }
 
 /// Returns a limit in bytes against which only confirmed files count. Each file comes with its size and origin.

@@ -169,7 +169,11 @@ impl Download<'_> {
             if self.folder.read(file).is_ok() {
                 self.files.insert(file);
             } else if record.holders.iter().any(|holder| running.contains(holder)) {
-                self.fetch(file)?;
+                // A checkpoint is replaced every few minutes.
+                self.fetch(
+                    file,
+                    record.class().is_protected() && record.class() != FileClass::Checkpoint,
+                )?;
             } else if record.class().is_protected()
                 && record
                     .holders
@@ -197,7 +201,7 @@ impl Download<'_> {
             let bytes = match (self.folder.read(link.hash), in_state) {
                 (Ok(bytes), _) => Some(bytes),
                 (Err(_), Some((_, bytes, _))) => Some(self.store(bytes).map(|()| bytes.to_vec())?),
-                (Err(_), None) => self.fetch(link.hash)?,
+                (Err(_), None) => self.fetch(link.hash, false)?,
             };
             let Some(bytes) = bytes else {
                 return self.keep_older_batches(state.archive_trimmed());
@@ -232,7 +236,7 @@ impl Download<'_> {
     }
 
     /// Downloads and stores a file. Returns `None` if it has to be left out.
-    fn fetch(&mut self, file: BlobHash) -> anyhow::Result<Option<Vec<u8>>> {
+    fn fetch(&mut self, file: BlobHash, is_needed: bool) -> anyhow::Result<Option<Vec<u8>>> {
         let download = || match self
             .asker
             .download(&format!("/v1/files/{file}"), BLOB_BYTES_MAX)
@@ -247,7 +251,9 @@ impl Download<'_> {
                 self.failures_in_a_row = 0;
                 return self.store(&bytes).map(|()| Some(bytes));
             }
-            Err(AskError::Refused(_)) => self.answer.lost += 1,
+            Err(AskError::Refused(_)) if !is_needed => self.answer.lost += 1,
+            // It may just have been merged or retired. The next backup then has what replaces it.
+            Err(AskError::Refused(reason)) => self.answer.failures.push(reason),
             Err(error) if self.failures_in_a_row + 1 == FAILURES_MAX => return Err(error.into()),
             Err(error) => {
                 self.failures_in_a_row += 1;

@@ -44,6 +44,8 @@ struct BackupRestoreAnswer {
     #[serde(flatten)]
     node: RestoreAnswer,
     files: usize,
+    /// The `--store` in MiB with which the node keeps all of them.
+    store_mib: u64,
     /// The rows of the games that the backup does not have.
     rows_left_out: u64,
     faults: Vec<String>,
@@ -59,10 +61,14 @@ pub fn run(args: &RestoreArgs) -> anyhow::Result<Exit> {
     let saved = SavedState::read(&snapshot)?;
     let node = RestoredNode::begin(&args.dir)?;
     let (blobs, mut faults) = (BlobStore::open(&node.home.blobs())?, Vec::new());
+    let mut bytes = 0;
     for file in progress_bar(manifest.files.len() as u64, "files")?.wrap_iter(manifest.files.iter())
     {
         match folder.read(*file) {
-            Ok(bytes) => drop(blobs.put(&bytes)?),
+            Ok(file) => {
+                blobs.put(&file)?;
+                bytes += file.len() as u64;
+            }
             Err(error) => faults.push(error.to_string()),
         }
     }
@@ -83,6 +89,8 @@ pub fn run(args: &RestoreArgs) -> anyhow::Result<Exit> {
         backup,
         node,
         files,
+        // A store makes room when it is 80 % full.
+        store_mib: (bytes * 3 / 2).div_ceil(1 << 20),
         rows_left_out,
         faults,
     };
@@ -104,6 +112,12 @@ pub fn run(args: &RestoreArgs) -> anyhow::Result<Exit> {
             .iter()
             .for_each(|fault| eprint_line(&format!("error: {fault}")));
         answer.node.print(&args.listen);
+        if answer.store_mib > 1_024 {
+            eprint_line(&format!(
+                "add --store {}MiB or more, or the node may delete old games before others have them",
+                answer.store_mib
+            ));
+        }
     }
     Ok(Exit::of(answer.faults.is_empty()))
 }

@@ -74,13 +74,16 @@ impl DrainProgress {
         self.member.jobs == 0 && self.copying() == 0 && is_known
     }
 
-    /// True if it runs and is the only node with files that the cluster should have copied.
+    /// True if it runs, and has files that the other stores should have copied.
     pub fn is_needed(&self) -> bool {
-        is_running(&self.member)
-            && self
-                .risk
-                .as_ref()
-                .is_some_and(|risk| risk.copies_games && risk.protected_sole_copies > 0)
+        let is_needed = |risk: &RiskAnswer| {
+            let has_other_store = risk
+                .stores
+                .iter()
+                .any(|store| store.node != self.member.node);
+            risk.copies_games && has_other_store && risk.needed_copies > 0
+        };
+        is_running(&self.member) && self.risk.as_ref().is_some_and(is_needed)
     }
 
     /// Says what could be lost with it.
@@ -90,16 +93,16 @@ impl DrainProgress {
                 "cannot tell whether other nodes have its files: {error}"
             ));
         }
-        let sole = self
-            .risk
-            .as_ref()
-            .map(|risk| risk.sole_copies)
-            .filter(|sole| *sole > 0)?;
-        Some(format!(
-            "only {} has {}",
-            self.member.name,
-            count(sole as usize, "file")
-        ))
+        let (risk, name) = (self.risk.as_ref()?, &self.member.name);
+        match risk.sole_copies {
+            0 => self.is_needed().then(|| {
+                format!(
+                    "no other store has {} of {name}",
+                    count(risk.needed_copies as usize, "file")
+                )
+            }),
+            sole => Some(format!("only {name} has {}", count(sole as usize, "file"))),
+        }
     }
 }
 
