@@ -106,6 +106,8 @@ fn a_node_keeps_no_games_that_it_only_reads_and_missing_ones_are_named() {
     assert_has(&lost, "could not be downloaded");
 
     fs::remove_file(file).unwrap();
+    // Only a sweep notices a file that was deleted within seconds of its arrival.
+    run(&voter, "config set blobs.keep-unnamed 4s", 0);
     wait("the report of the loss", &[&voter], || {
         (voter.ask("/v1/data/square8_2p")?.as_array()?.len() == 7).then_some(())
     });

@@ -152,6 +152,7 @@ mod tests {
     use riftmesh_statemachine::{Batch, Command, Reply};
 
     use super::*;
+    use crate::planner::start::StartOptions;
 
     const VOTER: NodeId = NodeId(1);
     const WORKER: NodeId = NodeId(2);
@@ -204,13 +205,18 @@ mod tests {
                 },
             );
         }
+        let configurations = "hex8_2p".parse().unwrap();
+        let start = StartOptions {
+            configurations,
+            ..StartOptions::default()
+        }
+        .to_string();
         for (key, value) in [
-            ("state", "learning"),
-            ("preset", "smoke"),
-            ("window", "10000"),
-            ("keep-games", "4MiB"),
+            ("start", start.as_str()),
+            ("hex8_2p.window", "100"),
+            ("hex8_2p.keep-games", "4MiB"),
         ] {
-            let (key, value) = (format!("learning.hex8_2p.{key}"), Some(value.to_owned()));
+            let (key, value) = (format!("learning.{key}"), Some(value.to_owned()));
             let write = SettingWrite {
                 key,
                 value,
@@ -239,7 +245,7 @@ mod tests {
     fn a_workers_claim_retires_nothing() {
         let mut state = state();
         assert_eq!(kept(&mut state), [10, 9, 8, 7]);
-        play(&mut state, 11, (u32::MAX, 1 << 40), WORKER);
+        play(&mut state, 11, (100_000, 1 << 40), WORKER);
         assert_eq!(kept(&mut state), [11, 10, 9, 8, 7]);
     }
 
