@@ -23,7 +23,8 @@ pub struct BlobFetch<'a> {
     pub silence: Duration,
     /// A larger blob is refused before any of it is stored.
     pub bytes_max: u64,
-    /// True if the peer can send a part of a blob, as nodes can from protocol 5 on. Otherwise it starts from the beginning.
+    /// True if the peer can send a part of a blob, as nodes can from protocol 5 on. Otherwise it starts from the
+    /// beginning.
     pub has_ranges: bool,
 }
 
@@ -108,8 +109,8 @@ impl BlobSink {
             .map_err(local(&self.partial))
     }
 
-    /// Ends a transfer from `peer` that had the outcome `received`. If all bytes are there, verifies the hash, fsyncs the
-    /// file, renames it into place and returns its length.
+    /// Ends a transfer from `peer` that had the outcome `received`. If all bytes are there, verifies the hash, fsyncs
+    /// the file, renames it into place and returns its length.
     pub(crate) async fn finish(
         mut self,
         peer: Target,

@@ -282,8 +282,8 @@ pub trait Link: Send + Sync + 'static {
     /// Sends a best-effort datagram of at most `DATAGRAM_BYTES_MAX`. An error means that it was not sent.
     fn datagram(&self, to: Target, payload: Bytes) -> BoxFuture<'_, Result<(), CallError>>;
 
-    /// Downloads a blob and returns its length. The file appears atomically, after it has been verified against its hash
-    /// and fsynced. A download that breaks or is dropped leaves its bytes for the next one, from whichever peer.
+    /// Downloads a blob and returns its length. The file appears atomically, after it has been verified against its
+    /// hash and fsynced. A download that breaks or is dropped leaves its bytes for the next one, from whichever peer.
     fn fetch<'a>(
         &'a self,
         from: Target,

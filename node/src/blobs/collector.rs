@@ -65,8 +65,8 @@ pub fn excess(used: u64, budget: u64) -> u64 {
 /// The memory from one sweep to the next.
 #[derive(Debug, Default)]
 pub struct Collector {
-    /// The blobs that the last sweep found unnamed. Only those are deleted, so that a clock jump cannot remove a new blob
-    /// that is about to be named.
+    /// The blobs that the last sweep found unnamed. Only those are deleted, so that a clock jump cannot remove a new
+    /// blob that is about to be named.
     unnamed: BTreeSet<BlobHash>,
 }
 

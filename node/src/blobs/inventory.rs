@@ -25,8 +25,8 @@ impl LocalBlob {
         })
     }
 
-    /// True if it can be the file that a worker has registered with this size. The limits in bytes rely on the size, and
-    /// the collector would take a false batch for a part of the archive.
+    /// True if it can be the file that a worker has registered with this size. The limits in bytes rely on the size,
+    /// and the collector would take a false batch for a part of the archive.
     pub fn is_fit(self, registered_bytes: u64) -> bool {
         self.bytes >= registered_bytes && self.batch.is_none()
     }

@@ -155,7 +155,8 @@ impl FileSurvey {
         stores.map(move |store| (store.node, bytes(store.node), store.budget))
     }
 
-    /// Returns the files of a newer `table` that no running node would have `without` some, and the counts of the answer.
+    /// Returns the files of a newer `table` that no running node would have `without` some, and the counts of the
+    /// answer.
     pub(super) fn risk(
         &self,
         table: &FileTable,

@@ -19,8 +19,8 @@ use crate::protocol::files::{FilePlan, FilePolicy, FileRequest, FileResponse, Fi
 use crate::settings::{Setting, declare};
 
 declare! {
-    /// The time for which nodes keep a file that the state no longer names, unless they need its room. A snapshot that is
-    /// restored within this time still finds all of its files.
+    /// The time for which nodes keep a file that the state no longer names, unless they need its room. A snapshot that
+    /// is restored within this time still finds all of its files.
     const KEEP_UNNAMED: Setting<Millis> = Setting::new("blobs.keep-unnamed", Millis::from_secs(24 * 3_600));
     /// The time for which a store may be down before its copies are made again on the others.
     const REPAIR_AFTER: Setting<Millis> = Setting::new("blobs.repair-after", Millis::from_secs(60));

@@ -516,8 +516,8 @@ impl Node {
         }
     }
 
-    /// Waits until the node has had no job for the time after which it should leave, and returns that time. It also waits
-    /// for copies of its files, because the machine will be given back.
+    /// Waits until the node has had no job for the time after which it should leave, and returns that time. It also
+    /// waits for copies of its files, because the machine will be given back.
     pub async fn idle(&self) -> Millis {
         let (start, Some(limit)) = (Instant::now().into_std(), self.leave_when_idle) else {
             return std::future::pending().await;

@@ -1,7 +1,7 @@
 //! Keeps a node going when another program fills its disk.
 //!
-//! A voter keeps a file of no use, and deletes it when the disk is almost full, so that its log can still be written. If
-//! that room is taken too, the process must end. It then starts again and waits.
+//! A voter keeps a file of no use, and deletes it when the disk is almost full, so that its log can still be written.
+//! If that room is taken too, the process must end. It then starts again and waits.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};

@@ -91,8 +91,8 @@ impl HealthDriver {
         loop {
             let mut members = self.monitor.mesh.members();
             members.retain(|member| !member.state.is_gone());
-            // A missed answer keeps the last reading, so that one lost packet does not end a problem. That of a voter may
-            // also say why it is gone.
+            // A missed answer keeps the last reading, so that one lost packet does not end a problem. That of a voter
+            // may also say why it is gone.
             let voters = self.monitor.voters();
             self.monitor.memory().vitals.retain(|node, _| {
                 voters.contains(node) || members.iter().any(|member| member.node == *node)

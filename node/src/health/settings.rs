@@ -29,7 +29,8 @@ declare! {
     const STALLED_AFTER: Setting<Millis> = Setting::new("health.stalled-after", Millis::from_secs(30 * 60));
     /// The absence after which a worker is forgotten.
     const FORGET_AFTER: Setting<Millis> = Setting::new("health.forget-after", Millis::from_secs(72 * 3_600));
-    /// The age of the newest backup that is a problem. A cluster that has never had a backup has none until this is set.
+    /// The age of the newest backup that is a problem. A cluster that has never had a backup has none until this is
+    /// set.
     const BACKUP_AGE: Setting<Millis> = Setting::new("health.backup-age", Millis::from_secs(48 * 3_600));
     /// The date of the newest backup, in milliseconds since 1970. `riftmesh backup create` writes it.
     const BACKED_UP: RecordKind = RecordKind {

@@ -54,7 +54,8 @@ fn limit(
     })
 }
 
-/// Returns the commands that move the windows and apply the limits in bytes. `gone` holds the nodes that gossip has lost.
+/// Returns the commands that move the windows and apply the limits in bytes. `gone` holds the nodes that gossip has
+/// lost.
 pub fn due_commands(state: &State, gone: &BTreeSet<NodeId>) -> Vec<Body> {
     if !state.has_level_9() {
         return Vec::new();

@@ -17,8 +17,8 @@ pub struct Retention {
     pub window_start: u64,
     /// Segments before the window are retired, oldest first, while all listed ones have more bytes than this.
     pub game_bytes: u64,
-    /// Models are retired, oldest first, while all have more bytes than this. Candidates, the latest model, the champion
-    /// and its predecessor stay.
+    /// Models are retired, oldest first, while all have more bytes than this. Candidates, the latest model, the
+    /// champion and its predecessor stay.
     pub network_bytes: u64,
 }
 

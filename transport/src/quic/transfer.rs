@@ -89,7 +89,8 @@ impl QuicLink {
         sink.finish(from, &fetch, received).await
     }
 
-    /// Under a limit the blob comes in short ranges. Merely reading slowly would let the peer send a whole window ahead.
+    /// Under a limit the blob comes in short ranges. Merely reading slowly would let the peer send a whole window
+    /// ahead.
     async fn receive_ranges(
         &self,
         from: Target,
