@@ -56,6 +56,11 @@ def hang_while_learning(rig: Rig) -> None:
     rig.run("learn add hex8_2p")
 
 
+def small_disk(rig: Rig) -> None:
+    rig.run("config set health.disk-reserve-mib 64")
+    rig.worker("small", wrapper=SMALL_DISK)
+
+
 def slow_disk(rig: Rig) -> None:
     rig.fault("v2", "sync-ms", 150)
     rig.repeat(0.3, lambda: rig.run("config set load x"))
@@ -103,7 +108,7 @@ TROUBLES = [
     ),
     Trouble("link-flapping", "w1", lambda rig: rig.repeat(6, lambda: rig.freeze("w1", 9)), workers=2),
     Trouble("clock-skew", "v1", lambda rig: rig.fault("v1", "clock-seconds", 7_200), voters=3),
-    Trouble("disk-full", "small", lambda rig: rig.worker("small", wrapper=SMALL_DISK)),
+    Trouble("disk-full", "small", small_disk),
     Trouble("disk-slow", "v2", slow_disk, voters=3),
     # Six days pass for the voter, but not for the worker, which therefore does not renew.
     Trouble("certificate-expiring", "w1", lambda rig: rig.fault("v1", "clock-seconds", 6 * DAY)),
