@@ -196,8 +196,10 @@ pub fn data_action() -> impl Strategy<Value = DataAction> {
     ]
 }
 
-pub fn data_body(action: &DataAction, data: &PlainData) -> Body {
+pub fn data_body(action: &DataAction, reference: &Reference) -> Body {
     let verb = match *action {
+        // From level 9 on a merge waits for stores, which `files.rs` tests.
+        DataAction::Merge { .. } if reference.level >= 9 => return Body::Tick,
         DataAction::Import {
             file,
             games,
@@ -215,7 +217,7 @@ pub fn data_body(action: &DataAction, data: &PlainData) -> Body {
             holder,
             parts,
         } => DataVerb::Merge(SegmentMerge {
-            parts: pick_parts(parts, NodeId(holder), data),
+            parts: pick_parts(parts, NodeId(holder), &reference.data),
             hash: BlobHash([MERGED + file; 32]),
             bytes: 120,
             holder: NodeId(holder),

@@ -695,8 +695,6 @@ fn plain_body(action: &Action, reference: &Reference) -> Body {
         Action::Service(action) => service_body(&action, &reference.services),
         Action::Slicing(action) => slicing_body(&action, reference),
         Action::Trust(verb) => Body::Trust(verb),
-        // From level 9 on a merge waits for stores, which `files.rs` tests.
-        Action::Data(DataAction::Merge { .. }) if reference.level >= 9 => Body::Tick,
-        Action::Data(action) => data_body(&action, &reference.data),
+        Action::Data(action) => data_body(&action, reference),
     }
 }
