@@ -67,7 +67,7 @@ pub struct CopyOrder {
     pub holders: Vec<Holder>,
 }
 
-/// What a node's copy of a file is worth.
+/// The collector ranks a node's copy of a file by this standing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileStanding {
     pub worth: CopyWorth,

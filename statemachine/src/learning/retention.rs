@@ -10,7 +10,7 @@ use crate::learning::models::registry::Registry;
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 
-/// What a configuration keeps. The limits are applied once, and only the window is stored.
+/// A retention policy bounds a configuration. The limits are applied once, and only the window is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retention {
     /// The serial number of the oldest segment of the training window.
