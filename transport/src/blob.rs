@@ -80,7 +80,7 @@ impl BlobSink {
     }
 
     /// Checks the size that the peer announces, and prepares for its bytes.
-    pub(crate) async fn expect(
+    pub(crate) async fn prepare_for(
         &mut self,
         fetch: &BlobFetch<'_>,
         bytes: u64,

@@ -381,7 +381,7 @@ impl MemoryLink {
         let path = handler.blob(self.peer(), fetch.hash).ok_or_else(missing)?;
         let mut file = tokio::fs::File::open(path).await.map_err(|_| missing())?;
         let length = file.metadata().await.map_err(|_| missing())?.len();
-        sink.expect(fetch, length).await?;
+        sink.prepare_for(fetch, length).await?;
         file.seek(SeekFrom::Start(sink.length()))
             .await
             .map_err(|_| missing())?;

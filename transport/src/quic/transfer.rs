@@ -109,7 +109,7 @@ impl QuicLink {
             };
             let (mut stream, length) =
                 retry_if_lost(fetch.silence, |left| self.ask_for(from, range, left)).await?;
-            sink.expect(fetch, length).await?;
+            sink.prepare_for(fetch, length).await?;
             let dialled = stream.dialled.clone();
             let receiving = self.receive(from, &mut stream, range.length_in(length), fetch, sink);
             self.await_response(
