@@ -19,7 +19,6 @@ use crate::cluster::roster::table::Session;
 use crate::command::Loss;
 use crate::effect::Effect;
 use crate::legacy::level8;
-use crate::note::JobEvent;
 use crate::queue::attempt::{AttemptEnd, JobAttempt, NodeCooldown, WorkRecord};
 use crate::queue::job::table::{Class, class};
 use crate::queue::job::{JobKind, JobState};
@@ -372,8 +371,7 @@ impl State {
         token: FencingToken,
         reason: Loss,
     ) {
-        context.emit(Effect::JobReturned { job, token, reason });
-        self.give_back(context, job, AttemptEnd::Returned(reason));
+        self.record_return(context, job, token, reason);
         let Some(record) = self.queue.get(job) else {
             return;
         };
@@ -386,9 +384,7 @@ impl State {
             Millis(RETURN_BACKOFF.0 << doublings).min(RETURN_BACKOFF_MAX)
         };
         let until = context.now + wait;
-        let note = self.job_note(JobEvent::Returned(reason));
         self.queue.change(job, context.now, |record| {
-            record.note = note;
             record.state = JobState::Delayed { until };
         });
         self.prefer_others(job, until);

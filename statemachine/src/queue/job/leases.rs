@@ -310,7 +310,8 @@ impl State {
         };
         // A node that goes on purpose says nothing about the job.
         if self.has_level_9() && matches!(reason, Loss::Left | Loss::Drained) {
-            return self.pass_on(context, job, token, reason);
+            self.record_return(context, job, token, reason);
+            return self.make_ready(context, job);
         }
         let losses = record.losses + 1;
         context.emit(Effect::JobLost { job, token, reason });
@@ -333,8 +334,8 @@ impl State {
         }
     }
 
-    /// Makes a job ready again at no cost to the job or its node.
-    fn pass_on(
+    /// Ends an attempt that counts as neither a failure nor a loss.
+    pub(crate) fn record_return(
         &mut self,
         context: &mut ApplyContext,
         job: JobId,
@@ -346,7 +347,6 @@ impl State {
         let note = self.job_note(JobEvent::Returned(reason));
         self.queue
             .change(job, context.now, |record| record.note = note);
-        self.make_ready(context, job);
     }
 
     /// Ends a cancelled job whose worker has stopped it or is gone.
