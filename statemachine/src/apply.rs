@@ -38,6 +38,7 @@ impl State {
             now: self.head.now,
             index,
             grants: 0,
+            client: None,
             effects: Vec::new(),
         };
         self.wake_delayed(&mut context);
@@ -56,6 +57,7 @@ impl State {
     }
 
     fn apply_one(&mut self, context: &mut ApplyContext, ordinal: u32, command: &Command) -> Reply {
+        context.client = command.origin.map(|origin| origin.client);
         let Some(origin) = command.origin else {
             return self.run(context, &command.body).into_reply(self.level());
         };

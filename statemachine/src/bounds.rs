@@ -121,6 +121,8 @@ pub const TOKEN_USES_MAX: u32 = 1_000;
 pub const TOKEN_LIFETIME_MAX: Millis = Millis::from_secs(30 * 24 * 3_600);
 /// The maximum number of recorded certificates.
 pub const CERTIFICATES_MAX: usize = 4_096;
+/// The maximum number of forgotten nodes whose certificates are remembered in short.
+pub const FORGOTTEN_MAX: usize = 32_768;
 /// The maximum number of revoked nodes.
 pub const REVOCATIONS_MAX: usize = 4_096;
 

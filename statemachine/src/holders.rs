@@ -66,7 +66,11 @@ impl State {
             let networks = models.flat_map(|model| model_files(name, model));
             segments.chain(merges).chain(networks)
         });
-        let checkpoints = self.preemptions.checkpoints().iter();
+        let checkpoints = self
+            .preemptions
+            .checkpoints()
+            .iter()
+            .chain(&self.preemptions.earlier);
         learned.chain(
             checkpoints.map(|(job, checkpoint)| checkpoint_file(*job, checkpoint, self.now())),
         )

@@ -79,6 +79,7 @@ impl State {
             now: self.now(),
             index: self.applied(),
             grants: 0,
+            client: None,
             effects: Vec::new(),
         }
     }

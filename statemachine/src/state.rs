@@ -108,6 +108,8 @@ pub(crate) struct ApplyContext {
     pub index: LogIndex,
     /// The number of fencing tokens that this entry has issued so far.
     pub grants: u32,
+    /// The client that sent the current command.
+    pub client: Option<u64>,
     pub effects: Vec<Effect>,
 }
 

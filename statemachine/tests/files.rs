@@ -3,14 +3,17 @@
 #![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
 
 use proptest::prelude::*;
-use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, Millis, NodeId, Role};
+use riftmesh_base::{BlobHash, ConfigurationName, JobId, LogIndex, Millis, NodeId, Role};
 use riftmesh_statemachine::bounds::{FILES_NAMED_MAX, HOLDERS_MAX};
+use riftmesh_statemachine::command::Loss;
 use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
 use riftmesh_statemachine::files::{FileClass, FileVerb, StoreOffer};
 use riftmesh_statemachine::job::{ModelRecord, SegmentRecord};
 use riftmesh_statemachine::note::Note;
+use riftmesh_statemachine::preemption::JobCheckpoint;
 use riftmesh_statemachine::retention::Retention;
 use riftmesh_statemachine::roster::NodeRecord;
+use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
 
 const VOTERS: [u64; 3] = [1, 2, 3];
@@ -321,6 +324,64 @@ fn a_merge_needs_a_voters_copy_and_ends_with_its_last_holder() {
         }
         assert_eq!((cluster.segments(), cluster.class(20)), (vec![1, 2], None));
     }
+}
+
+#[test]
+fn the_last_stored_checkpoint_stays_until_another_is_stored() {
+    let mut script = Script::new();
+    script
+        .line("admit n1 voter ; admit n6 worker ; open n6 slots=1")
+        .unwrap();
+    script
+        .line("submit train hex8_2p yields ; claim s1 1")
+        .unwrap();
+    let (job, mut cluster) = (JobId(1), Cluster(script.state().clone()));
+    let token = cluster
+        .0
+        .job_record(job)
+        .unwrap()
+        .state
+        .lease()
+        .unwrap()
+        .token;
+    (2..=9).for_each(|level| cluster.upgrade(level));
+    cluster.change(1, FileVerb::Offer(Some(StoreOffer::default())));
+    let kept =
+        |cluster: &Cluster| Vec::from_iter((1..=6).filter(|file| cluster.class(*file).is_some()));
+    for (file, is_copied, expected) in [
+        (5, false, vec![5]),
+        (6, false, vec![5, 6]),
+        (1, true, vec![1, 6]),
+        (2, false, vec![1, 2]),
+        (3, true, vec![1, 3]),
+        (4, false, vec![3, 4]),
+        (4, false, vec![3, 4]),
+    ] {
+        let checkpoint = JobCheckpoint {
+            blob: hash(file),
+            bytes: 10,
+            done: file.into(),
+            holder: NodeId(RENTAL),
+        };
+        cluster.apply(Body::Checkpoint {
+            job,
+            token,
+            checkpoint,
+        });
+        if is_copied {
+            cluster.copy(file, &[1]);
+        }
+        assert_eq!(kept(&cluster), expected);
+    }
+    assert_eq!(cluster.0.earlier_checkpoint(job).unwrap().blob, hash(3));
+    assert_eq!(State::restore(&cluster.0.snapshot()).unwrap(), cluster.0);
+    cluster.reply(Body::cancel(job));
+    cluster.reply(Body::Release {
+        job,
+        token,
+        reason: Loss::Left,
+    });
+    assert_eq!(kept(&cluster), [0; 0]);
 }
 
 /// A transfer from four players to three changes only the manifest.

@@ -169,6 +169,8 @@ impl FileSurvey {
             .iter()
             .map(|(store, (_, bytes))| (*store, *bytes))
             .collect();
+        // The time of each job's latest checkpoint, and whether it is lost.
+        let mut checkpoints = BTreeMap::<_, (Millis, bool)>::new();
         // A merged file that waits for its copies still has its parts.
         for (file, record) in table
             .iter()
@@ -185,7 +187,14 @@ impl FileSurvey {
             if others().next().is_none() && (is_theirs || without.is_empty()) {
                 lost.insert(file);
                 answer.sole_copies += u64::from(is_theirs);
-                answer.checkpoints += u64::from(record.class() == FileClass::Checkpoint);
+            }
+            for owner in record
+                .owners
+                .iter()
+                .filter(|owner| owner.class() == FileClass::Checkpoint)
+            {
+                let latest = checkpoints.entry(owner).or_default();
+                *latest = (record.made, lost.contains(&file)).max(*latest);
             }
             if is_theirs && others().all(|holder| fleet.store(*holder).is_none()) {
                 answer.needed_copies += u64::from(record.class().is_protected());
@@ -196,6 +205,7 @@ impl FileSurvey {
                 );
             }
         }
+        answer.checkpoints = checkpoints.values().filter(|(_, is_lost)| *is_lost).count() as u64;
         answer.copies_games = fleet.copies_games;
         (lost, answer)
     }

@@ -134,6 +134,9 @@ impl Surveyor {
                     .filter(|(_, record)| record.holders.contains(&node));
                 FileResponse::Holdings(held.map(|(file, _)| file).take(HOLDINGS_MAX).collect())
             }
+            FileRequest::EarlierCheckpoint { job } => {
+                FileResponse::EarlierCheckpoint(state.earlier_checkpoint(job).cloned())
+            }
             FileRequest::Risk { without } => {
                 let (lost, mut answer) =
                     survey.risk(&state.file_table(), &without.into_iter().collect());

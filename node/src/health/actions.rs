@@ -16,7 +16,7 @@ const RECORDS_MAX: usize = 256;
 pub fn plan(facts: &HealthFacts, memory: &HealthMemory) -> Vec<Body> {
     let mut bodies = drain_one(facts, memory).map_or_else(Vec::new, Vec::from);
     bodies.extend(tidy_drains(facts));
-    // The record says which games a worker has, so it stays while the worker's certificate lets it return. As in a full
+    // The record says which games a worker has, so it stays until the worker's certificate has expired. As in a full
     // roster, so does the record of a drained worker or of one without a join token.
     let forgotten = facts.nodes.iter().filter(|node| {
         let has_expired = node

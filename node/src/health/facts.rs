@@ -209,10 +209,6 @@ impl HealthFacts {
 }
 
 fn nodes(state: &State, observed: &VoterObservations) -> Vec<NodeFacts> {
-    let expiries: BTreeMap<_, _> = state
-        .certificates()
-        .map(|known| (known.node, known.expires))
-        .collect();
     let nodes = state.nodes().map(|entry| {
         let id = entry.record.id;
         NodeFacts {
@@ -223,7 +219,7 @@ fn nodes(state: &State, observed: &VoterObservations) -> Vec<NodeFacts> {
             session: entry.session.and_then(|session| state.session(session)),
             done: state.node_record(id).map_or(0, |record| record.done),
             cooldown: state.node_cooldown(id),
-            certificate: expiries.get(&id).copied(),
+            certificate: state.certificate_expiry(id),
             gossip: observed.gossip.get(&id).cloned().unwrap_or_default(),
         }
     });

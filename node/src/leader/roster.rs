@@ -1,10 +1,40 @@
 //! Evicts absent workers from the roster, whose size is bounded. Every wiped disk or rented machine adds a node.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use riftmesh_base::{Millis, NodeId, Role};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
+
+/// The number of workers that stay in the roster after they have left, for the operator to look up.
+const DEPARTURES_KEPT: usize = 32;
+/// The time for which every worker stays after it has left, so that restarting a fleet evicts none.
+const RESTART_MAX: Millis = Millis::from_secs(60);
+
+/// Returns commands that evict the workers that left on purpose, at cluster time `now`, except the latest. Workers stay
+/// if they have the last copies of a file, and for the reasons of [`evict_absent_workers`].
+pub fn evict_departed_workers(state: &State, now: Millis) -> Vec<Body> {
+    let may_go = |node: NodeId| {
+        let is_draining = state.node(node).is_some_and(|entry| entry.draining);
+        state.joined_with_token(node) && !is_draining && !state.is_store(node)
+    };
+    let departed = state.departures().filter(|(node, _)| may_go(*node));
+    let mut departed: Vec<_> = departed.map(|(node, at)| (at, node)).collect();
+    departed.sort_unstable();
+    departed.truncate(departed.len().saturating_sub(DEPARTURES_KEPT));
+    departed.retain(|(at, _)| *at + RESTART_MAX <= now);
+    if departed.is_empty() {
+        return Vec::new();
+    }
+    let mut evicted: BTreeSet<_> = departed.into_iter().map(|(_, node)| node).collect();
+    for (_, file) in state.file_table().iter() {
+        if file.holders.iter().all(|holder| evicted.contains(holder)) {
+            evicted.retain(|node| !file.holders.contains(node));
+        }
+    }
+    let evicted = evicted.into_iter();
+    evicted.map(|node| Body::ForgetNode { node }).collect()
+}
 
 /// Returns commands that evict workers without a session, longest absent first. Above three quarters of capacity it
 /// evicts workers whose certificates have expired at wall-clock time `now`; above seven eighths, others too.
@@ -19,16 +49,12 @@ pub fn evict_absent_workers(state: &State, now: Millis) -> Vec<Body> {
     if left <= roomy {
         return Vec::new();
     }
-    let certificates = state.certificates();
-    // Running workers renew their certificates, so an earlier expiry means a longer absence.
-    let expiries: BTreeMap<NodeId, Millis> = certificates
-        .map(|known| (known.node, known.expires))
-        .collect();
     let away = state.nodes().filter(|entry| {
         entry.record.role == Role::Worker && entry.session.is_none() && !entry.draining
     });
+    // Running workers renew their certificates, so an earlier expiry means a longer absence.
     let mut away: Vec<(Millis, NodeId)> = away
-        .filter_map(|entry| Some((*expiries.get(&entry.record.id)?, entry.record.id)))
+        .filter_map(|entry| Some((state.certificate_expiry(entry.record.id)?, entry.record.id)))
         .collect();
     away.sort_unstable();
     let mut bodies = Vec::new();
@@ -114,6 +140,33 @@ mod tests {
         assert_eq!(
             [1, 9 * WEEK].map(first),
             [3, 2].map(|node| Body::ForgetNode { node: NodeId(node) })
+        );
+    }
+
+    #[test]
+    fn workers_that_left_are_evicted_after_a_minute_except_the_latest() {
+        let mut script = Script::new();
+        let mut apply = |line: &str| {
+            let after = script.line(line).unwrap().join("\n");
+            assert!(!after.contains("refused"), "{line}: {after}");
+        };
+        apply("found ; admit n1 voter ; token 1 secret=aa uses=99 until=90000s");
+        (2..=9).for_each(|level| apply(&format!("upgrade {level} n1")));
+        for n in 2..=40 {
+            // Node 2 has the credential, and node 3 dies.
+            if n != 2 {
+                apply(&format!("join 1 n{n} secret=aa key=c5 wall=1s"));
+            }
+            let reason = if n == 3 { "silent" } else { "left" };
+            apply(&format!("admit n{n} worker ; open n{n}"));
+            apply(&format!("expire s{} {reason}", n - 1));
+        }
+        apply("drain n4 ; open n5");
+        let (state, left) = (script.state(), script.state().now());
+        assert_eq!(evict_departed_workers(state, left), []);
+        assert_eq!(
+            evict_departed_workers(state, left + RESTART_MAX),
+            [6, 7, 8].map(|node| Body::ForgetNode { node: NodeId(node) })
         );
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{ClusterId, NodeId, Role};
+use riftmesh_base::{ClusterId, Millis, NodeId, Role};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::{Body, Command};
@@ -168,7 +168,12 @@ impl Scheduler {
             let due = due.map(|due| due.duration().saturating_sub(time_since_entry));
             bodies.extend(due.filter(Duration::is_zero).map(|_| Body::Tick));
             bodies.extend(next_phase(state));
-            bodies.extend(roster::evict_absent_workers(state, wall_clock()));
+            let now = state.now() + Millis::from(time_since_entry);
+            let departed = roster::evict_departed_workers(state, now);
+            bodies.extend(match departed.is_empty() {
+                true => roster::evict_absent_workers(state, wall_clock()),
+                false => departed,
+            });
             let rest = due.filter(|due| !due.is_zero());
             (bodies, rest.map_or(ROUND_MAX, |due| due.min(ROUND_MAX)))
         })

@@ -1,8 +1,9 @@
 //! The calls by which a node keeps its disk and the table of files in agreement. They need protocol 5.
 
 use riftmesh_api::files::RiskAnswer;
-use riftmesh_base::{BlobHash, Millis, NodeId};
+use riftmesh_base::{BlobHash, JobId, Millis, NodeId};
 use riftmesh_statemachine::files::{FileClass, StoreOffer};
+use riftmesh_statemachine::preemption::JobCheckpoint;
 use serde::{Deserialize, Serialize};
 
 use super::Holder;
@@ -18,6 +19,8 @@ pub enum FileRequest {
     Holdings { after: Option<BlobHash> },
     /// Asks what would be lost with these nodes.
     Risk { without: Vec<NodeId> },
+    /// Asks for the checkpoint before a job's latest.
+    EarlierCheckpoint { job: JobId },
 }
 
 /// The answer to the [`FileRequest`] of the same name.
@@ -28,6 +31,7 @@ pub enum FileResponse {
     Standings(Vec<Option<FileStanding>>),
     Holdings(Vec<BlobHash>),
     Risk(RiskAnswer),
+    EarlierCheckpoint(Option<JobCheckpoint>),
 }
 
 /// A node's orders, and the settings that it needs.

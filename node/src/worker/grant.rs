@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::client::deadlines;
+use crate::protocol::files::{FileRequest, FileResponse};
+use crate::protocol::{Request, Response};
 use anyhow::Context;
 use futures::FutureExt;
 use riftmesh_base::{FencingToken, Millis, NodeId};
@@ -169,7 +172,7 @@ impl GrantRunner {
         std::fs::create_dir_all(job.scratch)
             .with_context(|| format!("cannot make {}", job.scratch.display()))?;
         let checkpoint = match from {
-            Some(from) => self.fetch_checkpoint(job.grant, from).await,
+            Some(from) => self.fetch_a_checkpoint(job.grant, from).await,
             None => None,
         };
         let (checkpoint, pins) = checkpoint.unzip();
@@ -178,7 +181,24 @@ impl GrantRunner {
         Ok(prepared)
     }
 
-    /// Downloads the checkpoint. Returns `None` if it is unavailable, and the job then starts from scratch.
+    /// Downloads the latest checkpoint, or else the earlier one. Without both, the job starts from scratch.
+    async fn fetch_a_checkpoint(
+        &self,
+        grant: &TaskGrant,
+        latest: &JobCheckpoint,
+    ) -> Option<(PathBuf, Vec<BlobPin>)> {
+        if let Some(fetched) = self.fetch_checkpoint(grant, latest).await {
+            return Some(fetched);
+        }
+        let request = Request::Files(FileRequest::EarlierCheckpoint { job: grant.job });
+        match self.client.ask_any(request, deadlines::COMMAND).await {
+            Ok(Response::Files(FileResponse::EarlierCheckpoint(Some(earlier)))) => {
+                self.fetch_checkpoint(grant, &earlier).await
+            }
+            _ => None,
+        }
+    }
+
     async fn fetch_checkpoint(
         &self,
         grant: &TaskGrant,
@@ -196,7 +216,7 @@ impl GrantRunner {
                 Some((obtained.files.remove(&from.blob)?, obtained.pins))
             }
             Err(error) => {
-                tracing::warn!(%job, %error, "the checkpoint is unavailable; starting from scratch");
+                tracing::warn!(%job, %from, %error, "a checkpoint is unavailable; its work is done again");
                 None
             }
         }

@@ -76,7 +76,7 @@ impl GrantRunner {
         // The timer is effectively off until the job is preempted.
         let save = sleep_until(Instant::now() + Duration::from_secs(u64::from(u32::MAX)));
         tokio::pin!(save);
-        let (mut asked, mut last_checkpoint) = (false, None);
+        let (mut asked, mut checkpoints) = (false, [None; 2]);
         loop {
             tokio::select! {
                 line = child.next_line() => {
@@ -88,7 +88,7 @@ impl GrantRunner {
                         }
                         Some(ChildLine::Working) => {}
                         Some(ChildLine::Saved { saved }) => {
-                            self.record_checkpoint(grant, saved, &mut last_checkpoint).await;
+                            self.record_checkpoint(grant, saved, &mut checkpoints).await;
                         }
                         last => return SupervisionEnd::Ended(child.end(last).await),
                     }
@@ -132,12 +132,12 @@ impl GrantRunner {
         }
     }
 
-    /// Stores and records a checkpoint, then discards the previous one (`before`).
+    /// Stores and records a checkpoint, and discards all but the last two (`kept`).
     async fn record_checkpoint(
         &self,
         grant: &TaskGrant,
         saved: Saved,
-        before: &mut Option<BlobHash>,
+        kept: &mut [Option<BlobHash>; 2],
     ) {
         let checkpoint = match self.keep(saved).await {
             Ok(checkpoint) => checkpoint,
@@ -148,9 +148,12 @@ impl GrantRunner {
         };
         let blob = checkpoint.blob;
         let useless = match self.report_checkpoint(grant, checkpoint).await {
-            Ok(_) => before.replace(blob).filter(|before| *before != blob),
+            Ok(_) => {
+                let [oldest, _] = std::mem::replace(kept, [kept[1], Some(blob)]);
+                oldest.filter(|_| !kept.contains(&oldest))
+            }
             Err(CallFailure::Refused(_)) => Some(blob),
-            // Keep both, because the proposal may have been applied.
+            // Keep all, because the proposal may have been applied.
             Err(_) => None,
         };
         if let Some(useless) = useless {

@@ -1,5 +1,6 @@
 //! Deduplicates retried commands by storing the last reply to each client.
 
+use crate::form::added;
 use imbl::OrdMap;
 use riftmesh_base::{FencingToken, JobId, LogIndex};
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,9 @@ use crate::state::State;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Clients {
     entries: OrdMap<u64, ClientEntry>,
+    /// The last entry with a command of a client that was removed out of turn. From level 9 on.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    removed: Option<LogIndex>,
     #[serde(skip)]
     oldest: OrdMap<Position, u64>,
 }
@@ -151,16 +155,25 @@ impl Clients {
         }
     }
 
-    /// Returns the index of the oldest stored reply if `origin` may be a retry of an evicted client.
+    /// Returns the index up to which replies may be missing, if `origin` may be a retry of such a command.
     ///
     /// Only a full table evicts, and it evicts in log order. So every command of an evicted client precedes all stored
-    /// replies.
+    /// replies, and all that were removed later.
     pub fn forgotten(&self, origin: Origin, clients_max: usize) -> Option<LogIndex> {
         let earliest = origin.earliest()?;
-        let ((oldest, _), _) = self.oldest.get_min()?;
-        let full = self.entries.len() >= clients_max;
-        let known = self.entries.contains_key(&origin.client);
-        (full && !known && earliest <= *oldest).then_some(*oldest)
+        let is_full = self.entries.len() >= clients_max;
+        let oldest = self.oldest.get_min().filter(|_| is_full);
+        let until = oldest.map(|((index, _), _)| *index).max(self.removed)?;
+        let is_known = self.entries.contains_key(&origin.client);
+        (!is_known && earliest <= until).then_some(until)
+    }
+
+    /// Removes a client that has ended.
+    pub fn remove(&mut self, client: u64) {
+        if let Some(entry) = self.entries.remove(&client) {
+            self.oldest.remove(&entry.at);
+            self.removed = self.removed.max(Some(entry.at.0));
+        }
     }
 
     /// Remembers the reply to `origin`, the command at `at`.

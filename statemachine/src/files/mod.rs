@@ -19,7 +19,7 @@ pub enum FileOwner {
     Merge(ConfigurationName),
     /// Games of the configuration's training window.
     Games(ConfigurationName),
-    /// The latest checkpoint of an unfinished job.
+    /// The latest checkpoint of an unfinished job, or the one that it can fall back on.
     Checkpoint(JobId),
     /// The weights of a registered model.
     Network(ConfigurationName),

@@ -6,8 +6,8 @@ use riftmesh_base::{FencingToken, LogIndex};
 
 use super::Violation;
 use crate::bounds::{
-    ARCHIVE_BATCH_JOBS, ARCHIVE_OUTBOX_MAX, CERTIFICATES_MAX, DATE_MARKS_MAX, LOCKS_MAX,
-    REVOCATIONS_MAX, SETTING_CHANGES_KEPT, SETTINGS_MAX, TENANTS_MAX, TOKENS_MAX,
+    ARCHIVE_BATCH_JOBS, ARCHIVE_OUTBOX_MAX, CERTIFICATES_MAX, DATE_MARKS_MAX, FORGOTTEN_MAX,
+    LOCKS_MAX, REVOCATIONS_MAX, SETTING_CHANGES_KEPT, SETTINGS_MAX, TENANTS_MAX, TOKENS_MAX,
 };
 use crate::cluster::setting::table::Settings;
 use crate::queue::archive::{ArchiveBatch, ArchiveLink};
@@ -84,7 +84,7 @@ impl State {
 
     pub(super) fn check_trust(&self, found: &mut Vec<Violation>) {
         for token in self.trust.tokens() {
-            if token.spent.len() as u64 > u64::from(token.new.uses) {
+            if token.used() > u64::from(token.new.uses) {
                 found.push(Violation::TokenOverspent(token.new.id));
             }
         }
@@ -109,7 +109,11 @@ impl State {
     }
 
     pub(super) fn check_preemptions(&self, found: &mut Vec<Violation>) {
-        let over = self.preemptions.checkpoints().keys();
+        let over = self
+            .preemptions
+            .checkpoints()
+            .keys()
+            .chain(self.preemptions.earlier.keys());
         let over = over.filter(|job| !self.queue.is_live(**job));
         found.extend(over.map(|job| Violation::Checkpoint(*job)));
         if *self.preemptions.held() != Preemptions::derived(self.queue.records()) {
@@ -159,8 +163,8 @@ impl State {
         }
     }
 
-    /// Returns the sizes of the tables whose caps are constants.
-    pub(super) fn service_sizes(&self) -> [(&'static str, usize, usize); 13] {
+    /// Returns the sizes and caps of the tables that the settable bounds do not limit.
+    pub(super) fn service_sizes(&self) -> [(&'static str, usize, usize); 15] {
         let (settings, records, trust) = (&self.settings, &self.leader_records, &self.trust);
         [
             (
@@ -172,6 +176,12 @@ impl State {
             ("open batch", self.archive.open().len(), ARCHIVE_BATCH_JOBS),
             ("join tokens", trust.tokens().len(), TOKENS_MAX),
             ("certificates", trust.certificates().len(), CERTIFICATES_MAX),
+            ("forgotten nodes", trust.forgotten_count(), FORGOTTEN_MAX),
+            (
+                "departures",
+                self.nodes.departures.len(),
+                self.nodes.roster.len(),
+            ),
             ("revocations", trust.revocations().len(), REVOCATIONS_MAX),
             ("shares", self.tenants.shares().len(), TENANTS_MAX),
             // The default tenant has a pass too.

@@ -595,7 +595,7 @@ fn plain_body(action: &Action, reference: &Reference) -> Body {
         },
         Action::Expire { session: pick } => Body::ExpireSession {
             session: session(pick, reference),
-            reason: Loss::Silent,
+            reason: [Loss::Silent, Loss::Left][pick as usize % 2],
         },
         Action::Submit {
             spec,

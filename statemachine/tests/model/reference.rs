@@ -47,6 +47,10 @@ pub struct Reference {
     finished: Vec<JobId>,
     /// The client table, least recently active first.
     pub clients: Vec<PlainClient>,
+    /// The client of the current command.
+    client: Option<u64>,
+    /// The last entry with a command of a client that left the table with its node.
+    client_removed: u64,
     /// The last number that each client ever used.
     pub sent: BTreeMap<u64, u64>,
     /// The origins of all applied commands whose sequence number includes a log index.
@@ -158,7 +162,7 @@ impl Reference {
         match body {
             Body::AdmitNode(record) => {
                 self.check_not_revoked(record.id)?;
-                self.nodes.entry(record.id).or_default();
+                self.nodes.entry(record.id).or_default().closed_by = None;
                 Ok(Answer::Done)
             }
             Body::ForgetNode { node } => self.forget(*node),
@@ -172,11 +176,7 @@ impl Reference {
                 let device = (offer.slots, offer.cuda, offer.gpu_memory_mib);
                 self.open(*node, *generation, device, &offer.labels)
             }
-            Body::ExpireSession { session, .. } => {
-                self.session(*session)?;
-                self.end_session(*session);
-                Ok(Answer::Done)
-            }
+            Body::ExpireSession { session, reason } => self.expire(*session, *reason),
             Body::SetTenant { tenant, share } => {
                 if self.shares.remove(tenant).is_none() && share.is_none() {
                     return Err("unknown");
@@ -306,7 +306,7 @@ impl Reference {
         if generation < known.generation {
             return Err("conflict");
         }
-        known.generation = generation;
+        (known.generation, known.closed_by) = (generation, None);
         if let Some(older) = self.sessions.iter().find(|s| s.node == node) {
             self.end_session(older.id);
         }

@@ -14,8 +14,8 @@ use crate::rotation::{PlainRotation, rotation_verb};
 pub struct PlainToken {
     new: NewToken,
     revoked: bool,
-    /// The admitted nodes with their keys, in order of admission.
-    admitted: Vec<(NodeId, BlobHash)>,
+    /// The admitted nodes with their keys, unless those are forgotten.
+    admitted: Vec<(NodeId, Option<BlobHash>)>,
 }
 
 #[derive(Debug, Default)]
@@ -23,6 +23,10 @@ pub struct PlainTrust {
     tokens: Vec<PlainToken>,
     /// The key under which each node is known.
     keys: BTreeMap<NodeId, BlobHash>,
+    /// The token with which each node last joined.
+    joined: BTreeMap<NodeId, JoinTokenId>,
+    /// The keys of forgotten nodes, which `keys` lacks. No certificate expires in this model.
+    forgotten: BTreeMap<NodeId, BlobHash>,
     pub revoked: BTreeSet<NodeId>,
     pub rotation: PlainRotation,
 }
@@ -54,11 +58,14 @@ impl PlainTrust {
                 .map_err(|_| "unknown"),
             TrustVerb::SpendToken(spend) => self.spend(spend, roster),
             TrustVerb::RenewCertificate { node, key, .. } => {
-                match (self.revoked.contains(node), self.keys.get(node)) {
+                match (self.revoked.contains(node), self.key(*node)) {
                     (true, _) => Err("node-revoked"),
                     (false, None) => Err("not-certified"),
-                    (false, Some(known)) if known != key => Err("node-taken"),
-                    (false, Some(_)) => Ok(Answer::Done),
+                    (false, Some(known)) if known != *key => Err("node-taken"),
+                    (false, Some(_)) => {
+                        self.keys.extend(self.forgotten.remove_entry(node));
+                        Ok(Answer::Done)
+                    }
                 }
             }
             TrustVerb::RevokeCertificate { .. } | TrustVerb::Key(_) => return None,
@@ -75,6 +82,21 @@ impl PlainTrust {
         self.keys.contains_key(&node)
     }
 
+    pub fn key(&self, node: NodeId) -> Option<BlobHash> {
+        self.keys.get(&node).or(self.forgotten.get(&node)).copied()
+    }
+
+    pub fn forget(&mut self, node: NodeId) {
+        if self.revoked.contains(&node) || !self.knows(node) {
+            return;
+        }
+        self.forgotten.extend(self.keys.remove_entry(&node));
+        let admitted = self.token(self.joined[&node]).unwrap().admitted.iter_mut();
+        for (_, key) in admitted.filter(|(other, _)| *other == node) {
+            *key = None;
+        }
+    }
+
     fn token(&mut self, id: JoinTokenId) -> Result<&mut PlainToken, &'static str> {
         let token = self.tokens.iter_mut().find(|token| token.new.id == id);
         token.ok_or("unknown-token")
@@ -82,9 +104,9 @@ impl PlainTrust {
 
     fn spend(&mut self, spend: &Spend, roster: &BTreeSet<NodeId>) -> Result<Answer, &'static str> {
         let revoked = self.revoked.contains(&spend.node);
-        let known = self.keys.get(&spend.node).copied();
+        let known = self.key(spend.node);
         let token = self.token(spend.token)?;
-        let here = (spend.node, spend.key);
+        let here = (spend.node, Some(spend.key));
         let full =
             token.admitted.len() == token.new.uses as usize && !token.admitted.contains(&here);
         let other = known.map_or(roster.contains(&spend.node), |key| key != spend.key);
@@ -99,9 +121,11 @@ impl PlainTrust {
         if let Some((_, word)) = faults.into_iter().find(|(fault, _)| *fault) {
             return Err(word);
         }
-        if !token.admitted.contains(&here) {
-            token.admitted.push(here);
-        }
+        let admitted = &mut token.admitted;
+        admitted.retain(|(node, key)| *node != spend.node || key.is_none());
+        admitted.push(here);
+        self.joined.insert(spend.node, spend.token);
+        self.forgotten.remove(&spend.node);
         self.keys.insert(spend.node, spend.key);
         Ok(Answer::Done)
     }
@@ -116,13 +140,19 @@ impl PlainTrust {
         for view in views {
             let mut tokens = self.tokens.iter();
             let plain = tokens.find(|token| token.new.id == view.id).unwrap();
-            let admitted: BTreeSet<_> = plain.admitted.iter().map(|(node, _)| *node).collect();
+            let mut admitted: Vec<_> = plain.admitted.iter().map(|(node, _)| *node).collect();
+            admitted.sort();
             assert!(view.nodes.len() <= view.uses as usize);
-            assert_eq!(view.nodes, Vec::from_iter(admitted));
+            assert_eq!(view.nodes, admitted);
             assert_eq!(view.revoked, plain.revoked);
         }
         let certified = state.certificates().map(|known| (known.node, known.key));
         assert_eq!(BTreeMap::from_iter(certified), self.keys);
+        assert!(
+            self.joined
+                .keys()
+                .all(|node| state.joined_with_token(*node))
+        );
         let revoked = state.revocations().map(|known| known.node);
         assert_eq!(BTreeSet::from_iter(revoked), self.revoked);
     }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use crate::form::added;
 use imbl::OrdMap;
 use riftmesh_base::limits::SESSION_TTL;
-use riftmesh_base::{ClusterId, JobId, NodeId, SessionId};
+use riftmesh_base::{ClusterId, JobId, Millis, NodeId, SessionId};
 use serde::{Deserialize, Serialize};
 
 use crate::cause::{Capacity, Cause, NameKind, Quantity};
@@ -26,6 +27,16 @@ pub(crate) struct Nodes {
     pub sessions: OrdMap<SessionId, Session>,
     /// The number of sessions opened so far.
     pub opened: u64,
+    /// The nodes that have closed their session on purpose, and not returned. From level 9 on.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub departures: OrdMap<NodeId, Departure>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Departure {
+    at: Millis,
+    /// The client that closed the session, whose reply is stored until the node is forgotten.
+    client: Option<u64>,
 }
 
 /// A session and its reservations. The reservations are derived from the leases and not stored in snapshots.
@@ -124,6 +135,12 @@ impl Session {
 }
 
 impl State {
+    /// Returns the nodes that have left on purpose and not returned, each with the cluster time at which it left.
+    pub fn departures(&self) -> impl ExactSizeIterator<Item = (NodeId, Millis)> {
+        let departures = self.nodes.departures.iter();
+        departures.map(|(node, departure)| (*node, departure.at))
+    }
+
     /// Indexes the sessions' abilities, after a restore or an upgrade.
     pub(crate) fn derive_abilities(&mut self) {
         let level = self.level();
@@ -176,6 +193,7 @@ impl State {
             };
             self.nodes.roster.insert(record.id, entry);
         }
+        self.nodes.departures.remove(&record.id);
         context.emit(Effect::NodeAdmitted { node: record.id });
         Ok(Reply::Done)
     }
@@ -212,6 +230,13 @@ impl State {
             return Err(Cause::SessionOpen { node, session });
         }
         self.nodes.roster.remove(&node);
+        let departure = self.nodes.departures.remove(&node);
+        if let Some(client) = departure.and_then(|departure| departure.client) {
+            self.clients.remove(client);
+        }
+        if self.has_level_9() {
+            self.trust.forget(node);
+        }
         self.drains.clear(node);
         self.attempts.forget_node(node);
         self.forget_reports();
@@ -248,6 +273,7 @@ impl State {
         if let Some(older) = entry.session {
             self.end_session(context, older, Loss::Replaced);
         }
+        self.nodes.departures.remove(&node);
         self.nodes.opened += 1;
         let id = SessionId(self.nodes.opened);
         let entry = self.node_mut(node)?;
@@ -280,10 +306,13 @@ impl State {
         session: SessionId,
         reason: Loss,
     ) -> Result<Reply, Cause> {
-        if !self.nodes.sessions.contains_key(&session) {
-            return Err(Cause::SessionOver(session));
-        }
+        let ending = self.nodes.sessions.get(&session);
+        let node = ending.ok_or(Cause::SessionOver(session))?.record.node;
         self.end_session(context, session, reason);
+        if reason == Loss::Left && self.has_level_9() {
+            let (at, client) = (context.now, context.client);
+            self.nodes.departures.insert(node, Departure { at, client });
+        }
         Ok(Reply::Done)
     }
 

@@ -225,7 +225,11 @@ impl State {
         let certified = self.trust.certificates().filter(|known| known.expires > at);
         let mut nodes: Vec<_> = certified.map(|known| known.node).collect();
         let roster = self.nodes.roster.keys().copied();
-        nodes.extend(roster.filter(|node| !self.trust.is_certified(*node)));
+        let is_valid = |node| {
+            self.certificate_expiry(node)
+                .is_none_or(|expires| expires > at)
+        };
+        nodes.extend(roster.filter(|node| !self.trust.is_certified(*node) && is_valid(*node)));
         nodes.sort_unstable();
         nodes.retain(|node| {
             self.trust.check_not_revoked(*node).is_ok()

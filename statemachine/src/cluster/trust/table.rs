@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use crate::form::added;
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::{BlobHash, JoinTokenId, Millis, NodeId, Role};
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::{CERTIFICATES_MAX, REVOCATIONS_MAX, TOKENS_MAX};
+use crate::bounds::{CERTIFICATES_MAX, FORGOTTEN_MAX, REVOCATIONS_MAX, TOKENS_MAX};
 use crate::cause::{Capacity, Cause, Quantity};
 use crate::cluster::trust::{
     CertificateRecord, JoinFault, JoinTokenView, NewToken, Revocation, Spend, TrustEvent, TrustVerb,
@@ -23,6 +24,33 @@ pub(crate) struct Trust {
     tokens: BTreeMap<JoinTokenId, TokenRecord>,
     certificates: BTreeMap<NodeId, CertificateRecord>,
     revoked: BTreeMap<NodeId, Revocation>,
+    /// The certificates of nodes that the roster has forgotten, until they are renewed. From level 9 on.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    forgotten: BTreeMap<NodeId, ShortRecord>,
+}
+
+/// What a node's rights need of its certificate: the token, the start of the key's hash, and the expiry in seconds. The
+/// fields have no names, because a cluster of rentals has thousands of these.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct ShortRecord(JoinTokenId, u64, u64);
+
+impl ShortRecord {
+    fn of(whole: &CertificateRecord) -> Self {
+        Self(
+            whole.token,
+            start_of(whole.key),
+            whole.expires.0.div_ceil(1_000),
+        )
+    }
+
+    fn expires(&self) -> Millis {
+        Millis(self.2.saturating_mul(1_000))
+    }
+}
+
+fn start_of(hash: BlobHash) -> u64 {
+    let [a, b, c, d, e, f, g, h, ..] = hash.0;
+    u64::from_be_bytes([a, b, c, d, e, f, g, h])
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,15 +59,24 @@ pub(crate) struct TokenRecord {
     pub revoked: bool,
     /// The admitted nodes, with the hashes of their keys.
     pub spent: BTreeMap<NodeId, BlobHash>,
+    /// The admitted nodes that were forgotten since, once for each use. From level 9 on.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    forgotten: Vec<NodeId>,
 }
 
 impl TokenRecord {
+    pub fn used(&self) -> u64 {
+        (self.spent.len() + self.forgotten.len()) as u64
+    }
+
     fn view(&self) -> JoinTokenView {
+        let mut nodes: Vec<_> = self.spent.keys().chain(&self.forgotten).copied().collect();
+        nodes.sort_unstable();
         JoinTokenView {
             id: self.new.id,
             role: self.new.role,
             uses: self.new.uses,
-            nodes: self.spent.keys().copied().collect(),
+            nodes,
             created: self.new.at,
             expires: self.new.expires,
             revoked: self.revoked,
@@ -60,9 +97,75 @@ impl Trust {
         self.revoked.values()
     }
 
-    /// Returns true if the node joined with a token and its certificate is recorded.
+    /// Returns true if the node joined with a token and its certificate is recorded whole.
     pub fn is_certified(&self, node: NodeId) -> bool {
         self.certificates.contains_key(&node)
+    }
+
+    pub fn forgotten_count(&self) -> usize {
+        self.forgotten.len()
+    }
+
+    /// Tells whether `key` is that of the node's certificate. Returns `None` if the node has none on record.
+    fn has_key(&self, node: NodeId, key: BlobHash) -> Option<bool> {
+        let whole = self.certificates.get(&node).map(|known| known.key == key);
+        whole.or_else(|| Some(self.forgotten.get(&node)?.1 == start_of(key)))
+    }
+
+    fn token_of(&self, node: NodeId) -> Option<JoinTokenId> {
+        let whole = self.certificates.get(&node).map(|known| known.token);
+        whole.or_else(|| Some(self.forgotten.get(&node)?.0))
+    }
+
+    /// Shortens the record of a node's certificate. That of a revoked node stays whole, for the operator to look up.
+    pub fn forget(&mut self, node: NodeId) {
+        let Some(known) = self.certificates.get(&node).cloned() else {
+            return;
+        };
+        make_room(
+            &mut self.forgotten,
+            FORGOTTEN_MAX,
+            known.issued,
+            ShortRecord::expires,
+        );
+        if self.revoked.contains_key(&node) || self.forgotten.len() >= FORGOTTEN_MAX {
+            return;
+        }
+        self.certificates.remove(&node);
+        self.forgotten.insert(node, ShortRecord::of(&known));
+        if let Some(token) = self.tokens.get_mut(&known.token)
+            && token.spent.remove(&node).is_some()
+        {
+            token.forgotten.push(node);
+        }
+    }
+
+    /// Records a certificate that is issued at `at`.
+    fn certify(
+        &mut self,
+        node: NodeId,
+        key: BlobHash,
+        token: JoinTokenId,
+        at: Millis,
+    ) -> Result<(), Cause> {
+        if !self.certificates.contains_key(&node) {
+            make_room(&mut self.certificates, CERTIFICATES_MAX, at, |known| {
+                known.expires
+            });
+            let after = self.certificates.len() as u64 + 1;
+            check_full(Capacity::Certificates, after, CERTIFICATES_MAX as u64)?;
+        }
+        self.forgotten.remove(&node);
+        let record = CertificateRecord {
+            node,
+            role: Role::Worker,
+            key,
+            token,
+            issued: at,
+            expires: at + CERTIFICATE_LIFETIME,
+        };
+        self.certificates.insert(node, record);
+        Ok(())
     }
 
     /// Fails if the node was revoked.
@@ -128,6 +231,7 @@ impl State {
             new: new.clone(),
             revoked: false,
             spent: BTreeMap::new(),
+            forgotten: Vec::new(),
         };
         tokens.insert(new.id, record);
         context.emit(Effect::Trust(TrustEvent::TokenCreated { id: new.id }));
@@ -165,16 +269,13 @@ impl State {
             return Err(JoinFault::TokenExpired);
         }
         self.trust.check_not_revoked(spend.node)?;
-        match self.trust.certificates.get(&spend.node) {
-            Some(known) if known.key != spend.key => return Err(JoinFault::NodeTaken),
-            // The id belongs to a node that joined with the cluster's credential.
-            None if self.nodes.roster.contains_key(&spend.node) => {
-                return Err(JoinFault::NodeTaken);
-            }
-            Some(_) | None => {}
+        // A member without a recorded key has joined with the cluster's credential.
+        let has_key = self.trust.has_key(spend.node, spend.key);
+        if !has_key.unwrap_or(!self.nodes.roster.contains_key(&spend.node)) {
+            return Err(JoinFault::NodeTaken);
         }
         let again = token.spent.get(&spend.node) == Some(&spend.key);
-        if !again && token.spent.len() as u64 >= u64::from(token.new.uses) {
+        if !again && token.used() >= u64::from(token.new.uses) {
             return Err(JoinFault::TokenUsedUp);
         }
         Ok(())
@@ -182,27 +283,11 @@ impl State {
 
     fn spend_token(&mut self, context: &mut ApplyContext, spend: &Spend) -> Result<Reply, Cause> {
         self.check_join(spend).map_err(Cause::NotWelcome)?;
-        let trust = &mut *self.trust;
-        let (node, certificates) = (spend.node, &mut trust.certificates);
-        if !certificates.contains_key(&node) {
-            make_room(certificates, CERTIFICATES_MAX, spend.at, |known| {
-                known.expires
-            });
-            let after = certificates.len() as u64 + 1;
-            check_full(Capacity::Certificates, after, CERTIFICATES_MAX as u64)?;
+        let node = spend.node;
+        self.trust.certify(node, spend.key, spend.token, spend.at)?;
+        if let Some(token) = self.trust.tokens.get_mut(&spend.token) {
+            token.spent.insert(node, spend.key);
         }
-        let token = trust.tokens.get_mut(&spend.token);
-        let token = token.ok_or(Cause::NotWelcome(JoinFault::UnknownToken))?;
-        token.spent.insert(node, spend.key);
-        let record = CertificateRecord {
-            node,
-            role: token.new.role,
-            key: spend.key,
-            token: spend.token,
-            issued: spend.at,
-            expires: spend.at + CERTIFICATE_LIFETIME,
-        };
-        certificates.insert(node, record);
         self.forget_reports();
         context.emit(Effect::Trust(TrustEvent::NodeJoined {
             node,
@@ -217,11 +302,11 @@ impl State {
     /// Fails if the node was revoked, has no recorded certificate, or has a different key.
     pub fn check_renewal(&self, node: NodeId, key: BlobHash) -> Result<(), JoinFault> {
         self.trust.check_not_revoked(node)?;
-        let record = self.trust.certificates.get(&node);
-        if record.ok_or(JoinFault::NotCertified)?.key != key {
-            return Err(JoinFault::NodeTaken);
+        match self.trust.has_key(node, key) {
+            Some(true) => Ok(()),
+            Some(false) => Err(JoinFault::NodeTaken),
+            None => Err(JoinFault::NotCertified),
         }
-        Ok(())
     }
 
     fn renew_certificate(
@@ -232,9 +317,9 @@ impl State {
         at: Millis,
     ) -> Result<Reply, Cause> {
         self.check_renewal(node, key).map_err(Cause::NotWelcome)?;
-        if let Some(record) = self.trust.certificates.get_mut(&node) {
-            record.issued = at;
-            record.expires = at + CERTIFICATE_LIFETIME;
+        if let Some(token) = self.trust.token_of(node) {
+            self.trust.certify(node, key, token, at)?;
+            self.forget_reports();
         }
         context.emit(Effect::Trust(TrustEvent::CertificateRenewed { node }));
         Ok(Reply::Done)
@@ -248,11 +333,8 @@ impl State {
         at: Millis,
     ) -> Result<Reply, Cause> {
         Quantity::ReasonBytes.check(reason.len())?;
-        let (certified, entry) = (
-            self.trust.certificates.get(&node),
-            self.nodes.roster.get(&node),
-        );
-        if certified.is_none() && entry.is_none() {
+        let (expires, entry) = (self.certificate_expiry(node), self.nodes.roster.get(&node));
+        if expires.is_none() && entry.is_none() {
             return Err(Cause::UnknownNode { node });
         }
         if entry.is_some_and(|entry| entry.record.role == Role::Voter) {
@@ -261,7 +343,7 @@ impl State {
         if self.trust.revoked.contains_key(&node) {
             return Ok(Reply::Done);
         }
-        let until = certified.map_or(at + CERTIFICATE_LIFETIME, |known| known.expires);
+        let until = expires.unwrap_or(at + CERTIFICATE_LIFETIME);
         let session = entry.and_then(|entry| entry.session);
         let revoked = &mut self.trust.revoked;
         make_room(revoked, REVOCATIONS_MAX, at, |known| known.until);
@@ -288,10 +370,21 @@ impl State {
 
     /// Returns true if the node's certificate came with a join token, rather than from the credential.
     pub fn joined_with_token(&self, node: NodeId) -> bool {
-        self.trust.is_certified(node)
+        self.trust.token_of(node).is_some()
     }
 
-    /// Returns the certificates issued to nodes that joined with a token, by node.
+    /// Returns the wall-clock time at which the certificate of a node that joined with a token expires.
+    pub fn certificate_expiry(&self, node: NodeId) -> Option<Millis> {
+        let whole = self
+            .trust
+            .certificates
+            .get(&node)
+            .map(|known| known.expires);
+        whole.or_else(|| self.trust.forgotten.get(&node).map(ShortRecord::expires))
+    }
+
+    /// Returns the certificates issued to nodes that joined with a token, by node. That of a forgotten node is missing
+    /// until it is renewed.
     pub fn certificates(&self) -> impl ExactSizeIterator<Item = &CertificateRecord> {
         self.trust.certificates()
     }

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::form::added;
 use riftmesh_base::{FencingToken, JobId, Millis};
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +30,9 @@ use crate::state::{ApplyContext, State};
 pub(crate) struct Preemptions {
     /// The latest checkpoint of each unfinished job.
     pub checkpoints: BTreeMap<JobId, JobCheckpoint>,
+    /// The checkpoint to use if the latest vanishes with its worker before it is copied. From level 9 on.
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    pub earlier: BTreeMap<JobId, JobCheckpoint>,
     pub phase: PreemptionPhase,
     /// The leased preemptible jobs, most urgent first. Derived from the leases and not stored in snapshots.
     #[serde(skip)]
@@ -154,14 +158,43 @@ impl State {
             checkpoint_file(job, checkpoint, context.now),
             checkpoint.holder,
         );
-        if let Some(before) = before.filter(|before| before.blob != blob) {
-            self.files.disown(before.blob, &FileOwner::Checkpoint(job));
-            context.emit(Effect::CheckpointRetired {
-                job,
-                blob: before.blob,
-            });
+        let mut obsolete = before.filter(|before| before.blob != blob);
+        if self.has_level_9() {
+            obsolete = obsolete.and_then(|before| self.keep_as_earlier(job, before));
+        }
+        if let Some(obsolete) = obsolete.filter(|obsolete| obsolete.blob != blob) {
+            self.retire_checkpoint(context, job, &obsolete);
         }
         Ok(self.holder_reply(job, token, held))
+    }
+
+    /// Keeps a replaced checkpoint, unless only the earlier one is on a store. Returns the one that is not kept.
+    fn keep_as_earlier(&mut self, job: JobId, replaced: JobCheckpoint) -> Option<JobCheckpoint> {
+        let is_stored = |checkpoint: &JobCheckpoint| {
+            let holders = self.holders(checkpoint.blob);
+            holders.into_iter().any(|holder| self.is_store(holder))
+        };
+        match self.preemptions.earlier.get(&job) {
+            Some(earlier) if earlier.blob == replaced.blob => None,
+            Some(earlier) if is_stored(earlier) && !is_stored(&replaced) => Some(replaced),
+            _ => self.preemptions.earlier.insert(job, replaced),
+        }
+    }
+
+    /// Returns the checkpoint from which a job goes on if its latest is lost.
+    pub fn earlier_checkpoint(&self, job: JobId) -> Option<&JobCheckpoint> {
+        self.preemptions.earlier.get(&job)
+    }
+
+    fn retire_checkpoint(
+        &mut self,
+        context: &mut ApplyContext,
+        job: JobId,
+        checkpoint: &JobCheckpoint,
+    ) {
+        let blob = checkpoint.blob;
+        self.files.disown(blob, &FileOwner::Checkpoint(job));
+        context.emit(Effect::CheckpointRetired { job, blob });
     }
 
     /// Returns the reply to a progress report or a checkpoint.
@@ -196,15 +229,12 @@ impl State {
         record.is_some_and(|record| record.state == JobState::Ready)
     }
 
-    /// Retires the checkpoint of a finished job.
+    /// Retires the checkpoints of a finished job.
     pub(crate) fn drop_checkpoint(&mut self, context: &mut ApplyContext, job: JobId) {
-        if let Some(checkpoint) = self.preemptions.checkpoints.remove(&job) {
-            self.files
-                .disown(checkpoint.blob, &FileOwner::Checkpoint(job));
-            context.emit(Effect::CheckpointRetired {
-                job,
-                blob: checkpoint.blob,
-            });
+        let earlier = self.preemptions.earlier.remove(&job);
+        let latest = self.preemptions.checkpoints.remove(&job);
+        for checkpoint in earlier.iter().chain(&latest) {
+            self.retire_checkpoint(context, job, checkpoint);
         }
     }
 

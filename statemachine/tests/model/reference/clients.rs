@@ -7,6 +7,7 @@ use super::{Answer, PlainClient, Reference};
 
 impl Reference {
     pub fn apply(&mut self, origin: Option<Origin>, body: &Body) -> Answer {
+        self.client = origin.map(|origin| origin.client);
         let Some(origin) = origin else {
             return self.run(body);
         };
@@ -42,11 +43,14 @@ impl Reference {
         answer
     }
 
-    /// Returns true if other clients have filled the table since the command could first have been applied.
+    /// Returns true if other clients have filled the table, or one has left it, since the command could first have been
+    /// applied.
     fn may_be_forgotten(&self, origin: Origin) -> bool {
         let since = |index: LogIndex| self.clients.iter().all(|known| known.index >= index.0);
         let full = self.clients.len() == self.bounds.clients_max;
-        full && origin.earliest().is_some_and(since)
+        let may_be_lost =
+            |index: LogIndex| (full && since(index)) || index.0 <= self.client_removed;
+        origin.earliest().is_some_and(may_be_lost)
     }
 
     fn remembered(&self, answer: Answer) -> Answer {

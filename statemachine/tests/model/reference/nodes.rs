@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use riftmesh_base::NodeId;
+use riftmesh_base::{NodeId, SessionId};
+use riftmesh_statemachine::command::Loss;
 
 use super::{Answer, Answered, Reference};
 
@@ -16,7 +17,7 @@ impl Reference {
 
     pub(super) fn distrust(&mut self, node: NodeId) -> Answered {
         let in_roster = self.nodes.contains_key(&node);
-        if !in_roster && !self.trust.knows(node) {
+        if !in_roster && self.trust.key(node).is_none() {
             return Err("unknown");
         }
         // Node 1 is the only voter.
@@ -28,6 +29,18 @@ impl Reference {
         {
             self.end_session(session.id);
         }
+        Ok(Answer::Done)
+    }
+
+    pub(super) fn expire(&mut self, session: SessionId, reason: Loss) -> Answered {
+        let node = self.session(session)?.node;
+        if reason == Loss::Left && self.level >= 9 {
+            self.nodes.get_mut(&node).unwrap().closed_by = self.client;
+            for job in Vec::from_iter(self.held_by(session).map(|job| job.id)) {
+                self.hand_over(job);
+            }
+        }
+        self.end_session(session);
         Ok(Answer::Done)
     }
 
@@ -63,7 +76,17 @@ impl Reference {
         if self.sessions.iter().any(|s| s.node == node) {
             return Err("conflict");
         }
-        self.nodes.remove(&node);
+        let closed_by = self.nodes.remove(&node).and_then(|node| node.closed_by);
+        if let Some(at) = self
+            .clients
+            .iter()
+            .position(|known| Some(known.client) == closed_by)
+        {
+            self.client_removed = self.client_removed.max(self.clients.remove(at).index);
+        }
+        if self.level >= 9 {
+            self.trust.forget(node);
+        }
         self.data.drop_holder(node);
         if !self.trust.knows(node) {
             self.trust.rotation.forget(node);

@@ -98,6 +98,8 @@ pub struct PlainModel {
 pub struct PlainNode {
     pub generation: u64,
     pub draining: bool,
+    /// The client with which the node left.
+    pub closed_by: Option<u64>,
     /// The deadline of the node's drain.
     pub drained_by: Option<u64>,
     /// The number of attempts per outcome.

@@ -1,0 +1,199 @@
+//! What the state keeps of workers that joined with a token, left and were forgotten.
+
+#![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
+
+use riftmesh_base::limits::CERTIFICATE_LIFETIME;
+use riftmesh_base::{BlobHash, JoinTokenId, LogIndex, Millis, NodeId, Role, Seed};
+use riftmesh_statemachine::bounds::{CERTIFICATES_MAX, TOKEN_USES_MAX};
+use riftmesh_statemachine::command::{Loss, Origin, Sequence};
+use riftmesh_statemachine::reply::Refusal;
+use riftmesh_statemachine::roster::NodeRecord;
+use riftmesh_statemachine::terms::Offer;
+use riftmesh_statemachine::trust::{JoinFault, NewToken, Spend, TrustVerb};
+use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
+
+const VOTER: NodeId = NodeId(1);
+/// A date with as many digits as a real one.
+const TODAY: Millis = Millis(1_800_000_000_000);
+const SECRET: BlobHash = BlobHash([7; 32]);
+
+/// Returns a number of the size of a random one.
+fn random(what: &str, number: u64) -> u64 {
+    Seed(1).derive(what, number).0
+}
+
+fn rental(number: u64) -> NodeId {
+    NodeId(random("node", number))
+}
+
+fn admission(id: NodeId, role: Role) -> Body {
+    Body::AdmitNode(NodeRecord {
+        id,
+        name: "rental".to_owned(),
+        role,
+        address: "192.0.2.1:7700".to_owned(),
+    })
+}
+
+fn spend(token: u64, node: NodeId, key: u8, at: Millis) -> Spend {
+    Spend {
+        token: JoinTokenId(random("token", token)),
+        secret: SECRET,
+        node,
+        key: BlobHash([key; 32]),
+        at,
+    }
+}
+
+struct Cluster(State);
+
+impl Cluster {
+    fn new() -> Self {
+        let mut cluster = Self(State::new());
+        cluster.apply(admission(VOTER, Role::Voter));
+        for level in 2..=9 {
+            let advertised = vec![VOTER];
+            cluster.apply(Body::UpgradeTo { level, advertised });
+        }
+        cluster
+    }
+
+    fn reply(&mut self, origin: Option<Origin>, body: Body) -> Reply {
+        let index = LogIndex(self.0.applied().0 + 1);
+        let batch = Batch::new(Millis(index.0), vec![Command { origin, body }]);
+        self.0.apply(index, &batch).0.remove(0)
+    }
+
+    fn apply(&mut self, body: Body) {
+        assert_eq!(self.reply(None, body), Reply::Done);
+    }
+
+    fn create_token(&mut self, token: u64, uses: u32) {
+        self.apply(Body::Trust(TrustVerb::CreateToken(NewToken {
+            id: JoinTokenId(random("token", token)),
+            secret: SECRET,
+            role: Role::Worker,
+            uses,
+            expires: TODAY + CERTIFICATE_LIFETIME + CERTIFICATE_LIFETIME,
+            at: TODAY,
+        })));
+    }
+
+    /// Lets a worker join, leave and be forgotten. Returns the command with which it opened its session.
+    fn visit(&mut self, token: u64, number: u64) -> (Origin, Body) {
+        let node = rental(number);
+        self.apply(Body::Trust(TrustVerb::SpendToken(spend(
+            token, node, 1, TODAY,
+        ))));
+        let mut client = Sequence::new(random("client", number), self.0.applied());
+        self.reply(Some(client.advance()), admission(node, Role::Worker));
+        let open = Body::OpenSession {
+            node,
+            generation: 1,
+            offer: Offer {
+                slots: 1,
+                ..Offer::default()
+            },
+        };
+        let origin = client.advance();
+        let Reply::Session { session, .. } = self.reply(Some(origin), open.clone()) else {
+            panic!("worker {number} has no session");
+        };
+        let reason = Loss::Left;
+        self.reply(
+            Some(client.advance()),
+            Body::ExpireSession { session, reason },
+        );
+        self.apply(Body::ForgetNode { node });
+        (origin, open)
+    }
+
+    /// Returns a cluster that has forgotten rental 0, and was then restored from a snapshot.
+    fn after_one_visit(uses: u32) -> Self {
+        let mut cluster = Self::new();
+        cluster.create_token(0, uses);
+        cluster.visit(0, 0);
+        Self(State::restore(&cluster.0.snapshot()).unwrap())
+    }
+}
+
+#[test]
+fn a_forgotten_worker_takes_under_44_bytes_and_no_place_for_a_certificate() {
+    let mut cluster = Cluster::new();
+    let (before, workers) = (cluster.0.snapshot().len(), CERTIFICATES_MAX as u64 + 1);
+    let uses = u64::from(TOKEN_USES_MAX);
+    for number in 0..workers {
+        if number % uses == 0 {
+            cluster.create_token(number / uses, TOKEN_USES_MAX);
+        }
+        cluster.visit(number / uses, number);
+    }
+    let grown = (cluster.0.snapshot().len() - before) as u64;
+    assert!(grown < 44 * workers, "{grown} bytes");
+    assert_eq!(State::restore(&cluster.0.snapshot()).unwrap(), cluster.0);
+}
+
+#[test]
+fn a_forgotten_worker_keeps_the_rights_of_its_token_and_renews_its_certificate() {
+    let (mut cluster, node) = (Cluster::after_one_visit(1), rental(0));
+    assert!(cluster.0.joined_with_token(node));
+    assert_eq!(cluster.0.certificates().len(), 0);
+    let (key, at) = (BlobHash([1; 32]), TODAY + Millis(1));
+    cluster.apply(Body::Trust(TrustVerb::RenewCertificate { node, key, at }));
+    let renewed = cluster.0.certificates().next().unwrap();
+    assert_eq!(
+        (renewed.token, renewed.key),
+        (cluster.0.join_tokens()[0].id, key)
+    );
+}
+
+#[test]
+fn a_forgotten_worker_can_be_revoked_until_its_certificate_expires() {
+    let (mut cluster, node) = (Cluster::after_one_visit(1), rental(0));
+    assert_eq!(cluster.0.join_tokens()[0].nodes, [node]);
+    let (reason, at) = (String::new(), TODAY + Millis(1));
+    cluster.apply(Body::Trust(TrustVerb::RevokeCertificate {
+        node,
+        reason,
+        at,
+    }));
+    let until = cluster.0.revocations().next().unwrap().until;
+    assert_eq!(until, TODAY + CERTIFICATE_LIFETIME);
+}
+
+#[test]
+fn forgetting_gives_a_token_no_use_back() {
+    let cluster = Cluster::after_one_visit(1);
+    for node in [rental(0), rental(1)] {
+        let joined = cluster.0.check_join(&spend(0, node, 1, TODAY));
+        assert_eq!(joined, Err(JoinFault::TokenUsedUp));
+    }
+}
+
+#[test]
+fn only_its_own_key_has_the_id_of_a_forgotten_worker() {
+    let (cluster, node) = (Cluster::after_one_visit(2), rental(0));
+    let join = |key| {
+        cluster
+            .0
+            .check_join(&spend(0, node, key, TODAY + CERTIFICATE_LIFETIME))
+    };
+    assert_eq!([join(1), join(2)], [Ok(()), Err(JoinFault::NodeTaken)]);
+    assert_eq!(
+        cluster.0.check_renewal(node, BlobHash([2; 32])),
+        Err(JoinFault::NodeTaken)
+    );
+}
+
+#[test]
+fn a_late_command_of_a_forgotten_worker_is_not_applied_again() {
+    let mut cluster = Cluster::new();
+    cluster.create_token(0, 1);
+    let (origin, open) = cluster.visit(0, 0);
+    cluster.apply(admission(rental(0), Role::Worker));
+    let reply = cluster.reply(Some(origin), open);
+    assert!(
+        matches!(reply, Reply::Refused(Refusal::Forgotten { .. })),
+        "{reply:?}"
+    );
+}
