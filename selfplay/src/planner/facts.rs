@@ -12,6 +12,7 @@ use crate::promotion::baseline::{BaselineStatus, score};
 use crate::promotion::gate::regression;
 use crate::promotion::lineage;
 use crate::promotion::lineage::Lineage;
+use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, NodeId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase, Player};
@@ -32,6 +33,8 @@ pub struct OwnJob {
     pub labels: Vec<String>,
     pub submitted: Millis,
     pub has_checkpoint: bool,
+    /// The network from which a training goes on.
+    pub parent: Option<BlobHash>,
 }
 
 /// The part of the state that decides what the loop of one configuration needs.
@@ -131,7 +134,13 @@ fn own_jobs(state: &State, name: &ConfigurationName) -> Vec<OwnJob> {
         .filter(|(job, _)| job.spec.configuration() == Some(name));
     let mut jobs: Vec<_> = jobs
         .filter_map(|(job, purpose)| {
+            let payload =
+                (purpose == JobPurpose::Training).then(|| Payload::from_json(&job.spec.payload));
             Some(OwnJob {
+                parent: match payload {
+                    Some(Ok(Payload::Train(order))) => order.parent,
+                    _ => None,
+                },
                 job: job.id,
                 purpose,
                 phase: job.state.phase(),

@@ -43,7 +43,7 @@ pub fn judged_by(proposal: &Body) -> Option<BlobHash> {
     }
 }
 
-/// Cancels the remaining games of a decided match.
+/// Cancels the remaining games of a decided match, and a training that would wait for a lost network for ever.
 fn cancel_obsolete(copy: &LoopSnapshot, facts: &LoopFacts) -> Vec<Body> {
     let is_open = |job: &&OwnJob| {
         matches!(
@@ -52,7 +52,12 @@ fn cancel_obsolete(copy: &LoopSnapshot, facts: &LoopFacts) -> Vec<Body> {
         )
     };
     let open = copy.own_jobs.iter().filter(is_open);
-    let useless = open.filter(|job| plan::is_settled(facts, &job.purpose));
+    let has_lost_parent = |job: &OwnJob| {
+        let mut lost = facts.models.iter().filter(|model| model.is_lost);
+        job.parent
+            .is_some_and(|parent| lost.any(|model| model.hash == parent))
+    };
+    let useless = open.filter(|job| plan::is_settled(facts, &job.purpose) || has_lost_parent(job));
     let cancelled = useless.map(|job| Body::cancel(job.job));
     cancelled.take(SUBMIT_JOBS_MAX).collect()
 }
@@ -112,9 +117,11 @@ fn rollback_on_regression(copy: &LoopSnapshot, settings: &LoopSettings) -> Optio
 mod tests {
     use std::collections::BTreeSet;
 
-    use riftmesh_base::{ConfigurationName, Seed};
+    use riftmesh_base::{ConfigurationName, LogIndex, Millis, Seed, SessionId};
+    use riftmesh_statemachine::command::Loss;
     use riftmesh_statemachine::job::JobKind;
     use riftmesh_statemachine::script::{Script, apply_one};
+    use riftmesh_statemachine::{Batch, Command};
 
     use super::*;
     use crate::planner::facts::unmeasured;
@@ -253,6 +260,43 @@ mod tests {
             assert!(copy.own_jobs.len() > 10, "level {level}");
             assert_eq!(cluster.steps_at(&state), [], "level {level}");
         }
+    }
+
+    #[test]
+    fn a_training_from_a_lost_network_is_replaced() {
+        let mut cluster = Cluster::after(&[
+            "admit n2 worker ; open n2 slots=1",
+            "submit train hex8_2p ; submit self-play hex8_2p",
+            "claim s2 1 ; claim s1 1",
+            "complete j1 4.0 model=b1 ; complete j2 4.1 segment=aa:2:90000 ; holder aa n2",
+        ]);
+        let mut state = cluster.script.state().clone();
+        cluster.settings.shape = state
+            .models(&cluster.settings.configuration)
+            .next()
+            .unwrap()
+            .record
+            .shape
+            .parse()
+            .unwrap();
+        let mut parents_after = |state: &mut riftmesh_statemachine::State| {
+            for _ in 0..2 {
+                for step in cluster.steps_at(state) {
+                    apply_one(state, step);
+                }
+            }
+            let jobs = LoopSnapshot::of(state, &cluster.settings, &BTreeSet::new()).own_jobs;
+            let trainings = jobs.into_iter().filter(|job| job.kind == JobKind::Train);
+            trainings.map(|job| job.parent).collect::<Vec<_>>()
+        };
+        assert_eq!(parents_after(&mut state), [Some(B1)]);
+        let body = Body::ExpireSession {
+            session: SessionId(1),
+            reason: Loss::Silent,
+        };
+        let later = Batch::new(Millis::from_secs(100), vec![Command { origin: None, body }]);
+        state.apply(LogIndex(state.applied().0 + 1), &later);
+        assert_eq!(parents_after(&mut state), [None]);
     }
 
     /// Leftover match jobs would delay the next training job.
