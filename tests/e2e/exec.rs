@@ -10,6 +10,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 
 use riftmesh_base::BlobHash;
 use riftmesh_learning::games::segment::Segment;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 /// Starts a job process. Keep the returned stdin open, or the process assumes that its node has died.
@@ -193,6 +194,26 @@ fn stopped_match_has_no_checkpoint() {
     });
     let part = exec(&assignment(work_dir.path(), "match", &payload, None), true);
     assert_eq!(part, json!({"say": "stopped", "saved": null}));
+}
+
+#[test]
+fn a_job_saves_its_work_after_a_signal_to_all_processes() {
+    let work_dir = tempfile::tempdir().unwrap();
+    let (mut child, mut stdin) = start(&assignment(
+        work_dir.path(),
+        "games",
+        &self_play(ENDLESS),
+        None,
+    ));
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    lines.next().unwrap().unwrap();
+    for signal in [Signal::INT, Signal::TERM] {
+        kill_process(Pid::from_child(&child), signal).unwrap();
+    }
+    writeln!(stdin, "save").unwrap();
+    let last: Value = serde_json::from_str(&lines.last().unwrap().unwrap()).unwrap();
+    child.wait().unwrap();
+    assert_eq!(last["say"], "stopped", "{last}");
 }
 
 /// The OOM killer should pick a job, which can be retried, rather than the node, which may be a voter.

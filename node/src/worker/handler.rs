@@ -66,7 +66,8 @@ pub trait JobHandler: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Returns the program that runs jobs.
+    /// Returns the program that runs jobs. It should ignore SIGINT and SIGTERM, which may be sent to all of a node's
+    /// processes: the node then asks it to save its work.
     fn program(&self) -> JobProgram;
 
     /// Downloads the job's inputs and builds its assignment. An [`InvalidJob`] ends the job, and a

@@ -142,10 +142,6 @@ impl RunnerProcess {
     pub fn start(program: &JobProgram, usage: RunnerUse) -> anyhow::Result<Arc<Self>> {
         let mut command = Command::new(&program.file);
         let is_warm = usage == RunnerUse::Warm;
-        if is_warm {
-            // Ctrl-C must not end a warm runner before its node has returned the jobs.
-            command.process_group(0);
-        }
         let mut process = command
             // Show a recognizable name in process lists.
             .arg0("riftmesh")

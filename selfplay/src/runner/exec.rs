@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use riftmesh_learning::net::device::keep_kernels_in;
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::assignment::{Assignment, JobOutput};
 use super::run;
@@ -76,11 +77,24 @@ pub fn lower_priority() -> std::io::Result<()> {
     Ok(())
 }
 
+/// Ctrl-C, Slurm and service managers signal all of a node's processes. The node then asks its jobs to save their work.
+fn ignore_stop_signals() -> std::io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_io()
+        .build()?;
+    let _in = runtime.enter();
+    // The handlers stay when their streams are dropped.
+    signal(SignalKind::interrupt())
+        .and(signal(SignalKind::terminate()))
+        .map(drop)
+}
+
 /// Handles events. Returns the runner's last line, or `None` if the node is gone.
 fn serve(warm: Option<&WarmSettings>, node: ToNode) -> anyhow::Result<Option<ChildLine>> {
     // In addition to watching stdin, have the kernel kill this process when its parent thread exits.
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     lower_priority()?;
+    ignore_stop_signals()?;
     let (sender, events) = sync_channel(EVENTS_MAX);
     watch_stdin(sender.clone())?;
     let mut watch = warm.map(GpuWatch::new);
