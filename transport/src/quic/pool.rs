@@ -78,6 +78,8 @@ pub(super) struct Dialled {
     pub(super) peer: CertificateFacts,
     /// Counts this connection's traffic.
     pub(super) traffic: Arc<ConnectionStats>,
+    /// The end of the handshake.
+    since: Instant,
     progress: Arc<Mutex<Progress>>,
     /// The multiplexed stream for small calls, opened on first use.
     calls: Arc<Mutex<Option<Arc<Calls>>>>,
@@ -295,8 +297,10 @@ impl Pool {
     ) -> Result<Dialled, DialFailure> {
         let mut dialled = self.entry(address, class).await?;
         // The connection may have outlived a node whose address has gone to a new one.
-        if expected.is_some_and(|node| node != dialled.node()) {
-            self.suspect(class, &dialled);
+        if expected.is_some_and(|node| node != dialled.node())
+            && dialled.since.elapsed() >= SILENCE_MAX
+        {
+            self.evict(class, &dialled);
             dialled = self.entry(address, class).await?;
         }
         match expected {
@@ -371,9 +375,13 @@ impl Pool {
     /// Removes the connection from the pool if it is silent. Pending calls keep using it, because the peer may only be
     /// paused.
     pub(super) fn suspect(&self, class: Class, dialled: &Dialled) {
-        if !dialled.is_silent() {
-            return;
+        if dialled.is_silent() {
+            self.evict(class, dialled);
         }
+    }
+
+    /// Makes the next caller dial again. Calls under way keep the connection.
+    fn evict(&self, class: Class, dialled: &Dialled) {
         let address = dialled.address;
         let mut entries = lock(&self.entries);
         let is_current = entries.get(&(address, class)).is_some_and(|entry| {
@@ -416,6 +424,7 @@ async fn establish(
     };
     match greet(&connection).await {
         Ok(Outcome::Done) => Ok(Dialled {
+            since: Instant::now(),
             progress: Arc::new(Mutex::new(Progress {
                 packets: connection.stats().udp_rx.datagrams,
                 at: Instant::now(),

@@ -141,12 +141,9 @@ fn a_new_node_is_reached_at_the_address_of_a_killed_one() {
         }
         .restart()
         .await;
-        let mut tries = 0;
-        while alice.pool.get(carol.target(), Class::Bulk).await.is_err() && tries < 3 {
-            sleep(Duration::from_secs(2)).await;
-            tries += 1;
-        }
+        sleep(Duration::from_secs(2)).await;
+        let reached = alice.pool.get(carol.target(), Class::Bulk).await.map(drop);
         carol.runtime.shutdown_background();
-        assert!(tries < 3);
+        reached.unwrap();
     });
 }
