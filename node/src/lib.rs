@@ -55,6 +55,9 @@ use crate::workload::Workload;
 
 /// The shutdown timeout for each runtime.
 const RUNTIME_END: Duration = Duration::from_secs(2);
+/// The pause before a node with a full disk starts again. The voters learn of its disk meanwhile, and it does not spin
+/// if its failure had another cause.
+const FULL_DISK_PAUSE: Duration = Duration::from_secs(3);
 
 /// The reason why a node has stopped without an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,7 +106,7 @@ pub fn run(
             node = starting => match node {
                 Err(error) if disk::ballast::is_full(&dir) => {
                     tracing::error!("cannot start with a full disk: {error:#}");
-                    return Ok(NodeEnd::DiskFull);
+                    return Ok(pause_for_disk(ending).await);
                 }
                 node => node?,
             },
@@ -121,7 +124,8 @@ pub fn run(
             reason = node.failure() => match disk::ballast::is_exhausted(&dir) {
                 true => {
                     tracing::error!(reason, "stopping with a full disk");
-                    Ok(NodeEnd::DiskFull)
+                    node.halt().await;
+                    Ok(pause_for_disk(ending).await)
                 }
                 false => Err(anyhow::anyhow!(reason)),
             },
@@ -142,6 +146,13 @@ pub fn run(
     }
     logging::recent::save_at_exit(outcome.as_ref().err().map(|error| format!("{error:#}")));
     outcome
+}
+
+async fn pause_for_disk(ending: impl Future) -> NodeEnd {
+    match tokio::time::timeout(FULL_DISK_PAUSE, ending).await {
+        Ok(_) => NodeEnd::Asked,
+        Err(_) => NodeEnd::DiskFull,
+    }
 }
 
 fn runtime(name: &str, threads: usize) -> anyhow::Result<Runtime> {

@@ -79,12 +79,19 @@ impl Copier {
     /// Begins the next orders that fit into `room` bytes.
     pub fn begin(&mut self, mut room: u64) {
         for order in std::mem::take(&mut self.waiting) {
-            let (file, bytes) = (order.file, order.bytes);
+            let (file, mut bytes) = (order.file, order.bytes);
             let rests = self
                 .tried
                 .get(&file)
                 .is_some_and(|(_, until)| *until > Instant::now());
-            if rests || bytes > room || self.running.contains_key(&file) {
+            if rests || self.running.contains_key(&file) {
+                continue;
+            }
+            if bytes > room {
+                // What has arrived takes its room already.
+                bytes = bytes.saturating_sub(self.blobs.partial_bytes(&file));
+            }
+            if bytes > room {
                 continue;
             }
             let holder = order.holders.first().map(|holder| holder.node);

@@ -15,7 +15,7 @@ use crate::client::{NodeClient, deadlines};
 use crate::job::fault::MachineFault;
 use crate::protocol::{LOCATE_BLOBS_MAX, Located};
 
-/// The time for retrying downloads after the first round: long enough for a holder to restart.
+/// The time for retrying downloads after the last round that brought something: long enough for a holder to restart.
 const OBTAIN_MAX: Duration = Duration::from_secs(30);
 /// The rounds after which a job does without optional blobs that their holders refuse.
 const BUSY_ROUNDS: u32 = 3;
@@ -63,7 +63,7 @@ impl BlobAccess {
         needed: &[BlobHash],
         optional: &[BlobHash],
     ) -> anyhow::Result<Obtained> {
-        let (mut end, mut obtained) = (None, Obtained::default());
+        let (mut best, mut end, mut obtained) = (None, Instant::now(), Obtained::default());
         let mut open: Vec<_> = needed.iter().chain(optional).copied().collect();
         let (mut places, mut silent, mut rounds) = (BTreeMap::new(), BTreeSet::new(), 0);
         loop {
@@ -74,8 +74,11 @@ impl BlobAccess {
                 }
                 Err(error) => Err(error),
             };
-            // The first round of a large window may take longer than all retries.
-            let end = *end.get_or_insert_with(|| Instant::now() + OBTAIN_MAX);
+            let partial = open.iter().map(|blob| self.partial_bytes(blob));
+            let progress = Some((obtained.files.len(), partial.sum::<u64>()));
+            if progress > best {
+                (best, end) = (progress, Instant::now() + OBTAIN_MAX);
+            }
             let is_last = Instant::now() + PAUSE >= end;
             let error = match tried {
                 Ok(mut refused) => {

@@ -4,6 +4,7 @@
 //! report.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::files::{FileVerb, StoreOffer};
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use tokio::sync::watch;
-use tokio::task::{block_in_place, yield_now};
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 
 use super::BlobAccess;
@@ -96,7 +97,7 @@ impl FileKeeper {
         }
     }
 
-    /// Runs for ever. It needs a runtime with several threads.
+    /// Runs for ever.
     pub async fn run(mut self) {
         let mut has_failed = false;
         loop {
@@ -175,7 +176,7 @@ impl FileKeeper {
 
     async fn report_copies(&mut self, policy: &FilePolicy) -> anyhow::Result<()> {
         // The next plan orders them again if this fails.
-        let mut found = std::mem::take(&mut self.copied);
+        let mut found = take(&mut self.copied);
         found.retain(|file| self.blobs.local(file).is_some());
         self.table.report(policy.has_table, &found, &[]).await
     }
@@ -196,13 +197,12 @@ impl FileKeeper {
     /// Lists the disk, and sets the budget to what it has room for.
     async fn look(&mut self, policy: &FilePolicy) -> anyhow::Result<()> {
         let begin = Instant::now();
-        let (changed, space) = blocking(|| {
-            (
-                self.inventory.refresh(&self.blobs.store),
-                DiskSpace::of(&self.config.dir),
-            )
-        })
-        .await;
+        let dir = self.config.dir.clone();
+        let (changed, space) = self
+            .on_disk(move |blobs, inventory, _| {
+                (inventory.refresh(&blobs.store), DiskSpace::of(&dir))
+            })
+            .await?;
         self.changed.extend(changed?);
         let usual = space.map_or(DEFAULT_BUDGET_MAX, |space| {
             (space.total / 5).min(DEFAULT_BUDGET_MAX)
@@ -321,14 +321,19 @@ impl FileKeeper {
         let blobs: BTreeSet<_> = self.inventory.blobs.keys().copied().chain(held).collect();
         let standings = self.table.standings(&Vec::from_iter(blobs)).await?;
         self.reconcile(&policy, &standings).await?;
-        self.bytes_in_use =
-            blocking(|| collector::bytes_in_use(&self.blobs, &self.inventory, &standings)).await;
+        let (bytes_in_use, standings) = self
+            .on_disk(|blobs, inventory, _| {
+                (
+                    collector::bytes_in_use(blobs, inventory, &standings),
+                    standings,
+                )
+            })
+            .await?;
+        self.bytes_in_use = bytes_in_use;
         let sweep = Sweep::new(policy, standings, self.excess());
-        let listed = blocking(|| {
-            self.collector
-                .sweep(&self.blobs, &mut self.inventory, sweep)
-        })
-        .await;
+        let listed = self
+            .on_disk(|blobs, inventory, collector| collector.sweep(blobs, inventory, sweep))
+            .await?;
         self.swept = Some((Instant::now(), begin.elapsed(), policy.has_table));
         self.give_up(listed?).await
     }
@@ -350,7 +355,9 @@ impl FileKeeper {
                 }
                 Some(worth)
                     if !worth.is_listed()
-                        && blocking(|| collector::remove(&self.blobs, file)).await? =>
+                        && self
+                            .on_disk(move |blobs, _, _| collector::remove(blobs, file))
+                            .await?? =>
                 {
                     self.inventory.forget(file);
                     removed += 1;
@@ -367,12 +374,17 @@ impl FileKeeper {
         }
         Ok(())
     }
-}
 
-/// Does file I/O on this thread. The runtime may shut down meanwhile, and then panics at the next timer unless the task
-/// yields first.
-async fn blocking<T>(work: impl FnOnce() -> T) -> T {
-    let outcome = block_in_place(work);
-    yield_now().await;
-    outcome
+    /// Lends the inventory and the collector to a thread that may block.
+    async fn on_disk<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce(&BlobAccess, &mut Inventory, &mut Collector) -> T + Send + 'static,
+    ) -> anyhow::Result<T> {
+        let blobs = Arc::clone(&self.blobs);
+        let mut lent = (take(&mut self.inventory), take(&mut self.collector));
+        let outcome;
+        (outcome, (self.inventory, self.collector)) =
+            spawn_blocking(move || (work(&blobs, &mut lent.0, &mut lent.1), lent)).await?;
+        Ok(outcome)
+    }
 }

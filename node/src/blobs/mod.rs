@@ -22,8 +22,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use crate::protocol::Holder;
+use riftmesh_base::Role;
 use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_storage::{BlobStore, StorageError};
+use riftmesh_transport::BlobFetch;
 use riftmesh_transport::link::SharedLink;
 use tokio::sync::Semaphore;
 
@@ -156,6 +159,23 @@ impl BlobAccess {
         if !matches!(removed, Ok(Ok(_))) {
             tracing::warn!(hash = hash.short(), ?removed, "a blob could not be removed");
         }
+    }
+
+    /// Returns the voters that gossip has not lost.
+    pub fn running_voters(&self) -> Vec<Holder> {
+        let members = self.mesh.iter().flat_map(|mesh| mesh.members());
+        let voters = members.filter(|it| it.role == Some(Role::Voter) && !it.state.is_gone());
+        let holders = voters.map(|it| Holder {
+            node: it.node,
+            address: it.address,
+        });
+        holders.collect()
+    }
+
+    /// Returns the bytes of a blob that broken downloads have left.
+    fn partial_bytes(&self, blob: &BlobHash) -> u64 {
+        let partial = BlobFetch::partial_path(&self.store.path(blob));
+        partial.metadata().map_or(0, |file| file.len())
     }
 
     /// Verifies local blobs, and sets those aside that are damaged or unreadable, so that they are downloaded again.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use riftmesh_base::{BlobHash, NodeId};
-use riftmesh_statemachine::bounds::COPIES;
+use riftmesh_statemachine::bounds::{COPIES, HOLDERS_MAX};
 use riftmesh_statemachine::files::{FileClass, FileOwner, FileRecord};
 
 use crate::protocol::Holder;
@@ -92,7 +92,7 @@ impl StoreFleet {
     }
 
     /// Returns the stores that should hold a file: two, in two zones if possible, for a network all voters, and
-    /// for a manifest all stores.
+    /// for a manifest up to 32 stores.
     ///
     /// Files stay where they are if they can. The first copy of all but old games is a voter's, because any worker can
     /// claim to be a store.
@@ -117,6 +117,9 @@ impl StoreFleet {
         let mut chosen: Vec<_> = able()
             .filter(|store| is_manifest || (store.is_voter && class == FileClass::Network))
             .collect();
+        // A store that the table cannot list would be ordered to copy the file for ever.
+        chosen.sort_by_key(|store| (!store.is_voter, !holds(store)));
+        chosen.truncate(HOLDERS_MAX / 2);
         while chosen.len() < self.wanted(record) {
             let needs_voter = chosen.is_empty() && class != FileClass::OldGames;
             let drawbacks = |store: &Store| {

@@ -10,7 +10,7 @@ use riftmesh_base::{BlobHash, LogIndex, Millis, NodeId, Role, Seed};
 use riftmesh_statemachine::archive::ArchiveBatch;
 use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
 use riftmesh_statemachine::files::{FileClass, FileVerb, StoreOffer};
-use riftmesh_statemachine::job::SegmentRecord;
+use riftmesh_statemachine::job::{ModelRecord, SegmentRecord};
 use riftmesh_statemachine::retention::Retention;
 use riftmesh_statemachine::roster::NodeRecord;
 use riftmesh_statemachine::{Batch, Body, Command, State};
@@ -193,6 +193,34 @@ fn files_get_two_zones_and_a_voter_and_large_stores_get_more() {
     assert!((150..250).contains(&world.held_by(1)) && (20..80).contains(&world.held_by(3)));
     assert_eq!(world.worth(RENTAL, world.files[0]), CopyWorth::Spare);
     assert_eq!(world.survey().oldest_at_risk, None);
+}
+
+#[test]
+fn a_manifest_gets_no_more_stores_than_the_table_can_list() {
+    let stores: Vec<_> = (0..70).map(|at| ("zone", 1 << 30, at == 69)).collect();
+    let mut world = World::new(&stores);
+    let (hash, manifest) = (BlobHash([1; 32]), BlobHash([2; 32]));
+    let model = ModelRecord {
+        hash,
+        bytes: 100,
+        manifest,
+        parent: None,
+        shape: "tiny".to_owned(),
+        rows: 0,
+        steps: 1,
+        holder: RENTAL,
+    };
+    world.apply(Body::RegisterModel {
+        configuration: "hex8_2p".parse().unwrap(),
+        model,
+    });
+    let orders = world.survey().orders.into_iter();
+    let ordered = orders.filter(|(_, orders)| orders.iter().any(|order| order.file == manifest));
+    let ordered: Vec<_> = ordered.map(|(store, _)| store).collect();
+    assert!(
+        ordered.len() == 32 && ordered.contains(&NodeId(70)),
+        "{ordered:?}"
+    );
 }
 
 #[test]

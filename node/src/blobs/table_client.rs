@@ -169,14 +169,14 @@ impl TableClient {
         Ok(())
     }
 
-    /// Waits until stores have fetched the files that only this node has, but not beyond `end`.
-    pub async fn hand_over(&self, end: Instant) {
-        let mut has_answer = false;
+    /// Waits until stores have fetched the files that only this node has, but not beyond `end`. A question that gets no
+    /// answer is repeated while the cluster `may_answer`.
+    pub async fn hand_over(&self, end: Instant, may_answer: impl Fn() -> bool) {
         loop {
             let left = end.saturating_duration_since(Instant::now());
             let may_wait = || Instant::now() + 2 * HAND_OVER_INTERVAL < end;
             match self.risk(vec![self.node], left.min(STOPPING_WAIT)).await {
-                Ok(risk) if risk.copying > 0 && may_wait() => has_answer = true,
+                Ok(risk) if risk.copying > 0 && may_wait() => {}
                 Ok(risk) if risk.sole_copies == 0 => return,
                 Ok(risk) => {
                     return tracing::warn!(
@@ -184,8 +184,7 @@ impl TableClient {
                         "no other running node has some files"
                     );
                 }
-                // Without any answer, the whole cluster is probably stopping.
-                Err(_) if has_answer && may_wait() => {}
+                Err(_) if may_answer() && may_wait() => {}
                 Err(error) => {
                     return tracing::warn!(%error, "cannot tell whether other nodes have this node's files");
                 }

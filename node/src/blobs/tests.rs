@@ -8,12 +8,11 @@ use bytes::Bytes;
 use riftmesh_base::{Millis, Seed};
 use riftmesh_statemachine::archive::ArchiveBatch;
 use riftmesh_statemachine::files::FileClass;
+use riftmesh_transport::Peer;
 use riftmesh_transport::link::{BoxFuture, Handler, Lane, Link as _, Refused};
 use riftmesh_transport::memory::MemoryNetwork;
-use riftmesh_transport::{BlobFetch, Peer};
 
 use super::*;
-use crate::protocol::Holder;
 use crate::protocol::files::CopyOrder;
 
 /// Serves blobs to any peer.
@@ -91,6 +90,24 @@ async fn a_store_takes_no_file_with_a_false_size_and_no_false_batch() {
             (is_taken, is_taken)
         );
     }
+}
+
+#[tokio::test]
+async fn a_broken_download_needs_room_only_for_its_rest() {
+    let (folder, network) = (tempfile::tempdir().unwrap(), MemoryNetwork::new(Seed(1)));
+    let (theirs, holders, blobs) = two_nodes(&network, folder.path());
+    let (file, holders) = (theirs.put(&[7; 1_000]).unwrap(), holders.to_vec());
+    std::fs::write(BlobFetch::partial_path(&blobs.store.path(&file)), [7; 600]).unwrap();
+    let mut copier = copier::Copier::new(blobs);
+    copier.plan(vec![CopyOrder {
+        file,
+        bytes: 1_000,
+        class: FileClass::Games,
+        holders,
+    }]);
+    copier.begin(400);
+    assert_eq!(copier.bytes_running(), 400);
+    assert_eq!(copier.next().await, Some(file));
 }
 
 /// A worker can register files of any size, and stores copy them.

@@ -554,6 +554,14 @@ impl Node {
             .unwrap_or(true)
     }
 
+    /// Ends the tasks and Raft after a failure. The node still gossips and reports its disk.
+    pub async fn halt(&self) {
+        self.tasks.stop().await;
+        if let Some(raft) = &self.raft {
+            raft.halt().await;
+        }
+    }
+
     /// Lets the jobs save their work and the stores fetch its files. Then transfers leadership and leaves the mesh.
     pub async fn stop(self) {
         let end = Instant::now() + self.stop_grace.duration();
@@ -564,7 +572,10 @@ impl Node {
                 .as_ref()
                 .is_none_or(|raft| raft.status().has_quorum);
         if is_served && Instant::now() < end && self.has_files().await {
-            self.files.table.hand_over(end).await;
+            // A voter that gets no answer is probably stopping together with the others.
+            let may_answer =
+                || self.raft.is_none() && !self.files.blobs.running_voters().is_empty();
+            self.files.table.hand_over(end, may_answer).await;
         }
         if let Some(raft) = &self.raft {
             raft.shutdown().await;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::job::fault::MissingBlob;
 use axum::Json;
 use axum::body::Body as HttpBody;
 use axum::extract::{Path, Query as UrlQuery, State};
@@ -146,20 +147,19 @@ async fn download(State(node): Handler, Path(hash): Path<String>) -> Result<Resp
                 .into_iter()
                 .flat_map(|place| place.holders),
         );
-        if holders.is_empty() {
-            return Err(AnswerError::NotFound(format!(
-                "no node has file {}",
-                hash.short()
-            )));
-        }
     }
-    file_response(
-        node.blobs
-            .borrow_blob(hash, &holders)
-            .await
-            .map_err(unavailable)?,
-    )
-    .await
+    let is_listed = !holders.is_empty();
+    if !is_listed {
+        // A backup asks for the files of its snapshot. Voters keep those that have been merged or retired since.
+        holders = node.blobs.running_voters();
+    }
+    match node.blobs.borrow_blob(hash, &holders).await {
+        Ok(blob) => file_response(blob).await,
+        Err(error) if !is_listed && error.is::<MissingBlob>() => Err(AnswerError::NotFound(
+            format!("no node has file {}", hash.short()),
+        )),
+        Err(error) => Err(unavailable(error)),
+    }
 }
 
 /// Streams a blob, and keeps it borrowed until the client has it.

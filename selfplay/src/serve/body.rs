@@ -84,6 +84,7 @@ pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
 }
 
 /// Runs `work`. If it `is_long`, another thread serves this thread's connections meanwhile.
+#[expect(clippy::disallowed_methods, reason = "`serve` starts no processes")]
 pub fn blocking_if<T>(is_long: bool, work: impl FnOnce() -> T) -> T {
     if is_long {
         tokio::task::block_in_place(work)

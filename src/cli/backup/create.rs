@@ -252,7 +252,6 @@ impl Download<'_> {
                 return self.store(&bytes).map(|()| Some(bytes));
             }
             Err(AskError::Refused(_)) if !is_needed => self.answer.lost += 1,
-            // It may just have been merged or retired. The next backup then has what replaces it.
             Err(AskError::Refused(reason)) => self.answer.failures.push(reason),
             Err(error) if self.failures_in_a_row + 1 == FAILURES_MAX => return Err(error.into()),
             Err(error) => {

@@ -265,9 +265,6 @@ impl RunArgs {
     }
 }
 
-/// Keeps a node from spinning if its full disk was not the cause of its failure.
-const RESTART_PAUSE: Duration = Duration::from_secs(1);
-
 /// Runs `node run`.
 pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
     let lifeline = args.lifeline;
@@ -287,7 +284,6 @@ pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
         NodeEnd::Idle => Ok(Exit::Idle),
         // After a failed write only a new process can know what the disk holds.
         NodeEnd::DiskFull => {
-            std::thread::park_timeout(RESTART_PAUSE);
             let mut arguments = std::env::args_os();
             let error = Command::new(program?)
                 .arg0(arguments.next().unwrap_or_default())
