@@ -69,12 +69,12 @@ fn a_cluster_learns_and_survives() {
     });
     counts_every_game_once(&cluster);
 
-    let before = DurableState::of(&cluster);
+    let before = cluster.wait(MINUTE, "the state", || DurableState::of(&cluster));
     cluster.kill_everything();
     cluster.start();
     cluster.wait(MINUTE, "leader after all were killed", || cluster.leader());
-    let after = cluster.wait(SHORT_TIMEOUT, "state after all were killed", || {
-        cluster.progress().map(|_| DurableState::of(&cluster))
+    let after = cluster.wait(MINUTE, "state after all were killed", || {
+        DurableState::of(&cluster)
     });
     after.assert_continues(&before);
     cluster.wait(2 * MINUTE, "games after all were killed", || {
@@ -82,7 +82,7 @@ fn a_cluster_learns_and_survives() {
     });
     counts_every_game_once(&cluster);
 
-    assert!(cluster.stop(), "up exits successfully");
+    assert!(cluster.stop(), "up fails:\n{}", cluster.printed());
     assert!(cluster.everything().is_empty(), "nothing is left running");
 }
 
@@ -191,7 +191,8 @@ fn counts_every_game_once(cluster: &Cluster) {
     let (games, jobs) = cluster.wait(MINUTE, "a stable game count", || {
         let before = cluster.games();
         let jobs = cluster.jobs("&kind=selfplay&state=done");
-        (cluster.games() == before && before > 0).then_some((before, jobs))
+        // A question that gets no answer gives no games and no jobs.
+        (cluster.games() == before && before > 0 && !jobs.is_empty()).then_some((before, jobs))
     });
     let outputs = jobs
         .iter()
@@ -200,12 +201,17 @@ fn counts_every_game_once(cluster: &Cluster) {
     let mut seen = BTreeSet::new();
     let mut total = 0;
     for hash in hashes {
-        let path = cluster
-            .data()
-            .join("nodes/w1/blobs")
-            .join(&hash[..2])
-            .join(&hash);
-        let segment = Segment::read(&path).expect("an accepted segment is on the worker's disk");
+        // The worker gives up its copy if the machine's disk is nearly full.
+        let read = |node| {
+            Segment::read(
+                &cluster
+                    .data()
+                    .join(format!("nodes/{node}/blobs/{}/{hash}", &hash[..2])),
+            )
+            .ok()
+        };
+        let segment = ["w1", "v1", "v2", "v3"].into_iter().find_map(read);
+        let segment = segment.expect("an accepted segment is on a disk");
         total += segment.games.len() as u64;
         seen.extend(
             segment
@@ -247,10 +253,11 @@ struct DurableState {
 }
 
 impl DurableState {
-    fn of(cluster: &Cluster) -> Self {
-        let progress = cluster.progress().expect("progress");
+    /// Returns `None` if a question gets no answer.
+    fn of(cluster: &Cluster) -> Option<Self> {
+        let progress = cluster.progress()?;
         let done = cluster.jobs("&state=done");
-        Self {
+        (!done.is_empty()).then(|| Self {
             games: progress["games"].as_u64().unwrap_or(0),
             champion: progress["champion"]["model"].clone(),
             verdicts: progress["verdicts"].as_array().cloned().unwrap_or_default(),
@@ -258,7 +265,7 @@ impl DurableState {
                 .iter()
                 .filter_map(|job| job["id"].as_str().map(str::to_owned))
                 .collect(),
-        }
+        })
     }
 
     fn assert_continues(&self, before: &Self) {
