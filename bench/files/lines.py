@@ -32,7 +32,7 @@ def import_networks(site: Site, total: int) -> dict[str, int]:
     site.offline("selfplay hex8_2p --games 4 --out games")
     site.offline("train games --shape large --steps 1 --batch 1 --out network")
     folder, sizes = site.folder / "network", dict[str, int]()
-    weights, manifest = bytearray((folder / "weights").read_bytes()), json.loads((folder / "manifest").read_text())
+    weights, manifest = (bytearray((folder / "weights").read_bytes()), json.loads((folder / "manifest").read_text()))
     while sum(sizes.values()) < total:
         # This is the lowest byte of the last number.
         weights[-4] = len(sizes)
@@ -46,7 +46,7 @@ def import_networks(site: Site, total: int) -> dict[str, int]:
 
 def line(site: Site) -> dict[str, object]:
     """Copies 1 GiB twice: undisturbed, and over a line that is down for 35 s after every 20 s, with one restart."""
-    lay_line("200mbit")
+    lay_line("100mbit")
     site.add("v1", "", NEAR)
     site.found(1)
     site.run("config set blobs.repair-after 1s")
@@ -71,7 +71,7 @@ def line(site: Site) -> dict[str, object]:
     while not has_all(store):
         for _ in range(20):
             time.sleep(0 if has_all(store) else 1)
-            sender, peak = max(sender, site["v1"].memory("RssAnon")), max(peak, store.memory("VmHWM"))
+            sender, peak = (max(sender, site["v1"].memory("RssAnon")), max(peak, store.memory("VmHWM")))
         if not has_all(store):
             cuts += 1
             if cuts == 2:
@@ -79,13 +79,16 @@ def line(site: Site) -> dict[str, object]:
                 store.start()
             shell("ip link set dev near down && sleep 35 && ip link set dev near up")
     disturbed = sent() - before
+    is_whole = all(blake3(store.blob(name).read_bytes()).hexdigest() == name for name in files)
+    memory = [(peak - at_rest[0]) // 10**6, (sender - at_rest[1]) // 10**6]
     return {
+        "passed": is_whole and disturbed < 1.02 * undisturbed and max(memory) < 64,
         "bytes": sum(files.values()),
         "cuts": cuts,
-        "whole": all(blake3(store.blob(name).read_bytes()).hexdigest() == name for name in files),
+        "whole": is_whole,
         "headers of the undisturbed copy, %": round(100 * (undisturbed / sum(files.values()) - 1), 1),
         "more than the undisturbed copy, %": round(100 * (disturbed / undisturbed - 1), 2),
-        "more memory of receiver and sender, MB": [(peak - at_rest[0]) // 10**6, (sender - at_rest[1]) // 10**6],
+        "more memory of receiver and sender, MB": memory,
     }
 
 
@@ -110,4 +113,6 @@ def rate(site: Site) -> dict[str, object]:
     # Otherwise it would also fetch from the other receiver.
     site["v2"].kill()
     upload = speed("v3")
-    return {"MB/s under 1": download, "MB/s under 5": upload, "elections": site.ask("leader")["term"] - term}
+    elections = site.ask("leader")["term"] - term
+    holds = abs(download - 1) <= 0.05 and abs(upload / 5 - 1) <= 0.05
+    return {"passed": holds and not elections, "MB/s under 1": download, "MB/s under 5": upload, "elections": elections}

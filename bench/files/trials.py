@@ -4,7 +4,8 @@
     python3 bench/files/trials.py target/release/riftmesh stops scrub
 
 Needs root, iproute2 and `pip install blake3`; `restore` also needs garage and restic. Everything runs in network, mount
-and PID namespaces of its own. The logs stay in a temporary folder if a trial fails.
+and PID namespaces of its own. If a trial fails or misses a limit, the exit code is 1 and its logs stay in a temporary
+folder.
 """
 
 import argparse
@@ -37,14 +38,27 @@ def churn(site: Site, minutes: int = 60) -> dict[str, object]:
     site.worker("nas", f"--slots 0 --store {BUDGET >> 20}MiB --zone cellar")
     site.run("config set learning.keep-networks 16MiB")
     site.run("config set learning.keep-games 16MiB")
-    workers, stores = [site.worker("w1"), site.worker("w2")], [site[name] for name in (*VOTERS, "nas")]
+    # Only a worker that stays has files that are old enough to merge.
+    steady = site.worker("steady")
+    workers, stores = ([site.worker("w1"), site.worker("w2")], [site[name] for name in (*VOTERS, "nas")])
     wait("the first games", site.games)
     begin, wiped, fullest = time.monotonic(), 0, 0
+    serials: dict[int, str] = {}
     seen: dict[str, float] = {}
     delays: dict[str, float] = {}
     networks: dict[str, float] = {}
     doubled: set[str] = set()
     lost: set[str] = set()
+    merged: set[str] = set()
+
+    def watched_games() -> list[str]:
+        """The cluster stops listing a file that it has lost, so this adds the newest serials, which are not merged."""
+        listed = {file["serial"]: file["hash"] for file in site.ask("data/hex8_2p")}
+        merged.update(name for serial, name in listed.items() if serials.get(serial, name) != name)
+        serials.update(listed)
+        newest = range(max(min(listed, default=0), max(serials) - 1000), max(serials))
+        return list({*listed.values(), *(serials[serial] for serial in newest if serial in serials)})
+
     with ThreadPoolExecutor(1) as operator:
         replacements = []
         while (now := time.monotonic() - begin) < minutes * 60:
@@ -55,7 +69,7 @@ def churn(site: Site, minutes: int = 60) -> dict[str, object]:
                 if wiped % 10 == 5:
                     replacements.append(operator.submit(replace_store, site, ("nas", "v2", "v3")[wiped // 10 % 3]))
             with suppress(OSError):
-                games, models = site.games(), site.networks()
+                games, models = watched_games(), site.networks()
                 networks |= {name: now for name in models if name not in networks}
                 seen |= {name: now for name in games if name not in seen}
                 copies = {name: sum(store.blob(name).exists() for store in stores) for name in games + models}
@@ -63,24 +77,28 @@ def churn(site: Site, minutes: int = 60) -> dict[str, object]:
                 delays |= {name: now - seen[name] for name in games if name in doubled and name not in delays}
                 # A file that has left the state in the meantime may be deleted.
                 if gone := {name for name, count in copies.items() if count == 0} & doubled:
-                    lost |= gone & {*site.games(), *site.networks()}
+                    lost |= gone & {*watched_games(), *site.networks()}
             fullest = max(fullest, *(store.blob_bytes() for store in stores))
             time.sleep(0.5)
         for replacement in replacements:
             replacement.result()
     due = [name for name, first in seen.items() if first < minutes * 60 - 10]
     times = sorted(networks.values())
+    logs = "".join(worker.log() for worker in (*workers, steady))
+    in_time = 100 * sum(delays.get(name, 11) <= 10 for name in due) / len(due)
     return {
+        "passed": not lost and in_time >= 99 and fullest <= BUDGET,
         "workers wiped": wiped,
         "stores wiped": len(replacements),
         "segments": len(due),
         "networks": len(networks),
         "lost after two copies": len(lost),
         "never copied": sum(name not in delays for name in due),
-        "two copies within 10 s, %": round(100 * sum(delays.get(name, 11) <= 10 for name in due) / len(due), 2),
+        "two copies within 10 s, %": round(in_time, 2),
         "longest delay, s": round(max(delays.values()), 1),
         "longest time between networks, s": round(max(b - a for a, b in zip(times, times[1:], strict=False))),
-        "inputs that a job could not reach": sum(worker.log().count("unreachable") for worker in workers),
+        "waits of a second for inputs": logs.count("inputs are unavailable"),
+        "merged files": len(merged),
         "fullest store, % of budget": round(100 * fullest / BUDGET),
     }
 
@@ -106,31 +124,51 @@ def replace_store(site: Site, name: str) -> None:
 
 
 def stops(site: Site, rounds: int = 100) -> dict[str, object]:
-    """Stops a playing worker with SIGTERM and wipes it. The next one must go on from all games that were reported."""
-    site.found()
-    site.pause()
-    job = site.run(f"job submit --configuration hex8_2p --payload {ENDLESS}")
-    job, worker = re.findall(r"j\d+", job)[0], site.worker("w")
-    saved, seconds, behind = 0, [], 0
+    """Stops a playing worker with SIGTERM and wipes it, and then a training one. The next must go on from there."""
+    learn(site, 10)
+    worker, seconds, behind, losses = site["w"], [], 0, 0
+    training = {"do": "train", "seed": 1, "shape": "tiny", "steps": 500_000, "batch": 8, "rows": 1}
+    training["segments"] = site.games()
 
-    def resumed() -> list[int]:
-        return [int(games) for games in re.findall(r"resuming the job .* at (\d+)", worker.log())]
+    def logged(words: str) -> list[tuple[str, int]]:
+        found = re.findall(rf"{words}.* from=\"?(\w+) at (\d+)", worker.log())
+        return [(checkpoint, int(done)) for checkpoint, done in found]
 
-    for done in range(rounds):
-        wait("more games", lambda saved=saved: site.ask(f"jobs/{job}")["progress"][0] > saved)  # type: ignore[misc]
+    def stop(job: str) -> tuple[str, int]:
+        """Returns the checkpoint, which must have all that was reported."""
+        before = logged("resuming the job")[-1:] or [("", 0)]
+        wait("progress", lambda: site.ask(f"jobs/{job}")["progress"][0] not in (0, before[0][1]))
         time.sleep(random.random())
-        played = site.ask(f"jobs/{job}")["progress"][0]
+        reported = site.ask(f"jobs/{job}")["progress"][0]
         seconds.append(worker.terminate())
         worker.wipe()
+        saved = logged("the job has stopped")[-1]
+        assert saved[1] >= reported, f"{reported} were reported, but {saved} is saved"
+        return saved
+
+    def resume() -> tuple[str, int]:
+        known = len(logged("resuming the job"))
         worker.start()
-        wait("the next attempt", lambda done=done: len(resumed()) > done, 60)  # type: ignore[misc]
-        saved = resumed()[-1]
-        behind += max(0, played - saved)
+        wait("the next attempt", lambda: len(logged("resuming the job")) > known, 90)
+        return logged("resuming the job")[-1]
+
+    worker.start()
+    for payload, times in ((ENDLESS, rounds), (json.dumps(training).replace(" ", ""), rounds // 10)):
+        job = re.findall(r"j\d+", site.run(f"job submit --configuration hex8_2p --payload {payload}"))[0]
+        for _ in range(times):
+            saved = stop(job)
+            behind += saved[1] - resume()[1]
+        losses += site.ask(f"jobs/{job}")["losses"]
+        # The last checkpoint vanishes, as if its worker had got no time to hand it over.
+        for path in site.folder.glob(f"*/data/blobs/*/{stop(job)[0]}*"):
+            path.unlink()
+        assert resume() == saved, "the job must go on from the earlier checkpoint"
+        site.run(f"job cancel {job}")
     return {
-        "stops": rounds,
-        "games saved": saved,
-        "games lost": behind,
-        "losses": site.ask(f"jobs/{job}")["losses"],
+        "passed": not behind and not losses and max(seconds) < 10,
+        "stops": len(seconds),
+        "games and steps lost": behind,
+        "losses": losses,
         "median stop, s": round(statistics.median(seconds), 1),
         "longest stop, s": round(max(seconds), 1),
     }
@@ -154,7 +192,7 @@ def is_whole(path: Path) -> bool:
 def scrub(site: Site) -> dict[str, object]:
     """Damages one copy each of 100 files and scrubs once. Then deletes all copies of the champion."""
     learn(site, 100)
-    voters, names = [site[name] for name in VOTERS], random.sample(site.games() + site.networks(), 100)
+    voters, names = ([site[name] for name in VOTERS], random.sample(site.games() + site.networks(), 100))
 
     def copies(name: str) -> int:
         return sum(is_whole(voter.blob(name)) for voter in voters)
@@ -182,6 +220,7 @@ def scrub(site: Site) -> dict[str, object]:
     named = wait("the problem", lambda: site.problems("data-lost"))
     problem = site.problems("data-lost")[0]
     return {
+        "passed": found == 50 and named < 60,
         "flipped bits found": found,
         "100 files repaired after, s": round(repaired, 1),
         "lost champion named after, s": round(named, 1),
@@ -197,7 +236,7 @@ def disks(site: Site) -> dict[str, object]:
     site.worker("w")
     site.worker("nas", "--slots 0 --store 200MiB --zone cellar")
     wait("a network", site.networks)
-    seen: dict[str, object] = {}
+    seen: dict[str, object] = {"passed": True}
     for role, is_greedy in (
         ("worker", True),
         ("store", True),
@@ -209,11 +248,17 @@ def disks(site: Site) -> dict[str, object]:
         leader = site.ask("leader")["name"]
         follower, site.asked = (name for name in VOTERS if name != leader)
         name = {"worker": "w", "store": "nas", "follower": follower, "leader": leader}[role]
-        seen[f"{role}, filled {'for 30 s' if is_greedy else 'once'}"] = fill(site, name, is_greedy)
+        named, works = fill(site, name, is_greedy)
+        seen[f"{role}, filled {'for 30 s' if is_greedy else 'once'}"] = {
+            "named after, s": named,
+            "works after, s": works,
+        }
+        seen["passed"] = seen["passed"] and named.get("disk-full", 30) < 10 and works < 15
     return seen
 
 
-def fill(site: Site, name: str, is_greedy: bool) -> dict[str, object]:
+def fill(site: Site, name: str, is_greedy: bool) -> tuple[dict[str, float], float]:
+    """Returns the seconds until each problem is named, and those from there being room until there is a new file."""
     filler, named = site[name].data / "filler", dict[str, float]()
     with filler.open("wb", buffering=0) as file:
         begin = None
@@ -235,7 +280,7 @@ def fill(site: Site, name: str, is_greedy: bool) -> dict[str, object]:
         is_named = any(one["subject"] == name for one in site.ask("status")["problem_details"])
         return not is_named and bool(set(site.games()) - games and set(site[name].data.glob("blobs/*/*")) - blobs)
 
-    return {"named after, s": named, "has a new file after, s": round(wait(name, works), 1)}
+    return named, round(wait(name, works), 1)
 
 
 def start_garage(site: Site) -> Machine:
@@ -292,12 +337,13 @@ def restore(site: Site) -> dict[str, object]:
     for name in ("n2", "n3"):
         wait(name, lambda name=name: site.run(f"raft add-voter {name}"))  # type: ignore[misc]
     wait("health", lambda: site.run("status"))
-    healthy, is_same = time.monotonic() - begin, site.champion() == champion and site.networks() == networks
+    healthy, is_same = (time.monotonic() - begin, site.champion() == champion and site.networks() == networks)
     site.run("learn resume hex8_2p")
     wait("a new network", lambda: site.networks() != networks)
     oldest_new = site.ask("models")[-len(networks) - 1]["entry"]["record"]
     server.kill()
     return {
+        "passed": healthy < 60 and is_same and oldest_new["parent"] in networks and second["copied"] == 1,
         "files copied by the first and second backup": [first["copied"], second["copied"]],
         "three voters healthy after, s": round(healthy),
         "same champion and networks": is_same,
@@ -325,7 +371,10 @@ def crowd(site: Site, workers: int = 2000) -> dict[str, object]:
         for part in range(4):
             list(pool.map(visit, range(part * workers // 4, (part + 1) * workers // 4)))
             grown[f"kB more after {(part + 1) * workers // 4} workers"] = (snapshot(f"after-{part}") - before) // 1000
-    return {**grown}
+    # The leader keeps a worker for a minute, in case that it restarts.
+    time.sleep(65)
+    later = (snapshot("later") - before) // 1000
+    return {"passed": later < 100, **grown, "kB more a minute later": later}
 
 
 TRIALS: dict[str, Callable[..., dict[str, object]]] = {
@@ -333,7 +382,7 @@ TRIALS: dict[str, Callable[..., dict[str, object]]] = {
 }
 
 
-def main() -> None:
+def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=Path)
     parser.add_argument("trials", nargs="+", choices=TRIALS)
@@ -343,6 +392,7 @@ def main() -> None:
         room = "unshare --mount --net --pid --fork --kill-child=SIGKILL --mount-proc --"
         os.execvp("unshare", [*room.split(), sys.executable, *sys.argv])
     shell("ip link set lo up && mount -t tmpfs none /run")
+    has_missed = False
     for name in args.trials:
         site = Site(args.binary.resolve(), Path(tempfile.mkdtemp(prefix=f"riftmesh-{name}-")))
         try:
@@ -353,8 +403,13 @@ def main() -> None:
         finally:
             site.close()
         print(json.dumps({"trial": name, **seen}), flush=True)
-        shutil.rmtree(site.folder, ignore_errors=True)
+        if seen["passed"]:
+            shutil.rmtree(site.folder, ignore_errors=True)
+        else:
+            has_missed = True
+            print(f"{name} has missed a limit; the logs are in {site.folder}", file=sys.stderr)
+    return int(has_missed)
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())

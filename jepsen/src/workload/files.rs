@@ -13,14 +13,15 @@ use crate::phase::RunPhase;
 
 /// The voters' budget. A few networks and a minute of games fill it.
 pub const STORE: &str = "4MiB";
-/// The settings under which little else takes that room, and repairs begin at once.
-const SETTINGS: [(&str, &str); 3] = [
+/// The settings under which all games are protected, little else takes that room, and repairs begin at once.
+const SETTINGS: [(&str, &str); 4] = [
+    ("learning.window", "1000000"),
     ("learning.keep-networks", "1MiB"),
     ("blobs.keep-unnamed", "2s"),
     ("blobs.repair-after", "1s"),
 ];
-/// The preset `smoke` has at least this many rows in its window.
-const WINDOW_ROWS: u64 = 500;
+/// The newest files of a window are never merged.
+const WATCHED_SEGMENTS: usize = 1_000;
 
 impl Process<'_> {
     /// Records the copies of the protected files twice a second, until the phase ends.
@@ -51,28 +52,20 @@ impl Process<'_> {
     }
 }
 
-/// Returns the newest games, the champion and the latest network. `segments` remembers the hash and rows of each serial
+/// Returns the newest games, the champion and the latest network. `segments` remembers the hash of each serial
 /// number, because the cluster stops listing a file that it has lost.
 fn protected(
     api: &Api,
     voter: &NodePlan,
     configuration: &str,
-    segments: &mut BTreeMap<u64, (String, u64)>,
+    segments: &mut BTreeMap<u64, String>,
 ) -> Result<Vec<String>, RequestFailure> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    for file in fresh_list(&api.get(
-        voter,
-        &format!("/v1/data/{configuration}?rows={WINDOW_ROWS}"),
-    )?)? {
-        let number = |field: &str| file[field].as_u64().unwrap_or(0);
-        segments.insert(number("serial"), (text(&file["hash"]), number("rows")));
+    for file in fresh_list(&api.get(voter, &format!("/v1/data/{configuration}"))?)? {
+        segments.insert(file["serial"].as_u64().unwrap_or(0), text(&file["hash"]));
     }
-    let mut newer = 0;
-    let window = segments.values().rev().take_while(|(_, rows)| {
-        newer += rows;
-        newer - rows < WINDOW_ROWS
-    });
-    let mut files: Vec<_> = window.map(|(hash, _)| hash.clone()).collect();
+    let newest = segments.values().rev().take(WATCHED_SEGMENTS);
+    let mut files: Vec<_> = newest.cloned().collect();
     let models = api.get(voter, "/v1/models")?;
     let newest_first = fresh_list(&models)?
         .iter()
