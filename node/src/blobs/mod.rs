@@ -22,13 +22,13 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use crate::protocol::Holder;
-use riftmesh_base::Role;
-use riftmesh_base::{BlobHash, NodeId};
+use riftmesh_base::{BlobHash, NodeId, Role};
 use riftmesh_storage::{BlobStore, StorageError};
 use riftmesh_transport::BlobFetch;
 use riftmesh_transport::link::SharedLink;
 use tokio::sync::Semaphore;
+
+use crate::protocol::Holder;
 
 pub use self::download::BorrowedBlob;
 use crate::gossip::SharedMesh;

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::job::fault::MissingBlob;
 use axum::Json;
 use axum::body::Body as HttpBody;
 use axum::extract::{Path, Query as UrlQuery, State};
@@ -12,6 +11,8 @@ use riftmesh_api::answers::{Envelope, ReadMode};
 use riftmesh_api::files::{RiskAnswer, ScrubAnswer};
 use riftmesh_base::BlobHash;
 use riftmesh_base::Scope::{Admin, Read};
+use riftmesh_httpd::answer::{AnswerError, FILE};
+use riftmesh_httpd::route::Route;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::io::AsyncReadExt;
@@ -20,8 +21,7 @@ use crate::blobs::scrub::Scrubber;
 use crate::blobs::table_client::TableClient;
 use crate::blobs::{BlobAccess, BorrowedBlob};
 use crate::client::deadlines;
-use riftmesh_httpd::answer::{AnswerError, FILE};
-use riftmesh_httpd::route::Route;
+use crate::job::fault::MissingBlob;
 
 /// The size of the pieces in which a file is sent.
 const CHUNK_BYTES: usize = 256 << 10;

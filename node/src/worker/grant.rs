@@ -5,9 +5,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::client::deadlines;
-use crate::protocol::files::{FileRequest, FileResponse};
-use crate::protocol::{Request, Response};
 use anyhow::Context;
 use futures::FutureExt;
 use riftmesh_base::{FencingToken, Millis, NodeId};
@@ -25,8 +22,10 @@ use super::process::{ChildEnd, RunnerProcess, RunnerUse, RunningJob, STOP_WAIT};
 use super::report::GrantEnd;
 use super::supervise::SupervisionEnd;
 use crate::blobs::{BlobAccess, BlobPin};
-use crate::client::NodeClient;
+use crate::client::{NodeClient, deadlines};
 use crate::job::fault::MachineFault;
+use crate::protocol::files::{FileRequest, FileResponse};
+use crate::protocol::{Request, Response};
 
 /// The time left for reporting a job's result once the session starts to close.
 pub const FINAL_REPORT_TIMEOUT: Duration = Duration::from_millis(700);

@@ -2,6 +2,16 @@
 //!
 //! A round copies what it needs, which is little however long the queue is, and derives the facts from that copy.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use riftmesh_api::payload::Payload;
+use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, NodeId};
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase, Player};
+use riftmesh_statemachine::models::{Evidence, ModelState, StoredModel};
+use riftmesh_statemachine::purpose::JobPurpose;
+use riftmesh_statemachine::query::{LedgerTotals, PairView};
+
 use super::plan::{LoopFacts, ModelFact, SegmentFact};
 use super::settings::LoopSettings;
 use super::sizing::Sizing;
@@ -12,14 +22,6 @@ use crate::promotion::baseline::{BaselineStatus, score};
 use crate::promotion::gate::regression;
 use crate::promotion::lineage;
 use crate::promotion::lineage::Lineage;
-use riftmesh_api::payload::Payload;
-use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, NodeId};
-use riftmesh_statemachine::State;
-use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase, Player};
-use riftmesh_statemachine::models::{Evidence, ModelState, StoredModel};
-use riftmesh_statemachine::purpose::JobPurpose;
-use riftmesh_statemachine::query::{LedgerTotals, PairView};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// An unfinished job that the scheduler submitted.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use riftmesh_learning::net::device::keep_kernels_in;
+use riftmesh_node::job::fault::MachineFault;
+use riftmesh_node::job::wire::{Addressed, ChildLine, SAVE_LINE, Saved};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::assignment::{Assignment, JobOutput};
@@ -18,8 +20,6 @@ use super::run;
 use super::run::{RemainingWork, ResumePoint};
 use super::save::{CHECKPOINT_FILE, write_checkpoint};
 use super::warm::{GpuWatch, WarmSettings, self_test};
-use riftmesh_node::job::fault::MachineFault;
-use riftmesh_node::job::wire::{Addressed, ChildLine, SAVE_LINE, Saved};
 
 /// Jobs run at low priority, so that heartbeats and interactive programs go first.
 const NICE: i32 = 10;

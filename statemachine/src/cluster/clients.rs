@@ -1,11 +1,11 @@
 //! Deduplicates retried commands by storing the last reply to each client.
 
-use crate::form::added;
 use imbl::OrdMap;
 use riftmesh_base::{FencingToken, JobId, LogIndex};
 use serde::{Deserialize, Serialize};
 
 use crate::command::Origin;
+use crate::form::added;
 use crate::level::BASE_LEVEL;
 use crate::outcome::Outcome;
 use crate::queue::job::granted::GrantExtras;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::form::added;
 use imbl::OrdMap;
 use riftmesh_base::limits::SESSION_TTL;
 use riftmesh_base::{ClusterId, JobId, Millis, NodeId, SessionId};
@@ -13,6 +12,7 @@ use crate::cluster::roster::abilities::AbilityIndex;
 use crate::cluster::roster::{NodeEntry, NodeRecord, SessionRecord};
 use crate::command::Loss;
 use crate::effect::Effect;
+use crate::form::added;
 use crate::queue::job::{DeviceNeed, Needs};
 use crate::queue::tenants::{check_label, check_labels};
 use crate::queue::terms::{Offer, Terms};

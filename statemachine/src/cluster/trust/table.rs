@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::form::added;
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::{BlobHash, JoinTokenId, Millis, NodeId, Role};
 use serde::{Deserialize, Serialize};
@@ -14,6 +13,7 @@ use crate::cluster::trust::{
 };
 use crate::command::Loss;
 use crate::effect::Effect;
+use crate::form::added;
 use crate::queue::job::lifecycle::check_full;
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};

@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::form::added;
 use riftmesh_base::{FencingToken, JobId, Millis};
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +15,7 @@ use crate::cluster::roster::table::Session;
 use crate::effect::Effect;
 use crate::files::FileOwner;
 use crate::files::table::OwnedFile;
+use crate::form::added;
 use crate::note::JobEvent;
 use crate::queue::attempt::AttemptEnd;
 use crate::queue::job::leases::Held;
