@@ -147,9 +147,17 @@ impl WorkerAgent {
     pub async fn run(self, stop: CancellationToken) -> anyhow::Result<()> {
         grant::clear_work_dir(&self.config.dir.join(grant::WORK_DIR))?;
         while !stop.is_cancelled() {
+            let mut opening = std::pin::pin!(self.open_session());
             let opened = tokio::select! {
-                opened = self.open_session() => opened,
-                () = stop.cancelled() => return Ok(()),
+                opened = &mut opening => opened,
+                () = stop.cancelled() => {
+                    // The log may have the session already. Left open, it would make this node count as failed.
+                    let deadline = Instant::now() + LEAVE_MAX;
+                    if let Ok(Ok(session)) = timeout(LEAVE_MAX - GOODBYE_MIN, opening).await {
+                        self.close_session(session.id, deadline).await;
+                    }
+                    return Ok(());
+                }
             };
             match opened {
                 Ok(session) => {
@@ -276,21 +284,21 @@ impl WorkerAgent {
         };
         // Abort pending claims: they would block the client, and their grants would belong to a closed session.
         claims.shutdown().await;
-        let (id, begin) = (session.id, Instant::now());
+        let (id, deadline) = (session.id, Instant::now() + LEAVE_MAX);
         let reason = match end {
             SessionEnd::Stopping => Loss::Left,
             SessionEnd::Over => Loss::Silent,
         };
         self.leave(session, reason).await;
         if let SessionEnd::Stopping = end {
-            let left = LEAVE_MAX.saturating_sub(begin.elapsed());
-            self.close_session(id, left.max(GOODBYE_MIN)).await;
+            self.close_session(id, deadline).await;
         }
         end
     }
 
     /// Closes the session, so that the leader need not wait for it to expire.
-    async fn close_session(&self, session: SessionId, within: Duration) {
+    async fn close_session(&self, session: SessionId, deadline: Instant) {
+        let within = (deadline - Instant::now()).max(GOODBYE_MIN);
         let reason = Loss::Left;
         let end = Body::ExpireSession { session, reason };
         if let Err(error) = self.session_client.propose(end, within).await {

@@ -40,6 +40,8 @@ struct Leader {
     segments: BTreeMap<BlobHash, NodeId>,
     /// Claims are never answered.
     is_stuck: bool,
+    /// The time between applying a command and answering it.
+    delay: Duration,
     /// The answer to every progress report.
     refuses_progress: Option<Refusal>,
 }
@@ -76,6 +78,7 @@ impl LocalService for Leader {
                     if self.is_stuck && is_claim {
                         std::future::pending::<()>().await;
                     }
+                    sleep(self.delay).await;
                     let index = LogIndex(9);
                     Response::Applied { index, reply }
                 }
@@ -480,10 +483,24 @@ async fn gather_reports_missing_segments() {
 /// An unanswered claim must not delay shutdown.
 #[tokio::test(start_paused = true)]
 async fn a_worker_leaves_within_a_second() {
-    let fixture = Fixture::new(Leader {
+    let leader = Leader {
         is_stuck: true,
         ..Leader::default()
-    });
+    };
+    closes_its_session_if_stopped_at(leader, |body| matches!(body, Body::Claim { .. })).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_stops_while_it_opens_a_session_closes_it() {
+    let leader = Leader {
+        delay: Duration::from_millis(100),
+        ..Leader::default()
+    };
+    closes_its_session_if_stopped_at(leader, |body| matches!(body, Body::OpenSession { .. })).await;
+}
+
+async fn closes_its_session_if_stopped_at(leader: Leader, is_the_moment: fn(&Body) -> bool) {
+    let fixture = Fixture::new(leader);
     let config = AgentConfig {
         record: NodeRecord {
             id: WORKER,
@@ -509,8 +526,7 @@ async fn a_worker_leaves_within_a_second() {
     let agent = WorkerAgent::new(config, client, Box::new(move || unused.client()), blobs);
     let stop = CancellationToken::new();
     let agent = tokio::spawn(agent.run(stop.clone()));
-    let claims = |body: &Body| matches!(body, Body::Claim { .. });
-    while !fixture.leader.proposed().iter().any(claims) {
+    while !fixture.leader.proposed().iter().any(is_the_moment) {
         sleep(Duration::from_millis(10)).await;
     }
     let begin = Instant::now();
