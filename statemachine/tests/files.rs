@@ -345,7 +345,10 @@ fn the_last_stored_checkpoint_stays_until_another_is_stored() {
         .unwrap()
         .token;
     (2..=9).for_each(|level| cluster.upgrade(level));
-    cluster.change(1, FileVerb::Offer(Some(StoreOffer::default())));
+    // The writer stores too, but its own copy is no safer for that.
+    for store in [1, RENTAL] {
+        cluster.change(store, FileVerb::Offer(Some(StoreOffer::default())));
+    }
     let kept =
         |cluster: &Cluster| Vec::from_iter((1..=6).filter(|file| cluster.class(*file).is_some()));
     for (file, is_copied, expected) in [

@@ -188,10 +188,12 @@ impl FileSurvey {
                 lost.insert(file);
                 answer.sole_copies += u64::from(is_theirs);
             }
+            // A checkpoint that is gone in any case must not hide the earlier one, on which its job now depends.
+            let is_gone = others().next().is_none() && !lost.contains(&file);
             for owner in record
                 .owners
                 .iter()
-                .filter(|owner| owner.class() == FileClass::Checkpoint)
+                .filter(|owner| owner.class() == FileClass::Checkpoint && !is_gone)
             {
                 let latest = checkpoints.entry(owner).or_default();
                 *latest = (record.made, lost.contains(&file)).max(*latest);

@@ -170,13 +170,14 @@ impl TableClient {
     }
 
     /// Waits until stores have fetched the files that only this node has, but not beyond `end`. A question that gets no
-    /// answer is repeated while the cluster `may_answer`.
+    /// answer is repeated once if copying was under way, and otherwise while the cluster `may_answer`.
     pub async fn hand_over(&self, end: Instant, may_answer: impl Fn() -> bool) {
+        let mut was_copying = false;
         loop {
             let left = end.saturating_duration_since(Instant::now());
             let may_wait = || Instant::now() + 2 * HAND_OVER_INTERVAL < end;
             match self.risk(vec![self.node], left.min(STOPPING_WAIT)).await {
-                Ok(risk) if risk.copying > 0 && may_wait() => {}
+                Ok(risk) if risk.copying > 0 && may_wait() => was_copying = true,
                 Ok(risk) if risk.sole_copies == 0 => return,
                 Ok(risk) => {
                     return tracing::warn!(
@@ -184,7 +185,7 @@ impl TableClient {
                         "no other running node has some files"
                     );
                 }
-                Err(_) if may_answer() && may_wait() => {}
+                Err(_) if (was_copying || may_answer()) && may_wait() => was_copying = false,
                 Err(error) => {
                     return tracing::warn!(%error, "cannot tell whether other nodes have this node's files");
                 }

@@ -27,8 +27,14 @@ pub fn evict_departed_workers(state: &State, now: Millis) -> Vec<Body> {
         return Vec::new();
     }
     let mut evicted: BTreeSet<_> = departed.into_iter().map(|(_, node)| node).collect();
+    let keeps_files = |node: &NodeId| {
+        let has_session = state
+            .node(*node)
+            .is_some_and(|entry| entry.session.is_some());
+        has_session || state.is_store(*node)
+    };
     for (_, file) in state.file_table().iter() {
-        if file.holders.iter().all(|holder| evicted.contains(holder)) {
+        if !file.holders.iter().any(keeps_files) {
             evicted.retain(|node| !file.holders.contains(node));
         }
     }
@@ -73,8 +79,10 @@ pub fn evict_absent_workers(state: &State, now: Millis) -> Vec<Body> {
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_base::LogIndex;
+    use riftmesh_base::{BlobHash, LogIndex};
+    use riftmesh_statemachine::data::DataVerb;
     use riftmesh_statemachine::files::{FileVerb, StoreOffer};
+    use riftmesh_statemachine::job::SegmentRecord;
     use riftmesh_statemachine::script::Script;
     use riftmesh_statemachine::{Batch, Command};
 
@@ -167,6 +175,37 @@ mod tests {
         assert_eq!(
             evict_departed_workers(state, left + RESTART_MAX),
             [6, 7, 8].map(|node| Body::ForgetNode { node: NodeId(node) })
+        );
+
+        // Node 6 shares a file with the dead node, and node 7 one with a running node.
+        let mut state = state.clone();
+        for (file, holder) in [(1, 6), (1, 3), (2, 7), (2, 5)] {
+            let (hash, node) = (BlobHash([file; 32]), NodeId(holder));
+            let segment = SegmentRecord {
+                hash,
+                bytes: 100,
+                games: 2,
+                rows: 30,
+                model: None,
+                holder: node,
+            };
+            let body = if state.holders(hash).is_empty() {
+                let configuration = "hex8_2p".parse().unwrap();
+                let verb = DataVerb::Import(segment);
+                Body::Data {
+                    configuration,
+                    verb,
+                }
+            } else {
+                Body::AddHolder { blob: hash, node }
+            };
+            let batch = Batch::new(left, vec![Command { origin: None, body }]);
+            state.apply(LogIndex(state.applied().0 + 1), &batch);
+            assert!(state.holders(hash).contains(&node));
+        }
+        assert_eq!(
+            evict_departed_workers(&state, left + RESTART_MAX),
+            [7, 8].map(|node| Body::ForgetNode { node: NodeId(node) })
         );
     }
 

@@ -168,11 +168,11 @@ impl State {
         Ok(self.holder_reply(job, token, held))
     }
 
-    /// Keeps a replaced checkpoint, unless only the earlier one is on a store. Returns the one that is not kept.
+    /// Keeps a replaced checkpoint, unless a store has copied only the earlier one. Returns the one that is not kept.
     fn keep_as_earlier(&mut self, job: JobId, replaced: JobCheckpoint) -> Option<JobCheckpoint> {
         let is_stored = |checkpoint: &JobCheckpoint| {
-            let holders = self.holders(checkpoint.blob);
-            holders.into_iter().any(|holder| self.is_store(holder))
+            let mut holders = self.holders(checkpoint.blob).into_iter();
+            holders.any(|holder| holder != checkpoint.holder && self.is_store(holder))
         };
         match self.preemptions.earlier.get(&job) {
             Some(earlier) if earlier.blob == replaced.blob => None,
