@@ -83,11 +83,13 @@ def churn(site: Site, minutes: int = 60) -> dict[str, object]:
         for replacement in replacements:
             replacement.result()
     due = [name for name, first in seen.items() if first < minutes * 60 - 10]
-    times = sorted(networks.values())
+    times = [*sorted(networks.values()), minutes * 60]
     logs = "".join(worker.log() for worker in (*workers, steady))
     in_time = 100 * sum(delays.get(name, 11) <= 10 for name in due) / len(due)
+    # A training that waits for its inputs says so every second.
+    waits = logs.count("inputs are unavailable")
     return {
-        "passed": not lost and in_time >= 99 and fullest <= BUDGET,
+        "passed": not lost and in_time >= 99 and fullest <= BUDGET and waits <= minutes,
         "workers wiped": wiped,
         "stores wiped": len(replacements),
         "segments": len(due),
@@ -97,7 +99,7 @@ def churn(site: Site, minutes: int = 60) -> dict[str, object]:
         "two copies within 10 s, %": round(in_time, 2),
         "longest delay, s": round(max(delays.values()), 1),
         "longest time between networks, s": round(max(b - a for a, b in zip(times, times[1:], strict=False))),
-        "waits of a second for inputs": logs.count("inputs are unavailable"),
+        "waits of a second for inputs": waits,
         "merged files": len(merged),
         "fullest store, % of budget": round(100 * fullest / BUDGET),
     }
@@ -127,7 +129,8 @@ def stops(site: Site, rounds: int = 100) -> dict[str, object]:
     """Stops a playing worker with SIGTERM and wipes it, and then a training one. The next must go on from there."""
     learn(site, 10)
     worker, seconds, behind, losses = site["w"], [], 0, 0
-    training = {"do": "train", "seed": 1, "shape": "tiny", "steps": 500_000, "batch": 8, "rows": 1}
+    # The large batch makes steps slow: on so few games, training stops early after some 1,300 of them.
+    training = {"do": "train", "seed": 1, "shape": "tiny", "steps": 500_000, "batch": 1024, "rows": 1}
     training["segments"] = site.games()
 
     def logged(words: str) -> list[tuple[str, int]]:
