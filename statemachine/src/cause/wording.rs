@@ -5,6 +5,7 @@ use std::fmt::{self, Display, Formatter};
 use crate::bounds::{RETRY_AFTER, SETTING_BYTES_MAX};
 use crate::cause::{Capacity, Cause, NameKind, Quantity};
 use crate::display::short;
+use crate::queue::job::JobPhase;
 use crate::reply::Refusal::{self, Conflict, Invalid, Unknown};
 
 impl From<Cause> for Refusal {
@@ -46,6 +47,12 @@ impl From<Cause> for Refusal {
                 Conflict(format!("the dependency {job} is {phase}"))
             }
             Cause::JobFinished { job, phase } => Conflict(format!("{job} is already {phase}")),
+            Cause::NotRequeueable {
+                job,
+                phase: JobPhase::Leased,
+            } => Conflict(format!(
+                "{job} is running: only dead and cancelled jobs can be requeued"
+            )),
             Cause::NotRequeueable { job, phase } => Conflict(format!(
                 "{job} is {phase}: only dead and cancelled jobs can be requeued"
             )),
