@@ -18,6 +18,8 @@ pub mod keys;
 pub mod model_bundle;
 pub mod orders;
 pub mod payload;
-pub mod play;
 pub mod problem;
 pub mod trace;
+
+#[doc(inline)]
+pub use riftmesh_search::requests as play;

@@ -12,6 +12,7 @@ pub mod halving;
 pub mod heuristic;
 mod minimax;
 pub mod noise;
+pub mod requests;
 pub mod search;
 pub mod settings;
 mod shortlist;

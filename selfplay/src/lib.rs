@@ -1,6 +1,5 @@
 //! RingRift as a workload of the cluster: the learning loop, its jobs, and playing with its networks.
 
-mod board;
 mod data;
 #[expect(missing_docs, reason = "most names explain themselves")]
 pub mod engine;

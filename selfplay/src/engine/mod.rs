@@ -1,16 +1,14 @@
-//! The engine: its models and playing strengths, which `serve` shares, and both ends of its text protocol
-//! (`docs/programming/engine.md`).
+//! Both ends of the engine's text protocol (`docs/programming/engine.md`).
 
 pub mod command;
 pub mod external;
-pub mod game;
 mod inbox;
-pub mod levels;
 mod lines;
-pub mod models;
 pub mod session;
 #[cfg(test)]
 pub mod tests;
+
+pub use riftmesh_play::{game, levels, models};
 
 /// The version of the text protocol.
 const PROTOCOL: u32 = 1;

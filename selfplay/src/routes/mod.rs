@@ -1,5 +1,6 @@
 //! The routes for games, models, matches and moves, and the pages.
 
+mod board;
 mod data;
 mod matches;
 mod models;

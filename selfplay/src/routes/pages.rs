@@ -69,7 +69,7 @@ pub fn play_routes() -> Vec<Route> {
             .answers_with(CSS)
             .answers_with(JAVASCRIPT)
             .answers_with(SVG),
-        crate::board::route(),
+        super::board::route(),
     ]
 }
 

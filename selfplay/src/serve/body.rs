@@ -5,9 +5,9 @@ use axum::http::{StatusCode, header};
 use futures::StreamExt;
 use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::JSON;
+use riftmesh_play::game::shorten;
+use riftmesh_play::json::parse;
 use serde::de::DeserializeOwned;
-
-use crate::engine::game::shorten;
 
 /// Larger bodies take long enough to parse that other requests would notice.
 const SMALL_BYTES: usize = 32 << 10;
@@ -67,20 +67,6 @@ fn check_size(bytes: usize, limit: usize) -> Result<(), ApiError> {
         "too-large",
         message,
     ))
-}
-
-/// Parses a whole body. The error starts with the place of the mistake.
-pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
-    let text = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
-    let mut json = serde_json::Deserializer::from_slice(text);
-    let value = serde_path_to_error::deserialize(&mut json).map_err(|error| {
-        match error.path().to_string().as_str() {
-            "." | "?" => format!("body: {}", error.inner()),
-            path => format!("{path}: {}", error.inner()),
-        }
-    })?;
-    json.end().map_err(|error| format!("body: {error}"))?;
-    Ok(value)
 }
 
 /// Runs `work`. If it `is_long`, another thread serves this thread's connections meanwhile.

@@ -9,11 +9,11 @@ use riftmesh_api::client::Asker;
 use riftmesh_api::model_bundle::{BUNDLE_BYTES_MAX, unpack};
 use riftmesh_base::BlobHash;
 use riftmesh_learning::Checkpoint;
+use riftmesh_play::models::{LoadedModel, ModelSet};
 use riftmesh_rules::Configuration;
 use serde::Deserialize;
 
 use super::state::ServeState;
-use crate::engine::models::{LoadedModel, ModelSet};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 

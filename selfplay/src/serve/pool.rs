@@ -10,10 +10,10 @@ use axum::http::StatusCode;
 use riftmesh_httpd::error::ApiError;
 use riftmesh_learning::Backend;
 use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisTask};
+use riftmesh_play::models::LoadedModel;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::worker;
-use crate::engine::models::LoadedModel;
 
 /// The time within which every request is answered. RingRift's game server waits for 30 s.
 pub const ANSWER_DEADLINE: Duration = Duration::from_secs(25);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::routes::play::{SIMULATIONS_HEADER, try_later};
 use axum::extract::FromRequestParts;
@@ -12,15 +12,13 @@ use riftmesh_api::keys::WhoAmI;
 use riftmesh_api::play::ServedModel;
 use riftmesh_httpd::error::ApiError;
 use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisTask, SearchEffort};
+use riftmesh_play::models::{LoadedModel, ModelSet};
+use riftmesh_play::moves::SEARCH_TIME_MAX;
 use riftmesh_rules::Position;
 use tokio::sync::watch;
 
 use super::pool::SearchPool;
 use super::ringrift::GameNotices;
-use crate::engine::models::{LoadedModel, ModelSet};
-
-/// The time after which any search plays its best move so far.
-pub const SEARCH_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// The state of a server.
 pub struct ServeState {

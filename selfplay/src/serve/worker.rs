@@ -10,11 +10,11 @@ use riftmesh_learning::Backend;
 use riftmesh_learning::matches::analysis::{Analysis, AnalysisTask};
 use riftmesh_learning::net::device::panic_text;
 use riftmesh_learning::net::evaluator::CountingEvaluator;
+use riftmesh_play::models::LoadedModel;
 use riftmesh_search::Step;
 
 use super::pool::{PoolCounters, TaskContext};
 use crate::engine::TREE_CELLS_MAX;
-use crate::engine::models::LoadedModel;
 
 /// The most analyses in progress on a thread.
 const RUNNING_MAX: usize = 256;

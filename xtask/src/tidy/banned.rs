@@ -20,6 +20,7 @@ const EVERYWHERE: &[&str] = &[];
 const PURE: &[&str] = &[
     "rules/src/",
     "search/src/",
+    "play/src/",
     "statemachine/src/",
     "membership/src/agent",
 ];

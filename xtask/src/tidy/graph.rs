@@ -12,6 +12,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("rules/fuzz", &["rules"]),
     ("search", &["base", "rules"]),
     ("learning", &["base", "userio", "rules", "search"]),
+    ("play", &["base", "rules", "search", "learning"]),
     ("statemachine", &["base"]),
     ("storage", &["base"]),
     ("transport", &["base"]),
@@ -53,6 +54,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "rules",
             "search",
             "learning",
+            "play",
             "statemachine",
             "transport",
             "raft",
@@ -100,7 +102,7 @@ const EDGES: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that take time, randomness and I/O as arguments.
-const PURE: &[&str] = &["base", "rules", "search", "statemachine"];
+const PURE: &[&str] = &["base", "rules", "search", "play", "statemachine"];
 /// Pure modules inside crates that also do I/O.
 const PURE_MODULES: &[&str] = &["membership/src/agent/"];
 /// Dependencies that bring in a runtime, networking, disk access or a device.

@@ -31,6 +31,7 @@ const ROOT: &[&str] = &[
     "httpd",
     "node",
     "selfplay",
+    "play",
     "raft",
     "rules",
     "rustfmt.toml",

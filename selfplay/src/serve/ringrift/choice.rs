@@ -5,6 +5,7 @@ use axum::extract::{Path, Request};
 use riftmesh_api::play::ServedModel;
 use riftmesh_httpd::error::ApiError;
 use riftmesh_learning::matches::analysis::{AnalysisTask, SearchEffort};
+use riftmesh_play::game::legal_moves;
 use riftmesh_rules::{Action, Position};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -14,7 +15,6 @@ use super::error::DetailError;
 use super::game_state::ServerGame;
 use super::moves::Coordinates;
 use super::{AI_TYPE, Answer, Call, level, read_request};
-use crate::engine::game::legal_moves;
 use crate::serve::body::{invalid, invalid_position};
 use crate::serve::state::ServeCall;
 

@@ -2,12 +2,12 @@
 
 use axum::Json;
 use axum::extract::Query;
+use riftmesh_play::levels::LEVELS;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{AI_TYPE, Answer, Call, level, now};
-use crate::engine::levels::LEVELS;
 
 /// Selects tiers; a missing field matches all.
 #[derive(Serialize, Deserialize, JsonSchema)]

@@ -24,6 +24,9 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::{Access, Route};
 use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisTask, SearchEffort};
+use riftmesh_play::game::legal_moves;
+use riftmesh_play::json::parse;
+use riftmesh_play::levels::effort_of;
 use riftmesh_rules::{Action, Position};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -34,10 +37,8 @@ use self::error::{DetailBody, DetailError};
 use self::game_state::ServerGame;
 use self::history::HistoryFilter;
 pub use self::notices::GameNotices;
-use super::body::{invalid, invalid_position, parse, read_filtered};
+use super::body::{invalid, invalid_position, read_filtered};
 use super::state::{ServeCall, ServeState};
-use crate::engine::game::legal_moves;
-use crate::engine::levels::effort_of;
 
 /// A request's history takes up to 10 kB a move. It is not kept.
 const BODY_BYTES_MAX: usize = 256 << 20;

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use riftmesh_httpd::error::ApiError;
+use riftmesh_play::game::shorten;
 
 use super::game_state::ServerGame;
-use crate::engine::game::shorten;
 
 /// The codes of the errors that every request of a game may get, while other games are served.
 const UNSUPPORTED: [&str; 3] = ["invalid-position", "no-model", "too-many-simulations"];

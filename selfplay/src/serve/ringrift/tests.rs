@@ -7,6 +7,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use riftmesh_learning::games::decision::{Choice, Decision};
 use riftmesh_learning::matches::analysis::{Analysis, AnalysisTask, SearchEffort};
+use riftmesh_play::game::legal_moves;
 use riftmesh_rules::{Action, Cell, CellContent, Phase, Position, Seat};
 use riftmesh_search::{Evaluation, Game, Leaf, SeatValues, Step};
 use serde::Deserialize;
@@ -14,7 +15,6 @@ use serde_json::{Value, json};
 
 use super::game_state::ServerGame;
 use super::moves::{Coordinates, describe};
-use crate::engine::game::legal_moves;
 use crate::engine::tests::random_game;
 
 const PHASES: [&str; 7] = [

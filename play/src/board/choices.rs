@@ -8,7 +8,7 @@ use super::view::MoveView;
 
 /// A legal move and the way to enter it. Moves with the same picks are told apart by their words and areas.
 #[derive(Debug, Serialize, JsonSchema)]
-pub(super) struct BoardChoice {
+pub struct BoardChoice {
     /// The move.
     #[serde(flatten)]
     pub action: MoveView,
@@ -20,7 +20,7 @@ pub(super) struct BoardChoice {
 
 /// One step of entering a move.
 #[derive(Debug, Serialize, JsonSchema)]
-pub(super) struct CellPick {
+pub struct CellPick {
     /// The cell to pick.
     pub cell: Cell,
     /// The request that this pick answers.

@@ -5,25 +5,20 @@ mod choices;
 mod tests;
 mod view;
 
-use axum::Json;
-use axum::http::StatusCode;
-use riftmesh_base::Scope;
 use riftmesh_rules::{Action, Configuration, Position, RuleOptions, notation};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use self::view::{BoardView, MoveView};
-use riftmesh_httpd::error::ApiError;
-use riftmesh_httpd::route::Route;
+pub use self::view::BoardView;
+use self::view::MoveView;
 
 /// The maximum length of a list of moves, which bounds the work of one request.
 const MOVES_MAX: usize = 10_000;
-const BODY_BYTES_MAX: usize = 256 << 10;
 
 /// A game from its start. Moves that only say that nothing can be done, such as `nl`, may be left out.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct BoardRequest {
+pub struct BoardRequest {
     /// The board and number of players, such as `hex8_2p`.
     configuration: String,
     /// The moves so far.
@@ -34,30 +29,11 @@ struct BoardRequest {
     line: Vec<String>,
 }
 
-/// Returns the route, which keeps no state.
-pub fn route() -> Route {
-    let summary = "Describes a game's position and legal choices.";
-    Route::post("/v1/board", Scope::Play, summary, board, ())
-        .body::<BoardRequest>()
-        .body_limit(BODY_BYTES_MAX)
-        .answers::<BoardView>()
-}
-
-async fn board(Json(request): Json<BoardRequest>) -> Result<Json<BoardView>, ApiError> {
-    let described = tokio::task::spawn_blocking(move || describe(&request)).await;
-    let described = described.map_err(|error| {
-        ApiError::new(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            "internal",
-            error.to_string(),
-        )
-    })?;
-    described.map(Json).map_err(|reason| {
-        ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid-position", reason)
-    })
-}
-
-fn describe(request: &BoardRequest) -> Result<BoardView, String> {
+/// Replays the game and describes its last position.
+///
+/// # Errors
+/// The message names the configuration or the move at fault.
+pub fn describe(request: &BoardRequest) -> Result<BoardView, String> {
     let configuration = request.configuration.parse::<Configuration>();
     let configuration = configuration.map_err(|error| error.to_string())?;
     let mut position = Position::start(configuration, RuleOptions::default());

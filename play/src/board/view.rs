@@ -12,7 +12,7 @@ const HEX_ROW_HEIGHT: f32 = 0.866;
 
 /// A game at its next decision, or at its end.
 #[derive(Debug, Serialize, JsonSchema)]
-pub(super) struct BoardView {
+pub struct BoardView {
     /// The position as text, which `/v1/move` accepts.
     pub position: String,
     /// True if the cells are hexagons, false for squares.
@@ -45,7 +45,7 @@ pub(super) struct BoardView {
 
 /// A cell's place and content.
 #[derive(Debug, Serialize, JsonSchema)]
-pub(super) struct CellView {
+pub struct CellView {
     /// The centre's distance to the right, in cell widths.
     pub x: f32,
     /// The centre's distance downwards, in cell widths.
@@ -62,7 +62,7 @@ pub(super) struct CellView {
 
 /// One player's score.
 #[derive(Debug, Serialize, JsonSchema)]
-pub(super) struct SeatView {
+pub struct SeatView {
     /// The number of rings in hand.
     pub hand: u16,
     /// The number of eliminated rings that count for this player.
@@ -73,7 +73,7 @@ pub(super) struct SeatView {
 
 /// A move in notation and in words.
 #[derive(Debug, Serialize, JsonSchema)]
-pub(super) struct MoveView {
+pub struct MoveView {
     /// The notation, such as `M0-3`.
     #[serde(rename = "move")]
     pub text: String,
@@ -86,7 +86,7 @@ pub(super) struct MoveView {
 }
 
 impl BoardView {
-    pub fn new(position: &Position, history: Vec<MoveView>, line: Vec<MoveView>) -> Self {
+    pub(super) fn new(position: &Position, history: Vec<MoveView>, line: Vec<MoveView>) -> Self {
         let configuration = position.configuration();
         let legal = legal_actions(position);
         let cells = (0..).take(position.geometry().cells());

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use riftmesh_api::play::ServedModel;
 use riftmesh_learning::net::evaluator::{CountingEvaluator, check_compatible};
 use riftmesh_learning::net::heuristic_evaluator::HeuristicEvaluator;
 use riftmesh_learning::{Backend, Checkpoint, NetEvaluator, Weights};
 use riftmesh_rules::Configuration;
+use riftmesh_search::requests::ServedModel;
 
 /// A network in memory, or the heuristic.
 pub struct LoadedModel {

@@ -1,0 +1,112 @@
+//! What `/v1/move` and `/v1/predict` do before and after the search, which the caller runs.
+
+use std::time::Duration;
+
+use riftmesh_learning::matches::analysis::{AnalysisResult, SearchEffort};
+use riftmesh_rules::{Position, RuleOptions, Seat, notation};
+use riftmesh_search::requests::{
+    MoveAnswer, MoveProbability, MoveRequest, POSITIONS_MAX, PositionPrediction, PredictRequest,
+    ServedModel,
+};
+
+use crate::levels::{SIMULATIONS_DEFAULT, effort_of};
+use crate::models::LoadedModel;
+
+/// The time after which any search plays its best move so far.
+pub const SEARCH_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// Returns the effort that `request` asks for. A budget that it leaves open stays within `simulations_max`.
+///
+/// # Errors
+/// The message starts with the field at fault.
+pub fn effort(request: &MoveRequest, simulations_max: u32) -> Result<SearchEffort, String> {
+    let time = request
+        .milliseconds
+        .map(|ms| Duration::from_millis(ms.into()));
+    match (request.simulations, time, request.level) {
+        (simulations, None, None) => Ok(SearchEffort {
+            simulations: simulations.unwrap_or(SIMULATIONS_DEFAULT.min(simulations_max)),
+            ..SearchEffort::default()
+        }),
+        (None, Some(time), None) if time > SEARCH_TIME_MAX => Err(format!(
+            "milliseconds: the limit is {}",
+            SEARCH_TIME_MAX.as_millis()
+        )),
+        (None, Some(_), None) => Ok(SearchEffort {
+            simulations: simulations_max,
+            time,
+            deepens: true,
+            ..SearchEffort::default()
+        }),
+        (None, None, Some(level)) => effort_of(level).map_err(|error| format!("level: {error}")),
+        _ => Err("body: give only one of simulations, milliseconds and level".to_owned()),
+    }
+}
+
+/// Puts the `result` of a search of `position` into words.
+pub fn move_answer(
+    position: &Position,
+    mut result: AnalysisResult,
+    model: ServedModel,
+    milliseconds: u64,
+) -> MoveAnswer {
+    result.probabilities.sort_by(|a, b| b.1.total_cmp(&a.1));
+    let describe = |&(action, probability)| MoveProbability {
+        action: notation::format(position, action),
+        probability,
+    };
+    MoveAnswer {
+        action: notation::format(position, result.line[0]),
+        seat: position.to_move().map_or(0, Seat::number),
+        probabilities: result.probabilities.iter().map(describe).collect(),
+        line: result.line_text(position),
+        values: result.values,
+        simulations: result.simulations,
+        milliseconds,
+        model,
+    }
+}
+
+/// Returns the number of positions in `request`.
+///
+/// # Errors
+/// Fails if there are none or too many.
+pub fn position_count(request: &PredictRequest) -> Result<usize, String> {
+    match request.positions.len() {
+        count @ 1..=POSITIONS_MAX => Ok(count),
+        count => Err(format!(
+            "positions: expected 1 to {POSITIONS_MAX}, found {count}"
+        )),
+    }
+}
+
+/// Returns the positions of `request`.
+///
+/// # Errors
+/// The message starts with the first that is invalid.
+pub fn parse_positions(request: &PredictRequest) -> Result<Vec<Position>, String> {
+    let parse = |(index, text): (usize, &String)| {
+        Position::parse(text.trim(), RuleOptions::default())
+            .map_err(|error| format!("positions[{index}]: {error}"))
+    };
+    request.positions.iter().enumerate().map(parse).collect()
+}
+
+/// Puts the `result` of an evaluation of `position` into words.
+pub fn prediction(
+    position: &Position,
+    result: AnalysisResult,
+    model: &LoadedModel,
+) -> PositionPrediction {
+    let (moves, probabilities) = result
+        .probabilities
+        .into_iter()
+        .map(|(action, probability)| (notation::format(position, action), probability))
+        .unzip();
+    PositionPrediction {
+        moves,
+        probabilities,
+        values: result.values,
+        model: model.label.clone(),
+    }
+}
