@@ -8,3 +8,4 @@ pub mod json;
 pub mod levels;
 pub mod models;
 pub mod moves;
+pub mod territory;

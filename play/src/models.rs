@@ -13,7 +13,7 @@ use riftmesh_search::requests::ServedModel;
 pub struct LoadedModel {
     /// The model's description in answers.
     pub label: ServedModel,
-    weights: Option<Weights>,
+    pub(crate) weights: Option<Weights>,
 }
 
 impl LoadedModel {

@@ -13,7 +13,7 @@ use crate::levels::{SIMULATIONS_DEFAULT, effort_of};
 use crate::models::LoadedModel;
 
 /// The time after which any search plays its best move so far.
-pub const SEARCH_TIME_MAX: Duration = Duration::from_secs(20);
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Returns the effort that `request` asks for. A budget that it leaves open stays within `simulations_max`.
 ///
@@ -41,6 +41,21 @@ pub fn effort(request: &MoveRequest, simulations_max: u32) -> Result<SearchEffor
         (None, None, Some(level)) => effort_of(level).map_err(|error| format!("level: {error}")),
         _ => Err("body: give only one of simulations, milliseconds and level".to_owned()),
     }
+}
+
+/// Gives `effort` a time limit if it has none.
+///
+/// # Errors
+/// Fails if it needs more than `simulations_max`.
+pub fn limit_effort(effort: &mut SearchEffort, simulations_max: u32) -> Result<(), String> {
+    let needed = effort.simulations;
+    if needed > simulations_max {
+        return Err(format!(
+            "this needs {needed} simulations, and your limit is {simulations_max}; ask for fewer or a lower level"
+        ));
+    }
+    effort.time.get_or_insert(SEARCH_TIME_MAX);
+    Ok(())
 }
 
 /// Puts the `result` of a search of `position` into words.

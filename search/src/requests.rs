@@ -40,6 +40,54 @@ pub struct MoveRequest {
     pub seed: Option<u64>,
 }
 
+// Programs build a `MoveRequest` from all its fields, so it cannot get another. It is not flattened into this type,
+// because errors would then no longer name the field at fault.
+/// Asks for a move, and optionally for the expected territory. At most one of `simulations`, `milliseconds` and `level`
+/// may be set.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default, rename = "MoveRequest")]
+#[schemars(example = serde_json::json!({"configuration": "hex8_2p", "moves": ["P30x2"], "level": 5}))]
+#[non_exhaustive]
+pub struct AnalysisRequest {
+    /// The board and players, such as `hex8_2p`. Needed without `position`.
+    #[schemars(with = "Option<ConfigurationName>")]
+    pub configuration: Option<Configuration>,
+    /// The canonical text of the position before `moves`. The default is the start of a game.
+    pub position: Option<String>,
+    /// The moves so far. Forced moves between them may be left out.
+    pub moves: Vec<String>,
+    /// True if the second player may still use the pie rule before `moves`.
+    pub swap: bool,
+    /// The rounds after which the last player standing wins. The default is 3.
+    pub last_standing_rounds: Option<NonZeroU8>,
+    /// The search's budget; 0 plays the network's most probable move. The default is 64.
+    pub simulations: Option<u32>,
+    /// The time to search, counted from the request's arrival.
+    pub milliseconds: Option<u32>,
+    /// The playing strength, from 1 to 10.
+    pub level: Option<u8>,
+    /// Makes a level's random choices repeatable.
+    pub seed: Option<u64>,
+    /// Adds `territory` to the answer.
+    pub territory: bool,
+}
+
+impl From<AnalysisRequest> for MoveRequest {
+    fn from(request: AnalysisRequest) -> Self {
+        Self {
+            configuration: request.configuration,
+            position: request.position,
+            moves: request.moves,
+            swap: request.swap,
+            last_standing_rounds: request.last_standing_rounds,
+            simulations: request.simulations,
+            milliseconds: request.milliseconds,
+            level: request.level,
+            seed: request.seed,
+        }
+    }
+}
+
 /// The answer to a [`MoveRequest`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MoveAnswer {
@@ -60,6 +108,18 @@ pub struct MoveAnswer {
     pub milliseconds: u64,
     /// The model that answered.
     pub model: ServedModel,
+}
+
+/// The answer to a request for a move.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename = "MoveAnswer")]
+pub struct AnalysisAnswer {
+    /// The move and the reasons for it.
+    #[serde(flatten)]
+    pub answer: MoveAnswer,
+    /// On request, for each cell each seat's probability of owning it at the end of the game. The rest is nobody's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub territory: Option<Vec<Vec<f32>>>,
 }
 
 /// A legal move and its probability after the search.

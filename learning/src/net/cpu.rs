@@ -3,11 +3,11 @@
 //!
 //! Tests check agreement with burn to 1e-4.
 
-use pulp::{Simd, WithSimd};
+use pulp::{Scalar, Simd, WithSimd};
 
 use super::frame::Frame;
 use super::grid::Grid;
-use super::infer::{Inference, NetEvaluation, PositionInput, softmax_present};
+use super::infer::{Inference, NetEvaluation, PositionInput, softmax, softmax_present};
 use super::kernels::{
     Lanes, PackedAffine, PackedConv, Plain, Rectified, Windows, convolve, dispatch, dot, padded,
 };
@@ -38,6 +38,9 @@ pub struct CpuNet {
     policy_special: PackedAffine,
     value_hidden: PackedAffine,
     value_out: PackedAffine,
+    /// `[class][channel]`.
+    owner_out: Vec<f32>,
+    owner_bias: Vec<f32>,
     buffers: Buffers,
 }
 
@@ -123,9 +126,29 @@ impl CpuNet {
             policy_special: packer.affine("policy.special", 1, dims.specials),
             value_hidden: packer.affine("value.hidden", 1, VALUE_HIDDEN),
             value_out: packer.affine("value.out", 1, SEATS),
+            owner_out: weights.tensor("aux.owner.weight").to_vec(),
+            owner_bias: weights.tensor("aux.owner.bias").to_vec(),
             buffers: Buffers::new(dims.planes, width, grid.area()),
             grid,
         }
+    }
+
+    /// Returns for each cell the probability that each player, counted from the decider, owns it at the end of the
+    /// game. The rest is nobody's.
+    pub fn owners(&mut self, position: PositionInput<'_>) -> Vec<Vec<f32>> {
+        // This leaves the position's features in the first slot.
+        self.infer(&[position]);
+        let channels = self.dims.channels;
+        let owners = |centre: &usize| {
+            let features = &self.buffers.trunk[centre * self.width..][..channels];
+            let classes = self.owner_out.chunks_exact(channels).zip(&self.owner_bias);
+            let mut shares: Vec<f32> = (classes.take(1 + position.players))
+                .map(|(weights, bias)| bias + dot(Scalar::new(), features, weights))
+                .collect();
+            softmax(&mut shares);
+            shares.split_off(1)
+        };
+        self.grid.of(0).iter().map(owners).collect()
     }
 
     #[inline(always)]

@@ -46,10 +46,19 @@ pub fn load(weights: &Weights, frame: &Frame, backend: Backend) -> Box<dyn Infer
 /// Softmax of value logits over the first `players` seats.
 pub(crate) fn softmax_present(logits: &[f32], players: usize) -> [f32; SEATS] {
     let mut values = [0.0; SEATS];
-    let largest = logits[..players].iter().copied().fold(f32::MIN, f32::max);
-    for (value, logit) in values.iter_mut().zip(&logits[..players]) {
-        *value = (logit - largest).exp();
+    values[..players].copy_from_slice(&logits[..players]);
+    softmax(&mut values[..players]);
+    values
+}
+
+/// Replaces logits by their probabilities.
+pub(crate) fn softmax(logits: &mut [f32]) {
+    let largest = logits.iter().copied().fold(f32::MIN, f32::max);
+    for logit in &mut *logits {
+        *logit = (*logit - largest).exp();
     }
-    let sum: f32 = values.iter().sum();
-    values.map(|value| value / sum)
+    let sum: f32 = logits.iter().sum();
+    for share in logits {
+        *share /= sum;
+    }
 }

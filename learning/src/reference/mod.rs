@@ -42,6 +42,18 @@ impl ReferenceNet {
         }
     }
 
+    /// Defines [`CpuNet::owners`](crate::CpuNet::owners).
+    pub fn owners(&self, position: PositionInput<'_>) -> Vec<Vec<f32>> {
+        let values: Vec<f64> = self.weights.values.iter().map(|v| (*v).into()).collect();
+        let net = GenericNet::new(&self.weights.layout, values, &self.frame);
+        let owners = |logits: &Vec<f64>| {
+            let present = log_softmax(&logits[..=position.players]);
+            present[1..].iter().map(|log| log.exp() as f32).collect()
+        };
+        let heads = net.heads(position.squares, position.globals);
+        heads.owner.iter().map(owners).collect()
+    }
+
     /// Returns the loss on `rows` and its derivative along `direction`. `rows` must not be empty. `direction` has one
     /// value per parameter, in layout order.
     pub fn derivative(

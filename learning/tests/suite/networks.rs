@@ -112,6 +112,21 @@ fn cpu_network_agrees_with_the_others() {
     }
 }
 
+#[test]
+fn owners_agree_with_the_reference() {
+    for (seed, board) in (0..).zip(Board::ALL) {
+        let weights = noisy_weights(board, NetShape::Tiny);
+        let input = RandomInput::new(&weights, board, seed);
+        let ours = CpuNet::new(&weights, Frame::of(board)).owners(input.input());
+        let defined = ReferenceNet::new(&weights, Frame::of(board)).owners(input.input());
+        let (ours, defined) = (ours.concat(), defined.concat());
+        assert_eq!(ours.len(), board.cells() * input.players);
+        for (ours, defined) in ours.iter().zip(defined) {
+            assert!((ours - defined).abs() < 1e-4, "{board}: {ours} {defined}");
+        }
+    }
+}
+
 /// Reproducible self-play requires that a position's evaluation is independent of the rest of the batch.
 #[test]
 fn a_position_evaluates_to_the_same_bits_in_every_batch() {

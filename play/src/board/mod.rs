@@ -11,6 +11,7 @@ use serde::Deserialize;
 
 pub use self::view::BoardView;
 use self::view::MoveView;
+use crate::game::legal_moves;
 
 /// The maximum length of a list of moves, which bounds the work of one request.
 const MOVES_MAX: usize = 10_000;
@@ -27,6 +28,21 @@ pub struct BoardRequest {
     /// A continuation to put into words without playing it.
     #[serde(default)]
     line: Vec<String>,
+    /// Adds `positions` to the answer.
+    #[serde(default)]
+    positions: bool,
+    /// Answers a bad move with the game before it and `error`, instead of refusing the request.
+    #[serde(default)]
+    partial: bool,
+}
+
+/// The part of a list of moves that could be played.
+struct Replayed {
+    moves: Vec<MoveView>,
+    /// The position before each move, if they were asked for.
+    positions: Option<Vec<String>>,
+    /// Why the next move could not be played.
+    error: Option<String>,
 }
 
 /// Replays the game and describes its last position.
@@ -37,58 +53,90 @@ pub fn describe(request: &BoardRequest) -> Result<BoardView, String> {
     let configuration = request.configuration.parse::<Configuration>();
     let configuration = configuration.map_err(|error| error.to_string())?;
     let mut position = Position::start(configuration, RuleOptions::default());
-    let history = replay(&mut position, &request.moves, "game")?;
-    let line = replay(&mut position.clone(), &request.line, "line")?;
-    Ok(BoardView::new(&position, history, line))
+    let game = replay(&mut position, &request.moves, "game", request.positions)?;
+    let line = match &game.error {
+        Some(error) if !request.partial => return Err(error.clone()),
+        // The line continues a position that was not reached.
+        Some(_) => &[][..],
+        None => &request.line,
+    };
+    let line = replay(&mut position.clone(), line, "line", false)?;
+    if let Some(error) = line.error {
+        return Err(error);
+    }
+    let mut view = BoardView::new(&position, game.moves, line.moves);
+    view.positions = game.positions.map(|mut positions| {
+        positions.push(view.position.clone());
+        positions
+    });
+    view.error = game.error;
+    Ok(view)
 }
 
-/// Plays `moves` and the passes between and after them. Errors call the list `name`.
-fn replay(position: &mut Position, moves: &[String], name: &str) -> Result<Vec<MoveView>, String> {
+/// Plays `moves` up to the first bad one, and the passes between and after them. Errors call the list `name`.
+fn replay(
+    position: &mut Position,
+    moves: &[String],
+    name: &str,
+    keeps_positions: bool,
+) -> Result<Replayed, String> {
     if moves.len() > MOVES_MAX {
         let count = moves.len();
         return Err(format!(
             "the {name} has {count} moves; the limit is {MOVES_MAX}"
         ));
     }
-    let mut played = Vec::new();
+    let mut replayed = Replayed {
+        moves: Vec::new(),
+        positions: keeps_positions.then(Vec::new),
+        error: None,
+    };
     let mut legal = advance_to_decision(position);
     for (number, text) in (1..).zip(moves) {
-        let at = |reason: String| format!("move {number} of the {name}: {reason}");
-        let action = notation::parse(position, text).map_err(|error| at(error.to_string()))?;
-        if !legal.contains(&action) {
-            if is_pass(action) {
-                continue;
-            }
-            return Err(at(match legal.first() {
-                Some(&other) => {
-                    let example = notation::format(position, other);
-                    format!("`{text:.80}` is not legal here; `{example}` is one move that is")
+        match parse_move(position, &legal, text) {
+            Ok(Some(action)) => {
+                replayed.moves.push(MoveView::new(position, action));
+                if let Some(positions) = &mut replayed.positions {
+                    positions.push(position.canonical_text());
                 }
-                None => "the game is already over".to_owned(),
-            }));
+                position.apply(action);
+                legal = advance_to_decision(position);
+            }
+            Ok(None) => {}
+            Err(reason) => {
+                replayed.error = Some(format!("move {number} of the {name}: {reason}"));
+                break;
+            }
         }
-        played.push(MoveView::new(position, action));
-        position.apply(action);
-        legal = advance_to_decision(position);
     }
-    Ok(played)
+    Ok(replayed)
+}
+
+/// Parses one of the `legal` moves. Returns `None` for a pass that has already been played.
+fn parse_move(position: &Position, legal: &[Action], text: &str) -> Result<Option<Action>, String> {
+    let action = notation::parse(position, text).map_err(|error| error.to_string())?;
+    match legal.first() {
+        _ if legal.contains(&action) => Ok(Some(action)),
+        _ if is_pass(action) => Ok(None),
+        Some(&other) => {
+            let example = notation::format(position, other);
+            Err(format!(
+                "`{text:.80}` is not legal here; `{example}` is one move that is"
+            ))
+        }
+        None => Err("the game is already over".to_owned()),
+    }
 }
 
 /// Plays passes until a player has something to decide, and returns the legal actions there.
 fn advance_to_decision(position: &mut Position) -> Vec<Action> {
     loop {
-        let legal = legal_actions(position);
+        let legal = legal_moves(position);
         match legal[..] {
             [only] if is_pass(only) => position.apply(only),
             _ => return legal,
         }
     }
-}
-
-fn legal_actions(position: &Position) -> Vec<Action> {
-    let mut legal = Vec::new();
-    position.legal(&mut legal);
-    legal
 }
 
 /// True for the moves that only say that nothing can be done in a phase.

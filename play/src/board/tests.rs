@@ -7,13 +7,19 @@ use riftmesh_rules::Cell;
 use super::choices::BoardChoice;
 use super::*;
 
-fn game(configuration: &str, moves: &str, line: &str) -> Result<BoardView, String> {
+fn request(configuration: &str, moves: &str, line: &str) -> BoardRequest {
     let list = |text: &str| text.split_whitespace().map(str::to_owned).collect();
-    describe(&BoardRequest {
+    BoardRequest {
         configuration: configuration.to_owned(),
         moves: list(moves),
         line: list(line),
-    })
+        positions: false,
+        partial: false,
+    }
+}
+
+fn game(configuration: &str, moves: &str, line: &str) -> Result<BoardView, String> {
+    describe(&request(configuration, moves, line))
 }
 
 fn view_of(position: &Position) -> BoardView {
@@ -36,7 +42,7 @@ fn whole_games_replay_with_and_without_passes_and_their_choices_look_different()
         let mut position = Position::start(configuration, RuleOptions::default());
         let mut moves = Vec::new();
         while position.outcome().is_none() {
-            let legal = legal_actions(&position);
+            let legal = legal_moves(&position);
             if position.geometry().cells() < 100 {
                 let choices = view_of(&position).choices;
                 let looks = choices
@@ -112,4 +118,20 @@ fn errors_name_the_move() {
         let error = game(configuration, moves, line).unwrap_err();
         assert!(error.starts_with(expected), "{error}");
     }
+}
+
+#[test]
+fn a_partial_game_ends_before_its_bad_move_and_lists_its_positions() {
+    let view = describe(&BoardRequest {
+        positions: true,
+        partial: true,
+        ..request("hex8_2p", "P30x2 M30-32 nl P99x1 P0x1", "P1x1")
+    })
+    .unwrap();
+    let error = view.error.unwrap();
+    assert!(error.starts_with("move 4 of the game: `P99x1`"), "{error}");
+    assert_eq!((view.history.len(), view.line.len()), (2, 0));
+    let views = ["", "P30x2", "P30x2 M30-32"].map(|moves| game("hex8_2p", moves, "").unwrap());
+    assert!(views[2].positions.is_none() && views[2].error.is_none());
+    assert_eq!(view.positions.unwrap(), views.map(|view| view.position));
 }

@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::choices::{self, BoardChoice};
-use super::legal_actions;
+use crate::game::legal_moves;
 
 /// The distance between rows of hexagons, in cell widths.
 const HEX_ROW_HEIGHT: f32 = 0.866;
@@ -41,6 +41,12 @@ pub struct BoardView {
     pub history: Vec<MoveView>,
     /// The requested continuation, without passes.
     pub line: Vec<MoveView>,
+    /// On request, the position before each move of `history`, and then `position`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub positions: Option<Vec<String>>,
+    /// With `partial`, the reason why the game stops before its last move.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
 }
 
 /// A cell's place and content.
@@ -88,7 +94,7 @@ pub struct MoveView {
 impl BoardView {
     pub(super) fn new(position: &Position, history: Vec<MoveView>, line: Vec<MoveView>) -> Self {
         let configuration = position.configuration();
-        let legal = legal_actions(position);
+        let legal = legal_moves(position);
         let cells = (0..).take(position.geometry().cells());
         Self {
             position: position.canonical_text(),
@@ -114,6 +120,8 @@ impl BoardView {
                 .collect(),
             history,
             line,
+            positions: None,
+            error: None,
         }
     }
 }

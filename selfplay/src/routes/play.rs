@@ -15,7 +15,9 @@ use axum::http::{Method, Request, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
 use riftmesh_api::keys::WhoAmI;
-use riftmesh_api::play::{MoveAnswer, MoveRequest, PlayersAnswer, PredictAnswer, PredictRequest};
+use riftmesh_api::play::{
+    AnalysisAnswer, AnalysisRequest, PlayersAnswer, PredictAnswer, PredictRequest,
+};
 use riftmesh_base::Scope;
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -57,9 +59,9 @@ pub fn routes_with<A: 'static, B: 'static, C: 'static, S: Clone + Send + Sync + 
             choose_move,
             state.clone(),
         )
-        .body::<MoveRequest>()
+        .body::<AnalysisRequest>()
         .body_limit(MOVE_BYTES_MAX)
-        .answers::<MoveAnswer>(),
+        .answers::<AnalysisAnswer>(),
         Route::post(
             "/v1/predict",
             Scope::Play,

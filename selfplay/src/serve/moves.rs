@@ -4,7 +4,9 @@ use axum::Json;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::Response;
-use riftmesh_api::play::{MoveRequest, PlayersAnswer, PredictAnswer, PredictRequest};
+use riftmesh_api::play::{
+    AnalysisAnswer, AnalysisRequest, MoveRequest, PlayersAnswer, PredictAnswer, PredictRequest,
+};
 use riftmesh_httpd::answer::json;
 use riftmesh_httpd::error::ApiError;
 use riftmesh_learning::matches::analysis::AnalysisTask;
@@ -21,17 +23,22 @@ const FEW_POSITIONS: usize = 16;
 const FEW_MOVES: usize = 256;
 
 pub async fn choose_move(call: ServeCall, request: Request) -> Result<Response, ApiError> {
-    let request: MoveRequest = read_json(request, MOVE_BYTES_MAX).await?;
+    let request: AnalysisRequest = read_json(request, MOVE_BYTES_MAX).await?;
+    let (wants_territory, request) = (request.territory, MoveRequest::from(request));
     let effort = effort(&request, call.simulations_max).map_err(invalid)?;
     let position = blocking_if(request.moves.len() > FEW_MOVES, || position_of(&request))
         .map_err(invalid_position)?;
-    let task = AnalysisTask::new(
-        position.clone(),
-        effort,
-        request.seed.unwrap_or_else(rand::random),
-    );
+    let seed = request.seed.unwrap_or_else(rand::random);
+    let task = AnalysisTask::new(position.clone(), effort, seed);
     let (result, model) = call.search(task).await?;
-    respond(&move_answer(&position, result, model, call.elapsed_ms()))
+    let territory = match wants_territory {
+        true => Some(call.territory(&position, seed).await?),
+        false => None,
+    };
+    respond(&AnalysisAnswer {
+        answer: move_answer(&position, result, model, call.elapsed_ms()),
+        territory,
+    })
 }
 
 pub async fn predict(call: ServeCall, request: Request) -> Result<Response, ApiError> {

@@ -36,6 +36,8 @@ pub struct SearchPool {
     threads: Vec<ThreadHandle>,
     places: Arc<Semaphore>,
     capacity: u32,
+    /// One permit per thread, for [`compute`](Self::compute).
+    computations: Arc<Semaphore>,
     /// The device that evaluates positions.
     pub backend: Backend,
     /// The work done so far.
@@ -88,11 +90,13 @@ impl SearchPool {
                 load: Arc::default(),
             })
         };
+        let computations = Arc::new(Semaphore::new(threads));
         let threads = (0..threads).map(start).collect::<std::io::Result<_>>()?;
         Ok(Self {
             threads,
             places: Arc::new(Semaphore::new(capacity as usize)),
             capacity,
+            computations,
             backend,
             counters,
         })
@@ -110,15 +114,7 @@ impl SearchPool {
         let needed = self
             .capacity
             .min(tasks.len().div_ceil(POSITIONS_PER_PLACE) as u32);
-        let places = Arc::clone(&self.places)
-            .try_acquire_many_owned(needed)
-            .map_err(|_| {
-                try_later(
-                    "busy",
-                    format!("the queue of {} requests is full; try again", self.capacity),
-                )
-            })?;
-        let places = Arc::new(places);
+        let places = Arc::new(self.take_places(needed)?);
         let mut replies = Vec::with_capacity(tasks.len());
         for (model, task) in tasks {
             let thread = self
@@ -148,25 +144,53 @@ impl SearchPool {
                 .map_err(|_| failed())?;
             replies.push(result);
         }
-        let results = tokio::time::timeout_at(
-            (arrived + ANSWER_DEADLINE).into(),
-            futures::future::try_join_all(replies),
-        )
-        .await;
-        results
-            .map_err(|_| {
-                try_later(
-                    "busy",
-                    "the server is too busy to answer in time; try again",
-                )
-            })?
-            .map_err(|_| failed())
+        let results = in_time(arrived, futures::future::try_join_all(replies)).await?;
+        results.map_err(|_| failed())
+    }
+
+    /// Runs `work` beside the searches, which it would hold up. It takes a place in their queue, and no more run at
+    /// once than there are search threads.
+    ///
+    /// # Errors
+    /// Those of [`analyse`](Self::analyse).
+    pub async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+        arrived: Instant,
+    ) -> Result<T, ApiError> {
+        let place = self.take_places(1)?;
+        let turn = in_time(arrived, Arc::clone(&self.computations).acquire_owned()).await?;
+        let running = tokio::task::spawn_blocking(move || {
+            let _held = (place, turn);
+            work()
+        });
+        in_time(arrived, running).await?.map_err(|_| failed())
+    }
+
+    fn take_places(&self, count: u32) -> Result<OwnedSemaphorePermit, ApiError> {
+        let places = Arc::clone(&self.places).try_acquire_many_owned(count);
+        places.map_err(|_| {
+            try_later(
+                "busy",
+                format!("the queue of {} requests is full; try again", self.capacity),
+            )
+        })
     }
 
     /// The number of places in the queue that are taken.
     pub fn queued(&self) -> usize {
         self.capacity as usize - self.places.available_permits()
     }
+}
+
+async fn in_time<T>(arrived: Instant, work: impl Future<Output = T>) -> Result<T, ApiError> {
+    let done = tokio::time::timeout_at((arrived + ANSWER_DEADLINE).into(), work).await;
+    done.map_err(|_| {
+        try_later(
+            "busy",
+            "the server is too busy to answer in time; try again",
+        )
+    })
 }
 
 fn failed() -> ApiError {

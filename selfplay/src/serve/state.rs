@@ -13,7 +13,8 @@ use riftmesh_api::play::ServedModel;
 use riftmesh_httpd::error::ApiError;
 use riftmesh_learning::matches::analysis::{AnalysisResult, AnalysisTask, SearchEffort};
 use riftmesh_play::models::{LoadedModel, ModelSet};
-use riftmesh_play::moves::SEARCH_TIME_MAX;
+use riftmesh_play::moves::limit_effort;
+use riftmesh_play::territory::expected_territory;
 use riftmesh_rules::Position;
 use tokio::sync::watch;
 
@@ -108,18 +109,9 @@ impl ServeCall {
         &self,
         mut task: AnalysisTask,
     ) -> Result<(AnalysisResult, ServedModel), ApiError> {
-        let (needed, limit) = (task.effort.simulations, self.simulations_max);
-        if needed > limit {
-            let message = format!(
-                "this needs {needed} simulations, and your limit is {limit}; ask for fewer or a lower level"
-            );
-            return Err(ApiError::new(
-                StatusCode::FORBIDDEN,
-                "too-many-simulations",
-                message,
-            ));
-        }
-        task.effort.time.get_or_insert(SEARCH_TIME_MAX);
+        limit_effort(&mut task.effort, self.simulations_max).map_err(|message| {
+            ApiError::new(StatusCode::FORBIDDEN, "too-many-simulations", message)
+        })?;
         let model = self.model(&task.position)?;
         let mut results = self
             .state
@@ -145,6 +137,20 @@ impl ServeCall {
             .map(task)
             .collect::<Result<_, ApiError>>()?;
         self.state.pool.analyse(tasks, self.arrived).await
+    }
+
+    /// Estimates who will own each cell.
+    ///
+    /// # Errors
+    /// 404 without a model, and those of [`SearchPool::compute`].
+    pub async fn territory(
+        &self,
+        position: &Position,
+        seed: u64,
+    ) -> Result<Vec<Vec<f32>>, ApiError> {
+        let (model, position) = (Arc::clone(self.model(position)?), position.clone());
+        let estimate = move || expected_territory(&model, &position, seed);
+        self.state.pool.compute(estimate, self.arrived).await
     }
 
     /// Returns the model that plays `position`.
