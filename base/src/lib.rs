@@ -31,4 +31,6 @@ pub use role::Role;
 pub use scope::Scope;
 pub use seed::Seed;
 pub use shape::{NetShape, UnknownShape};
-pub use time::{AwakeClock, Clock, Millis, SleepCounter, SystemClock};
+#[cfg(unix)]
+pub use time::{AwakeClock, SleepCounter, SystemClock};
+pub use time::{Clock, Millis};

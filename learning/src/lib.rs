@@ -5,6 +5,7 @@
 pub mod burn;
 mod cpu_train;
 pub mod encode;
+#[cfg(unix)]
 pub mod export;
 pub mod games;
 pub mod gpu;

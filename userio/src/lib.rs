@@ -5,6 +5,7 @@
 //! [`output`] is the one way to write a file that a user has named.
 
 pub mod json;
+#[cfg(unix)]
 pub mod output;
 pub mod path;
 pub mod size;

@@ -1,14 +1,15 @@
 //! Reads text files as people save them: plain or gzipped, UTF-8 or UTF-16, with or without a byte order mark.
 
-use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read};
-use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+#[cfg(unix)]
+use std::{ffi::OsStr, os::unix::ffi::OsStrExt, path::PathBuf};
 
 use flate2::read::MultiGzDecoder;
 use riftmesh_base::text::utf16_byte_order;
 
+#[cfg(unix)]
 use crate::path::parse_path;
 
 /// The name under which a path stands for standard input.
@@ -20,6 +21,7 @@ const CHUNK_BYTES: u64 = 8 << 10;
 ///
 /// # Errors
 /// Fails if the path is invalid. The answer never depends on whether the file exists.
+#[cfg(unix)]
 pub fn named_file(value: impl AsRef<OsStr>) -> Result<Option<PathBuf>, String> {
     let name = value.as_ref().as_bytes().trim_ascii().strip_prefix(b"@");
     name.map(|name| parse_path(OsStr::from_bytes(name)))

@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use riftmesh_base::codec::{SEAL_BYTES, open};
@@ -189,8 +188,9 @@ impl<'a> Source<'a> {
 
     fn read(&self, range: Range<u64>) -> Result<Vec<u8>, SegmentError> {
         let mut bytes = vec![0; (range.end - range.start) as usize];
-        self.file
-            .read_exact_at(&mut bytes, range.start)
+        let mut file = &self.file;
+        file.seek(SeekFrom::Start(range.start))
+            .and_then(|_| file.read_exact(&mut bytes))
             .map_err(unreadable(self.path))?;
         Ok(bytes)
     }
