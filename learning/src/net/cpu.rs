@@ -9,12 +9,15 @@ use super::frame::Frame;
 use super::grid::Grid;
 use super::infer::{Inference, NetEvaluation, PositionInput, softmax, softmax_present};
 use super::kernels::{
-    Lanes, PackedAffine, PackedConv, Plain, Rectified, Windows, convolve, dispatch, dot, padded,
+    self, Finish, Lanes, PackedAffine, PackedConv, Plain, Rectified, Windows, dispatch, dot, padded,
 };
+use super::sparse;
 use super::weights::{NetDims, SEATS, VALUE_HIDDEN, Weights};
 
 /// The number of positions per forward pass: enough to reuse weights, few enough to stay in the cache.
 const CHUNK: usize = 8;
+/// True if convolutions use [`sparse`].
+const SKIPS_ZEROS: bool = cfg!(target_family = "wasm");
 
 struct CpuBlock {
     conv1: PackedConv,
@@ -95,7 +98,10 @@ impl Packer<'_> {
 impl CpuNet {
     /// Packs `weights` for `frame` and this processor's SIMD width.
     pub fn new(weights: &Weights, frame: &Frame) -> Self {
-        let lanes = dispatch(Lanes);
+        let lanes = match SKIPS_ZEROS {
+            true => sparse::packing_lanes(dispatch(Lanes)),
+            false => dispatch(Lanes),
+        };
         let dims = weights.layout.dims;
         let width = padded(dims.channels, lanes);
         let grid = Grid::new(frame, CHUNK);
@@ -228,7 +234,7 @@ impl CpuNet {
                 let branch = &branch[centre * self.width..][..self.width];
                 let gates = gain.iter().zip(shift);
                 for ((trunk, branch), (gain, shift)) in trunk.iter_mut().zip(branch).zip(gates) {
-                    *trunk = (*trunk + branch * gain + shift).max(0.0);
+                    *trunk = larger(0.0, *trunk + branch * gain + shift);
                 }
             }
         }
@@ -244,7 +250,7 @@ impl CpuNet {
             .apply(means[..self.dims.channels].iter(), &mut squeezed);
         squeezed
             .iter_mut()
-            .for_each(|value| *value = value.max(0.0));
+            .for_each(|value| *value = larger(0.0, *value));
         let mut gates = vec![0.0; block.excite.width()];
         block.excite.apply(squeezed.iter(), &mut gates);
         for gain in &mut gates[..self.width] {
@@ -281,7 +287,9 @@ impl CpuNet {
         self.policy_special.apply(pooled(), &mut special);
         let mut hidden = vec![0.0; self.value_hidden.width()];
         self.value_hidden.apply(pooled(), &mut hidden);
-        hidden.iter_mut().for_each(|value| *value = value.max(0.0));
+        hidden
+            .iter_mut()
+            .for_each(|value| *value = larger(0.0, *value));
         let mut value = vec![0.0; SEATS];
         self.value_out.apply(hidden.iter(), &mut value);
         let (cells, channels) = (self.grid.cells(), self.dims.channels);
@@ -315,12 +323,34 @@ impl CpuNet {
         for &centre in cells {
             let row = &trunk[centre * self.width..][..self.dims.channels];
             for (largest, value) in largest.iter_mut().zip(row) {
-                *largest = largest.max(*value);
+                *largest = larger(*largest, *value);
             }
         }
         pooled.append(&mut largest);
         pooled
     }
+}
+
+#[inline(always)]
+fn convolve<S: Simd, F: Finish>(
+    simd: S,
+    conv: &PackedConv,
+    windows: &Windows<'_>,
+    starts: &[f32],
+    input: &[f32],
+    output: &mut [f32],
+) {
+    if SKIPS_ZEROS {
+        sparse::convolve::<S, F>(simd, conv, windows, starts, input, output);
+    } else {
+        kernels::convolve::<S, F>(simd, conv, windows, starts, input, output);
+    }
+}
+
+/// Like `f32::max` if `known` is a number, but one instruction in WebAssembly, where `max` is a call.
+#[inline(always)]
+fn larger(known: f32, other: f32) -> f32 {
+    if known < other { other } else { known }
 }
 
 impl Inference for CpuNet {

@@ -176,6 +176,11 @@ impl PackedConv {
         &self.offsets
     }
 
+    /// Returns the weights as `[block][tap][input][2 * lanes]`.
+    pub(crate) fn weights(&self) -> &[f32] {
+        &self.weights
+    }
+
     /// Returns the number of input channels.
     pub(crate) fn inputs(&self) -> usize {
         self.inputs

@@ -13,5 +13,6 @@ pub mod infer;
 pub(crate) mod kernels;
 pub mod load;
 pub(crate) mod matmul;
+pub(crate) mod sparse;
 pub mod transfer;
 pub mod weights;
