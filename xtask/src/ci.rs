@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::{features, shell, tidy};
+use crate::{features, shell, site, tidy};
 
 /// Runs every check in order of cost and stops at the first that fails.
 ///
@@ -21,6 +21,10 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
 
     step("deny");
     deny(root)?;
+
+    // Before the long checks, so that the tests of the site find its module built.
+    step("WebAssembly");
+    site::check(root)?;
 
     lint(root)?;
 

@@ -1,4 +1,4 @@
-//! Development tasks: `cargo xtask ci | lint | tidy | bench | netns | gpu | gpu-check | plots | soak | mutants`.
+//! Development tasks: `cargo xtask ci | lint | tidy | bench | netns | gpu | gpu-check | plots | site | soak | mutants`.
 //!
 //! No task edits the sources. `bench` appends to `bench/history.ndjson`, and `plots` writes to `docs/reference/mesh`
 //! and `docs/learning`.
@@ -10,6 +10,7 @@ mod gpu;
 mod netns;
 mod plots;
 mod shell;
+mod site;
 mod soak;
 mod tidy;
 
@@ -28,7 +29,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Runs all pre-merge checks except the tests: format, tidy, features, deny, lint.
+    /// Runs all pre-merge checks except the tests: format, tidy, features, deny, WebAssembly, lint.
     Ci,
     /// Runs clippy and rustdoc with warnings denied.
     Lint,
@@ -45,6 +46,8 @@ enum Task {
     GpuCheck(gpu::GpuCheckArguments),
     /// Plots the newest mesh and learning results for the documentation.
     Plots,
+    /// Builds the game page as a static site that plays in the browser, with the given networks.
+    Site(site::SiteArguments),
     /// Runs seeds of the simulation, or rounds of killing all voters, for a long time.
     Soak(soak::SoakArguments),
     /// Enables deliberate bugs one by one and checks that the tests detect each.
@@ -62,6 +65,7 @@ fn main() -> ExitCode {
         Task::Gpu(arguments) => gpu::pack::run(&root, &arguments),
         Task::GpuCheck(arguments) => gpu::check(&root, &arguments),
         Task::Plots => plots::run(&root),
+        Task::Site(arguments) => site::run(&root, &arguments),
         Task::Soak(arguments) => soak::run(&root, &arguments),
         Task::Mutants => soak::mutants(&root),
     };

@@ -21,6 +21,7 @@ const PURE: &[&str] = &[
     "rules/src/",
     "search/src/",
     "play/src/",
+    "site/src/",
     "statemachine/src/",
     "membership/src/agent",
 ];

@@ -13,6 +13,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("search", &["base", "rules"]),
     ("learning", &["base", "userio", "rules", "search"]),
     ("play", &["base", "rules", "search", "learning"]),
+    ("site", &["base", "rules", "search", "learning", "play"]),
     ("statemachine", &["base"]),
     ("storage", &["base"]),
     ("transport", &["base"]),
@@ -102,7 +103,7 @@ const EDGES: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that take time, randomness and I/O as arguments.
-const PURE: &[&str] = &["base", "rules", "search", "play", "statemachine"];
+const PURE: &[&str] = &["base", "rules", "search", "play", "site", "statemachine"];
 /// Pure modules inside crates that also do I/O.
 const PURE_MODULES: &[&str] = &["membership/src/agent/"];
 /// Dependencies that bring in a runtime, networking, disk access or a device.
@@ -122,7 +123,7 @@ const IMPURE: &[&str] = &[
     "sysinfo",
 ];
 
-/// The one exception: `base/src/time.rs` reads the operating system's clocks for everybody.
+/// The one exception: `base::time` reads the operating system's clocks for everybody.
 const CLOCK_READER: (&str, &str) = ("base", "rustix");
 
 const PREFIX: &str = "riftmesh-";

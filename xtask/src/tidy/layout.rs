@@ -36,6 +36,7 @@ const ROOT: &[&str] = &[
     "rules",
     "rustfmt.toml",
     "search",
+    "site",
     "src",
     "statemachine",
     "storage",

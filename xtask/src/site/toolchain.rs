@@ -1,0 +1,95 @@
+//! Finds a Rust toolchain that builds WebAssembly, which the ordinary build does not need.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+
+use crate::shell;
+
+pub const TARGET: &str = "wasm32-unknown-unknown";
+/// The oldest Rust from `rust-version` on for which conda-forge has [`TARGET`].
+const CONDA_VERSION: &str = "1.96.0";
+/// `tests/interop/test_site.py` looks for the first words.
+const MISSING: &str = "no Rust toolchain for WebAssembly: run `rustup target add wasm32-unknown-unknown`, or install \
+    micromamba, with which this task gets one from conda-forge";
+
+/// A toolchain that has [`TARGET`].
+pub struct WasmToolchain {
+    /// The folder of its programs, unless they are those on `PATH`.
+    programs: Option<PathBuf>,
+}
+
+impl WasmToolchain {
+    /// Returns the toolchain in use if it has the target, or else conda-forge's, which is installed once.
+    ///
+    /// # Errors
+    /// Says how to get a toolchain if there is none.
+    pub fn find(root: &Path) -> anyhow::Result<Self> {
+        let libraries = ["--print", "target-libdir", "--target", TARGET];
+        if Path::new(shell::capture(root, "rustc", &libraries)?.trim()).is_dir() {
+            return Ok(Self { programs: None });
+        }
+        let tools = root.join("target/tools");
+        std::fs::create_dir_all(&tools)?;
+        // CI runs the lints and the tests at once.
+        let lock = std::fs::File::create(tools.join("rust.lock"))?;
+        lock.lock()?;
+        let prefix = tools.join(format!("rust-{CONDA_VERSION}"));
+        let finished = prefix.join("installed");
+        if !finished.exists() {
+            install(root, &prefix).context(MISSING)?;
+            std::fs::write(finished, "")?;
+        }
+        Ok(Self {
+            programs: Some(prefix.join("bin")),
+        })
+    }
+
+    /// Runs cargo's `command` on the site's module. It builds in [`build_folder`].
+    ///
+    /// # Errors
+    /// Fails if cargo does.
+    pub fn cargo(&self, root: &Path, command: &str, options: &[&str]) -> anyhow::Result<()> {
+        let module =
+            format!("{command} --locked --package riftmesh-site --target {TARGET} --profile site");
+        let arguments: Vec<_> = module.split(' ').chain(options.iter().copied()).collect();
+        let inherited = std::env::var_os("PATH").unwrap_or_default();
+        let folders = self.programs.iter().cloned();
+        let path = std::env::join_paths(folders.chain(std::env::split_paths(&inherited)))?;
+        let folder = build_folder(root);
+        let environment = [
+            ("PATH", &*path.to_string_lossy()),
+            ("CARGO_TARGET_DIR", &*folder.to_string_lossy()),
+        ];
+        // Cargo would look for `cargo clippy` beside rustup first.
+        let program = if command == "clippy" {
+            "cargo-clippy"
+        } else {
+            "cargo"
+        };
+        shell::run(root, program, &arguments, &environment, "")
+    }
+}
+
+/// A folder of its own, because two versions of Rust would replace each other's build scripts.
+pub fn build_folder(root: &Path) -> PathBuf {
+    root.join("target/wasm")
+}
+
+fn install(root: &Path, prefix: &Path) -> anyhow::Result<()> {
+    let host = shell::capture(root, "rustc", &["--print", "host-tuple"])?;
+    let packages = [
+        "rust".to_owned(),
+        format!("rust-std-{}", host.trim()),
+        format!("rust-std-{TARGET}"),
+    ];
+    let packages = packages.map(|name| format!("{name}={CONDA_VERSION}"));
+    // Their other dependency is a C compiler, which the ordinary build needs too.
+    let create =
+        "create --yes --quiet --no-deps --override-channels --channel conda-forge --prefix";
+    let prefix = prefix.to_string_lossy();
+    let mut arguments: Vec<&str> = create.split(' ').collect();
+    arguments.push(&prefix);
+    arguments.extend(packages.iter().map(String::as_str));
+    shell::run(root, "micromamba", &arguments, &[], "it is not on PATH")
+}
