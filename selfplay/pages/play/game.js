@@ -1,31 +1,12 @@
 // The state of a game. The server decides what is legal; this module only narrows its choices down.
 
 /** @import { Analysis, Board, Move, SavedGame } from "./types" */
-import { call, retryDelay, sleep } from "../api.js";
+import { sleep } from "../api.js";
 import { messageOf } from "../dom.js";
+import { fetchBoard, fetchMove } from "./backend.js";
 
 /** The least time for an engine's move, so that people can follow it. */
 const ENGINE_PACE_MS = matchMedia("(prefers-reduced-motion)").matches ? 0 : 450;
-const RETRIES_MAX = 5;
-
-/**
- * Calls the API, and retries while the server says that it is busy.
- * @param {string} path
- * @param {object} body
- */
-async function callWithRetries(path, body) {
-  for (let retries = 0; ; retries++) {
-    try {
-      return await call(path, body);
-    } catch (error) {
-      if (!retryDelay(error) || retries === RETRIES_MAX) throw error;
-      await sleep(retryDelay(error));
-    }
-  }
-}
-
-/** @type {(configuration: string, moves: string[], line?: string[]) => Promise<Board>} */
-export const fetchBoard = (configuration, moves, line) => callWithRetries("v1/board", { configuration, moves, line });
 
 export class Game {
   /** @type {number[]} The cells picked so far for the next move. */
@@ -142,7 +123,7 @@ export class Game {
     this.onChange(this);
     try {
       if (moves) {
-        const board = await fetchBoard(this.configuration, moves);
+        const board = await fetchBoard({ configuration: this.configuration, moves });
         if (!isCurrent()) return;
         this.#show(board);
       }
@@ -173,13 +154,12 @@ export class Game {
     const level = (!this.isPaused && this.level) || undefined;
     const pace = sleep(level ? ENGINE_PACE_MS : 0);
     const [seed] = crypto.getRandomValues(new Uint32Array(1));
-    /** @type {Analysis} */
-    const analysis = await callWithRetries("v1/move", { position: this.board.position, level, seed });
+    const analysis = await fetchMove({ position: this.board.position, level, seed });
     await pace;
     if (!isCurrent()) return;
     this.analysis = analysis;
     if (level) return this.play(analysis.move);
-    const { line } = await fetchBoard(this.configuration, this.moves, analysis.line);
+    const { line } = await fetchBoard({ configuration: this.configuration, moves: this.moves, line: analysis.line });
     if (!isCurrent()) return;
     this.line = line;
     this.onChange(this);

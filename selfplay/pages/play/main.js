@@ -1,11 +1,10 @@
 // Connects the game to the page.
 
 /** @import { SavedGame } from "./types" */
-import { call } from "../api.js";
 import { byId, messageOf, render } from "../dom.js";
-import { signIn } from "../sign-in.js";
+import { connect, fetchBoard, fetchPlayers } from "./backend.js";
 import { drawBoard } from "./board.js";
-import { fetchBoard, Game } from "./game.js";
+import { Game } from "./game.js";
 import { cellOf, focusNextStep, handleKey } from "./keyboard.js";
 import { showPanels, showRules } from "./panels.js";
 import { openNewGameDialog, openSaveDialog, parseGame, toLink } from "./saved.js";
@@ -66,7 +65,7 @@ function connectControls(game) {
  * @param {SavedGame} saved
  */
 async function start(saved) {
-  const board = await fetchBoard(saved.configuration, saved.moves);
+  const board = await fetchBoard({ configuration: saved.configuration, moves: saved.moves });
   current?.stop();
   current = new Game(saved, board, show);
   connectControls(current);
@@ -77,8 +76,7 @@ async function start(saved) {
 
 /** Returns a configuration for which the server has a trained network, if there is one. */
 async function firstConfiguration() {
-  /** @type {{players: {configuration: string, hash: string | null}[]}} */
-  const { players } = await call("v1/players");
+  const { players } = await fetchPlayers();
   return players.find(({ hash }) => hash)?.configuration ?? DEFAULT_CONFIGURATION;
 }
 
@@ -101,7 +99,7 @@ for (const type of ["pointerover", "pointerleave", "focusin"]) {
     if (current && target instanceof Element) showBoard(current, target.getAttribute("data-move"));
   });
 }
-if (await signIn("play")) {
+if (await connect()) {
   // An answer for the old game may rewrite the address before this event arrives, so only the event has the new one.
   window.onhashchange = ({ newURL }) => startFromAddress(new URL(newURL).hash);
   await startFromAddress(location.hash);

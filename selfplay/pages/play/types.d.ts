@@ -41,11 +41,36 @@ export interface Board {
   line: Move[];
 }
 
+export interface BoardRequest {
+  configuration: string;
+  moves: string[];
+  line?: string[];
+}
+
+export interface Model {
+  configuration: string;
+  name: string;
+  hash: string | null;
+}
+
+export interface MoveRequest {
+  position: string;
+  level?: number;
+  seed?: number;
+  territory?: boolean;
+}
+
 export interface Analysis {
   move: string;
+  probabilities: { move: string; probability: number }[];
   values: number[];
   line: string[];
-  model: { name: string; hash: string | null };
+  model: Model;
+  territory?: number[][];
+}
+
+export interface Prediction {
+  values: number[];
 }
 
 /** A game as it is saved. `levels` has each seat's engine level, or 0 for a person. */

@@ -42,6 +42,7 @@ const ASSETS: &[(&str, &str, &str)] = assets![
     JAVASCRIPT "dashboard/main.js",
     JAVASCRIPT "dashboard/nodes.js",
     CSS "dashboard/style.css",
+    JAVASCRIPT "play/backend.js",
     JAVASCRIPT "play/board.js",
     JAVASCRIPT "play/game.js",
     JAVASCRIPT "play/keyboard.js",
