@@ -14,9 +14,11 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import pytest
+from playwright.sync_api import Page
 
 ROOT = Path(__file__).resolve().parents[2]
 BINARY = Path(os.environ.get("RIFTMESH_BINARY", ROOT / "target/debug/riftmesh")).resolve()
+AXE = Path(os.environ.get("RIFTMESH_AXE", ROOT / "target/tools/lib/node_modules/axe-core/axe.min.js"))
 TIMEOUT_SECONDS = 120
 # Ignores proxy variables, which would divert requests to loopback.
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -64,6 +66,28 @@ def riftmesh(*args: str | Path) -> str:
     done = subprocess.run([BINARY, *args], capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False)
     assert done.returncode == 0, f"riftmesh {args} exited with {done.returncode}: {done.stderr}"
     return done.stdout
+
+
+def accessibility_findings(page: Page) -> list[str]:
+    """Returns axe-core's serious and critical findings in light and dark, or skips the test if it is not installed."""
+    if not AXE.exists():
+        pytest.skip(f"{AXE} is missing; .ci/tools installs it")
+    # Unlike a script element, `evaluate` is not subject to the content security policy.
+    if not page.evaluate("'axe' in window"):
+        page.evaluate(f"() => {{ {AXE.read_text()} }}")
+    findings = []
+    for scheme in ("dark", "light"):
+        page.emulate_media(color_scheme=scheme)
+        # Light and dark differ only in their colours.
+        rules = {"runOnly": ["color-contrast", "link-in-text-block"]} if scheme == "dark" else {}
+        options = {"resultTypes": ["violations"], "preload": False, **rules}
+        findings += [
+            f"{scheme}: {violation['id']}: {node['html']}: {node['failureSummary']}"
+            for violation in page.evaluate("async (options) => (await axe.run(options)).violations", options)
+            if violation["impact"] in ("serious", "critical")
+            for node in violation["nodes"]
+        ]
+    return findings
 
 
 @dataclass
