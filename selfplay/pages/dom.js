@@ -46,6 +46,18 @@ export function typedById(id, type) {
   throw new Error(`the page has no ${type.name} #${id}`);
 }
 
+/** The handlers that `render` carries over to an element that it keeps. */
+const HANDLERS = [
+  "onclick",
+  "oninput",
+  "onsubmit",
+  "onkeydown",
+  "onblur",
+  "onpointerdown",
+  "onpointermove",
+  "onpointerleave",
+];
+
 /** @param {Node} node */
 const identity = (node) => `${node.nodeName} ${node instanceof Element ? node.getAttribute("data-key") : ""}`;
 
@@ -76,7 +88,7 @@ function update(old, fresh) {
   if (old instanceof Element && fresh instanceof Element) {
     for (const name of old.getAttributeNames()) if (!fresh.hasAttribute(name)) old.removeAttribute(name);
     for (const { name, value } of fresh.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
-    if (old instanceof HTMLElement && fresh instanceof HTMLElement) old.onclick = fresh.onclick;
+    if (old instanceof HTMLElement) for (const name of HANDLERS) Reflect.set(old, name, Reflect.get(fresh, name));
     render(old, ...fresh.childNodes);
   } else if (old.nodeValue !== fresh.nodeValue) {
     old.nodeValue = fresh.nodeValue;

@@ -2,14 +2,15 @@
 
 import random
 import re
-from collections.abc import Callable
 
 import pytest
-from harness import Launcher, Server, free_port, wait_for
-from playwright.sync_api import Browser, Page, expect
+from harness import Launcher, Server, accessibility_findings, free_port, wait_for
+from playwright.sync_api import Browser, Locator, Page, ViewportSize, expect
 
-OFFERED = "#board .target, #choices [data-move]"
+CHOICES = "#prompt:not([aria-busy]) + #choices"
+OFFERED = f"#board .target, {CHOICES} [data-move]"
 STEPS_MAX = 1000
+PHONE: ViewportSize = {"width": 390, "height": 664}
 
 
 @pytest.fixture(scope="module")
@@ -29,8 +30,89 @@ def serve(node: Server, module_launcher: Launcher) -> Server:
     return server
 
 
+@pytest.fixture(scope="module")
+def heuristic(chromium: Browser, module_launcher: Launcher) -> Server:
+    """A server whose answers depend only on the requests."""
+    address = f"127.0.0.1:{free_port()}"
+    server = module_launcher.start("heuristic", address, "serve", "heuristic", "--listen", address)
+    wait_for("the players", lambda: server.request("/v1/players"))
+    return server
+
+
+def button(page: Page, name: str) -> Locator:
+    return page.get_by_role("button", name=name, exact=True)
+
+
 def press(page: Page, name: str) -> None:
-    page.get_by_role("button", name=name, exact=True).click()
+    button(page, name).click()
+
+
+def cell(page: Page, number: int) -> Locator:
+    return page.locator(f'[data-cell="{number}"]')
+
+
+def moves_in_link(page: Page) -> list[str]:
+    return [word for word in page.url.split("#")[1].split("/")[1:] if not word.startswith(("person", "level", "rev"))]
+
+
+class Finger:
+    """Uses a phone without scrolling, so whatever it taps must be on the first screen and uncovered."""
+
+    def __init__(self, page: Page) -> None:
+        self.page = page
+        page.set_viewport_size(PHONE)
+
+    def use(self, target: Locator) -> None:
+        x, y, is_hit = target.evaluate(
+            """(element) => {
+              const box = element.getBoundingClientRect();
+              const [x, y] = [box.x + box.width / 2, box.y + box.height / 2];
+              return [x, y, scrollY === 0 && element.contains(document.elementFromPoint(x, y))];
+            }"""
+        )
+        assert is_hit, f"{target} is out of reach"
+        self.page.touchscreen.tap(x, y)
+
+    def choose_any(self, dice: random.Random) -> None:
+        offered = self.page.locator(OFFERED)
+        self.use(offered.nth(dice.randrange(offered.count())))
+
+
+class Keys:
+    """Uses nothing but the keyboard."""
+
+    def __init__(self, page: Page) -> None:
+        self.page = page
+
+    def use(self, target: Locator) -> None:
+        shortcut = target.get_attribute("aria-keyshortcuts")
+        if shortcut:
+            self.page.keyboard.press(shortcut.lower())
+            return
+        key = "Tab" if target.get_attribute("data-cell") is None else "n"
+        for _ in range(100):
+            if target.evaluate("(element) => element === document.activeElement"):
+                self.page.keyboard.press("Enter")
+                return
+            self.page.keyboard.press(key)
+        pytest.fail(f"{key} does not reach {target}")
+
+    def choose_any(self, dice: random.Random) -> None:
+        for key in [*dice.choice(["n", "nn", "p"]), "Enter"]:
+            self.page.keyboard.press(key)
+
+
+Hands = Finger | Keys
+by_touch_and_by_keyboard = pytest.mark.parametrize("kind", [Finger, Keys])
+
+
+def choose(hands: Hands, *steps: int | str) -> None:
+    """Chooses cells by number and the prompt's buttons by name, each once it is offered."""
+    for step in steps:
+        if isinstance(step, int):
+            hands.use(hands.page.locator(f'.target[data-cell="{step}"]'))
+        else:
+            hands.use(hands.page.locator(CHOICES).get_by_role("button", name=step, exact=True))
 
 
 def new_game(page: Page, board: str, *players: str) -> None:
@@ -42,61 +124,248 @@ def new_game(page: Page, board: str, *players: str) -> None:
     expect(page.get_by_role("dialog")).to_have_count(0)
 
 
-def play_to_the_end(page: Page, server: Server, step: Callable[[], None]) -> None:
-    """Repeats `step` until the page names a winner, and checks that winner against the game in the page's link."""
-    expect(page.locator("#evaluation")).to_contain_text("Engine: champion")
-    ending = page.locator("h1", has_text="wins")
+def play_until(hands: Hands, goal: Locator) -> None:
+    """Makes random choices until `goal` appears."""
+    dice = random.Random(1)
     for _ in range(STEPS_MAX):
-        page.locator(OFFERED).or_(ending).first.wait_for()
-        if ending.count():
-            break
-        step()
-    configuration, *words = page.url.split("#")[1].split("/")
-    moves = [word for word in words if not word.startswith(("person", "level"))]
-    winner = server.request("/v1/board", {"configuration": configuration, "moves": moves})["winner"]
-    assert ending.inner_text() == f"{('Blue', 'Orange', 'Mint')[winner - 1]} wins"
+        hands.page.locator(OFFERED).or_(goal).first.wait_for(state="attached")
+        if goal.count():
+            return
+        hands.choose_any(dice)
+    pytest.fail(f"{goal} did not appear")
 
 
-@pytest.mark.parametrize(("host", "opponents"), [("node", 1), ("serve", 2)])
-def test_a_whole_game_by_clicks(page: Page, host: str, opponents: int, request: pytest.FixtureRequest) -> None:
-    server = request.getfixturevalue(host)
-    page.goto(f"{server.url}/play")
-    new_game(page, "hex8", "person", *["level8"] * opponents)
-    offered, dice = page.locator(OFFERED), random.Random(1)
-    play_to_the_end(page, server, lambda: offered.nth(dice.randrange(offered.count())).click(force=True))
+def play_to_the_end(hands: Hands, server: Server, configuration: str) -> None:
+    """Plays Blue until the page names a winner, and checks the result against the game in the page's link."""
+    page = hands.page
+    play_until(hands, page.locator('#choices [data-key="Rematch"]'))
+    board = server.request("/v1/board", {"configuration": configuration, "moves": moves_in_link(page)})
+    winner, reason = board["winner"], board["explanation"]
+    if "enough rings" in reason:
+        reason = f"has scored {board['seats'][winner - 1]['eliminated']} rings"
+    elif "enough territory" in reason:
+        reason = f"holds {board['seats'][winner - 1]['territory']} of the 61 cells"
+    expect(page.locator("#prompt")).to_contain_text(reason)
+    expect(page.locator("h1")).to_have_text(("You win!", "Orange wins", "Mint wins")[winner - 1])
 
 
-def test_a_whole_game_by_keyboard(page: Page, serve: Server) -> None:
-    page.goto(f"{serve.url}/play#hex8_2p/person/level8")
+def test_a_whole_game_against_the_champions_of_a_node(page: Page, node: Server) -> None:
+    page.goto(f"{node.url}/play")
+    new_game(page, "hex8", "person", "level8", "level8")
+    expect(page.locator("#evaluation")).to_contain_text("Engine: champion")
+    hands = Keys(page)
+    play_to_the_end(hands, node, "hex8_3p")
+    choose(hands, "Rematch")
+    expect(page).to_have_url(f"{node.url}/play#hex8_3p/person/level8/level8")
+
+
+@by_touch_and_by_keyboard
+def test_the_five_lessons(page: Page, heuristic: Server, kind: type[Hands]) -> None:
+    hands = kind(page)
+    page.goto(f"{heuristic.url}/play")
+    expect(page.locator("#goal")).to_have_text("You are Blue. Score 18 rings or 31 cells to win.")
+    choose(hands, "New here? Take five short lessons")
+    lessons: list[tuple[list[int | str], str]] = [
+        ([1, "2 rings", 3], "That was a whole turn"),
+        ([32], "You turned 1 marker and gained 1 cell."),
+        ([32], "You captured 1 ring."),
+        ([48, "Collapse 4 for a ring", "Give up the top ring"], "You gained 4 cells and scored 1 ring."),
+        ([46, "Take 9 cells", "Give up 2 rings"], "You gained 9 cells and scored 4 rings."),
+    ]
+    for number, (steps, result) in enumerate(lessons, 1):
+        expect(page.locator("#goal")).to_contain_text(f"Lesson {number} of 5")
+        if number == 2:
+            choose(hands, 44)
+            expect(page.locator("h1")).to_have_text("Not quite")
+            choose(hands, "Try again")
+        expect(page.locator(OFFERED).first).to_be_visible()
+        hands.use(button(page, "Hint"))
+        expect(page.locator(".pointer.best")).to_have_count(1)
+        choose(hands, *steps)
+        expect(page.locator("h1")).to_have_text("Well done")
+        expect(page.locator("#prompt")).to_contain_text(result)
+        choose(hands, "Next lesson" if number < 5 else "Play an easy game")
+    expect(page).to_have_url(f"{heuristic.url}/play#hex8_2p/person/level3")
+
+
+@by_touch_and_by_keyboard
+def test_a_whole_game_and_its_review(page: Page, heuristic: Server, kind: type[Hands]) -> None:
+    hands, heading = kind(page), page.locator("h1")
+    # The engine's seeds are fixed, so that the game is always the same.
+    page.add_init_script("crypto.getRandomValues = (array) => array.fill(1)")
+    page.goto(f"{heuristic.url}/play#hex8_2p/person/level7")
+    play_to_the_end(hands, heuristic, "hex8_2p")
+    assert not accessibility_findings(page)
+    game = moves_in_link(page)
+
+    choose(hands, "Review the game")
+    expect(heading).to_have_text(f"Move {len(game)} of {len(game)}")
+    hands.use(button(page, "Previous move"))
+    expect(heading).to_contain_text(f"Move {len(game) - 1} ")
+    hands.use(button(page, "Next move"))
+    choose(hands, "Show the costliest move")
+    expect(heading).to_contain_text("was costly")
+    expect(page.locator("#mistakes li")).to_have_count(3)
+    assert len((page.locator("#graph polyline").first.get_attribute("points") or "").split()) == len(game) + 1
+    chances = re.findall(r"(\d+)% to win instead of (\d+)%", page.locator("#mistakes").inner_text())
+    assert all(int(played) < int(better) for played, better in chances)
+    assert not accessibility_findings(page)
+
+    choose(hands, "Try again")
+    expect(heading).to_have_text("Find a better move")
+    expect(page.locator(".suggested *")).to_have_count(0)
+    play_until(hands, page.locator("#prompt", has_text=re.compile("Checking your move|chance is now")))
+    expect(page.locator("#prompt")).to_contain_text(re.compile(r"Blue's chance is now \d+%"))
+    assert moves_in_link(page) == game
+    hands.use(button(page, "Leave"))
+    expect(button(page, "Rematch")).to_be_visible()
+
+
+def test_a_review_draws_the_engines_view_and_tries_other_moves(page: Page, serve: Server) -> None:
+    game, heading = "hex8_2p/person/person/P30x2/M30-32/P0x1/M0-1", page.locator("h1")
+    page.goto(f"{serve.url}/play#{game}")
+    page.locator("#history button").first.click()
+    expect(page).to_have_url(f"{serve.url}/play#{game}/review1")
+    analysis = serve.request("/v1/move", {"configuration": "hex8_2p", "moves": ["P30x2"], "seed": 1, "territory": True})
+    expect(page.locator("#best button").first).to_have_attribute("title", analysis["probabilities"][0]["move"])
+    expect(page.locator(".pointer.best")).to_have_count(1)
+    expect(page.locator(".label.best")).to_have_text(re.compile(r"\d+%"))
+    expect(page.locator(".expected path")).to_have_count(sum(max(one) >= 0.3 for one in analysis["territory"]))
+    page.get_by_label("Draw expected territory").uncheck()
+    page.get_by_label("Draw them").uncheck()
+    expect(page.locator(".expected path, .suggested path")).to_have_count(0)
+
+    cell(page, 28).click()
+    expect(heading).to_have_text("Your variation")
+    press(page, "Back to the game")
+    cell(page, 32).click()
+    expect(heading).to_contain_text("Move 2 ")
+    page.get_by_role("slider").press("Home")
+    expect(page).to_have_url(re.compile("/review0$"))
+    press(page, "Replay")
+    expect(heading).to_have_text("Move 4 of 4")
+    cell(page, 60).click()
+    press(page, "3 rings")
+    press(page, "Play on")
+    expect(page).to_have_url(f"{serve.url}/play#{game}/P60x3")
+    page.go_back()
+    expect(heading).to_have_text("Move 4 of 4")
+
+
+def test_no_ring_is_spent_without_a_question(page: Page, heuristic: Server) -> None:
+    moves = ["P30x1", "M30-32", "P0x1", "M0-1"]
+    page.goto(f"{heuristic.url}/play#hex8_2p/person/person/{'/'.join(moves)}")
+    buttons = page.locator(f"{CHOICES} button")
+    cell(page, 1).click()
+    expect(buttons).to_have_text(["Add a ring", "Back"])
+    cell(page, 32).click(force=True)
+    expect(buttons).to_have_text(["Move this stack", "Add a ring", "Back"])
+    press(page, "Move this stack")
+    cell(page, 30).click()
+    expect(buttons).to_have_text(["Land there", "Back"])
+    assert moves_in_link(page) == [*moves, "sp"]
+    press(page, "Land there")
+    expect(page.locator("#history li").last).to_contain_text("scored 1 ring")
+
+
+def test_a_cell_that_cannot_be_chosen_says_why(page: Page, heuristic: Server) -> None:
+    opening = "P29x1/M29-27/P30x3/M30-4/P27x1/M27-32/P15x3/M15-12"
+    cases = {
+        opening: {27: "cannot go on a marker", 29: "This is territory"},
+        f"{opening}/sp": {12: "belongs to Orange"},
+        f"{opening}/P13x2": {
+            13: "the stack that moves",
+            14: "at least 2 cells",
+            23: "straight line",
+            11: "cannot jump over a cap of 3 with a cap of 2",
+            32: "Only the outlined stack",
+        },
+        f"{opening}/P28x2": {31: "Territory is in the way"},
+        f"{opening}/P14x3": {12: "choose a cell behind it"},
+    }
+    for moves, reasons in cases.items():
+        page.goto(f"{heuristic.url}/play#hex8_2p/person/person/{moves}")
+        expect(page.locator("#history button").last).to_have_attribute("title", moves.split("/")[-1])
+        for number, reason in reasons.items():
+            cell(page, number).click(force=True)
+            expect(page.locator(".refusal")).to_contain_text(reason)
+
+
+def test_a_move_is_animated_unless_motion_is_reduced(page: Page, heuristic: Server) -> None:
+    page.add_init_script(
+        """window.animated = [];
+        const { animate } = Element.prototype;
+        Element.prototype.animate = function (...options) {
+          animated.push(Number(this.closest("[data-at]").dataset.at));
+          return animate.apply(this, options);
+        };"""
+    )
+    page.goto(f"{heuristic.url}/play#lesson2")
+    for motion, cells in (("reduce", set()), ("no-preference", {27, 29, 30, 32})):
+        page.emulate_media(reduced_motion=motion)
+        cell(page, 32).click()
+        expect(page.locator("h1")).to_have_text("Well done")
+        assert set(page.evaluate("animated")) == cells
+        press(page, "Try again")
+
+
+def test_zoom_goes_where_the_play_is(page: Page, heuristic: Server) -> None:
+    finger = Finger(page)
+    page.goto(f"{heuristic.url}/play#hexagonal_2p/person/person/P400x1")
+    finger.use(button(page, "Zoom"))
+    expect(cell(page, 400)).to_be_in_viewport(ratio=1)
+    expect(cell(page, 234)).not_to_be_in_viewport()
+    expect(page.locator(".number").nth(400)).to_be_visible()
+    finger.use(button(page, "Fit"))
+    # A finger cannot aim at cells this small, so a tap on one only zooms.
+    finger.use(cell(page, 399))
+    expect(button(page, "Fit")).to_be_visible()
+    assert moves_in_link(page) == ["P400x1"]
+    finger.use(cell(page, 399))
+    expect(page.locator("#history li")).to_have_count(2)
+
+
+def test_arrows_move_over_the_board(page: Page, heuristic: Server) -> None:
+    page.goto(f"{heuristic.url}/play#hex8_2p")
     expect(page.locator(OFFERED)).to_have_count(61)
     for key in ("n", "ArrowRight", "ArrowDown", "ArrowDown"):
         page.keyboard.press(key)
-    expect(page.get_by_role("button", name="Cell 13: empty")).to_be_focused()
-    dice = random.Random(1)
-
-    def step() -> None:
-        for key in [*dice.choice(["", "n", "nn", "p"]), "Enter"]:
-            page.keyboard.press(key)
-
-    play_to_the_end(page, serve, step)
+    expect(button(page, "Cell 13: empty")).to_be_focused()
+    page.keyboard.press("Enter")
+    expect(button(page, "1 ring")).to_be_focused()
 
 
-def test_touch_hint_undo_save_and_load_on_a_phone(page: Page, serve: Server) -> None:
+def test_lessons_and_dialogs_are_accessible(page: Page, heuristic: Server) -> None:
+    page.goto(f"{heuristic.url}/play#lesson5")
+    cell(page, 46).click()
+    expect(page.locator(".area path")).to_have_count(9)
+    assert not accessibility_findings(page)
+    press(page, "Leave")
+    press(page, "Hint")
+    expect(page.locator(".advice")).to_be_visible()
+    assert not accessibility_findings(page)
+    for dialog in ("Rules", "New game", "Share"):
+        press(page, dialog)
+        assert not accessibility_findings(page)
+        page.keyboard.press("Escape")
+
+
+def test_hint_undo_share_and_load_on_a_phone(page: Page, serve: Server) -> None:
     page.set_viewport_size({"width": 360, "height": 740})
     page.goto(f"{serve.url}/play#hex8_2p/person/person")
-    page.get_by_role("button", name="Cell 30: empty").tap()
-    page.get_by_role("button", name="Place 2 rings on 30").tap()
+    button(page, "Cell 30: empty").tap()
+    button(page, "2 rings").tap()
     expect(page.locator("h1")).to_have_text("Choose where the stack lands")
     expect(page.locator(OFFERED)).to_have_count(18)
     press(page, "Hint")
     expect(page.locator("#prompt")).to_contain_text("Hint: move the stack on 30 to")
-    expect(page.locator(".hinted.target")).to_have_count(1)
+    expect(page.locator(".number:visible")).to_have_count(2)
     expect(page.locator("#line li").first).to_contain_text("move the stack on 30 to")
     expect(page.locator("#evaluation")).to_contain_text(re.compile(r"Blue \d+%, Orange \d+%"))
     assert page.evaluate("document.documentElement.scrollWidth") == 360
 
     moves, text = page.locator("#history li"), page.get_by_role("textbox", name="Text")
-    press(page, "Save or load")
+    press(page, "Share")
     link = page.get_by_label("Link").input_value()
     expect(text).to_have_value("hex8_2p person person P30x2")
     text.fill("hex8_2p P30x2 <script>")
@@ -108,19 +377,16 @@ def test_touch_hint_undo_save_and_load_on_a_phone(page: Page, serve: Server) -> 
     press(page, "Undo")
     expect(moves).to_have_count(2)
     page.goto(link)
-    expect(moves).to_have_text(["place 2 rings on 30"])
+    expect(moves).to_contain_text(["place 2 rings on 30"])
+    expect(moves).to_have_count(1)
 
 
-def test_a_line_is_led_step_by_step(page: Page, serve: Server) -> None:
-    moves = "P0x1/M0-1/P63x1/M63-55/sp/M1-2/sp/M55-54/sp/M2-3/sp/M54-46/sp/M3-4"
-    page.goto(f"{serve.url}/play#square8_2p/person/person/{moves}")
-    expect(page.locator("#prompt")).to_contain_text("Your markers form a line")
-    expect(page.locator("#board .area")).to_have_count(4)
-    page.locator(OFFERED).click()
-    press(page, "Collapse the line of 4 from 0 and pay a ring")
-    expect(page.locator("h1")).to_have_text("Choose the stack that gives up a ring")
-    page.locator(OFFERED).click()
-    expect(page.locator("#seats .score").first).to_contain_text(re.compile("Eliminated 1 of 18.*Territory 4 "))
+def test_a_link_with_a_bad_move_shows_the_game_before_it(page: Page, heuristic: Server) -> None:
+    page.goto(f"{heuristic.url}/play#hex8_2p/person/person/P30x2/M30-32/P0x1/M0-60x/P5x1")
+    expect(page.locator("#notice")).to_contain_text("Move 4 of the game")
+    expect(page.locator("#history li")).to_have_count(3)
+    page.goto(f"{heuristic.url}/play#lesson6")
+    expect(page.locator("#notice")).to_have_text("The lessons are numbered from 1 to 5")
 
 
 def test_engines_and_people_share_every_board(page: Page, serve: Server) -> None:
@@ -135,6 +401,7 @@ def test_engines_and_people_share_every_board(page: Page, serve: Server) -> None
 def test_random_text_is_refused_or_survives_a_link(page: Page, serve: Server) -> None:
     dice = random.Random(1)
     parts = ["hex8_2p ", "square8_3p/", "person ", "level3 ", "level11", "R1-2L@3", "%40", "%", "#", "\r\n", "\ufeff"]
+    parts.append("review7")
     texts = ["".join(dice.choices(parts, k=dice.randrange(8))) for _ in range(1000)]
     page.goto(f"{serve.url}/play")
     outcomes = page.evaluate(

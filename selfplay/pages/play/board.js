@@ -1,97 +1,165 @@
-// Draws a board as SVG. Each seat has a shape and a name as well as a colour.
+// Draws a board as SVG, in layers. Only the cells take input.
 
-/** @import { Board, Cell, Move, Piece } from "./types" */
+/** @import { Board, Cell, Move, Step, Suggestion } from "./types" */
 import { svg } from "../dom.js";
+import { describePiece, drawPiece, tileOutline } from "./pieces.js";
+import { piecesOf } from "./steps.js";
+
+/**
+ * @typedef {object} Overlay what is drawn besides the position
+ * @property {Record<string, number[]>} marks the cells that get each CSS class; those of `target` can be chosen
+ * @property {number[]} area the cells that would become territory
+ * @property {number[]} named the cells whose numbers are shown even on a small board
+ * @property {Move[]} recent
+ * @property {Suggestion[]} suggestions
+ * @property {number[][]} [territory] for each cell, each seat's chance to own it in the end
+ * @property {Step} [last] the step to prepare for an animation
+ */
 
 /** The width of a cell in SVG units. */
-const CELL = 100;
-const HEXAGON = "M0-54 47-27V27L0 54-47 27V-27Z";
-const SQUARE = "M-47-47H47V47H-47Z";
-const SEATS = [
-  { name: "Blue", shape: "M-28 0A28 28 0 1 0 28 0A28 28 0 1 0-28 0Z" },
-  { name: "Orange", shape: "M-17-25H17Q25-25 25-17V17Q25 25 17 25H-17Q-25 25-25 17V-17Q-25-25-17-25Z" },
-  { name: "Mint", shape: "M0-31 32 0 0 31-32 0Z" },
-  { name: "Plum", shape: "M-32-23H32L0 35Z" },
-];
+export const CELL = 100;
+/** Smaller chances to own a cell are not drawn. */
+const TERRITORY_CHANCE_MIN = 0.3;
 
-/** @param {number} seat */
-export const seatName = (seat) => SEATS[seat - 1].name;
+/** @param {Cell} cell */
+const at = ({ x, y }) => `translate(${x * CELL} ${y * CELL})`;
 
-/** @type {(seat: number, scale?: number) => SVGElement} */
-const shape = (seat, scale = 1) =>
-  svg("path", { class: `piece seat-${seat}`, d: SEATS[seat - 1].shape, transform: `scale(${scale})` });
+/** @type {(name: string, children: (SVGElement | false)[]) => SVGElement} */
+const layer = (name, children) => svg("g", { class: `layer ${name}`, "aria-hidden": true }, ...children);
 
-/** @param {number} seat */
-export const seatIcon = (seat) =>
-  svg("svg", { class: "icon", viewBox: "-36 -36 72 72", role: "img", "aria-label": seatName(seat) }, shape(seat));
-
-/** @type {(piece: Piece, hexagonal: boolean) => SVGElement} */
-export const pieceIcon = (piece, hexagonal) =>
-  svg("svg", { viewBox: "-56 -56 112 112", "aria-hidden": true }, drawPiece(piece, hexagonal));
-
-/** @type {(piece: Piece, hexagonal: boolean) => SVGElement} */
-function drawPiece({ content, seat, rings, cap }, hexagonal) {
-  const tile = svg("path", { class: "tile", d: hexagonal ? HEXAGON : SQUARE });
-  if (!seat) return svg("g", {}, tile);
-  const attributes = { class: `${content} seat-${seat}` };
-  if (content !== "stack") return svg("g", attributes, tile, shape(seat, 0.42));
-  const isMixed = cap < rings.length;
-  const count = isMixed ? `${cap}/${rings.length}` : `${cap}`;
-  const label = svg("text", { class: isMixed ? "height mixed" : "height" }, count);
-  return svg("g", attributes, tile, shape(seat), label, ...(isMixed ? drawRings(rings) : []));
-}
-
-/**
- * Draws a stack's rings as a column beside it, top first.
- * @param {number[]} rings
- */
-function drawRings(rings) {
-  const step = Math.min(11, 52 / rings.length);
-  return rings.map((seat, index) =>
-    svg("g", { transform: `translate(38 ${(index - (rings.length - 1) / 2) * step})` }, shape(seat, step / 62)),
-  );
-}
-
-/** @param {Piece} piece */
-function describe({ content, seat, rings }) {
-  if (!seat) return "empty";
-  const order = rings.length ? `, from the top: ${rings.map(seatName).join(", ")}` : "";
-  return `${seatName(seat)} ${content}${order}`;
-}
-
-/** @type {(from: Cell, to: Cell) => SVGElement} */
-function drawArrow(from, to) {
-  const [dx, dy] = [to.x - from.x, to.y - from.y];
-  const tip = Math.hypot(dx, dy) * CELL - 38;
-  const transform = `translate(${from.x * CELL} ${from.y * CELL}) rotate(${(Math.atan2(dy, dx) * 180) / Math.PI})`;
-  return svg("path", { class: "arrow", transform, d: `M22 0H${tip}m-11-8 11 8-11 8` });
-}
-
-/**
- * @param {Board} board
- * @param {Record<string, number[]>} marks the cells that get each CSS class; those of `target` can be chosen
- * @param {Move[]} arrows the moves to point out
- * @param {number} cursor the cell that the Tab key reaches
- */
-export function drawBoard({ cells, hexagonal }, marks, arrows, cursor) {
-  const drawn = cells.map((cell, index) => {
+/** @type {(board: Board, marks: Overlay["marks"]) => SVGElement[]} */
+function drawCells({ cells, hexagonal }, marks) {
+  const cursor = marks.target.at(0) ?? 0;
+  return cells.map((cell, index) => {
     const classes = Object.keys(marks).filter((name) => marks[name].includes(index));
     const attributes = {
       class: ["cell", ...classes].join(" "),
-      transform: `translate(${cell.x * CELL} ${cell.y * CELL})`,
+      transform: at(cell),
       role: "button",
       tabindex: index === cursor ? 0 : -1,
-      "aria-disabled": !classes.includes("target"),
+      "aria-disabled": classes.includes("target") ? null : "true",
       "data-cell": index,
     };
-    const title = svg("title", {}, `Cell ${index}: ${describe(cell)}`);
-    const number = svg("text", { class: "number", y: -37 }, `${index}`);
-    return svg("g", attributes, title, drawPiece(cell, hexagonal), number);
+    const outline = tileOutline(hexagonal);
+    return svg(
+      "g",
+      attributes,
+      svg("title", {}, `Cell ${index}: ${describePiece(cell)}`),
+      svg("path", { class: "tile", d: outline }),
+      classes.includes("next") && cell.content === "empty" && svg("circle", { class: "dot", r: 8 }),
+      svg("path", { class: "focus", d: outline }),
+    );
   });
-  const paths = arrows.map(({ path }) => path.length === 2 && drawArrow(cells[path[0]], cells[path[1]]));
+}
+
+/** @type {(board: Board, territory: number[][]) => (SVGElement | false)[]} */
+function drawTerritory({ cells, hexagonal }, territory) {
+  return territory.map((chances, index) => {
+    const chance = Math.max(...chances);
+    if (chance < TERRITORY_CHANCE_MIN || cells[index].content === "territory") return false;
+    const transform = `${at(cells[index])} scale(${(0.9 * chance).toFixed(2)})`;
+    return svg("path", { class: `seat-${chances.indexOf(chance) + 1}`, d: tileOutline(hexagonal), transform });
+  });
+}
+
+/**
+ * Draws an arrow for a move, or an outline if it acts on one cell.
+ * @type {(board: Board, move: Move, style: string) => SVGElement | false}
+ */
+function drawPointer({ cells, hexagonal }, { path }, style) {
+  const [from, to] = path.map((index) => cells[index]);
+  if (!from) return false;
+  if (!to) return svg("path", { class: `pointer spot ${style}`, transform: at(from), d: tileOutline(hexagonal) });
+  const [dx, dy] = [to.x - from.x, to.y - from.y];
+  const tip = Math.hypot(dx, dy) * CELL - (to.content === "stack" ? 36 : 16);
+  const transform = `${at(from)} rotate(${(Math.atan2(dy, dx) * 180) / Math.PI})`;
+  return svg("path", { class: `pointer ${style}`, transform, d: `M20-6H${tip - 28}V-18L${tip} 0l-28 18V6H20Z` });
+}
+
+/** @type {(cell: Cell, text: string, style: string) => SVGElement} */
+function drawLabel(cell, text, style) {
+  // The label's own units are pixels: the style sheet scales it back.
+  const width = 10 + 7 * text.length;
+  const plate = svg("rect", { x: -width / 2, y: -9, width, height: 18, rx: 9 });
+  const classes = `label ${style}${cell.content === "stack" ? " raised" : ""}`;
+  return svg("g", { transform: at(cell) }, svg("g", { class: classes }, plate, svg("text", {}, text)));
+}
+
+/** @type {(cells: Cell[], suggestions: Suggestion[]) => SVGElement[]} */
+function drawLabels(cells, suggestions) {
+  const ends = suggestions.map(({ move }) => move.path.at(-1));
+  return suggestions.flatMap(({ label, kind }, index) => {
+    const end = ends[index];
+    return label && end !== undefined && ends.indexOf(end) === index ? drawLabel(cells[end], label, kind) : [];
+  });
+}
+
+/**
+ * Draws the pieces. Those that the last step removed or replaced are there too, unseen, for its animation.
+ * @type {(board: Board, last?: Step) => {flat: SVGElement[], stacks: SVGElement[]}}
+ */
+function drawPieces({ cells, hexagonal }, last) {
+  const before = last && piecesOf(last.before);
+  /** @type {SVGElement[][]} */
+  const [flat, stacks] = [[], []];
+  for (const [index, cell] of cells.entries()) {
+    const old = before?.get(index);
+    const hasChanged = before && (old ? describePiece(old) : "empty") !== describePiece(cell);
+    const pieces = { old: hasChanged && old, [hasChanged ? "new" : "same"]: cell.seat && cell };
+    for (const [state, piece] of Object.entries(pieces)) {
+      if (!piece) continue;
+      const attributes = { class: state, transform: at(cell), "data-at": index };
+      (piece.content === "stack" ? stacks : flat).push(svg("g", attributes, drawPiece(piece, hexagonal)));
+    }
+  }
+  return { flat, stacks };
+}
+
+/** @type {(cells: Cell[], last?: Step) => SVGElement | false} */
+function drawScore(cells, last) {
+  const cell = last?.path.at(-1);
+  if (!last?.scored || cell === undefined) return false;
+  return svg("g", { class: "scored" }, drawLabel(cells[cell], `+${last.scored}`, `seat-${last.seat}`));
+}
+
+/** @type {(cells: Cell[], named: number[]) => SVGElement[]} */
+const drawNumbers = (cells, named) =>
+  cells.map((cell, index) => {
+    const classes = ["number", named.includes(index) && "named", cell.content === "stack" && "covered"];
+    if (cell.content === "territory") classes.push(`on-seat seat-${cell.seat}`);
+    return svg("text", { class: classes.filter(Boolean).join(" "), transform: at(cell), y: -33 }, `${index}`);
+  });
+
+/** @type {(board: Board, overlay: Overlay) => SVGElement} */
+export function drawBoard(board, { marks, area, named, recent, suggestions, territory = [], last }) {
+  const { cells, hexagonal } = board;
   const [left, width] = extent(cells.map(({ x }) => x));
   const [top, height] = extent(cells.map(({ y }) => y));
-  return svg("svg", { viewBox: `${left} ${top} ${width} ${height}`, role: "group" }, ...drawn, ...paths);
+  const { flat, stacks } = drawPieces(board, last);
+  const hatching = { id: "hatching", width: 16, height: 16, patternUnits: "userSpaceOnUse" };
+  const hatch = (/** @type {number} */ index) =>
+    svg("path", { d: tileOutline(hexagonal), transform: at(cells[index]) });
+  return svg(
+    "svg",
+    { viewBox: `${left} ${top} ${width} ${height}`, role: "group", "aria-label": "Board" },
+    svg(
+      "pattern",
+      { ...hatching, patternTransform: "rotate(45)" },
+      svg("rect", { class: "hatch", width: 5, height: 16 }),
+    ),
+    svg("g", {}, ...drawCells(board, marks)),
+    layer("expected", drawTerritory(board, territory)),
+    layer("area", [...new Set(area)].map(hatch)),
+    layer("pieces", flat),
+    layer(
+      "recent",
+      recent.map((move) => move.path.length === 2 && drawPointer(board, move, `seat-${move.seat}`)),
+    ),
+    layer("suggested", suggestions.map(({ move, kind }) => drawPointer(board, move, kind)).reverse()),
+    layer("pieces", stacks),
+    layer("numbers", drawNumbers(cells, named)),
+    layer("labels", [...drawLabels(cells, suggestions).reverse(), drawScore(cells, last)]),
+  );
 }
 
 /**

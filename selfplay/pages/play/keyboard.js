@@ -1,11 +1,12 @@
 // Keyboard control of the board.
 
-/** @import { Game } from "./game.js" */
+/** @import { Table } from "./table.js" */
 /** @import { Cell } from "./types" */
-import { byId } from "../dom.js";
 
 /** @type {Record<string, [number, number]>} */
 const ARROWS = { arrowleft: [-1, 0], arrowright: [1, 0], arrowup: [0, -1], arrowdown: [0, 1] };
+/** @type {Record<string, string>} Outside the board, these keys stand for the shortcuts of back and forward. */
+const ALIASES = { arrowleft: "b", arrowright: "f" };
 
 /** @param {string} selector */
 const focusable = (selector) =>
@@ -13,7 +14,11 @@ const focusable = (selector) =>
     (found) => found instanceof HTMLElement || found instanceof SVGElement,
   );
 
-const offered = () => [...focusable("#board .target"), ...focusable("#choices [data-move]")];
+/** The cells and buttons that continue a move, or else whatever the prompt offers. */
+function offered() {
+  const steps = [...focusable("#board .target"), ...focusable("#choices [data-move]")];
+  return steps.length ? steps : focusable("#choices button");
+}
 
 /**
  * Returns the number of the cell that contains `target`, or null.
@@ -49,18 +54,19 @@ function moveFocus(cells, from, [dx, dy]) {
   if (nearest < 0.8) focusable("#board .cell")[distances.indexOf(nearest)].focus();
 }
 
-/** @type {(game: Game, event: KeyboardEvent) => void} */
-export function handleKey(game, event) {
+/** @type {(table: Table, event: KeyboardEvent) => void} */
+export function handleKey(table, event) {
   if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]")) return;
   const key = event.key.toLowerCase();
   const cell = cellOf(event.target);
-  const { cells } = game.board;
+  const { cells } = table.board;
+  const shortcut = (ALIASES[key] ?? key).toUpperCase();
+  const tool = focusable("#tools button").find(({ ariaKeyShortcuts }) => ariaKeyShortcuts === shortcut);
   if (cell !== null && key in ARROWS) moveFocus(cells, cells[cell], ARROWS[key]);
-  else if (cell !== null && (key === "enter" || key === " ")) game.pick(cell);
+  else if (cell !== null && (key === "enter" || key === " ")) table.pick(cell);
   else if (key === "n" || key === "p") cycle(key === "n" ? 1 : -1);
-  else if (key === "escape") game.unpick();
-  else if (key === "u") byId("undo").click();
-  else if (key === "h") byId("hint").click();
+  else if (key === "escape") table.unpick();
+  else if (tool instanceof HTMLElement) tool.click();
   else return;
   event.preventDefault();
 }

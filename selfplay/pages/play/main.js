@@ -1,106 +1,157 @@
-// Connects the game to the page.
+// Opens what the address names, and connects it to the page's controls.
 
-/** @import { SavedGame } from "./types" */
-import { byId, messageOf, render } from "../dom.js";
+/** @import { Table } from "./table.js" */
+/** @import { Host, Place, SavedGame } from "./types" */
+import { button, byId, capitalize, messageOf, render, typedById } from "../dom.js";
 import { connect, fetchBoard, fetchPlayers } from "./backend.js";
-import { drawBoard } from "./board.js";
+import { forgetEvaluations } from "./evaluations.js";
 import { Game } from "./game.js";
 import { cellOf, focusNextStep, handleKey } from "./keyboard.js";
-import { showPanels, showRules } from "./panels.js";
-import { openNewGameDialog, openSaveDialog, parseGame, toLink } from "./saved.js";
+import { Lesson, lessonGame } from "./lessons.js";
+import { showRules } from "./panels.js";
+import { Review } from "./review.js";
+import { showProgress } from "./review-panels.js";
+import { openNewGameDialog, openSaveDialog, parseGame, parsePlace, toLink } from "./saved.js";
+import { showBoard, showTable } from "./view.js";
+import { isTooSmallToTouch, toggleZoom } from "./zoom.js";
 
 const DEFAULT_CONFIGURATION = "hex8_2p";
 
-/** @type {Game | undefined} */
+/** @type {Table | undefined} */
 let current;
-let usesKeyboard = false;
+/** @type {SavedGame | undefined} The latest game or review, to which the lessons return. */
+let lastGame;
+/** Counts the places that were asked for, so that only the latest one opens. */
+let requests = 0;
+/** What is wrong with the link that was opened. */
+let linkFault = "";
+let lastInput = "mouse";
 /** Identifies the step that was last shown, so that the focus moves only when a new one begins. */
 let shownStep = "";
+/** @type {number | undefined} */
+let addressTimer;
 
-/**
- * @param {Game} game
- * @param {string | null} [preview] the only move whose area is to be shaded
- */
-function showBoard({ board, candidates, nextPicks, picked, hint }, preview) {
-  const marks = {
-    target: nextPicks.map(({ cell }) => cell),
-    picked: board.anchor === null ? picked : [board.anchor, ...picked],
-    area: candidates.filter(({ move }) => !preview || move === preview).flatMap(({ area }) => area),
-    hinted: hint?.path ?? [],
-  };
-  const lastRound = board.history.slice(board.history.findLastIndex(({ seat }) => seat === board.to_move) + 1);
-  const cursor = marks.target.at(0) ?? 0;
-  const arrows = board.winner ? [] : lastRound;
-  render(byId("board"), drawBoard(board, marks, hint ? [hint] : arrows, cursor));
-}
+/** @type {Host} */
+const host = {
+  show,
+  showProgress: () => current instanceof Review && showProgress(current),
+  open: (place) => open(place).catch(showFailure),
+  start: (place) => start(place).catch(showFailure),
+  leaveLessons: () => (lastGame ? host.start(lastGame) : openAddress("")),
+};
 
-/** @param {Game} game */
-function show(game) {
-  showBoard(game);
-  showPanels(game);
-  if (location.href !== toLink(game)) history.replaceState(null, "", toLink(game));
-  const step = `${game.board.position} ${game.picked}`;
-  if (usesKeyboard && step !== shownStep) focusNextStep();
-  shownStep = step;
-}
+/** @param {unknown} error */
+const showFailure = (error) => render(byId("notice"), messageOf(error));
 
-/** @param {Game} game */
-function connectControls(game) {
-  byId("undo").onclick = () => game.undo();
-  byId("hint").onclick = () => game.showHint();
-  byId("pause").onclick = () => game.togglePause();
-  byId("save").onclick = () => openSaveDialog(game, start);
-  byId("board").onclick = ({ target }) => {
-    const cell = cellOf(target);
-    if (cell !== null) game.pick(cell);
-  };
-  document.onkeydown = (event) => {
-    usesKeyboard = true;
-    handleKey(game, event);
-  };
-}
-
-/**
- * Replaces the current game, unless the server refuses the new one.
- * @param {SavedGame} saved
- */
-async function start(saved) {
-  const board = await fetchBoard({ configuration: saved.configuration, moves: saved.moves });
-  current?.stop();
-  current = new Game(saved, board, show);
-  connectControls(current);
-  showRules(board);
-  byId("main").hidden = false;
-  current.advance();
-}
-
-/** Returns a configuration for which the server has a trained network, if there is one. */
-async function firstConfiguration() {
-  const { players } = await fetchPlayers();
-  return players.find(({ hash }) => hash)?.configuration ?? DEFAULT_CONFIGURATION;
-}
-
-/** @param {string} hash */
-async function startFromAddress(hash) {
+/** Keeps the place in the address bar. Some browsers refuse many changes in a row, so a refused one is repeated. */
+function writeAddress() {
+  clearTimeout(addressTimer);
+  if (!current || location.href === toLink(current.place)) return;
+  addressTimer = setTimeout(writeAddress, 1000);
   try {
-    await start(parseGame(hash || (await firstConfiguration())));
+    history.replaceState(null, "", toLink(current.place));
   } catch (error) {
-    render(byId("notice"), messageOf(error));
+    if (!(error instanceof DOMException && error.name === "SecurityError")) throw error;
   }
 }
 
-byId("new").onclick = () => openNewGameDialog(current ?? parseGame(DEFAULT_CONFIGURATION), start);
-byId("zoom").onclick = () => byId("zoom").setAttribute("aria-pressed", `${byId("board").classList.toggle("zoomed")}`);
-document.onpointerdown = () => {
-  usesKeyboard = false;
-};
-for (const type of ["pointerover", "pointerleave", "focusin"]) {
-  byId("choices").addEventListener(type, ({ target }) => {
-    if (current && target instanceof Element) showBoard(current, target.getAttribute("data-move"));
-  });
+function show() {
+  const table = current;
+  if (!table) return;
+  const { place, error, board, entry } = table;
+  if (!("lesson" in place)) lastGame = place;
+  showTable(table, () => lastGame && openSaveDialog(lastGame, start));
+  const dismiss = () => {
+    linkFault = "";
+    show();
+  };
+  const remedy = error ? button("Try again", () => table.resume()) : linkFault && button("Close", dismiss);
+  render(byId("notice"), error || linkFault, remedy);
+  writeAddress();
+  const step = `${board.position} ${entry.picked} ${byId("choices").textContent}`;
+  if (table.isLoading || step === shownStep) return;
+  shownStep = step;
+  // The arrow keys step through a review, until the focus is on the board.
+  const isBrowsing = table instanceof Review && !table.isGuessing && document.activeElement === document.body;
+  if (lastInput === "keyboard" && !isBrowsing) focusNextStep();
 }
+
+/**
+ * Replaces what is on the page, unless the server refuses the new game.
+ * @param {Place} place
+ * @param {{isNew?: boolean, partial?: boolean}} [options] `isNew` adds an entry to the browser's history, and `partial`
+ *   accepts a game up to its first bad move
+ */
+async function open(place, { isNew, partial } = {}) {
+  const request = ++requests;
+  const saved = "lesson" in place ? lessonGame(place.lesson) : place;
+  const board = await fetchBoard({ configuration: saved.configuration, moves: saved.moves, positions: true, partial });
+  if (request !== requests) return;
+  const Kind = saved.review === undefined ? Game : Review;
+  const table = "lesson" in place ? new Lesson(place.lesson, board, host) : new Kind(saved, board, host);
+  current?.close();
+  current = table;
+  linkFault = board.error ? `${capitalize(board.error)}. The game goes on from before that move.` : "";
+  // The champion may have changed since the last game.
+  if (!saved.moves.length) forgetEvaluations();
+  if (isNew) history.pushState(null, "", toLink(table.place));
+  showRules(board);
+  scrollTo(0, 0);
+  table.resume();
+}
+
+/** @param {Place} place */
+const start = (place) => open(place, { isNew: true });
+
+/** Returns a configuration for which there is a trained network, if there is one. */
+async function firstConfiguration() {
+  const trained = (await fetchPlayers()).players.filter(({ hash }) => hash).map(({ configuration }) => configuration);
+  return trained.includes(DEFAULT_CONFIGURATION) ? DEFAULT_CONFIGURATION : (trained.at(0) ?? DEFAULT_CONFIGURATION);
+}
+
+/** @param {string} hash */
+async function openAddress(hash) {
+  try {
+    await open(parsePlace(hash || (await firstConfiguration())), { partial: true });
+  } catch (error) {
+    showFailure(error);
+  }
+}
+
+function connectControls() {
+  const rules = typedById("rules", HTMLDialogElement);
+  byId("new").onclick = () => openNewGameDialog(lastGame ?? parseGame(DEFAULT_CONFIGURATION), start);
+  byId("learn").onclick = () => {
+    byId("learn").blur();
+    host.start({ lesson: 1 });
+  };
+  byId("show-rules").onclick = () => rules.showModal();
+  byId("close-rules").onclick = () => rules.close();
+  byId("board").onclick = ({ target }) => {
+    const cell = cellOf(target);
+    if (cell === null) return;
+    if (lastInput !== "touch" || !isTooSmallToTouch()) return current?.pick(cell);
+    toggleZoom(cell);
+    show();
+  };
+  for (const type of ["pointerover", "pointerleave", "focusin"]) {
+    byId("choices").addEventListener(type, ({ target }) => {
+      if (current && target instanceof Element) showBoard(current, target.getAttribute("data-move"));
+    });
+  }
+  document.onpointerdown = ({ pointerType }) => {
+    lastInput = pointerType;
+  };
+  document.onkeydown = (event) => {
+    lastInput = "keyboard";
+    if (current) handleKey(current, event);
+  };
+  window.onresize = show;
+}
+
+connectControls();
 if (await connect()) {
   // An answer for the old game may rewrite the address before this event arrives, so only the event has the new one.
-  window.onhashchange = ({ newURL }) => startFromAddress(new URL(newURL).hash);
-  await startFromAddress(location.hash);
+  window.onhashchange = ({ newURL }) => openAddress(new URL(newURL).hash);
+  await openAddress(location.hash);
 }

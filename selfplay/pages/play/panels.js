@@ -1,32 +1,122 @@
-// The text around the board: the prompt, scores, evaluation, moves and legend.
+// The text and buttons around the board: the goal, scores, prompt, tools, evaluation, moves and rules.
 
 /** @import { Game } from "./game.js" */
-/** @import { Board, Move, Piece } from "./types" */
-import { button, byId, capitalize, html, render, svg } from "../dom.js";
-import { pieceIcon, seatIcon, seatName } from "./board.js";
+/** @import { Table } from "./table.js" */
+/** @import { Action, Board, Piece, Step } from "./types" */
+import { button, byId, html, render, svg } from "../dom.js";
+import { pieceIcon, seatIcon, seatName } from "./pieces.js";
+import { describeChances, describeEffects } from "./words.js";
 
 /** @type {[Piece, string][]} */
 const LEGEND = [
-  [{ content: "stack", seat: 1, rings: [1, 1], cap: 2 }, "Stack of 2 rings"],
-  [{ content: "stack", seat: 1, rings: [1, 2, 2], cap: 1 }, "Stack of 3 with a cap of 1"],
-  [{ content: "marker", seat: 1, rings: [], cap: 0 }, "Marker"],
-  [{ content: "territory", seat: 1, rings: [], cap: 0 }, "Territory"],
+  [{ content: "stack", seat: 1, rings: [1, 1] }, "Stack of 2"],
+  [{ content: "stack", seat: 1, rings: [1, 2, 2] }, "Cap of 1"],
+  [{ content: "marker", seat: 1, rings: [] }, "Marker"],
+  [{ content: "territory", seat: 1, rings: [] }, "Territory"],
 ];
 
+/** @type {(action: Action, isHinted?: boolean) => HTMLElement} */
+export function actionButton({ label, run, move, shortcut, icon, isPrimary, isDisabled }, isHinted) {
+  // A `disabled` button would lose the focus.
+  const element = button(icon ? "" : label, () => isDisabled || run(), {
+    class: [isPrimary && "primary", isHinted && "hinted"].filter(Boolean).join(" "),
+    title: icon && label,
+    "aria-label": icon && label,
+    "aria-disabled": isDisabled && "true",
+    "aria-keyshortcuts": shortcut,
+    "data-key": shortcut ?? label,
+    "data-move": move,
+  });
+  if (icon) element.append(svg("svg", { viewBox: "0 0 24 24", "aria-hidden": true }, svg("path", { d: icon })));
+  return element;
+}
+
+/** @type {(table: Table, seat: number) => void} */
+export function showPrompt({ prompt, refusal, suggestions }, seat) {
+  const { heading, news, actions } = prompt;
+  const { text, tone } = refusal ? { text: refusal, tone: "refusal" } : prompt;
+  render(
+    byId("prompt"),
+    html("h1", {}, seatIcon(seat), heading),
+    news && html("p", { "data-key": "news" }, news),
+    text && html("p", { class: tone ?? "muted" }, text),
+  );
+  const hint = suggestions.find(({ kind }) => kind === "best")?.move.move;
+  render(byId("choices"), ...actions.map((action) => actionButton(action, Boolean(hint) && action.move === hint)));
+}
+
+/** @type {(board: Board, players: string[]) => void} */
+export function showScores({ seats, to_move, winner, rings_to_win, territory_to_win }, players) {
+  /** @type {(value: number, max: number, unit: string) => HTMLElement} */
+  const progress = (value, max, unit) => {
+    const text = value < max ? [html("b", {}, `${value}`), `/${max} ${unit}`] : [html("b", {}, `${value} ${unit}`)];
+    return html("label", {}, html("small", {}, ...text), html("progress", { value, max }));
+  };
+  const scores = seats.map(({ hand, eliminated, territory }, index) => {
+    const seat = index + 1;
+    return html(
+      "div",
+      { class: `score seat-${seat}${seat === (to_move ?? winner) ? " active" : ""}` },
+      html(
+        "p",
+        {},
+        html("span", { "aria-hidden": true }, seatIcon(seat)),
+        html("strong", {}, seatName(seat)),
+        html("small", { class: "player" }, players[index]),
+      ),
+      progress(eliminated, rings_to_win, "scored"),
+      progress(territory, territory_to_win, "cells"),
+      html("small", { class: "hand" }, `${hand} in hand`),
+    );
+  });
+  render(byId("seats"), ...scores);
+}
+
 /** @param {Game} game */
-export function showPanels(game) {
-  // Keeping the old prompt while a move is on its way avoids flicker.
-  if (!game.isLoading) render(byId("prompt"), ...prompt(game));
-  render(byId("choices"), ...choiceButtons(game));
-  render(byId("seats"), ...game.levels.map((level, index) => score(game.board, index + 1, level)));
-  render(byId("evaluation"), ...evaluation(game));
-  render(byId("line"), ...game.line.map(moveItem));
-  render(byId("history"), ...game.board.history.toReversed().map(moveItem));
-  render(byId("notice"), game.error, game.error && button("Try again", () => game.advance()));
-  render(byId("pause"), game.isPaused ? "Resume" : "Pause");
-  byId("pause").hidden = !game.levels.every(Boolean);
-  byId("undo").toggleAttribute("disabled", game.undoPoint < 0);
-  byId("hint").toggleAttribute("disabled", !game.board.to_move || game.level > 0);
+export function showEvaluation({ analysis, line }) {
+  render(byId("line"), ...line.map(({ seat, words }) => html("li", {}, seatIcon(seat), words)));
+  if (!analysis) return render(byId("evaluation"));
+  const { values, model } = analysis;
+  let left = 0;
+  const parts = values.map((value, index) => {
+    const x = `${100 * left}%`;
+    left += value;
+    return svg("rect", { class: `seat-${index + 1}`, x, width: `${100 * value}%`, height: "100%" });
+  });
+  const engine = model.hash ? model.name : `${model.name}, no trained network`;
+  const caption = html("small", {}, `${describeChances(values)} · Engine: ${engine}`);
+  render(byId("evaluation"), svg("svg", { "aria-hidden": true }, ...parts), caption);
+}
+
+/**
+ * @param {Step[]} steps
+ * @param {number | null} shown the number of the move that is on the board in a review
+ * @param {(count: number) => void} review shows the game after a number of moves
+ */
+export function showMoves(steps, shown, review) {
+  const items = steps.map((step, index) => {
+    const number = index + 1;
+    const effects = describeEffects([step]);
+    const attributes = {
+      title: step.move,
+      "aria-current": number === shown && "step",
+      // One stop for the Tab key is enough: in a review, the arrow keys go on from there.
+      tabindex: number === (shown || steps.length) ? 0 : -1,
+    };
+    const item = button("", () => review(number), attributes);
+    const words = html("span", {}, step.words, effects && html("small", {}, effects));
+    item.append(html("small", {}, `${number}`), seatIcon(step.seat), words);
+    return html("li", {}, item);
+  });
+  render(byId("history"), ...items);
+}
+
+/** Scrolls the list of moves, but not the page, to the move on the board. */
+export function scrollMoves() {
+  const list = byId("history");
+  const item = list.querySelector("[aria-current]");
+  if (item instanceof HTMLElement) list.scrollTop = item.offsetTop - (list.clientHeight - item.offsetHeight) / 2;
+  else list.scrollTop = list.querySelector("li:last-child [tabindex='0']") ? list.scrollHeight : 0;
 }
 
 /**
@@ -35,68 +125,7 @@ export function showPanels(game) {
  */
 export function showRules({ hexagonal, rings_to_win, territory_to_win, line_length }) {
   const territory = `${territory_to_win} cells of territory and more than all others together`;
-  render(byId("goal"), `Eliminate ${rings_to_win} rings, or hold ${territory}.`);
+  render(byId("victory"), `Score ${rings_to_win} rings, or hold ${territory}.`);
   render(byId("line-length"), `${line_length}`);
   render(byId("legend"), ...LEGEND.map(([piece, name]) => html("li", {}, pieceIcon(piece, hexagonal), name)));
 }
-
-/** @param {Game} game */
-function prompt({ board, level, isPaused, nextPicks, hint }) {
-  const seat = board.to_move ?? board.winner ?? 1;
-  /** @param {string} text */
-  const heading = (text) => html("h1", {}, seatIcon(seat), text);
-  const explanation = html("p", { class: "muted" }, board.explanation);
-  if (board.winner) return [heading(`${seatName(seat)} wins`), explanation];
-  if (level) return [heading(isPaused ? "Paused" : `${seatName(seat)} is thinking…`)];
-  const advice = hint && html("p", { class: "advice" }, `Hint: ${hint.words}`);
-  return [heading(nextPicks.at(0)?.prompt ?? "Choose what to do"), explanation, advice];
-}
-
-/** @param {Game} game */
-function choiceButtons(game) {
-  const buttons = game.completeChoices.map(({ move, words, picks }) =>
-    button(capitalize(words), () => game.play(move), {
-      class: picks.length > 0 && "primary",
-      "data-key": move,
-      "data-move": move,
-    }),
-  );
-  return [...buttons, game.picked.length > 0 && !game.isLoading && button("Back", () => game.unpick())];
-}
-
-/** @type {(board: Board, seat: number, level: number) => HTMLElement} */
-function score(board, seat, level) {
-  const { hand, eliminated, territory } = board.seats[seat - 1];
-  /** @type {(name: string, value: number, max: number) => HTMLElement} */
-  const goal = (name, value, max) =>
-    html("label", {}, html("small", {}, `${name} ${value} of ${max}`), html("progress", { value, max }));
-  return html(
-    "div",
-    { class: `score seat-${seat}` },
-    html("h2", {}, seatIcon(seat), seatName(seat), html("small", {}, level ? `level ${level}` : "person")),
-    html("small", {}, `Rings in hand ${hand}`),
-    goal("Eliminated", eliminated, board.rings_to_win),
-    goal("Territory", territory, board.territory_to_win),
-  );
-}
-
-/** @param {Game} game */
-function evaluation({ analysis, board }) {
-  if (!analysis || board.winner) return [];
-  const { values, model } = analysis;
-  let left = 0;
-  const parts = values.map((value, index) => {
-    const x = `${100 * left}%`;
-    left += value;
-    return svg("rect", { class: `seat-${index + 1}`, x, width: `${100 * value}%`, height: "100%" });
-  });
-  const chances = values.map((value, index) => `${seatName(index + 1)} ${Math.round(100 * value)}%`).join(", ");
-  const engine = model.hash ? model.name : `${model.name}, no trained network`;
-  return [
-    svg("svg", { "aria-hidden": true }, ...parts),
-    html("small", {}, `Chance to win: ${chances} · Engine: ${engine}`),
-  ];
-}
-
-/** @param {Move} move */
-const moveItem = ({ move, seat, words }) => html("li", { title: move }, seatIcon(seat), words);

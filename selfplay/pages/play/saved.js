@@ -1,10 +1,11 @@
 // Sets up new games, and saves and loads them as text and as links.
 
-/** @import { SavedGame } from "./types" */
+/** @import { Place, SavedGame } from "./types" */
 import { html, openDialog } from "../dom.js";
-import { seatName } from "./board.js";
+import { seatName } from "./pieces.js";
 
-const DEFAULT_LEVELS = [0, 3, 3, 3];
+/** Level 7 is the lowest that makes no mistakes on purpose. */
+const DEFAULT_LEVELS = [0, 7, 7, 7];
 const BOARDS = {
   hex8: "Small hexagon, 61 cells",
   square8: "Small square, 8 by 8",
@@ -15,18 +16,26 @@ const BOARDS = {
 const PLAYERS = ["person", ...Array.from({ length: 10 }, (_, index) => `level${index + 1}`)];
 
 /** @param {SavedGame} game */
-const toWords = ({ configuration, levels, moves }) => [
+const toWords = ({ configuration, levels, moves, review }) => [
   configuration,
   ...levels.map((level) => PLAYERS[level]),
   ...moves,
+  ...(review === undefined ? [] : [`review${review}`]),
 ];
 
-/** @param {SavedGame} game */
-export const toLink = (game) => new URL(`#${toWords(game).join("/")}`, location.href).href;
+/** @param {Place} place */
+export const toLink = (place) =>
+  new URL(`#${"lesson" in place ? `lesson${place.lesson}` : toWords(place).join("/")}`, location.href).href;
+
+/** @type {(hash: string) => Place} */
+export function parsePlace(hash) {
+  const lesson = hash.match(/^#lesson(\d+)$/);
+  return lesson ? { lesson: Number(lesson[1]) } : parseGame(hash);
+}
 
 /**
- * Reads a game's text or link: the configuration, optionally a player for each seat, and the moves. The server checks
- * the board and the moves.
+ * Reads a game's text or link: the configuration, optionally a player for each seat, the moves, and optionally the
+ * place of its review. The server checks the board and the moves.
  * @param {string} text
  * @returns {SavedGame}
  */
@@ -43,7 +52,9 @@ export function parseGame(text) {
   if (levels.length < seats || levels.includes(-1)) {
     throw new Error(`this board needs ${seats} players, each "person" or "level1" to "level10"`);
   }
-  return { configuration, levels, moves: words };
+  const review = words.at(-1)?.match(/^review(\d{1,5})$/);
+  if (!review) return { configuration, levels, moves: words };
+  return { configuration, levels, moves: words.slice(0, -1), review: Number(review[1]) };
 }
 
 /** @type {(game: SavedGame, start: (game: SavedGame) => Promise<void>) => void} */
@@ -52,9 +63,13 @@ export function openSaveDialog(game, start) {
   const content = [
     html("label", {}, "Link", html("input", { readonly: true, value: toLink(game) })),
     html("label", {}, "Text", text),
-    html("p", { class: "muted" }, "Copy either one to save this game. To load another, paste it in place of the text."),
+    html(
+      "p",
+      { class: "muted" },
+      "Copy either one to keep or send this game. To load another, paste it in place of the text.",
+    ),
   ];
-  openDialog("Save or load", content, "Load", (fields) => start(parseGame(String(fields.get("text")))));
+  openDialog("Share or load", content, "Load", (fields) => start(parseGame(String(fields.get("text")))));
 }
 
 /** @type {(name: string, options: string[][], chosen: string) => HTMLElement} */
@@ -72,7 +87,7 @@ export function openNewGameDialog({ configuration, levels }, start) {
     ...seats.map((name, index) =>
       select(name, index < 2 ? players : [["", "Nobody"], ...players], PLAYERS[levels[index]]),
     ),
-    html("p", { class: "muted" }, "Level 1 is for beginners, and level 10 is the strongest."),
+    html("p", { class: "muted" }, "Levels 1 to 6 make mistakes on purpose. Level 10 is the strongest."),
   ];
   openDialog("New game", content, "Start", (fields) => {
     const chosen = seats.map((name) => fields.get(name)).filter(Boolean);

@@ -1,0 +1,280 @@
+// The review of a game: stepping through it, trying other moves, and a second chance at its costliest ones.
+
+/** @import { Action, Board, Host, Mistake, Prompt, SavedGame, Suggestion } from "./types" */
+import { sleep } from "../api.js";
+import { SKIP_PLACEMENT } from "./entry.js";
+import { analyse, analysisOf, chancesOf, estimate, evaluate } from "./evaluations.js";
+import { ICONS } from "./icons.js";
+import { findMistakes } from "./mistakes.js";
+import { seatName } from "./pieces.js";
+import { Table } from "./table.js";
+import { describeChances, describeEffects, describeVictory, percent } from "./words.js";
+
+const BEST_MOVES_SHOWN = 3;
+const REPLAY_PACE_MS = 900;
+/** Two chances to win that are closer than this count as equal. */
+const CHANCE_TOLERANCE = 0.02;
+
+export class Review extends Table {
+  /** @type {Mistake[] | null} Null until the whole game has been searched. */
+  mistakes = null;
+  /** The number of the game's positions that have been searched. */
+  searched = 0;
+  showsBestMoves = true;
+  showsTerritory = true;
+  /** @type {Mistake | null} The mistake that the person is trying to improve on. */
+  #trial = null;
+  #isReplaying = false;
+  #isSurveying = false;
+
+  /**
+   * @param {SavedGame} saved
+   * @param {Board} board the server's description of the whole game, with its positions
+   * @param {Host} host
+   */
+  constructor(saved, board, host) {
+    super(saved, board, host);
+    this.game = this.steps;
+    this.end = board;
+    /** The number of the game's moves that are on the board, or on their way to it. */
+    this.cursor = Math.min(saved.review ?? 0, this.game.length);
+  }
+
+  /** The positions of the game, from its start to its end. */
+  get positions() {
+    return [...this.game.map(({ before }) => before), this.end.position];
+  }
+
+  /** The seats whose play is judged: the people, or everybody in a game between engines. */
+  get seats() {
+    return this.levels.flatMap((level, index) => (!level || this.levels.every(Boolean) ? index + 1 : []));
+  }
+
+  /** The moves on the board that the game did not have. */
+  get variation() {
+    const branch = this.steps.findIndex((step, index) => step.move !== this.game[index]?.move);
+    return branch < 0 ? [] : this.steps.slice(branch);
+  }
+
+  /** True while the person looks for a better move, which the page must not give away. */
+  get isGuessing() {
+    return this.#trial?.index === this.steps.length;
+  }
+
+  /** The engine's favourite moves, each with its share of the search's preference. */
+  get bestMoves() {
+    const favourites = analysisOf(this.board.position)?.probabilities.slice(0, BEST_MOVES_SHOWN) ?? [];
+    return favourites.flatMap(({ move, probability }) => {
+      const choice = this.board.choices.find((choice) => choice.move === move);
+      return choice && probability >= 0.005 ? { choice, probability } : [];
+    });
+  }
+
+  get territory() {
+    return this.showsTerritory ? analysisOf(this.board.position)?.territory : undefined;
+  }
+
+  /** The mistake that was made in the position on the board. */
+  get #mistakeHere() {
+    return this.variation.length ? undefined : this.mistakes?.find(({ index }) => index === this.steps.length);
+  }
+
+  get #wholeGame() {
+    return { ...this.saved, moves: this.game.map(({ move }) => move) };
+  }
+
+  get place() {
+    return { ...this.#wholeGame, review: this.cursor };
+  }
+
+  get goal() {
+    return "Review. Step through the game, or try any move.";
+  }
+
+  get recentSteps() {
+    return this.#mistakeHere ? [] : this.steps.slice(-1);
+  }
+
+  /** @returns {Suggestion[]} */
+  get suggestions() {
+    if (this.isGuessing || this.#isReplaying) return [];
+    const mistake = this.#mistakeHere;
+    if (mistake) {
+      return [
+        { move: mistake.better, kind: "best", label: "better" },
+        { move: mistake.played, kind: "mistake", label: "played" },
+      ];
+    }
+    return (this.showsBestMoves ? this.bestMoves : []).map(({ choice, probability }, rank) => ({
+      move: choice,
+      kind: rank ? "other" : "best",
+      label: percent(probability),
+    }));
+  }
+
+  /** @returns {Prompt} */
+  get prompt() {
+    const entering = { ...super.prompt, news: "" };
+    if (this.entry.hasBegun) return entering;
+    const [trial, mistake] = [this.#trial, this.#mistakeHere];
+    if (trial && this.isGuessing) {
+      const actions = [...entering.actions, { label: "Show it", run: () => this.seek(trial.index) }];
+      return { heading: "Find a better move", text: `${entering.heading}. ${describePlayed(trial)}`, actions };
+    }
+    const tried = trial ? this.steps.slice(trial.index) : [];
+    // Moving a stack without placing takes two steps.
+    const isOneMove = tried.length === 1 || (tried.length === 2 && tried[0].move === SKIP_PLACEMENT);
+    if (trial && isOneMove) return this.#verdict(trial);
+    if (!mistake) return this.#commentary(entering.actions);
+    return {
+      heading: `Move ${mistake.index + 1} was costly`,
+      news: describePlayed(mistake),
+      text: `Better: ${mistake.better.words} (${percent(mistake.betterChance)}).`,
+      tone: "advice",
+      actions: [{ label: "Try again", isPrimary: true, run: () => this.retry(mistake) }],
+    };
+  }
+
+  /** @type {(choices: Action[]) => Prompt} */
+  #commentary(choices) {
+    const { board, steps, variation } = this;
+    const [last, chances] = [steps.at(-1), chancesOf(board.position)];
+    const effects = describeEffects(steps.slice(-1));
+    const [costliest] = this.mistakes ?? [];
+    /** @type {Action[]} */
+    const actions = [...choices];
+    if (variation.length) actions.push({ label: "Back to the game", run: () => this.seek(this.cursor) });
+    if (variation.length && board.to_move) actions.push({ label: "Play on", run: () => this.host.start(this.saved) });
+    if (costliest && !variation.length && steps.length === this.game.length) {
+      actions.push({ label: "Show the costliest move", isPrimary: true, run: () => this.seek(costliest.index) });
+    }
+    const heading = last ? `Move ${steps.length} of ${this.game.length}` : "The start";
+    return {
+      heading: variation.length ? "Your variation" : heading,
+      news: last && `${seatName(last.seat)}: ${last.words}${effects && `; ${effects}`}.`,
+      text: board.winner ? describeVictory(board, board.winner) : chances && `Chances: ${describeChances(chances)}.`,
+      actions,
+    };
+  }
+
+  /** @type {(trial: Mistake) => Prompt} */
+  #verdict(trial) {
+    const { index, played, playedChance, better, betterChance } = trial;
+    const isSearched = this.board.winner || analysisOf(this.board.position);
+    const chance = chancesOf(this.board.position)?.[played.seat - 1];
+    if (!isSearched || chance === undefined) return { heading: "Checking your move…", actions: [] };
+    const { move } = this.steps[this.steps.length - 1];
+    const isBest = move === better.move || (move !== played.move && chance > betterChance - CHANCE_TOLERANCE);
+    const lesser = chance > playedChance + CHANCE_TOLERANCE ? "Better, but not the best" : "That is no better";
+    return {
+      heading: isBest ? "Well found" : move === played.move ? "That was the game's move" : lesser,
+      news: `${seatName(played.seat)}'s chance is now ${percent(chance)}.`,
+      text: `It was ${percent(playedChance)} in the game, and is ${percent(betterChance)} with the engine's move.`,
+      actions: isBest
+        ? [
+            { label: "Play on", isPrimary: true, run: () => this.host.start(this.saved) },
+            { label: "Back to the game", run: () => this.seek(index) },
+          ]
+        : [
+            { label: "Try again", isPrimary: true, run: () => this.retry(trial) },
+            { label: "Show it", run: () => this.seek(index) },
+          ],
+    };
+  }
+
+  /** @returns {Action[]} */
+  get tools() {
+    const isAtStart = !this.cursor && !this.variation.length;
+    const isAtEnd = this.cursor === this.game.length || this.variation.length > 0;
+    const replay = this.#isReplaying ? { label: "Pause", icon: ICONS.pause } : { label: "Replay", icon: ICONS.play };
+    return [
+      { label: "Previous move", icon: ICONS.back, shortcut: "B", isDisabled: isAtStart, run: () => this.#stepBack() },
+      { ...replay, shortcut: "K", run: () => this.#toggleReplay() },
+      { label: "Next move", icon: ICONS.forward, shortcut: "F", isDisabled: isAtEnd, run: () => this.#stepOn() },
+      { label: "Leave", shortcut: "R", run: () => this.host.open(this.#wholeGame) },
+    ];
+  }
+
+  /**
+   * Shows the game after a number of its moves.
+   * @param {number} count
+   * @param {{trial?: Mistake, isReplaying?: boolean}} [purpose]
+   */
+  seek(count, { trial, isReplaying } = {}) {
+    this.cursor = count;
+    this.#trial = trial ?? null;
+    this.#isReplaying = Boolean(isReplaying && count < this.game.length);
+    this.goTo(this.game.slice(0, count));
+  }
+
+  /** @param {Mistake} mistake */
+  retry(mistake) {
+    this.seek(mistake.index, { trial: mistake });
+  }
+
+  #stepBack() {
+    if (this.variation.length) this.goTo(this.steps.slice(0, -1));
+    else this.seek(this.cursor - 1);
+  }
+
+  #stepOn() {
+    this.seek(this.cursor + 1);
+  }
+
+  #toggleReplay() {
+    const isOver = this.cursor === this.game.length;
+    this.seek(isOver ? 0 : this.cursor, { isReplaying: !this.#isReplaying });
+  }
+
+  /** @param {number} cell */
+  pick(cell) {
+    this.#isReplaying = false;
+    super.pick(cell);
+  }
+
+  reset() {
+    this.cursor = this.steps.length - this.variation.length;
+    if (this.variation.length) this.#isReplaying = false;
+  }
+
+  resume() {
+    if (this.variation.length || this.cursor === this.steps.length) super.resume();
+    else this.seek(this.cursor);
+    if (!this.#isSurveying && !this.mistakes) this.#survey();
+  }
+
+  /** @param {() => boolean} isCurrent */
+  async follow(isCurrent) {
+    const pace = sleep(this.#isReplaying ? REPLAY_PACE_MS : 0);
+    await evaluate(this.board);
+    if (isCurrent()) this.host.show();
+    await pace;
+    if (isCurrent() && this.#isReplaying) this.seek(this.cursor + 1, { isReplaying: true });
+  }
+
+  /** Draws the graph from quick estimates, improves it with a search of every position, and then finds the mistakes. */
+  async #survey() {
+    this.#isSurveying = true;
+    try {
+      await evaluate(this.end);
+      for await (const _ of estimate(this.positions)) {
+        if (this.isClosed) return;
+        this.host.show();
+      }
+      for (; this.searched < this.game.length; this.searched++) {
+        await analyse(this.game[this.searched].before);
+        if (this.isClosed) return;
+        this.host.showProgress();
+      }
+      this.mistakes = await findMistakes(this.configuration, this.game, this.seats);
+      this.host.show();
+    } catch (error) {
+      this.fail(error);
+    } finally {
+      this.#isSurveying = false;
+    }
+  }
+}
+
+/** @param {Mistake} mistake */
+const describePlayed = ({ played, playedChance }) => `Played: ${played.words} (${percent(playedChance)} to win).`;
