@@ -1,8 +1,8 @@
 //! Requests for moves and predictions, and their answers. Moves and positions are text, as in
 //! `docs/concepts/ringrift.md`.
 //!
-//! Programs use them as `riftmesh_api::play`. They are defined here because the static site cannot build an HTTP client.
-//! These answers have no envelope, because `riftmesh serve` is not a node.
+//! Programs use them as `riftmesh_api::play`. They are defined here because the static site cannot build an HTTP
+//! client. These answers have no envelope, because `riftmesh serve` is not a node.
 
 use std::num::NonZeroU8;
 

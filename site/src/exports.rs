@@ -1,5 +1,5 @@
 //! The functions that JavaScript calls. Only numbers cross the boundary: a caller writes its input to the memory that
-//! [`buffer`] returns, and reads the JSON of a [`SiteReply`] from the same buffer. A function returns that text's length.
+//! [`buffer`] returns, and reads the JSON of a [`SiteReply`] from the same buffer. The others return its length.
 
 #![expect(unsafe_code, reason = "`no_mangle` is unsafe because names may clash")]
 

@@ -10,7 +10,6 @@ import urllib.error
 from collections.abc import Iterator
 from contextlib import closing
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
-from json import load
 from pathlib import Path
 from typing import Any
 
@@ -189,8 +188,8 @@ def test_answers_equal_those_of_the_binary(page: Page, host: FileServer, serve: 
         with pytest.raises(urllib.error.HTTPError) as refusal:
             serve.request(f"/v1/{route}", request)
         # The columns in an error depend on the spaces in the JSON.
-        theirs = load(refusal.value)["error"]["message"].split(" at line ")[0]
-        assert ask(page, route, request)["refused"].startswith(theirs)
+        theirs = refusal.value.read().decode().strip().split(" at line ")[0]
+        assert ask(page, route, request)["refused"].split(" at line ")[0] == theirs
 
 
 def test_a_search_does_not_hold_up_the_board(page: Page, host: FileServer) -> None:

@@ -59,6 +59,8 @@ impl WasmToolchain {
         let folder = build_folder(root);
         let environment = [
             ("PATH", &*path.to_string_lossy()),
+            // Clippy starts the cargo that this names.
+            ("CARGO", "cargo"),
             ("CARGO_TARGET_DIR", &*folder.to_string_lossy()),
         ];
         // Cargo would look for `cargo clippy` beside rustup first.

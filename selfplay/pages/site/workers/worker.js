@@ -118,7 +118,7 @@ async function reply(id, route, body) {
   return reply;
 }
 
-onmessage = async ({ data: { id, route, body } }) => {
+self.onmessage = async ({ data: { id, route, body } }) => {
   try {
     postMessage({ id, ...(await reply(id, route, body)) });
   } catch (error) {
