@@ -291,6 +291,41 @@ def test_a_cell_that_cannot_be_chosen_says_why(page: Page, heuristic: Server) ->
             expect(page.locator(".refusal")).to_contain_text(reason)
 
 
+def test_every_legal_move_can_be_entered(page: Page, heuristic: Server) -> None:
+    """Goes through two random games, in which the positions' texts must also agree with the cells."""
+    page.goto(f"{heuristic.url}/play#lesson1")
+    faults, kinds = page.evaluate(
+        """async () => {
+          const { fetchBoard } = await import("/assets/play/backend.js");
+          const { Entry } = await import("/assets/play/entry.js");
+          const { piecesOf } = await import("/assets/play/steps.js");
+          const [faults, kinds] = [[], new Set()];
+          const describe = (piece) => (piece?.seat ? `${piece.content} ${piece.seat} ${piece.rings}` : "");
+          // After this opening, Orange may recover by striking the stack that also pays.
+          const openings = { hex8_2p: "P17x1 M17-25 P0x3 M0-47 P47x1 M47-6 sp".split(" "), square8_3p: [] };
+          for (const [configuration, opening] of Object.entries(openings)) {
+            for (let moves = opening, dice = 1; ; dice = (dice * 48271) % 2147483647) {
+              const board = await fetchBoard({ configuration, moves });
+              const pieces = piecesOf(board.position);
+              if (board.cells.some((cell, at) => describe(cell) !== describe(pieces.get(at)))) faults.push(moves);
+              if (board.winner) break;
+              for (const choice of board.choices) {
+                const entry = new Entry(board, true);
+                for (const { cell } of choice.picks.slice(entry.picked.length)) entry.pick(cell);
+                const twins = entry.complete.filter((other) => entry.labelOf(other) === entry.labelOf(choice));
+                if (twins.length !== 1 || twins[0] !== choice || !entry.question.heading) faults.push(choice.move);
+                kinds.add(choice.move[0]);
+              }
+              moves = [...moves, board.choices[dice % board.choices.length].move];
+            }
+          }
+          return [faults, [...kinds]];
+        }"""
+    )
+    assert not faults
+    assert set(kinds) >= set("PMCKRTE")
+
+
 def test_a_move_is_animated_unless_motion_is_reduced(page: Page, heuristic: Server) -> None:
     page.add_init_script(
         """window.animated = [];

@@ -46,7 +46,6 @@ function drawCells({ cells, hexagonal }, marks) {
       attributes,
       svg("title", {}, `Cell ${index}: ${describePiece(cell)}`),
       svg("path", { class: "tile", d: outline }),
-      classes.includes("next") && cell.content === "empty" && svg("circle", { class: "dot", r: 8 }),
       svg("path", { class: "focus", d: outline }),
     );
   });
@@ -119,7 +118,7 @@ function drawPieces({ cells, hexagonal }, last) {
 function drawScore(cells, last) {
   const cell = last?.path.at(-1);
   if (!last?.scored || cell === undefined) return false;
-  return svg("g", { class: "scored" }, drawLabel(cells[cell], `+${last.scored}`, `seat-${last.seat}`));
+  return svg("g", { class: "scored", "data-key": "scored" }, drawLabel(cells[cell], `+${last.scored}`, `seat-${last.seat}`));
 }
 
 /** @type {(cells: Cell[], named: number[]) => SVGElement[]} */

@@ -79,7 +79,8 @@ export class Entry {
    * @param {number} cell
    */
   pick(cell) {
-    if (this.hasBegun && cell === this.picked.at(-1)) {
+    // A strike may pay with the stack that it hits, so the same cell can come twice.
+    if (this.hasBegun && cell === this.picked.at(-1) && !this.targets.includes(cell)) {
       this.unpick();
       return true;
     }

@@ -119,8 +119,9 @@ export class Lesson extends Table {
     return `Lesson ${this.number} of ${PLANS.length}: ${this.plan.title}. You are Blue.`;
   }
 
+  /** @returns {Step[]} None, because an arrow would cover what the move did. */
   get recentSteps() {
-    return this.obstacle ? this.#turn : [];
+    return [];
   }
 
   /** @returns {Prompt} */

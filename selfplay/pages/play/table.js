@@ -53,7 +53,9 @@ export class Table {
   get goal() {
     const people = this.levels.flatMap((level, index) => (level ? [] : seatName(index + 1)));
     const who = people.length === 1 ? `You are ${people[0]}. ` : "";
-    return `${who}Score ${this.board.rings_to_win} rings or ${this.board.territory_to_win} cells to win.`;
+    // Between two players, enough territory is always more than the other has.
+    const lead = this.levels.length > 2 ? " With cells, you need more than all others together." : "";
+    return `${who}Score ${this.board.rings_to_win} rings or ${this.board.territory_to_win} cells to win.${lead}`;
   }
 
   /** @returns {Prompt} */

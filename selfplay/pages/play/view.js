@@ -81,6 +81,7 @@ function showSide(table) {
   // The old prompt stays while a move is on its way, which avoids flicker.
   if (!table.isLoading) showPrompt(table, table instanceof Lesson ? 1 : (board.to_move ?? board.winner ?? 1));
   byId("prompt").ariaBusy = table.isLoading ? "true" : null;
+  byId("turn").className = table instanceof Game && board.winner ? `card won seat-${board.winner}` : "card";
   byId("outlook").hidden = !(table instanceof Game && board.to_move);
   if (table instanceof Game) {
     showEvaluation(table);

@@ -46,7 +46,7 @@ export function describeVictory({ seats, cells, rings_to_win, territory_to_win, 
   const { eliminated, territory } = seats[winner - 1];
   const name = seatName(winner);
   const allTerritory = seats.reduce((total, seat) => total + seat.territory, 0);
-  if (eliminated >= rings_to_win) return `${name} has scored ${eliminated} rings, and ${rings_to_win} were needed.`;
+  if (eliminated >= rings_to_win) return `${name} has scored ${eliminated} rings, enough to win.`;
   if (territory < territory_to_win || 2 * territory <= allTerritory) return explanation;
   return `${name} holds ${territory} of the ${cells.length} cells, more than all others together.`;
 }
