@@ -147,9 +147,7 @@ def watch_moves(page: Page, url: str, configuration: str) -> None:
 
 def test_the_page_plays_every_configuration(page: Page, host: FileServer) -> None:
     page.goto(host.url)
-    expect(page.locator("#site")).to_contain_text(
-        "plays square8_2p, hex8_2p, hex8_3p, and a heuristic search the other"
-    )
+    expect(page.locator("#site")).to_contain_text("plays square8_2p, hex8_2p and hex8_3p. A heuristic search plays")
     assert not accessibility_findings(page)
     for configuration in CONFIGURATIONS:
         watch_moves(page, host.url, configuration)
@@ -215,6 +213,9 @@ def test_one_board_loads_under_2_mb_and_then_plays_offline(page: Page, folder: P
     for address in (host.url, f"{host.url}index.html?from=a-friend"):
         page.goto("about:blank")
         watch_moves(page, address, "hex8_2p")
+    page.goto(f"{host.url}#hex8_2p/person/person/P30x2/M30-32/P0x1/M0-1/review1")
+    expect(page.locator(".pointer.best")).to_have_count(1)
+    expect(page.locator("#graph polyline").first).to_have_attribute("points", re.compile(r"^(\S+ ){4}\S+$"))
     watch_moves(page, host.url, "square19_3p")
     refused = ask(page, "move", {"configuration": "square8_2p"})["refused"]
     assert refused.startswith("The network for square8_2p could not be downloaded")

@@ -65,9 +65,9 @@ async function storeForOffline() {
 async function showFooter() {
   const { players } = await fetchPlayers();
   const trained = players.filter(({ hash }) => hash).map(({ configuration }) => configuration);
-  const others = trained.length < players.length ? ", and a heuristic search the other games" : "";
+  const others = trained.length < players.length ? " A heuristic search plays the other configurations." : "";
   const opponents = trained.length
-    ? `A trained network plays ${trained.join(", ")}${others}.`
+    ? `A trained network plays ${new Intl.ListFormat("en-GB").format(trained)}.${others}`
     : "A heuristic search plays, because this site has no trained network.";
   const footer = html("footer", { id: "site", class: "muted" }, `Everything runs in your browser. ${opponents}`);
   document.body.append(footer);
