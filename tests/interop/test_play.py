@@ -65,6 +65,7 @@ class Finger:
     def use(self, target: Locator) -> None:
         x, y, is_hit = target.evaluate(
             """(element) => {
+              window.tapped = new Promise((resolve) => addEventListener("click", () => resolve(), { once: true }));
               const box = element.getBoundingClientRect();
               const [x, y] = [box.x + box.width / 2, box.y + box.height / 2];
               return [x, y, scrollY === 0 && element.contains(document.elementFromPoint(x, y))];
@@ -72,6 +73,8 @@ class Finger:
         )
         assert is_hit, f"{target} is out of reach"
         self.page.touchscreen.tap(x, y)
+        # The click follows a moment after the touch.
+        self.page.evaluate("tapped")
 
     def choose_any(self, dice: random.Random) -> None:
         offered = self.page.locator(OFFERED)
@@ -201,7 +204,7 @@ def test_a_whole_game_and_its_review(page: Page, heuristic: Server, kind: type[H
     choose(hands, "Review the game")
     expect(heading).to_have_text(f"Move {len(game)} of {len(game)}")
     hands.use(button(page, "Previous move"))
-    expect(heading).to_contain_text(f"Move {len(game) - 1} ")
+    expect(page).to_have_url(re.compile(f"/review{len(game) - 1}$"))
     hands.use(button(page, "Next move"))
     choose(hands, "Show the costliest move")
     expect(heading).to_contain_text("was costly")
@@ -221,16 +224,19 @@ def test_a_whole_game_and_its_review(page: Page, heuristic: Server, kind: type[H
     expect(button(page, "Rematch")).to_be_visible()
 
 
-def test_a_review_draws_the_engines_view_and_tries_other_moves(page: Page, serve: Server) -> None:
+def test_a_review_draws_the_engines_view_and_tries_other_moves(page: Page, heuristic: Server) -> None:
     game, heading = "hex8_2p/person/person/P30x2/M30-32/P0x1/M0-1", page.locator("h1")
-    page.goto(f"{serve.url}/play#{game}")
+    page.goto(f"{heuristic.url}/play#{game}")
     page.locator("#history button").first.click()
-    expect(page).to_have_url(f"{serve.url}/play#{game}/review1")
-    analysis = serve.request("/v1/move", {"configuration": "hex8_2p", "moves": ["P30x2"], "seed": 1, "territory": True})
+    expect(page).to_have_url(f"{heuristic.url}/play#{game}/review1")
+    expect(page.locator("#mistakes progress")).to_have_count(0)
+    analysis = heuristic.request(
+        "/v1/move", {"configuration": "hex8_2p", "moves": ["P30x2"], "seed": 1, "territory": True}
+    )
     expect(page.locator("#best button").first).to_have_attribute("title", analysis["probabilities"][0]["move"])
     expect(page.locator(".pointer.best")).to_have_count(1)
     expect(page.locator(".label.best")).to_have_text(re.compile(r"\d+%"))
-    expect(page.locator(".expected path")).to_have_count(sum(max(one) >= 0.3 for one in analysis["territory"]))
+    expect(page.locator(".expected path")).to_have_count(sum(abs(a - b) >= 0.05 for a, b in analysis["territory"]))
     page.get_by_label("Draw expected territory").uncheck()
     page.get_by_label("Draw them").uncheck()
     expect(page.locator(".expected path, .suggested path")).to_have_count(0)
@@ -238,8 +244,9 @@ def test_a_review_draws_the_engines_view_and_tries_other_moves(page: Page, serve
     cell(page, 28).click()
     expect(heading).to_have_text("Your variation")
     press(page, "Back to the game")
+    expect(heading).to_have_text("Move 1 of 4")
     cell(page, 32).click()
-    expect(heading).to_contain_text("Move 2 ")
+    expect(page).to_have_url(re.compile("/review2$"))
     page.get_by_role("slider").press("Home")
     expect(page).to_have_url(re.compile("/review0$"))
     press(page, "Replay")
@@ -247,7 +254,7 @@ def test_a_review_draws_the_engines_view_and_tries_other_moves(page: Page, serve
     cell(page, 60).click()
     press(page, "3 rings")
     press(page, "Play on")
-    expect(page).to_have_url(f"{serve.url}/play#{game}/P60x3")
+    expect(page).to_have_url(f"{heuristic.url}/play#{game}/P60x3")
     page.go_back()
     expect(heading).to_have_text("Move 4 of 4")
 

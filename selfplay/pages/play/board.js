@@ -18,8 +18,10 @@ import { piecesOf } from "./steps.js";
 
 /** The width of a cell in SVG units. */
 export const CELL = 100;
-/** Smaller chances to own a cell are not drawn. */
-const TERRITORY_CHANCE_MIN = 0.3;
+/** A cell is tinted if one seat's chance to own it is this far ahead of the next seat's. */
+const TERRITORY_LEAD_MIN = 0.05;
+/** Keeps markers visible on expected territory, and that apart from real territory. */
+const TERRITORY_OPACITY_MAX = 0.45;
 
 /** @param {Cell} cell */
 const at = ({ x, y }) => `translate(${x * CELL} ${y * CELL})`;
@@ -54,10 +56,14 @@ function drawCells({ cells, hexagonal }, marks) {
 /** @type {(board: Board, territory: number[][]) => (SVGElement | false)[]} */
 function drawTerritory({ cells, hexagonal }, territory) {
   return territory.map((chances, index) => {
-    const chance = Math.max(...chances);
-    if (chance < TERRITORY_CHANCE_MIN || cells[index].content === "territory") return false;
-    const transform = `${at(cells[index])} scale(${(0.9 * chance).toFixed(2)})`;
-    return svg("path", { class: `seat-${chances.indexOf(chance) + 1}`, d: tileOutline(hexagonal), transform });
+    const [first, second] = chances.toSorted((a, b) => b - a);
+    if (first - second < TERRITORY_LEAD_MIN || cells[index].content === "territory") return false;
+    return svg("path", {
+      class: `seat-${chances.indexOf(first) + 1}`,
+      d: tileOutline(hexagonal),
+      transform: `${at(cells[index])} scale(0.78)`,
+      opacity: Math.min(TERRITORY_OPACITY_MAX, 1.5 * (first - second)).toFixed(2),
+    });
   });
 }
 
@@ -118,7 +124,11 @@ function drawPieces({ cells, hexagonal }, last) {
 function drawScore(cells, last) {
   const cell = last?.path.at(-1);
   if (!last?.scored || cell === undefined) return false;
-  return svg("g", { class: "scored", "data-key": "scored" }, drawLabel(cells[cell], `+${last.scored}`, `seat-${last.seat}`));
+  return svg(
+    "g",
+    { class: "scored", "data-key": "scored" },
+    drawLabel(cells[cell], `+${last.scored}`, `seat-${last.seat}`),
+  );
 }
 
 /** @type {(cells: Cell[], named: number[]) => SVGElement[]} */

@@ -124,8 +124,10 @@ export class Entry {
    */
   labelOf(choice) {
     const label = this.#shortLabel(choice);
-    const hasTwin = this.complete.some((other) => other !== choice && this.#shortLabel(other) === label);
-    return hasTwin ? `${label}: ${choice.area.join(", ")}` : label;
+    const twins = this.complete.filter((other) => other !== choice && this.#shortLabel(other) === label);
+    if (!twins.length) return label;
+    const needsCells = twins.some(({ words }) => words === choice.words);
+    return capitalize(needsCells ? `${choice.words}: ${choice.area.join(", ")}` : choice.words);
   }
 
   /** @param {Choice} choice */

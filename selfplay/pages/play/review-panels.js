@@ -118,6 +118,6 @@ export function showReview(review) {
       review.host.show();
     };
   }
-  // The heuristic cannot tell who will own a cell.
+  // Not every engine can tell who will own a cell.
   byId("territory-option").hidden = !review.positions.some((position) => analysisOf(position)?.territory);
 }

@@ -140,6 +140,7 @@ export class Review extends Table {
     const { board, steps, variation } = this;
     const [last, chances] = [steps.at(-1), chancesOf(board.position)];
     const effects = describeEffects(steps.slice(-1));
+    const outlook = chances ? ` Chances: ${describeChances(chances)}.` : "";
     const [costliest] = this.mistakes ?? [];
     /** @type {Action[]} */
     const actions = [...choices];
@@ -152,7 +153,7 @@ export class Review extends Table {
     return {
       heading: variation.length ? "Your variation" : heading,
       news: last && `${seatName(last.seat)}: ${last.words}${effects && `; ${effects}`}.`,
-      text: board.winner ? describeVictory(board, board.winner) : chances && `Chances: ${describeChances(chances)}.`,
+      text: board.winner ? describeVictory(board, board.winner) : `${seatName(board.to_move ?? 1)} to move.${outlook}`,
       actions,
     };
   }
@@ -240,11 +241,12 @@ export class Review extends Table {
   resume() {
     if (this.variation.length || this.cursor === this.steps.length) super.resume();
     else this.seek(this.cursor);
-    if (!this.#isSurveying && !this.mistakes) this.#survey();
   }
 
   /** @param {() => boolean} isCurrent */
   async follow(isCurrent) {
+    // A survey that failed goes on from where it stopped.
+    if (!this.#isSurveying && !this.mistakes) this.#survey();
     const pace = sleep(this.#isReplaying ? REPLAY_PACE_MS : 0);
     await evaluate(this.board);
     if (isCurrent()) this.host.show();
