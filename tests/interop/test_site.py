@@ -229,16 +229,13 @@ def test_a_new_build_replaces_the_stored_one(page: Page, folder: Path, tmp_path:
     with closing(FileServer(out)) as host:
         page.goto(host.url)
         expect(page.locator("#site")).to_contain_text("Ready for offline play.")
+        (earlier,) = page.evaluate("caches.keys()")
         assert build(out).returncode == 0
         assert (out / "CNAME").exists() and not list(out.glob("networks/*"))
         page.evaluate("async () => { await (await navigator.serviceWorker.ready).update(); }")
-
-        def is_replaced() -> bool:
-            page.reload()
-            return "this site has no trained network" in page.locator("#site").inner_text()
-
-        wait_for("the new build", is_replaced)
-        wait_for("one stored build", lambda: len(page.evaluate("caches.keys()")) == 1)
+        wait_for("the earlier build to go", lambda: earlier not in page.evaluate("caches.keys()"))
+    page.reload()
+    expect(page.locator("#site")).to_contain_text("this site has no trained network")
 
 
 def test_bad_input_is_refused_before_anything_is_written(networks: list[Path], tmp_path: Path) -> None:
