@@ -31,7 +31,7 @@ const COLOURS = 6;
 /** The seconds between the labels of a time axis, up to a day. */
 const TIME_STEPS = [1, 5, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10_800, 21_600, 43_200];
 const DAY_MS = 86_400_000;
-const shortNumber = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 4 }).format;
+const shortNumber = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 6 }).format;
 
 /** @type {{key: string, x: number} | null} The place that is pointed at. It is kept here to outlast a live update. */
 let pointed = null;

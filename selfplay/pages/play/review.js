@@ -88,7 +88,7 @@ export class Review extends Table {
   }
 
   get goal() {
-    return "Review. Step through the game, or try any move.";
+    return `Step through the game, or try any move.${this.showsTerritory ? " Tints show expected territory." : ""}`;
   }
 
   get recentSteps() {

@@ -40,7 +40,8 @@ export function showBoard(table, preview) {
   const marks = {
     target,
     // Nearly every cell can take a ring, so those are only lit, and the other targets are marked more strongly.
-    lit: entry.isPlacing && !entry.hasBegun ? entry.targets : [],
+    // A review has enough on the board without that.
+    lit: entry.isPlacing && !entry.hasBegun && (!review || review.isGuessing) ? entry.targets : [],
     next: entry.isPlacing ? [] : entry.targets,
     picked: board.anchor === null ? picked : [board.anchor, ...picked],
   };
