@@ -15,6 +15,38 @@ pub fn legal_moves(position: &Position) -> Vec<Action> {
     legal
 }
 
+/// Returns the line that lists the legal moves of `position`.
+pub fn legal_line(position: &Position) -> String {
+    let moves: Vec<_> = legal_moves(position)
+        .into_iter()
+        .map(|action| notation::format(position, action))
+        .collect();
+    format!("legal {}", moves.join(" "))
+}
+
+/// Plays moves until a player has a choice, and returns them.
+///
+/// # Errors
+/// Fails if they end the game.
+pub fn play_forced(position: &mut Position) -> Result<Vec<String>, String> {
+    let mut played = Vec::new();
+    while let [forced] = legal_moves(position)[..] {
+        played.push(notation::format(position, forced));
+        position.apply(forced);
+    }
+    check_running(position).map(|()| played)
+}
+
+fn check_running(position: &Position) -> Result<(), String> {
+    match position.outcome() {
+        Some(outcome) => Err(format!(
+            "moves: the game is over, player {} has won",
+            outcome.winner
+        )),
+        None => Ok(()),
+    }
+}
+
 /// Cuts a message that may quote enormous input.
 pub fn shorten(message: &str) -> String {
     match message.char_indices().nth(MESSAGE_CHARS_MAX) {
@@ -52,13 +84,7 @@ pub fn position_of(request: &MoveRequest) -> Result<Position, String> {
     for (index, text) in request.moves.iter().enumerate() {
         play(&mut position, text).map_err(|error| format!("moves[{index}]: {error}"))?;
     }
-    match position.outcome() {
-        Some(outcome) => Err(format!(
-            "moves: the game is over, player {} has won",
-            outcome.winner
-        )),
-        None => Ok(position),
-    }
+    check_running(&position).map(|()| position)
 }
 
 /// Plays the move `text`, after any forced moves that were left out before it.

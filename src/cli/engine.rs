@@ -8,24 +8,17 @@ use riftmesh_learning::{Backend, DeviceChoice};
 use crate::cli::Exit;
 use crate::cli::common::model_set::load_models;
 use crate::output::print_line;
+use riftmesh_selfplay::engine::command::HELP;
 use riftmesh_selfplay::engine::session::EngineSession;
 
 /// Options of `engine`.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Commands, one per line:
-  hello                                   list the models and options
-  isready                                 answered by `readyok`
-  setoption name NAME value VALUE
-  newgame CONFIGURATION
-  position startpos|TEXT [moves MOVE...]
-  legal                                   list the legal moves
-  go [simulations N] [movetime MS] [level 1-10], or go infinite
-  stop, quit
+#[command(after_help = format!("\
+{HELP}
 
 Examples:
   printf 'newgame hex8_2p\\ngo movetime 500\\n' | riftmesh engine runs/net
-  riftmesh match hex8_2p 'engine:riftmesh engine runs/net -o level=3' random")]
+  riftmesh match hex8_2p 'engine:riftmesh engine runs/net -o level=3' random"))]
 pub struct EngineArgs {
     /// Models' folders, one per configuration, or `heuristic` for all others
     #[arg(value_name = "MODEL", default_value = "heuristic")]

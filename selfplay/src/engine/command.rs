@@ -10,7 +10,7 @@ use riftmesh_search::SIMULATIONS_MAX;
 use super::levels::{SIMULATIONS_DEFAULT, effort_of};
 
 /// The options, as `hello` announces them.
-pub const OPTIONS: [&str; 7] = [
+pub const OPTIONS: [&str; 8] = [
     "level type spin min 1 max 10",
     "simulations type spin min 0 max 100000",
     "movetime type spin min 1 max 86400000",
@@ -18,7 +18,22 @@ pub const OPTIONS: [&str; 7] = [
     "seed type spin min 0 max 18446744073709551615",
     "swap type check",
     "last_standing_rounds type spin min 1 max 255",
+    "skip_forced type check",
 ];
+
+/// The answer to `help`.
+pub const HELP: &str = "\
+Commands, one per line:
+  hello                                   list the models and options
+  isready                                 answered by `readyok`
+  setoption name NAME value VALUE
+  newgame CONFIGURATION
+  position startpos|TEXT [moves MOVE...]
+  show                                    draw the board and print the position
+  legal                                   list the legal moves
+  encode [SLIDE]                          print a network's inputs and actions
+  go [simulations N] [movetime MS] [level 1-10], or go infinite
+  stop, quit, help";
 
 /// A line sent to an engine.
 #[derive(Debug, PartialEq)]
@@ -35,10 +50,16 @@ pub enum EngineCommand {
         text: Option<String>,
         moves: Vec<String>,
     },
+    Show,
     Legal,
+    /// The decision in the position or, after a slide, the second decision of a recovery.
+    Encode {
+        slide: Option<String>,
+    },
     Go(GoLimits),
     Stop,
     Quit,
+    Help,
 }
 
 impl EngineCommand {
@@ -68,13 +89,19 @@ impl EngineCommand {
             ["position", ..] => {
                 return Err("expected `position startpos|TEXT [moves MOVE...]`".to_owned());
             }
+            ["show"] => Self::Show,
             ["legal"] => Self::Legal,
+            ["encode"] => Self::Encode { slide: None },
+            ["encode", slide] => Self::Encode {
+                slide: Some(slide.to_owned()),
+            },
             ["go", ref limits @ ..] => Self::Go(GoLimits::parse(limits)?),
             ["stop"] => Self::Stop,
             ["quit"] => Self::Quit,
+            ["help"] => Self::Help,
             _ => {
                 return Err(format!(
-                    "expected hello, isready, setoption, newgame, position, legal, go, stop or quit, found `{line}`"
+                    "expected hello, isready, setoption, newgame, position, show, legal, encode, go, stop, quit or help, found `{line}`"
                 ));
             }
         })
@@ -167,6 +194,8 @@ pub struct EngineOptions {
     pub seed: u64,
     pub swap: bool,
     pub last_standing_rounds: Option<NonZeroU8>,
+    /// True if a position is advanced to the next choice.
+    pub skip_forced: bool,
 }
 
 impl EngineOptions {
@@ -174,11 +203,8 @@ impl EngineOptions {
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         match name {
             "seed" => self.seed = number(name, value, 0, u64::MAX)?,
-            "swap" => {
-                self.swap = value
-                    .parse()
-                    .map_err(|_| format!("swap: expected true or false, found `{value}`"))?
-            }
+            "swap" => self.swap = switch(name, value)?,
+            "skip_forced" => self.skip_forced = switch(name, value)?,
             "last_standing_rounds" => {
                 self.last_standing_rounds = NonZeroU8::new(number(name, value, 1, 255)? as u8)
             }
@@ -190,6 +216,11 @@ impl EngineOptions {
         }
         Ok(())
     }
+}
+
+fn switch(name: &str, text: &str) -> Result<bool, String> {
+    text.parse()
+        .map_err(|_| format!("{name}: expected true or false, found `{text}`"))
 }
 
 fn number(name: &str, text: &str, min: u64, max: u64) -> Result<u64, String> {

@@ -14,7 +14,7 @@ use riftmesh_userio::path::parse_path;
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::PROTOCOL;
-use super::game::{legal_moves, parse_legal, shorten};
+use super::game::{legal_line, legal_moves, parse_legal, shorten};
 use super::lines::{InputLine, read_lines};
 
 const READY_DEADLINE: Duration = Duration::from_secs(20);
@@ -28,6 +28,8 @@ pub struct ExternalEngine {
     lines: Receiver<InputLine>,
     simulations: Option<u32>,
     takes_seed: bool,
+    /// True if the engine asked for the legal moves of each position. Other engines may refuse that line.
+    wants_legal: bool,
     /// The value of the engine's option `swap`.
     swap: bool,
 }
@@ -57,6 +59,7 @@ impl ExternalEngine {
             lines,
             simulations,
             takes_seed: false,
+            wants_legal: false,
             swap: false,
         };
         let version = engine.ask("hello", "hellook", READY_DEADLINE)?;
@@ -88,7 +91,11 @@ impl ExternalEngine {
             .simulations
             .map(|count| format!(" simulations {count}"))
             .unwrap_or_default();
-        let mut request = format!("position {position}\ngo{limit}");
+        let legal = match self.wants_legal {
+            true => legal_line(position) + "\n",
+            false => String::new(),
+        };
+        let mut request = format!("position {position}\n{legal}go{limit}");
         if self.swap != position.swap_open() {
             self.swap = position.swap_open();
             request = format!("setoption name swap value {}\n{request}", self.swap);
@@ -128,6 +135,7 @@ impl ExternalEngine {
             match line.split_whitespace().collect::<Vec<_>>()[..] {
                 ["error", ..] => bail!("it said `{}`", shorten(&line)),
                 ["option", "name", "seed", ..] => self.takes_seed = true,
+                ["wants", "legal"] => self.wants_legal = true,
                 [first, ref rest @ ..] if first == keyword => {
                     return Ok(rest.first().unwrap_or(&"").to_string());
                 }

@@ -1,6 +1,7 @@
 //! Both ends of the engine's text protocol (`docs/programming/engine.md`).
 
 pub mod command;
+mod encoding;
 pub mod external;
 mod inbox;
 mod lines;

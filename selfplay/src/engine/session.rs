@@ -7,11 +7,13 @@ use riftmesh_api::play::MoveRequest;
 use riftmesh_learning::Backend;
 use riftmesh_learning::matches::analysis::{Analysis, AnalysisResult, AnalysisTask};
 use riftmesh_learning::net::evaluator::CountingEvaluator;
+use riftmesh_rules::diagram::{ColourMode, Diagram};
 use riftmesh_rules::{Configuration, Position, notation};
 use riftmesh_search::Step;
 
-use super::command::{EngineCommand, EngineOptions, GoLimits, OPTIONS};
-use super::game::{legal_moves, position_of, shorten};
+use super::command::{EngineCommand, EngineOptions, GoLimits, HELP, OPTIONS};
+use super::encoding::EncodedDecision;
+use super::game::{legal_line, play_forced, position_of, shorten};
 use super::inbox::Inbox;
 use super::lines::{InputLine, read_lines};
 use super::models::ModelSet;
@@ -29,6 +31,8 @@ pub struct EngineSession<'a> {
     /// The current game's configuration and evaluator.
     game: Option<(Configuration, Box<dyn CountingEvaluator>)>,
     position: Option<Position>,
+    /// The moves that `skip_forced` played to reach the position.
+    skipped: Vec<String>,
     say: &'a dyn Fn(&str),
 }
 
@@ -41,6 +45,7 @@ impl<'a> EngineSession<'a> {
             options: EngineOptions::default(),
             game: None,
             position: None,
+            skipped: Vec::new(),
             say,
         }
     }
@@ -92,19 +97,28 @@ impl<'a> EngineSession<'a> {
                 self.set_position(None, Vec::new())?;
             }
             EngineCommand::Position { text, moves } => self.set_position(text, moves)?,
-            EngineCommand::Legal => {
-                let position = self.position.as_ref().ok_or(NO_POSITION)?;
-                let moves: Vec<_> = legal_moves(position)
-                    .into_iter()
-                    .map(|action| notation::format(position, action))
-                    .collect();
-                (self.say)(&format!("legal {}", moves.join(" ")));
+            EngineCommand::Show => {
+                let position = self.position()?;
+                let diagram = Diagram::of(position).draw(ColourMode::Plain);
+                diagram.lines().for_each(self.say);
+                (self.say)(&format!("position {position}"));
             }
+            EngineCommand::Legal => (self.say)(&legal_line(self.position()?)),
+            EngineCommand::Encode { slide } => {
+                let encoded = EncodedDecision::new(self.position()?, slide.as_deref())?;
+                let json = serde_json::to_string(&encoded).map_err(|error| error.to_string())?;
+                (self.say)(&format!("encoding {json}"));
+            }
+            EngineCommand::Help => HELP.lines().for_each(self.say),
             EngineCommand::Go(limits) => self.go(limits.over(self.options.limits), inbox)?,
             // A `stop` may cross the move on its way.
             EngineCommand::Stop | EngineCommand::Quit => {}
         }
         Ok(())
+    }
+
+    fn position(&self) -> Result<&Position, &'static str> {
+        self.position.as_ref().ok_or(NO_POSITION)
     }
 
     fn greet(&self) {
@@ -143,7 +157,7 @@ impl<'a> EngineSession<'a> {
                     .0,
             ),
         };
-        let position = position_of(&MoveRequest {
+        let mut position = position_of(&MoveRequest {
             configuration,
             position: text,
             moves,
@@ -151,6 +165,10 @@ impl<'a> EngineSession<'a> {
             last_standing_rounds: self.options.last_standing_rounds,
             ..MoveRequest::default()
         })?;
+        self.skipped = match self.options.skip_forced {
+            true => play_forced(&mut position)?,
+            false => Vec::new(),
+        };
         self.select(position.configuration())?;
         self.position = Some(position);
         Ok(())
@@ -162,6 +180,11 @@ impl<'a> EngineSession<'a> {
             .as_ref()
             .zip(self.game.as_mut())
             .ok_or(NO_POSITION)?;
+        // The skipped moves may have passed over a whole turn, so the caller cannot know who moves.
+        if let Some(seat) = position.to_move().filter(|_| !self.skipped.is_empty()) {
+            let skipped = self.skipped.join(" ");
+            (self.say)(&format!("info seat {seat} forced {skipped}"));
+        }
         let effort = limits.effort((TREE_CELLS_MAX / position.geometry().cells()) as u32);
         let mut analysis = Analysis::new(AnalysisTask::new(
             position.clone(),

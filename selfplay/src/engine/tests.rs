@@ -188,6 +188,46 @@ fn commands_wait_for_the_search_before_them() {
 }
 
 #[test]
+fn skip_forced_reaches_the_next_choice() {
+    let turn = "newgame hex8_2p\nposition startpos moves P30x2 M30-32\ngo simulations 2";
+    assert_eq!(talk(turn).last().unwrap(), "bestmove nl");
+    let lines = talk(format!("setoption name skip_forced value true\n{turn}"));
+    assert_eq!(lines[0], "info seat 2 forced nl nt");
+    assert!(lines.last().unwrap().starts_with("bestmove P"), "{lines:?}");
+}
+
+#[test]
+fn show_ends_with_the_command_that_sets_its_position() {
+    let lines = talk("newgame hex8_2p\nposition startpos moves P30x2\nshow");
+    assert!(
+        lines[0].starts_with("hex8_2p: player 1 to move"),
+        "{lines:?}"
+    );
+    assert_eq!(talk(format!("{}\nshow", lines.last().unwrap())), lines);
+}
+
+#[test]
+fn help_names_every_command() {
+    let help = talk("help").concat();
+    let error = talk("what").concat();
+    let (_, expected) = error.split_once("expected ").unwrap();
+    let (commands, _) = expected.split_once(", found").unwrap();
+    for command in commands.replace(" or ", ", ").split(", ") {
+        assert!(help.contains(&format!(" {command}")), "{command}");
+    }
+}
+
+#[test]
+fn encode_prints_one_line_of_json() {
+    let lines = talk("newgame square8_2p\nencode\nencode R1-2");
+    let json = lines[0].strip_prefix("encoding ").unwrap();
+    let json: serde_json::Value = serde_json::from_str(json).unwrap();
+    let first = serde_json::json!({"index": 0, "move": "P0x1"});
+    assert_eq!(json["actions"][0], first);
+    assert!(lines[1].starts_with("error `R1-2` is not among"));
+}
+
+#[test]
 fn a_carriage_return_ends_a_line() {
     assert_eq!(
         talk("newgame hex8_2p\rlegal\r"),
@@ -238,6 +278,9 @@ fn random_input_never_stops_the_engine() {
         "newgame",
         "setoption name swap value",
         "legal",
+        "show",
+        "encode",
+        "setoption name skip_forced value",
         "",
     ];
     let words = [
