@@ -4,7 +4,7 @@ use riftmesh_api::answers::LeaderAnswer;
 
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, ask_and_print};
-use crate::output::print_line;
+use crate::output::print_text;
 use crate::output::status::leader_line;
 
 /// The examples in `leader --help`.
@@ -19,7 +19,7 @@ pub fn run(args: &AskArgs) -> anyhow::Result<Exit> {
     ask_and_print(
         args,
         "/v1/leader",
-        |leader: &LeaderAnswer| print_line(&leader_line(leader)),
+        |leader: &LeaderAnswer| print_text(&leader_line(leader)),
         |leader| {
             if leader.confirmed {
                 Exit::Ok

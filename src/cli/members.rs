@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
-use riftmesh_api::answers::{Envelope, MemberAnswer, ReportAnswer};
+use riftmesh_api::answers::{Envelope, MemberAnswer};
 use riftmesh_api::client::Asker;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::time::wall_clock;
@@ -14,15 +14,17 @@ use serde_json::{Map, Value};
 
 use crate::cli::Exit;
 use crate::cli::common::members::{
-    MemberFilter, fetch_filtered_members, format_address, format_state,
+    MemberFilter, devices, fetch_filtered_members, format_address, format_state, load,
 };
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::units::micros;
 use crate::interrupt::exit_when_stdout_closes;
+use crate::output::Column::{Spare, Whole, Wide};
+use crate::output::terminal::page;
 use crate::output::{
-    Colour, eprint_line, is_ansi_terminal, is_open, json, page, paint, print_line, source,
-    table_lines, write,
+    eprint_line, is_ansi_terminal, is_open, json, or_dash, print_line, staleness, table_lines,
+    write,
 };
 
 /// Member fields that change constantly and are not reported as changes.
@@ -31,6 +33,8 @@ const VOLATILE_FIELDS: [&str; 5] = ["since_ms", "rtt_us", "drained_in_ms", "repo
 /// Options of `members`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
+`riftmesh node list` shows what the nodes work on.
+
 Examples:
   riftmesh members --state suspect,down
   riftmesh members --role worker --label big-memory
@@ -116,37 +120,36 @@ fn watch(
 fn lines(envelope: &Envelope<Vec<MemberAnswer>>) -> Vec<String> {
     let mut lines = table_lines(
         &[
-            "NAME",
-            "ID",
-            "ROLE",
-            "ZONE",
-            "STATE",
-            "FOR",
-            "INCARNATION",
-            "ADDRESS",
-            "HTTP",
-            "RTT",
-            "SLOTS",
-            "JOBS",
-            "LOAD",
-            "DEVICES",
+            Whole("NAME"),
+            Wide("ID"),
+            Whole("ROLE"),
+            Spare("ZONE", 3),
+            Whole("STATE"),
+            Spare("FOR", 2),
+            Wide("INCARNATION"),
+            Spare("ADDRESS", 1),
+            Wide("HTTP"),
+            Spare("RTT", 4),
+            Wide("SLOTS"),
+            Wide("JOBS"),
+            Wide("LOAD"),
+            Wide("DEVICES"),
         ],
         envelope.answer.iter().map(row),
     );
-    lines.push(paint(Colour::Dim, &source(envelope)));
+    lines.extend(staleness(envelope));
     lines
 }
 
 fn row(member: &MemberAnswer) -> Vec<String> {
-    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     vec![
         member.name.clone(),
         member.node.to_string(),
-        or_dash(member.role.map(|role| role.to_string())),
+        or_dash(member.role),
         or_dash(member.zone.clone()),
         format_state(member),
-        or_dash(member.since_ms.map(|ms| Millis(ms).to_string())),
-        or_dash(member.generation.map(|generation| generation.to_string())),
+        or_dash(member.since_ms.map(Millis)),
+        or_dash(member.generation),
         format_address(member),
         or_dash(member.http.clone()),
         or_dash(member.rtt_us.map(micros)),
@@ -155,29 +158,6 @@ fn row(member: &MemberAnswer) -> Vec<String> {
         or_dash(member.report.as_ref().map(load)),
         or_dash(member.report.as_ref().and_then(devices)),
     ]
-}
-
-/// Formats CPU and memory usage.
-pub fn load(reported: &ReportAnswer) -> String {
-    let load = &reported.report.load;
-    let memory = 100 * u64::from(load.memory_used_mib) / u64::from(load.memory_mib.max(1));
-    format!("{}% mem {memory}%", load.cpu_percent)
-}
-
-/// Formats the GPUs grouped by model, such as `8x NVIDIA H200`.
-pub fn devices(reported: &ReportAnswer) -> Option<String> {
-    let mut kinds: Vec<(&str, usize)> = Vec::new();
-    for device in &reported.report.devices {
-        match kinds.iter_mut().find(|(model, _)| *model == device.model) {
-            Some((_, count)) => *count += 1,
-            None => kinds.push((&device.model, 1)),
-        }
-    }
-    let kinds: Vec<_> = kinds
-        .into_iter()
-        .map(|(model, count)| format!("{count}x {model}"))
-        .collect();
-    (!kinds.is_empty()).then(|| kinds.join(", "))
 }
 
 /// A change to a member between two polls.
@@ -287,7 +267,7 @@ fn differences(before: &[MemberAnswer], now: &[MemberAnswer], at: Millis) -> Vec
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use riftmesh_api::answers::{DeviceReport, LoadReport, NodeReport};
+    use riftmesh_api::answers::{DeviceReport, LoadReport, NodeReport, ReportAnswer};
     use riftmesh_base::{Role, SessionId};
 
     use super::*;

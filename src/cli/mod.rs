@@ -40,8 +40,11 @@ mod snapshot;
 mod status;
 mod token;
 mod up;
+mod wide;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use std::ffi::OsString;
+
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use riftmesh_learning::gpu::catch_fault;
 use riftmesh_storage::panic_guard::is_panic_caught;
 
@@ -59,7 +62,8 @@ pub use exit::Exit;
     help_template = help::TEMPLATE,
     after_help = help::overview(),
     disable_help_subcommand = true,
-    mut_subcommands(common::parsers::with_value_parsers)
+    mut_subcommands(common::parsers::with_value_parsers),
+    mut_subcommands(wide::with_wide_option)
 )]
 struct Cli {
     #[command(subcommand)]
@@ -88,7 +92,7 @@ enum Command {
     /// Show each voter and how many may fail
     #[command(after_help = quorum::QUORUM_EXAMPLES)]
     Quorum(AskArgs),
-    /// List the nodes and their liveness, or watch for changes
+    /// List the nodes' liveness and addresses, or watch for changes
     Members(members::MembersArgs),
     /// Diagnose connections and failure detection between nodes
     #[command(subcommand)]
@@ -105,7 +109,7 @@ enum Command {
     /// List, import, export, promote and reject models
     #[command(subcommand)]
     Model(model::ModelCommand),
-    /// List a configuration's players by strength
+    /// List each configuration's players by strength
     Ratings(ratings::RatingsArgs),
     /// Choose what the cluster learns, and with which share of its time
     #[command(subcommand)]
@@ -203,7 +207,7 @@ fn parse_and_run() -> Exit {
             return Exit::Usage;
         }
     };
-    let cli = match Cli::try_parse_from(complete) {
+    let cli = match parse(complete) {
         Ok(cli) => cli,
         Err(error) => return help::explain(&error),
     };
@@ -214,6 +218,12 @@ fn parse_and_run() -> Exit {
             Exit::Failed
         }
     }
+}
+
+fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
+    let matches = Cli::command().try_get_matches_from(words)?;
+    wide::apply(&matches);
+    Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut Cli::command()))
 }
 
 /// Formats an error with its causes, skipping a cause that the message already ends with.

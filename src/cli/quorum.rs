@@ -4,6 +4,7 @@ use riftmesh_api::answers::QuorumAnswer;
 
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::output::Column::{Spare, Whole};
 use crate::output::status::quorum_line;
 use crate::output::{age, print_line, table};
 
@@ -30,7 +31,13 @@ fn print_quorum(quorum: &QuorumAnswer) {
     print_line(&quorum_line(quorum));
     table(
         &[
-            "VOTER", "ID", "ADDRESS", "ROLE", "GOSSIP", "LAG", "LAST ACK",
+            Whole("VOTER"),
+            Spare("ID", 2),
+            Spare("ADDRESS", 1),
+            Whole("ROLE"),
+            Whole("GOSSIP"),
+            Whole("LAG"),
+            Whole("LAST ACK"),
         ],
         quorum.voters.iter().map(|voter| {
             vec![

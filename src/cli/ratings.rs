@@ -1,69 +1,133 @@
-//! `ratings`: lists a configuration's players by strength.
+//! `ratings`: lists each configuration's players by strength.
 
 use clap::Args;
-use riftmesh_api::data::{RatingsAnswer, WinCount};
+use riftmesh_api::answers::{Envelope, ProgressAnswer};
+use riftmesh_api::client::AskError;
+use riftmesh_api::data::{RatingRow, RatingsAnswer, WinCount};
 use riftmesh_base::ConfigurationName;
+use riftmesh_statemachine::job::Player;
 
 use crate::cli::Exit;
+use crate::cli::common::order::report_failure;
 use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::cli::common::values::parse_configuration;
-use crate::output::{print_line, table};
+use crate::output::Column::{Cut, Spare, Whole};
+use crate::output::terminal::fitted_size;
+use crate::output::{Colour, json, paint, print_freshness, print_line, print_text, table};
+
+/// A rating from fewer games is mostly luck, so it is listed after the others.
+const GAMES_MIN: u64 = 20;
 
 /// Options of `ratings`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 `#7@16` is model 7 at 16 simulations per decision. Random play has 0 Elo, and
 ERROR is one standard error. Ratings of different configurations do not compare.
+Players with fewer than 20 games come last.
 
 Examples:
+  riftmesh ratings
   riftmesh ratings hex8_2p
   riftmesh ratings square8_3p --json
 Exit codes: 0 listed, 3 no node answered")]
 pub struct RatingsArgs {
-    /// Board and players, such as `hex8_2p`
+    /// Board and players, such as `hex8_2p`; omit it for all configurations
     #[arg(value_parser = parse_configuration)]
-    configuration: ConfigurationName,
+    configuration: Option<ConfigurationName>,
     #[command(flatten)]
     ask: AskArgs,
 }
 
 /// Runs `ratings`.
 pub fn run(args: &RatingsArgs) -> anyhow::Result<Exit> {
-    let path = format!("/v1/ratings/{}", args.configuration);
-    ask_and_print(&args.ask, &path, print, |_| Exit::Ok)
+    if let Some(name) = &args.configuration {
+        let print = |ratings: &RatingsAnswer| {
+            print(ratings);
+            print_legend(std::slice::from_ref(ratings));
+        };
+        return ask_and_print(&args.ask, &path(name), print, |_| Exit::Ok);
+    }
+    let envelope = match fetch_all(&args.ask) {
+        Ok(envelope) => envelope,
+        Err(error) => return Ok(report_failure(&error)),
+    };
+    if args.ask.json {
+        return json(&envelope).map(|()| Exit::Ok);
+    }
+    if envelope.answer.is_empty() {
+        print_line("the cluster has no configuration yet");
+    }
+    for ratings in &envelope.answer {
+        if is_played(ratings) {
+            print_line(&paint(Colour::Bold, ratings.configuration.as_str()));
+        }
+        print(ratings);
+    }
+    print_legend(&envelope.answer);
+    print_freshness(&envelope);
+    Ok(Exit::Ok)
+}
+
+fn path(name: &ConfigurationName) -> String {
+    format!("/v1/ratings/{name}")
+}
+
+fn fetch_all(ask: &AskArgs) -> Result<Envelope<Vec<RatingsAnswer>>, AskError> {
+    let asker = ask.asker();
+    let progress = asker.get::<Vec<ProgressAnswer>>("/v1/progress")?;
+    let each = progress.answer.iter();
+    let each = each.map(|one| Ok(asker.get(&path(&one.configuration))?.answer));
+    let all = each.collect::<Result<_, AskError>>()?;
+    Ok(progress.with(all))
+}
+
+fn is_played(ratings: &RatingsAnswer) -> bool {
+    ratings.players.iter().any(|row| row.games > 0)
 }
 
 fn print(ratings: &RatingsAnswer) {
-    if ratings.players.iter().all(|row| row.games == 0) {
+    if !is_played(ratings) {
         return print_line(&format!(
             "no match of {} has been played yet",
             ratings.configuration
         ));
     }
-    table(
-        &[
-            "PLAYER",
-            "ELO",
-            "ERROR",
-            "GAMES",
-            "BEATS RANDOM",
-            "BEATS HEURISTIC",
-        ],
-        ratings.players.iter().map(|row| {
-            vec![
-                format!(
-                    "{}{}",
-                    row.name,
-                    if row.champion { " champion" } else { "" }
-                ),
-                format!("{:.0}", row.elo),
-                format!("{:.0}", row.elo_error),
-                row.games.to_string(),
-                win_rate(row.against_random),
-                win_rate(row.against_heuristic),
-            ]
-        }),
-    );
+    let header = [
+        Whole("PLAYER"),
+        Whole("ELO"),
+        Whole("ERROR"),
+        Whole("GAMES"),
+        Spare("BEATS RANDOM", 2),
+        Spare("BEATS HEURISTIC", 1),
+        Cut("NOTE"),
+    ];
+    // Random play is 0 by definition.
+    let is_guess = |row: &RatingRow| row.games < GAMES_MIN && row.player != Player::Random;
+    let mut players: Vec<_> = ratings.players.iter().collect();
+    players.sort_by_key(|row| is_guess(row));
+    let rows = players.into_iter().map(|row| {
+        let champion = if row.champion { " champion" } else { "" };
+        vec![
+            format!("{}{champion}", row.name),
+            // Unlike a float, an integer never prints as `-0`.
+            (row.elo.round() as i64).to_string(),
+            format!("{:.0}", row.elo_error),
+            row.games.to_string(),
+            win_rate(row.against_random),
+            win_rate(row.against_heuristic),
+            if is_guess(row) { "few games" } else { "" }.to_owned(),
+        ]
+    });
+    table(&header, rows);
+}
+
+/// Explains the names of models to a person at a terminal.
+fn print_legend(all: &[RatingsAnswer]) {
+    let mut players = all.iter().flat_map(|ratings| &ratings.players);
+    if fitted_size().is_some() && players.any(|row| row.name.contains('@')) {
+        let legend = "#7@16 is model 7 with 16 simulations per decision; @0 is without search";
+        print_text(&paint(Colour::Dim, legend));
+    }
 }
 
 /// Formats results as `95 % of 40`.

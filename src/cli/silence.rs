@@ -13,6 +13,7 @@ use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use crate::cli::Exit;
 use crate::cli::common::order::{OrderArgs, order, report_failure};
 use crate::cli::common::query::AskArgs;
+use crate::output::Column::{Cut, Spare, Whole};
 use crate::output::{json, print_freshness, table};
 
 const REASON_BYTES_MAX: usize = 500;
@@ -140,7 +141,16 @@ fn list(ask: &AskArgs) -> anyhow::Result<Exit> {
             reason,
         ]
     });
-    table(&["CODE", "SUBJECT", "ENDS IN", "BY", "REASON"], rows);
+    table(
+        &[
+            Whole("CODE"),
+            Whole("SUBJECT"),
+            Whole("ENDS IN"),
+            Spare("BY", 1),
+            Cut("REASON"),
+        ],
+        rows,
+    );
     print_freshness(&envelope);
     Ok(Exit::Ok)
 }

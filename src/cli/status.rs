@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use riftmesh_api::answers::{ClusterStatus, Envelope, Health, ProgressAnswer};
+use riftmesh_api::answers::{ClusterStatus, Envelope, Health};
 use riftmesh_api::client::{AskError, CallFailure};
 use riftmesh_base::Millis;
 use riftmesh_base::duration::parse_duration;
@@ -11,9 +11,10 @@ use riftmesh_base::duration::parse_duration;
 use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
-use crate::output::problems::problem_lines;
-use crate::output::status::{leader_line, quorum_line, rating};
-use crate::output::{Colour, count, eprint_line, json, paint, print_freshness, print_line};
+use crate::output::problems::{problem_lines, problem_lines_within};
+use crate::output::status::{leader_line, progress_table, quorum_line};
+use crate::output::terminal::{TerminalSize, fitted_size, height, wrap};
+use crate::output::{Colour, count, eprint_line, json, paint, print_line, staleness};
 
 /// The examples in `status --help`.
 pub const STATUS_EXAMPLES: &str = "\
@@ -28,6 +29,9 @@ Exit codes: 0 healthy or as awaited, 1 degraded, 2 no quorum, 3 no node answered
 /// The pause between two queries of `--wait`.
 const POLL_EVERY: Duration = Duration::from_millis(500);
 
+/// The problems get this many rows even on a screen that is too small for the rest.
+const PROBLEM_ROWS_MIN: usize = 3;
+
 /// The options of `status`.
 #[derive(Debug, Args)]
 pub struct StatusArgs {
@@ -37,7 +41,7 @@ pub struct StatusArgs {
     /// Stop waiting after this time, and exit with the code of the last state
     #[arg(long, requires = "wait", value_parser = parse_duration, default_value = "5m")]
     timeout: Duration,
-    /// Show every problem, not only the first three of each kind
+    /// Show every problem in full, however many lines that takes
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -68,8 +72,7 @@ pub fn run(args: &StatusArgs) -> anyhow::Result<Exit> {
     if args.ask.json {
         json(&envelope)?;
     } else {
-        print_status(&envelope.answer, args.all);
-        print_freshness(&envelope);
+        print_line(&lines(&envelope, args.all, fitted_size()).join("\n"));
     }
     let health = envelope.answer.health;
     Ok(if args.accepts(health) {
@@ -119,77 +122,73 @@ fn obstacle(status: &ClusterStatus) -> String {
     )
 }
 
-fn print_status(status: &ClusterStatus, all: bool) {
+/// Formats the status. On a `screen`, the problems get the rows that the rest leaves, unless `all` is set.
+fn lines(
+    envelope: &Envelope<ClusterStatus>,
+    all: bool,
+    screen: Option<TerminalSize>,
+) -> Vec<String> {
+    let status = &envelope.answer;
+    let room = screen.map(|size| size.columns);
+    let wrapped = |line: String| match room {
+        Some(columns) => wrap(&line, "  ", columns),
+        None => vec![line],
+    };
+    let head = wrapped(headline(status));
+    let mut tail: Vec<_> = cluster_lines(status)
+        .into_iter()
+        .flat_map(wrapped)
+        .collect();
+    tail.extend(progress_table(&status.progress, room));
+    tail.extend(staleness(envelope).into_iter().flat_map(wrapped));
+
+    let (details, columns) = (
+        &status.problem_details,
+        room.unwrap_or(TerminalSize::STANDARD.columns),
+    );
+    let problems = match screen {
+        // A node of an older build sends only sentences.
+        _ if details.is_empty() => {
+            let line = |problem: &String| format!("  {}", paint(Colour::Yellow, problem));
+            status.problems.iter().map(line).flat_map(wrapped).collect()
+        }
+        Some(size) if !all => {
+            // The shell's next prompt takes a row too.
+            let used = height(&head, columns) + height(&tail, columns) + 1;
+            let rows = size.rows.saturating_sub(used).max(PROBLEM_ROWS_MIN);
+            problem_lines_within(details, TerminalSize { rows, columns })
+        }
+        _ => problem_lines(details, all, columns),
+    };
+    [head, problems, tail].concat()
+}
+
+fn headline(status: &ClusterStatus) -> String {
     let colour = match status.health {
         Health::Healthy => Colour::Green,
         Health::Degraded => Colour::Yellow,
         Health::NoQuorum => Colour::Red,
     };
     let cluster = status.cluster.as_deref().unwrap_or("(not founded)");
-    print_line(&format!(
-        "cluster {cluster}: {}",
-        paint(colour, &status.health.to_string())
-    ));
-    for line in problem_lines(&status.problem_details, all) {
-        print_line(&line);
-    }
-    // A node of an older build sends only sentences.
-    if status.problem_details.is_empty() {
-        for problem in &status.problems {
-            print_line(&format!("  {}", paint(Colour::Yellow, problem)));
-        }
-    }
-    print_line(&leader_line(&status.leader));
-    print_line(&quorum_line(&status.quorum));
-    print_line(&format!(
-        "members {} of {} up, {} with {}",
-        status.members_up,
-        status.members,
-        count(status.sessions, "worker session"),
-        count(status.slots as usize, "slot")
-    ));
-    let jobs = &status.jobs;
-    print_line(&format!(
-        "jobs {} running, {} ready, {} waiting, {} done, {} dead",
-        jobs.running, jobs.ready, jobs.waiting, jobs.done, jobs.dead
-    ));
-    let progress = status.progress.iter();
-    progress.for_each(|progress| print_line(&progress_lines(progress)));
+    let health = paint(colour, &status.health.to_string());
+    format!("cluster {cluster}: {health}")
 }
 
-/// Formats a configuration's training progress, share of the time and champion.
-fn progress_lines(progress: &ProgressAnswer) -> String {
-    let champion = progress.champion.as_ref().map_or_else(
-        || "the untrained network".to_owned(),
-        |champion| {
-            format!(
-                "#{} {} rated {}",
-                champion.number,
-                champion.model.short(),
-                rating(champion.rating_milli_elo)
-            )
-        },
-    );
-    let promoted = progress
-        .verdicts
-        .iter()
-        .filter(|verdict| verdict.promoted)
-        .count();
-    let share = progress.learning.as_ref().map(|learning| {
+fn cluster_lines(status: &ClusterStatus) -> [String; 4] {
+    let jobs = &status.jobs;
+    [
+        leader_line(&status.leader),
+        quorum_line(&status.quorum),
         format!(
-            "\n  share {:.0} %: {}",
-            learning.share * 100.0,
-            learning.reason
-        )
-    });
-    format!(
-        "{} {}: {} games, {} rows{}\n  champion {champion}; {}, {}",
-        progress.configuration,
-        progress.phase,
-        progress.games,
-        progress.rows,
-        share.unwrap_or_default(),
-        count(progress.verdicts.len(), "verdict"),
-        count(promoted, "promotion")
-    )
+            "members {} of {} up, {} with {}",
+            status.members_up,
+            status.members,
+            count(status.sessions, "worker session"),
+            count(status.slots as usize, "slot")
+        ),
+        format!(
+            "jobs {} running, {} ready, {} waiting, {} done, {} dead",
+            jobs.running, jobs.ready, jobs.waiting, jobs.done, jobs.dead
+        ),
+    ]
 }

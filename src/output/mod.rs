@@ -2,17 +2,22 @@
 
 pub mod problems;
 pub mod status;
+mod table;
+pub mod terminal;
 
 use std::borrow::Cow;
 use std::ffi::OsStr;
 use std::io::{self, IsTerminal, Write};
 use std::sync::OnceLock;
 
-use comfy_table::{ContentArrangement, Table, presets};
-use riftmesh_api::answers::Envelope;
+use riftmesh_api::answers::{Envelope, ReadMode};
 use riftmesh_base::text::{is_printable, printable};
 use riftmesh_rules::diagram::ColourMode;
+use riftmesh_statemachine::job::JobPhase;
 use serde::Serialize;
+
+pub use self::table::{Column, table, table_lines, table_within, wrapped};
+use self::terminal::{TerminalSize, wrap};
 
 /// The first error from writing to stdout. Once it is set, further output is dropped.
 static STDOUT_ERROR: OnceLock<io::Error> = OnceLock::new();
@@ -21,6 +26,14 @@ static STDOUT_ERROR: OnceLock<io::Error> = OnceLock::new();
 pub fn print_line(line: &str) {
     let line = escape_for_terminal(line, io::stdout().is_terminal());
     write(&format!("{line}\n"));
+}
+
+/// Writes a sentence to stdout. A terminal gets it broken between words.
+pub fn print_text(text: &str) {
+    match TerminalSize::of_stdout() {
+        Some(size) => print_line(&wrap(text, "  ", size.columns).join("\n")),
+        None => print_line(text),
+    }
 }
 
 /// Escapes control characters for a terminal, because text such as job errors and zone names is untrusted. Line breaks,
@@ -95,13 +108,18 @@ pub fn json<T: Serialize>(value: &T) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints the footer of a human-readable response; see [`source`].
+/// Prints the [`staleness`] of a response, if it has any.
 pub fn print_freshness<T>(envelope: &Envelope<T>) {
-    print_line(&paint(Colour::Dim, &source(envelope)));
+    if let Some(line) = staleness(envelope) {
+        print_text(&line);
+    }
 }
 
-/// Describes which node responded and how up to date it is.
-pub fn source<T>(envelope: &Envelope<T>) -> String {
+/// Describes which node responded and how old its knowledge is, unless a quorum confirmed the response.
+pub fn staleness<T>(envelope: &Envelope<T>) -> Option<String> {
+    if envelope.mode == ReadMode::Linearizable {
+        return None;
+    }
     let known = [
         envelope.applied_index.map(|at| format!("index {at}")),
         envelope.term.map(|term| format!("term {term}")),
@@ -114,7 +132,7 @@ pub fn source<T>(envelope: &Envelope<T>) -> String {
         .into_iter()
         .chain(known.into_iter().flatten())
         .collect();
-    parts.join(", ")
+    Some(paint(Colour::Yellow, &parts.join(", ")))
 }
 
 /// Formats a count with its noun, such as `1 verdict` or `2 verdicts`.
@@ -123,6 +141,19 @@ pub fn count(number: usize, thing: &str) -> String {
         1 => format!("1 {thing}"),
         _ => format!("{number} {thing}s"),
     }
+}
+
+/// Returns the word for a job's state. JSON keeps its released name `leased` for a running job.
+pub fn job_state(phase: JobPhase) -> &'static str {
+    match phase {
+        JobPhase::Leased => "running",
+        other => other.as_str(),
+    }
+}
+
+/// Returns the text of a table's cell that may have no value.
+pub fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
 /// A text style.
@@ -138,29 +169,6 @@ pub enum Colour {
     Dim,
     /// Emphasized text.
     Bold,
-}
-
-/// Returns text that clears the terminal and shows `lines`, truncated to the terminal's size.
-pub fn page(lines: &[String]) -> String {
-    let (rows, columns) = console::Term::stdout().size();
-    let shown = lines.iter().take(usize::from(rows.max(2)) - 1);
-    let shown = shown.map(|line| format!("{}\n", fit(line, columns.into())));
-    ["\x1b[H\x1b[2J".to_owned()]
-        .into_iter()
-        .chain(shown)
-        .collect()
-}
-
-/// Truncates `line` to one terminal row, keeping colours.
-pub fn fit(line: &str, columns: usize) -> String {
-    // A tab has no known width, and a line break would start a second row.
-    let plain = |c: char| match c {
-        '\x1b' => c,
-        _ if c.is_control() => ' ',
-        _ => c,
-    };
-    let line: String = line.chars().map(plain).collect();
-    console::truncate_str(&line, columns, "…").into_owned()
 }
 
 /// True if stdout is a terminal that understands escape codes.
@@ -201,56 +209,6 @@ pub fn paint(colour: Colour, text: &str) -> String {
     format!("\x1b[{code}m{text}\x1b[0m")
 }
 
-/// Prints a table.
-pub fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) {
-    for line in table_lines(header, rows) {
-        print_line(&line);
-    }
-}
-
-/// Formats a table without borders, with two spaces between columns.
-pub fn table_lines(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Vec<String> {
-    let mut table = Table::new();
-    table
-        .load_style(presets::NOTHING)
-        .set_content_arrangement(ContentArrangement::Disabled);
-    table.set_header(header.to_vec());
-    for row in rows {
-        // Cells hold untrusted text, such as names and reasons.
-        table.add_row(row.iter().map(|cell| printable(cell)));
-    }
-    for column in table.column_iter_mut() {
-        column.set_padding((0, 2));
-    }
-    let lines = table.lines();
-    lines.map(|line| line.trim_end().to_owned()).collect()
-}
-
-/// Formats indented rows without a header, wrapped to `width` columns.
-pub fn wrapped(
-    rows: impl IntoIterator<Item = Vec<String>>,
-    indent: usize,
-    width: usize,
-) -> Vec<String> {
-    let mut table = Table::new();
-    // Add 2 because the last column's padding is trimmed.
-    let columns = u16::try_from(width + 2 - indent).unwrap_or(u16::MAX);
-    table
-        .load_style(presets::NOTHING)
-        .set_content_arrangement(ContentArrangement::Dynamic)
-        .set_width(columns);
-    for row in rows {
-        table.add_row(row);
-    }
-    for column in table.column_iter_mut() {
-        column.set_padding((0, 2));
-    }
-    let lines = table.lines();
-    lines
-        .map(|line| format!("{:indent$}{}", "", line.trim_end()))
-        .collect()
-}
-
 /// Formats milliseconds as an age, such as `5.0s ago`.
 pub fn age(ms: Option<u64>) -> String {
     ms.map_or_else(
@@ -269,15 +227,6 @@ mod tests {
         let tame = "a\\u{1b}[2Jb\\u{1b}]0;title\\u{7}\\u{9b}1m\n\x1b[1;31mred\x1b[0m\t計\\u{1b}[";
         assert_eq!(escape_for_terminal(wild, true), tame);
         assert_eq!(escape_for_terminal(wild, false), wild);
-    }
-
-    #[test]
-    fn line_is_truncated_to_terminal_width() {
-        assert_eq!(fit("計算機 one", 5), "計算…");
-        assert_eq!(fit("計算機", 6), "計算機");
-        let painted = fit("\x1b[31munknown\x1b[0m leader", 4);
-        assert_eq!(painted, "\x1b[31munk…\x1b[0m");
-        assert_eq!(fit("two\nlines", 80), "two lines");
     }
 
     #[test]

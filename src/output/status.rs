@@ -1,8 +1,9 @@
 //! Status lines shared by `status`, `leader`, `quorum` and the live view of `up`.
 
-use riftmesh_api::answers::{LeaderAnswer, QuorumAnswer};
+use riftmesh_api::answers::{LeaderAnswer, LearningState, ProgressAnswer, QuorumAnswer};
 
-use super::{Colour, age, paint};
+use super::Column::{Whole, Wide};
+use super::{Colour, age, or_dash, paint, table_within};
 
 /// Formats a line such as `leader v2 (term 12, quorum ack 41 ms ago, confirmed)`.
 pub fn leader_line(leader: &LeaderAnswer) -> String {
@@ -44,6 +45,59 @@ pub fn quorum_line(quorum: &QuorumAnswer) -> String {
         quorum.needed,
         quorum.voters.len()
     )
+}
+
+/// Formats a table with a row for each configuration, as [`table_within`] does.
+pub fn progress_table(progress: &[ProgressAnswer], room: Option<usize>) -> Vec<String> {
+    if progress.is_empty() {
+        return Vec::new();
+    }
+    let header = [
+        Whole("CONFIGURATION"),
+        Whole("SHARE"),
+        Whole("GAMES"),
+        Wide("ROWS"),
+        Whole("CHAMPION"),
+        Wide("MODEL"),
+        Whole("ELO"),
+        Wide("VERDICTS"),
+        Wide("PROMOTIONS"),
+        Whole("DOING"),
+        Wide("REASON"),
+    ];
+    table_within(&header, progress.iter().map(progress_row), room)
+}
+
+fn progress_row(progress: &ProgressAnswer) -> Vec<String> {
+    let (champion, learning) = (progress.champion.as_ref(), progress.learning.as_ref());
+    let elo = champion.and_then(|champion| champion.rating_milli_elo);
+    let promoted = progress.verdicts.iter().filter(|verdict| verdict.promoted);
+    let doing = match learning.map(|learning| learning.state) {
+        _ if !progress.running.is_empty() => &progress.phase,
+        None | Some(LearningState::Learning) => &progress.phase,
+        Some(LearningState::Paused) => "paused",
+        Some(LearningState::Finished) => "finished",
+        Some(LearningState::Invalid) => "stopped",
+        Some(LearningState::Removed) => "removed",
+    };
+    vec![
+        progress.configuration.to_string(),
+        or_dash(learning.map(|learning| percent(learning.share))),
+        progress.games.to_string(),
+        progress.rows.to_string(),
+        or_dash(champion.map(|champion| format!("#{}", champion.number))),
+        or_dash(champion.map(|champion| champion.model.short())),
+        or_dash(elo.map(|elo| format!("{:+}", elo / 1_000))),
+        progress.verdicts.len().to_string(),
+        promoted.count().to_string(),
+        doing.to_owned(),
+        or_dash(learning.map(|learning| &learning.reason)),
+    ]
+}
+
+/// Formats a share from 0 to 1 as one word, such as `25%`.
+pub fn percent(share: f64) -> String {
+    format!("{:.0}%", 100.0 * share)
 }
 
 /// Formats a rating, such as `+120 Elo`.

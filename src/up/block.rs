@@ -1,26 +1,6 @@
 //! The status lines that `up` redraws in place at the bottom of the terminal.
 
-use console::{measure_text_width, strip_ansi_codes};
-
-use crate::output::fit;
-
-/// The size of a terminal in characters.
-#[derive(Debug, Clone, Copy)]
-pub struct TerminalSize {
-    pub rows: usize,
-    pub columns: usize,
-}
-
-impl TerminalSize {
-    /// Returns the current size of stdout, or a default if it is unknown.
-    pub fn of_stdout() -> Self {
-        let (rows, columns) = console::Term::stdout().size();
-        Self {
-            rows: rows.into(),
-            columns: columns.into(),
-        }
-    }
-}
+use crate::output::terminal::{TerminalSize, fit, height, wrap};
 
 /// A block of lines directly above the cursor.
 #[derive(Debug, Default)]
@@ -37,16 +17,16 @@ impl Block {
         self.redraw("", size)
     }
 
-    /// Returns the output that prints `line` permanently above the block. The terminal wraps a long line.
+    /// Returns the output that prints `line` permanently above the block. A long line breaks between words.
     pub fn insert(&mut self, line: &str, size: TerminalSize) -> String {
-        self.redraw(&format!("{line}\n"), size)
+        let lines = wrap(line, "  ", size.columns);
+        self.redraw(&(lines.join("\n") + "\n"), size)
     }
 
     fn redraw(&mut self, above: &str, size: TerminalSize) -> String {
         let columns = size.columns.max(1);
         // If the terminal has become narrower, it has wrapped the lines drawn earlier.
-        let rows = self.drawn.iter().map(|line| rows_of(line, columns));
-        let mut text = match rows.sum::<usize>() {
+        let mut text = match height(&self.drawn, columns) {
             0 => String::new(),
             rows => format!("\x1b[{rows}F\x1b[J"),
         };
@@ -62,22 +42,10 @@ impl Block {
     }
 }
 
-/// Returns the number of rows that `line` wraps into. A wide character that does not fit moves to the next row.
-fn rows_of(line: &str, columns: usize) -> usize {
-    let (mut rows, mut used) = (1, 0);
-    for c in strip_ansi_codes(line).chars() {
-        let width = measure_text_width(c.encode_utf8(&mut [0; 4]));
-        if used + width > columns {
-            rows += 1;
-            used = 0;
-        }
-        used += width;
-    }
-    rows
-}
-
 #[cfg(test)]
 mod tests {
+    use console::measure_text_width;
+
     use super::*;
 
     /// A minimal terminal emulator that wraps lines and understands two escape codes.
@@ -155,6 +123,13 @@ mod tests {
         terminal.print(&block.insert("something happened", terminal.size()));
         terminal.print(&block.replace(vec!["calm".to_owned()], terminal.size()));
         assert_eq!(terminal.rows, ["something happened", "calm", ""]);
+    }
+
+    #[test]
+    fn an_event_breaks_between_words() {
+        let mut terminal = Terminal::new(14);
+        terminal.print(&Block::default().insert("won 62-28, SPRT 2.96", terminal.size()));
+        assert_eq!(terminal.rows, ["won 62-28,", "  SPRT 2.96", ""]);
     }
 
     #[test]

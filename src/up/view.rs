@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 use riftmesh_api::answers::{ClusterStatus, ProgressAnswer};
 use riftmesh_base::{ConfigurationName, Millis};
 
-use super::block::{Block, TerminalSize};
-use crate::output::status::{leader_line, rating};
+use super::block::Block;
+use crate::output::status::{leader_line, progress_table, rating};
+use crate::output::terminal::TerminalSize;
 use crate::output::{print_line, write};
 
 /// The time window over which rates are measured.
@@ -52,7 +53,7 @@ impl View {
     /// Prints a permanent line about an event.
     pub fn event(&mut self, line: &str) {
         match &mut self.block {
-            Some(block) => write(&block.insert(line, TerminalSize::of_stdout())),
+            Some(block) => write(&block.insert(line, TerminalSize::or_standard())),
             None => print_line(line),
         }
     }
@@ -84,7 +85,7 @@ impl View {
                 Err(error) => vec![format!("{clock}  {}", self.format_error(error))],
             };
             if let Some(block) = &mut self.block {
-                write(&block.replace(lines, TerminalSize::of_stdout()));
+                write(&block.replace(lines, TerminalSize::or_standard()));
             }
         } else if self.last_plain.is_none_or(|at| at.elapsed() >= PLAIN_EVERY) {
             self.last_plain = Some(Instant::now());
@@ -166,35 +167,41 @@ impl View {
                 status.members_up, status.members, status.slots
             ),
         ];
-        for progress in &status.progress {
-            if status.progress.len() > 1 {
-                lines.push(short_line(progress));
-                continue;
+        match &status.progress[..] {
+            [only] => lines.extend(self.progress_lines(only)),
+            several => {
+                let room = TerminalSize::or_standard().columns;
+                lines.extend(progress_table(several, Some(room)));
             }
-            lines.push(format!(
+        }
+        let problems = self.problems(elapsed, status).iter();
+        lines.extend(problems.map(|problem| format!("  ! {problem}")));
+        lines
+    }
+
+    /// Describes the only configuration in detail.
+    fn progress_lines(&self, progress: &ProgressAnswer) -> Vec<String> {
+        let mut lines = vec![
+            format!(
                 "  {} {}: {} games ({:.2}/s), {} rows",
                 progress.configuration,
                 progress.phase,
                 progress.games,
                 self.rate(),
                 progress.rows
-            ));
-            lines.push(format!("  champion {}", champion(progress)));
-            if !progress.losses.is_empty() {
-                lines.push(format!("  losses {}", losses(progress)));
-            }
-            if let Some(last) = &progress.last_match {
-                lines.push(format!("  last match {last}"));
-            }
-            lines.extend(
-                progress
-                    .running
-                    .iter()
-                    .map(|job| format!("    {} {} {}/{}", job.job, job.kind, job.done, job.total)),
-            );
+            ),
+            format!("  champion {}", champion(progress)),
+        ];
+        if !progress.losses.is_empty() {
+            lines.push(format!("  training loss: {}", losses(progress)));
         }
-        let problems = self.problems(elapsed, status).iter();
-        lines.extend(problems.map(|problem| format!("  ! {problem}")));
+        if let Some(last) = &progress.last_match {
+            lines.push(format!("  last match {last}"));
+        }
+        let running = progress.running.iter();
+        lines.extend(
+            running.map(|job| format!("    {} {} {}/{}", job.job, job.kind, job.done, job.total)),
+        );
         lines
     }
 
@@ -226,7 +233,7 @@ impl View {
                     champion(progress)
                 );
                 if !progress.losses.is_empty() {
-                    text.push_str(&format!(" | losses {}", losses(progress)));
+                    text.push_str(&format!(" | training loss: {}", losses(progress)));
                 }
                 if let Some(last) = &progress.last_match {
                     text.push_str(&format!(" | {last}"));
@@ -242,21 +249,6 @@ impl View {
             status.members_up, status.members
         )
     }
-}
-
-/// Describes one of several configurations.
-fn short_line(progress: &ProgressAnswer) -> String {
-    let share = progress
-        .learning
-        .as_ref()
-        .map_or(0.0, |learning| 100.0 * learning.share);
-    format!(
-        "  {:<12} {share:>3.0} % {:>7} games  {}  {}",
-        progress.configuration.as_str(),
-        progress.games,
-        champion(progress),
-        progress.phase
-    )
 }
 
 fn champion(progress: &ProgressAnswer) -> String {

@@ -202,8 +202,11 @@ fn filters_and_long_lists_change_many_jobs() {
         stderr.contains("8 waiting, 300 ready") && stderr.contains("--yes"),
         "{stderr}"
     );
+    assert!(stderr.contains("308 self-play\n  308 of lab"), "{stderr}");
     assert_eq!(node.count("state=cancelled"), 0);
     for wrong in [
+        "job cancel --yes",
+        "job cancel --tenant= --state ready --yes",
         "job cancel",
         "job cancel j1 --tenant lab",
         "job retry --state ready --yes",

@@ -24,6 +24,7 @@ mod operating;
 mod output;
 mod queue;
 mod reference;
+mod screen;
 mod serve;
 mod settings;
 mod start;

@@ -60,7 +60,16 @@ fn answer(answers: &BTreeMap<String, Value>, mut stream: TcpStream) -> std::io::
 
 /// Starts a fake node that serves the recorded responses, and returns its address.
 pub fn node() -> String {
-    let answers: BTreeMap<String, Value> = serde_json::from_str(ANSWERS).unwrap();
+    node_with(recorded())
+}
+
+/// Returns the recorded responses by path.
+pub fn recorded() -> BTreeMap<String, Value> {
+    serde_json::from_str(ANSWERS).unwrap()
+}
+
+/// Starts a fake node that serves `answers`, and returns its address.
+pub fn node_with(answers: BTreeMap<String, Value>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {

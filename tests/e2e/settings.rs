@@ -25,8 +25,9 @@ fn config(voter: &Machine, line: &str) -> (Vec<String>, Value) {
             "{output}"
         );
     }
+    // Through a pipe, the table of `config list` is as wide as its values.
     assert!(
-        text.lines().all(|line| line.chars().count() <= 80),
+        line == "list" || text.lines().all(|line| line.chars().count() <= 80),
         "{text}"
     );
     let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");

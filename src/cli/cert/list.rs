@@ -6,6 +6,7 @@ use riftmesh_base::time::wall_clock;
 use crate::cli::Exit;
 use crate::cli::common::dates::relative_time;
 use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::output::Column::{Cut, Spare, Whole};
 use crate::output::{print_line, table};
 
 /// Runs `cert list`.
@@ -21,7 +22,13 @@ pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
 fn print_known(known: &CertificatesAnswer) {
     let now = wall_clock();
     table(
-        &["NODE", "ROLE", "TOKEN", "ISSUED", "EXPIRES"],
+        &[
+            Whole("NODE"),
+            Whole("ROLE"),
+            Spare("TOKEN", 2),
+            Spare("ISSUED", 1),
+            Whole("EXPIRES"),
+        ],
         known.certificates.iter().map(|certificate| {
             vec![
                 certificate.node.to_string(),
@@ -37,7 +44,7 @@ fn print_known(known: &CertificatesAnswer) {
     }
     print_line("");
     table(
-        &["TRUSTED NO MORE", "SINCE", "REASON"],
+        &[Whole("TRUSTED NO MORE"), Whole("SINCE"), Cut("REASON")],
         known.revoked.iter().map(|revoked| {
             vec![
                 revoked.node.to_string(),

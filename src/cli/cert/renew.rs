@@ -6,8 +6,8 @@ use riftmesh_api::certificate::NodeCertificates;
 use super::show::print_own;
 use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
-use crate::cli::common::query::AskArgs;
-use crate::output::{json, print_freshness};
+use crate::cli::common::query::{AskArgs, print_node};
+use crate::output::json;
 
 /// Runs `cert renew`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
@@ -19,7 +19,7 @@ pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
         json(&renewed)?;
     } else {
         print_own(&renewed.answer);
-        print_freshness(&renewed);
+        print_node(&renewed);
     }
     Ok(Exit::Ok)
 }

@@ -5,22 +5,17 @@ use riftmesh_base::time::wall_clock;
 
 use crate::cli::Exit;
 use crate::cli::common::dates::relative_time;
-use crate::cli::common::query::{AskArgs, ask_and_print};
-use crate::output::print_line;
+use crate::cli::common::query::{AskArgs, ask_node_and_print};
+use crate::output::print_text;
 
 /// Runs `cert show`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
-    ask_and_print(
-        ask,
-        "/v1/certificate",
-        |certificates: &NodeCertificates| print_own(certificates),
-        |_| Exit::Ok,
-    )
+    ask_node_and_print(ask, "/v1/certificate", print_own)
 }
 
 pub fn print_own(certificates: &NodeCertificates) {
     let (certificate, now) = (&certificates.node, wall_clock());
-    print_line(&format!(
+    print_text(&format!(
         "{} of cluster {}, certified by authority {}",
         certificate.role,
         certificate.cluster,
@@ -31,13 +26,13 @@ pub fn print_own(certificates: &NodeCertificates) {
     } else {
         "by the voters"
     };
-    print_line(&format!(
+    print_text(&format!(
         "expires {}, is renewed {} {who}",
         relative_time(certificate.expires, now),
         relative_time(certificate.renews, now),
     ));
     if let Some(end) = certificate.authority_expires {
-        print_line(&format!(
+        print_text(&format!(
             "the authority expires {}",
             relative_time(end, now)
         ));
@@ -46,20 +41,20 @@ pub fn print_own(certificates: &NodeCertificates) {
         && !others.is_empty()
     {
         let names: Vec<_> = others.iter().map(|other| other.short()).collect();
-        print_line(&format!(
+        print_text(&format!(
             "the authority is being replaced: {} is trusted too (`cert rotate-ca --status`)",
             names.join(", ")
         ));
     }
-    print_line(&format!("key {}", certificate.key.short()));
+    print_text(&format!("key {}", certificate.key.short()));
     if let Some(end) = certificates.api_expires {
         let verb = if end <= now { "expired" } else { "expires" };
-        print_line(&format!(
+        print_text(&format!(
             "the certificate of --api-cert {verb} {}; riftmesh does not renew it",
             relative_time(end, now)
         ));
     }
     for (reason, count) in &certificate.refused {
-        print_line(&format!("rejected since startup: {count} x {reason}"));
+        print_text(&format!("rejected since startup: {count} x {reason}"));
     }
 }

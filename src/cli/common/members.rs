@@ -1,7 +1,7 @@
 //! Filters and formats the members of the mesh.
 
 use clap::{Args, ValueEnum};
-use riftmesh_api::answers::{Envelope, MemberAnswer};
+use riftmesh_api::answers::{Envelope, MemberAnswer, ReportAnswer};
 use riftmesh_api::client::{AskError, Asker};
 use riftmesh_base::Role;
 
@@ -94,4 +94,27 @@ pub fn format_state(member: &MemberAnswer) -> String {
         (true, 0) => format!("{}, drained", member.state),
         (true, _) => format!("{}, draining", member.state),
     }
+}
+
+/// Formats CPU and memory usage.
+pub fn load(reported: &ReportAnswer) -> String {
+    let load = &reported.report.load;
+    let memory = 100 * u64::from(load.memory_used_mib) / u64::from(load.memory_mib.max(1));
+    format!("{}% mem {memory}%", load.cpu_percent)
+}
+
+/// Formats the GPUs grouped by model, such as `8x NVIDIA H200`.
+pub fn devices(reported: &ReportAnswer) -> Option<String> {
+    let mut kinds: Vec<(&str, usize)> = Vec::new();
+    for device in &reported.report.devices {
+        match kinds.iter_mut().find(|(model, _)| *model == device.model) {
+            Some((_, count)) => *count += 1,
+            None => kinds.push((&device.model, 1)),
+        }
+    }
+    let kinds: Vec<_> = kinds
+        .into_iter()
+        .map(|(model, count)| format!("{count}x {model}"))
+        .collect();
+    (!kinds.is_empty()).then(|| kinds.join(", "))
 }

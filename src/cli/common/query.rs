@@ -10,7 +10,7 @@ use super::access::AccessArgs;
 use super::address::{AddressParser, LOCAL_NODES};
 use super::order::report_failure;
 use crate::cli::Exit;
-use crate::output::{json, print_freshness};
+use crate::output::{Colour, json, paint, print_freshness, print_line};
 
 /// Options shared by all commands that contact a node.
 #[derive(Debug, Clone, Args)]
@@ -40,6 +40,37 @@ pub fn ask_and_print<T: DeserializeOwned + Serialize>(
     print: impl FnOnce(&T),
     exit: impl FnOnce(&T) -> Exit,
 ) -> anyhow::Result<Exit> {
+    let print = |envelope: &Envelope<T>| {
+        print(&envelope.answer);
+        print_freshness(envelope);
+    };
+    ask_and_print_envelope(args, path, print, exit)
+}
+
+/// Like [`ask_and_print`], for a node's facts about itself. They cannot be stale, so only the node is named.
+pub fn ask_node_and_print<T: DeserializeOwned + Serialize>(
+    args: &AskArgs,
+    path: &str,
+    print: impl FnOnce(&T),
+) -> anyhow::Result<Exit> {
+    let print = |envelope: &Envelope<T>| {
+        print(&envelope.answer);
+        print_node(envelope);
+    };
+    ask_and_print_envelope(args, path, print, |_| Exit::Ok)
+}
+
+/// Prints which node responded.
+pub fn print_node<T>(envelope: &Envelope<T>) {
+    print_line(&paint(Colour::Dim, &format!("answer of {}", envelope.name)));
+}
+
+fn ask_and_print_envelope<T: DeserializeOwned + Serialize>(
+    args: &AskArgs,
+    path: &str,
+    print: impl FnOnce(&Envelope<T>),
+    exit: impl FnOnce(&T) -> Exit,
+) -> anyhow::Result<Exit> {
     let envelope: Envelope<T> = match args.asker().get(path) {
         Ok(envelope) => envelope,
         Err(error) => return Ok(report_failure(&error)),
@@ -47,8 +78,7 @@ pub fn ask_and_print<T: DeserializeOwned + Serialize>(
     if args.json {
         json(&envelope)?;
     } else {
-        print(&envelope.answer);
-        print_freshness(&envelope);
+        print(&envelope);
     }
     Ok(exit(&envelope.answer))
 }

@@ -3,7 +3,7 @@
 use riftmesh_base::{BlobHash, LogIndex, NodeId, Term};
 use riftmesh_statemachine::query::StateSummary;
 
-use crate::output::print_line;
+use crate::output::{job_state, print_line};
 
 pub fn print_state_summary(
     last: Option<(Term, LogIndex)>,
@@ -27,7 +27,7 @@ pub fn print_state_summary(
     ));
     let jobs = summary.jobs.iter().filter(|(_, count)| **count > 0);
     let jobs: Vec<_> = jobs
-        .map(|(phase, count)| format!("{count} {phase}"))
+        .map(|(phase, count)| format!("{count} {}", job_state(*phase)))
         .collect();
     print_line(&format!(
         "jobs {}; nodes {}, sessions {}, locks {}, settings {}",

@@ -14,9 +14,6 @@ use serde::Serialize;
 
 use super::get::SECRET;
 
-/// The width to which both commands keep.
-pub const COLUMNS: usize = 80;
-
 /// A setting as the commands show it. It holds no secret.
 #[derive(Debug, Serialize)]
 pub struct DescribedSetting {

@@ -9,7 +9,8 @@ use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::{AskArgs, ask_and_print};
-use crate::output::{eprint_line, json, print_line, source, table};
+use crate::output::Column::{Cut, Spare, Whole};
+use crate::output::{eprint_line, json, print_line, staleness, table};
 
 /// The text in place of a secret value.
 pub const SECRET: &str = "(secret)";
@@ -30,7 +31,9 @@ pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
         } else {
             format!("error: there is no setting `{key}`; `config list` lists them")
         });
-        eprint_line(&source(&envelope));
+        if let Some(line) = staleness(&envelope) {
+            eprint_line(&line);
+        }
         return Ok(Exit::Failed);
     };
     if ask.json {
@@ -54,7 +57,13 @@ pub fn run_all(ask: &AskArgs) -> anyhow::Result<Exit> {
 fn print_settings(settings: &[SettingAnswer]) {
     let registry = workload::settings();
     table(
-        &["KEY", "VALUE", "REVISION", "BY", "AT"],
+        &[
+            Whole("KEY"),
+            Cut("VALUE"),
+            Spare("REVISION", 3),
+            Spare("BY", 1),
+            Spare("AT", 2),
+        ],
         settings.iter().map(|reported| {
             let setting = &reported.record;
             vec![

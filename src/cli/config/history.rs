@@ -7,6 +7,7 @@ use super::get::shown;
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::query::{AskArgs, ask_and_print, percent_encode};
+use crate::output::Column::{Cut, Spare, Whole};
 use crate::output::table;
 
 /// Runs `config history`.
@@ -23,7 +24,13 @@ pub fn run(key: Option<String>, ask: &AskArgs) -> anyhow::Result<Exit> {
 fn print_changes(changes: &[SettingChangeAnswer]) {
     let registry = workload::settings();
     table(
-        &["REVISION", "KEY", "VALUE", "BY", "AT"],
+        &[
+            Spare("REVISION", 3),
+            Whole("KEY"),
+            Cut("VALUE"),
+            Spare("BY", 2),
+            Spare("AT", 1),
+        ],
         changes.iter().map(|reported| {
             let change = &reported.change;
             let value = change

@@ -1,16 +1,13 @@
 //! `config list`: every setting with its value or default.
 
 use riftmesh_api::answers::SettingAnswer;
-use riftmesh_base::text::printable;
 
-use super::describe::{COLUMNS, DescribedSetting, SettingCatalogue};
+use super::describe::{DescribedSetting, SettingCatalogue};
 use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
-use crate::output::{fit, json, print_freshness, print_line, table};
-
-/// Longer values are cut; `config show` has them whole.
-const VALUE_COLUMNS: usize = 20;
+use crate::output::Column::{Cut, Whole};
+use crate::output::{json, print_freshness, print_line, table};
 
 /// Runs `config list`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
@@ -34,8 +31,6 @@ pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
 }
 
 fn print_table(title: &str, settings: &[&DescribedSetting]) {
-    let keys = settings.iter().map(|setting| setting.key.len());
-    let used = keys.fold(title.len(), usize::max) + VALUE_COLUMNS + 4;
     let rows = settings.iter().map(|setting| {
         let source = match &setting.set {
             Some(set) if setting.problem.is_some() => format!("INVALID, set by {}", set.author),
@@ -43,11 +38,7 @@ fn print_table(title: &str, settings: &[&DescribedSetting]) {
             None if setting.default.is_some() => "default".to_owned(),
             None => "not set".to_owned(),
         };
-        vec![
-            setting.key.clone(),
-            fit(&printable(setting.shown()), VALUE_COLUMNS),
-            fit(&source, COLUMNS.saturating_sub(used).max("INVALID, ".len())),
-        ]
+        vec![setting.key.clone(), setting.shown().to_owned(), source]
     });
-    table(&[title, "VALUE", "FROM"], rows);
+    table(&[Whole(title), Cut("VALUE"), Cut("FROM")], rows);
 }

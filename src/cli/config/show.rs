@@ -6,12 +6,15 @@ use riftmesh_base::text::printable;
 use riftmesh_statemachine::setting::is_leader_record;
 use riftmesh_userio::spelling::nearest;
 
-use super::describe::{COLUMNS, DescribedSetting, SettingCatalogue};
+use super::describe::{DescribedSetting, SettingCatalogue};
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::output::{Colour, json, paint, print_freshness, print_line, wrapped};
+
+/// The output width, that of a standard terminal.
+const COLUMNS: usize = 80;
 
 /// Runs `config show`.
 pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {

@@ -10,6 +10,7 @@ use crate::cli::Exit;
 use crate::cli::common::nodes::{fetch_members, find_member};
 use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::cli::common::units::megabytes;
+use crate::output::Column::{Spare, Whole};
 use crate::output::{count, print_line, table};
 
 /// Options of `data risk`.
@@ -93,7 +94,17 @@ fn print_stores(risk: &RiskAnswer) {
             ),
         ]
     });
-    table(&["STORE", "ZONE", "STATE", "FILES", "SIZE", "BUDGET"], rows);
+    table(
+        &[
+            Whole("STORE"),
+            Spare("ZONE", 1),
+            Whole("STATE"),
+            Whole("FILES"),
+            Whole("SIZE"),
+            Whole("BUDGET"),
+        ],
+        rows,
+    );
     if !risk.copies_games {
         print_line("only networks are copied until `riftmesh cluster upgrade`");
     }

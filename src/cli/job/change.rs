@@ -1,10 +1,8 @@
 //! `job cancel`, `job retry` and `job release`: one order for each job that is named or matches the filters.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{IsTerminal, stdin};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use anyhow::{Context, ensure};
 use clap::Args;
 use riftmesh_api::answers::Envelope;
 use riftmesh_api::client::{AskError, Asker, CallFailure};
@@ -12,11 +10,12 @@ use riftmesh_api::orders::{Order, OrderAnswer, OrderId};
 use riftmesh_base::JobId;
 use riftmesh_statemachine::job::JobPhase;
 
-use super::select::{JobSelection, LISTED_MAX};
+use super::matching::{confirm, matching, summary};
+use super::select::JobSelection;
 use crate::cli::Exit;
 use crate::cli::common::order::{OrderArgs, order, order_client, report_failure, report_outcome};
 use crate::cli::common::query::AskArgs;
-use crate::output::{count, eprint_line, print_line};
+use crate::output::{count, eprint_line, job_state, print_line};
 
 /// The orders that are under way at a time. The leader commits them together, and a key may have 128 requests open.
 const PARALLEL: usize = 32;
@@ -83,7 +82,7 @@ impl JobChange {
     }
 
     /// Returns the states of the jobs that filters may select.
-    fn phases(self) -> &'static [JobPhase] {
+    pub fn phases(self) -> &'static [JobPhase] {
         use JobPhase::{Cancelled, Cancelling, Dead, Delayed, Leased, Ready, Waiting};
         match self {
             Self::Cancel => &[Waiting, Delayed, Ready, Leased],
@@ -144,13 +143,9 @@ pub fn run(change: JobChange, args: &JobsArgs) -> anyhow::Result<Exit> {
     if !args.ids.is_empty() {
         return report(change, args, &args.ids, send(change, ask, &args.ids));
     }
-    let (verb, phases) = (change.verb().0, change.phases());
-    if let Some(state) = args.selection.state.filter(|state| !phases.contains(state)) {
-        let names: Vec<_> = phases.iter().map(|phase| phase.as_str()).collect();
-        eprint_line(&format!(
-            "error: `job {verb}` does not apply to jobs that are {state};\n--state takes: {}",
-            names.join(", ")
-        ));
+    let verb = change.verb().0;
+    if let Err(mistake) = check_filters(change, args) {
+        eprint_line(&format!("error: {mistake}"));
         return Ok(Exit::Usage);
     }
     let found = match matching(change, &args.selection, ask) {
@@ -174,56 +169,24 @@ pub fn run(change: JobChange, args: &JobsArgs) -> anyhow::Result<Exit> {
     report(change, args, &jobs, send(change, ask, &jobs))
 }
 
-/// Returns the jobs that match the filters and whose state allows the change.
-fn matching(
-    change: JobChange,
-    selection: &JobSelection,
-    ask: &AskArgs,
-) -> Result<BTreeMap<JobId, JobPhase>, AskError> {
-    // A node alone selects the jobs that it runs, except for a retry, which needs jobs that have ended.
-    let is_placed = selection.phase() != selection.state && change != JobChange::Retry;
-    // One pass over all states cannot miss a job that changes its state meanwhile.
-    let (mut found, mut before) = (BTreeMap::new(), None);
-    loop {
-        let (page, unread) = selection.fetch(ask, selection.state, before, LISTED_MAX)?;
-        let jobs = page.answer.into_iter().map(|job| job.record);
-        let jobs = jobs.filter(|job| !is_placed || job.state.lease().is_some());
-        let jobs = jobs.map(|job| (job.id, job.state.phase()));
-        found.extend(jobs.filter(|(_, phase)| change.phases().contains(phase)));
-        before = unread;
-        if before.is_none() {
-            return Ok(found);
-        }
+fn check_filters(change: JobChange, args: &JobsArgs) -> Result<(), String> {
+    let (verb, phases) = (change.verb().0, change.phases());
+    if let Some(state) = args.selection.state.filter(|state| !phases.contains(state)) {
+        let names: Vec<_> = phases.iter().copied().map(job_state).collect();
+        return Err(format!(
+            "`job {verb}` does not apply to jobs that are {};\n--state takes: {}",
+            job_state(state),
+            names.join(", ")
+        ));
     }
-}
-
-/// Formats a line such as `found 12 jobs, from j7 to j40: 10 ready, 2 leased`.
-fn summary(found: &BTreeMap<JobId, JobPhase>) -> String {
-    let counts = JobPhase::ALL.into_iter().filter_map(|phase| {
-        let jobs = found.values().filter(|own| **own == phase).count();
-        (jobs > 0).then(|| format!("{jobs} {phase}"))
-    });
-    let counts = counts.collect::<Vec<_>>().join(", ");
-    let ids: Vec<_> = found.keys().copied().collect();
-    let which = match ids[..] {
-        [first, .., last] => format!("from {first} to {last}"),
-        _ => named(&ids),
-    };
-    format!("found {}, {which}: {counts}", count(ids.len(), "job"))
-}
-
-fn confirm(verb: &str, jobs: usize) -> anyhow::Result<bool> {
-    ensure!(
-        stdin().is_terminal(),
-        "there is no terminal to confirm on; add --yes to {verb} {}",
-        count(jobs, "job")
-    );
-    eprint_line(&format!("{verb} {}? [y/N]", count(jobs, "job")));
-    let mut answer = String::new();
-    stdin()
-        .read_line(&mut answer)
-        .context("cannot read the answer")?;
-    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
+    // A script's `--tenant "$UNSET"` would select all jobs of the learning loop.
+    if args.yes && args.selection.filter.tenant.as_deref() == Some("") {
+        return Err(format!(
+            "an empty --tenant selects the default tenant, which has the learning loop's jobs;\n\
+             to {verb} those, leave out --yes or give their ids"
+        ));
+    }
+    Ok(())
 }
 
 /// Sends the orders, several at a time, until one gets no answer. Returns the outcomes by the jobs' positions.

@@ -12,7 +12,7 @@ use crate::cli::common::query::percent_encode;
 pub struct JobFilterArgs {
     /// Only jobs of this tenant; "" is the default tenant
     #[arg(long)]
-    tenant: Option<String>,
+    pub tenant: Option<String>,
     /// Only jobs that last changed since this time, such as `2h`, `03:00` or `2026-12-24`
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     since: Option<Millis>,

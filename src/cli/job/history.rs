@@ -9,12 +9,17 @@ use riftmesh_statemachine::job::JobPhase;
 
 use super::KindArg;
 use super::filter::{JobFilterArgs, parameter};
+use super::list::tenant;
+use super::show::node_name;
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::values::parse_configuration;
-use crate::output::{count, eprint_line, json, print_freshness, print_line, table_lines};
+use crate::output::Column::{Cut, Spare, Whole, Wide};
+use crate::output::{
+    count, eprint_line, job_state, json, or_dash, print_freshness, print_line, table_lines,
+};
 
 /// The examples in `job history --help`.
 pub const EXAMPLES: &str = "\
@@ -127,15 +132,17 @@ fn collect(args: &HistoryArgs) -> Result<Envelope<HistoryAnswer<JobAnswer>>, Ask
 
 fn lines(answer: &HistoryAnswer<JobAnswer>) -> Vec<String> {
     let header = [
-        "JOB",
-        "KIND",
-        "CONFIGURATION",
-        "STATE",
-        "ENDED AT",
-        "FAILURES",
-        "LOSSES",
-        "MADE",
-        "NOTE",
+        Whole("JOB"),
+        Whole("KIND"),
+        Whole("CONFIGURATION"),
+        Whole("STATE"),
+        Spare("ENDED AT", 1),
+        Spare("FAILURES", 4),
+        Spare("LOST", 5),
+        Wide("MADE"),
+        Spare("NODE", 2),
+        Spare("TENANT", 3),
+        Cut("NOTE"),
     ];
     let rows = answer.jobs.iter().map(|reported| {
         let job = &reported.record;
@@ -143,12 +150,14 @@ fn lines(answer: &HistoryAnswer<JobAnswer>) -> Vec<String> {
             job.id.to_string(),
             job.spec.kind.to_string(),
             job.spec.configuration.to_string(),
-            job.state.phase().to_string(),
+            job_state(job.state.phase()).to_owned(),
             format_date(reported.changed_date.as_deref(), job.changed),
             job.failures.to_string(),
             job.losses.to_string(),
             job.outputs.len().to_string(),
-            job.note.chars().take(60).collect(),
+            or_dash(reported.attempts.last().map(node_name)),
+            tenant(job),
+            job.note.clone(),
         ]
     });
     let mut lines = table_lines(&header, rows);

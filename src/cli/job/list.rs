@@ -1,20 +1,30 @@
 //! `job list`: lists the newest jobs.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use riftmesh_api::answers::Envelope;
 use riftmesh_api::client::AskError;
 use riftmesh_api::filter::ListedJob;
-use riftmesh_base::JobId;
+use riftmesh_base::time::wall_clock;
+use riftmesh_base::{JobId, NodeId};
+use riftmesh_statemachine::job::JobRecord;
 
 use super::select::{JobSelection, LISTED_MAX};
 use super::show::progress;
 use crate::cli::Exit;
+use crate::cli::common::dates::time_since;
+use crate::cli::common::nodes::fetch_members;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
-use crate::output::{eprint_line, json, print_freshness, table};
+use crate::output::Column::{Cut, Spare, Whole, Wide};
+use crate::output::{eprint_line, job_state, json, or_dash, print_freshness, table};
 
 /// The examples in `job list --help`.
 pub const EXAMPLES: &str = "\
+NODE runs the job now, and AGE counts from its submission. FAILURES are attempts
+in which the job failed, and LOST those that it lost with its worker.
+
 Examples:
   riftmesh job list
   riftmesh job list --kind train --state dead --limit 200
@@ -47,7 +57,7 @@ pub fn run(args: &JobListArgs) -> anyhow::Result<Exit> {
     if args.ask.json {
         json(&envelope)?;
     } else {
-        print(&envelope.answer);
+        print(&envelope.answer, &node_names(&envelope.answer, &args.ask));
         print_freshness(&envelope);
     }
     if let Some(rest) = rest {
@@ -80,31 +90,61 @@ fn fetch_jobs(args: &JobListArgs) -> Result<(Envelope<Vec<ListedJob>>, Option<St
     Ok((envelope, rest))
 }
 
-fn print(jobs: &[ListedJob]) {
-    table(
-        &[
-            "JOB",
-            "KIND",
-            "CONFIGURATION",
-            "STATE",
-            "PROGRESS",
-            "PRIORITY",
-            "FAILURES",
-            "LOSSES",
-            "NOTE",
-        ],
-        jobs.iter().map(|ListedJob { record: job, .. }| {
-            vec![
-                job.id.to_string(),
-                job.spec.kind.to_string(),
-                job.spec.configuration.to_string(),
-                job.state.phase().to_string(),
-                progress(job),
-                job.spec.priority.to_string(),
-                job.failures.to_string(),
-                job.losses.to_string(),
-                job.note.chars().take(60).collect(),
-            ]
-        }),
-    );
+/// Returns the names of the nodes, if any of the jobs is running.
+fn node_names(jobs: &[ListedJob], ask: &AskArgs) -> BTreeMap<NodeId, String> {
+    if jobs.iter().all(|job| job.record.state.lease().is_none()) {
+        return BTreeMap::new();
+    }
+    match fetch_members(ask) {
+        Ok(members) => {
+            let members = members.answer.into_iter();
+            members.map(|member| (member.node, member.name)).collect()
+        }
+        Err(error) => {
+            eprint_line(&format!("nodes are shown by id: {error}"));
+            BTreeMap::new()
+        }
+    }
+}
+
+fn print(jobs: &[ListedJob], names: &BTreeMap<NodeId, String>) {
+    let header = [
+        Whole("JOB"),
+        Whole("KIND"),
+        Whole("CONFIGURATION"),
+        Whole("STATE"),
+        Spare("PROGRESS", 4),
+        Wide("PRIORITY"),
+        Spare("FAILURES", 5),
+        Spare("LOST", 6),
+        Spare("NODE", 1),
+        Spare("TENANT", 3),
+        Spare("AGE", 2),
+        Cut("NOTE"),
+    ];
+    let now = wall_clock();
+    let name = |node: NodeId| names.get(&node).cloned().unwrap_or(node.to_string());
+    let rows = jobs.iter().map(|listed| {
+        let job = &listed.record;
+        vec![
+            job.id.to_string(),
+            job.spec.kind.to_string(),
+            job.spec.configuration.to_string(),
+            job_state(job.state.phase()).to_owned(),
+            progress(job),
+            job.spec.priority.to_string(),
+            job.failures.to_string(),
+            job.losses.to_string(),
+            or_dash(job.state.lease().map(|lease| name(lease.node))),
+            tenant(job),
+            or_dash(time_since(listed.submitted_date.as_deref(), now)),
+            job.note.clone(),
+        ]
+    });
+    table(&header, rows);
+}
+
+/// Returns a job's tenant for a table.
+pub fn tenant(job: &JobRecord) -> String {
+    or_dash(Some(&job.terms.tenant).filter(|tenant| !tenant.is_empty()))
 }

@@ -5,6 +5,7 @@ mod exec;
 mod filter;
 mod history;
 mod list;
+mod matching;
 mod select;
 mod show;
 mod submit;
@@ -50,7 +51,7 @@ Exit codes: 0 shown, 1 there is no such job (`job history` may have it), 3 no no
     /// Requeue dead, quarantined or cancelled jobs and reset their counters
     #[command(after_help = change_help(JobChange::Retry))]
     Retry(JobsArgs),
-    /// Take jobs away from their workers and requeue them; this counts as one loss for each job
+    /// Take jobs away from their workers and requeue them; this counts as a lost attempt
     #[command(after_help = change_help(JobChange::Release))]
     Release(JobsArgs),
     /// Print state changes of the given jobs until they finish, or of all jobs until interrupted

@@ -37,11 +37,11 @@ pub struct JobSelection {
     /// Only jobs of this configuration, such as `hex8_2p`
     #[arg(long, value_parser = parse_configuration)]
     configuration: Option<ConfigurationName>,
-    /// Only jobs leased to this node (name or id); with --state, those that it ran last
+    /// Only jobs that this node (name or id) runs; with --state, those that it ran last
     #[arg(long)]
     node: Option<String>,
     #[command(flatten)]
-    filter: JobFilterArgs,
+    pub filter: JobFilterArgs,
 }
 
 impl JobSelection {

@@ -8,7 +8,7 @@ use riftmesh_statemachine::terms::Terms;
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::query::{AskArgs, ask_and_print};
-use crate::output::{count, print_line, wrapped};
+use crate::output::{count, job_state, print_line, wrapped};
 
 /// The output width, that of a standard terminal.
 const WIDTH: usize = 80;
@@ -25,7 +25,7 @@ fn print(job: &JobAnswer) {
 
 fn lines(job: &JobAnswer) -> Vec<String> {
     let (record, spec) = (&job.record, &job.record.spec);
-    let phase = record.state.phase();
+    let phase = job_state(record.state.phase());
     let mut lines = vec![format!(
         "{} {} of {}: {phase}",
         record.id, spec.kind, spec.configuration
@@ -68,7 +68,7 @@ fn fields(job: &JobAnswer) -> Vec<Vec<String>> {
     let attempts_max = spec.retry.attempts_max;
     let (failures, losses) = (record.failures, record.losses);
     say("failures", format!("{failures} of {attempts_max} attempts"));
-    say("losses", losses.to_string());
+    say("lost", count(losses as usize, "attempt"));
     if let Some(limit) = job.time_limit_ms.map(Millis) {
         say("time limit", format!("{limit} for each attempt"));
     }
@@ -114,8 +114,6 @@ fn fields(job: &JobAnswer) -> Vec<Vec<String>> {
 
 /// Returns an attempt's table row: start time, node and outcome.
 fn attempt(attempt: &AttemptAnswer) -> Vec<String> {
-    let name = attempt.name.clone();
-    let name = name.unwrap_or_else(|| attempt.node.to_string());
     let mut outcome = attempt.outcome.clone();
     if let Some(ended) = attempt.ended {
         outcome += &format!(" after {}", ended.since(attempt.began));
@@ -124,7 +122,13 @@ fn attempt(attempt: &AttemptAnswer) -> Vec<String> {
         outcome += &format!(": {reason}");
     }
     let began = format_date(attempt.began_date.as_deref(), attempt.began);
-    vec![began, name, outcome]
+    vec![began, node_name(attempt), outcome]
+}
+
+/// Returns the name of an attempt's node, or its id if the roster no longer has it.
+pub fn node_name(attempt: &AttemptAnswer) -> String {
+    let name = attempt.name.clone();
+    name.unwrap_or_else(|| attempt.node.to_string())
 }
 
 /// Formats progress, such as `12/32`. A completed job shows `all`, because workers report progress periodically and not

@@ -12,7 +12,7 @@ use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::interrupt::exit_when_stdout_closes;
-use crate::output::{eprint_line, is_open, print_line};
+use crate::output::{eprint_line, is_open, job_state, print_line};
 
 /// The polling interval of `job watch`.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
@@ -78,7 +78,14 @@ fn fetch_jobs(
 
 /// Prints the jobs whose state has changed, and returns the current status lines.
 fn print_changes(jobs: &[JobRecord], before: &Seen, json: bool) -> anyhow::Result<Seen> {
-    let line = |job: &JobRecord| format!("{} {} {}", job.id, job.spec.kind, job.state.phase());
+    let line = |job: &JobRecord| {
+        format!(
+            "{} {} {}",
+            job.id,
+            job.spec.kind,
+            job_state(job.state.phase())
+        )
+    };
     let now: Seen = jobs.iter().map(|job| (job.id, line(job))).collect();
     // The list is newest first; print oldest first.
     for job in jobs.iter().rev() {

@@ -8,6 +8,7 @@ use riftmesh_statemachine::trust::keys::KeyRecord;
 use super::store::KeyStore;
 use crate::cli::Exit;
 use crate::cli::common::query::ask_and_print;
+use crate::output::Column::{Cut, Spare, Whole};
 use crate::output::{json, print_line, table};
 
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
@@ -51,13 +52,13 @@ fn print_keys(keys: &[KeyRecord]) {
     };
     table(
         &[
-            "ID",
-            "NAME",
-            "SCOPE",
-            "TENANT",
-            "RATE",
-            "SIMULATIONS",
-            "EXPIRES",
+            Whole("ID"),
+            Cut("NAME"),
+            Whole("SCOPE"),
+            Spare("TENANT", 1),
+            Spare("RATE", 2),
+            Spare("SIMULATIONS", 3),
+            Whole("EXPIRES"),
         ],
         keys.iter().map(row),
     );

@@ -6,7 +6,9 @@ use riftmesh_api::client::AskError;
 use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
-use crate::output::{json, print_freshness, print_line, wrapped};
+use crate::output::Column::{Cut, Whole, Wide};
+use crate::output::status::percent;
+use crate::output::{json, or_dash, print_freshness, print_line, table_lines};
 
 /// Fetches the progress of the configurations on the list.
 pub fn listed(ask: &AskArgs) -> Result<Envelope<Vec<ProgressAnswer>>, AskError> {
@@ -18,23 +20,24 @@ pub fn listed(ask: &AskArgs) -> Result<Envelope<Vec<ProgressAnswer>>, AskError> 
     Ok(envelope)
 }
 
-/// Prints the answer as JSON, or as the lines that `lines` makes of each configuration.
+/// Prints the answer as JSON, or as the lines that `lines` makes of the configurations.
 pub fn print(
     ask: &AskArgs,
     envelope: &Envelope<Vec<ProgressAnswer>>,
-    lines: fn(&ProgressAnswer, &LearningAnswer) -> Vec<String>,
+    lines: fn(&[(&ProgressAnswer, &LearningAnswer)]) -> Vec<String>,
 ) -> anyhow::Result<Exit> {
     if ask.json {
         return json(envelope).map(|()| Exit::Ok);
     }
-    if envelope.answer.is_empty() {
+    let all = envelope.answer.iter();
+    let all: Vec<_> = all
+        .filter_map(|progress| Some((progress, progress.learning.as_ref()?)))
+        .collect();
+    if all.is_empty() {
         print_line("no configuration is on the list; add one with `riftmesh learn add hex8_2p`");
+    } else {
+        lines(&all).iter().for_each(|line| print_line(line));
     }
-    let all = envelope
-        .answer
-        .iter()
-        .filter_map(|progress| Some(lines(progress, progress.learning.as_ref()?)));
-    all.flatten().for_each(|line| print_line(&line));
     print_freshness(envelope);
     Ok(Exit::Ok)
 }
@@ -42,52 +45,34 @@ pub fn print(
 /// Runs `learn list`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
     match listed(ask) {
-        Ok(envelope) => print(ask, &envelope, summary),
+        Ok(envelope) => print(ask, &envelope, table),
         Err(error) => Ok(report_failure(&error)),
     }
 }
 
-/// Describes a configuration's share and progress.
-pub fn summary(progress: &ProgressAnswer, learning: &LearningAnswer) -> Vec<String> {
-    let percent = |share: f64| format!("{:.0} %", 100.0 * share);
-    let used = learning
-        .used
-        .map_or_else(String::new, |used| format!(" (used {})", percent(used)));
-    let share = match learning.state == LearningState::Learning {
-        true => format!(
-            "{} of the time{used}: {}",
+fn table(all: &[(&ProgressAnswer, &LearningAnswer)]) -> Vec<String> {
+    let header = [
+        Whole("CONFIGURATION"),
+        Whole("SHARE"),
+        Whole("USED"),
+        Wide("GAMES"),
+        Wide("CHAMPION"),
+        Wide("TRANSFERRED FROM"),
+        Whole("ROWS DUE"),
+        Cut("REASON"),
+    ];
+    let rows = all.iter().map(|(progress, learning)| {
+        let champion = progress.champion.as_ref();
+        vec![
+            progress.configuration.to_string(),
             percent(learning.share),
-            learning.reason
-        ),
-        false => learning.reason.clone(),
-    };
-    let mut facts = vec![format!("{} games", grouped(progress.games))];
-    facts.extend(
-        progress
-            .champion
-            .iter()
-            .map(|champion| format!("champion #{}", champion.number)),
-    );
-    facts.extend(learning.rows_to_training.map(|rows| match rows {
-        0 => "a training is due or running".to_owned(),
-        rows => format!("{} rows until the next training", grouped(rows)),
-    }));
-    let origin = learning
-        .transferred_from
-        .map(|model| format!("descends from the two-player network {}", model.short()));
-    let texts = [share, facts.join(", ")].into_iter().chain(origin);
-    let lines = wrapped(texts.map(|text| vec![text]), 0, 66);
-    let names = std::iter::once(progress.configuration.as_str()).chain(std::iter::repeat(""));
-    names
-        .zip(lines)
-        .map(|(name, line)| format!("{name:<14}{line}"))
-        .collect()
-}
-
-/// Formats a number with commas between thousands.
-fn grouped(number: u64) -> String {
-    match number / 1_000 {
-        0 => number.to_string(),
-        thousands => format!("{},{:03}", grouped(thousands), number % 1_000),
-    }
+            or_dash(learning.used.map(percent)),
+            progress.games.to_string(),
+            or_dash(champion.map(|champion| format!("#{}", champion.number))),
+            or_dash(learning.transferred_from.map(|model| model.short())),
+            or_dash(learning.rows_to_training),
+            learning.reason.clone(),
+        ]
+    });
+    table_lines(&header, rows)
 }

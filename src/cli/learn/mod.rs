@@ -18,6 +18,9 @@ use crate::cli::common::values::parse_configuration;
 pub enum LearnCommand {
     /// List the configurations with their shares of time, and the reason for each
     #[command(after_help = "\
+SHARE is the part of the time that a configuration should get, and USED what it
+got. ROWS DUE are the rows that self-play has to add before the next training.
+
 Examples:
   riftmesh learn list
   riftmesh learn list --json

@@ -1,14 +1,15 @@
 //! `learn show`: the effective values and their sources.
 
 use anyhow::ensure;
-use riftmesh_api::answers::{LearningAnswer, ProgressAnswer, ValueSource};
+use riftmesh_api::answers::{LearningAnswer, LearningState, ProgressAnswer, ValueSource};
 use riftmesh_base::ConfigurationName;
 
-use super::list::{listed, print, summary};
+use super::list::{listed, print};
 use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
-use crate::output::table_lines;
+use crate::output::Column::{Cut, Whole};
+use crate::output::{table_lines, wrapped};
 
 /// Runs `learn show`.
 pub fn run(only: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::Result<Exit> {
@@ -25,7 +26,12 @@ pub fn run(only: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::Result<Ex
             "this cluster does not learn {name}; `riftmesh learn add {name}` starts it"
         );
     }
-    print(ask, &envelope, lines)
+    print(ask, &envelope, |all| {
+        let each = all
+            .iter()
+            .map(|(progress, learning)| lines(progress, learning));
+        each.flatten().collect()
+    })
 }
 
 fn lines(progress: &ProgressAnswer, learning: &LearningAnswer) -> Vec<String> {
@@ -45,7 +51,55 @@ fn lines(progress: &ProgressAnswer, learning: &LearningAnswer) -> Vec<String> {
         ]
     });
     let mut lines = summary(progress, learning);
-    lines.extend(table_lines(&["KEY", "VALUE", "FROM", "NOW"], rows));
+    lines.extend(table_lines(
+        &[Whole("KEY"), Cut("VALUE"), Whole("FROM"), Cut("NOW")],
+        rows,
+    ));
     lines.push(String::new());
     lines
+}
+
+/// Describes a configuration's share and progress.
+fn summary(progress: &ProgressAnswer, learning: &LearningAnswer) -> Vec<String> {
+    let percent = |share: f64| format!("{:.0} %", 100.0 * share);
+    let used = learning
+        .used
+        .map_or_else(String::new, |used| format!(" (used {})", percent(used)));
+    let share = match learning.state == LearningState::Learning {
+        true => format!(
+            "{} of the time{used}: {}",
+            percent(learning.share),
+            learning.reason
+        ),
+        false => learning.reason.clone(),
+    };
+    let mut facts = vec![format!("{} games", grouped(progress.games))];
+    facts.extend(
+        progress
+            .champion
+            .iter()
+            .map(|champion| format!("champion #{}", champion.number)),
+    );
+    facts.extend(learning.rows_to_training.map(|rows| match rows {
+        0 => "a training is due or running".to_owned(),
+        rows => format!("{} rows until the next training", grouped(rows)),
+    }));
+    let origin = learning
+        .transferred_from
+        .map(|model| format!("descends from the two-player network {}", model.short()));
+    let texts = [share, facts.join(", ")].into_iter().chain(origin);
+    let lines = wrapped(texts.map(|text| vec![text]), 0, 66);
+    let names = std::iter::once(progress.configuration.as_str()).chain(std::iter::repeat(""));
+    names
+        .zip(lines)
+        .map(|(name, line)| format!("{name:<14}{line}"))
+        .collect()
+}
+
+/// Formats a number with commas between thousands.
+fn grouped(number: u64) -> String {
+    match number / 1_000 {
+        0 => number.to_string(),
+        thousands => format!("{},{:03}", grouped(thousands), number % 1_000),
+    }
 }

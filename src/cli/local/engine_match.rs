@@ -1,5 +1,6 @@
 //! Plays a match in which a player is another program. Such a player has one game at a time, so games are not batched.
 
+use anyhow::Context;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use riftmesh_base::Seed;
@@ -34,12 +35,20 @@ pub struct EngineMatch<'a> {
     pub seed: Seed,
 }
 
+/// The games of an [`EngineMatch`] that count.
+pub struct EngineScore {
+    pub seating: Seating,
+    pub score: MatchScore,
+    /// The fault of a player that ended the match early.
+    pub failure: Option<anyhow::Error>,
+}
+
 impl EngineMatch<'_> {
-    /// Plays the match. After Ctrl-C it counts only the openings that were played in all seatings.
+    /// Plays the match. If it ends early, it counts only the openings that were played in all seatings.
     ///
     /// # Errors
-    /// Fails if a player cannot be started or gives no legal move.
-    pub fn play(&self) -> anyhow::Result<(Seating, MatchScore)> {
+    /// Fails if a player cannot be started, or fails before any game counts.
+    pub fn play(&self) -> anyhow::Result<EngineScore> {
         let configuration = Configuration::try_from(self.runner.configuration())?;
         let seating = seating(&seated_as(self.players[0])?, &seated_as(self.players[1])?);
         let seatings = seatings(configuration.players(), seating);
@@ -51,13 +60,18 @@ impl EngineMatch<'_> {
         ];
         let bar = Bar::new("games", total.into(), 1)?;
         let (mut score, mut counted) = (MatchScore::default(), MatchScore::default());
+        let mut failure = None;
         for (game, seats) in (0..total).zip(seatings.iter().cycle()) {
-            self.prepare(&mut sides, configuration, game)?;
             let position = opening(
                 configuration,
                 self.seed.derive("opening", (game / size).into()),
             );
-            let Some(won) = self.play_game(position, &mut sides, seats, game)? else {
+            let outcome = self
+                .prepare(&mut sides, configuration, game)
+                .and_then(|()| self.play_game(position, &mut sides, seats, game))
+                .with_context(|| format!("game {} of {total}", game + 1));
+            let Ok(Some(won)) = outcome else {
+                failure = outcome.err();
                 break;
             };
             score += MatchScore {
@@ -78,7 +92,14 @@ impl EngineMatch<'_> {
             );
         }
         bar.clear();
-        Ok((seating, counted))
+        match failure {
+            Some(error) if counted.games() == 0 => Err(error),
+            failure => Ok(EngineScore {
+                seating,
+                score: counted,
+                failure,
+            }),
+        }
     }
 
     fn start(

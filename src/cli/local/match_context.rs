@@ -18,6 +18,7 @@ use super::LocalArgs;
 use super::cluster_matches::{ClusterMatchSettings, ClusterMatches};
 use super::engine_match::EngineMatch;
 use super::runner::LocalRunner;
+use crate::cli::Exit;
 use crate::cli::common::access::AccessArgs;
 use crate::cli::common::address::{AddressParser, LOCAL_NODES};
 use crate::cli::common::journal::{Entry, Journal};
@@ -67,7 +68,7 @@ pub(super) struct MatchResult {
     /// Half the width of the 95 % interval of `elo`.
     elo_error: f64,
     seconds: f64,
-    pub stopped: bool,
+    stopped: bool,
 }
 
 impl MatchResult {
@@ -94,10 +95,12 @@ impl MatchResult {
 
 /// The state shared by all matches of one command.
 pub(super) struct MatchContext<'a> {
-    pub runner: LocalRunner<'a>,
+    runner: LocalRunner<'a>,
     args: &'a GamesArgs,
     cluster: Option<ClusterMatches>,
     journal: Option<Journal>,
+    /// The fault of another program that ended the last match early.
+    failure: Option<anyhow::Error>,
     scratch: tempfile::TempDir,
 }
 
@@ -124,8 +127,25 @@ impl<'a> MatchContext<'a> {
             cluster: cluster.transpose()?,
             args,
             journal,
+            failure: None,
             scratch: tempfile::tempdir()?,
         })
+    }
+
+    /// True if Ctrl-C or a player's fault has ended the matches.
+    pub fn is_stopped(&self) -> bool {
+        self.runner.stopped() || self.failure.is_some()
+    }
+
+    /// Clears the progress bar, and returns the exit code for after the results are printed.
+    ///
+    /// # Errors
+    /// Fails with the fault of a player that ended a match early.
+    pub fn finish(self) -> anyhow::Result<Exit> {
+        match self.failure {
+            Some(error) => Err(error),
+            None => Ok(Exit::of(!self.runner.stopped())),
+        }
     }
 
     /// Plays match `number` and records it in the journal.
@@ -161,7 +181,7 @@ impl<'a> MatchContext<'a> {
             elo,
             elo_error,
             seconds: begin.elapsed().as_secs_f64(),
-            stopped: self.runner.stopped(),
+            stopped: self.is_stopped(),
         };
         if let Some(journal) = &mut self.journal {
             journal.add(&Entry::Match {
@@ -193,8 +213,9 @@ impl<'a> MatchContext<'a> {
                 device: self.args.local.device,
                 seed: self.runner.seed().derive("match", number),
             };
-            let (seating, score) = games.play()?;
-            return Ok((None, seating.chance(players), score));
+            let played = games.play()?;
+            self.failure = played.failure;
+            return Ok((None, played.seating.chance(players), played.score));
         }
         let candidate = player.resolve(|path| self.runner.add_model(path))?;
         let against = opponent.resolve(|path| self.runner.add_model(path))?;

@@ -8,7 +8,7 @@ use crate::cli::Exit;
 use crate::cli::common::player::PlayerArg;
 use crate::cli::common::remote::with_request_exit;
 use crate::cli::common::values::parse_configuration;
-use crate::output::{json, print_line};
+use crate::output::{json, print_text};
 
 /// Options of `match`.
 #[derive(Debug, Args)]
@@ -43,15 +43,13 @@ pub fn run(args: &MatchArgs) -> anyhow::Result<Exit> {
 
 fn play(args: &MatchArgs) -> anyhow::Result<Exit> {
     let pair = (&args.candidate, &args.opponent);
-    let played = MatchContext::new(&args.games, &args.configuration, &[pair])?.play(
-        &args.candidate,
-        &args.opponent,
-        0,
-    )?;
+    let mut context = MatchContext::new(&args.games, &args.configuration, &[pair])?;
+    let played = context.play(&args.candidate, &args.opponent, 0)?;
+    let exit = context.finish();
     if args.games.local.json {
         json(&played)?;
     } else {
-        print_line(&played.line());
+        print_text(&played.line());
     }
-    Ok(Exit::of(!played.stopped))
+    exit
 }

@@ -13,7 +13,8 @@ use crate::cli::Exit;
 use crate::cli::common::player::PlayerArg;
 use crate::cli::common::remote::with_request_exit;
 use crate::cli::common::values::parse_configuration;
-use crate::output::{json, print_line, table};
+use crate::output::Column::{Cut, Whole};
+use crate::output::{json, print_text, table};
 
 /// Options of `tournament`.
 #[derive(Debug, Args)]
@@ -58,7 +59,7 @@ impl Tournament {
             return json(self);
         }
         table(
-            &["PLAYER", "ELO", "ERROR", "GAMES"],
+            &[Cut("PLAYER"), Whole("ELO"), Whole("ERROR"), Whole("GAMES")],
             self.ratings.iter().map(|place| {
                 vec![
                     place.player.clone(),
@@ -69,7 +70,7 @@ impl Tournament {
             }),
         );
         for played in &self.matches {
-            print_line(&played.line());
+            print_text(&played.line());
         }
         Ok(())
     }
@@ -98,9 +99,14 @@ fn play(args: &TournamentArgs) -> anyhow::Result<Exit> {
         .collect();
     let mut context = MatchContext::new(&args.games, &args.configuration, &pairs)?;
     let mut matches = Vec::new();
+    let mut failure = None;
     for (player, opponent) in pairs {
-        matches.push(context.play(player, opponent, matches.len() as u64)?);
-        if context.runner.stopped() {
+        match context.play(player, opponent, matches.len() as u64) {
+            Ok(played) => matches.push(played),
+            Err(error) if matches.is_empty() => return Err(error),
+            Err(error) => failure = Some(error),
+        }
+        if context.is_stopped() || failure.is_some() {
             break;
         }
     }
@@ -110,13 +116,12 @@ fn play(args: &TournamentArgs) -> anyhow::Result<Exit> {
         configuration: args.configuration.clone(),
         ratings: ratings(&anchor, &matches),
         anchor,
-        stopped: context.runner.stopped(),
+        stopped: context.is_stopped() || failure.is_some(),
         matches,
     };
-    // Clears the progress bar.
-    drop(context);
+    let exit = context.finish();
     tournament.print(args.games.local.json)?;
-    Ok(Exit::of(!tournament.stopped))
+    failure.map_or(exit, Err)
 }
 
 fn ratings(anchor: &str, matches: &[MatchResult]) -> Vec<Ranking> {

@@ -5,6 +5,7 @@ use riftmesh_api::answers::LockAnswer;
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::output::Column::{Cut, Spare, Whole};
 use crate::output::table;
 
 /// Runs `lock list`.
@@ -19,7 +20,13 @@ pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
 
 fn print_locks(locks: &[LockAnswer]) {
     table(
-        &["LOCK", "OWNER", "TOKEN", "SINCE", "UNTIL"],
+        &[
+            Whole("LOCK"),
+            Cut("OWNER"),
+            Whole("TOKEN"),
+            Spare("SINCE", 2),
+            Spare("UNTIL", 1),
+        ],
         locks.iter().map(|answer| {
             let lock = &answer.record;
             vec![

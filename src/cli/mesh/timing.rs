@@ -4,18 +4,18 @@ use riftmesh_api::answers::TimingAnswer;
 use riftmesh_base::Millis;
 
 use crate::cli::Exit;
-use crate::cli::common::query::{AskArgs, ask_and_print};
-use crate::output::print_line;
+use crate::cli::common::query::{AskArgs, ask_node_and_print};
+use crate::output::print_text;
 
 /// Runs `mesh timing`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
-    ask_and_print(ask, "/v1/mesh/timing", print_timing, |_| Exit::Ok)
+    ask_node_and_print(ask, "/v1/mesh/timing", print_timing)
 }
 
 fn print_timing(timing: &TimingAnswer) {
     timing_lines(timing)
         .iter()
-        .for_each(|line| print_line(line));
+        .for_each(|line| print_text(line));
 }
 
 fn timing_lines(timing: &TimingAnswer) -> [String; 5] {

@@ -8,6 +8,7 @@ use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
+use crate::output::Column::{Cut, Spare, Whole, Wide};
 use crate::output::{json, print_freshness, table};
 
 /// Runs `model list`.
@@ -31,16 +32,16 @@ pub fn run(configuration: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::
 pub fn print_models(models: &[ModelAnswer]) {
     table(
         &[
-            "MODEL",
-            "NUMBER",
-            "CONFIGURATION",
-            "STATE",
-            "ROWS",
-            "STEPS",
-            "EVIDENCE",
-            "HOLDERS",
-            "REGISTERED",
-            "REASON",
+            Whole("MODEL"),
+            Whole("NUMBER"),
+            Whole("CONFIGURATION"),
+            Whole("STATE"),
+            Spare("ROWS", 3),
+            Wide("STEPS"),
+            Spare("EVIDENCE", 1),
+            Wide("HOLDERS"),
+            Spare("REGISTERED", 2),
+            Cut("REASON"),
         ],
         models.iter().map(|model| {
             let entry = &model.entry;

@@ -8,7 +8,7 @@ use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::{AskArgs, ask_and_print};
-use crate::output::print_line;
+use crate::output::print_text;
 
 /// Runs `model show`.
 pub fn run(model: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
@@ -29,32 +29,32 @@ fn print_model(model: &ModelAnswer) {
         .record
         .parent
         .map_or_else(|| "none".to_owned(), |hash| hash.to_string());
-    print_line(
+    print_text(
         format!(
             "#{} {} of {}: {word} {reason}",
             entry.number, entry.record.hash, model.configuration
         )
         .trim_end(),
     );
-    print_line(&format!(
+    print_text(&format!(
         "  shape     {}, {} bytes",
         entry.record.shape, entry.record.bytes
     ));
-    print_line(&format!("  parent    {parent}"));
+    print_text(&format!("  parent    {parent}"));
     let registered = format_date(model.registered_date.as_deref(), entry.registered);
-    print_line(&format!("  entered   {registered}"));
+    print_text(&format!("  entered   {registered}"));
     let changed = format_date(model.changed_date.as_deref(), entry.changed);
-    print_line(&format!("  changed   {changed}"));
-    print_line(&format!(
+    print_text(&format!("  changed   {changed}"));
+    print_text(&format!(
         "  trained   {} steps, {} training rows available",
         entry.record.steps, entry.record.rows
     ));
-    print_line(&format!(
+    print_text(&format!(
         "  evidence  {} won, {} lost against {opponent}",
         entry.evidence.wins, entry.evidence.losses
     ));
-    print_line(&format!("  manifest  {}", entry.record.manifest));
-    print_line(&format!(
+    print_text(&format!("  manifest  {}", entry.record.manifest));
+    print_text(&format!(
         "  holders   {}",
         entry
             .holders

@@ -1,18 +1,23 @@
-//! `node list`: lists the nodes and their drain status.
+//! `node list`: lists the nodes and their work.
 
 use clap::Args;
 use riftmesh_api::answers::MemberAnswer;
 use riftmesh_base::Millis;
 
 use crate::cli::Exit;
-use crate::cli::common::members::{MemberFilter, fetch_filtered_members, format_state};
+use crate::cli::common::members::{
+    MemberFilter, devices, fetch_filtered_members, format_state, load,
+};
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
-use crate::output::{json, print_freshness, table};
+use crate::output::Column::{Spare, Whole};
+use crate::output::{json, or_dash, print_freshness, table};
 
 /// Options of `node list`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
+`riftmesh members` shows how the nodes are connected.
+
 Examples:
   riftmesh node list --active --role worker
   riftmesh node list --draining --json
@@ -44,14 +49,16 @@ pub fn run(args: &ListArgs) -> anyhow::Result<Exit> {
     } else {
         table(
             &[
-                "NAME",
-                "ID",
-                "ROLE",
-                "STATE",
-                "JOBS",
-                "SLOTS",
-                "TAKEN BACK IN",
-                "LABELS",
+                Whole("NAME"),
+                Spare("ID", 5),
+                Whole("ROLE"),
+                Whole("STATE"),
+                Whole("JOBS"),
+                Whole("SLOTS"),
+                Spare("TAKEN BACK IN", 1),
+                Spare("LABELS", 4),
+                Spare("LOAD", 2),
+                Spare("DEVICES", 3),
             ],
             envelope.answer.iter().map(row),
         );
@@ -61,15 +68,16 @@ pub fn run(args: &ListArgs) -> anyhow::Result<Exit> {
 }
 
 fn row(member: &MemberAnswer) -> Vec<String> {
-    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     vec![
         member.name.clone(),
         member.node.to_string(),
-        or_dash(member.role.map(|role| role.to_string())),
+        or_dash(member.role),
         format_state(member),
         member.jobs.to_string(),
         member.slots.to_string(),
-        or_dash(member.drained_in_ms.map(|ms| Millis(ms).to_string())),
+        or_dash(member.drained_in_ms.map(Millis)),
         or_dash(Some(member.labels.join(" ")).filter(|labels| !labels.is_empty())),
+        or_dash(member.report.as_ref().map(load)),
+        or_dash(member.report.as_ref().and_then(devices)),
     ]
 }

@@ -29,7 +29,7 @@ pub enum NodeCommand {
     /// Run a node until it is interrupted
     #[command(after_help = RUN_EXAMPLES)]
     Run(Box<RunArgs>),
-    /// List the nodes and their drain status
+    /// List the nodes' jobs, slots, load and drains
     List(ListArgs),
     /// Show the details of one node
     #[command(after_help = "\

@@ -9,7 +9,7 @@ use crate::cli::common::members::{format_address, format_state};
 use crate::cli::common::nodes::{fetch_members, find_member};
 use crate::cli::common::order::report_failure;
 use crate::cli::common::units::micros;
-use crate::output::{count, json, print_freshness, print_line};
+use crate::output::{count, json, print_freshness, print_text};
 
 /// Runs `node show`.
 pub fn run(args: &NamedNode) -> anyhow::Result<Exit> {
@@ -25,7 +25,7 @@ pub fn run(args: &NamedNode) -> anyhow::Result<Exit> {
         json(&envelope)?;
     } else {
         for (name, value) in details(&envelope.answer) {
-            print_line(&format!("{name:<12}{value}"));
+            print_text(&format!("{name:<12}{value}"));
         }
         print_freshness(&envelope);
     }

@@ -5,7 +5,8 @@ use riftmesh_statemachine::terms::TenantShare;
 
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, ask_and_print};
-use crate::output::{print_line, table};
+use crate::output::Column::{Cut, Whole};
+use crate::output::{job_state, print_line, print_text, table};
 
 /// Runs `queue status`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
@@ -13,7 +14,7 @@ pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
 }
 
 fn print_queue(queue: &QueueView) {
-    print_line(&format!(
+    print_text(&format!(
         "{} unfinished jobs of at most {}, {} of at most {} KiB; {} finished ones kept",
         queue.live,
         queue.live_max,
@@ -39,7 +40,7 @@ fn print_queue(queue: &QueueView) {
     };
     let share = |share: &Option<TenantShare>| share.map_or_else(String::new, |s| s.to_string());
     table(
-        &["TENANT", "JOBS", "SLOTS", "SHARE"],
+        &[Whole("TENANT"), Whole("JOBS"), Whole("SLOTS"), Cut("SHARE")],
         queue.tenants.iter().map(|row| {
             vec![
                 named(&row.tenant),
@@ -55,7 +56,7 @@ fn print_queue(queue: &QueueView) {
             vec![
                 count.configuration.to_string(),
                 count.kind.to_string(),
-                count.phase.to_string(),
+                job_state(count.phase).to_owned(),
                 count.jobs.to_string(),
             ]
         }),

@@ -1,12 +1,12 @@
 //! `raft status`: shows the Raft members and their replication progress.
 
 use riftmesh_api::answers::RaftAnswer;
-use riftmesh_base::LogIndex;
 use riftmesh_raft::{AutopilotReport, MemberStatus, RaftRole, RaftStatus};
 
 use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, ask_and_print};
-use crate::output::{Colour, age, paint, print_line, table};
+use crate::output::Column::{Spare, Whole};
+use crate::output::{Colour, age, or_dash, paint, print_text, table};
 
 /// A voter that has not answered the leader for this long is missing.
 const SILENCE_MS: u64 = 10_000;
@@ -33,16 +33,20 @@ fn health(answer: &RaftAnswer) -> Exit {
 
 fn print_status(answer: &RaftAnswer) {
     let status = &answer.status;
-    print_line(&headline(status));
+    print_text(&headline(status));
     if status.joint {
         let words = "a membership change is in progress: old and new voters both have to agree";
-        print_line(&paint(Colour::Yellow, words));
+        print_text(&paint(Colour::Yellow, words));
     }
-    let or_dash =
-        |index: Option<LogIndex>| index.map_or_else(|| "-".to_owned(), |index| index.to_string());
     table(
         &[
-            "NAME", "ID", "ADDRESS", "PART", "MATCHED", "LAG", "ANSWERED",
+            Whole("NAME"),
+            Spare("ID", 2),
+            Spare("ADDRESS", 1),
+            Whole("PART"),
+            Whole("MATCHED"),
+            Whole("LAG"),
+            Whole("ANSWERED"),
         ],
         status.members.iter().map(|member| {
             let id = member.node.to_string();
@@ -68,7 +72,7 @@ fn print_status(answer: &RaftAnswer) {
             ]
         }),
     );
-    print_line(&format!(
+    print_text(&format!(
         "log to {}, committed {}, applied {}, snapshot {}, purged {}; sync p50 {:.2} ms, p99 {:.2} ms",
         or_dash(status.last_log),
         or_dash(status.committed),
@@ -80,7 +84,7 @@ fn print_status(answer: &RaftAnswer) {
     ));
     print_autopilot(&answer.autopilot, status.role);
     if let Some(reason) = &status.dead {
-        print_line(&paint(
+        print_text(&paint(
             Colour::Red,
             &format!("consensus has died there: {reason}"),
         ));
@@ -89,13 +93,13 @@ fn print_status(answer: &RaftAnswer) {
 
 fn print_autopilot(report: &AutopilotReport, role: RaftRole) {
     match (&report.problem, &report.last) {
-        _ if !report.enabled => print_line("autopilot off (setting autopilot.enabled)"),
-        _ if role != RaftRole::Leader => print_line("autopilot on; ask the leader for details"),
+        _ if !report.enabled => print_text("autopilot off (setting autopilot.enabled)"),
+        _ if role != RaftRole::Leader => print_text("autopilot on; ask the leader for details"),
         (Some(problem), _) => {
-            print_line(&paint(Colour::Yellow, &format!("autopilot on; {problem}")))
+            print_text(&paint(Colour::Yellow, &format!("autopilot on; {problem}")))
         }
-        (None, Some(last)) => print_line(&format!("autopilot on; last: {last}")),
-        (None, None) => print_line("autopilot on; nothing to do"),
+        (None, Some(last)) => print_text(&format!("autopilot on; last: {last}")),
+        (None, None) => print_text("autopilot on; nothing to do"),
     }
 }
 

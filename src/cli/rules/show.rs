@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::records::read_game;
+use crate::output::Column::{Cut, Whole};
 use crate::output::{ink, json, print_line, table};
 
 /// The prefix of a position's canonical text.
@@ -78,7 +79,7 @@ pub fn run(args: &ShowArgs) -> anyhow::Result<Exit> {
         let rows = legal
             .into_iter()
             .map(|shown| vec![shown.notation, shown.meaning]);
-        table(&["MOVE", "MEANING"], rows);
+        table(&[Whole("MOVE"), Cut("MEANING")], rows);
     }
     Ok(Exit::Ok)
 }

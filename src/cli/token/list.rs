@@ -7,6 +7,7 @@ use riftmesh_statemachine::trust::JoinTokenView;
 use crate::cli::Exit;
 use crate::cli::common::dates::relative_time;
 use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::output::Column::{Cut, Whole};
 use crate::output::table;
 
 /// Runs `token list`.
@@ -22,7 +23,14 @@ pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
 fn print_tokens(tokens: &[JoinTokenView]) {
     let now = wall_clock();
     table(
-        &["TOKEN", "ROLE", "USES LEFT", "STATE", "EXPIRES", "NODES"],
+        &[
+            Whole("TOKEN"),
+            Whole("ROLE"),
+            Whole("USES LEFT"),
+            Whole("STATE"),
+            Whole("EXPIRES"),
+            Cut("NODES"),
+        ],
         tokens.iter().map(|token| {
             let nodes: Vec<_> = token.nodes.iter().map(ToString::to_string).collect();
             let left = u64::from(token.uses).saturating_sub(nodes.len() as u64);
