@@ -85,22 +85,21 @@ pub fn quorum(
 /// Answers the `members` query by joining the roster and the mesh. Departed members that are not in the roster are
 /// omitted. `now` is cluster time.
 pub fn members(roster: &[RosterRow], mesh: &[MeshMember], now: Millis) -> Vec<MemberAnswer> {
+    let mut unmatched: BTreeMap<_, _> = mesh.iter().map(|member| (member.node, member)).collect();
     let mut answers: Vec<_> = roster
         .iter()
-        .map(|row| from_roster(row, mesh, now))
+        .map(|row| from_roster(row, unmatched.remove(&row.node.record.id), now))
         .collect();
-    let strangers = mesh.iter().filter(|member| {
-        let known = roster.iter().any(|row| row.node.record.id == member.node);
-        !known && !member.state.is_gone()
-    });
+    let strangers = unmatched
+        .into_values()
+        .filter(|member| !member.state.is_gone());
     answers.extend(strangers.map(from_mesh));
     answers.sort_by(|a, b| (a.role, &a.name).cmp(&(b.role, &b.name)));
     answers
 }
 
-fn from_roster(row: &RosterRow, mesh: &[MeshMember], now: Millis) -> MemberAnswer {
+fn from_roster(row: &RosterRow, known: Option<&MeshMember>, now: Millis) -> MemberAnswer {
     let record = &row.node.record;
-    let known = mesh.iter().find(|member| member.node == record.id);
     let offer = row.session.as_ref().map(|session| &session.record);
     MemberAnswer {
         node: record.id,
