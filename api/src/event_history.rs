@@ -130,7 +130,7 @@ pub struct StoredEventQuery {
     pub kind: Option<String>,
     /// The name or id of a node.
     pub node: Option<String>,
-    /// The `cursor` or `end` of an earlier page from the same voter. The default is the oldest event.
+    /// The `cursor` or `end` of an earlier page from the same voter. The default is where the search begins.
     pub cursor: Option<u64>,
     /// The maximum number of events, at most 1,000.
     #[schemars(range(max = PAGE_EVENTS_MAX))]
@@ -159,7 +159,7 @@ fn typed_time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Erro
 /// A page of stored events. The work per page is bounded, so a page may be empty although later ones are not.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StoredEventPage {
-    /// The matching events, in the order of recording.
+    /// The matching events, in the order of the search.
     pub events: Vec<StoredEvent>,
     /// The position at which the next page starts.
     pub cursor: u64,

@@ -18,6 +18,8 @@ const FILE_BYTES: u64 = 4 << 20;
 const FILES_MAX: usize = 64;
 /// The bytes that one page searches.
 const PAGE_BYTES: u64 = 1 << 20;
+/// The bytes that one page searches backwards. It is more, because most events are about jobs and callers want others.
+const RECENT_BYTES: u64 = 4 << 20;
 /// The bytes that are read to find the first events or the last ones.
 const EDGE_BYTES: u64 = 256 << 10;
 
@@ -157,18 +159,9 @@ impl EventStore {
     /// Searches the next part of the store. Times are not sorted, because clocks differ and jump.
     pub fn page(&self, search: &EventSearch) -> io::Result<StoredEventPage> {
         let files = self.0.files()?;
-        let start = files.first().map_or(0, |file| file.start);
-        let end = files.last().map_or(0, |file| file.end);
-        let mut page = StoredEventPage {
-            events: Vec::new(),
-            cursor: search.cursor.unwrap_or(start).min(end),
-            more: false,
-            end,
-            kept_since: files
-                .first()
-                .map_or(Ok(None), |file| self.first_time(file))?,
-            lost_bytes: 0,
-        };
+        let mut page = self.empty_page(&files)?;
+        let end = page.end;
+        page.cursor = search.cursor.unwrap_or(page.cursor).min(end);
         let Some(file) = files.iter().find(|file| file.end > page.cursor) else {
             return Ok(page);
         };
@@ -191,6 +184,57 @@ impl EventStore {
         }
         page.more = page.cursor < end;
         Ok(page)
+    }
+
+    /// Searches backwards from the cursor, or from the newest event.
+    pub fn recent(&self, search: &EventSearch) -> io::Result<StoredEventPage> {
+        let files = self.0.files()?;
+        let mut page = self.empty_page(&files)?;
+        let (start, from) = (page.cursor, search.cursor.unwrap_or(page.end).min(page.end));
+        page.cursor = from;
+        while page.events.len() < search.limit && from - page.cursor < RECENT_BYTES {
+            let Some(file) = files.iter().rfind(|file| file.start < page.cursor) else {
+                break;
+            };
+            let until = page.cursor.min(file.end);
+            let first = until.saturating_sub(EDGE_BYTES).max(file.start);
+            let bytes = self.0.read(file, first, until - first)?;
+            if bytes.len() as u64 != until - first {
+                // The file has just been deleted.
+                return Ok(page);
+            }
+            page.lost_bytes += page.cursor - until;
+            page.cursor = until;
+            for line in bytes.split_inclusive(|byte| *byte == b'\n').rev() {
+                let length = line.len() as u64;
+                let may_begin_earlier = page.cursor - length == first && first > file.start;
+                if page.events.len() == search.limit || (may_begin_earlier && page.cursor < until) {
+                    break;
+                }
+                // The writer may be in the middle of the last line.
+                let is_unfinished = page.cursor == page.end && !line.ends_with(b"\n");
+                if !is_unfinished && search.collect(line, &mut page).is_none() {
+                    page.lost_bytes += length;
+                }
+                page.cursor -= length;
+            }
+        }
+        page.more = page.cursor > start;
+        Ok(page)
+    }
+
+    /// Returns a page without events, whose cursor is at the oldest one.
+    fn empty_page(&self, files: &[Range<u64>]) -> io::Result<StoredEventPage> {
+        Ok(StoredEventPage {
+            events: Vec::new(),
+            cursor: files.first().map_or(0, |file| file.start),
+            more: false,
+            end: files.last().map_or(0, |file| file.end),
+            kept_since: files
+                .first()
+                .map_or(Ok(None), |file| self.first_time(file))?,
+            lost_bytes: 0,
+        })
     }
 
     fn first_time(&self, file: &Range<u64>) -> io::Result<Option<Millis>> {
@@ -247,6 +291,36 @@ mod tests {
             }
             assert!(search.cursor < Some(page.cursor));
             search.cursor = Some(page.cursor);
+        }
+    }
+
+    /// Pages end at files, at the limit, and in the middle of files that are longer than one read.
+    #[test]
+    fn searching_backwards_finds_the_same_events() {
+        let (_small_folder, small) = filled(60, 4);
+        let large_folder = tempfile::tempdir().unwrap();
+        let large = EventStore::new(large_folder.path());
+        let events: Vec<_> = (0..3_000).map(event).collect();
+        large.append(RecordedUpTo::default(), &events).unwrap();
+        for (store, query) in [
+            (&small, r#"{"limit":3}"#),
+            (&small, r#"{"kind":"lock","node":"n0"}"#),
+            (&large, r#"{"kind":"job"}"#),
+        ] {
+            let parsed: StoredEventQuery = serde_json::from_str(query).unwrap();
+            let (mut wanted, mut found) = (EventSearch::try_from(parsed).unwrap(), Vec::new());
+            loop {
+                let page = store.recent(&wanted).unwrap();
+                assert!(page.lost_bytes == 0 && page.events.len() <= wanted.limit);
+                found.extend(page.events.iter().map(|event| event.unix_ms.0));
+                if !page.more {
+                    break;
+                }
+                wanted.cursor = Some(page.cursor);
+            }
+            found.reverse();
+            assert!(!found.is_empty());
+            assert_eq!(found, search(store, query).0, "{query}");
         }
     }
 

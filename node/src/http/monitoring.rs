@@ -106,6 +106,15 @@ pub fn routes(inspector: &Arc<Inspector>) -> Vec<Route> {
         )
         .query::<StoredEventQuery>()
         .answers::<Envelope<StoredEventPage>>(),
+        Route::get(
+            "/v1/events/recent",
+            Read,
+            "Searches the same events backwards, newest first.",
+            recent_events,
+            node(),
+        )
+        .query::<StoredEventQuery>()
+        .answers::<Envelope<StoredEventPage>>(),
     ]
 }
 
@@ -140,7 +149,12 @@ async fn diagnosis(State(node): Node, Path(name): Path<String>) -> Answer {
 
 async fn events(State(node): Node, Query(query): Query<StoredEventQuery>) -> Answer {
     let search = query.try_into().map_err(AnswerError::Invalid)?;
-    typed(JSON, node.events(search).await)
+    typed(JSON, node.events(move |store| store.page(&search)).await)
+}
+
+async fn recent_events(State(node): Node, Query(query): Query<StoredEventQuery>) -> Answer {
+    let search = query.try_into().map_err(AnswerError::Invalid)?;
+    typed(JSON, node.events(move |store| store.recent(&search)).await)
 }
 
 /// Every target is this voter, at the one address that Prometheus is known to reach.

@@ -3,12 +3,14 @@
 //! This needs no leader, and reaches nodes behind NAT. Only voters may inspect another node.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use riftmesh_api::answers::{Envelope, ReadMode};
 use riftmesh_api::dates::rfc3339;
 use riftmesh_api::diagnosis::{DiagnosedState, NodeDiagnosis, NodeLogs};
+use riftmesh_api::event_history::StoredEventPage;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{NodeId, Role};
 use riftmesh_raft::RaftNode;
@@ -22,7 +24,7 @@ use tokio::time::timeout;
 
 use crate::client::{Caller, LocalService};
 use crate::config::NodeConfig;
-use crate::event_history::store::{EventSearch, EventStore};
+use crate::event_history::store::EventStore;
 use crate::gossip::{MeshMember, SharedMesh};
 use crate::health::HealthMonitor;
 use crate::logging::recent as recent_log;
@@ -119,10 +121,13 @@ impl Inspector {
         answer.map_err(|reason| AnswerError::Refused(format!("{} {reason}", member.name)))
     }
 
-    /// Returns a page of this voter's stored events.
-    pub async fn events(self: &Arc<Self>, search: EventSearch) -> Answer {
+    /// Returns the page that `read` finds in this voter's stored events.
+    pub async fn events(
+        self: &Arc<Self>,
+        read: impl FnOnce(&EventStore) -> io::Result<StoredEventPage> + Send + 'static,
+    ) -> Answer {
         let page = move |own: &Self| {
-            let page = own.require_voter("list events")?.events.page(&search);
+            let page = read(&own.require_voter("list events")?.events);
             own.wrap(page.map_err(|error| unavailable(format!("cannot read events: {error}")))?)
         };
         self.build(&self.reads, page).await

@@ -1,11 +1,15 @@
 //! Converts the stored curves, which have only integers, to the API's units.
 
+use riftmesh_api::answers::Envelope;
 use riftmesh_api::data::{CurveAnswer, CurvePointAnswer};
 use riftmesh_api::dates::rfc3339;
 use riftmesh_base::{ConfigurationName, Millis};
+use riftmesh_httpd::answer::{AnswerError, to_json};
 use riftmesh_raft::RaftNode;
 use riftmesh_rules::{Configuration, VictoryRule};
 use riftmesh_statemachine::curves::{CURVE_LOSSES, CurvePoint};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
 /// Games arrive a job at a time, so rates over shorter spans jump.
 const RATE_SPAN: Millis = Millis::from_secs(60);
@@ -43,6 +47,26 @@ pub fn answer(raft: &RaftNode, configuration: ConfigurationName) -> CurveAnswer 
         configuration,
         points: described,
     }
+}
+
+/// Thins the curves of a voter's answer to at most `count` points each, which must be at least two.
+pub fn thinned(json: &str, count: usize) -> Result<String, AnswerError> {
+    /// The points stay text, which is quick and keeps the fields of a newer voter.
+    #[derive(Serialize, Deserialize)]
+    struct Curve<'a> {
+        configuration: ConfigurationName,
+        #[serde(borrow)]
+        points: Vec<&'a RawValue>,
+    }
+    let mut envelope: Envelope<Vec<Curve<'_>>> =
+        serde_json::from_str(json).map_err(|error| AnswerError::Unavailable(error.to_string()))?;
+    for Curve { points, .. } in &mut envelope.answer {
+        if points.len() > count {
+            let places = (0..count).map(|step| step * (points.len() - 1) / (count - 1));
+            *points = places.map(|place| points[place]).collect();
+        }
+    }
+    to_json(&envelope)
 }
 
 /// Returns the rate at the last point. Between two deliveries of a slow run that is the rate at the latest one, and
@@ -142,6 +166,20 @@ mod tests {
         };
         assert_eq!([after(30, 80), after(30, 100)], [Some(2.0), Some(0.0)]);
         assert_eq!([after(600, 700), after(600, 1_900)], [Some(2.0), Some(0.0)]);
+    }
+
+    #[test]
+    fn thinning_keeps_both_ends() {
+        let kept = |count| {
+            let whole = r#"{"node":"0000000000000001","name":"a","mode":"stale",
+                "answer":[{"configuration":"hex8_2p","points":[0,1,2,3,4,5,6]}]}"#;
+            let thin: serde_json::Value = thinned(whole, count).unwrap().parse().unwrap();
+            thin["answer"][0]["points"].to_string()
+        };
+        assert_eq!(
+            [2, 4, 9].map(kept),
+            ["[0,6]", "[0,2,4,6]", "[0,1,2,3,4,5,6]"]
+        );
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! The cluster's games and what is learned from them: training windows, merged files, imports, ratings and curves.
 
-mod curves;
+pub mod curves;
 pub mod fetch;
+pub mod latest_game;
 pub mod lost;
 pub mod merger;
 pub mod naming;

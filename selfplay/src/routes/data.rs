@@ -21,27 +21,30 @@ use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::job::SegmentRecord;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::models::ModelHandler;
+use crate::data::curves;
+use crate::data::latest_game::{GameAnswer, latest_game};
 use riftmesh_httpd::answer::{AnswerError, FILE, json, to_json};
 use riftmesh_httpd::route::Route;
+use riftmesh_node::blobs::BorrowedBlob;
 use riftmesh_node::client::deadlines;
 use riftmesh_node::http::HttpHandlers;
 use riftmesh_node::http::consistency::{ReadParameter, Reader};
 use riftmesh_node::http::files::file_response;
 use riftmesh_node::protocol::Located;
 
-/// The uploads that are replayed at a time.
-const CHECKS_MAX: usize = 2;
+/// The files of games that are decoded at a time.
+const DECODERS_MAX: usize = 2;
 
 type Answer = Result<Response, AnswerError>;
+type Decoder = State<(Arc<ModelHandler>, Arc<Semaphore>)>;
 
 /// Returns the routes of this module.
 pub fn routes(node: &HttpHandlers, models: &Arc<ModelHandler>) -> Vec<Route> {
-    let importer = (Arc::clone(models), Arc::new(Semaphore::new(CHECKS_MAX)));
     let queries = [
         Route::get(
             "/v1/data",
@@ -78,7 +81,13 @@ pub fn routes(node: &HttpHandlers, models: &Arc<ModelHandler>) -> Vec<Route> {
         .query::<CurvesOf>()
         .answers::<Envelope<Vec<CurveAnswer>>>(),
     ];
-    let transfers = [
+    let queries = queries.map(Route::query::<ReadParameter>);
+    queries.into_iter().chain(file_routes(models)).collect()
+}
+
+fn file_routes(models: &Arc<ModelHandler>) -> [Route; 3] {
+    let decoder = (Arc::clone(models), Arc::new(Semaphore::new(DECODERS_MAX)));
+    [
         Route::get(
             "/v1/data/{configuration}/{hash}",
             Read,
@@ -87,22 +96,25 @@ pub fn routes(node: &HttpHandlers, models: &Arc<ModelHandler>) -> Vec<Route> {
             Arc::clone(models),
         )
         .answers_with(FILE),
+        Route::get(
+            "/v1/data/{configuration}/{hash}/game",
+            Read,
+            "Returns the moves of a file's newest game.",
+            game,
+            decoder.clone(),
+        )
+        .answers::<Envelope<GameAnswer>>(),
         Route::post(
             "/v1/data",
             Admin,
             "Checks a segment against the rules and imports it.",
             import,
-            importer,
+            decoder,
         )
         .body_with(FILE)
         .body_limit(PUSH_BYTES_MAX)
         .answers::<Envelope<PushAnswer>>(),
-    ];
-    queries
-        .into_iter()
-        .map(Route::query::<ReadParameter>)
-        .chain(transfers)
-        .collect()
+    ]
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -117,6 +129,9 @@ struct NewestRows {
 struct CurvesOf {
     /// Selects one configuration, such as `hex8_2p`.
     configuration: Option<String>,
+    /// Thins each curve evenly to at most this many points, among them the first and the last.
+    #[schemars(range(min = 2))]
+    points: Option<u16>,
 }
 
 fn invalid(error: impl std::fmt::Display) -> AnswerError {
@@ -157,7 +172,16 @@ async fn ratings(reader: Reader, Path(name): Path<String>) -> Answer {
 
 async fn curves(reader: Reader, UrlQuery(of): UrlQuery<CurvesOf>) -> Answer {
     let name = of.configuration.as_deref().map(configuration).transpose()?;
-    answer(reader, DataQuery::Curves(name)).await
+    let query = DataQuery::Curves(name);
+    let Some(points) = of.points else {
+        return answer(reader, query).await;
+    };
+    if points < 2 {
+        return Err(invalid("`points` is at least 2"));
+    }
+    let whole = reader.answer(Query::Data(query)).await?;
+    let thinning = spawn_blocking(move || curves::thinned(&whole, points.into()));
+    thinning.await.map_err(unavailable)?.map(json)
 }
 
 /// Returns the holders of a file of games, or `None` if the state lists none.
@@ -180,29 +204,49 @@ async fn download(
     State(node): State<Arc<ModelHandler>>,
     Path((name, hash)): Path<(String, String)>,
 ) -> Answer {
+    file_response(borrow(&node, &name, &hash).await?).await
+}
+
+async fn game(
+    State((node, decoders)): Decoder,
+    Path((name, hash)): Path<(String, String)>,
+) -> Answer {
+    let permit = wait_for_turn(decoders).await?;
+    let blob = borrow(&node, &name, &hash).await?;
+    let reading = spawn_blocking(move || {
+        let _permit = permit;
+        latest_game(&std::fs::read(blob.path())?)
+    });
+    let game = reading.await.map_err(unavailable)?.map_err(unavailable)?;
+    let game = game.ok_or_else(|| {
+        AnswerError::NotFound("the newest games of that file all swap seats".to_owned())
+    })?;
+    let mode = ReadMode::Linearizable;
+    to_json(&Envelope::without_state(node.node, &node.name, mode, game)).map(json)
+}
+
+async fn wait_for_turn(decoders: Arc<Semaphore>) -> Result<OwnedSemaphorePermit, AnswerError> {
+    let permit = timeout(deadlines::COMMAND, decoders.acquire_owned()).await;
+    let busy = |_| unavailable("this node is busy checking other games; try again");
+    permit.map_err(busy)?.map_err(unavailable)
+}
+
+async fn borrow(node: &ModelHandler, name: &str, hash: &str) -> Result<BorrowedBlob, AnswerError> {
     let (name, hash) = (
-        configuration(&name)?,
+        configuration(name)?,
         hash.parse::<BlobHash>().map_err(invalid)?,
     );
-    let place = locate(&node, &name, hash).await?.ok_or_else(|| {
+    let place = locate(node, &name, hash).await?.ok_or_else(|| {
         AnswerError::NotFound(format!(
             "{name} has no file {}; if it was merged, list the files again",
             hash.short()
         ))
     })?;
-    let blob = node
-        .blobs
-        .borrow_blob(hash, &place.holders)
-        .await
-        .map_err(unavailable)?;
-    file_response(blob).await
+    let blob = node.blobs.borrow_blob(hash, &place.holders).await;
+    blob.map_err(unavailable)
 }
 
-async fn import(
-    State((node, checks)): State<(Arc<ModelHandler>, Arc<Semaphore>)>,
-    headers: HeaderMap,
-    file: Bytes,
-) -> Answer {
+async fn import(State((node, decoders)): Decoder, headers: HeaderMap, file: Bytes) -> Answer {
     // A web page cannot send this type to another origin without asking first.
     if headers
         .get(header::CONTENT_TYPE)
@@ -210,9 +254,7 @@ async fn import(
     {
         return Err(invalid(format!("a segment is sent as {FILE}")));
     }
-    let permit = timeout(deadlines::COMMAND, checks.acquire_owned()).await;
-    let permit =
-        permit.map_err(|_| unavailable("this node is busy checking other games; try again"))?;
+    let permit = wait_for_turn(decoders).await?;
     let (bytes, holder) = (file.clone(), node.node);
     let checking = spawn_blocking(move || {
         let _permit = permit;

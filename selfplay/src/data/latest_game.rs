@@ -1,0 +1,54 @@
+//! Takes one game out of a file of games, in the notation that `/play` reads.
+
+use anyhow::ensure;
+use riftmesh_base::{BlobHash, JobId};
+use riftmesh_learning::games::segment::{MERGED_MAGIC, Segment, split};
+use riftmesh_rules::{Action, Configuration, Position, RuleOptions, notation};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// A game of self-play.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct GameAnswer {
+    /// The job that played it.
+    job: JobId,
+    /// The model that played all seats, if a trained one did.
+    model: Option<BlobHash>,
+    /// The moves from the start.
+    moves: Vec<String>,
+}
+
+/// Returns the last game of the file's last segment in which no seats were swapped, because `/play` has no pie rule.
+pub fn latest_game(file: &[u8]) -> anyhow::Result<Option<GameAnswer>> {
+    let last = match file.starts_with(&MERGED_MAGIC) {
+        true => split(file)?.pop().unwrap_or_default(),
+        false => file,
+    };
+    let Segment { header, games, .. } = Segment::from_bytes(last)?;
+    let Some(game) = games
+        .iter()
+        .rfind(|game| !game.moves.contains(&Action::Swap))
+    else {
+        return Ok(None);
+    };
+    let configuration = Configuration::try_from(&header.configuration)?;
+    let mut position = Position::start(configuration, RuleOptions::default());
+    let (mut moves, mut legal) = (Vec::new(), Vec::new());
+    for action in &game.moves {
+        legal.clear();
+        position.legal(&mut legal);
+        ensure!(
+            legal.contains(action),
+            "move {} of game {} is not legal",
+            moves.len() + 1,
+            game.number
+        );
+        moves.push(notation::format(&position, *action));
+        position.apply(*action);
+    }
+    Ok(Some(GameAnswer {
+        job: header.job,
+        model: header.model,
+        moves,
+    }))
+}
