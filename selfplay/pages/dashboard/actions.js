@@ -4,8 +4,17 @@
 /** @import { Job, Member, Model } from "./types" */
 import { call } from "../api.js";
 import { button, byId, html, openDialog } from "../dom.js";
+import { stateOf } from "./jobs.js";
+import { refresh } from "./sources.js";
 
 const RESULT_SHOWN_MS = 6000;
+
+/** @param {string} text */
+export function announce(text) {
+  const result = html("p", {}, text);
+  byId("result").replaceChildren(result);
+  setTimeout(() => result.remove(), RESULT_SHOWN_MS);
+}
 
 /** @type {(title: string, consequence: string, order: object) => void} */
 function confirmOrder(title, consequence, order) {
@@ -16,16 +25,15 @@ function confirmOrder(title, consequence, order) {
   openDialog(`${title}?`, [html("p", {}, consequence)], title, async () => {
     mark ??= (await call("v1/orders")).answer;
     const { answer } = await call(mark?.after ? `v1/orders?after=${mark.after}` : "v1/orders", { client, order });
-    const result = html("p", {}, `${title}: ${answer.said}`);
-    byId("result").replaceChildren(result);
-    setTimeout(() => result.remove(), RESULT_SHOWN_MS);
+    announce(`${title}: ${answer.said}`);
+    refresh();
   });
 }
 
 /** @type {(verb: string, subject: string, consequence: string, order: object) => HTMLElement} */
 function orderButton(verb, subject, consequence, order) {
   const title = `${verb} ${subject}`;
-  return button(verb, () => confirmOrder(title, consequence, order), { class: "quiet", "aria-label": title });
+  return button(verb, () => confirmOrder(title, consequence, order), { "aria-label": title });
 }
 
 /** @type {(caller: Caller, member: Member) => HTMLElement | null} */
@@ -36,15 +44,25 @@ export function drainButton({ scope }, { node, name, draining, slots }) {
   return slots ? orderButton("Drain", name, consequence, { "drain-node": { node, within: null } }) : null;
 }
 
+/** @type {(caller: Caller, job: Job) => boolean} */
+const mayChange = ({ scope, tenant }, { terms }) =>
+  scope === "admin" || (scope === "submit" && terms.tenant === tenant);
+
 /** @type {(caller: Caller, job: Job) => HTMLElement | null} */
-export function cancelButton({ scope, tenant }, { id, terms }) {
-  const isAllowed = scope === "admin" || (scope === "submit" && terms.tenant === tenant);
-  return isAllowed ? orderButton("Cancel", id, "The job ends, and its work is discarded.", { "cancel-job": id }) : null;
+export function cancelButton(caller, job) {
+  if (!mayChange(caller, job) || ["cancelling", "done", "cancelled", "dead"].includes(stateOf(job))) return null;
+  return orderButton("Cancel", job.id, "The job ends, and its work is discarded.", { "cancel-job": job.id });
+}
+
+/** @type {(caller: Caller, job: Job) => HTMLElement | null} */
+export function retryButton(caller, job) {
+  if (!mayChange(caller, job) || stateOf(job) !== "dead") return null;
+  return orderButton("Retry", job.id, "The job is queued again, with all its attempts.", { "retry-job": job.id });
 }
 
 /** @type {(caller: Caller, candidate: Model, champion: string | null) => HTMLElement | null} */
 export function promoteButton({ scope }, { configuration, entry }, champion) {
-  if (scope !== "admin") return null;
+  if (scope !== "admin" || entry.state !== "candidate" || !(entry.evidence.wins + entry.evidence.losses)) return null;
   const consequence = `The model becomes the champion of ${configuration} if its matches so far pass the promotion rule.`;
   const order = { "judge-model": { configuration, model: entry.record.hash, expected: champion } };
   return orderButton("Promote", `#${entry.number}`, consequence, order);

@@ -1,8 +1,13 @@
-// The first section: the cluster's health and its problems, worst first.
+// The first card: the cluster's health, its totals and its worst problems.
 
-/** @import { Problem, Status } from "./types" */
+/** @import { Context, Status } from "./types" */
 import { html } from "../dom.js";
-import { badge, count, details, duration, row, rows } from "./format.js";
+import { count, counted } from "../format.js";
+import { link, muted } from "./parts.js";
+import { foldGoneWorkers, problemLine, problemsOf } from "./problems.js";
+
+/** More would push the learning off the first screen. */
+const PROBLEMS_SHOWN = 3;
 
 const HEALTH = {
   healthy: { title: "Healthy", tone: "good" },
@@ -14,36 +19,30 @@ const HEALTH = {
 /** @type {(status: Status, isCurrent: boolean) => {title: string, tone: string}} */
 export const healthOf = (status, isCurrent) => HEALTH[isCurrent ? status.health : "unknown"];
 
-/**
- * @param {Status} status
- * @param {boolean} isCurrent false if the last attempt to read the status failed
- */
-export function healthSection(status, isCurrent) {
+/** @param {Context} context */
+export function healthCard({ status, isCurrent }) {
   const { title, tone } = healthOf(status, isCurrent);
+  const { running, ready, dead } = status.jobs;
+  /** @type {(number: number, state: string) => HTMLElement} */
+  const jobs = (number, state) => link(count(number), "jobs", "", { state });
   const figures = Object.entries({
-    "Nodes up": `${status.members_up} of ${status.members}`,
-    "Jobs running": count(status.jobs.running),
-    "Jobs done": count(status.jobs.done),
+    "Nodes up": link(`${count(status.members_up)} of ${count(status.members)}`, "nodes"),
+    Running: jobs(running, "running"),
+    Ready: jobs(ready, "ready"),
+    "Dead jobs": jobs(dead, "dead"),
     Games: count(status.progress.reduce((sum, { games }) => sum + games, 0)),
   }).map(([name, value]) => html("div", {}, html("dt", {}, name), html("dd", {}, value)));
   const summary = isCurrent ? leadership(status) : "This is the last state that the node reported.";
-  const verdict = html("div", {}, html("h1", { class: tone }, title), html("p", { class: "muted" }, summary));
-  const problems = status.problem_details?.length
-    ? foldGoneWorkers(status.problem_details).map(problemRow)
-    : status.problems.map((summary) => problemRow({ severity: "warning", summary }));
-  return [html("div", { class: "overview" }, verdict, html("dl", {}, ...figures)), rows(problems, "")];
-}
-
-/**
- * Replaces the notes about several workers that are gone with one.
- * @type {(problems: Problem[]) => Problem[]}
- */
-function foldGoneWorkers(problems) {
-  const gone = problems.filter(({ code, severity }) => code === "worker-gone" && severity === "note");
-  if (gone.length < 2) return problems;
-  const summary = `${count(gone.length)} workers are gone`;
-  const advice = "they are listed last among the nodes, and are forgotten by themselves";
-  return [...problems.filter((problem) => !gone.includes(problem)), { severity: "note", summary, advice }];
+  const verdict = html("div", {}, html("h1", { class: `light ${tone}` }, title), muted(summary));
+  const problems = foldGoneWorkers(problemsOf(status));
+  const more = problems.length - PROBLEMS_SHOWN;
+  return html(
+    "section",
+    { class: "card", id: "health", "aria-label": "Health" },
+    html("div", { class: "verdict" }, verdict, html("dl", {}, ...figures)),
+    problems.length > 0 && html("ul", {}, ...problems.slice(0, PROBLEMS_SHOWN).map(problemLine)),
+    more > 0 && html("small", {}, link(counted(more, "more problem"), "problems")),
+  );
 }
 
 /** @param {Status} status */
@@ -51,21 +50,5 @@ function leadership({ leader, quorum: { failure_tolerance: spare } }) {
   if (!leader.confirmed) return "There is no confirmed leader. This is the last known state.";
   if (spare === 0) return `${leader.name} leads. The cluster cannot lose a voter.`;
   if (spare === null) return `${leader.name} leads.`;
-  return `${leader.name} leads. The cluster can lose ${spare} ${spare > 1 ? "voters" : "voter"}.`;
+  return `${leader.name} leads. The cluster can lose ${counted(spare, "voter")}.`;
 }
-
-/** @param {Problem} problem */
-function problemRow({ severity, summary, advice = "", age_ms, silenced }) {
-  return row(
-    "",
-    [silenced ? badge("note", "silenced") : badge(severity, severity)],
-    [...withCode(summary), html("small", {}, ...withCode(silenced?.reason ?? advice))],
-    [details(age_ms && `for ${duration(age_ms)}`)],
-  );
-}
-
-/**
- * Sets the parts between backticks as code.
- * @param {string} text
- */
-const withCode = (text) => text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? html("code", {}, part) : part));

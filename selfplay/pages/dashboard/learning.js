@@ -1,86 +1,87 @@
-// One section per configuration: its champion, curves, candidates and last verdicts.
+// The table of configurations, with those that have stalled first.
 
-/** @import { Caller } from "../sign-in.js" */
-/** @import { Cluster, CurvePoint, Model, Progress } from "./types" */
+/** @import { Curve } from "../curves.js" */
+/** @import { Source } from "./sources.js" */
+/** @import { Context, Progress, Status } from "./types" */
+import { sparkline } from "../chart.js";
+import { overTime, ratingSeries, seriesOf } from "../curves.js";
 import { html } from "../dom.js";
-import { promoteButton } from "./actions.js";
-import { chart, inSteps } from "./chart.js";
-import { badge, count, details, heading, row, rows } from "./format.js";
+import { count, rounded } from "../format.js";
+import { modelLink } from "./models.js";
+import { actions, badge, card, link, loaded, table } from "./parts.js";
+import { problemsOf } from "./problems.js";
+import { RARELY, watch } from "./sources.js";
 
-const VERDICTS_SHOWN = 3;
-const LOSSES = { training_policy: "policy", training_value: "value", validation_policy: "validation policy" };
+const SPARKLINE_POINTS = 48;
+const TONE_ORDER = ["warning", "good", "note"];
 
 /**
- * @param {Cluster} cluster
- * @param {Caller} caller
+ * Says whether a configuration learns, and if not, why. It has stalled if a problem says that it gets nothing done, or
+ * if the planner has cut its share after rejections.
+ * @type {(progress: Progress, status: Status) => {word: string, tone: string, why: string}}
  */
-export function learningSections({ status, curves = [], candidates = [] }, caller) {
-  return (status?.progress ?? []).map((progress) => {
-    const { configuration } = progress;
-    const points = curves.find((curve) => curve.configuration === configuration)?.points ?? [];
-    const own = candidates.filter((model) => model.configuration === configuration);
-    return html(
-      "section",
-      { class: "card", "data-key": configuration, "aria-label": configuration },
-      title(progress),
-      html("div", { class: "charts" }, ...charts(points)),
-      rows(modelRows(progress, own, caller), ""),
-    );
-  });
+export function conditionOf({ configuration, learning, phase }, status) {
+  if (!learning) return { word: "not listed", tone: "note", why: "" };
+  const { state, reason } = learning;
+  if (state === "invalid") return { word: state, tone: "warning", why: reason };
+  if (state !== "learning") return { word: state, tone: "note", why: reason === state ? "" : reason };
+  const problems = problemsOf(status).filter(({ subject }) => subject?.split("/")[0] === configuration);
+  const stall = problems.find(({ code }) => code?.startsWith("nothing-"))?.summary.replace(`${configuration} `, "");
+  const why = stall ?? reason.match(/stalled, (.*)/)?.[1];
+  if (why) return { word: "stalled", tone: "warning", why };
+  const deaths = problems.find(({ code }) => code === "jobs-dead");
+  if (deaths) return { word: "failing", tone: "warning", why: deaths.summary };
+  return { word: state, tone: "good", why: phase === "idle" ? "" : phase };
 }
 
-/** @param {Progress} progress */
-function title({ configuration, champion, games, learning }) {
-  const isLearning = learning?.state === "learning";
-  return heading(
+/** @type {(progress: Progress, status: Status, curve: Curve | undefined) => Parameters<typeof table>[1][number]} */
+function row(progress, status, curve) {
+  const { configuration, champion, learning, games } = progress;
+  const { word, tone, why } = conditionOf(progress, status);
+  const points = overTime(curve?.points ?? []);
+  const present = points.at(-1);
+  const run = [points[0]?.x, present?.x ?? 0];
+  const [elo, speed, wins] = [champion?.rating_milli_elo, present?.games_per_second, present?.against_heuristic];
+  const speeds = seriesOf(points, "", (point) => point.games_per_second, "rates");
+  return [
     configuration,
-    learning && !isLearning && badge(learning.state === "invalid" ? "warning" : "note", learning.state),
-    details(
-      `${count(games)} games`,
-      isLearning && `${Math.round(100 * learning.share)}% of the effort`,
-      learning?.reason,
+    link(configuration, "learning", configuration),
+    html("div", { class: "condition" }, badge(tone, word), html("small", { title: why }, why)),
+    champion && modelLink(configuration, champion.number),
+    typeof elo === "number" && count(Math.round(elo / 1000)),
+    sparkline(ratingSeries(points), run),
+    wins?.games && `${Math.round((100 * wins.wins) / wins.games)}%`,
+    typeof speed === "number" && rounded(Number(speed.toFixed(3))),
+    sparkline(speeds, run),
+    count(games),
+    learning?.state === "learning" && `${Math.round(100 * learning.share)}%`,
+  ];
+}
+
+/** @param {Context} context */
+export function learningCard({ status }) {
+  /** @type {Source<Curve[]>} */
+  const curves = watch(`v1/curves?read=stale&points=${SPARKLINE_POINTS}`, RARELY);
+  const rank = (/** @type {Progress} */ progress) => TONE_ORDER.indexOf(conditionOf(progress, status).tone);
+  const ordered = status.progress.toSorted((a, b) => rank(a) - rank(b));
+  const rows = ordered.map((progress) =>
+    row(
+      progress,
+      status,
+      curves.answer?.find(({ configuration }) => configuration === progress.configuration),
     ),
-    champion && html("a", { href: `play#${configuration}` }, `Play champion #${champion.number}`),
   );
-}
-
-/** @param {CurvePoint[]} curve */
-function charts(curve) {
-  /** @type {(name: string, read: (point: CurvePoint) => (number | null)[]) => import("./chart.js").Series} */
-  const series = (name, read) => ({
-    name,
-    points: curve.flatMap((point) => {
-      const [value, error] = read(point);
-      return typeof value === "number" ? { ms: point.at_ms, date: point.date, value, error: error ?? 0 } : [];
-    }),
-  });
-  const losses = Object.entries(LOSSES).map(([key, name]) => series(name, (point) => [point.losses[key]]));
-  const speed = inSteps(series("self-play", (point) => [point.games_per_second]));
-  return [
-    chart("Rating in Elo", [series("champion", (point) => [point.elo, point.elo_error])], "No rated champion yet"),
-    chart("Losses", losses, "No training yet"),
-    chart("Games per second", [speed], "Not measured yet"),
+  const columns = [
+    ...["Configuration", "State|text", "Champion|number wide", "Elo|number", "|curve"],
+    ...["Beats heuristic|number wide", "Games/s|number wide", "|curve wide", "Games|number wide", "Share|number wide"],
   ];
-}
-
-/** @type {(progress: Progress, candidates: Model[], caller: Caller) => HTMLElement[]} */
-function modelRows({ champion, verdicts }, candidates, caller) {
-  /** @type {(number: number, state: HTMLElement, text: string, action?: HTMLElement | null) => HTMLElement} */
-  const modelRow = (number, state, text, action) =>
-    row(`${number}`, [html("strong", {}, `#${number}`), state], [text], [action]);
-  // The candidates are read less often than the verdicts.
-  const undecided = candidates.filter(({ entry }) => !verdicts.some(({ number }) => number === entry.number));
-  const recent = verdicts.toReversed().filter(({ number }, age) => age < VERDICTS_SHOWN || number === champion?.number);
-  return [
-    ...undecided.map((model) => {
-      const { wins, losses } = model.entry.evidence;
-      const score = wins + losses ? `${wins} won and ${losses} lost so far` : "No match yet";
-      const promote = wins + losses ? promoteButton(caller, model, champion?.model ?? null) : null;
-      return modelRow(model.entry.number, badge("note", "candidate"), score, promote);
-    }),
-    ...recent.map(({ number, promoted, reason }) => {
-      const verdict = badge("note", promoted ? "promoted" : "rejected");
-      return modelRow(number, number === champion?.number ? badge("good", "champion") : verdict, reason);
-    }),
-  ];
+  return card(
+    "Learning",
+    [
+      html("small", { class: "wide" }, "Elo is over random play; curves span the whole run"),
+      actions(link("All models", "models")),
+    ],
+    table(columns, rows, "No configuration is being learned."),
+    Boolean(curves.error) && loaded(curves, () => null),
+  );
 }

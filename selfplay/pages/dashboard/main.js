@@ -1,116 +1,97 @@
-// Keeps the dashboard current. Events say when to read the state again; a query that fails keeps its last answer.
+// Draws the view that the address names, under a header that says how the cluster is.
 
+/** @import { Child } from "../dom.js" */
 /** @import { Caller } from "../sign-in.js" */
-/** @import { Cluster } from "./types" */
-import { ApiError, call, retryDelay, sleep } from "../api.js";
+/** @import { Source } from "./sources.js" */
+/** @import { Context, Status } from "./types" */
+import { ApiError } from "../api.js";
 import { byId, html, messageOf, render } from "../dom.js";
 import { signIn } from "../sign-in.js";
-import { followEvents } from "./events.js";
-import { healthOf, healthSection } from "./health.js";
-import { queueSection, runningSection } from "./jobs.js";
-import { learningSections } from "./learning.js";
-import { nodesSection } from "./nodes.js";
+import { currentAddress } from "./address.js";
+import { configurationView, gameView } from "./configuration.js";
+import { eventsView } from "./events.js";
+import { filesView } from "./files.js";
+import { healthOf } from "./health.js";
+import { jobView } from "./job.js";
+import { jobsView } from "./jobs.js";
+import { modelView } from "./model.js";
+import { modelsView } from "./models.js";
+import { nodeView } from "./node.js";
+import { nodesView, watchMembers } from "./nodes.js";
+import { overview } from "./overview.js";
+import { link, muted, titleCard } from "./parts.js";
+import { problemsView, problemView } from "./problems.js";
+import { keepDrawn, OFTEN, RARELY, watch } from "./sources.js";
 
-/** Load, gossip and problems are not in the log, so no event announces their changes. */
-const POLL_MS = 5000;
-/** Keeps all queries together under 60 requests a minute, once the key has reached its rate limit. */
-const RATE_LIMITED_PAUSE_MS = 10_000;
 const OTHER_NODES_SHOWN = 4;
 
-/**
- * Each query's path and the least time between two reads. Only the status needs a quorum's confirmation.
- * @type {Record<keyof Cluster, {path: string, pauseMs: number}>}
- */
-const QUERIES = {
-  status: { path: "v1/status", pauseMs: 1000 },
-  members: { path: "v1/members?read=stale", pauseMs: 1000 },
-  running: { path: "v1/jobs?read=stale&state=leased&limit=500", pauseMs: 1000 },
-  ready: { path: "v1/jobs?read=stale&state=ready&limit=20", pauseMs: 1000 },
-  waiting: { path: "v1/jobs?read=stale&state=waiting&limit=20", pauseMs: 3000 },
-  delayed: { path: "v1/jobs?read=stale&state=delayed&limit=20", pauseMs: 3000 },
-  candidates: { path: "v1/models?read=stale&state=candidate", pauseMs: 3000 },
-  curves: { path: "v1/curves", pauseMs: 5000 },
+/** @type {Record<string, (context: Context) => Child[]>} */
+const VIEWS = {
+  overview,
+  learning: configurationView,
+  game: gameView,
+  jobs: jobsView,
+  job: jobView,
+  nodes: nodesView,
+  node: nodeView,
+  models: modelsView,
+  model: modelView,
+  problems: problemsView,
+  problem: problemView,
+  events: eventsView,
+  files: filesView,
 };
-/** @type {Record<string, string>} */
-const CONNECTION = { live: "Live", unavailable: "Waiting", closed: "Offline" };
 
-/** @type {Cluster} */
-const cluster = {};
-/** @type {Map<string, unknown>} The error of each query whose last read failed. */
-const failures = new Map();
-const changes = new EventTarget();
-let following = new AbortController();
-let frame = 0;
-let leastPauseMs = 0;
+const unknownView = () => [titleCard("No such page", [], muted(link("Go to the overview", "overview")))];
 
-function announceChange() {
-  if (!document.hidden) changes.dispatchEvent(new Event("change"));
-}
-
-/** Browsers allow only six connections to a host, so a hidden tab gives up its stream. */
-function followWhileVisible() {
-  following.abort();
-  following = new AbortController();
-  if (document.hidden) return;
-  followEvents((name) => {
-    if (name in CONNECTION) render(byId("connection"), CONNECTION[name]);
-    announceChange();
-  }, following.signal);
-}
-
-/** @type {(name: string, query: {path: string, pauseMs: number}, caller: Caller) => Promise<void>} */
-async function keepCurrent(name, { path, pauseMs }, caller) {
-  for (;;) {
-    const changed = new Promise((resolve) => changes.addEventListener("change", resolve, { once: true }));
-    try {
-      Object.assign(cluster, { [name]: (await call(path)).answer });
-      failures.delete(name);
-    } catch (error) {
-      failures.set(name, error);
-      if (error instanceof ApiError && error.status === 429) leastPauseMs = RATE_LIMITED_PAUSE_MS;
-    }
-    cancelAnimationFrame(frame);
-    frame = requestAnimationFrame(() => show(caller));
-    await Promise.all([changed, sleep(Math.max(pauseMs, leastPauseMs, retryDelay(failures.get(name))))]);
-  }
-}
-
-/** Returns links to the other nodes' dashboards, if this one was reached at the address that the cluster knows. */
-function otherDashboards() {
-  const members = cluster.members ?? [];
-  if (!members.some(({ http }) => http === location.host)) return [];
-  return members
+/**
+ * Says why the status is missing. If the node is gone and was reached at the address that the cluster knows, it links
+ * to other nodes.
+ * @param {unknown} error
+ */
+function failureNotice(error) {
+  // They must be known before the node fails.
+  const members = watchMembers(RARELY).answer ?? [];
+  if (!error) return [];
+  const isUnreachable = error instanceof ApiError && error.status === 0;
+  const others = isUnreachable && members.some(({ http }) => http === location.host) ? members : [];
+  const links = others
     .filter(({ http, state }) => http && http !== location.host && state === "up")
     .slice(0, OTHER_NODES_SHOWN)
-    .map(({ http, name }) => html("a", { href: `http://${http}/` }, `Open ${name}`));
-}
-
-function failureNotice() {
-  if (!failures.size) return [];
-  const error = failures.get("status") ?? [...failures.values()][0];
-  const isUnreachable = error instanceof ApiError && error.status === 0;
-  const outdated = failures.has("status") ? "" : ` Not up to date: ${[...failures.keys()].join(", ")}.`;
-  return [`${messageOf(error)}.${outdated}`, ...(isUnreachable ? otherDashboards() : [])];
+    .map(({ http, name }) => html("a", { href: `http://${http}/${location.hash}` }, `Open ${name}`));
+  return [`${messageOf(error)}.`, ...links];
 }
 
 /** @param {Caller} caller */
-function show(caller) {
-  render(byId("notice"), ...failureNotice());
-  if (!cluster.status) return;
-  const isCurrent = !failures.has("status");
-  document.title = `${healthOf(cluster.status, isCurrent).title} · riftmesh`;
-  render(byId("health"), ...healthSection(cluster.status, isCurrent));
-  render(byId("nodes"), ...nodesSection(cluster, caller));
-  render(byId("queue"), ...queueSection(cluster, caller));
-  render(byId("running"), ...runningSection(cluster, caller));
-  render(byId("learning"), ...learningSections(cluster, caller));
-  byId("main").hidden = false;
+function draw(caller) {
+  /** @type {Source<Status>} */
+  const { answer: status, error } = watch("v1/status", OFTEN);
+  // The first status must not wait behind the longer list of members.
+  if (status || error) render(byId("notice"), ...failureNotice(error));
+  if (!status) return;
+  const { view, id, options } = currentAddress();
+  const isOverview = view === "overview";
+  const show = Object.hasOwn(VIEWS, view) ? VIEWS[view] : unknownView;
+  render(byId("main"), ...show({ caller, status, isCurrent: !error, id, options }));
+  const { title, tone } = healthOf(status, !error);
+  render(byId("state"), !isOverview && html("a", { href: "#problems", class: `light ${tone}` }, title));
+  document.title = [!isOverview && document.querySelector("h1")?.textContent, title, "riftmesh"]
+    .filter(Boolean)
+    .join(" · ");
+  for (const tab of document.querySelectorAll("nav a")) {
+    tab.ariaCurrent = [`#${view}`, `#${view}s`].includes(tab.getAttribute("href") ?? "") ? "page" : null;
+  }
 }
 
 const caller = await signIn("read");
 if (caller) {
-  for (const [name, query] of Object.entries(QUERIES)) keepCurrent(name, query, caller);
-  setInterval(announceChange, POLL_MS);
-  document.onvisibilitychange = followWhileVisible;
-  followWhileVisible();
+  const redraw = keepDrawn(() => draw(caller));
+  addEventListener("optionschange", redraw);
+  addEventListener("hashchange", () => {
+    // Fields keep what was typed into them, so another address gets new ones.
+    byId("main").replaceChildren();
+    redraw();
+    byId("main").focus({ preventScroll: true });
+    scrollTo(0, 0);
+  });
 }

@@ -1,87 +1,152 @@
-// The nodes with their roles, load, GPUs and work. Those that need attention come first, and those that are gone last.
+// The list of nodes. Those that need attention come first, and those that are gone are folded away.
 
-/** @import { Caller } from "../sign-in.js" */
-/** @import { Cluster, Job, Member, Memory } from "./types" */
+/** @import { Source } from "./sources.js" */
+/** @import { Context, Member, Memory, Status } from "./types" */
 import { html } from "../dom.js";
-import { drainButton } from "./actions.js";
-import { badge, count, details, heading, meter, row, rows } from "./format.js";
-import { holderOf, kindOf } from "./jobs.js";
+import { count, counted } from "../format.js";
+import { filter, filters, footer, isFound, meets, paged, tally } from "./lists.js";
+import { actions, badge, card, details, joined, link, loaded, meter, table, titleCard } from "./parts.js";
+import { OFTEN, RARELY, watch } from "./sources.js";
+
+const CARD_ROWS = 6;
+const byName = new Intl.Collator("en", { numeric: true }).compare;
+
+/** @type {(pauseMs: number) => Source<Member[]>} */
+export const watchMembers = (pauseMs) => watch("v1/members?read=stale", pauseMs);
+
+/** @type {(node: string, name: string | null | undefined) => HTMLElement} */
+export const nodeLink = (node, name) => link(name ?? node, "node", node);
 
 /**
- * @param {Cluster} cluster
- * @param {Caller} caller
+ * A node that still holds a session may yet be at work, although gossip does not know it.
+ * @param {Member} member
  */
-export function nodesSection({ members = [], running = [], status }, caller) {
-  const leader = status?.leader.confirmed && status.leader.node;
-  const sorted = members.toSorted((a, b) => rank(a) - rank(b) || a.name.localeCompare(b.name, "en", { numeric: true }));
-  const items = sorted.map((member) => {
-    const jobs = running.filter((job) => holderOf(job) === member.node);
-    return row(member.node, identity(member, member.node === leader), load(member), work(member, jobs), [
-      drainButton(caller, member),
-    ]);
-  });
-  return [heading("Nodes"), rows(items, "No node is known.")];
-}
+const isGone = ({ state, session }) => state !== "up" && state !== "suspect" && !(state === "unknown" && session);
 
-/** @param {string} state */
-const isGone = (state) => state !== "up" && state !== "suspect";
+/**
+ * A voter that is gone endangers the quorum, so it stays in view.
+ * @param {Member} member
+ */
+const isFolded = (member) => isGone(member) && member.role !== "voter";
 
 /** @param {Member} member */
-function rank({ state, role, draining, work }) {
-  if (isGone(state)) return role === "voter" ? 3 : 4;
-  if (state !== "up" || draining || work?.trouble) return 0;
-  return role === "voter" ? 1 : 2;
+export const troubleOf = ({ work, resting }) => work?.drained_for ?? resting ?? work?.trouble;
+
+/** @param {Member} member */
+function stateOf(member) {
+  if (isFolded(member)) return "gone";
+  if (member.state === "up" && member.draining) return member.jobs ? "draining" : "drained";
+  return member.state;
 }
 
-/**
- * @param {Member} member
- * @param {boolean} isLeader
- */
-function identity({ name, state, role, zone, labels, draining, jobs }, isLeader) {
+/** @param {Member} member */
+const rank = (member) => (stateOf(member) !== "up" || troubleOf(member) ? 0 : member.role === "voter" ? 1 : 2);
+
+/** @param {Member[]} members */
+const sorted = (members) => members.toSorted((a, b) => rank(a) - rank(b) || byName(a.name, b.name));
+
+/** @type {(member: Member, status: Status) => (HTMLElement | false)[]} */
+export function nodeBadges({ node, state, draining, jobs }, { leader }) {
   return [
-    html("strong", {}, name),
-    isLeader && badge("note", "leader"),
+    leader.confirmed && leader.node === node && badge("note", "leader"),
     state !== "up" && badge(state === "left" ? "note" : "critical", state),
     draining && badge("warning", jobs ? "draining" : "drained"),
-    details(role, zone, ...labels),
   ];
 }
 
 /** @param {Memory} memory */
-const gibibytes = ({ memory_used_mib, memory_mib }) =>
-  `${(memory_used_mib / 1024).toFixed(1)} of ${(memory_mib / 1024).toFixed(1)} GiB`;
+export const memoryMeter = ({ memory_used_mib: used, memory_mib: all }) =>
+  meter(`${(used / 1024).toFixed(1)} of ${(all / 1024).toFixed(1)} GiB`, used, all);
 
 /** @param {Member} member */
-function load({ report, state }) {
-  if (!report || state !== "up") return [];
-  const { cpu_percent, cores, memory_used_mib, memory_mib } = report.load;
-  return [
-    meter(`CPU ${cpu_percent}% of ${cores} ${cores === 1 ? "core" : "cores"}`, cpu_percent, 100),
-    meter(`RAM ${gibibytes(report.load)}`, memory_used_mib, memory_mib),
-    ...report.devices.flatMap((gpu) => [
-      gpu.busy_percent === null
-        ? details(gpu.model)
-        : meter(`${gpu.model} ${gpu.busy_percent}%`, gpu.busy_percent, 100),
-      meter(`GPU memory ${gibibytes(gpu)}`, gpu.memory_used_mib, gpu.memory_mib),
-    ]),
-  ];
+const loadOf = ({ report, state }) => (state === "up" ? report : null);
+
+/** @param {Member} member */
+function cpuMeter(member) {
+  const load = loadOf(member)?.load;
+  return load && meter(`${load.cpu_percent}% of ${load.cores}`, load.cpu_percent, 100);
 }
 
-/**
- * @param {Member} member
- * @param {Job[]} running
- */
-function work({ state, slots, jobs, resting, work }, running) {
-  const kinds = [...new Set(running.map((job) => `${kindOf(job)} ${job.spec.configuration}`))];
-  const doing = kinds.join(", ");
-  const counts = Object.entries({ done: work?.done, failed: work?.failed, lost: work?.lost, slow: work?.slow });
-  const trouble = work?.drained_for ?? resting ?? work?.trouble;
-  return [
-    slots > 0 && !isGone(state) && (doing || (jobs ? "Busy" : "Idle")),
-    details(
-      slots && `${slots} ${slots === 1 ? "slot" : "slots"}`,
-      ...counts.map(([name, value]) => value && `${count(value)} ${name}`),
-    ),
-    trouble && html("small", { class: "error" }, trouble),
-  ];
+/** @param {Member} member */
+const slotsOf = (member) => member.slots > 0 && !isGone(member) && `${member.jobs} on ${counted(member.slots, "slot")}`;
+
+/** @type {(members: Member[], options?: import("./address.js").Options) => HTMLElement | false} */
+function goneLink(members, options) {
+  const gone = members.filter(isFolded).length;
+  const text = gone === 1 ? "1 worker is gone" : `${count(gone)} workers are gone`;
+  return gone > 0 && html("div", { class: "footer" }, link(text, "nodes", "", { ...options, from: "", state: "gone" }));
+}
+
+/** @param {Context} context */
+export function nodesCard({ status }) {
+  const contents = loaded(watchMembers(status.members > 100 ? RARELY : OFTEN), (members) => {
+    const present = sorted(members.filter((member) => !isFolded(member)));
+    return [
+      table(
+        ["Node|name", "|text", "Role|wide", "CPU", "Jobs"],
+        present
+          .slice(0, CARD_ROWS)
+          .map((one) => [
+            one.node,
+            nodeLink(one.node, one.name),
+            nodeBadges(one, status),
+            one.role,
+            cpuMeter(one),
+            slotsOf(one),
+          ]),
+        "No node is known.",
+      ),
+      present.length > CARD_ROWS && footer({}, `${CARD_ROWS} of ${count(present.length)}`, null),
+      goneLink(members),
+    ];
+  });
+  return card("Nodes", [actions(link("All nodes", "nodes"))], contents);
+}
+
+/** @type {(members: Member[], status: Status) => HTMLElement} */
+const nodeTable = (members, status) =>
+  table(
+    ["Node|name", "|text", "Role|wide", "CPU", "Memory|wide", "GPUs|wide", "Jobs", "Done|number wide", "Version|wide"],
+    members.map((member) => {
+      const [report, trouble] = [loadOf(member), troubleOf(member)];
+      return [
+        member.node,
+        nodeLink(member.node, member.name),
+        [...nodeBadges(member, status), trouble && html("small", { class: "error" }, trouble)],
+        joined(member.role, member.zone),
+        cpuMeter(member),
+        report && memoryMeter(report.load),
+        report?.devices.map(({ model, busy_percent: busy }) =>
+          busy === null ? details(model) : meter(`${busy}% ${model}`, busy, 100),
+        ),
+        slotsOf(member),
+        member.work && count(member.work.done),
+        member.version,
+      ];
+    }),
+    "No node matches.",
+  );
+
+/** @param {Context} context */
+export function nodesView({ status, options }) {
+  const source = watchMembers(OFTEN);
+  /** @type {Record<string, (member: Member) => string>} */
+  const readers = {
+    state: stateOf,
+    role: ({ role }) => role ?? "",
+    zone: ({ zone }) => zone ?? "",
+    version: ({ version }) => version ?? "",
+  };
+  const menus = Object.entries(readers).map(([name, read]) => filter(name, options, tally(source.answer ?? [], read)));
+  const list = loaded(source, (members) => {
+    const matching = members.filter(
+      (member) =>
+        Object.entries(readers).every(([name, read]) => meets(options[name], read(member))) &&
+        isFound(options, member.name, member.node, member.address, member.zone, ...member.labels),
+    );
+    const shown = sorted(options.state ? matching : matching.filter((member) => !isFolded(member)));
+    return [...paged(shown, options, (page) => nodeTable(page, status)), !options.state && goneLink(matching, options)];
+  });
+  const summary = details(`${count(status.members_up)} of ${count(status.members)} up`, counted(status.slots, "slot"));
+  return [titleCard("Nodes", [summary], filters(options, "Name, address or label", ...menus), list)];
 }

@@ -1,13 +1,29 @@
 // The parts of the API's answers that the dashboard reads; `/v1/openapi.json` describes them.
 // Optional fields are missing from the answers of older nodes.
 
+import type { Wins } from "../curves.js";
+import type { Caller } from "../sign-in.js";
+import type { Options } from "./address.js";
+
+/** What every view is given. */
+export interface Context {
+  caller: Caller;
+  status: Status;
+  /** False if the last attempt to read the status failed. */
+  isCurrent: boolean;
+  id: string;
+  options: Options;
+}
+
 export interface Problem {
   code?: string;
   severity: "note" | "warning" | "critical";
+  subject?: string;
   summary: string;
   advice?: string;
+  since?: string | null;
   age_ms?: number;
-  silenced?: { reason: string } | null;
+  silenced?: { reason: string; by: string; left_ms: number } | null;
 }
 
 export interface Status {
@@ -18,7 +34,8 @@ export interface Status {
   quorum: { failure_tolerance: number | null };
   members: number;
   members_up: number;
-  jobs: Record<"waiting" | "ready" | "running" | "done" | "dead", number>;
+  slots: number;
+  jobs: Record<"ready" | "running" | "dead", number>;
   progress: Progress[];
 }
 
@@ -27,8 +44,12 @@ export interface Progress {
   phase: string;
   games: number;
   champion: { number: number; model: string; rating_milli_elo: number | null } | null;
-  verdicts: { number: number; promoted: boolean; reason: string }[];
-  learning?: { state: string; share: number; reason: string } | null;
+  learning?: {
+    state: string;
+    share: number;
+    reason: string;
+    values: { key: string; value: string; source: string; chosen: string | null }[];
+  } | null;
 }
 
 export interface Memory {
@@ -41,58 +62,166 @@ export interface Member {
   name: string;
   role: string | null;
   state: string;
+  since_ms: number | null;
+  generation: number | null;
+  address: string;
+  advertised: string[];
+  relay: string | null;
   http: string | null;
+  rtt_us: number | null;
+  version: string | null;
+  protocols: { oldest: number; newest: number } | null;
   zone: string | null;
   labels: string[];
   draining: boolean;
+  drained_in_ms: number | null;
   resting?: string | null;
+  session: string | null;
   slots: number;
   jobs: number;
   report: {
     load: Memory & { cores: number; cpu_percent: number };
-    devices: (Memory & { model: string; busy_percent: number | null })[];
+    devices: (Memory & { model: string; driver: string; busy_percent: number | null })[];
   } | null;
   work?: {
     done: number;
     failed: number;
     lost: number;
+    returned: number;
     slow?: number;
     trouble: string | null;
+    rests_for_ms: number | null;
     drained_for?: string | null;
   } | null;
 }
 
+export interface Attempt {
+  node: string;
+  name: string | null;
+  outcome: string;
+  reason: string | null;
+  began: number;
+  began_date: string | null;
+  ended: number | null;
+}
+
+export interface Output {
+  segment?: { hash: string; games: number; rows: number; bytes: number };
+  model?: { hash: string };
+}
+
 export interface Job {
   id: string;
-  spec: { kind: string; configuration: string; priority: number; unique_key: string | null };
-  state: string | { leased?: { node: string } };
+  spec: {
+    kind: string;
+    configuration: string;
+    payload: string;
+    priority: number;
+    unique_key: string | null;
+    after: string[];
+    needs: { slots: number; device: string };
+    retry: { attempts_max: number };
+  };
+  state: string | { leased?: { node: string }; cancelling?: { node: string }; delayed?: { until: number } };
+  failures: number;
+  losses: number;
   progress: [number, number];
+  changed: number;
   note: string;
-  terms: { tenant: string; labels: string[] };
+  outputs: Output[];
+  terms: { tenant: string; labels: string[]; gpu_memory_mib: number };
+  submitted_date?: string | null;
+  changed_date?: string | null;
+  // The list of the queue leaves out the rest.
+  attempts?: Attempt[];
+  time_limit_ms?: number | null;
+  trace?: string | null;
+}
+
+export interface History {
+  jobs: Job[];
+  next: string | null;
+  broken?: string | null;
+}
+
+export interface Queue {
+  counts: { configuration: string; kind: string; phase: string; jobs: number }[];
+  tenants: { tenant: string }[];
+  slots: number;
+  slots_used: number;
 }
 
 export interface Model {
   configuration: string;
-  entry: { number: number; record: { hash: string }; evidence: { wins: number; losses: number } };
+  champion: boolean;
+  rating_milli_elo: number | null;
+  registered_date?: string | null;
+  changed_date?: string | null;
+  entry: {
+    number: number;
+    state: string | Record<string, { reason: string }>;
+    verdict: string;
+    registered: number;
+    holders: string[];
+    evidence: { opponent: string | null; wins: number; losses: number };
+    record: {
+      hash: string;
+      manifest: string;
+      parent: string | null;
+      shape: string;
+      bytes: number;
+      rows: number;
+      steps: number;
+    };
+  };
 }
 
-export interface CurvePoint {
-  at_ms: number;
-  date: string | null;
-  games_per_second: number | null;
-  losses: Record<string, number>;
-  elo: number | null;
-  elo_error: number | null;
+export interface Rating {
+  name: string;
+  number: number | null;
+  champion: boolean;
+  elo: number;
+  elo_error: number;
+  games: number;
+  against_random: Wins;
+  against_heuristic: Wins;
 }
 
-/** The latest answer to each query, if there has been one. */
-export interface Cluster {
-  status?: Status;
-  members?: Member[];
-  running?: Job[];
-  ready?: Job[];
-  waiting?: Job[];
-  delayed?: Job[];
-  candidates?: Model[];
-  curves?: { configuration: string; points: CurvePoint[] }[];
+export interface StoredEvent {
+  unix_ms: number;
+  type: string;
+  node: string | null;
+  name: string | null;
+  text: string;
+  detail: { code?: string; subject?: string; configuration?: string; model?: unknown } | null;
+}
+
+export interface EventPage {
+  events: StoredEvent[];
+  cursor: number;
+  more: boolean;
+}
+
+export interface Risk {
+  configurations: { configuration: string; lost_window_rows: number; lost_old_rows: number; lost_networks: number[] }[];
+  checkpoints: number;
+  copies_games: boolean;
+  stores: {
+    node: string;
+    name: string;
+    zone: string | null;
+    is_up: boolean;
+    files: number;
+    bytes: number;
+    budget: number | null;
+  }[];
+}
+
+export interface GameTotals {
+  configuration: string;
+  games: number;
+  rows: number;
+  rows_available: number;
+  files: number;
+  bytes_listed: number;
 }

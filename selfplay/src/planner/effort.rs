@@ -146,6 +146,7 @@ fn weigh(results: Results, entry: ListEntry) -> (Effort, f64) {
         _ if is_stalled => (
             LearningState::Learning,
             0.5,
+            // The dashboard knows a stall by `stalled, `.
             format!("half of weight {weight}: stalled, {rejections} rejected in a row"),
         ),
         _ => (LearningState::Learning, 1.0, format!("weight {weight}")),

@@ -1,0 +1,151 @@
+// One configuration: its curves, its latest models, its ratings and what `learn show` prints.
+
+/** @import { Curve } from "../curves.js" */
+/** @import { Source } from "./sources.js" */
+/** @import { Context, Model, Progress, Rating } from "./types" */
+import { intervalBar } from "../chart.js";
+import { curveCharts, curveOptions, Z_95 } from "../curves.js";
+import { html } from "../dom.js";
+import { count, counted } from "../format.js";
+import { changeOptions } from "./address.js";
+import { downloadButton } from "./download.js";
+import { conditionOf } from "./learning.js";
+import { footer } from "./lists.js";
+import { modelLink, modelTable } from "./models.js";
+import { actions, badge, card, details, fields, joined, link, loaded, muted, table, titleCard } from "./parts.js";
+import { problemsOf, problemTable } from "./problems.js";
+import { RARELY, SOMETIMES, watch } from "./sources.js";
+
+const ROWS_SHOWN = 8;
+/** @type {Record<string, string>} The sources of a setting other than the preset. */
+const SOURCES = { configuration: "set here", all: "set for all", "start-option": "from the first start" };
+
+/** @type {(configuration: string) => Source<{players: Rating[]}>} */
+export const watchRatings = (configuration) =>
+  watch(`v1/ratings/${encodeURIComponent(configuration)}?read=stale`, RARELY);
+
+/** @type {(configuration: string, players: Rating[]) => HTMLElement} */
+export function ratingTable(configuration, players) {
+  const intervals = players.map(({ elo, elo_error }) => [elo - Z_95 * elo_error, elo + Z_95 * elo_error]);
+  const range = [Math.min(0, ...intervals.flat()), Math.max(...intervals.flat())];
+  const budgeted = (/** @type {string} */ name) => name.replace("@", ", budget ");
+  const wins = (/** @type {Rating["against_random"]} */ { wins, games }) =>
+    games && `${count(wins)} of ${count(games)}`;
+  return table(
+    [
+      "Player|text",
+      "Elo over random|number",
+      "|curve",
+      "Games|number wide",
+      "Beats random|number wide",
+      "Beats heuristic|number wide",
+    ],
+    players.map(({ name, number, elo, elo_error, games, against_random, against_heuristic }, at) => [
+      name,
+      number ? modelLink(configuration, number, budgeted(name)) : budgeted(name),
+      `${count(Math.round(elo))} ± ${Math.round(Z_95 * elo_error)}`,
+      intervalBar(elo, intervals[at], range),
+      count(games),
+      wins(against_random),
+      wins(against_heuristic),
+    ]),
+    "No match yet.",
+  );
+}
+
+/** @param {string} configuration */
+function modelsCard(configuration) {
+  /** @type {Source<Model[]>} */
+  const source = watch(`v1/models?read=stale&configuration=${encodeURIComponent(configuration)}`, RARELY);
+  const contents = loaded(source, (models) => [
+    modelTable(models.filter((model, at) => at < ROWS_SHOWN || model.champion)),
+    models.length > ROWS_SHOWN && footer({}, `The champion and the newest ${ROWS_SHOWN} of ${models.length}`, null),
+  ]);
+  return card("Models", [actions(link("All models", "models", "", { configuration }))], contents);
+}
+
+/** @param {string} configuration */
+function ratingsCard(configuration) {
+  const contents = loaded(watchRatings(configuration), ({ players }) => {
+    const shown = players.filter(({ number, champion }, at) => at < ROWS_SHOWN || champion || !number);
+    const summary = `The best, the champion and the baselines: ${shown.length} of ${count(players.length)}`;
+    return [ratingTable(configuration, shown), shown.length < players.length && footer({}, summary, null)];
+  });
+  return card("Ratings", [], contents);
+}
+
+/** @param {string} configuration */
+function settingsCard(configuration) {
+  /** @type {Source<Progress[]>} */
+  const source = watch("v1/progress?read=stale", RARELY);
+  const contents = loaded(source, (all) => {
+    const values = all.find((progress) => progress.configuration === configuration)?.learning?.values ?? [];
+    const described = values.map(({ key, value, chosen, source }) => [
+      key,
+      joined(value, chosen && `now ${chosen}`, SOURCES[source]),
+    ]);
+    return values.length
+      ? html("div", { class: "settings" }, fields(Object.fromEntries(described)))
+      : muted("It is not on the cluster's list.");
+  });
+  return card("Settings", [], contents);
+}
+
+/** @param {Context} context */
+export function configurationView({ id, status, options }) {
+  const progress = status.progress.find(({ configuration }) => configuration === id);
+  if (!progress) return [titleCard(id, [], muted("The cluster has no such configuration."))];
+  const { champion, games, learning } = progress;
+  const { word, tone, why } = conditionOf(progress, status);
+  /** @type {Source<Curve[]>} */
+  const curves = watch(`v1/curves?read=stale&configuration=${encodeURIComponent(id)}`, SOMETIMES);
+  const problems = problemsOf(status).filter(({ subject }) => subject?.split("/")[0] === id);
+  const share =
+    learning?.state === "learning" && `${Math.round(100 * learning.share)}% of the time (${learning.reason})`;
+  const isInShare = learning?.state === "learning" && learning.reason.includes(why);
+  const links = actions(
+    link("Jobs", "jobs", "", { configuration: id }),
+    games > 0 && link("Watch a recent game", "game", id),
+    champion && html("a", { href: `play#${id}` }, `Play champion #${champion.number}`),
+    champion && downloadButton(id, champion.number, champion.model),
+  );
+  return [
+    titleCard(
+      id,
+      [badge(tone, word), links],
+      html(
+        "p",
+        { class: "lead" },
+        details(isInShare ? "" : why, counted(games, "game"), share, "bands are 95% intervals"),
+      ),
+      curveOptions(options, changeOptions),
+      loaded(curves, ([curve]) => curveCharts(curve ?? { configuration: id, points: [] }, options)),
+    ),
+    problems.length > 0 && card("Problems", [], problemTable(problems)),
+    modelsCard(id),
+    ratingsCard(id),
+    settingsCard(id),
+  ];
+}
+
+/**
+ * Leads on to the board, with a game of the given file or else of the newest.
+ * @param {Context} context
+ */
+export function gameView({ id }) {
+  const [configuration, hash] = id.split("/").map(encodeURIComponent);
+  /** @type {Source<{hash: string}[]>} */
+  const files = hash ? { answer: [{ hash }] } : watch(`v1/data/${configuration}?read=stale&rows=1`, RARELY);
+  const contents = loaded(files, (listed) => {
+    if (!listed.length) return muted("No running node has a game of this configuration.");
+    /** @type {Source<{moves: string[]}>} */
+    const game = watch(`v1/data/${configuration}/${listed[listed.length - 1].hash}/game`, RARELY);
+    return loaded(game, ({ moves }) => {
+      // With people in all seats, the board plays no moves of its own.
+      const seats = Array(Number(configuration.at(-2))).fill("person");
+      location.replace(`play#${[configuration, ...seats, ...moves, "review0"].join("/")}`);
+      return muted("Opening the board…");
+    });
+  });
+  return [titleCard("A game of self-play", [], contents)];
+}

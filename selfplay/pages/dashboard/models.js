@@ -1,0 +1,68 @@
+// The list of models, newest first.
+
+/** @import { Source } from "./sources.js" */
+/** @import { Context, Model } from "./types" */
+import { clockTime, count } from "../format.js";
+import { filter, filters, isFound, meets, paged, tally } from "./lists.js";
+import { badge, link, loaded, table, titleCard } from "./parts.js";
+import { SOMETIMES, watch } from "./sources.js";
+
+/** @type {(configuration: string, number: number, text?: string) => HTMLElement} */
+export const modelLink = (configuration, number, text = `#${number}`) =>
+  link(text, "model", `${number}:${configuration}`);
+
+/** @param {Model} model */
+const stateOf = ({ champion, entry: { state } }) =>
+  champion ? "champion" : (typeof state === "string" ? state : Object.keys(state)[0]).replace("-", " ");
+
+/** @param {Model} model */
+export const modelBadge = (model) => badge(model.champion ? "good" : "note", stateOf(model));
+
+/** @param {Model} model */
+export function verdictOf({ entry: { state, verdict, evidence } }) {
+  if (typeof state !== "string") return Object.values(state)[0].reason;
+  const games = evidence.wins + evidence.losses;
+  return state !== "candidate" ? verdict : games ? `won ${evidence.wins} of ${games} so far` : "no match yet";
+}
+
+/** @param {Model[]} models */
+export const modelTable = (models) =>
+  table(
+    ["Model", "State", "Elo|number", "Verdict|text wide", "Steps|number wide", "Trained|number wide"],
+    models.map((model) => {
+      const { configuration, entry, rating_milli_elo: rating } = model;
+      return [
+        `${configuration} ${entry.number}`,
+        modelLink(configuration, entry.number, `${configuration} #${entry.number}`),
+        modelBadge(model),
+        rating !== null && count(Math.round(rating / 1000)),
+        // The figures of the test are on the model's page.
+        verdictOf(model).replace(/, SPRT \S+ of [\d.]+/, ""),
+        count(entry.record.steps),
+        clockTime(model.registered_date),
+      ];
+    }),
+    "No models.",
+  );
+
+/** @param {Context} context */
+export function modelsView({ options }) {
+  /** @type {Source<Model[]>} */
+  const source = watch("v1/models?read=stale", SOMETIMES);
+  /** @type {Record<string, (model: Model) => string>} */
+  const readers = { configuration: (model) => model.configuration, state: stateOf };
+  const menus = Object.entries(readers).map(([name, read]) => filter(name, options, tally(source.answer ?? [], read)));
+  const list = loaded(source, (models) => {
+    const matching = models.filter(
+      (model) =>
+        Object.entries(readers).every(([name, read]) => meets(options[name], read(model))) &&
+        isFound(options, model.configuration, `#${model.entry.number}`, model.entry.record.hash, verdictOf(model)),
+    );
+    return paged(
+      matching.sort((a, b) => b.entry.registered - a.entry.registered),
+      options,
+      modelTable,
+    );
+  });
+  return [titleCard("Models", [], filters(options, "Number, hash or verdict", ...menus), list)];
+}

@@ -1,0 +1,119 @@
+// The elements that several views are made of.
+
+/** @import { Child } from "../dom.js" */
+/** @import { Options } from "./address.js" */
+/** @import { Source } from "./sources.js" */
+import { html, messageOf } from "../dom.js";
+import { addressOf } from "./address.js";
+
+/** @typedef {Child | Child[] | 0} Content */
+
+/** @param {Content} content */
+const children = (content) => [content || null].flat();
+
+/** @param {(string | false | 0 | null | undefined)[]} parts */
+export const joined = (...parts) => parts.filter(Boolean).join(" · ");
+
+/**
+ * Returns a line of small print with the parts that are present.
+ * @param {(string | false | 0 | null | undefined)[]} parts
+ */
+export const details = (...parts) => html("small", {}, joined(...parts));
+
+/** @type {(text: string, view: string, id?: string, options?: Options) => HTMLElement} */
+export const link = (text, view, id, options) => html("a", { href: addressOf(view, id, options) }, text);
+
+/** @type {(links: Child[]) => Child[]} */
+export const withCommas = (links) => links.flatMap((one, at) => (at ? [", ", one] : [one]));
+
+/** @type {(label: string, value: number, max: number) => HTMLElement} */
+export const meter = (label, value, max) =>
+  html("label", { class: "meter" }, html("progress", { value, max }), details(label));
+
+/** @type {(tone: string, text: string) => HTMLElement} */
+export const badge = (tone, text) => html("span", { class: `badge ${tone}` }, text);
+
+/** @param {Child[]} text */
+export const muted = (...text) => html("p", { class: "muted" }, ...text);
+
+/** @type {(title: string, beside: Child[], ...contents: Content[]) => HTMLElement} */
+export const card = (title, beside, ...contents) =>
+  html(
+    "section",
+    { class: "card", "aria-label": title, "data-key": title },
+    html("div", { class: "heading" }, html("h2", {}, title), ...beside),
+    ...contents.flatMap(children),
+  );
+
+/**
+ * Returns the first card of a view, whose title is the page's.
+ * @type {(title: string, beside: Child[], ...contents: Content[]) => HTMLElement}
+ */
+export const titleCard = (title, beside, ...contents) =>
+  html(
+    "div",
+    { class: "card" },
+    html("div", { class: "heading" }, html("h1", {}, title), ...beside),
+    ...contents.flatMap(children),
+  );
+
+/** @param {Child[]} controls */
+export const actions = (...controls) => html("div", { class: "actions" }, ...controls);
+
+/**
+ * Lists the fields that have a value.
+ * @param {Record<string, Content>} values
+ */
+export function fields(values) {
+  const present = Object.entries(values).filter(([, value]) => children(value).some(Boolean));
+  const rows = present.map(([name, value]) =>
+    html("div", { "data-key": name }, html("dt", {}, name), html("dd", {}, ...children(value))),
+  );
+  return html("dl", { class: "fields" }, ...rows);
+}
+
+/**
+ * Each column is its title, then optionally `|` and its classes: `number`, `name` (it is cut), `text` (it wraps) or `wide`
+ * (a phone leaves it out). Each row is its key and its cells.
+ * Empty columns are left out.
+ * @type {(columns: string[], rows: [string, ...Content[]][], empty: string) => HTMLElement}
+ */
+export function table(columns, rows, empty) {
+  if (!rows.length) return muted(empty);
+  const filled = columns
+    .map((column, at) => ({ at: at + 1, title: column.split("|")[0], classes: column.split("|")[1] }))
+    .filter(({ at, classes }) => classes === "text" || rows.some((row) => children(row[at]).some(Boolean)));
+  const head = filled.map(({ title, classes }) => html(title ? "th" : "td", { class: classes }, title));
+  const body = rows.map((row) =>
+    html(
+      "tr",
+      { "data-key": row[0] },
+      ...filled.map(({ at, classes }) => html("td", { class: classes }, ...children(row[at]))),
+    ),
+  );
+  return html("table", {}, html("thead", {}, html("tr", {}, ...head)), html("tbody", {}, ...body));
+}
+
+/**
+ * Draws the latest answer of a source, and says so if there is none or it is out of date.
+ * @template T
+ * @param {Source<T>} source
+ * @param {(answer: T) => Content} draw
+ * @returns {Child[]}
+ */
+export function loaded({ answer, error }, draw) {
+  const failure = (/** @type {string} */ start) => html("div", { class: "error" }, ...prose(start + messageOf(error)));
+  if (answer === undefined) return [error ? failure("") : html("div", { class: "muted loading" }, "Loading…")];
+  return [Boolean(error) && failure("Not up to date. "), ...children(draw(answer))];
+}
+
+/**
+ * Sets the parts between backticks as code, and links the ids of jobs.
+ * @param {string} text
+ */
+export function prose(text) {
+  const jobLink = (/** @type {string} */ id) => html("a", { class: "prose", href: addressOf("job", id) }, id);
+  const linked = (/** @type {string} */ part) =>
+    part.split(/(?<![\w-])(j\d+)(?![\w-])/).map((piece, at) => (at % 2 ? jobLink(piece) : piece));
+  return text.split(/`([^`]+)`/).flatMap((part, at) => (at % 2 ? html("code", {}, ...linked(part)) : linked(part)));
+}
