@@ -7,6 +7,7 @@ pub mod planner;
 mod problems;
 mod promotion;
 mod queries;
+pub mod report_page;
 pub mod routes;
 pub mod runner;
 pub mod serve;

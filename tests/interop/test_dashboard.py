@@ -2,10 +2,14 @@
 
 import json
 import re
+import subprocess
+from pathlib import Path
 from typing import Any
 
-from harness import Launcher, Server, free_port, wait_for
-from playwright.sync_api import Page, Route, expect
+import pytest
+from api_client import wait_for_dates
+from harness import Launcher, Server, accessibility_findings, free_port, program, riftmesh, wait_for
+from playwright.sync_api import Locator, Page, Route, expect
 
 MARKUP = "<script>alert(1)</script>"
 
@@ -22,47 +26,249 @@ def order(page: Page, action: str, answer: str | None = None) -> None:
     page.get_by_role("dialog").get_by_role("button", name=answer or action).press("Enter")
 
 
-def test_it_shows_and_steers_a_running_up(page: Page, launcher: Launcher) -> None:
-    up = launcher.up("--voters", "1")
-    assert f"{up.url}/ " in up.log.read_text()
+def card(page: Page, name: str) -> Locator:
+    return page.get_by_role("region", name=name, exact=True)
+
+
+def follow(page: Page, name: str) -> None:
+    page.get_by_role("link", name=name, exact=True).first.click()
+
+
+@pytest.fixture(scope="module")
+def learned(module_launcher: Launcher) -> Server:
+    """A paused cluster that has a champion and a dead job."""
+    up = module_launcher.up("--voters", "1")
+    wait_for("a rated champion", lambda: any(one["points"][-1]["elo"] for one in up.ask("/v1/curves") if one["points"]))
+    up.run("learn", "pause", "hex8_2p")
+    wait_for("the last job", lambda: not any(up.ask("/v1/status")["jobs"][state] for state in ("ready", "running")))
+    job = submit_long_job(up, "--attempts", "1", "--time-limit", "1s")
+    wait_for("its death", lambda: up.ask(f"/v1/jobs/{job}")["state"] == "dead")
+    return up
+
+
+def test_two_clicks_say_why_a_job_died_and_where(page: Page, learned: Server) -> None:
+    job = learned.ask("/v1/jobs?state=dead")[0]["id"]
+    assert f"{learned.url}/ " in learned.log.read_text()
+    page.goto(learned.url)
+    page.locator("#health dl div", has_text="Dead jobs").get_by_role("link").click()
+    follow(page, job)
+    expect(page.locator(".failure")).to_have_text(re.compile("on w1: .*longer than its time limit"))
+    lines = card(page, "Log on w1").locator(".log div div")
+    expect(lines.filter(has_text="WARN the job took longer")).to_be_in_viewport()
+    assert all(f"job={job}" in line for line in lines.all_inner_texts())
+
+    page.go_back()
+    expect(page.get_by_label("state")).to_have_value("dead")
+
+
+def test_every_view_is_accessible_and_fits_a_phone(page: Page, learned: Server) -> None:
+    job = learned.ask("/v1/jobs?state=dead")[0]["id"]
+    views = {
+        "overview": "champion after|is champion|changed with",
+        "learning/hex8_2p": "keep-games",
+        "jobs": "slots in use",
+        f"job/{job}": "job process started",
+        "nodes": "All 2",
+        "node/w1": "These are the node's last",
+        "models": "hex8_2p #1",
+        "model/champion:hex8_2p": "with a budget of",
+        "problems": "died",
+        "problem/jobs-dead/hex8_2p/self-play": f"riftmesh job show {job}",
+        "events": "from the disk of v1",
+        "files": "No file is lost",
+    }
     requested: list[str] = []
     page.on("request", lambda request: requested.append(request.url))
-    # Without the polling timer, only server-sent events can update the page.
-    page.add_init_script("window.setInterval = () => 0")
+    for address, text in views.items():
+        page.set_viewport_size({"width": 1366, "height": 768})
+        page.goto(f"{learned.url}/#{address}")
+        expect(page.locator("main")).to_contain_text(re.compile(text))
+        expect(page.locator("main .loading, main div.error")).to_have_count(0)
+        assert accessibility_findings(page) == [], address
+        page.set_viewport_size({"width": 360, "height": 740})
+        assert page.evaluate("document.documentElement.scrollWidth") == 360, address
+    assert all(url.startswith(learned.url) for url in requested)
 
-    def with_a_match(route: Route) -> None:
-        """Promote is offered only for a candidate that has played."""
-        models = up.ask("/v1/models?state=candidate")
-        for model in models:
-            model["entry"]["evidence"]["wins"] += 1
-        route.fulfill(json={"answer": models})
 
-    page.route(re.compile("/v1/models"), with_a_match)
-    page.goto(up.url)
-    expect(page.locator("#connection")).to_have_text("Live")
-    expect(page.locator("#health")).to_contain_text("v1 leads")
+def test_a_wrong_address_says_what_is_wrong(page: Page, learned: Server) -> None:
+    for address, text in {
+        "constructor": "No such page",
+        "job/7%": "looks like j42",
+        "job/j999999": "Neither the queue nor the archive",
+        "jobs?state=sleepy": "sleepy",
+        "node/nobody": "no such node",
+        "model/999:hex8_2p": "No model of hex8_2p has the number 999",
+        "learning/hex9_2p": "no such configuration",
+        "problem/disk-full/w1": "w1 does not have this problem now",
+    }.items():
+        page.goto(f"{learned.url}/#{address}")
+        expect(page.locator("main")).to_contain_text(text)
 
-    wait_for("a trained model", lambda: up.ask("/v1/models?state=candidate"))
-    job = submit_long_job(up)
-    expect(page.locator("#running li", has_text=job)).to_contain_text(re.compile(r"on w1.*\d of 1,000,000"))
-    expect(page.locator("#nodes li", has_text="w1")).to_contain_text(re.compile("worker.*CPU.*Self-play"))
-    expect(page.get_by_role("img", name="Losses")).to_be_visible()
 
-    # The long job holds the only slot, so the newest candidate cannot finish its matches.
-    order(page, f"Promote #{up.ask('/v1/models?state=candidate')[0]['entry']['number']}")
-    expect(page.locator("#result")).to_contain_text("undecided")
+def test_charts_are_read_by_pointer_touch_and_keys(page: Page, learned: Server) -> None:
+    def two_days(route: Route) -> None:
+        """Spreads the last real point over two days, with a loss that falls by 0.01 an hour."""
+        (curve,) = learned.ask("/v1/curves")
+        curve["points"] = [
+            curve["points"][-1]
+            | {"date": f"2030-01-{1 + hour // 24:02}T{hour % 24:02}:00:00", "rows": 1000 * hour}
+            | {"losses": {"training_policy": 3 - hour / 100}, "champion": 1 + hour // 24, "elo": hour, "elo_error": 5}
+            for hour in range(48)
+        ]
+        route.fulfill(json={"answer": [curve]})
 
+    page.route(re.compile("/v1/curves"), two_days)
+    page.goto(f"{learned.url}/#learning/hex8_2p")
+    loss, rating = (page.locator("figure", has_text=title) for title in ("Policy loss", "Elo over random play"))
+    plot = loss.get_by_role("slider")
+    expect(loss).to_contain_text("Jan 2, 23:00:00training 2.53")
+    expect(loss.locator("text").first).to_have_text("2.4")
+    expect(rating).to_contain_text("champion 47 (37 to 57), #2")
+    plot.hover(position={"x": 1, "y": 20})
+    expect(loss).to_contain_text("Jan 1, 00:00:00training 3")
+    plot.press("ArrowRight")
+    expect(plot).to_have_attribute("aria-valuetext", "Jan 1, 01:00:00; training 2.99")
+
+    page.get_by_role("button", name="1 d").click()
+    plot.tap(position={"x": 1, "y": 20})
+    expect(loss).to_contain_text("Jan 1, 23:00:00training 2.77")
+    page.get_by_role("button", name="by rows").click()
+    page.reload()
+    rating.get_by_role("slider").press("Home")
+    expect(rating).to_contain_text("rows 23,000champion 23 (13 to 33), #1")
+    page.unroute_all(behavior="wait")
+
+
+def test_the_champion_downloads_and_a_game_opens(page: Page, learned: Server, tmp_path: Path) -> None:
+    champion = learned.ask("/v1/models/champion")["entry"]
+    page.goto(f"{learned.url}/#learning/hex8_2p")
+    with page.expect_download() as download:
+        page.get_by_role("button", name="Download").click()
+    subprocess.run([program("tar"), "-xf", download.value.path(), "-C", tmp_path], check=True)
+    learned.run("model", "export", "champion", "--out", tmp_path / "exported")
+    for name in ("manifest", "weights"):
+        downloaded = tmp_path / f"hex8_2p-{champion['number']}" / name
+        assert downloaded.read_bytes() == (tmp_path / "exported" / name).read_bytes()
+
+    newest = learned.ask("/v1/data/hex8_2p?rows=1")[-1]["hash"]
+    moves = learned.ask(f"/v1/data/hex8_2p/{newest}/game")["moves"]
+    page.route("**/play", lambda route: route.fulfill(body="The board has its own tests."))
+    follow(page, "Watch a recent game")
+    expect(page).to_have_url(f"{learned.url}/play#hex8_2p/person/person/{'/'.join(moves)}/review0")
+    assert not learned.request("/v1/board", {"configuration": "hex8_2p", "moves": moves})["choices"], "it is whole"
+
+
+def test_a_report_is_one_page_that_needs_no_server(page: Page, learned: Server, tmp_path: Path) -> None:
+    learned.run("report", "--cluster", "--out", tmp_path / "cluster")
+    page.goto((tmp_path / "cluster/index.html").as_uri())
+    page.get_by_role("button", name="by rows").click()
+    rating = page.get_by_role("slider", name="Elo over random play")
+    expect(rating).to_have_attribute("aria-valuetext", re.compile(r"rows [\d,]+; champion -?\d+ \("))
+    assert accessibility_findings(page) == []
+
+    runs = tmp_path / "runs"
+    learned.run("data", "pull", "hex8_2p", "--out", runs / "games")
+    riftmesh("match", "hex8_2p", "heuristic", "random", "--games", "2", "--out", runs / "match")
+    riftmesh("report", runs)
+    page.goto((runs / "report/index.html").as_uri())
+    expect(page.get_by_role("slider", name="Length of games")).to_be_visible()
+    expect(page.locator("table")).to_contain_text(re.compile("Elo over random.*heuristic"))
+    assert accessibility_findings(page) == []
+
+    riftmesh("report", runs)
+    (runs / "report/index.html").write_text("my own page")
+    riftmesh("report", runs)
+    assert (runs / "report/index.html").read_text() == "my own page"
+
+
+def test_it_steers_the_cluster(page: Page, learned: Server) -> None:
+    job = submit_long_job(learned)
+    page.goto(learned.url)
+    expect(card(page, "Running").locator("tr", has_text=job)).to_contain_text(re.compile(r"w1.*\d of 1,000,000"))
+    follow(page, "w1")
     order(page, "Drain w1", "Back")
-    assert not any(member["draining"] for member in up.ask("/v1/members"))
+    assert not any(member["draining"] for member in learned.ask("/v1/members"))
     order(page, "Drain w1")
     expect(page.get_by_role("button", name="Undrain w1")).to_be_focused()
+    follow(page, job)
     order(page, f"Cancel {job}")
-    expect(page.locator("#running")).to_contain_text("No job is running")
-    wait_for("the cancellation", lambda: up.ask(f"/v1/jobs/{job}")["state"] == "cancelled")
+    expect(page.locator(".heading .badge")).to_have_text("cancelled")
 
-    page.set_viewport_size({"width": 360, "height": 740})
-    assert page.evaluate("document.documentElement.scrollWidth") == 360
-    assert all(url.startswith(up.url) for url in requested)
+    dead = learned.ask("/v1/jobs?state=dead")[0]["id"]
+    page.goto(f"{learned.url}/#job/{dead}")
+    order(page, f"Retry {dead}")
+    expect(page.locator(".heading .badge")).to_have_text("ready")
+    learned.run("node", "undrain", "w1")
+    expect(page.locator(".heading .badge")).to_have_text("dead")
+
+    def as_a_candidate(route: Route) -> None:
+        """Promote is offered only for a candidate that has played."""
+        model = learned.ask("/v1/models/champion")
+        model["entry"] |= {"state": "candidate", "evidence": {"wins": 1, "losses": 0}}
+        route.fulfill(json={"answer": model})
+
+    page.route(re.compile("/v1/models/"), as_a_candidate)
+    page.goto(f"{learned.url}/#model/champion")
+    champion = learned.ask("/v1/models/champion")["entry"]
+    with page.expect_request(lambda request: request.method == "POST") as request:
+        order(page, f"Promote #{champion['number']}")
+    assert json.loads(request.value.post_data or "")["order"]["judge-model"]["model"] == champion["record"]["hash"]
+    page.unroute_all(behavior="wait")
+
+
+def test_the_first_screen_says_which_of_twelve_configurations_has_stalled(page: Page, launcher: Launcher) -> None:
+    """The only worker plays no games, so the one configuration that is not paused gets nothing done."""
+    (voter,) = launcher.voters(1, "--configuration", "all", "--slots", "1", "--kinds", "train")
+    names = wait_for("the list", lambda: [one["configuration"] for one in voter.ask("/v1/progress") if one["learning"]])
+    wait_for_dates(voter)
+    for name in set(names) - {"square8_3p"}:
+        voter.run("learn", "pause", name)
+    voter.run("config", "set", "health.stalled-after", "1s")
+    page.set_viewport_size({"width": 1366, "height": 660})
+    page.goto(voter.url)
+    rows = card(page, "Learning").locator("tbody tr")
+    expect(rows.first).to_contain_text(re.compile("square8_3pstalled.*no job for over"))
+    expect(rows.filter(has_text="paused")).to_have_count(11)
+    expect(rows.last).to_be_in_viewport(ratio=1)
+    page.set_viewport_size({"width": 390, "height": 664})
+    expect(rows.first).to_be_in_viewport(ratio=1)
+
+
+def test_lists_are_filtered_counted_and_cut(page: Page, voter: Server) -> None:
+    wait_for_dates(voter)
+    payload = {"do": "selfplay", "seed": 1, "games": 1, "simulations": 2, "shape": "tiny"}
+    job = {"configuration": "hex8_3p", "payload": payload}
+    ids = voter.request("/v1/jobs", [job | {"key": f"batch-{number}."} for number in range(120)])["answer"]
+    voter.run("job", "cancel", *ids[:3])
+
+    def a_fleet(route: Route) -> None:
+        (own,) = voter.ask("/v1/members")
+        fleet = [
+            own | {"node": f"{number:016}", "name": f"w{number}", "role": "worker", "state": state}
+            for number, state in enumerate(["down"] * 28 + ["up"] * 60)
+        ]
+        route.fulfill(json={"answer": [own, *fleet]})
+
+    page.route(re.compile("/v1/members"), a_fleet)
+    page.goto(f"{voter.url}/#jobs?configuration=hex8_3p")
+    rows, footer = page.locator("tbody tr"), page.locator(".footer").first
+    expect(footer).to_contain_text("50 of 120; older jobs follow")
+    follow(page, "Next page")
+    expect(rows.first).to_contain_text(ids[69])
+    page.get_by_label("state").select_option(label="cancelled (3)")
+    expect(footer).to_have_text("3 of 3")
+    page.get_by_label("state").select_option("")
+    page.get_by_label("Search").press_sequentially("batch-7.")
+    expect(footer).to_contain_text("1 found among 120")
+    expect(rows).to_contain_text([ids[7]])
+
+    follow(page, "Nodes")
+    expect(footer).to_contain_text("1 to 50 of 61")
+    expect(rows.filter(has_text="down")).to_have_count(0)
+    follow(page, "28 workers are gone")
+    expect(rows.filter(has_text="down")).to_have_count(28)
+    page.get_by_label("Search").fill("w27")
+    expect(rows).to_have_count(1)
     page.unroute_all(behavior="wait")
 
 
@@ -76,18 +282,19 @@ def test_it_survives_the_leader_the_quorum_and_its_own_node(page: Page, launcher
 
     leader.process.kill()
     expect(health).to_contain_text(re.compile(f"({own.name}|{other.name}) leads"))
-    queued = page.locator("#queue li", has_text=submit_long_job(own))
-    expect(queued).to_be_visible()
+    job = submit_long_job(own)
 
     other.process.kill()
     expect(health).to_contain_text("No quorum")
     page.reload()
     expect(health).to_contain_text("no confirmed leader")
-    expect(page.locator("#nodes li")).to_have_count(3)
+    expect(card(page, "Nodes").locator("tbody tr")).to_have_count(3)
+    follow(page, "Jobs")
+    queued = page.locator("tr", has_text=job)
     expect(queued).to_be_visible()
 
     own.process.kill()
-    expect(health).to_contain_text("Health unknown")
+    expect(page.locator("#state")).to_have_text("Health unknown")
     expect(page.locator("#notice")).to_contain_text(f"No answer from {own.address}")
     expect(queued).to_be_visible()
 
@@ -100,14 +307,13 @@ def test_a_key_decides_what_is_shown(page: Page, launcher: Launcher) -> None:
     def sign_in(*options: str) -> None:
         page.get_by_label("Key", exact=True).fill(re.findall(r"rmk_\w+", voter.run("key", "create", *options))[0])
         page.keyboard.press("Enter")
-        expect(page.locator("#queue")).to_contain_text(job)
-        expect(page.locator("#connection")).to_have_text("Live")
+        expect(card(page, "Details")).to_contain_text("lab")
 
-    page.goto(f"https://{api}/")
+    page.goto(f"https://{api}/#job/{job}")
     page.get_by_label("Key", exact=True).fill("wrong")
     page.keyboard.press("Enter")
     expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("key")
-    expect(page.locator("main")).to_be_hidden()
+    expect(page.locator("main")).to_be_empty()
 
     sign_in("--scope", "read")
     expect(page.locator("main button")).to_have_count(0)
@@ -120,36 +326,41 @@ def test_a_key_decides_what_is_shown(page: Page, launcher: Launcher) -> None:
 
 
 def with_markup(value: Any) -> Any:
-    """Appends markup to each string of an answer, except the two kinds that select what is drawn."""
+    """Appends markup to each string of an answer, except those that select what is drawn, and dates."""
     if isinstance(value, dict):
-        return {key: item if key in ("health", "state") else with_markup(item) for key, item in value.items()}
+        plain = re.compile("health|state|.*date")
+        return {key: item if plain.fullmatch(key) else with_markup(item) for key, item in value.items()}
     if isinstance(value, list):
         return [with_markup(item) for item in value]
     return value + MARKUP if isinstance(value, str) else value
 
 
 def test_markup_in_every_field_stays_text(page: Page, launcher: Launcher) -> None:
-    """The node refuses markup in some fields, so the test puts it into the node's answers, with a GPU and a verdict."""
+    """The node refuses markup in some fields, so the test puts it into the node's answers, with a GPU and a problem."""
     (voter,) = launcher.voters(1, "--slots", "1", "--zone", "zone", "--label", "label")
-    submit_long_job(voter, "--tenant", "tenant", "--key", MARKUP)
+    job = submit_long_job(voter, "--tenant", "tenant", "--key", "key")
 
     def rewrite(route: Route) -> None:
         path = route.request.url.removeprefix(voter.url)
         answer = voter.ask(path)
         if path == "/v1/status":
             answer["problem_details"] = [{"severity": "warning", "summary": "summary", "advice": "advice"}]
-            for progress in answer["progress"]:
-                progress["verdicts"] = [{"number": 1, "promoted": False, "reason": "reason"}]
         if path.startswith("/v1/members") and answer[0]["report"]:
             answer[0]["report"]["devices"] = [
-                {"model": "gpu", "busy_percent": 5, "memory_mib": 9, "memory_used_mib": 1}
+                {"model": "gpu", "driver": "driver", "busy_percent": 5, "memory_mib": 9, "memory_used_mib": 1}
             ]
         route.fulfill(json={"answer": with_markup(answer)})
 
-    page.route(re.compile("/v1/(status|members|jobs|models|curves)"), rewrite)
-    page.goto(voter.url)
-    for field in ("v1", "zone", "label", "tenant", "hex8_2p", "summary", "advice", "reason", "gpu"):
-        expect(page.locator("main")).to_contain_text(field + MARKUP)
+    page.route(re.compile("/v1/(status|members|jobs|curves)"), rewrite)
+    for address, fields in {
+        "overview": ("v1", "hex8_2p", "summary"),
+        "problems": ("advice",),
+        f"job/{job}": ("tenant", "key"),
+        f"node/v1{MARKUP}": ("zone", "label", "gpu"),
+    }.items():
+        page.goto(f"{voter.url}/#{address}")
+        for field in fields:
+            expect(page.locator("main")).to_contain_text(field + MARKUP)
     page.get_by_role("button", name="Drain").click()
     expect(page.get_by_role("dialog")).to_contain_text(f"Drain v1{MARKUP}?")
     expect(page.locator("body script")).to_have_count(0)

@@ -11,7 +11,7 @@ use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use super::charts::{ReportChart, Series};
-use super::{ReportArgs, axes, write_charts};
+use super::{PageData, ReportArgs, axes, write_charts, write_page};
 use crate::cli::Exit;
 use crate::cli::ratings::win_rate;
 use crate::output::{count, json, print_line, table};
@@ -53,6 +53,7 @@ pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
             CurveCharts(curve).all(),
         )?);
     }
+    let index = write_page(out, &PageData::Cluster(&configurations))?;
     if args.ask.json {
         json(&ClusterReport {
             configurations,
@@ -74,6 +75,9 @@ pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
             count(drawings.len(), "chart"),
             out.display()
         ));
+        if let Some(index) = index {
+            print_line(&index.display().to_string());
+        }
     }
     Ok(Exit::Ok)
 }

@@ -10,8 +10,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::Args;
+use riftmesh_api::data::CurveAnswer;
 use riftmesh_base::ConfigurationName;
-use riftmesh_userio::output::{Replace, write_file};
+use riftmesh_selfplay::report_page::{PAGE_START, page};
+use riftmesh_userio::output::{Replace, check_output, write_file};
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
@@ -32,6 +34,8 @@ output of `riftmesh selfplay`, `train` and `match`. Games are not validated; `ri
 against the rules.
 
 With --cluster it draws a running cluster's curves of strength, losses, speed, game length and outcome.
+
+It writes `index.html`, one file with all charts that needs no server, and each chart as SVG.
 
 Examples:
   riftmesh report runs
@@ -61,6 +65,14 @@ struct Report {
     unreadable: Vec<String>,
     #[serde(serialize_with = "ShownPaths::serialize")]
     drawings: Vec<PathBuf>,
+}
+
+/// The data in `index.html`.
+#[derive(Serialize)]
+#[serde(rename_all = "lowercase")]
+enum PageData<'a> {
+    Folder(&'a [ConfigurationFacts]),
+    Cluster(&'a [CurveAnswer]),
 }
 
 /// Runs `report`.
@@ -101,6 +113,7 @@ fn report_folder(args: &ReportArgs, folder: &Path) -> anyhow::Result<Exit> {
     for facts in &configurations {
         drawings.extend(draw(facts, &out)?);
     }
+    let index = write_page(&out, &PageData::Folder(&configurations))?;
     for problem in &unreadable {
         eprint_line(&format!("left out: {problem}"));
     }
@@ -113,7 +126,7 @@ fn report_folder(args: &ReportArgs, folder: &Path) -> anyhow::Result<Exit> {
         json(&report)?;
     } else {
         report.configurations.iter().for_each(print);
-        for drawing in &report.drawings {
+        for drawing in report.drawings.iter().chain(&index) {
             print_line(&drawing.display().to_string());
         }
     }
@@ -177,6 +190,24 @@ fn write_charts(
         }
     }
     Ok(files)
+}
+
+/// Writes `index.html` and returns its path. One that is not a report stays, and is no reason to fail: charts may
+/// go into the folder of a web site.
+fn write_page(out: &Path, data: &PageData<'_>) -> anyhow::Result<Option<PathBuf>> {
+    let path = out.join("index.html");
+    let earlier = Replace::SameKind {
+        name: "a report",
+        recognises: |start| start.starts_with(PAGE_START.as_bytes()),
+    };
+    if path.exists()
+        && let Err(error) = check_output(&path, earlier)
+    {
+        eprint_line(&format!("left out: {error}"));
+        return Ok(None);
+    }
+    write_file(&path, page(data)?.as_bytes(), earlier)?;
+    Ok(Some(path))
 }
 
 fn axes(title: String, x: &'static str, y: &'static str) -> Axes {
