@@ -36,9 +36,10 @@ def follow(page: Page, name: str) -> None:
 
 @pytest.fixture(scope="module")
 def learned(module_launcher: Launcher) -> Server:
-    """A paused cluster that has a champion and a dead job."""
+    """A paused cluster that has a rated model and a dead job. Whether it has a champion is chance."""
     up = module_launcher.up("--voters", "1")
-    wait_for("a rated champion", lambda: any(one["points"][-1]["elo"] for one in up.ask("/v1/curves") if one["points"]))
+    wait_for("a rated model", lambda: up.ask("/v1/models/1")["rating_milli_elo"] is not None)
+    wait_for("its losses", lambda: any(point["losses"] for point in up.ask("/v1/curves")[0]["points"]))
     up.run("learn", "pause", "hex8_2p")
     wait_for("the last job", lambda: not any(up.ask("/v1/status")["jobs"][state] for state in ("ready", "running")))
     job = submit_long_job(up, "--attempts", "1", "--time-limit", "1s")
@@ -64,14 +65,14 @@ def test_two_clicks_say_why_a_job_died_and_where(page: Page, learned: Server) ->
 def test_every_view_is_accessible_and_fits_a_phone(page: Page, learned: Server) -> None:
     job = learned.ask("/v1/jobs?state=dead")[0]["id"]
     views = {
-        "overview": "champion after|is champion|changed with",
+        "overview": "changed with revision",
         "learning/hex8_2p": "keep-games",
         "jobs": "slots in use",
         f"job/{job}": "job process started",
         "nodes": "All 2",
         "node/w1": "These are the node's last",
         "models": "hex8_2p #1",
-        "model/champion:hex8_2p": "with a budget of",
+        "model/1:hex8_2p": "#1, budget",
         "problems": "died",
         "problem/jobs-dead/hex8_2p/self-play": f"riftmesh job show {job}",
         "events": "from the disk of v1",
@@ -139,20 +140,20 @@ def test_charts_are_read_by_pointer_touch_and_keys(page: Page, learned: Server) 
     page.unroute_all(behavior="wait")
 
 
-def test_the_champion_downloads_and_a_game_opens(page: Page, learned: Server, tmp_path: Path) -> None:
-    champion = learned.ask("/v1/models/champion")["entry"]
-    page.goto(f"{learned.url}/#learning/hex8_2p")
+def test_a_network_downloads_and_a_game_opens(page: Page, learned: Server, tmp_path: Path) -> None:
+    page.goto(f"{learned.url}/#model/1")
     with page.expect_download() as download:
         page.get_by_role("button", name="Download").click()
     subprocess.run([program("tar"), "-xf", download.value.path(), "-C", tmp_path], check=True)
-    learned.run("model", "export", "champion", "--out", tmp_path / "exported")
+    learned.run("model", "export", "1", "--out", tmp_path / "exported")
     for name in ("manifest", "weights"):
-        downloaded = tmp_path / f"hex8_2p-{champion['number']}" / name
+        downloaded = tmp_path / "hex8_2p-1" / name
         assert downloaded.read_bytes() == (tmp_path / "exported" / name).read_bytes()
 
     newest = learned.ask("/v1/data/hex8_2p?rows=1")[-1]["hash"]
     moves = learned.ask(f"/v1/data/hex8_2p/{newest}/game")["moves"]
     page.route("**/play", lambda route: route.fulfill(body="The board has its own tests."))
+    follow(page, "hex8_2p")
     follow(page, "Watch a recent game")
     expect(page).to_have_url(f"{learned.url}/play#hex8_2p/person/person/{'/'.join(moves)}/review0")
     assert not learned.request("/v1/board", {"configuration": "hex8_2p", "moves": moves})["choices"], "it is whole"
@@ -161,9 +162,10 @@ def test_the_champion_downloads_and_a_game_opens(page: Page, learned: Server, tm
 def test_a_report_is_one_page_that_needs_no_server(page: Page, learned: Server, tmp_path: Path) -> None:
     learned.run("report", "--cluster", "--out", tmp_path / "cluster")
     page.goto((tmp_path / "cluster/index.html").as_uri())
-    page.get_by_role("button", name="by rows").click()
-    rating = page.get_by_role("slider", name="Elo over random play")
-    expect(rating).to_have_attribute("aria-valuetext", re.compile(r"rows [\d,]+; champion -?\d+ \("))
+    page.get_by_role("button", name="1 h").click()
+    expect(page.get_by_role("button", name="1 h")).to_have_attribute("aria-pressed", "true")
+    loss = page.get_by_role("slider", name="Policy loss")
+    expect(loss).to_have_attribute("aria-valuetext", re.compile(r"\d\d:\d\d:\d\d; training \d"))
     assert accessibility_findings(page) == []
 
     runs = tmp_path / "runs"
@@ -203,16 +205,16 @@ def test_it_steers_the_cluster(page: Page, learned: Server) -> None:
 
     def as_a_candidate(route: Route) -> None:
         """Promote is offered only for a candidate that has played."""
-        model = learned.ask("/v1/models/champion")
+        model = learned.ask("/v1/models/1")
         model["entry"] |= {"state": "candidate", "evidence": {"wins": 1, "losses": 0}}
         route.fulfill(json={"answer": model})
 
     page.route(re.compile("/v1/models/"), as_a_candidate)
-    page.goto(f"{learned.url}/#model/champion")
-    champion = learned.ask("/v1/models/champion")["entry"]
+    page.goto(f"{learned.url}/#model/1")
+    weights = learned.ask("/v1/models/1")["entry"]["record"]["hash"]
     with page.expect_request(lambda request: request.method == "POST") as request:
-        order(page, f"Promote #{champion['number']}")
-    assert json.loads(request.value.post_data or "")["order"]["judge-model"]["model"] == champion["record"]["hash"]
+        order(page, "Promote #1")
+    assert json.loads(request.value.post_data or "")["order"]["judge-model"]["model"] == weights
     page.unroute_all(behavior="wait")
 
 
@@ -326,9 +328,9 @@ def test_a_key_decides_what_is_shown(page: Page, launcher: Launcher) -> None:
 
 
 def with_markup(value: Any) -> Any:
-    """Appends markup to each string of an answer, except those that select what is drawn, and dates."""
+    """Appends markup to each string of an answer, except those that select what is drawn or asked for, and dates."""
     if isinstance(value, dict):
-        plain = re.compile("health|state|.*date")
+        plain = re.compile("health|state|node|.*date")
         return {key: item if plain.fullmatch(key) else with_markup(item) for key, item in value.items()}
     if isinstance(value, list):
         return [with_markup(item) for item in value]

@@ -17,17 +17,20 @@ use riftmesh_statemachine::{Body, Command, Reply};
 use riftmesh_transport::memory::MemoryNetwork;
 
 pub const CLUSTER: ClusterId = ClusterId([7; 16]);
-pub const CONFIGURATIONS: [&str; 3] = ["hex8_2p", "square8_2p", "hexagonal_2p"];
 const NETWORKS: u32 = 500;
-const JOBS: usize = 100_000;
 const SIMULATIONS: u32 = 16;
 /// The timeout for each command and for the snapshot.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The number of commands in flight at a time.
 const TOGETHER: usize = 200;
 
-/// Returns the state as a snapshot that a cluster can be restored from.
-pub fn saved() -> anyhow::Result<SnapshotFile> {
+/// Returns a state with networks in each of `configurations`, with about this many `jobs`, and with what the commands
+/// `further` add, as a snapshot that a cluster can be restored from.
+pub fn saved(
+    configurations: &[&str],
+    jobs: usize,
+    further: Vec<Body>,
+) -> anyhow::Result<SnapshotFile> {
     let runtime = tokio::runtime::Runtime::new()?;
     runtime.block_on(async {
         let (node, address) = (NodeId(1), SocketAddr::from((Ipv4Addr::LOCALHOST, 1)));
@@ -46,7 +49,7 @@ pub fn saved() -> anyhow::Result<SnapshotFile> {
         }
         let found = Body::FoundCluster { cluster: CLUSTER };
         enter(&raft, vec![found]).await?;
-        for name in CONFIGURATIONS {
+        for name in configurations {
             let name: ConfigurationName = name.parse()?;
             let networks = (0..NETWORKS).map(|number| register(&name, number));
             enter(&raft, networks.collect()).await?;
@@ -61,11 +64,12 @@ pub fn saved() -> anyhow::Result<SnapshotFile> {
             });
             enter(&raft, judged.collect()).await?;
         }
-        let name: ConfigurationName = CONFIGURATIONS[0].parse()?;
+        let name: ConfigurationName = configurations[0].parse()?;
         let job = JobSpec::plain(JobKind::Evaluate, name, "{}");
-        let submissions = (0..JOBS.div_ceil(SUBMIT_JOBS_MAX))
+        let submissions = (0..jobs.div_ceil(SUBMIT_JOBS_MAX))
             .map(|_| Body::submit(vec![job.clone(); SUBMIT_JOBS_MAX]));
         enter(&raft, submissions.collect()).await?;
+        enter(&raft, further).await?;
         raft.snapshot(DEADLINE).await?;
         let saved = raft.saved().await?;
         raft.halt().await;

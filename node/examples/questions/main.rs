@@ -24,6 +24,8 @@ use riftmesh_statemachine::setting::{Expected, SettingWrite};
 
 use self::voters::Voters;
 
+const CONFIGURATIONS: [&str; 3] = ["hex8_2p", "square8_2p", "hexagonal_2p"];
+const JOBS: usize = 100_000;
 /// Clients that ask for the status.
 const ASKERS: usize = 20;
 /// The length of each half of a round: first without queries, then with them.
@@ -36,7 +38,7 @@ fn main() -> anyhow::Result<()> {
     let program = arguments.next().context("name the program to measure")?;
     let rounds: u32 = arguments.next().map_or(Ok(5), |rounds| rounds.parse())?;
     let folder = tempfile::tempdir_in(".")?;
-    let saved = history::saved()?;
+    let saved = history::saved(&CONFIGURATIONS, JOBS, Vec::new())?;
     let voters = Voters::start(program.as_ref(), folder.path(), &saved)?;
     let (address, term) = voters.leader()?;
     let (mut alone, mut asked) = (Writes::default(), Writes::default());

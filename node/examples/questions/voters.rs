@@ -16,7 +16,8 @@ use riftmesh_raft::{RaftStore, recovery};
 use riftmesh_storage::DataDir;
 use riftmesh_transport::ClusterAuthority;
 
-use crate::history::{CLUSTER, CONFIGURATIONS};
+use crate::CONFIGURATIONS;
+use crate::history::CLUSTER;
 
 /// The timeout for forming the cluster. A new node must be healthy for ten seconds before it becomes a voter.
 const SOON: Duration = Duration::from_secs(120);

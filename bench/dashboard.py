@@ -1,0 +1,137 @@
+#!/usr/bin/env python3
+"""Measures the dashboard in Chromium against a leader with 1,000 workers, 200,000 jobs and 6,000 networks.
+
+    cargo run -p riftmesh-node --example large_state -- target/large-state
+    bench/dashboard.py target/release/riftmesh target/large-state
+
+Needs playwright and chromium. For each view it prints the time from the request of the page, with an empty cache, until
+the view's main content is drawn, and the leader's processor time while the tab stays open, less that without a tab.
+
+The workers are in the roster and hold jobs, but no process stands behind them. So the leader does no gossip with them,
+and reports a problem for each. It ends their sessions after five minutes, so each view gets a new leader.
+"""
+
+import argparse
+import json
+import os
+import shutil
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from playwright.sync_api import Browser, sync_playwright
+
+# The address of each view, and an element that shows that it can be used.
+VIEWS = {
+    "overview": "[aria-label=Learning] tbody tr",
+    "jobs": "tbody tr",
+    "jobs?tenant=nobody": ".footer",
+    "job/j1": "[aria-label=Details]",
+    "nodes": "tbody tr",
+    "node/w500": "[aria-label=Running] tbody tr",
+    "learning/hex8_2p": "[role=slider]",
+    "models": "tbody tr",
+}
+LOADS = 3
+# Notes the time of the first frame that has the element.
+STOPWATCH = """new MutationObserver((_, observer) => {
+  if (!document.querySelector(%s)) return;
+  observer.disconnect();
+  requestAnimationFrame(() => setTimeout(() => { window.usableMs = performance.now(); }));
+}).observe(document, { childList: true, subtree: true });"""
+OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+def status(url: str) -> Any:
+    with OPENER.open(f"{url}/v1/status", timeout=120) as response:
+        return json.load(response)["answer"]
+
+
+@contextmanager
+def leader(binary: Path, state: Path) -> Iterator[tuple[str, int]]:
+    """Restores the state into one voter, and yields its URL and process id once it leads."""
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        address = f"127.0.0.1:{probe.getsockname()[1]}"
+    with tempfile.TemporaryDirectory(dir=state) as folder:
+        place = ["--dir", folder, "--listen", address]
+        subprocess.run([binary, "snapshot", "restore", state / "snapshot", *place], check=True, capture_output=True)
+        options = ["--name", "leader", "--http", address, "--seeds", address, "--configuration", "all"]
+        command: list[str | Path] = [binary, "node", "run", *place, *options, "--credential", state / "credential"]
+        with subprocess.Popen(command, env={**os.environ, "RIFTMESH_LOG": "error"}) as process:
+            try:
+                while not leads(f"http://{address}"):
+                    if process.poll() is not None:
+                        sys.exit("the node has ended")
+                    time.sleep(0.5)
+                yield f"http://{address}", process.pid
+            finally:
+                process.kill()
+
+
+def leads(url: str) -> bool:
+    try:
+        return bool(status(url)["leader"]["confirmed"])
+    except OSError:
+        return False
+
+
+def core_percent(pid: int, seconds: float) -> float:
+    """Returns the share of one core that a process uses over the next seconds."""
+
+    def used() -> float:
+        fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+    before = used()
+    time.sleep(seconds)
+    return 100 * (used() - before) / seconds
+
+
+def measure(browser: Browser, url: str, pid: int, view: str, seconds: float) -> str:
+    # The first seconds of a leader are busier than the rest.
+    time.sleep(seconds / 4)
+    before = core_percent(pid, seconds / 2)
+    loads, with_tab = [], 0.0
+    for load in range(1, LOADS + 1):
+        with browser.new_context(viewport={"width": 1366, "height": 768}) as context:
+            page = context.new_page()
+            page.add_init_script(STOPWATCH % json.dumps(VIEWS[view]))
+            page.goto(f"{url}/#{view}")
+            loads.append(page.wait_for_function("window.usableMs", polling=200).json_value())
+            page.wait_for_selector(".loading", state="detached")
+            if load == LOADS:
+                with_tab = core_percent(pid, seconds)
+    alone = (before + core_percent(pid, seconds / 2)) / 2
+    end = status(url)
+    size = f"{end['members']} nodes, {end['jobs']['ready']} ready, {end['jobs']['running']} running"
+    cost = f"{with_tab - alone:.1f} % ({with_tab:.1f} - {alone:.1f})"
+    return f"| `#{view}` | {statistics.median(loads):.0f} ms | {cost} | {size} |"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary", type=Path)
+    parser.add_argument("state", type=Path, help="the folder that the example large_state wrote")
+    parser.add_argument("--seconds", type=float, default=60, help="the time for which a tab stays open")
+    parser.add_argument("--view", action="append", choices=VIEWS, help="measure only these views")
+    args = parser.parse_args()
+    chromium = shutil.which("chromium") or sys.exit("chromium is not on PATH")
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=chromium, args=["--no-proxy-server", "--disable-gpu"])
+        print("| View | Usable after | Of the leader's core | State at the end |\n|---|---|---|---|")
+        for view in args.view or VIEWS:
+            with leader(args.binary, args.state) as (url, pid):
+                print(measure(browser, url, pid, view, args.seconds), flush=True)
+
+
+if __name__ == "__main__":
+    main()

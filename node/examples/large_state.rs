@@ -1,0 +1,101 @@
+//! Writes the snapshot and the credential of a cluster at its limits, for `bench/dashboard.py`.
+//!
+//! It has 1,000 workers that run two jobs each, 200,000 jobs less some room for the planner's, and twelve
+//! configurations with 500 networks and a full curve each.
+//!
+//! `cargo run -p riftmesh-node --example large_state -- FOLDER`
+
+#[path = "questions/history.rs"]
+mod history;
+
+use std::path::PathBuf;
+
+use anyhow::Context;
+use riftmesh_base::limits::{JOBS_LIVE_MAX, SUBMIT_JOBS_MAX};
+use riftmesh_base::time::wall_clock;
+use riftmesh_base::{NodeId, Role, SessionId};
+use riftmesh_statemachine::Body;
+use riftmesh_statemachine::curves::CurveSample;
+use riftmesh_statemachine::data::DataVerb;
+use riftmesh_statemachine::job::JobKind;
+use riftmesh_statemachine::level::LEVEL;
+use riftmesh_statemachine::roster::NodeRecord;
+use riftmesh_statemachine::terms::Offer;
+use riftmesh_transport::ClusterAuthority;
+
+const WORKERS: u64 = 1_000;
+const SLOTS: u16 = 2;
+const CURVE_POINTS: u32 = 512;
+/// The node that builds the state.
+const VOTER: NodeId = NodeId(1);
+
+fn main() -> anyhow::Result<()> {
+    let folder = PathBuf::from(std::env::args_os().nth(1).context("name a folder")?);
+    std::fs::create_dir_all(&folder)?;
+    let names = ["hex8", "square8", "square19", "hexagonal"]
+        .map(|board| [2, 3, 4].map(|players| format!("{board}_{players}p")));
+    let names: Vec<_> = names.iter().flatten().map(String::as_str).collect();
+    let mut further = vec![admit(VOTER, "builder".to_owned(), Role::Voter)];
+    further.extend((1..=WORKERS).flat_map(worker));
+    further.extend((2..=LEVEL).map(|level| Body::UpgradeTo {
+        level,
+        advertised: vec![VOTER],
+    }));
+    for number in 1..=CURVE_POINTS {
+        for name in &names {
+            further.push(Body::Data {
+                configuration: name.parse()?,
+                verb: DataVerb::Record(Box::new(sample(number))),
+            });
+        }
+    }
+    let saved = history::saved(&names, JOBS_LIVE_MAX - SUBMIT_JOBS_MAX, further)?;
+    std::fs::write(folder.join("snapshot"), saved.to_bytes())?;
+    ClusterAuthority::create(history::CLUSTER, wall_clock())?.write(&folder.join("credential"))?;
+    Ok(())
+}
+
+fn admit(id: NodeId, name: String, role: Role) -> Body {
+    Body::AdmitNode(NodeRecord {
+        id,
+        name,
+        role,
+        // Nothing can be reached at port 0.
+        address: "127.0.0.1:0".to_owned(),
+    })
+}
+
+/// Admits a worker and fills its slots. Sessions are numbered in the order of their opening.
+fn worker(number: u64) -> [Body; 3] {
+    let node = NodeId(VOTER.0 + number);
+    let offer = Offer {
+        slots: SLOTS,
+        ..Offer::default()
+    };
+    [
+        admit(node, format!("w{number}"), Role::Worker),
+        Body::OpenSession {
+            node,
+            generation: 1,
+            offer,
+        },
+        Body::Claim {
+            session: SessionId(number),
+            kinds: vec![JobKind::Evaluate],
+            jobs_max: SLOTS,
+        },
+    ]
+}
+
+fn sample(number: u32) -> CurveSample {
+    CurveSample {
+        model: Some(number),
+        steps: 600 * u64::from(number),
+        losses: [Some(3_000_000 - 1_000 * number); 4],
+        champion: Some(number - (number - 1) % 10),
+        rating: Some((2_000 * i64::from(number), 25_000)),
+        against_random: (90, 94),
+        against_heuristic: (u64::from(number) / 6, 94),
+        ..CurveSample::default()
+    }
+}
