@@ -42,11 +42,11 @@ VIEWS = {
 }
 LOADS = 3
 # Notes the time of the first frame that has the element.
-STOPWATCH = """new MutationObserver((_, observer) => {
+STOPWATCH = """window.usable = new Promise((resolve) => new MutationObserver((_, observer) => {
   if (!document.querySelector(%s)) return;
   observer.disconnect();
-  requestAnimationFrame(() => setTimeout(() => { window.usableMs = performance.now(); }));
-}).observe(document, { childList: true, subtree: true });"""
+  requestAnimationFrame(() => setTimeout(() => resolve(performance.now())));
+}).observe(document, { childList: true, subtree: true }));"""
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
@@ -57,13 +57,13 @@ def status(url: str) -> Any:
 
 @contextmanager
 def leader(binary: Path, state: Path) -> Iterator[tuple[str, int]]:
-    """Restores the state into one voter, and yields its URL and process id once it leads."""
+    """Starts a copy of the voter, and yields its URL and process id once it leads."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{probe.getsockname()[1]}"
     with tempfile.TemporaryDirectory(dir=state) as folder:
         place = ["--dir", folder, "--listen", address]
-        subprocess.run([binary, "snapshot", "restore", state / "snapshot", *place], check=True, capture_output=True)
+        shutil.copytree(state / "voter", folder, dirs_exist_ok=True)
         options = ["--name", "leader", "--http", address, "--seeds", address, "--configuration", "all"]
         command: list[str | Path] = [binary, "node", "run", *place, *options, "--credential", state / "credential"]
         with subprocess.Popen(command, env={**os.environ, "RIFTMESH_LOG": "error"}) as process:
@@ -106,7 +106,8 @@ def measure(browser: Browser, url: str, pid: int, view: str, seconds: float) -> 
             page = context.new_page()
             page.add_init_script(STOPWATCH % json.dumps(VIEWS[view]))
             page.goto(f"{url}/#{view}")
-            loads.append(page.wait_for_function("window.usableMs", polling=200).json_value())
+            page.wait_for_selector(VIEWS[view])
+            loads.append(page.evaluate("window.usable"))
             page.wait_for_selector(".loading", state="detached")
             if load == LOADS:
                 with_tab = core_percent(pid, seconds)

@@ -1,4 +1,4 @@
-//! Writes the snapshot and the credential of a cluster at its limits, for `bench/dashboard.py`.
+//! Writes the credential and the only voter's data directory of a cluster at its limits, for `bench/dashboard.py`.
 //!
 //! It has 1,000 workers that run two jobs each, 200,000 jobs less some room for the planner's, and twelve
 //! configurations with 500 networks and a full curve each.
@@ -14,6 +14,7 @@ use anyhow::Context;
 use riftmesh_base::limits::{JOBS_LIVE_MAX, SUBMIT_JOBS_MAX};
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{NodeId, Role, SessionId};
+use riftmesh_raft::{RaftStore, recovery};
 use riftmesh_statemachine::Body;
 use riftmesh_statemachine::curves::CurveSample;
 use riftmesh_statemachine::data::DataVerb;
@@ -21,21 +22,24 @@ use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::roster::NodeRecord;
 use riftmesh_statemachine::terms::Offer;
+use riftmesh_storage::DataDir;
 use riftmesh_transport::ClusterAuthority;
 
 const WORKERS: u64 = 1_000;
 const SLOTS: u16 = 2;
 const CURVE_POINTS: u32 = 512;
-/// The node that builds the state.
 const VOTER: NodeId = NodeId(1);
+/// Nothing can be reached at port 0.
+const NOWHERE: &str = "127.0.0.1:0";
 
 fn main() -> anyhow::Result<()> {
     let folder = PathBuf::from(std::env::args_os().nth(1).context("name a folder")?);
+    anyhow::ensure!(!folder.exists(), "{} exists already", folder.display());
     std::fs::create_dir_all(&folder)?;
     let names = ["hex8", "square8", "square19", "hexagonal"]
         .map(|board| [2, 3, 4].map(|players| format!("{board}_{players}p")));
     let names: Vec<_> = names.iter().flatten().map(String::as_str).collect();
-    let mut further = vec![admit(VOTER, "builder".to_owned(), Role::Voter)];
+    let mut further = vec![admit(VOTER, "leader".to_owned(), Role::Voter)];
     further.extend((1..=WORKERS).flat_map(worker));
     further.extend((2..=LEVEL).map(|level| Body::UpgradeTo {
         level,
@@ -50,7 +54,12 @@ fn main() -> anyhow::Result<()> {
         }
     }
     let saved = history::saved(&names, JOBS_LIVE_MAX - SUBMIT_JOBS_MAX, further)?;
-    std::fs::write(folder.join("snapshot"), saved.to_bytes())?;
+    // `snapshot restore` would end the workers' sessions.
+    let mut home = DataDir::begin(&folder.join("voter"), VOTER)?;
+    home.join_cluster(history::CLUSTER)?;
+    let store = RaftStore::on_disk(&home.raft(), None)?;
+    recovery::restore(&store, &saved.snapshot, 0, VOTER, NOWHERE.to_owned(), 1)?;
+    home.finish()?;
     ClusterAuthority::create(history::CLUSTER, wall_clock())?.write(&folder.join("credential"))?;
     Ok(())
 }
@@ -60,8 +69,7 @@ fn admit(id: NodeId, name: String, role: Role) -> Body {
         id,
         name,
         role,
-        // Nothing can be reached at port 0.
-        address: "127.0.0.1:0".to_owned(),
+        address: NOWHERE.to_owned(),
     })
 }
 

@@ -4,7 +4,7 @@
 /** @import { Job, Member, Model } from "./types" */
 import { call } from "../api.js";
 import { button, byId, html, openDialog } from "../dom.js";
-import { stateOf } from "./jobs.js";
+import { ENDED, stateOf } from "./jobs.js";
 import { refresh } from "./sources.js";
 
 const RESULT_SHOWN_MS = 6000;
@@ -50,7 +50,7 @@ const mayChange = ({ scope, tenant }, { terms }) =>
 
 /** @type {(caller: Caller, job: Job) => HTMLElement | null} */
 export function cancelButton(caller, job) {
-  if (!mayChange(caller, job) || ["cancelling", "done", "cancelled", "dead"].includes(stateOf(job))) return null;
+  if (!mayChange(caller, job) || ["cancelling", ...ENDED].includes(stateOf(job))) return null;
   return orderButton("Cancel", job.id, "The job ends, and its work is discarded.", { "cancel-job": job.id });
 }
 

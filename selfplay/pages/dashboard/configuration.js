@@ -14,7 +14,7 @@ import { footer } from "./lists.js";
 import { modelLink, modelTable } from "./models.js";
 import { actions, badge, card, details, fields, joined, link, loaded, muted, table, titleCard } from "./parts.js";
 import { problemsOf, problemTable } from "./problems.js";
-import { RARELY, SOMETIMES, watch } from "./sources.js";
+import { HOURLY, RARELY, SOMETIMES, watch } from "./sources.js";
 
 const ROWS_SHOWN = 8;
 /** @type {Record<string, string>} The sources of a setting other than the preset. */
@@ -139,7 +139,7 @@ export function gameView({ id }) {
   const contents = loaded(files, (listed) => {
     if (!listed.length) return muted("No running node has a game of this configuration.");
     /** @type {Source<{moves: string[]}>} */
-    const game = watch(`v1/data/${configuration}/${listed[listed.length - 1].hash}/game`, RARELY);
+    const game = watch(`v1/data/${configuration}/${listed[listed.length - 1].hash}/game`, HOURLY);
     return loaded(game, ({ moves }) => {
       // With people in all seats, the board plays no moves of its own.
       const seats = Array(Number(configuration.at(-2))).fill("person");

@@ -16,7 +16,7 @@ const CARD_ROWS = 5;
  * The leader goes through all files for this.
  * @type {() => Source<Risk>}
  */
-const watchRisk = () => watch("v1/files/risk", 3 * RARELY);
+const watchRisk = () => watch("v1/files/risk", RARELY);
 
 /** @param {Context["status"]} status */
 const fileProblems = (status) => problemsOf(status).filter(({ code }) => /^(data|backup)-/.test(code ?? ""));
@@ -67,7 +67,7 @@ export function filesCard({ status }) {
 /** @param {Context} context */
 export function filesView({ status, options }) {
   /** @type {Source<GameTotals[]>} */
-  const totals = watch("v1/data?read=stale", 3 * RARELY);
+  const totals = watch("v1/data?read=stale", RARELY);
   const problems = fileProblems(status);
   const games = loaded(totals, (all) =>
     table(

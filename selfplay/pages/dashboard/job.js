@@ -6,11 +6,11 @@ import { ApiError } from "../api.js";
 import { html } from "../dom.js";
 import { byteSize, clockTime, counted, duration } from "../format.js";
 import { cancelButton, retryButton } from "./actions.js";
-import { progressOf, stateBadge, stateOf, workOf } from "./jobs.js";
+import { ENDED, progressOf, stateBadge, stateOf, workOf } from "./jobs.js";
 import { logCard } from "./log.js";
 import { nodeLink } from "./nodes.js";
 import { actions, card, fields, joined, link, loaded, muted, prose, table, titleCard, withCommas } from "./parts.js";
-import { OFTEN, RARELY, watch } from "./sources.js";
+import { HOURLY, OFTEN, watch } from "./sources.js";
 
 /**
  * Looks in the archive for a job that has left the queue.
@@ -22,7 +22,7 @@ function watchJob(id) {
   if (!(recent.error instanceof ApiError && recent.error.status === 404)) return recent;
   for (let from = ""; ; ) {
     /** @type {Source<History>} */
-    const { answer, error } = watch(`v1/history?read=stale&job=${id}${from}`, RARELY);
+    const { answer, error } = watch(`v1/history?read=stale&job=${id}${from}`, HOURLY);
     if (answer?.broken) return { error: `the archive cannot be read: ${answer.broken}` };
     if (!answer?.next || answer.jobs.length) return { error, answer: answer && (answer.jobs[0] ?? null) };
     from = `&from=${encodeURIComponent(answer.next)}`;
@@ -42,7 +42,7 @@ function outputLine({ segment, model, ...other }, configuration) {
 function jobFields(job) {
   const { spec, terms } = job;
   const device = spec.needs.device === "cuda" ? "a GPU" : "any device";
-  const hasEnded = ["done", "dead", "cancelled"].includes(stateOf(job));
+  const hasEnded = ENDED.includes(stateOf(job));
   const until = typeof job.state === "object" && job.state.delayed?.until;
   return fields({
     Work: link(workOf(job), "learning", spec.configuration),

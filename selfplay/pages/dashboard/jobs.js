@@ -13,6 +13,7 @@ import { OFTEN, RARELY, SOMETIMES, watch } from "./sources.js";
 
 /** The most jobs that one answer of the queue and of the archive holds. */
 const [SEARCHED, SEARCHED_IN_ARCHIVE] = [1000, 200];
+export const ENDED = ["done", "cancelled", "dead"];
 /** @type {Record<string, string>} */
 const TONES = { running: "active", done: "good", dead: "critical", failed: "critical", lost: "warning" };
 
@@ -93,6 +94,12 @@ function menusOf(options, queue) {
   // The queue counts neither by tenant or node, nor in the archive.
   const isCounted = queue && !options.tenant && !options.node && !options.source;
   const menus = names.map((name) => {
+    if (name === "state" && options.source)
+      return filter(
+        name,
+        options,
+        ENDED.map((state) => [state]),
+      );
     const counts = tally(
       isCounted ? matching(name) : groups,
       (group) => group[name],

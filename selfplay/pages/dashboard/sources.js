@@ -1,9 +1,9 @@
 // Keeps the answers that the open view uses current, and asks for nothing else.
 //
-// Every query is polled. The pause after an answer grows with its size, and so with the work that it took, which bounds
-// the load that one tab puts on a voter however large and busy the cluster is.
+// Every query is polled. Its pause grows with the time that its answers take, so that a tab puts about the same load on
+// the voter of a large or busy cluster as on that of a small one.
 
-import { ApiError, retryDelay, send } from "../api.js";
+import { ApiError, call, retryDelay } from "../api.js";
 
 /**
  * @template T
@@ -13,10 +13,15 @@ import { ApiError, retryDelay, send } from "../api.js";
  * @property {unknown} [error] the reason why the latest read failed
  */
 
-/** The least pauses: for what changes by the second, for the rest, and for what costs much more than its size says. */
+/** The least pauses: for what changes by the second, for the rest, and for what is costly. */
 export const [OFTEN, SOMETIMES, RARELY] = [2000, 5000, 20_000];
-const BYTES_PER_PAUSED_MS = 100;
-const PAUSE_MAX_MS = 60_000;
+/** The pause for what does not change. */
+export const HOURLY = 3_600_000;
+/** An answer that takes twice as long doubles its pause, and so on up to a limit. */
+const USUAL_ANSWER_MS = 10;
+const STRETCH_MAX = 8;
+/** The quickest of this many answers counts, because a busy moment of the browser says nothing about the voter. */
+const ANSWERS_TIMED = 3;
 /** Keeps the queries of any view under 60 a minute, once the key has reached its rate limit. */
 const RATE_LIMITED_PAUSE_MS = 10_000;
 
@@ -25,6 +30,8 @@ const RATE_LIMITED_PAUSE_MS = 10_000;
 /** @type {Map<string, Polled>} */
 const sources = new Map();
 let leastPauseMs = 0;
+/** The quickest answer to any query, which is mostly the way there and back. */
+let roundTripMs = Infinity;
 let onChange = () => {};
 
 /**
@@ -41,27 +48,37 @@ export function watch(path, pauseMs) {
   return /** @type {Source<T>} */ (sources.get(path));
 }
 
+/** @param {number[]} timesMs */
+function stretch(timesMs) {
+  // The first answer competes with the loading of the page.
+  const workMs = timesMs.length > 1 ? Math.min(...timesMs) - roundTripMs : 0;
+  return Math.min(STRETCH_MAX, Math.max(1, workMs / USUAL_ANSWER_MS));
+}
+
 /** @type {(path: string, pauseMs: number) => Promise<void>} */
 async function poll(path, pauseMs) {
   /** @type {Polled} */
   const source = { pauseMs, isUsed: true };
   sources.set(path, source);
+  /** @type {number[]} */
+  let timesMs = [];
   while (sources.get(path) === source) {
-    let bytes = 0;
     // An order that is given during a read must still lead to another.
     const woken = new Promise((resolve) => Object.assign(source, { wake: resolve, waitsMs: 0 }));
     try {
-      const text = await (await send(path, {})).text();
-      const { answer, name } = JSON.parse(text);
+      const asked = performance.now();
+      const { answer, name, mode } = await call(path);
+      const tookMs = performance.now() - asked;
       Object.assign(source, { answer, from: name, error: undefined });
-      bytes = text.length;
+      roundTripMs = Math.min(roundTripMs, tookMs);
+      const hasWaitedForQuorum = mode === "stale" && !path.includes("read=stale");
+      if (!hasWaitedForQuorum) timesMs = [...timesMs, tookMs].slice(-ANSWERS_TIMED);
     } catch (error) {
       source.error = error;
       if (error instanceof ApiError && error.status === 429) leastPauseMs = RATE_LIMITED_PAUSE_MS;
     }
     onChange();
-    const forSize = Math.min(PAUSE_MAX_MS, bytes / BYTES_PER_PAUSED_MS);
-    const pause = Math.max(source.pauseMs, forSize, leastPauseMs, retryDelay(source.error));
+    const pause = Math.max(source.pauseMs * stretch(timesMs), leastPauseMs, retryDelay(source.error));
     source.waitsMs = source.pauseMs;
     await Promise.race([woken, new Promise((resolve) => setTimeout(resolve, pause))]);
     while (document.hidden) {
