@@ -5,7 +5,8 @@
     bench/dashboard.py target/release/riftmesh target/large-state
 
 Needs playwright and chromium. For each view it prints the time from the request of the page, with an empty cache, until
-the view's main content is drawn, and the leader's processor time while the tab stays open, less that without a tab.
+the view's main content is drawn, and the share of a core that the open tab costs the leader. That share is smaller than
+the swings of the leader's own work, so the tab's requests are noted, and then repeated without pauses and measured.
 
 The workers are in the roster and hold jobs, but no process stands behind them. So the leader does no gossip with them,
 and reports a problem for each. It ends their sessions after five minutes, so each view gets a new leader.
@@ -41,6 +42,8 @@ VIEWS = {
     "models": "tbody tr",
 }
 LOADS = 3
+REPLAYS = 2
+IDLE_SECONDS = 10
 # Notes the time of the first frame that has the element.
 STOPWATCH = """window.usable = new Promise((resolve) => new MutationObserver((_, observer) => {
   if (!document.querySelector(%s)) return;
@@ -84,38 +87,43 @@ def leads(url: str) -> bool:
         return False
 
 
-def core_percent(pid: int, seconds: float) -> float:
-    """Returns the share of one core that a process uses over the next seconds."""
+def processor_seconds(pid: int) -> float:
+    fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
-    def used() -> float:
-        fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
-    before = used()
-    time.sleep(seconds)
-    return 100 * (used() - before) / seconds
+def replay(pid: int, requests: list[str]) -> tuple[float, float]:
+    """Returns the processor time that the requests cost the leader, and its share of a core without any."""
+    before = processor_seconds(pid)
+    time.sleep(IDLE_SECONDS)
+    idle = (processor_seconds(pid) - before) / IDLE_SECONDS
+    before, begun = processor_seconds(pid), time.monotonic()
+    for request in requests * REPLAYS:
+        with OPENER.open(request, timeout=120) as response:
+            response.read()
+    return (processor_seconds(pid) - before - idle * (time.monotonic() - begun)) / REPLAYS, idle
 
 
 def measure(browser: Browser, url: str, pid: int, view: str, seconds: float) -> str:
-    # The first seconds of a leader are busier than the rest.
-    time.sleep(seconds / 4)
-    before = core_percent(pid, seconds / 2)
-    loads, with_tab = [], 0.0
+    loads = []
+    requests: list[str] = []
     for load in range(1, LOADS + 1):
         with browser.new_context(viewport={"width": 1366, "height": 768}) as context:
             page = context.new_page()
+            page.set_default_timeout(120_000)
             page.add_init_script(STOPWATCH % json.dumps(VIEWS[view]))
             page.goto(f"{url}/#{view}")
             page.wait_for_selector(VIEWS[view])
             loads.append(page.evaluate("window.usable"))
             page.wait_for_selector(".loading", state="detached")
             if load == LOADS:
-                with_tab = core_percent(pid, seconds)
-    alone = (before + core_percent(pid, seconds / 2)) / 2
+                page.on("request", lambda request: requests.append(request.url))
+                page.wait_for_timeout(1000 * seconds)
+    cost, idle = replay(pid, requests)
     end = status(url)
-    size = f"{end['members']} nodes, {end['jobs']['ready']} ready, {end['jobs']['running']} running"
-    cost = f"{with_tab - alone:.1f} % ({with_tab:.1f} - {alone:.1f})"
-    return f"| `#{view}` | {statistics.median(loads):.0f} ms | {cost} | {size} |"
+    state = f"{end['members']} nodes, {end['jobs']['ready']} ready, {end['jobs']['running']} running"
+    figures = f"{statistics.median(loads):.0f} ms | {len(requests)} | {100 * cost / seconds:.1f} % | {100 * idle:.0f} %"
+    return f"| `#{view}` | {figures} | {state} |"
 
 
 def main() -> None:
@@ -128,7 +136,8 @@ def main() -> None:
     chromium = shutil.which("chromium") or sys.exit("chromium is not on PATH")
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=chromium, args=["--no-proxy-server", "--disable-gpu"])
-        print("| View | Usable after | Of the leader's core | State at the end |\n|---|---|---|---|")
+        print("| View | Usable after | Requests | Of the leader's core | Without a tab | State at the end |")
+        print("|---|---|---|---|---|---|")
         for view in args.view or VIEWS:
             with leader(args.binary, args.state) as (url, pid):
                 print(measure(browser, url, pid, view, args.seconds), flush=True)
