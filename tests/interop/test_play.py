@@ -198,7 +198,6 @@ def test_a_whole_game_and_its_review(page: Page, heuristic: Server, kind: type[H
     page.add_init_script("crypto.getRandomValues = (array) => array.fill(1)")
     page.goto(f"{heuristic.url}/play#hex8_2p/person/level7")
     play_to_the_end(hands, heuristic, "hex8_2p")
-    assert not accessibility_findings(page)
     game = moves_in_link(page)
 
     choose(hands, "Review the game")
@@ -211,17 +210,19 @@ def test_a_whole_game_and_its_review(page: Page, heuristic: Server, kind: type[H
     expect(page.locator("#mistakes li")).to_have_count(3)
     assert len((page.locator("#graph polyline").first.get_attribute("points") or "").split()) == len(game) + 1
     chances = re.findall(r"(\d+)% to win instead of (\d+)%", page.locator("#mistakes").inner_text())
-    assert all(int(played) < int(better) for played, better in chances)
-    assert not accessibility_findings(page)
+    assert [int(played) < int(better) for played, better in chances] == [True] * 3
 
     choose(hands, "Try again")
     expect(heading).to_have_text("Find a better move")
     expect(page.locator(".suggested *")).to_have_count(0)
     play_until(hands, page.locator("#prompt", has_text=re.compile("Checking your move|chance is now")))
     expect(page.locator("#prompt")).to_contain_text(re.compile(r"Blue's chance is now \d+%"))
+    expect(page.locator("#mistakes li").first).to_contain_text("hidden while you try")
     assert moves_in_link(page) == game
+    assert not accessibility_findings(page)
     hands.use(button(page, "Leave"))
     expect(button(page, "Rematch")).to_be_visible()
+    assert not accessibility_findings(page)
 
 
 def test_a_review_draws_the_engines_view_and_tries_other_moves(page: Page, heuristic: Server) -> None:
@@ -373,8 +374,12 @@ def test_arrows_move_over_the_board(page: Page, heuristic: Server) -> None:
     for key in ("n", "ArrowRight", "ArrowDown", "ArrowDown"):
         page.keyboard.press(key)
     expect(button(page, "Cell 13: empty")).to_be_focused()
-    page.keyboard.press("Enter")
-    expect(button(page, "1 ring")).to_be_focused()
+    # The second one is the repeat of a held key.
+    page.keyboard.down("Enter")
+    page.keyboard.down("Enter")
+    page.keyboard.up("Enter")
+    page.keyboard.press("Tab")
+    expect(button(page, "2 rings")).to_be_focused()
 
 
 def test_lessons_and_dialogs_are_accessible(page: Page, heuristic: Server) -> None:
@@ -428,7 +433,7 @@ def test_a_link_with_a_bad_move_shows_the_game_before_it(page: Page, heuristic: 
     expect(page.locator("#notice")).to_contain_text("Move 4 of the game")
     expect(page.locator("#history li")).to_have_count(3)
     page.goto(f"{heuristic.url}/play#lesson6")
-    expect(page.locator("#notice")).to_have_text("The lessons are numbered from 1 to 5")
+    expect(page.locator("#notice")).to_contain_text("The lessons are numbered from 1 to 5")
 
 
 def test_engines_and_people_share_every_board(page: Page, serve: Server) -> None:

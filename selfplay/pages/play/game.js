@@ -4,7 +4,6 @@
 import { sleep } from "../api.js";
 import { prefersStillness } from "./animation.js";
 import { fetchBoard, fetchMove } from "./backend.js";
-import { analyse } from "./evaluations.js";
 import { seatName } from "./pieces.js";
 import { Table } from "./table.js";
 import { describeLastTurn, describeVictory } from "./words.js";
@@ -131,7 +130,7 @@ export class Game extends Table {
 
   /** @param {() => boolean} isCurrent */
   async #consultEngine(isCurrent) {
-    const analysis = await analyse(this.board.position);
+    const analysis = await fetchMove({ position: this.board.position, seed: 1 });
     if (!isCurrent()) return;
     const { configuration, moves } = this.saved;
     const { line } = await fetchBoard({ configuration, moves, line: analysis.line });

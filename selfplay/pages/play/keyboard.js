@@ -2,10 +2,11 @@
 
 /** @import { Table } from "./table.js" */
 /** @import { Cell } from "./types" */
+import { Review } from "./review.js";
 
 /** @type {Record<string, [number, number]>} */
 const ARROWS = { arrowleft: [-1, 0], arrowright: [1, 0], arrowup: [0, -1], arrowdown: [0, 1] };
-/** @type {Record<string, string>} Outside the board, these keys stand for the shortcuts of back and forward. */
+/** @type {Record<string, string>} In a review, outside the board and its buttons, these keys stand for the shortcuts of back and forward. */
 const ALIASES = { arrowleft: "b", arrowright: "f" };
 
 /** @param {string} selector */
@@ -60,7 +61,10 @@ export function handleKey(table, event) {
   const key = event.key.toLowerCase();
   const cell = cellOf(event.target);
   const { cells } = table.board;
-  const shortcut = (ALIASES[key] ?? key).toUpperCase();
+  // The focus jumps to the button that confirms a move, which a held key must not press.
+  if (event.repeat && (key === "enter" || key === " ")) return event.preventDefault();
+  const isBrowsing = table instanceof Review && !document.activeElement?.closest("#choices");
+  const shortcut = ((isBrowsing && ALIASES[key]) || key).toUpperCase();
   const tool = focusable("#tools button").find(({ ariaKeyShortcuts }) => ariaKeyShortcuts === shortcut);
   if (cell !== null && key in ARROWS) moveFocus(cells, cells[cell], ARROWS[key]);
   else if (cell !== null && (key === "enter" || key === " ")) table.pick(cell);

@@ -4,14 +4,13 @@
 /** @import { Host, Place, SavedGame } from "./types" */
 import { button, byId, capitalize, messageOf, render, typedById } from "../dom.js";
 import { connect, fetchBoard, fetchPlayers } from "./backend.js";
-import { forgetEvaluations } from "./evaluations.js";
 import { Game } from "./game.js";
 import { cellOf, focusNextStep, handleKey } from "./keyboard.js";
 import { Lesson, lessonGame } from "./lessons.js";
 import { showRules } from "./panels.js";
 import { Review } from "./review.js";
 import { showProgress } from "./review-panels.js";
-import { openNewGameDialog, openSaveDialog, parseGame, parsePlace, toLink } from "./saved.js";
+import { firstGame, openNewGameDialog, openSaveDialog, parsePlace, toLink } from "./saved.js";
 import { showBoard, showTable } from "./view.js";
 import { isTooSmallToTouch, toggleZoom } from "./zoom.js";
 
@@ -23,8 +22,8 @@ let current;
 let lastGame;
 /** Counts the places that were asked for, so that only the latest one opens. */
 let requests = 0;
-/** What is wrong with the link that was opened. */
-let linkFault = "";
+/** What went wrong when a place was last opened. */
+let fault = "";
 let lastInput = "mouse";
 /** Identifies the step that was last shown, so that the focus moves only when a new one begins. */
 let shownStep = "";
@@ -41,7 +40,11 @@ const host = {
 };
 
 /** @param {unknown} error */
-const showFailure = (error) => render(byId("notice"), messageOf(error));
+function showFailure(error) {
+  fault = messageOf(error);
+  if (current) show();
+  else render(byId("notice"), fault);
+}
 
 /** Keeps the place in the address bar. Some browsers refuse many changes in a row, so a refused one is repeated. */
 function writeAddress() {
@@ -62,11 +65,11 @@ function show() {
   if (!("lesson" in place)) lastGame = place;
   showTable(table, () => lastGame && openSaveDialog(lastGame, start));
   const dismiss = () => {
-    linkFault = "";
+    fault = "";
     show();
   };
-  const remedy = error ? button("Try again", () => table.resume()) : linkFault && button("Close", dismiss);
-  render(byId("notice"), error || linkFault, remedy);
+  const remedy = error ? button("Try again", () => table.resume()) : fault && button("Close", dismiss);
+  render(byId("notice"), error || fault, remedy);
   writeAddress();
   const step = `${board.position} ${entry.picked} ${byId("choices").textContent}`;
   if (table.isLoading || step === shownStep) return;
@@ -91,9 +94,7 @@ async function open(place, { isNew, partial } = {}) {
   const table = "lesson" in place ? new Lesson(place.lesson, board, host) : new Kind(saved, board, host);
   current?.close();
   current = table;
-  linkFault = board.error ? `${capitalize(board.error)}. The game goes on from before that move.` : "";
-  // The champion may have changed since the last game.
-  if (!saved.moves.length) forgetEvaluations();
+  fault = board.error ? `${capitalize(board.error)}. The game goes on from before that move.` : "";
   if (isNew) history.pushState(null, "", toLink(table.place));
   showRules(board);
   scrollTo(0, 0);
@@ -112,7 +113,7 @@ async function firstConfiguration() {
 /** @param {string} hash */
 async function openAddress(hash) {
   try {
-    await open(parsePlace(hash || (await firstConfiguration())), { partial: true });
+    await open(hash ? parsePlace(hash) : firstGame(await firstConfiguration()), { partial: true });
   } catch (error) {
     showFailure(error);
   }
@@ -120,7 +121,7 @@ async function openAddress(hash) {
 
 function connectControls() {
   const rules = typedById("rules", HTMLDialogElement);
-  byId("new").onclick = () => openNewGameDialog(lastGame ?? parseGame(DEFAULT_CONFIGURATION), start);
+  byId("new").onclick = () => openNewGameDialog(lastGame ?? firstGame(DEFAULT_CONFIGURATION), start);
   byId("learn").onclick = () => {
     byId("learn").blur();
     host.start({ lesson: 1 });

@@ -19,11 +19,12 @@ const costOf = ({ betterChance, playedChance }) => betterChance - playedChance;
  * @param {string} configuration
  * @param {Step[]} steps a game whose positions have all been evaluated
  * @param {number[]} seats the players to look at
+ * @param {() => boolean} isAbandoned
  */
-export async function findMistakes(configuration, steps, seats) {
+export async function findMistakes(configuration, steps, seats, isAbandoned) {
   const suspects = steps.flatMap((played, index) => {
     const [analysis, after] = [analysisOf(played.before), chancesOf(played.after)];
-    const best = analysis?.probabilities[0].move;
+    const best = analysis?.move;
     if (!seats.includes(played.seat) || !analysis || !after || !best || best === played.move) return [];
     const playedChance = after[played.seat - 1];
     return { index, played, playedChance, best, drop: analysis.values[played.seat - 1] - playedChance };
@@ -31,6 +32,7 @@ export async function findMistakes(configuration, steps, seats) {
   /** @type {Mistake[]} */
   const mistakes = [];
   for (const { index, played, playedChance, best } of suspects.sort((a, b) => b.drop - a.drop).slice(0, SUSPECTS)) {
+    if (isAbandoned()) break;
     const board = await fetchBoard({ configuration, moves: [...steps.slice(0, index).map(({ move }) => move), best] });
     const betterChance = (await evaluate(board))[played.seat - 1];
     mistakes.push({ index, played, playedChance, better: board.history[index], betterChance });

@@ -51,7 +51,7 @@ function mistakeItem(review, mistake) {
     const element = button(label, runInView, { "aria-label": `${label}: move ${index + 1}` });
     return element;
   };
-  const isSecret = review.isGuessing && review.steps.length === index;
+  const isSecret = review.trial === mistake;
   return html(
     "li",
     {},
@@ -66,7 +66,7 @@ function mistakeItem(review, mistake) {
       "div",
       {},
       html("small", {}, capitalize(played.words)),
-      html("small", { class: "advice" }, isSecret ? "Find a better move." : `Better: ${better.words}`),
+      html("small", { class: "advice" }, isSecret ? "Better: hidden while you try" : `Better: ${better.words}`),
     ),
     html(
       "div",

@@ -3,7 +3,7 @@
 /** @import { Action, Board, Host, Mistake, Prompt, SavedGame, Suggestion } from "./types" */
 import { sleep } from "../api.js";
 import { SKIP_PLACEMENT } from "./entry.js";
-import { analyse, analysisOf, chancesOf, estimate, evaluate } from "./evaluations.js";
+import { analyse, analysisOf, chancesOf, estimate, evaluate, forgetEvaluations } from "./evaluations.js";
 import { ICONS } from "./icons.js";
 import { findMistakes } from "./mistakes.js";
 import { seatName } from "./pieces.js";
@@ -23,9 +23,11 @@ export class Review extends Table {
   showsBestMoves = true;
   showsTerritory = true;
   /** @type {Mistake | null} The mistake that the person is trying to improve on. */
-  #trial = null;
+  trial = null;
   #isReplaying = false;
   #isSurveying = false;
+  /** @type {Promise<unknown>} The latest search of a shown position. The next waits for it, so that they cannot pile up. */
+  #search = Promise.resolve();
 
   /**
    * @param {SavedGame} saved
@@ -34,6 +36,8 @@ export class Review extends Table {
    */
   constructor(saved, board, host) {
     super(saved, board, host);
+    // The champion may have changed, and costs must not compare two of them.
+    forgetEvaluations();
     this.game = this.steps;
     this.end = board;
     /** The number of the game's moves that are on the board, or on their way to it. */
@@ -58,7 +62,14 @@ export class Review extends Table {
 
   /** True while the person looks for a better move, which the page must not give away. */
   get isGuessing() {
-    return this.#trial?.index === this.steps.length;
+    return Boolean(this.trial) && this.#guess?.length === 0;
+  }
+
+  /** The steps since the trial began, without a skipped placement, which is only half a move. */
+  get #guess() {
+    if (!this.trial) return undefined;
+    const tried = this.steps.slice(this.trial.index);
+    return tried.at(0)?.move === SKIP_PLACEMENT ? tried.slice(1) : tried;
   }
 
   /** The engine's favourite moves, each with its share of the search's preference. */
@@ -116,15 +127,12 @@ export class Review extends Table {
   get prompt() {
     const entering = { ...super.prompt, news: "" };
     if (this.entry.hasBegun) return entering;
-    const [trial, mistake] = [this.#trial, this.#mistakeHere];
+    const [trial, mistake] = [this.trial, this.#mistakeHere];
     if (trial && this.isGuessing) {
       const actions = [...entering.actions, { label: "Show it", run: () => this.seek(trial.index) }];
       return { heading: "Find a better move", text: `${entering.heading}. ${describePlayed(trial)}`, actions };
     }
-    const tried = trial ? this.steps.slice(trial.index) : [];
-    // Moving a stack without placing takes two steps.
-    const isOneMove = tried.length === 1 || (tried.length === 2 && tried[0].move === SKIP_PLACEMENT);
-    if (trial && isOneMove) return this.#verdict(trial);
+    if (trial && this.#guess?.length === 1) return this.#verdict(trial);
     if (!mistake) return this.#commentary(entering.actions);
     return {
       heading: `Move ${mistake.index + 1} was costly`,
@@ -164,11 +172,11 @@ export class Review extends Table {
     const isSearched = this.board.winner || analysisOf(this.board.position);
     const chance = chancesOf(this.board.position)?.[played.seat - 1];
     if (!isSearched || chance === undefined) return { heading: "Checking your move…", actions: [] };
-    const { move } = this.steps[this.steps.length - 1];
-    const isBest = move === better.move || (move !== played.move && chance > betterChance - CHANCE_TOLERANCE);
+    const isRepeat = !this.variation.length;
+    const isBest = this.#guess?.[0].move === better.move || (!isRepeat && chance > betterChance - CHANCE_TOLERANCE);
     const lesser = chance > playedChance + CHANCE_TOLERANCE ? "Better, but not the best" : "That is no better";
     return {
-      heading: isBest ? "Well found" : move === played.move ? "That was the game's move" : lesser,
+      heading: isBest ? "Well found" : isRepeat ? "That was the game's move" : lesser,
       news: `${seatName(played.seat)}'s chance is now ${percent(chance)}.`,
       text: `It was ${percent(playedChance)} in the game, and is ${percent(betterChance)} with the engine's move.`,
       actions: isBest
@@ -203,7 +211,7 @@ export class Review extends Table {
    */
   seek(count, { trial, isReplaying } = {}) {
     this.cursor = count;
-    this.#trial = trial ?? null;
+    this.trial = trial ?? null;
     this.#isReplaying = Boolean(isReplaying && count < this.game.length);
     this.goTo(this.game.slice(0, count));
   }
@@ -248,7 +256,10 @@ export class Review extends Table {
     // A survey that failed goes on from where it stopped.
     if (!this.#isSurveying && !this.mistakes) this.#survey();
     const pace = sleep(this.#isReplaying ? REPLAY_PACE_MS : 0);
-    await evaluate(this.board);
+    await Promise.allSettled([this.#search]);
+    if (!isCurrent()) return;
+    this.#search = evaluate(this.board, { territory: true });
+    await this.#search;
     if (isCurrent()) this.host.show();
     await pace;
     if (isCurrent() && this.#isReplaying) this.seek(this.cursor + 1, { isReplaying: true });
@@ -268,7 +279,7 @@ export class Review extends Table {
         if (this.isClosed) return;
         this.host.showProgress();
       }
-      this.mistakes = await findMistakes(this.configuration, this.game, this.seats);
+      this.mistakes = await findMistakes(this.configuration, this.game, this.seats, () => this.isClosed);
       this.host.show();
     } catch (error) {
       this.fail(error);
