@@ -23,8 +23,8 @@ use crate::interrupt::exit_when_stdout_closes;
 use crate::output::Column::{Spare, Whole, Wide};
 use crate::output::terminal::page;
 use crate::output::{
-    eprint_line, is_ansi_terminal, is_open, json, or_dash, print_line, staleness, table_lines,
-    write,
+    eprint_line, is_ansi_terminal, is_open, json, or_dash, print_freshness, print_line, staleness,
+    table_lines, write,
 };
 
 /// Member fields that change constantly and are not reported as changes.
@@ -71,7 +71,10 @@ pub fn run(args: &MembersArgs) -> anyhow::Result<Exit> {
     if args.ask.json {
         json(&envelope)?;
     } else {
-        lines(&envelope).iter().for_each(|line| print_line(line));
+        lines(&envelope.answer)
+            .iter()
+            .for_each(|line| print_line(line));
+        print_freshness(&envelope);
     }
     let fine = |member: &MemberAnswer| member.state == "up" || member.state == "left";
     Ok(Exit::of(envelope.answer.iter().all(fine)))
@@ -92,7 +95,10 @@ fn watch(
         if let Some(envelope) = next {
             let changes = differences(&before, &envelope.answer, wall_clock());
             if redraw {
-                write(&page(&lines(&envelope)));
+                write(&page(
+                    &lines(&envelope.answer),
+                    staleness(&envelope).as_slice(),
+                ));
             }
             for change in changes {
                 if args.ask.json {
@@ -117,8 +123,8 @@ fn watch(
     }
 }
 
-fn lines(envelope: &Envelope<Vec<MemberAnswer>>) -> Vec<String> {
-    let mut lines = table_lines(
+fn lines(members: &[MemberAnswer]) -> Vec<String> {
+    table_lines(
         &[
             Whole("NAME"),
             Wide("ID"),
@@ -135,10 +141,8 @@ fn lines(envelope: &Envelope<Vec<MemberAnswer>>) -> Vec<String> {
             Wide("LOAD"),
             Wide("DEVICES"),
         ],
-        envelope.answer.iter().map(row),
-    );
-    lines.extend(staleness(envelope));
-    lines
+        members.iter().map(row),
+    )
 }
 
 fn row(member: &MemberAnswer) -> Vec<String> {

@@ -1,7 +1,7 @@
 //! `ratings`: lists each configuration's players by strength.
 
 use clap::Args;
-use riftmesh_api::answers::{Envelope, ProgressAnswer};
+use riftmesh_api::answers::{Envelope, ProgressAnswer, ReadMode};
 use riftmesh_api::client::AskError;
 use riftmesh_api::data::{RatingRow, RatingsAnswer, WinCount};
 use riftmesh_base::ConfigurationName;
@@ -72,13 +72,22 @@ fn path(name: &ConfigurationName) -> String {
     format!("/v1/ratings/{name}")
 }
 
+/// Fetches the ratings of all configurations. If any answer was not confirmed, the result has the first such envelope.
 fn fetch_all(ask: &AskArgs) -> Result<Envelope<Vec<RatingsAnswer>>, AskError> {
     let asker = ask.asker();
     let progress = asker.get::<Vec<ProgressAnswer>>("/v1/progress")?;
-    let each = progress.answer.iter();
-    let each = each.map(|one| Ok(asker.get(&path(&one.configuration))?.answer));
-    let all = each.collect::<Result<_, AskError>>()?;
-    Ok(progress.with(all))
+    let (mut all, mut unconfirmed) = (Vec::new(), None);
+    for one in &progress.answer {
+        let ratings = asker.get::<RatingsAnswer>(&path(&one.configuration))?;
+        all.push(ratings.answer.clone());
+        if ratings.mode != ReadMode::Linearizable {
+            unconfirmed.get_or_insert(ratings);
+        }
+    }
+    Ok(match unconfirmed {
+        Some(ratings) if progress.mode == ReadMode::Linearizable => ratings.with(all),
+        _ => progress.with(all),
+    })
 }
 
 fn is_played(ratings: &RatingsAnswer) -> bool {

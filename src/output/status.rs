@@ -1,8 +1,10 @@
 //! Status lines shared by `status`, `leader`, `quorum` and the live view of `up`.
 
-use riftmesh_api::answers::{LeaderAnswer, LearningState, ProgressAnswer, QuorumAnswer};
+use riftmesh_api::answers::{
+    LeaderAnswer, LearningAnswer, LearningState, ProgressAnswer, QuorumAnswer,
+};
 
-use super::Column::{Whole, Wide};
+use super::Column::{Cut, Whole, Wide};
 use super::{Colour, age, or_dash, paint, table_within};
 
 /// Formats a line such as `leader v2 (term 12, quorum ack 41 ms ago, confirmed)`.
@@ -62,13 +64,14 @@ pub fn progress_table(progress: &[ProgressAnswer], room: Option<usize>) -> Vec<S
         Whole("ELO"),
         Wide("VERDICTS"),
         Wide("PROMOTIONS"),
-        Whole("DOING"),
-        Wide("REASON"),
+        Cut("DOING"),
+        Cut("REASON"),
     ];
-    table_within(&header, progress.iter().map(progress_row), room)
+    let rows = progress.iter().map(|one| progress_row(one, room.is_some()));
+    table_within(&header, rows, room)
 }
 
-fn progress_row(progress: &ProgressAnswer) -> Vec<String> {
+fn progress_row(progress: &ProgressAnswer, is_brief: bool) -> Vec<String> {
     let (champion, learning) = (progress.champion.as_ref(), progress.learning.as_ref());
     let elo = champion.and_then(|champion| champion.rating_milli_elo);
     let promoted = progress.verdicts.iter().filter(|verdict| verdict.promoted);
@@ -77,7 +80,7 @@ fn progress_row(progress: &ProgressAnswer) -> Vec<String> {
         None | Some(LearningState::Learning) => &progress.phase,
         Some(LearningState::Paused) => "paused",
         Some(LearningState::Finished) => "finished",
-        Some(LearningState::Invalid) => "stopped",
+        Some(LearningState::Invalid) => "invalid",
         Some(LearningState::Removed) => "removed",
     };
     vec![
@@ -91,8 +94,19 @@ fn progress_row(progress: &ProgressAnswer) -> Vec<String> {
         progress.verdicts.len().to_string(),
         promoted.count().to_string(),
         doing.to_owned(),
-        or_dash(learning.map(|learning| &learning.reason)),
+        or_dash(learning.map(|learning| match is_brief {
+            true => brief_reason(learning),
+            false => &learning.reason,
+        })),
     ]
+}
+
+/// Leaves out a beginning such as `half of weight 1: `, so that a narrow column shows the cause.
+fn brief_reason(learning: &LearningAnswer) -> &str {
+    let parts = learning
+        .reason
+        .split_once(&format!("weight {}: ", learning.weight));
+    parts.map_or(&learning.reason, |(_, cause)| cause)
 }
 
 /// Formats a share from 0 to 1 as one word, such as `25%`.

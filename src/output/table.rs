@@ -24,7 +24,7 @@ pub enum Column<'a> {
     Cut(&'a str),
     /// Shown if there is room, the lowest rank first. It is left out if all its cells are empty, `-` or `0`.
     Spare(&'a str, u8),
-    /// Shown only with `--wide`.
+    /// Like a spare column, but shown only if the whole table fits uncut.
     Wide(&'a str),
 }
 
@@ -45,8 +45,7 @@ impl<'a> Column<'a> {
         match self {
             Self::Whole(_) => true,
             Self::Cut(_) => cells.any(|cell| !cell.is_empty()),
-            Self::Spare(..) => cells.any(|cell| !["", "-", "0"].contains(&cell)),
-            Self::Wide(_) => false,
+            Self::Spare(..) | Self::Wide(_) => cells.any(|cell| !["", "-", "0"].contains(&cell)),
         }
     }
 }
@@ -139,6 +138,9 @@ fn wanted_columns<'a>(header: &[Column<'a>], cells: &[Vec<String>]) -> Vec<Sized
 }
 
 fn fit_columns(mut columns: Vec<SizedColumn<'_>>, room: usize) -> Vec<SizedColumn<'_>> {
+    if total_width(&columns) > room {
+        columns.retain(|one| !matches!(one.column, Column::Wide(_)));
+    }
     columns.sort_by_key(SizedColumn::rank);
     let mut used = 0;
     columns.retain(|one| {
@@ -251,9 +253,12 @@ mod tests {
     #[test]
     fn text_is_cut_and_then_spare_columns_go_by_rank() {
         let roomy = lines(Some(200));
-        assert_eq!(roomy[0], "JOB  TENANT      NODE  NOTE");
+        assert_eq!(roomy[0], "JOB  ID  TENANT      NODE  NOTE");
         assert!(roomy.len() == 2 && roomy[1].ends_with(NOTE), "{roomy:?}");
-        assert_eq!(lines(Some(43))[0], roomy[0]);
+        let uncut = lines(Some(measure_text_width(&roomy[1]) - 1));
+        assert!(uncut[1].ends_with(NOTE) && uncut[2] == HINT, "{uncut:?}");
+        assert_eq!(uncut[0], "JOB  TENANT      NODE  NOTE");
+        assert_eq!(lines(Some(43))[0], uncut[0]);
         let row = "j1   w\\n1  the disk of the 計算機 is full…";
         assert_eq!(lines(Some(42)), ["JOB  NODE  NOTE", row, HINT]);
     }

@@ -47,19 +47,23 @@ pub fn fitted_size() -> Option<TerminalSize> {
     TerminalSize::of_stdout().filter(|_| IS_FITTING.load(Ordering::Relaxed))
 }
 
-/// Returns text that clears the terminal and shows as many of `lines` as it has rows for.
-pub fn page(lines: &[String]) -> String {
-    let size = TerminalSize::or_standard();
-    let mut left = size.rows.max(2) - 1;
-    let mut text = "\x1b[H\x1b[2J".to_owned();
-    for line in lines {
-        let Some(rest) = left.checked_sub(rows_of(line, size.columns)) else {
-            break;
-        };
-        left = rest;
-        text.extend([line, "\n"]);
+/// Returns text that clears the terminal and shows as many of `lines` as fit above `footer`, and how many do not.
+pub fn page(lines: &[String], footer: &[String]) -> String {
+    let TerminalSize { rows, columns } = TerminalSize::or_standard();
+    // The cursor takes the last row.
+    let room = rows.saturating_sub(1 + height(footer, columns));
+    let mut shown = lines.to_vec();
+    if height(lines, columns) > room {
+        // One row says how many lines are missing.
+        let mut used = 1;
+        shown.retain(|line| {
+            used += rows_of(line, columns);
+            used <= room
+        });
+        shown.push(format!("and {} more lines", lines.len() - shown.len()));
     }
-    text
+    shown.extend_from_slice(footer);
+    format!("\x1b[H\x1b[2J{}\n", shown.join("\n"))
 }
 
 /// Truncates `line` to one terminal row, keeping colours.

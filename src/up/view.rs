@@ -171,7 +171,9 @@ impl View {
             [only] => lines.extend(self.progress_lines(only)),
             several => {
                 let room = TerminalSize::or_standard().columns;
-                lines.extend(progress_table(several, Some(room)));
+                // `up` has no --wide, so the hint below the rows is left out.
+                let table = progress_table(several, Some(room));
+                lines.extend(table.into_iter().take(1 + several.len()));
             }
         }
         let problems = self.problems(elapsed, status).iter();

@@ -58,7 +58,7 @@ fn the_list_changes_at_run_time_and_outlives_the_leader() {
     });
     let shown = learn(&cluster, "show square8_2p").unwrap();
     for part in [
-        "25 % of the time",
+        "25% of the time",
         "rows until the next training",
         "set for it",
         "set for all",

@@ -152,6 +152,7 @@ fn status_fits_one_screen_with_twelve_configurations_and_a_thousand_nodes() {
             "worker-gone, 400 times",
             "600 of 1000 up",
             "--all",
+            "stalled",
         ];
         for part in configurations().chain(parts.map(str::to_owned)) {
             assert!(text.contains(&part), "{part}\n{text}");
@@ -198,6 +199,23 @@ fn tables_fit_the_terminal_and_a_pipe_gets_everything() {
     ] {
         assert_fits(&on_terminal(&address, line), usize::MAX);
     }
+}
+
+#[test]
+fn a_watch_of_many_members_says_what_is_missing_and_that_it_is_stale() {
+    let mut answers = large_cluster();
+    answers.get_mut("/v1/members").unwrap()["mode"] = "stale".into();
+    let text = on_terminal(&node_with(answers), "members --watch --count 1");
+    assert_fits(&text, ROWS - 1);
+    assert!(text.contains("more lines\nstale answer of v1"), "{text}");
+}
+
+#[test]
+fn all_ratings_are_stale_if_one_answer_is() {
+    let mut answers = large_cluster();
+    answers.get_mut("/v1/ratings/hex8_3p").unwrap()["mode"] = "stale".into();
+    let text = through_pipe(&node_with(answers), "ratings");
+    assert!(text.contains("stale answer of v1"), "{text}");
 }
 
 #[test]

@@ -183,7 +183,7 @@ fn check_filters(change: JobChange, args: &JobsArgs) -> Result<(), String> {
     if args.yes && args.selection.filter.tenant.as_deref() == Some("") {
         return Err(format!(
             "an empty --tenant selects the default tenant, which has the learning loop's jobs;\n\
-             to {verb} those, leave out --yes or give their ids"
+             to {verb} those, run it on a terminal without --yes, or give their ids"
         ));
     }
     Ok(())

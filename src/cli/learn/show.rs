@@ -9,6 +9,7 @@ use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::output::Column::{Cut, Whole};
+use crate::output::status::percent;
 use crate::output::{table_lines, wrapped};
 
 /// Runs `learn show`.
@@ -61,7 +62,6 @@ fn lines(progress: &ProgressAnswer, learning: &LearningAnswer) -> Vec<String> {
 
 /// Describes a configuration's share and progress.
 fn summary(progress: &ProgressAnswer, learning: &LearningAnswer) -> Vec<String> {
-    let percent = |share: f64| format!("{:.0} %", 100.0 * share);
     let used = learning
         .used
         .map_or_else(String::new, |used| format!(" (used {})", percent(used)));
