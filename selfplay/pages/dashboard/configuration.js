@@ -128,6 +128,8 @@ export function configurationView({ id, status, options }) {
   ];
 }
 
+let isLeaving = false;
+
 /**
  * Leads on to the board, with a game of the given file or else of the newest.
  * @param {Context} context
@@ -143,7 +145,9 @@ export function gameView({ id }) {
     return loaded(game, ({ moves }) => {
       // With people in all seats, the board plays no moves of its own.
       const seats = Array(Number(configuration.at(-2))).fill("person");
-      location.replace(`play#${[configuration, ...seats, ...moves, "review0"].join("/")}`);
+      // Each drawing would start the navigation again.
+      if (!isLeaving) location.replace(`play#${[configuration, ...seats, ...moves, "review0"].join("/")}`);
+      isLeaving = true;
       return muted("Opening the board…");
     });
   });

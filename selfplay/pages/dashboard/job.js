@@ -6,27 +6,33 @@ import { ApiError } from "../api.js";
 import { html } from "../dom.js";
 import { byteSize, clockTime, counted, duration } from "../format.js";
 import { cancelButton, retryButton } from "./actions.js";
+import { queryString } from "./address.js";
 import { ENDED, progressOf, stateBadge, stateOf, workOf } from "./jobs.js";
 import { logCard } from "./log.js";
 import { nodeLink } from "./nodes.js";
 import { actions, card, fields, joined, link, loaded, muted, prose, table, titleCard, withCommas } from "./parts.js";
-import { HOURLY, OFTEN, watch } from "./sources.js";
+import { HOURLY, OFTEN, RARELY, SOMETIMES, watch } from "./sources.js";
+
+/** The pages of the archive, of up to 16 MB each, that are searched without being asked. */
+const ARCHIVE_PAGES = 4;
 
 /**
- * Looks in the archive for a job that has left the queue.
- * @type {(id: string) => Source<Job | null>}
+ * Looks in the archive for a job that has left the queue. `next` is the place at which the search has paused.
+ * @type {(id: string, start: string | undefined) => Source<Job | null> & {next?: string}}
  */
-function watchJob(id) {
+function watchJob(id, start) {
   /** @type {Source<Job>} */
   const recent = watch(`v1/jobs/${id}?read=stale`, OFTEN);
   if (!(recent.error instanceof ApiError && recent.error.status === 404)) return recent;
-  for (let from = ""; ; ) {
+  let from = start;
+  for (let page = 0; page < ARCHIVE_PAGES; page++) {
     /** @type {Source<History>} */
-    const { answer, error } = watch(`v1/history?read=stale&job=${id}${from}`, HOURLY);
+    const { answer, error } = watch(`v1/history${queryString({ read: "stale", job: id, from })}`, HOURLY);
     if (answer?.broken) return { error: `the archive cannot be read: ${answer.broken}` };
     if (!answer?.next || answer.jobs.length) return { error, answer: answer && (answer.jobs[0] ?? null) };
-    from = `&from=${encodeURIComponent(answer.next)}`;
+    from = answer.next;
   }
+  return { answer: null, next: from };
 }
 
 /** @type {(output: Output, configuration: string) => HTMLElement} */
@@ -95,14 +101,17 @@ function explanation(job) {
 export function jobView({ id, caller, options }) {
   const title = `Job ${id}`;
   if (!/^j\d+$/.test(id)) return [titleCard(title, [], muted("The id of a job looks like j42."))];
-  const source = watchJob(id);
+  const source = watchJob(id, options.from);
+  const missing = source.next
+    ? muted("It is not among the newer jobs. ", link("Search further", "job", id, { from: source.next }))
+    : muted("Neither the queue nor the archive has this job.");
   const job = source.answer;
   if (!job)
     return [
       titleCard(
         title,
         [],
-        loaded(source, () => muted("Neither the queue nor the archive has this job.")),
+        loaded(source, () => missing),
       ),
     ];
   const attempts = job.attempts ?? [];
@@ -114,7 +123,7 @@ export function jobView({ id, caller, options }) {
       [stateBadge(stateOf(job)), buttons],
       loaded(source, () => explanation(job)),
     ),
-    last && logCard({ caller, options }, last, id),
+    last && logCard({ caller, options }, last, id, last.ended === null ? SOMETIMES : 3 * RARELY),
     attempts.length > 0 && card("Attempts", [], attemptTable(attempts)),
     card("Details", [], jobFields(job)),
   ];

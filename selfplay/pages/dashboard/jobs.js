@@ -148,7 +148,8 @@ export function jobsView({ options }) {
     const found = jobs.filter((job) =>
       isFound(options, job.id, workOf(job), job.note, job.spec.unique_key, job.terms.tenant, ...job.terms.labels),
     );
-    const shown = found.slice(0, PAGE_ROWS);
+    // The history has no cursor for a place within its page, so that is shown whole.
+    const shown = options.source ? found : found.slice(0, PAGE_ROWS);
     const isCut = shown.length < found.length;
     const hasMore = next && (options.from || total !== jobs.length);
     const read = total === undefined ? count(jobs.length) : `${count(jobs.length)} of ${count(total)}`;
@@ -157,8 +158,7 @@ export function jobsView({ options }) {
       isCut && `the first ${PAGE_ROWS} are shown`,
       hasMore && "older jobs follow",
     ];
-    // The history has no cursor for a place within its page.
-    const cursor = isCut && !options.source ? shown[PAGE_ROWS - 1].id : hasMore && next;
+    const cursor = isCut ? shown[PAGE_ROWS - 1].id : hasMore && next;
     return [
       jobTable(shown),
       broken && html("p", { class: "error" }, `The archive cannot be read further: ${broken}`),

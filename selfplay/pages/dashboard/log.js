@@ -35,14 +35,14 @@ function logLine(line) {
  * @param {{node: string, name: string | null}} node
  * @param {string} [job]
  */
-export function logCard({ caller, options }, { node, name }, job) {
+export function logCard({ caller, options }, { node, name }, job, pauseMs = SOMETIMES) {
   const title = job ? `Log on ${name ?? node}` : "Log";
   if (caller.scope !== "admin") return card(title, [], muted("Logs need a key with the scope admin."));
   const isSearch = job || options.search;
   /** @type {Source<{lines: string[]}>} */
   const source = watch(
     `v1/nodes/${encodeURIComponent(node)}/logs?lines=${isSearch ? LINES_KEPT : LINES_SHOWN}`,
-    SOMETIMES,
+    pauseMs,
   );
   const aboutJob = new RegExp(`\\b${job}\\b`);
   const contents = loaded(source, ({ lines }) => {

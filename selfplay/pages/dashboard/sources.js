@@ -78,7 +78,8 @@ async function poll(path, pauseMs) {
       if (error instanceof ApiError && error.status === 429) leastPauseMs = RATE_LIMITED_PAUSE_MS;
     }
     onChange();
-    const pause = Math.max(source.pauseMs * stretch(timesMs), leastPauseMs, retryDelay(source.error));
+    const usualMs = source.error ? Math.min(source.pauseMs, RARELY) : source.pauseMs;
+    const pause = Math.max(usualMs * stretch(timesMs), leastPauseMs, retryDelay(source.error));
     source.waitsMs = source.pauseMs;
     await Promise.race([woken, new Promise((resolve) => setTimeout(resolve, pause))]);
     while (document.hidden) {

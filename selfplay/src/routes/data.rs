@@ -211,8 +211,9 @@ async fn game(
     State((node, decoders)): Decoder,
     Path((name, hash)): Path<(String, String)>,
 ) -> Answer {
-    let permit = wait_for_turn(decoders).await?;
+    // A slow holder must not keep imports waiting.
     let blob = borrow(&node, &name, &hash).await?;
+    let permit = wait_for_turn(decoders).await?;
     let reading = spawn_blocking(move || {
         let _permit = permit;
         latest_game(&std::fs::read(blob.path())?)
