@@ -195,11 +195,15 @@ fn dependencies(tree: &SourceTree) -> Vec<(String, String, String)> {
         let Ok(manifest) = file.text.parse::<toml::Table>() else {
             continue;
         };
-        for table in ["dependencies", "dev-dependencies", "build-dependencies"] {
-            let names = manifest.get(table).and_then(toml::Value::as_table);
-            for name in names.into_iter().flat_map(|names| names.keys()) {
-                let folder = folder.trim_end_matches('/').to_owned();
-                out.push((file.path.clone(), folder, name.clone()));
+        let targets = manifest.get("target").and_then(toml::Value::as_table);
+        let targets = targets.into_iter().flat_map(|all| all.values());
+        for section in targets.filter_map(toml::Value::as_table).chain([&manifest]) {
+            for table in ["dependencies", "dev-dependencies", "build-dependencies"] {
+                let names = section.get(table).and_then(toml::Value::as_table);
+                for name in names.into_iter().flat_map(|names| names.keys()) {
+                    let folder = folder.trim_end_matches('/').to_owned();
+                    out.push((file.path.clone(), folder, name.clone()));
+                }
             }
         }
     }
@@ -222,6 +226,14 @@ mod tests {
                 .message
                 .contains("`rules` may not depend on `raft`")
         );
+    }
+
+    /// Dependencies for one platform are checked like any others.
+    #[test]
+    fn a_dependency_of_one_target_is_found() {
+        let manifest = "[target.'cfg(unix)'.dependencies]\nriftmesh-raft = \"1\"\nrustix = \"1\"";
+        let tree = SourceTree::of(&[("rules/Cargo.toml", manifest)]);
+        assert_eq!((crate_edges(&tree).len(), pure_crates(&tree).len()), (1, 1));
     }
 
     /// An unlisted member is reported as soon as it depends on another member.
