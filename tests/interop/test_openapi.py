@@ -19,9 +19,10 @@ CONFIGURATION = "hex8_2p"
 QUICK_JAVA = {"JAVA_TOOL_OPTIONS": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"}
 # Requests to the routes that nodes and `serve` share.
 PLAY_BODIES: dict[str, Any] = {
-    "/v1/move": {"configuration": CONFIGURATION, "level": 2},
+    "/v1/move": {"configuration": CONFIGURATION, "level": 2, "territory": True},
     "/v1/predict": {"positions": ["RR1;hex8;2;A;1;RP;-;-;0::0:0;0;18,0,0/18,0,0;;/;/"]},
-    "/v1/board": {"configuration": CONFIGURATION, "moves": ["P30x2"]},
+    # The second move is illegal, so that the answer has `error`.
+    "/v1/board": {"configuration": CONFIGURATION, "moves": ["P30x2", "M30-31"], "positions": True, "partial": True},
 }
 # Options, paths, constants and links as doc comments write them.
 RUST = re.compile(r"\bNone\b|\bSome\(|\w::\w|\b[A-Z]+(_[A-Z]+)+\b|\[`|`(Vec|Option)<")
