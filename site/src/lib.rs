@@ -1,5 +1,5 @@
 //! The WebAssembly module of the static site (`docs/start/site.md`). It answers the game page's requests with the code
-//! of `riftmesh serve`, inside the Web Worker `selfplay/pages/site/worker.js`.
+//! of `riftmesh serve`, inside the Web Worker `selfplay/pages/site/workers/worker.js`.
 
 #[cfg(target_family = "wasm")]
 mod exports;

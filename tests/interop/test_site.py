@@ -205,7 +205,7 @@ def test_a_search_does_not_hold_up_the_board(page: Page, host: FileServer) -> No
 def test_one_board_loads_under_2_mb_and_then_plays_offline(page: Page, folder: Path) -> None:
     with closing(FileServer(folder)) as host:
         watch_moves(page, host.url, "hex8_2p")
-        expect(page.locator("#site")).to_contain_text("Ready for offline play.")
+        expect(page.locator("#site")).to_contain_text("Ready for offline play, with each network that has")
     assert sum(path.suffix == ".safetensors" for path in host.sent) == 1
     assert sum(len(gzip.compress(path.read_bytes(), 6)) for path in host.sent) < 2_000_000
 
@@ -221,21 +221,40 @@ def test_one_board_loads_under_2_mb_and_then_plays_offline(page: Page, folder: P
     assert refused.startswith("The network for square8_2p could not be downloaded")
 
 
-def test_a_new_build_replaces_the_stored_one(page: Page, folder: Path, tmp_path: Path) -> None:
+def test_a_new_build_replaces_the_stored_one_and_its_networks(
+    page: Page, folder: Path, networks: list[Path], tmp_path: Path
+) -> None:
+    successor = tmp_path / "successor"
+    riftmesh("train", networks[0].with_name("games-hex8_2p"), "--steps", "2", "--batch", "32", "--out", successor)
     out = shutil.copytree(folder, tmp_path / "ringrift")
     (out / "CNAME").write_text("example.org")
     # The file server tells versions apart by their time, in whole seconds.
     os.utime(out / "build.js", (0, 0))
     with closing(FileServer(out)) as host:
         page.goto(host.url)
-        expect(page.locator("#site")).to_contain_text("Ready for offline play.")
-        (earlier,) = page.evaluate("caches.keys()")
-        assert build(out).returncode == 0
-        assert (out / "CNAME").exists() and not list(out.glob("networks/*"))
+        expect(page.locator("#site")).to_contain_text("Ready for offline play")
+        replaced = ask(page, "move", {"configuration": "hex8_2p"})["model"]["hash"]
+        (earlier,) = (name for name in page.evaluate("caches.keys()") if not name.endswith(" networks"))
+        assert build(out, successor, networks[1]).returncode == 0
+        assert (out / "CNAME").exists() and len(list(out.glob("networks/*.safetensors"))) == 2
         page.evaluate("async () => { await (await navigator.serviceWorker.ready).update(); }")
         wait_for("the earlier build to go", lambda: earlier not in page.evaluate("caches.keys()"))
+        assert not page.evaluate("(path) => caches.match(path).then(Boolean)", f"networks/{replaced}.safetensors")
+        # The open page is still of the earlier build. One of its networks is gone, and one is left.
+        assert ask(page, "move", {"configuration": "square8_2p"})["refused"].endswith("Reload the page.")
+        kept = ask(page, "move", {"configuration": "hex8_3p"})["model"]
+    page.context.new_cdp_session(page).send("Network.clearBrowserCache")
     page.reload()
-    expect(page.locator("#site")).to_contain_text("this site has no trained network")
+    expect(page.locator("#site")).to_contain_text("plays hex8_2p and hex8_3p.")
+    assert ask(page, "move", {"configuration": "hex8_2p"})["model"]["name"] == "successor"
+    assert ask(page, "move", {"configuration": "hex8_3p"})["model"] == kept
+
+
+def test_a_network_that_cannot_be_stored_plays_and_says_so(page: Page, host: FileServer) -> None:
+    quota = {"origin": f"http://127.0.0.1:{host.server.server_port}", "quotaSize": 1}
+    page.context.new_cdp_session(page).send("Storage.overrideQuotaForOrigin", quota)
+    watch_moves(page, host.url, "hex8_2p")
+    expect(page.locator("#site")).to_contain_text("The network for hex8_2p is not stored for offline play")
 
 
 def test_bad_input_is_refused_before_anything_is_written(networks: list[Path], tmp_path: Path) -> None:

@@ -16,8 +16,9 @@ const scriptAddress = (path) => trusted?.createScriptURL(path) ?? path;
 
 function startWorker() {
   const started = new Worker(scriptAddress("worker.js"));
-  started.onmessage = ({ data: { id, answer, error } }) => {
-    if (error) waiting.get(id)?.reject(new Error(error));
+  started.onmessage = ({ data: { id, answer, error, warning } }) => {
+    if (warning) document.getElementById("site")?.append(" ", html("strong", { role: "alert" }, warning));
+    else if (error) waiting.get(id)?.reject(new Error(error));
     else waiting.get(id)?.resolve(answer);
     waiting.delete(id);
   };
@@ -43,8 +44,11 @@ function call(route, body = {}) {
   });
 }
 
-/** Has the browser store the site, and returns a sentence that says whether it did. */
-async function storeForOffline() {
+/**
+ * Has the browser store the site, and returns a sentence that says whether it did.
+ * @param {boolean} hasNetworks
+ */
+async function storeForOffline(hasNetworks) {
   if (!navigator.serviceWorker) return "This browser does not store the page for offline play, which needs HTTPS.";
   try {
     const stored = await navigator.serviceWorker.register(scriptAddress("service-worker.js"), {
@@ -55,7 +59,7 @@ async function storeForOffline() {
       if (!coming || coming.state === "redundant") throw new Error("a file could not be stored");
       await new Promise((resolve) => coming.addEventListener("statechange", resolve, { once: true }));
     }
-    return "Ready for offline play.";
+    return `Ready for offline play${hasNetworks ? ", with each network that has already played here" : ""}.`;
   } catch (error) {
     return `Not stored for offline play: ${messageOf(error)}.`;
   }
@@ -71,7 +75,7 @@ async function showFooter() {
     : "A heuristic search plays, because this site has no trained network.";
   const footer = html("footer", { id: "site", class: "muted" }, `Everything runs in your browser. ${opponents}`);
   document.body.append(footer);
-  storeForOffline().then((sentence) => footer.append(" ", sentence));
+  storeForOffline(trained.length > 0).then((sentence) => footer.append(" ", sentence));
 }
 
 /** @type {typeof Served.connect} */

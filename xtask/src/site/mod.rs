@@ -57,8 +57,9 @@ pub fn run(root: &Path, arguments: &SiteArguments) -> anyhow::Result<()> {
         "" => eprintln!("\nThe site has no network, so a heuristic search plays."),
         list => eprintln!("\nThe site has networks for {list}."),
     }
+    // The stored site hides whatever is served at its address later, so the port is an unusual one.
     eprintln!(
-        "Try it with: python3 -m http.server --bind 127.0.0.1 --directory {}",
+        "Try it with: python3 -m http.server 7464 --bind 127.0.0.1 --directory {}",
         out.display()
     );
     Ok(())
@@ -176,7 +177,8 @@ fn earlier_files(out: &Path) -> anyhow::Result<Vec<String>> {
             .flatten();
         ensure!(
             entries.all(|entry| entry.file_name().as_encoded_bytes().starts_with(b".")),
-            "{shown} holds something other than a site; name a new folder with --out"
+            "{shown} holds something other than a site; name a new folder with --out, or delete this one if a \
+            failed build left it"
         );
         return Ok(Vec::new());
     };

@@ -37,6 +37,10 @@ impl WasmToolchain {
         let prefix = tools.join(format!("rust-{CONDA_VERSION}"));
         let finished = prefix.join("installed");
         if !finished.exists() {
+            // An interrupted installation leaves a folder that micromamba may refuse.
+            if prefix.exists() {
+                std::fs::remove_dir_all(&prefix)?;
+            }
             install(root, &prefix).context(MISSING)?;
             std::fs::write(finished, "")?;
         }

@@ -4,8 +4,8 @@ importScripts("build.js");
 
 /** The longest time for which a search keeps other requests waiting. */
 const TURN_MS = 20;
-/** The cache of service-worker.js, which does not see the requests of the first visit. */
-const CACHE = `${new URL(".", location.href).href} ${BUILD.version}`;
+/** A cache of service-worker.js, which does not see the requests of the first visit. */
+const NETWORK_CACHE = `${new URL(".", location.href).href} networks`;
 
 /** @typedef {{answer?: unknown, error?: string, network?: string} | null} Reply null while a search goes on */
 /** @typedef {(name: string, input: Uint8Array[], ...numbers: (number | bigint)[]) => Reply} Engine */
@@ -20,12 +20,15 @@ let starting;
  * @param {string} what names the file for people
  */
 async function download(path, what) {
+  let advice = "Connect once, and try again.";
   try {
     const response = await fetch(path);
+    // A new build deletes the networks that an open page still lists.
+    if (response.status === 404) advice = "The site may have changed. Reload the page.";
     if (!response.ok) throw new Error(`HTTP status ${response.status}`);
     return new Uint8Array(await response.arrayBuffer());
   } catch (error) {
-    throw new Error(`${what} could not be downloaded (${messageOf(error)}). Connect once, and try again.`);
+    throw new Error(`${what} could not be downloaded (${messageOf(error)}). ${advice}`);
   }
 }
 
@@ -70,11 +73,13 @@ async function loadNetwork(engine, hash) {
   const files = await Promise.all(paths.map((path) => download(path, what)));
   const loaded = engine("load_network", files, files[0].length);
   if (loaded?.error) throw new Error(`${what} cannot be used: ${loaded.error}`);
+  // Without HTTPS there is no cache, which the page has said already.
+  if (!self.caches) return;
   try {
-    const cache = await caches.open(CACHE);
+    const cache = await caches.open(NETWORK_CACHE);
     await Promise.all(paths.map((path, index) => cache.put(path, new Response(files[index]))));
   } catch (error) {
-    console.warn(`${what} is not stored for offline play: ${messageOf(error)}`);
+    postMessage({ warning: `${what} is not stored for offline play (${messageOf(error)}).` });
   }
 }
 
