@@ -70,6 +70,8 @@ pub struct AnalysisRequest {
     pub seed: Option<u64>,
     /// Adds `territory` to the answer.
     pub territory: bool,
+    /// Plays the forced moves after `moves`, so that the answer is for the next choice.
+    pub skip_forced: bool,
 }
 
 impl From<AnalysisRequest> for MoveRequest {

@@ -8,7 +8,7 @@ use riftmesh_base::BlobHash;
 use riftmesh_learning::matches::analysis::{Analysis, AnalysisTask, SearchEffort};
 use riftmesh_learning::net::evaluator::CountingEvaluator;
 use riftmesh_learning::{Backend, Checkpoint};
-use riftmesh_play::game::{position_of, shorten};
+use riftmesh_play::game::{play_forced, position_of, shorten};
 use riftmesh_play::json::parse;
 use riftmesh_play::models::{LoadedModel, ModelSet};
 use riftmesh_play::moves::{
@@ -161,9 +161,13 @@ impl SiteService {
     pub fn start_move(&mut self, id: u32, request: &[u8], seed: u64) -> SiteReply {
         SiteReply::from_work(|| {
             let request: AnalysisRequest = parse(request)?;
+            let skips_forced = request.skip_forced;
             let (wants_territory, request) = (request.territory, MoveRequest::from(request));
             let mut effort = effort(&request, SIMULATIONS_MAX)?;
-            let position = position_of(&request)?;
+            let mut position = position_of(&request)?;
+            if skips_forced {
+                play_forced(&mut position)?;
+            }
             limit_effort(&mut effort, SIMULATIONS_MAX)?;
             let seed = request.seed.unwrap_or(seed);
             let running = RunningMove {

@@ -190,6 +190,14 @@ def test_answers_equal_those_of_the_binary(page: Page, host: FileServer, serve: 
         assert ask(page, route, request)["refused"].split(" at line ")[0] == theirs
 
 
+def test_skip_forced_reaches_the_next_choice(page: Page, host: FileServer, serve: Server) -> None:
+    page.goto(host.url)
+    for skips, seat, start in ((False, 1, "nl"), (True, 2, "P")):
+        request = {"configuration": "hex8_2p", "moves": ["P30x2", "M30-32"], "skip_forced": skips}
+        for answer in (serve.request("/v1/move", request), ask(page, "move", request)):
+            assert answer["seat"] == seat and answer["move"].startswith(start)
+
+
 def test_a_search_does_not_hold_up_the_board(page: Page, host: FileServer) -> None:
     page.goto(host.url)
     first = page.evaluate("""async () => {

@@ -10,7 +10,7 @@ use riftmesh_api::play::{
 use riftmesh_httpd::answer::json;
 use riftmesh_httpd::error::ApiError;
 use riftmesh_learning::matches::analysis::AnalysisTask;
-use riftmesh_play::game::position_of;
+use riftmesh_play::game::{play_forced, position_of};
 use riftmesh_play::moves::{effort, move_answer, parse_positions, position_count, prediction};
 use serde::Serialize;
 
@@ -24,10 +24,14 @@ const FEW_MOVES: usize = 256;
 
 pub async fn choose_move(call: ServeCall, request: Request) -> Result<Response, ApiError> {
     let request: AnalysisRequest = read_json(request, MOVE_BYTES_MAX).await?;
+    let skips_forced = request.skip_forced;
     let (wants_territory, request) = (request.territory, MoveRequest::from(request));
     let effort = effort(&request, call.simulations_max).map_err(invalid)?;
-    let position = blocking_if(request.moves.len() > FEW_MOVES, || position_of(&request))
+    let mut position = blocking_if(request.moves.len() > FEW_MOVES, || position_of(&request))
         .map_err(invalid_position)?;
+    if skips_forced {
+        play_forced(&mut position).map_err(invalid_position)?;
+    }
     let seed = request.seed.unwrap_or_else(rand::random);
     let task = AnalysisTask::new(position.clone(), effort, seed);
     let (result, model) = call.search(task).await?;
