@@ -129,6 +129,10 @@ export function configurationView({ id, status, options }) {
 }
 
 let isLeaving = false;
+// The visitor may cancel the navigation.
+addEventListener("hashchange", () => {
+  isLeaving = false;
+});
 
 /**
  * Leads on to the board, with a game of the given file or else of the newest.

@@ -130,8 +130,8 @@ export class Game extends Table {
 
   /** @param {() => boolean} isCurrent */
   async #consultEngine(isCurrent) {
-    const analysis = await fetchMove({ position: this.board.position, seed: 1 });
-    if (!isCurrent()) return;
+    const analysis = await this.searchInTurn(isCurrent, () => fetchMove({ position: this.board.position, seed: 1 }));
+    if (!analysis || !isCurrent()) return;
     const { configuration, moves } = this.saved;
     const { line } = await fetchBoard({ configuration, moves, line: analysis.line });
     if (!isCurrent()) return;

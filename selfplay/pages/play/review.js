@@ -26,8 +26,6 @@ export class Review extends Table {
   trial = null;
   #isReplaying = false;
   #isSurveying = false;
-  /** @type {Promise<unknown>} The latest search of a shown position. The next waits for it, so that they cannot pile up. */
-  #search = Promise.resolve();
 
   /**
    * @param {SavedGame} saved
@@ -256,10 +254,7 @@ export class Review extends Table {
     // A survey that failed goes on from where it stopped.
     if (!this.#isSurveying && !this.mistakes) this.#survey();
     const pace = sleep(this.#isReplaying ? REPLAY_PACE_MS : 0);
-    await Promise.allSettled([this.#search]);
-    if (!isCurrent()) return;
-    this.#search = evaluate(this.board, { territory: true });
-    await this.#search;
+    await this.searchInTurn(isCurrent, () => evaluate(this.board, { territory: true }));
     if (isCurrent()) this.host.show();
     await pace;
     if (isCurrent() && this.#isReplaying) this.seek(this.cursor + 1, { isReplaying: true });

@@ -19,6 +19,8 @@ export class Table {
   #version = 0;
   /** @type {Promise<unknown>} The latest request for a board. The next waits for it, so that they cannot pile up. */
   #request = Promise.resolve();
+  /** @type {Promise<unknown>} The latest search of a shown position. */
+  #search = Promise.resolve();
 
   /**
    * @param {SavedGame} saved
@@ -86,6 +88,20 @@ export class Table {
   get recentSteps() {
     const seat = this.board.to_move ?? this.steps.findLast((step) => step.seat !== this.steps.at(-1)?.seat)?.seat;
     return this.steps.slice(this.steps.findLastIndex((step) => step.seat === seat) + 1);
+  }
+
+  /**
+   * Searches once the last search has ended, unless the position has changed by then. So searches cannot pile up.
+   * @template T
+   * @param {() => boolean} isCurrent
+   * @param {() => Promise<T>} search
+   */
+  async searchInTurn(isCurrent, search) {
+    await Promise.allSettled([this.#search]);
+    if (!isCurrent()) return undefined;
+    const result = search();
+    this.#search = result;
+    return result;
   }
 
   /** @param {number} cell */
