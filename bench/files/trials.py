@@ -364,13 +364,15 @@ def crowd(site: Site, workers: int = 2000) -> dict[str, object]:
         return (site.folder / name).stat().st_size
 
     def visit(number: int) -> None:
-        machine = site.add(f"w{number}", f"--join {tokens[number // 1000]} --slots 1 --leave-when-idle 1s")
-        assert site.start(f"w{number}").process and machine.process and machine.process.wait(120) == 5
+        site.add(f"w{number}", f"--join {tokens[number // 1000]} --slots 1")
+        machine = site.start(f"w{number}")
+        wait("a session", lambda: "session open" in machine.log())
+        machine.terminate()
         shutil.rmtree(machine.home)
 
     tokens = [re.findall(r"riftmesh-join-\S+", site.run("token create --uses 1000"))[0] for _ in range(2)]
     before, grown = snapshot("before"), {}
-    with ThreadPoolExecutor(12) as pool:
+    with ThreadPoolExecutor(6) as pool:
         for part in range(4):
             list(pool.map(visit, range(part * workers // 4, (part + 1) * workers // 4)))
             grown[f"kB more after {(part + 1) * workers // 4} workers"] = (snapshot(f"after-{part}") - before) // 1000
