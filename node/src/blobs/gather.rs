@@ -19,6 +19,9 @@ use crate::protocol::{LOCATE_BLOBS_MAX, Located};
 const OBTAIN_MAX: Duration = Duration::from_secs(30);
 /// The rounds after which a job does without optional blobs that their holders refuse.
 const BUSY_ROUNDS: u32 = 3;
+/// How often to ask again for an input that a voter does not know, even if it is on this disk. The voter may be behind,
+/// as after the leader's death, and a network is of no use without the manifest that its answer names.
+const UNKNOWN_ROUNDS: u32 = 8;
 /// The delay before a blob is located again.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Downloads at a time, which hides the round trips and the syncs of small files.
@@ -66,8 +69,17 @@ impl BlobAccess {
         let (mut best, mut end, mut obtained) = (None, Instant::now(), Obtained::default());
         let mut open: Vec<_> = needed.iter().chain(optional).copied().collect();
         let (mut places, mut silent, mut rounds) = (BTreeMap::new(), BTreeSet::new(), 0);
+        let mut patience = UNKNOWN_ROUNDS;
         loop {
             let tried = match locate(client, configuration, &open, &mut places).await {
+                Ok(())
+                    if patience > 0 && needed.iter().any(|hash| is_unknown(places.get(hash))) =>
+                {
+                    patience -= 1;
+                    Err(anyhow::anyhow!(
+                        "the voter that answered does not know an input"
+                    ))
+                }
                 Ok(()) => {
                     self.try_each(&open, &places, &mut silent, &mut obtained)
                         .await
@@ -193,6 +205,10 @@ impl BlobAccess {
         obtained.files.insert(hash, file);
         Ok(obtained)
     }
+}
+
+fn is_unknown(place: Option<&Located>) -> bool {
+    place.is_none_or(|place| place.holders.is_empty() && place.manifest.is_none())
 }
 
 /// Updates the places of all `wanted` blobs. A file that was merged since the last call has left the ledger, but its

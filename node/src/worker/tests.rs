@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -38,6 +39,10 @@ struct Leader {
     proposed: Mutex<Vec<Body>>,
     /// The nodes that have each segment.
     segments: BTreeMap<BlobHash, NodeId>,
+    /// The manifest of every blob.
+    manifest: Option<BlobHash>,
+    /// The first answer about places is that of a voter that is behind.
+    is_behind: AtomicBool,
     /// Claims are never answered.
     is_stuck: bool,
     /// The time between applying a command and answering it.
@@ -85,15 +90,16 @@ impl LocalService for Leader {
                 Request::KeepAlive { .. } => Response::KeptAlive { stop: Vec::new() },
                 Request::WaitWork { .. } => Response::Work { ready: true },
                 Request::Locate { blobs, .. } => {
+                    let knows = !self.is_behind.swap(false, Ordering::Relaxed);
                     let located = blobs.into_iter().map(|blob| {
-                        let node = self.segments.get(&blob);
+                        let node = self.segments.get(&blob).filter(|_| knows);
                         let holders = node.map(|node| Holder {
                             node: *node,
                             address: address(*node),
                         });
                         Located {
                             blob,
-                            manifest: None,
+                            manifest: self.manifest.filter(|_| knows),
                             holders: holders.into_iter().collect(),
                         }
                     });
@@ -478,6 +484,25 @@ async fn gather_reports_missing_segments() {
     let unknown = BlobHash::of(b"never played");
     let error = gather(vec![unknown], Vec::new()).await.unwrap_err();
     assert_eq!(MachineFault::of(&error), None, "{error:#}");
+}
+
+/// The worker that trained a network has it on its disk before every voter knows of it.
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_is_behind_does_not_cost_a_network_its_manifest() {
+    let (weights, manifest) = (BlobHash::of(b"weights"), BlobHash::of(b"manifest"));
+    let fixture = Fixture::new(Leader {
+        segments: [(weights, WORKER)].into(),
+        manifest: Some(manifest),
+        is_behind: true.into(),
+        ..Leader::default()
+    });
+    for bytes in [b"weights".to_vec(), b"manifest".to_vec()] {
+        fixture.blobs.put_bytes(bytes).await.unwrap();
+    }
+    let (client, wanted) = (fixture.client(), [weights]);
+    let obtained = fixture.blobs.obtain(&client, None, &wanted).await.unwrap();
+    let file = &obtained.manifests[&weights];
+    assert_eq!(std::fs::read(file).unwrap(), b"manifest");
 }
 
 /// An unanswered claim must not delay shutdown.
