@@ -136,11 +136,12 @@ fn loses_a_job_process(cluster: &Cluster) {
         .into_iter()
         .filter(|job| job["losses"].as_u64() > Some(0))
         .collect();
+    let id = lost[0]["id"].as_str().expect("an id").to_owned();
     assert!(
         lost.iter().all(|job| job["failures"] == 0),
-        "a loss is not a failed attempt: {lost:?}"
+        "a loss is not a failed attempt: {:?}",
+        cluster.ask(&format!("/v1/jobs/{id}"))
     );
-    let id = lost[0]["id"].as_str().expect("an id").to_owned();
     cluster.wait(2 * MINUTE, "the job is done after all", || {
         let job = cluster.ask(&format!("/v1/jobs/{id}"))?;
         (job["state"] == "done").then_some(())
