@@ -364,7 +364,8 @@ fn the_last_stored_checkpoint_stays_until_another_is_stored() {
             blob: hash(file),
             bytes: 10,
             done: file.into(),
-            holder: NodeId(RENTAL),
+            // The job ran on the store for a while.
+            holder: NodeId(if file == 1 { 1 } else { RENTAL }),
         };
         cluster.apply(Body::Checkpoint {
             job,

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use riftmesh_base::{FencingToken, JobId, Millis};
+use riftmesh_base::{FencingToken, JobId, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{DRAIN_NOTICE, PREEMPTION_CLASSES_MAX, PREEMPTION_GRACE};
@@ -160,7 +160,8 @@ impl State {
         );
         let mut obsolete = before.filter(|before| before.blob != blob);
         if self.has_level_9() {
-            obsolete = obsolete.and_then(|before| self.keep_as_earlier(job, before));
+            obsolete =
+                obsolete.and_then(|before| self.keep_as_earlier(job, before, checkpoint.holder));
         }
         if let Some(obsolete) = obsolete.filter(|obsolete| obsolete.blob != blob) {
             self.retire_checkpoint(context, job, &obsolete);
@@ -168,11 +169,17 @@ impl State {
         Ok(self.holder_reply(job, token, held))
     }
 
-    /// Keeps a replaced checkpoint, unless a store has copied only the earlier one. Returns the one that is not kept.
-    fn keep_as_earlier(&mut self, job: JobId, replaced: JobCheckpoint) -> Option<JobCheckpoint> {
+    /// Keeps a replaced checkpoint, unless only the earlier one is on a store other than the `writer` of the latest.
+    /// Returns the one that is not kept.
+    fn keep_as_earlier(
+        &mut self,
+        job: JobId,
+        replaced: JobCheckpoint,
+        writer: NodeId,
+    ) -> Option<JobCheckpoint> {
         let is_stored = |checkpoint: &JobCheckpoint| {
             let mut holders = self.holders(checkpoint.blob).into_iter();
-            holders.any(|holder| holder != checkpoint.holder && self.is_store(holder))
+            holders.any(|holder| holder != writer && self.is_store(holder))
         };
         match self.preemptions.earlier.get(&job) {
             Some(earlier) if earlier.blob == replaced.blob => None,
