@@ -224,7 +224,7 @@ async fn locate(
             .locate(configuration, chunk.to_vec(), deadlines::COMMAND)
             .await?
         {
-            if !place.holders.is_empty() || !places.contains_key(&place.blob) {
+            if !place.holders.is_empty() || is_unknown(places.get(&place.blob)) {
                 places.insert(place.blob, place);
             }
         }
