@@ -1,4 +1,4 @@
-//! What `/v1/move` and `/v1/predict` do before and after the search, which the caller runs.
+//! Validates the requests of `/v1/move` and `/v1/predict`, and builds their answers. The caller runs the search.
 
 use std::time::Duration;
 

@@ -19,8 +19,8 @@ use crate::protocol::{LOCATE_BLOBS_MAX, Located};
 const OBTAIN_MAX: Duration = Duration::from_secs(30);
 /// The rounds after which a job does without optional blobs that their holders refuse.
 const BUSY_ROUNDS: u32 = 3;
-/// How often to ask again for an input that a voter does not know, even if it is on this disk. The voter may be behind,
-/// as after the leader's death, and a network is of no use without the manifest that its answer names.
+/// A worker retries this often when a voter does not know an input, even one on this disk. The voter may lag, as after
+/// the leader's death, and a network is of no use without the manifest that its answer names.
 const UNKNOWN_ROUNDS: u32 = 8;
 /// The delay before a blob is located again.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -26,7 +26,7 @@ pub struct IndexedAction {
     pub meaning: ActionMeaning,
 }
 
-/// What choosing an action does.
+/// Describes the effect of choosing an action index.
 #[derive(Debug, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ActionMeaning {
