@@ -70,10 +70,43 @@ impl FleetWorker {
     }
 }
 
+/// What all workers together offer to one kind of job.
+#[derive(Debug, Clone, Copy)]
+struct FleetTotals {
+    /// The number of jobs that can run at once if they need no GPU.
+    anywhere: u32,
+    /// The part of `anywhere` that is on workers without a GPU.
+    without_gpus: u32,
+    on_gpus: u32,
+    /// The memory of the largest GPU that gets such jobs.
+    largest_gpu_mib: Option<u32>,
+}
+
+impl FleetTotals {
+    fn of(workers: &[FleetWorker], kind: JobKind) -> Self {
+        let anywhere = |worker: &FleetWorker| worker.capacity(kind, DeviceNeed::Any);
+        let on_gpus = |worker: &FleetWorker| worker.capacity(kind, DeviceNeed::Cuda);
+        let cpus = workers.iter().filter(|worker| !worker.session.cuda);
+        let gpus = with_gpu(workers).filter(|worker| worker.session.takes(kind));
+        Self {
+            anywhere: workers.iter().map(anywhere).sum(),
+            without_gpus: cpus.map(anywhere).sum(),
+            on_gpus: workers.iter().map(on_gpus).sum(),
+            largest_gpu_mib: gpus.map(|worker| worker.session.gpu_memory_mib).max(),
+        }
+    }
+}
+
+fn with_gpu(workers: &[FleetWorker]) -> impl Iterator<Item = &FleetWorker> {
+    (workers.iter()).filter(|worker| worker.session.cuda && worker.gets_jobs)
+}
+
 /// The workers with a session.
 #[derive(Debug, Clone)]
 pub struct Fleet {
     workers: Vec<FleetWorker>,
+    /// A round reads these for each self-play job, and there are as many of those as slots.
+    totals: BTreeMap<JobKind, FleetTotals>,
     /// True if the state machine knows the labels that sessions imply.
     has_implied_labels: bool,
 }
@@ -103,8 +136,11 @@ impl Fleet {
                 session: session.record,
             })
         });
+        let workers: Vec<_> = workers.collect();
+        let totals = JobKind::ALL.map(|kind| (kind, FleetTotals::of(&workers, kind)));
         Self {
-            workers: workers.collect(),
+            workers,
+            totals: totals.into(),
             has_implied_labels: state.level() >= 8,
         }
     }
@@ -115,10 +151,10 @@ impl Fleet {
 
     /// Returns the number of such jobs that can run at once.
     pub fn capacity(&self, kind: JobKind, device: DeviceNeed) -> u32 {
-        self.workers
-            .iter()
-            .map(|worker| worker.capacity(kind, device))
-            .sum()
+        match device {
+            DeviceNeed::Any => self.totals[&kind].anywhere,
+            DeviceNeed::Cuda => self.totals[&kind].on_gpus,
+        }
     }
 
     fn reliable(&self, kind: JobKind, device: DeviceNeed) -> impl Iterator<Item = &FleetWorker> {
@@ -140,11 +176,7 @@ impl Fleet {
     pub fn selfplay_slots(&self, policy: DevicePolicy, device: DeviceNeed) -> u32 {
         let all = self.capacity(JobKind::Selfplay, device);
         match (policy, device) {
-            (DevicePolicy::Auto, DeviceNeed::Any) => {
-                let cpus = self.workers.iter().filter(|worker| !worker.session.cuda);
-                cpus.map(|worker| worker.capacity(JobKind::Selfplay, device))
-                    .sum()
-            }
+            (DevicePolicy::Auto, DeviceNeed::Any) => self.totals[&JobKind::Selfplay].without_gpus,
             (DevicePolicy::Auto, DeviceNeed::Cuda) | (DevicePolicy::Any, DeviceNeed::Any) => all,
             // Without a GPU, operators should see a job that waits for one.
             (DevicePolicy::Cuda, DeviceNeed::Cuda) => all.max(u32::from(!self.is_empty())),
@@ -166,12 +198,8 @@ impl Fleet {
     /// Returns the memory that a job reserves on a GPU, so that it can share any of them with the loop's other jobs.
     /// Zero reserves a whole GPU.
     pub fn gpu_share_mib(&self) -> u32 {
-        let shares = self.with_gpu().map(FleetWorker::gpu_share_mib);
+        let shares = with_gpu(&self.workers).map(FleetWorker::gpu_share_mib);
         shares.min().unwrap_or(0)
-    }
-
-    fn with_gpu(&self) -> impl Iterator<Item = &FleetWorker> {
-        (self.workers.iter()).filter(|worker| worker.session.cuda && worker.gets_jobs)
     }
 
     /// Returns the label that keeps self-play sized for a CPU away from GPUs, if there are any.
@@ -208,10 +236,7 @@ impl Fleet {
 
     /// True if a queued job waits for workers that are gone, while a job planned now would find one.
     pub fn is_misplaced(&self, job: &OwnJob, policy: DevicePolicy) -> bool {
-        let able = self
-            .with_gpu()
-            .filter(|worker| worker.session.takes(job.kind));
-        let largest = able.map(|worker| worker.session.gpu_memory_mib).max();
+        let largest = self.totals[&job.kind].largest_gpu_mib;
         if largest.is_some_and(|largest| largest < job.gpu_memory_mib) {
             return true;
         }
