@@ -11,7 +11,7 @@ mod history;
 use std::path::PathBuf;
 
 use anyhow::Context;
-use riftmesh_base::limits::{JOBS_LIVE_MAX, SUBMIT_JOBS_MAX};
+use riftmesh_base::limits::JOBS_LIVE_MAX;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{NodeId, Role, SessionId};
 use riftmesh_raft::{RaftStore, recovery};
@@ -28,6 +28,8 @@ use riftmesh_transport::ClusterAuthority;
 const WORKERS: u64 = 1_000;
 const SLOTS: u16 = 2;
 const CURVE_POINTS: u32 = 512;
+/// The planner wants a self-play job for each slot, and some more.
+const PLANNER_ROOM: usize = 2_560;
 const VOTER: NodeId = NodeId(1);
 /// Nothing can be reached at port 0.
 const NOWHERE: &str = "127.0.0.1:0";
@@ -53,7 +55,7 @@ fn main() -> anyhow::Result<()> {
             });
         }
     }
-    let saved = history::saved(&names, JOBS_LIVE_MAX - SUBMIT_JOBS_MAX, further)?;
+    let saved = history::saved(&names, JOBS_LIVE_MAX - PLANNER_ROOM, further)?;
     // `snapshot restore` would end the workers' sessions.
     let mut home = DataDir::begin(&folder.join("voter"), VOTER)?;
     home.join_cluster(history::CLUSTER)?;
