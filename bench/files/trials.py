@@ -29,7 +29,7 @@ from lines import line, rate
 from machines import VOTERS, Machine, Site, shell, wait
 
 ENDLESS = '{"do":"selfplay","seed":1,"games":100000,"simulations":8,"shape":"tiny"}'
-BUDGET = 64 << 20
+BUDGET = 96 << 20
 
 
 def churn(site: Site, minutes: int = 60) -> dict[str, object]:
@@ -37,7 +37,8 @@ def churn(site: Site, minutes: int = 60) -> dict[str, object]:
     site.found(options=f"--store {BUDGET >> 20}MiB")
     site.worker("nas", f"--slots 0 --store {BUDGET >> 20}MiB --zone cellar")
     site.run("config set learning.keep-networks 16MiB")
-    site.run("config set learning.keep-games 16MiB")
+    # This is some 1,600 files, and the newest 1,024 are never merged.
+    site.run("config set learning.keep-games 60MiB")
     # Only a worker that stays has files that are old enough to merge.
     steady = site.worker("steady")
     workers, stores = ([site.worker("w1"), site.worker("w2")], [site[name] for name in (*VOTERS, "nas")])
@@ -86,10 +87,10 @@ def churn(site: Site, minutes: int = 60) -> dict[str, object]:
     times = [*sorted(networks.values()), minutes * 60]
     logs = "".join(worker.log() for worker in (*workers, steady))
     in_time = 100 * sum(delays.get(name, 11) <= 10 for name in due) / len(due)
-    # A training that waits for its inputs says so every second.
-    waits = logs.count("inputs are unavailable")
+    # A job that waits says so every second. Games are optional inputs; networks and checkpoints are needed ones.
+    waits = re.findall(r"inputs are unavailable.* needed=(\d+)", logs)
     return {
-        "passed": not lost and in_time >= 99 and fullest <= BUDGET and waits <= minutes,
+        "passed": not lost and in_time >= 99 and fullest <= BUDGET and "0" not in waits,
         "workers wiped": wiped,
         "stores wiped": len(replacements),
         "segments": len(due),
@@ -99,7 +100,8 @@ def churn(site: Site, minutes: int = 60) -> dict[str, object]:
         "two copies within 10 s, %": round(in_time, 2),
         "longest delay, s": round(max(delays.values()), 1),
         "longest time between networks, s": round(max(b - a for a, b in zip(times, times[1:], strict=False))),
-        "waits of a second for inputs": waits,
+        "seconds waited for games": waits.count("0"),
+        "seconds waited for a network or checkpoint": len(waits) - waits.count("0"),
         "merged files": len(merged),
         "fullest store, % of budget": round(100 * fullest / BUDGET),
     }

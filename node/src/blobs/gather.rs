@@ -133,7 +133,9 @@ impl BlobAccess {
                 if is_last {
                     return Err(error);
                 }
-                tracing::info!(%error, blobs = open.len(), "inputs are unavailable; retrying");
+                let needed = needed.iter().filter(|hash| open.contains(hash)).count();
+                let optional = open.len().saturating_sub(needed);
+                tracing::info!(%error, needed, optional, "inputs are unavailable; retrying");
             }
             sleep(PAUSE).await;
         }
