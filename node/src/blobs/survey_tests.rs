@@ -6,13 +6,15 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{BlobHash, LogIndex, Millis, NodeId, Role, Seed};
+use riftmesh_base::{BlobHash, JobId, LogIndex, Millis, NodeId, Role, Seed, SessionId};
 use riftmesh_statemachine::archive::ArchiveBatch;
 use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
 use riftmesh_statemachine::files::{FileClass, FileVerb, StoreOffer};
-use riftmesh_statemachine::job::{ModelRecord, SegmentRecord};
+use riftmesh_statemachine::job::{JobKind, JobSpec, ModelRecord, SegmentRecord};
+use riftmesh_statemachine::preemption::JobCheckpoint;
 use riftmesh_statemachine::retention::Retention;
 use riftmesh_statemachine::roster::NodeRecord;
+use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::{Batch, Body, Command, State};
 use riftmesh_storage::BlobStore;
 use riftmesh_transport::memory::MemoryNetwork;
@@ -328,6 +330,54 @@ fn the_risk_counts_sole_copies_until_a_store_has_them() {
         "a rental's copies are no safety"
     );
     assert_eq!(risk(&world, &[RENTAL, NodeId(1), NodeId(2)]), (3, 3, 0));
+}
+
+#[test]
+fn a_checkpoint_that_is_gone_puts_the_earlier_one_at_risk() {
+    let mut world = World::new(&[("a", 1 << 20, true); 2]);
+    let train = JobSpec::plain(JobKind::Train, "hex8_2p".parse().unwrap(), "{}");
+    let offer = Offer {
+        slots: 1,
+        ..Offer::default()
+    };
+    world.apply(Body::submit(vec![train]));
+    world.apply(Body::OpenSession {
+        node: RENTAL,
+        generation: 1,
+        offer,
+    });
+    world.apply(Body::Claim {
+        session: SessionId(1),
+        kinds: vec![JobKind::Train],
+        jobs_max: 1,
+    });
+    let job = JobId(1);
+    let lease = world.state.job_record(job).unwrap().state.lease();
+    let token = lease.unwrap().token;
+    let save = |world: &mut World, done: u8| {
+        let checkpoint = JobCheckpoint {
+            blob: BlobHash([done; 32]),
+            bytes: 10,
+            done: done.into(),
+            holder: RENTAL,
+        };
+        world.apply(Body::Checkpoint {
+            job,
+            token,
+            checkpoint,
+        });
+    };
+    save(&mut world, 1);
+    world.settle();
+    save(&mut world, 2);
+    let without_stores = |world: &World| {
+        let stores = [NodeId(1), NodeId(2)].into();
+        let (_, answer) = world.survey().risk(&world.state.file_table(), &stores);
+        answer.checkpoints
+    };
+    assert_eq!(without_stores(&world), 0, "the rental has the latest");
+    world.fleet.running.remove(&RENTAL);
+    assert_eq!(without_stores(&world), 1);
 }
 
 #[test]
