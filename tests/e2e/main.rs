@@ -136,12 +136,15 @@ fn loses_a_job_process(cluster: &Cluster) {
         .into_iter()
         .filter(|job| job["losses"].as_u64() > Some(0))
         .collect();
-    let id = lost[0]["id"].as_str().expect("an id").to_owned();
-    assert!(
-        lost.iter().all(|job| job["failures"] == 0),
-        "a loss is not a failed attempt: {:?}",
-        cluster.ask(&format!("/v1/jobs/{id}"))
-    );
+    let id_of = |job: &Value| job["id"].as_str().expect("an id").to_owned();
+    for job in &lost {
+        assert!(
+            job["failures"] == 0,
+            "a loss is not a failed attempt: {:?}",
+            cluster.ask(&format!("/v1/jobs/{}", id_of(job)))
+        );
+    }
+    let id = id_of(&lost[0]);
     cluster.wait(2 * MINUTE, "the job is done after all", || {
         let job = cluster.ask(&format!("/v1/jobs/{id}"))?;
         (job["state"] == "done").then_some(())
