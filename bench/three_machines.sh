@@ -11,7 +11,8 @@ if [ -z "${IN_ROOM:-}" ]; then
 fi
 work=$(mktemp -d)
 seeds=10.0.0.1:7700,10.0.0.2:7700,10.0.0.3:7700
-trap 'rm -rf "$work"' EXIT
+# A running node would write into the folder while it is removed.
+trap 'kill -9 $(jobs -p) 2>/dev/null; wait 2>/dev/null; rm -rf "$work"' EXIT
 # Keep the names that `ip netns` creates out of the host's /run.
 mount -t tmpfs none /run || exit 1
 
