@@ -121,9 +121,10 @@ export class Game extends Table {
     const isAnimated = !prefersStillness() && this.steps.at(-1)?.path.length;
     const pace = sleep(isAnimated ? ENGINE_PACE_MS : 0);
     const [seed] = crypto.getRandomValues(new Uint32Array(1));
-    const analysis = await fetchMove({ position: this.board.position, level: this.#level, seed });
+    const request = { position: this.board.position, level: this.#level, seed };
+    const analysis = await this.searchInTurn(isCurrent, () => fetchMove(request));
     await pace;
-    if (!isCurrent()) return;
+    if (!analysis || !isCurrent()) return;
     this.analysis = analysis;
     this.play(analysis.move);
   }
