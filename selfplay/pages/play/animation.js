@@ -40,7 +40,7 @@ export function animateStep(cells, { move, path }) {
     } else if (move.startsWith("P")) {
       piece.animate({ translate: ["0 -45px", "0 0"], opacity: [0, 1] }, timing);
     } else {
-      piece.animate({ scale: [isStack ? 1 : 0.2, 1], opacity: [0, 1] }, timing);
+      piece.animate(isStack ? { opacity: [0, 1] } : { scale: [0.2, 1], opacity: [0, 1] }, timing);
     }
   }
   const rise = { translate: ["0 0", `0 ${-0.7 * CELL}px`], opacity: [1, 1, 0] };
