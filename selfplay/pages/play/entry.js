@@ -123,11 +123,21 @@ export class Entry {
    * @param {Choice} choice
    */
   labelOf(choice) {
-    const label = this.#shortLabel(choice);
-    const twins = this.complete.filter((other) => other !== choice && this.#shortLabel(other) === label);
-    if (!twins.length) return label;
+    const twins = this.#twinsOf(choice);
+    if (!twins.length) return this.#shortLabel(choice);
     const needsCells = twins.some(({ words }) => words === choice.words);
     return capitalize(needsCells ? `${choice.words}: ${choice.area.join(", ")}` : choice.words);
+  }
+
+  /** The cells by which the buttons' labels tell choices apart. */
+  get namedCells() {
+    return this.complete.flatMap((choice) => (this.#twinsOf(choice).length ? [...choice.path, ...choice.area] : []));
+  }
+
+  /** @param {Choice} choice */
+  #twinsOf(choice) {
+    const label = this.#shortLabel(choice);
+    return this.complete.filter((other) => other !== choice && this.#shortLabel(other) === label);
   }
 
   /** @param {Choice} choice */

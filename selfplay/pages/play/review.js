@@ -104,6 +104,13 @@ export class Review extends Table {
     return this.#mistakeHere ? [] : this.steps.slice(-1);
   }
 
+  /** The moves that the prompt puts into words. */
+  get namedMoves() {
+    if (this.trial && this.isGuessing) return [this.trial.played];
+    const mistake = this.#mistakeHere;
+    return mistake ? [mistake.played, mistake.better] : this.recentSteps;
+  }
+
   /** @returns {Suggestion[]} */
   get suggestions() {
     if (this.isGuessing || this.#isReplaying) return [];

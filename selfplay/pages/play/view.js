@@ -47,12 +47,12 @@ export function showBoard(table, preview) {
   };
   const spokenOf = [
     ...suggestions.filter(({ label }) => !label).map(({ move }) => move),
-    ...(review ? recentSteps : []),
+    ...(review?.namedMoves ?? []),
   ];
   const drawing = drawBoard(board, {
     marks,
     area,
-    named: spokenOf.flatMap(({ path }) => path),
+    named: [...spokenOf.flatMap(({ path }) => path), ...entry.namedCells],
     recent: recentSteps,
     suggestions,
     territory: review?.territory,
