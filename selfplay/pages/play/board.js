@@ -20,8 +20,8 @@ import { piecesOf } from "./steps.js";
 export const CELL = 100;
 /** A cell is tinted if one seat's chance to own it is this far ahead of the next seat's. */
 const TERRITORY_LEAD_MIN = 0.05;
-/** Keeps markers visible on expected territory, and that apart from real territory. */
-const TERRITORY_OPACITY_MAX = 0.45;
+/** The lightest seat shows at the least opacity. The most keeps markers visible, and real territory apart. */
+const [TERRITORY_OPACITY_MIN, TERRITORY_OPACITY_MAX] = [0.25, 0.5];
 
 /** @param {Cell} cell */
 const at = ({ x, y }) => `translate(${x * CELL} ${y * CELL})`;
@@ -62,7 +62,7 @@ function drawTerritory({ cells, hexagonal }, territory) {
       class: `seat-${chances.indexOf(first) + 1}`,
       d: tileOutline(hexagonal),
       transform: `${at(cells[index])} scale(0.78)`,
-      opacity: Math.min(TERRITORY_OPACITY_MAX, 1.5 * (first - second)).toFixed(2),
+      opacity: Math.min(TERRITORY_OPACITY_MAX, TERRITORY_OPACITY_MIN + first - second).toFixed(2),
     });
   });
 }
