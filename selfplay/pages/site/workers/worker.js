@@ -14,6 +14,8 @@ const encoder = new TextEncoder();
 const decoder = new TextDecoder();
 /** @type {Promise<Engine> | undefined} */
 let starting;
+/** @type {Map<string, Promise<void>>} The networks on their way, by hash. Requests that need the same one share it. */
+const loading = new Map();
 
 /**
  * @param {string} path
@@ -108,7 +110,10 @@ async function reply(id, route, body) {
   const ask = () => (route === "move" ? engine("start_move", input, id, seed) : engine(route, input));
   let reply = ask();
   while (reply?.network) {
-    await loadNetwork(engine, reply.network);
+    const hash = reply.network;
+    const load = loading.get(hash) ?? loadNetwork(engine, hash).finally(() => loading.delete(hash));
+    loading.set(hash, load);
+    await load;
     reply = ask();
   }
   const began = performance.now();
