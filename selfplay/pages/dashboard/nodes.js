@@ -34,7 +34,6 @@ export const troubleOf = ({ work, resting }) => work?.drained_for ?? resting ?? 
 
 /** @param {Member} member */
 function stateOf(member) {
-  if (isFolded(member)) return "gone";
   if (member.state === "up" && member.draining) return member.jobs ? "draining" : "drained";
   return member.state;
 }
@@ -70,11 +69,15 @@ function cpuMeter(member) {
 /** @param {Member} member */
 const slotsOf = (member) => member.slots > 0 && !isGone(member) && `${member.jobs} on ${counted(member.slots, "slot")}`;
 
-/** @type {(members: Member[], options?: import("./address.js").Options) => HTMLElement | false} */
-function goneLink(members, options) {
-  const gone = members.filter(isFolded).length;
-  const text = gone === 1 ? "1 worker is gone" : `${count(gone)} workers are gone`;
-  return gone > 0 && html("div", { class: "footer" }, link(text, "nodes", "", { ...options, from: "", state: "gone" }));
+/**
+ * Links to the folded workers of each state.
+ * @type {(members: Member[], options?: import("./address.js").Options) => HTMLElement | false}
+ */
+function goneLinks(members, options) {
+  const links = tally(members.filter(isFolded), stateOf).map(([state, number]) =>
+    link(`${count(number)} ${state}`, "nodes", "", { ...options, from: "", state }),
+  );
+  return links.length > 0 && html("div", { class: "footer" }, html("small", {}, "Workers not shown:"), ...links);
 }
 
 /** @param {Context} context */
@@ -97,7 +100,7 @@ export function nodesCard({ status }) {
         "No node is known.",
       ),
       present.length > CARD_ROWS && footer({}, `${CARD_ROWS} of ${count(present.length)}`, null),
-      goneLink(members),
+      goneLinks(members),
     ];
   });
   return card("Nodes", [actions(link("All nodes", "nodes"))], contents);
@@ -145,7 +148,10 @@ export function nodesView({ status, options }) {
         isFound(options, member.name, member.node, member.address, member.zone, ...member.labels),
     );
     const shown = sorted(options.state ? matching : matching.filter((member) => !isFolded(member)));
-    return [...paged(shown, options, (page) => nodeTable(page, status)), !options.state && goneLink(matching, options)];
+    return [
+      ...paged(shown, options, (page) => nodeTable(page, status)),
+      !options.state && goneLinks(matching, options),
+    ];
   });
   const summary = details(`${count(status.members_up)} of ${count(status.members)} up`, counted(status.slots, "slot"));
   return [titleCard("Nodes", [summary], filters(options, "Name, address or label", ...menus), list)];
