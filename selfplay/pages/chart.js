@@ -4,6 +4,7 @@ import { html, render, svg } from "./dom.js";
 import { clockTime, count, dayOf, minuteOf, rounded, secondOf } from "./format.js";
 
 /** @typedef {{x: number, y: number, interval?: number[], note?: string}} Point */
+/** @typedef {{at: number, label: string}} Tick */
 
 /**
  * @typedef {object} Series
@@ -18,7 +19,8 @@ import { clockTime, count, dayOf, minuteOf, rounded, secondOf } from "./format.j
  * @property {string} title
  * @property {Series[]} series
  * @property {{name: string, range?: number[], isTime?: boolean}} x times are milliseconds since 1970
- * @property {{range?: number[], hasZero?: boolean, unit?: string}} [y] fitted to the points unless it has a range
+ * @property {{range?: number[], hasZero?: boolean, unit?: string, ticks?: Tick[]}} [y] fitted to the points unless it
+ *   has a range
  * @property {string} [key] tells apart the charts of a page that have the same title
  * @property {string} [empty] the text to show without points
  * @property {number} [marked] the place to read out while nobody points at the chart
@@ -30,7 +32,8 @@ import { clockTime, count, dayOf, minuteOf, rounded, secondOf } from "./format.j
 const COLOURS = 6;
 /** The seconds between the labels of a time axis, up to a day. */
 const TIME_STEPS = [1, 5, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10_800, 21_600, 43_200];
-const DAY_MS = 86_400_000;
+const HOUR_MS = 3_600_000;
+const DAY_MS = 24 * HOUR_MS;
 const shortNumber = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 6 }).format;
 
 /** @type {{key: string, x: number} | null} The place that is pointed at. It is kept here to outlast a live update. */
@@ -62,19 +65,24 @@ function fittedRange(values) {
   return [bottom, Math.max(bottom + step, Math.ceil(high / step - 1e-9) * step)];
 }
 
-/** @type {(range: number[]) => {at: number, label: string}[]} */
+/** @type {(range: number[]) => Tick[]} */
 const numberTicks = ([low, high]) =>
   multiples(low, high, roundStep((high - low) / 5.001)).map((at) => ({ at, label: shortNumber(at || 0) }));
 
-/** @type {(range: number[]) => {at: number, label: string}[]} */
+/** @param {number} time */
+const zoneAt = (time) => 60_000 * new Date(time).getTimezoneOffset();
+
+/** @type {(range: number[]) => Tick[]} */
 function timeTicks([from, to]) {
   const least = (to - from) / 4;
-  const step = TIME_STEPS.map((seconds) => 1000 * seconds).find((ms) => ms >= least);
-  // Labels are round in local time.
-  const zone = 60_000 * new Date(to).getTimezoneOffset();
-  return multiples(from - zone, to - zone, step ?? DAY_MS * Math.ceil(least / DAY_MS)).map((local) => {
-    const format = local % DAY_MS === 0 ? dayOf : least <= 30_000 ? secondOf : minuteOf;
-    return { at: local + zone, label: format(local + zone) };
+  const step =
+    TIME_STEPS.map((seconds) => 1000 * seconds).find((ms) => ms >= least) ?? DAY_MS * Math.ceil(least / DAY_MS);
+  // Labels are round in local time. A change of the clocks shifts only steps of more than an hour.
+  const zone = step > HOUR_MS ? zoneAt : () => zoneAt(to);
+  return multiples(from - zone(from), to - zone(to), step).map((local) => {
+    const at = local + zone(local + zone(local));
+    const format = (at - zoneAt(at)) % DAY_MS === 0 ? dayOf : least <= 30_000 ? secondOf : minuteOf;
+    return { at, label: format(at) };
   });
 }
 
@@ -182,7 +190,7 @@ export function chart(wanted) {
   const drawing = svg(
     "svg",
     { "aria-hidden": "true" },
-    ...numberTicks(yRange).flatMap(({ at, label }) => [
+    ...(upward.ticks ?? numberTicks(yRange)).flatMap(({ at, label }) => [
       svg("line", { x2: "100%", y1: `${y(at)}%`, y2: `${y(at)}%` }),
       svg("text", { x: -6, y: `${y(at)}%`, dy: 4, "text-anchor": "end" }, label),
     ]),
