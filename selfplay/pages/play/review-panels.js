@@ -30,7 +30,7 @@ function drawChances(review) {
     title: "Chance to win",
     series: [...lines, { name: "Costly", mark: "dots", points: dots.sort((a, b) => a.x - b.x) }],
     x: { name: "move", range: [0, positions.length - 1] },
-    y: { range: [0, 100], unit: "%" },
+    y: { range: [0, 100], unit: "%", ticks: [0, 50, 100].map((at) => ({ at, label: `${at}%` })) },
     empty: "Evaluating…",
     marked: cursor,
     onPick: (count) => review.seek(count),
