@@ -140,6 +140,18 @@ def test_charts_are_read_by_pointer_touch_and_keys(page: Page, learned: Server) 
     page.unroute_all(behavior="wait")
 
 
+def test_days_are_labelled_across_a_change_of_the_clocks(page: Page, learned: Server) -> None:
+    page.context.new_cdp_session(page).send("Emulation.setTimezoneOverride", {"timezoneId": "Europe/Berlin"})
+    page.goto(learned.url)
+    labels = page.evaluate("""async () => {
+        const { chart } = await import("/assets/chart.js");
+        const points = [29, 33].map((day) => ({ x: new Date(2030, 2, day).getTime(), y: day }));
+        const figure = chart({ title: "Days", series: [{ name: "day", points }], x: { name: "time", isTime: true } });
+        return [...figure.querySelectorAll("text[dy='16']")].map((label) => label.textContent);
+    }""")
+    assert labels == ["Mar 29", "Mar 30", "Mar 31", "Apr 1", "Apr 2"]
+
+
 def test_a_network_downloads_and_a_game_opens(page: Page, learned: Server, tmp_path: Path) -> None:
     page.goto(f"{learned.url}/#model/1")
     with page.expect_download() as download:
@@ -267,7 +279,8 @@ def test_lists_are_filtered_counted_and_cut(page: Page, voter: Server) -> None:
     follow(page, "Nodes")
     expect(footer).to_contain_text("1 to 50 of 61")
     expect(rows.filter(has_text="down")).to_have_count(0)
-    follow(page, "28 workers are gone")
+    expect(page.get_by_label("state").locator("option")).to_have_text(["Any state", "down (28)", "up (61)"])
+    follow(page, "28 down")
     expect(rows.filter(has_text="down")).to_have_count(28)
     page.get_by_label("Search").fill("w27")
     expect(rows).to_have_count(1)
