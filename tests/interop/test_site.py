@@ -45,7 +45,7 @@ class FileServer:
     """Serves `folder` at `url`, which is not the server's root, and notes the files that it has sent."""
 
     def __init__(self, folder: Path) -> None:
-        self.sent: set[Path] = set()
+        self.sent: list[Path] = []
         sent = self.sent
 
         class Handler(SimpleHTTPRequestHandler):
@@ -53,7 +53,7 @@ class FileServer:
                 super().__init__(*args, directory=folder.parent)
 
             def copyfile(self, source: Any, output: Any) -> None:
-                sent.add(Path(source.name))
+                sent.append(Path(source.name))
                 super().copyfile(source, output)
 
             def log_message(self, *args: Any) -> None:
@@ -142,7 +142,8 @@ def watch_moves(page: Page, url: str, configuration: str) -> None:
     """Opens a game between engines, and waits until the page's link holds two of their moves."""
     game = configuration + "/level7" * int(configuration[-2])
     page.goto(f"{url}#{game}")
-    expect(page).to_have_url(re.compile(f"#{game}/[^/]+/[^/]+"))
+    # `expect` would poll, and the engines would play on meanwhile.
+    page.wait_for_url(re.compile(f"#{game}/[^/]+/[^/]+"), wait_until="commit")
 
 
 def test_the_page_plays_every_configuration(page: Page, host: FileServer) -> None:
@@ -210,12 +211,20 @@ def test_a_search_does_not_hold_up_the_board(page: Page, host: FileServer) -> No
     assert first == "board"
 
 
+def test_a_review_downloads_its_network_once(page: Page, host: FileServer) -> None:
+    # The browser's cache would hide a second download.
+    page.route("**/networks/*", lambda route: route.continue_())
+    page.goto(f"{host.url}#hex8_2p/person/person/P30x2/M30-32/review1")
+    expect(page.locator(".pointer.best")).to_have_count(1)
+    assert sum(path.suffix == ".safetensors" for path in host.sent) == 1
+
+
 def test_one_board_loads_under_2_mb_and_then_plays_offline(page: Page, folder: Path) -> None:
     with closing(FileServer(folder)) as host:
         watch_moves(page, host.url, "hex8_2p")
         expect(page.locator("#site")).to_contain_text("Ready for offline play, with each network that has")
     assert sum(path.suffix == ".safetensors" for path in host.sent) == 1
-    assert sum(len(gzip.compress(path.read_bytes(), 6)) for path in host.sent) < 2_000_000
+    assert sum(len(gzip.compress(path.read_bytes(), 6)) for path in set(host.sent)) < 2_000_000
 
     page.context.new_cdp_session(page).send("Network.clearBrowserCache")
     for address in (host.url, f"{host.url}index.html?from=a-friend"):
