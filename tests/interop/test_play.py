@@ -4,13 +4,27 @@ import random
 import re
 
 import pytest
-from harness import Launcher, Server, accessibility_findings, free_port, wait_for
+from harness import TIMEOUT_SECONDS, Launcher, Server, accessibility_findings, free_port, wait_for
 from playwright.sync_api import Browser, Locator, Page, ViewportSize, expect
 
 CHOICES = "#prompt:not([aria-busy]) + #choices"
 OFFERED = f"#board .target, {CHOICES} [data-move]"
 STEPS_MAX = 1000
 PHONE: ViewportSize = {"width": 390, "height": 664}
+# Playwright's own waits poll up to half a second apart, which a game would pay at every turn.
+COUNT_OFFERED = """([offered, goal, timeoutMs]) => new Promise((resolve, reject) => {
+    const check = () => {
+        const hasArrived = new RegExp(goal).test(document.querySelector("#turn").textContent);
+        const count = document.querySelectorAll(offered).length;
+        if (!hasArrived && !count) return;
+        observer.disconnect();
+        resolve(hasArrived ? 0 : count);
+    };
+    const observer = new MutationObserver(check);
+    observer.observe(document.body, { subtree: true, childList: true, attributes: true, characterData: true });
+    setTimeout(() => reject(new Error("the page offers nothing")), timeoutMs);
+    check();
+})"""
 
 
 @pytest.fixture(scope="module")
@@ -63,8 +77,13 @@ class Finger:
         page.set_viewport_size(PHONE)
 
     def use(self, target: Locator) -> None:
-        x, y, is_hit = target.evaluate(
-            """(element) => {
+        target.wait_for(state="attached")
+        self.tap(target)
+
+    def tap(self, target: Locator) -> None:
+        # Unlike `evaluate`, this takes a single call to the browser.
+        x, y, is_hit = target.evaluate_all(
+            """([element]) => {
               window.tapped = new Promise((resolve) => addEventListener("click", () => resolve(), { once: true }));
               const box = element.getBoundingClientRect();
               const [x, y] = [box.x + box.width / 2, box.y + box.height / 2];
@@ -76,9 +95,8 @@ class Finger:
         # The click follows a moment after the touch.
         self.page.evaluate("tapped")
 
-    def choose_any(self, dice: random.Random) -> None:
-        offered = self.page.locator(OFFERED)
-        self.use(offered.nth(dice.randrange(offered.count())))
+    def choose_any(self, dice: random.Random, count: int) -> None:
+        self.tap(self.page.locator(OFFERED).nth(dice.randrange(count)))
 
 
 class Keys:
@@ -88,25 +106,24 @@ class Keys:
         self.page = page
 
     def use(self, target: Locator) -> None:
-        shortcut = target.get_attribute("aria-keyshortcuts")
+        shortcut, number = target.evaluate("(element) => [element.ariaKeyShortcuts, element.dataset.cell]")
         if shortcut:
             self.page.keyboard.press(shortcut.lower())
             return
-        key = "Tab" if target.get_attribute("data-cell") is None else "n"
+        key = "Tab" if number is None else "n"
         for _ in range(100):
-            if target.evaluate("(element) => element === document.activeElement"):
+            if target.evaluate_all("([element]) => element === document.activeElement"):
                 self.page.keyboard.press("Enter")
                 return
             self.page.keyboard.press(key)
         pytest.fail(f"{key} does not reach {target}")
 
-    def choose_any(self, dice: random.Random) -> None:
+    def choose_any(self, dice: random.Random, _count: int) -> None:
         for key in [*dice.choice(["n", "nn", "p"]), "Enter"]:
             self.page.keyboard.press(key)
 
 
 Hands = Finger | Keys
-by_touch_and_by_keyboard = pytest.mark.parametrize("kind", [Finger, Keys])
 
 
 def choose(hands: Hands, *steps: int | str) -> None:
@@ -127,21 +144,21 @@ def new_game(page: Page, board: str, *players: str) -> None:
     expect(page.get_by_role("dialog")).to_have_count(0)
 
 
-def play_until(hands: Hands, goal: Locator) -> None:
-    """Makes random choices until `goal` appears."""
+def play_until(hands: Hands, goal: str) -> None:
+    """Makes random choices until the prompt or its buttons match the pattern `goal`."""
     dice = random.Random(1)
     for _ in range(STEPS_MAX):
-        hands.page.locator(OFFERED).or_(goal).first.wait_for(state="attached")
-        if goal.count():
+        count = hands.page.evaluate(COUNT_OFFERED, [OFFERED, goal, TIMEOUT_SECONDS * 1000])
+        if not count:
             return
-        hands.choose_any(dice)
+        hands.choose_any(dice, count)
     pytest.fail(f"{goal} did not appear")
 
 
 def play_to_the_end(hands: Hands, server: Server, configuration: str) -> None:
     """Plays Blue until the page names a winner, and checks the result against the game in the page's link."""
     page = hands.page
-    play_until(hands, page.locator('#choices [data-key="Rematch"]'))
+    play_until(hands, "Rematch")
     board = server.request("/v1/board", {"configuration": configuration, "moves": moves_in_link(page)})
     winner, reason = board["winner"], board["explanation"]
     if "enough rings" in reason:
@@ -152,17 +169,22 @@ def play_to_the_end(hands: Hands, server: Server, configuration: str) -> None:
     expect(page.locator("h1")).to_have_text(("You win!", "Orange wins", "Mint wins")[winner - 1])
 
 
+def assert_named_cells_are_numbered(page: Page) -> None:
+    named = set(re.findall(r"\b(?:on|from|to) (\d+)", page.locator("#prompt").inner_text()))
+    assert named and named <= set(page.locator(".number:visible").all_text_contents())
+
+
 def test_a_whole_game_against_the_champions_of_a_node(page: Page, node: Server) -> None:
     page.goto(f"{node.url}/play")
-    new_game(page, "hex8", "person", "level8", "level8")
+    new_game(page, "hex8", "person", "level7", "level7")
     expect(page.locator("#evaluation")).to_contain_text("Engine: champion")
     hands = Keys(page)
     play_to_the_end(hands, node, "hex8_3p")
     choose(hands, "Rematch")
-    expect(page).to_have_url(f"{node.url}/play#hex8_3p/person/level8/level8")
+    expect(page).to_have_url(f"{node.url}/play#hex8_3p/person/level7/level7")
 
 
-@by_touch_and_by_keyboard
+@pytest.mark.parametrize("kind", [Finger, Keys])
 def test_the_five_lessons(page: Page, heuristic: Server, kind: type[Hands]) -> None:
     hands = kind(page)
     page.goto(f"{heuristic.url}/play")
@@ -191,11 +213,11 @@ def test_the_five_lessons(page: Page, heuristic: Server, kind: type[Hands]) -> N
     expect(page).to_have_url(f"{heuristic.url}/play#hex8_2p/person/level3")
 
 
-@by_touch_and_by_keyboard
-def test_a_whole_game_and_its_review(page: Page, heuristic: Server, kind: type[Hands]) -> None:
+@pytest.mark.parametrize(("kind", "seed"), [(Finger, 1), (Keys, 10)])
+def test_a_whole_game_and_its_review(page: Page, heuristic: Server, kind: type[Hands], seed: int) -> None:
     hands, heading = kind(page), page.locator("h1")
-    # The engine's seeds are fixed, so that the game is always the same.
-    page.add_init_script("crypto.getRandomValues = (array) => array.fill(1)")
+    # The engine's seeds are fixed, so that the game is always the same. These give games of under 50 moves.
+    page.add_init_script(f"crypto.getRandomValues = (array) => array.fill({seed})")
     page.goto(f"{heuristic.url}/play#hex8_2p/person/level7")
     play_to_the_end(hands, heuristic, "hex8_2p")
     game = moves_in_link(page)
@@ -207,6 +229,7 @@ def test_a_whole_game_and_its_review(page: Page, heuristic: Server, kind: type[H
     hands.use(button(page, "Next move"))
     choose(hands, "Show the costliest move")
     expect(heading).to_contain_text("was costly")
+    assert_named_cells_are_numbered(page)
     expect(page.locator("#mistakes li")).to_have_count(3)
     assert len((page.locator("#graph polyline").first.get_attribute("points") or "").split()) == len(game) + 1
     chances = re.findall(r"(\d+)% to win instead of (\d+)%", page.locator("#mistakes").inner_text())
@@ -215,7 +238,8 @@ def test_a_whole_game_and_its_review(page: Page, heuristic: Server, kind: type[H
     choose(hands, "Try again")
     expect(heading).to_have_text("Find a better move")
     expect(page.locator(".suggested *")).to_have_count(0)
-    play_until(hands, page.locator("#prompt", has_text=re.compile("Checking your move|chance is now")))
+    assert_named_cells_are_numbered(page)
+    play_until(hands, "Checking your move|chance is now")
     expect(page.locator("#prompt")).to_contain_text(re.compile(r"Blue's chance is now \d+%"))
     expect(page.locator("#mistakes li").first).to_contain_text("hidden while you try")
     assert moves_in_link(page) == game
