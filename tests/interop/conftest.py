@@ -34,8 +34,10 @@ def chromium() -> Iterator[Browser]:
     """The system's Chromium, without a window."""
     path = program("chromium")
     expect.set_options(timeout=TIMEOUT_SECONDS * 1000)
+    # Each new window would otherwise spend over a second of a core on the address bar's hidden popups.
+    options = ["--no-proxy-server", "--disable-gpu", "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup"]
     with sync_playwright() as playwright:
-        yield playwright.chromium.launch(executable_path=path, args=["--no-proxy-server", "--disable-gpu"])
+        yield playwright.chromium.launch(executable_path=path, args=options)
 
 
 @pytest.fixture
