@@ -330,7 +330,7 @@ fn a_merge_needs_a_voters_copy_and_ends_with_its_last_holder() {
 fn the_last_stored_checkpoint_stays_until_another_is_stored() {
     let mut script = Script::new();
     script
-        .line("admit n1 voter ; admit n6 worker ; open n6 slots=1")
+        .line("admit n1 voter ; admit n2 worker ; admit n6 worker ; open n6 slots=1")
         .unwrap();
     script
         .line("submit train hex8_2p yields ; claim s1 1")
@@ -350,7 +350,7 @@ fn the_last_stored_checkpoint_stays_until_another_is_stored() {
         cluster.change(store, FileVerb::Offer(Some(StoreOffer::default())));
     }
     let kept =
-        |cluster: &Cluster| Vec::from_iter((1..=6).filter(|file| cluster.class(*file).is_some()));
+        |cluster: &Cluster| Vec::from_iter((1..=8).filter(|file| cluster.class(*file).is_some()));
     for (file, is_copied, expected) in [
         (5, false, vec![5]),
         (6, false, vec![5, 6]),
@@ -359,13 +359,19 @@ fn the_last_stored_checkpoint_stays_until_another_is_stored() {
         (3, true, vec![1, 3]),
         (4, false, vec![3, 4]),
         (4, false, vec![3, 4]),
+        (7, false, vec![3, 7]),
+        (8, false, vec![3, 8]),
     ] {
         let checkpoint = JobCheckpoint {
             blob: hash(file),
             bytes: 10,
             done: file.into(),
-            // The job ran on the store for a while.
-            holder: NodeId(if file == 1 { 1 } else { RENTAL }),
+            // The job moves between the stores, and the one that it has left may be dead.
+            holder: NodeId(match file {
+                1 => 1,
+                8 => 2,
+                _ => RENTAL,
+            }),
         };
         cluster.apply(Body::Checkpoint {
             job,

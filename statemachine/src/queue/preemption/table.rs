@@ -169,8 +169,8 @@ impl State {
         Ok(self.holder_reply(job, token, held))
     }
 
-    /// Keeps a replaced checkpoint, unless only the earlier one is on a store other than the `writer` of the latest.
-    /// Returns the one that is not kept.
+    /// Keeps a replaced checkpoint, unless only the earlier one is safe on a store. The copy of the latest's `writer`
+    /// is not safe, and neither is that of the machine which the job may just have lost. Returns the one that is not kept.
     fn keep_as_earlier(
         &mut self,
         job: JobId,
@@ -179,7 +179,8 @@ impl State {
     ) -> Option<JobCheckpoint> {
         let is_stored = |checkpoint: &JobCheckpoint| {
             let mut holders = self.holders(checkpoint.blob).into_iter();
-            holders.any(|holder| holder != writer && self.is_store(holder))
+            holders
+                .any(|holder| ![writer, replaced.holder].contains(&holder) && self.is_store(holder))
         };
         match self.preemptions.earlier.get(&job) {
             Some(earlier) if earlier.blob == replaced.blob => None,
