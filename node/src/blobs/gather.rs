@@ -19,9 +19,8 @@ use crate::protocol::{LOCATE_BLOBS_MAX, Located};
 const OBTAIN_MAX: Duration = Duration::from_secs(30);
 /// The rounds after which a job does without optional blobs that their holders refuse.
 const BUSY_ROUNDS: u32 = 3;
-/// A worker retries this often when a voter does not know an input, even one on this disk. The voter may lag, as after
-/// the leader's death, and a network is of no use without the manifest that its answer names.
-const UNKNOWN_ROUNDS: u32 = 8;
+/// A worker asks this often for a network's manifest. The voter that answers may lag, as after the leader's death.
+const MANIFEST_ROUNDS: u32 = 8;
 /// The delay before a blob is located again.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Downloads at a time, which hides the round trips and the syncs of small files.
@@ -41,7 +40,7 @@ pub struct Obtained {
 }
 
 impl BlobAccess {
-    /// Locates segments and models, and downloads the ones that are missing locally.
+    /// Locates blobs, and downloads the ones that are missing locally.
     ///
     /// # Errors
     /// Fails if a blob cannot be downloaded in time.
@@ -51,35 +50,48 @@ impl BlobAccess {
         configuration: Option<&ConfigurationName>,
         wanted: &[BlobHash],
     ) -> anyhow::Result<Obtained> {
-        self.gather(client, configuration, wanted, &[]).await
+        self.fetch_all(client, configuration, wanted, &[], BTreeMap::new())
+            .await
     }
 
-    /// Like [`Self::obtain`], but the `optional` blobs are optional: unavailable ones are listed in
-    /// `Obtained::missing`. They are waited for only while most of them are missing.
+    /// Obtains `networks` with their manifests, and the `optional` blobs that are available. The others are listed in
+    /// `Obtained::missing`, and are waited for only while most of them are missing.
     ///
     /// # Errors
-    /// Fails if a `needed` blob cannot be downloaded in time.
+    /// Fails if a network cannot be downloaded in time.
     pub async fn gather(
+        &self,
+        client: &NodeClient,
+        configuration: Option<&ConfigurationName>,
+        networks: &[BlobHash],
+        optional: &[BlobHash],
+    ) -> anyhow::Result<Obtained> {
+        let mut places = BTreeMap::new();
+        for _ in 0..MANIFEST_ROUNDS {
+            let located = locate(client, configuration, networks, &mut places).await;
+            if located.is_ok() && places.values().all(|place| place.manifest.is_some()) {
+                break;
+            }
+            sleep(PAUSE).await;
+        }
+        self.fetch_all(client, configuration, networks, optional, places)
+            .await
+    }
+
+    /// Fetches in rounds, each of which adds to the known `places`.
+    async fn fetch_all(
         &self,
         client: &NodeClient,
         configuration: Option<&ConfigurationName>,
         needed: &[BlobHash],
         optional: &[BlobHash],
+        mut places: BTreeMap<BlobHash, Located>,
     ) -> anyhow::Result<Obtained> {
         let (mut best, mut end, mut obtained) = (None, Instant::now(), Obtained::default());
         let mut open: Vec<_> = needed.iter().chain(optional).copied().collect();
-        let (mut places, mut silent, mut rounds) = (BTreeMap::new(), BTreeSet::new(), 0);
-        let mut patience = UNKNOWN_ROUNDS;
+        let (mut silent, mut rounds) = (BTreeSet::new(), 0);
         loop {
             let tried = match locate(client, configuration, &open, &mut places).await {
-                Ok(())
-                    if patience > 0 && needed.iter().any(|hash| is_unknown(places.get(hash))) =>
-                {
-                    patience -= 1;
-                    Err(anyhow::anyhow!(
-                        "the voter that answered does not know an input"
-                    ))
-                }
                 Ok(()) => {
                     self.try_each(&open, &places, &mut silent, &mut obtained)
                         .await
@@ -209,12 +221,8 @@ impl BlobAccess {
     }
 }
 
-fn is_unknown(place: Option<&Located>) -> bool {
-    place.is_none_or(|place| place.holders.is_empty() && place.manifest.is_none())
-}
-
 /// Updates the places of all `wanted` blobs. A file that was merged since the last call has left the ledger, but its
-/// holders still serve it, so its place is kept.
+/// holders still serve it, so they are kept. So is a manifest that a voter which lags does not name.
 async fn locate(
     client: &NodeClient,
     configuration: Option<&ConfigurationName>,
@@ -226,8 +234,10 @@ async fn locate(
             .locate(configuration, chunk.to_vec(), deadlines::COMMAND)
             .await?
         {
-            if !place.holders.is_empty() || is_unknown(places.get(&place.blob)) {
-                places.insert(place.blob, place);
+            let known = places.entry(place.blob).or_insert_with(|| place.clone());
+            known.manifest = place.manifest.or(known.manifest);
+            if !place.holders.is_empty() {
+                known.holders = place.holders;
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -41,8 +41,9 @@ struct Leader {
     segments: BTreeMap<BlobHash, NodeId>,
     /// The manifest of every blob.
     manifest: Option<BlobHash>,
-    /// The first answer about places is that of a voter that is behind.
-    is_behind: AtomicBool,
+    /// The answers about places that come from a voter which does not know the manifest, by their numbers.
+    behind: Vec<usize>,
+    places_answered: AtomicUsize,
     /// Claims are never answered.
     is_stuck: bool,
     /// The time between applying a command and answering it.
@@ -90,9 +91,10 @@ impl LocalService for Leader {
                 Request::KeepAlive { .. } => Response::KeptAlive { stop: Vec::new() },
                 Request::WaitWork { .. } => Response::Work { ready: true },
                 Request::Locate { blobs, .. } => {
-                    let knows = !self.is_behind.swap(false, Ordering::Relaxed);
+                    let number = self.places_answered.fetch_add(1, Ordering::Relaxed);
+                    let knows = !self.behind.contains(&number);
                     let located = blobs.into_iter().map(|blob| {
-                        let node = self.segments.get(&blob).filter(|_| knows);
+                        let node = self.segments.get(&blob);
                         let holders = node.map(|node| Holder {
                             node: *node,
                             address: address(*node),
@@ -486,22 +488,22 @@ async fn gather_reports_missing_segments() {
     assert_eq!(MachineFault::of(&error), None, "{error:#}");
 }
 
-/// The worker that trained a network has it on its disk before every voter knows of it.
+/// A worker can have weights on its disk before every voter knows them as a network of this configuration.
 #[tokio::test(start_paused = true)]
 async fn a_voter_that_is_behind_does_not_cost_a_network_its_manifest() {
     let (weights, manifest) = (BlobHash::of(b"weights"), BlobHash::of(b"manifest"));
     let fixture = Fixture::new(Leader {
         segments: [(weights, WORKER)].into(),
         manifest: Some(manifest),
-        is_behind: true.into(),
+        behind: vec![0, 2],
         ..Leader::default()
     });
     for bytes in [b"weights".to_vec(), b"manifest".to_vec()] {
         fixture.blobs.put_bytes(bytes).await.unwrap();
     }
     let (client, wanted) = (fixture.client(), [weights]);
-    let obtained = fixture.blobs.obtain(&client, None, &wanted).await.unwrap();
-    let file = &obtained.manifests[&weights];
+    let obtained = fixture.blobs.gather(&client, None, &wanted, &[]).await;
+    let file = &obtained.unwrap().manifests[&weights];
     assert_eq!(std::fs::read(file).unwrap(), b"manifest");
 }
 
