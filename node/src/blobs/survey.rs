@@ -198,12 +198,17 @@ impl FileSurvey {
                 let latest = checkpoints.entry(owner).or_default();
                 *latest = (record.made, lost.contains(&file)).max(*latest);
             }
-            if is_theirs && others().all(|holder| fleet.store(*holder).is_none()) {
+            let stores = || others().filter_map(|holder| fleet.store(*holder));
+            if is_theirs && stores().next().is_none() {
                 answer.needed_copies += u64::from(record.class().is_protected());
+            }
+            // A store that is drained too may be switched off with them.
+            if is_theirs && stores().all(|store| store.is_draining) {
                 let targets = fleet.targets(file, record, &held);
+                let fetches = |node: &NodeId| stays(node) && !record.holders.contains(node);
                 answer.copying += u64::from(
                     theirs().any(|holder| fleet.is_running(*holder))
-                        && targets.iter().any(|store| stays(&store.node)),
+                        && targets.iter().any(|store| fetches(&store.node)),
                 );
             }
         }

@@ -333,6 +333,25 @@ fn the_risk_counts_sole_copies_until_a_store_has_them() {
 }
 
 #[test]
+fn a_drain_waits_for_files_whose_other_holder_is_drained_too() {
+    let mut world = World::new(&[("a", 1 << 20, true); 3]);
+    world.play(1);
+    world.settle();
+    let holders = world.stores_of(world.files[0]);
+    let copying = |world: &World| {
+        let without = [NodeId(holders[0])].into();
+        let (_, answer) = world.survey().risk(&world.state.file_table(), &without);
+        answer.copying
+    };
+    for (holder, expected) in holders.iter().zip([0, 1]) {
+        world.fleet.stores[*holder as usize - 1].is_draining = true;
+        assert_eq!(copying(&world), expected);
+    }
+    world.settle();
+    assert_eq!(copying(&world), 0);
+}
+
+#[test]
 fn a_checkpoint_that_is_gone_puts_the_earlier_one_at_risk() {
     let mut world = World::new(&[("a", 1 << 20, true); 2]);
     let train = JobSpec::plain(JobKind::Train, "hex8_2p".parse().unwrap(), "{}");
@@ -370,6 +389,11 @@ fn a_checkpoint_that_is_gone_puts_the_earlier_one_at_risk() {
     save(&mut world, 1);
     world.settle();
     save(&mut world, 2);
+    let (found, lost) = (Vec::new(), vec![BlobHash([1; 32])]);
+    world.apply(Body::Files {
+        node: RENTAL,
+        verb: FileVerb::Report { found, lost },
+    });
     let without_stores = |world: &World| {
         let stores = [NodeId(1), NodeId(2)].into();
         let (_, answer) = world.survey().risk(&world.state.file_table(), &stores);
