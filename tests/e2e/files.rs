@@ -244,6 +244,18 @@ fn backs_up(site: &Site, backups: &Path, files: &[String]) {
         (&pruned["deleted"][0], &pruned["deleted_files"]),
         (&first["backup"], &1.into())
     );
+    let plain = json(&site.voter.riftmesh(&["backup", "create", folder, "--json"]));
+    let pruned = json(&offline(&[
+        "backup", "prune", folder, "--keep", "1", "--json",
+    ]));
+    assert_eq!(
+        pruned["kept"],
+        serde_json::json!([second["backup"], plain["backup"]]),
+        "the games stay"
+    );
+    // The restore below is to choose the backup with games.
+    let plain = plain["backup"].as_str().unwrap();
+    fs::remove_file(backups.join(format!("backups/{plain}.json"))).unwrap();
     let drill = succeed(&offline(&[
         "backup",
         "verify",

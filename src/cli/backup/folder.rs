@@ -230,6 +230,15 @@ impl BackupFolder {
         read().with_context(|| format!("cannot read {}", path.display()))
     }
 
+    /// Returns the name of the newest complete backup that has games. One whose manifest is damaged does not count.
+    pub fn newest_with_games(&self) -> anyhow::Result<Option<String>> {
+        let has_games = |name: &String| {
+            let manifest = self.manifest(name);
+            manifest.is_ok_and(|manifest| manifest.is_complete && manifest.has_games)
+        };
+        Ok(self.names()?.into_iter().rfind(has_games))
+    }
+
     /// Finishes a backup, and returns its name.
     pub fn commit(&self, manifest: &BackupManifest) -> anyhow::Result<String> {
         // The files are synced, but not yet the new folders that hold them.

@@ -23,7 +23,7 @@ pub struct PruneArgs {
     /// Folder that `backup create` wrote
     #[arg(value_name = "DIR")]
     folder: PathBuf,
-    /// Number of complete backups to keep; incomplete ones between them stay too
+    /// Number of complete backups to keep; incomplete ones between them stay too, and so does the newest with games
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     keep: u32,
     /// Only say what would be deleted
@@ -46,14 +46,16 @@ struct PruneAnswer {
 pub fn run(args: &PruneArgs) -> anyhow::Result<Exit> {
     let folder = BackupFolder::open(&args.folder, Use::Write)?;
     let (mut answer, mut needed, mut complete) = (PruneAnswer::default(), BTreeSet::new(), 0);
-    answer.deleted = folder.finished_names()?;
-    while complete < args.keep
-        && let Some(name) = answer.deleted.pop()
-    {
-        let manifest = folder.manifest(&name)?;
-        complete += u32::from(manifest.is_complete);
-        needed.extend(manifest.files.into_iter().chain([manifest.snapshot]));
-        answer.kept.insert(0, name);
+    let with_games = folder.newest_with_games()?;
+    for name in folder.finished_names()?.into_iter().rev() {
+        if complete < args.keep || with_games.as_ref() == Some(&name) {
+            let manifest = folder.manifest(&name)?;
+            complete += u32::from(manifest.is_complete);
+            needed.extend(manifest.files.into_iter().chain([manifest.snapshot]));
+            answer.kept.insert(0, name);
+        } else {
+            answer.deleted.insert(0, name);
+        }
     }
     let remove = |path: &std::path::Path| match args.dry_run {
         true => Ok(()),

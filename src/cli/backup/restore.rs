@@ -55,6 +55,13 @@ struct BackupRestoreAnswer {
 pub fn run(args: &RestoreArgs) -> anyhow::Result<Exit> {
     let address = own_address(&args.listen).context("--listen")?;
     let (folder, backup, manifest) = args.chosen.open()?;
+    if !manifest.has_games
+        && let Some(other) = folder.newest_with_games()?
+    {
+        eprint_line(&format!(
+            "warning: {backup} has no games, but {other} does; --backup chooses it"
+        ));
+    }
     let snapshot = folder
         .read(manifest.snapshot)
         .context("choose an older backup with --backup")?;
