@@ -12,7 +12,7 @@ use clap::Args;
 use serde_json::json;
 
 use self::networks::SiteNetwork;
-use self::toolchain::{TARGET, WasmToolchain, build_folder};
+use self::toolchain::{MISSING, TARGET, WasmToolchain, build_folder};
 
 /// A file server sends no policy, so the page has that of `selfplay/src/routes/pages.rs` as far as a page can.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -42,7 +42,7 @@ pub fn run(root: &Path, arguments: &SiteArguments) -> anyhow::Result<()> {
     let out = arguments.out.clone().unwrap_or(root.join("target/site"));
     let networks = networks::read_all(&arguments.networks)?;
     let earlier = earlier_files(&out)?;
-    let module = build_module(root, &WasmToolchain::find(root)?)?;
+    let module = build_module(root, &WasmToolchain::find(root)?.context(MISSING)?)?;
 
     let mut files = page_files(&root.join("selfplay/pages"))?;
     files.insert("riftmesh.wasm".to_owned(), fs::read(module)?);
@@ -70,16 +70,12 @@ pub fn run(root: &Path, arguments: &SiteArguments) -> anyhow::Result<()> {
 /// # Errors
 /// Fails if either finds a fault.
 pub fn check(root: &Path) -> anyhow::Result<()> {
-    match WasmToolchain::find(root) {
-        Ok(toolchain) => {
-            build_module(root, &toolchain)?;
-            toolchain.cargo(root, "clippy", &["--", "-D", "warnings"])
-        }
-        Err(error) => {
-            eprintln!("SKIPPED: the site's WebAssembly: {error:#}");
-            Ok(())
-        }
-    }
+    let Some(toolchain) = WasmToolchain::find(root)? else {
+        eprintln!("SKIPPED: the site's WebAssembly: {MISSING}");
+        return Ok(());
+    };
+    build_module(root, &toolchain)?;
+    toolchain.cargo(root, "clippy", &["--", "-D", "warnings"])
 }
 
 fn build_module(root: &Path, toolchain: &WasmToolchain) -> anyhow::Result<PathBuf> {

@@ -10,7 +10,7 @@ pub const TARGET: &str = "wasm32-unknown-unknown";
 /// The oldest Rust from `rust-version` on for which conda-forge has [`TARGET`].
 const CONDA_VERSION: &str = "1.96.0";
 /// `tests/interop/test_site.py` looks for the first words.
-const MISSING: &str = "no Rust toolchain for WebAssembly: run `rustup target add wasm32-unknown-unknown`, or install \
+pub const MISSING: &str = "no Rust toolchain for WebAssembly: run `rustup target add wasm32-unknown-unknown`, or install \
     micromamba, with which this task gets one from conda-forge";
 
 /// A toolchain that has [`TARGET`].
@@ -20,14 +20,15 @@ pub struct WasmToolchain {
 }
 
 impl WasmToolchain {
-    /// Returns the toolchain in use if it has the target, or else conda-forge's, which is installed once.
+    /// Returns the toolchain in use if it has the target, or else conda-forge's, which is installed once. Returns `None`
+    /// if that needs micromamba and there is none.
     ///
     /// # Errors
-    /// Says how to get a toolchain if there is none.
-    pub fn find(root: &Path) -> anyhow::Result<Self> {
+    /// Fails if the installation does.
+    pub fn find(root: &Path) -> anyhow::Result<Option<Self>> {
         let libraries = ["--print", "target-libdir", "--target", TARGET];
         if Path::new(shell::capture(root, "rustc", &libraries)?.trim()).is_dir() {
-            return Ok(Self { programs: None });
+            return Ok(Some(Self { programs: None }));
         }
         let tools = root.join("target/tools");
         std::fs::create_dir_all(&tools)?;
@@ -37,16 +38,19 @@ impl WasmToolchain {
         let prefix = tools.join(format!("rust-{CONDA_VERSION}"));
         let finished = prefix.join("installed");
         if !finished.exists() {
+            if shell::capture(root, "micromamba", &["--version"]).is_err() {
+                return Ok(None);
+            }
             // An interrupted installation leaves a folder that micromamba may refuse.
             if prefix.exists() {
                 std::fs::remove_dir_all(&prefix)?;
             }
-            install(root, &prefix).context(MISSING)?;
+            install(root, &prefix).context("cannot install Rust from conda-forge")?;
             std::fs::write(finished, "")?;
         }
-        Ok(Self {
+        Ok(Some(Self {
             programs: Some(prefix.join("bin")),
-        })
+        }))
     }
 
     /// Runs cargo's `command` on the site's module. It builds in [`build_folder`].
@@ -97,5 +101,5 @@ fn install(root: &Path, prefix: &Path) -> anyhow::Result<()> {
     let mut arguments: Vec<&str> = create.split(' ').collect();
     arguments.push(&prefix);
     arguments.extend(packages.iter().map(String::as_str));
-    shell::run(root, "micromamba", &arguments, &[], "it is not on PATH")
+    shell::run(root, "micromamba", &arguments, &[], "install it")
 }
