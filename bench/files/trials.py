@@ -88,9 +88,10 @@ def churn(site: Site, minutes: int = 60) -> dict[str, object]:
     logs = "".join(worker.log() for worker in (*workers, steady))
     in_time = 100 * sum(delays.get(name, 11) <= 10 for name in due) / len(due)
     # A job that waits says so every second. Games are optional inputs; networks and checkpoints are needed ones.
-    waits = re.findall(r"inputs are unavailable.* needed=(\d+)", logs)
+    waits = logs.count("inputs are unavailable")
+    for_games = len(re.findall(r"inputs are unavailable.* error=blob .* needed=0", logs))
     return {
-        "passed": not lost and in_time >= 99 and fullest <= BUDGET and "0" not in waits,
+        "passed": not lost and in_time >= 99 and fullest <= BUDGET and not for_games and waits <= minutes,
         "workers wiped": wiped,
         "stores wiped": len(replacements),
         "segments": len(due),
@@ -100,8 +101,8 @@ def churn(site: Site, minutes: int = 60) -> dict[str, object]:
         "two copies within 10 s, %": round(in_time, 2),
         "longest delay, s": round(max(delays.values()), 1),
         "longest time between networks, s": round(max(b - a for a, b in zip(times, times[1:], strict=False))),
-        "seconds waited for games": waits.count("0"),
-        "seconds waited for a network or checkpoint": len(waits) - waits.count("0"),
+        "seconds waited for games": for_games,
+        "seconds waited for a network, a checkpoint or a voter": waits - for_games,
         "merged files": len(merged),
         "fullest store, % of budget": round(100 * fullest / BUDGET),
     }
