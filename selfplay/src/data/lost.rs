@@ -41,7 +41,7 @@ fn champion(state: &State, facts: &HealthFacts, loss: &ConfigurationLoss) -> Opt
         name.as_str(),
         format!("no running node has network {number}, the champion of {name}: {why}"),
         format!(
-            "{first}rsync `files/` of a backup into a voter's `blobs/`, or `riftmesh model import` an export of it; without either, \
+            "{first}`rsync -rt` the `files/` of a backup into a voter's `blobs/`, or `riftmesh model import` an export of it; without either, \
              `riftmesh model rollback` to an earlier champion"
         ),
     ))
