@@ -80,6 +80,7 @@ struct FleetTotals {
     on_gpus: u32,
     /// The memory of the largest GPU that gets such jobs.
     largest_gpu_mib: Option<u32>,
+    has_reliable_gpu: bool,
 }
 
 impl FleetTotals {
@@ -93,6 +94,8 @@ impl FleetTotals {
             without_gpus: cpus.map(anywhere).sum(),
             on_gpus: workers.iter().map(on_gpus).sum(),
             largest_gpu_mib: gpus.map(|worker| worker.session.gpu_memory_mib).max(),
+            has_reliable_gpu: (workers.iter())
+                .any(|worker| worker.is_reliable && on_gpus(worker) > 0),
         }
     }
 }
@@ -165,8 +168,7 @@ impl Fleet {
 
     /// Returns the device for a training or a match.
     pub fn device(&self, kind: JobKind, policy: DevicePolicy) -> DeviceNeed {
-        let has_gpu = self.reliable(kind, DeviceNeed::Cuda).next().is_some();
-        match (policy, has_gpu) {
+        match (policy, self.totals[&kind].has_reliable_gpu) {
             (DevicePolicy::Cuda, _) | (DevicePolicy::Auto, true) => DeviceNeed::Cuda,
             (DevicePolicy::Any, _) | (DevicePolicy::Auto, false) => DeviceNeed::Any,
         }
