@@ -8,10 +8,11 @@ use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::level::BASE_LEVEL;
-use riftmesh_statemachine::reply::Reply;
+use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_statemachine::rotation::RotationVerb;
 use riftmesh_statemachine::trust::TrustVerb;
 use riftmesh_transport::link::BoxFuture;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::roster;
@@ -36,21 +37,38 @@ pub trait Planner: Send {
 pub struct Proposer {
     raft: RaftNode,
     watched: WatchedLoop,
+    /// Submissions are held back until then. A refusal is an entry too, and would start the next round at once.
+    full_until: Mutex<Instant>,
 }
 
 impl Proposer {
+    fn new(raft: RaftNode, watched: WatchedLoop) -> Self {
+        Self {
+            raft,
+            watched,
+            full_until: Mutex::new(Instant::now()),
+        }
+    }
+
     /// Proposes a command. Returns true if it was committed, even if it was refused.
     pub async fn propose(&self, body: Body) -> bool {
         // A round with many proposals can be long without hanging.
         self.watched.step();
-        let words = format!("{body:?}");
+        let is_submission = matches!(body, Body::Submit(_) | Body::SubmitTasks { .. });
+        if is_submission && Instant::now() < *self.full_until.lock().await {
+            return false;
+        }
+        let words = body.to_string();
         match self
             .raft
             .propose(Command { origin: None, body }, PROPOSE_TIMEOUT)
             .await
         {
             Ok((_, Reply::Refused(refusal))) => {
-                tracing::warn!(%refusal, command = words, "a scheduler command was refused")
+                tracing::warn!(%refusal, command = words, "a scheduler command was refused");
+                if is_submission && let Refusal::Full { retry_after, .. } = refusal {
+                    *self.full_until.lock().await = Instant::now() + retry_after.duration();
+                }
             }
             Ok((_, Reply::Judged { verdict, .. })) => tracing::info!(?verdict, "judged"),
             Ok(_) => {}
@@ -91,10 +109,7 @@ impl Scheduler {
         workload: impl Fn() -> Option<Box<dyn Planner>> + Sync,
     ) {
         let mut leadership = Leadership::new(self.raft.clone());
-        let proposer = Proposer {
-            raft: self.raft.clone(),
-            watched: watchdog.watch("the scheduler"),
-        };
+        let proposer = Proposer::new(self.raft.clone(), watchdog.watch("the scheduler"));
         let (mut applied, mut planned, mut planner) = (self.raft.applied(), None, None);
         loop {
             let (begun, mut rest) = (Instant::now(), Duration::ZERO);
@@ -196,4 +211,75 @@ fn raise_to_base_level(state: &State) -> impl Iterator<Item = Body> {
         let advertised: Vec<_> = voters.map(|node| node.record.id).collect();
         (!advertised.is_empty()).then_some(Body::UpgradeTo { level, advertised })
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
+
+    use riftmesh_base::{Seed, SystemClock};
+    use riftmesh_raft::{RaftSettings, RaftStore, RaftTimings};
+    use riftmesh_statemachine::job::{JobKind, JobSpec};
+    use riftmesh_statemachine::roster::NodeRecord;
+    use riftmesh_statemachine::terms::TenantShare;
+    use riftmesh_transport::memory::MemoryNetwork;
+
+    use super::*;
+
+    async fn lone_leader() -> Proposer {
+        let (node, address) = (NodeId(1), ([127, 0, 0, 1], 1).into());
+        let settings = RaftSettings {
+            node,
+            store: RaftStore::in_memory(),
+            timings: RaftTimings::default(),
+        };
+        let link = MemoryNetwork::new(Seed(1)).link(node, address);
+        let raft = RaftNode::open(settings, link, Arc::new(SystemClock::start()));
+        let raft = raft.await.unwrap();
+        let voters = BTreeMap::from([(node, address.to_string())]);
+        raft.initialize(voters).await.unwrap();
+        while !raft.status().leads() {
+            sleep(ROUND).await;
+        }
+        let proposer = Proposer::new(raft, Watchdog::default().watch("a test"));
+        let voter = NodeRecord {
+            id: node,
+            name: "a".to_owned(),
+            role: Role::Voter,
+            address: address.to_string(),
+        };
+        assert!(proposer.propose(Body::AdmitNode(voter)).await);
+        let upgrades: Vec<_> =
+            (proposer.raft).read(|_, state| raise_to_base_level(state).collect());
+        for body in upgrades {
+            assert!(proposer.propose(body).await);
+        }
+        proposer
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_queue_gets_no_submissions_until_it_asks_for_them() {
+        let (proposer, tenant) = (lone_leader().await, "lab".to_owned());
+        let job = JobSpec::plain(JobKind::Evaluate, "hex8_2p".parse().unwrap(), "{}");
+        let Body::Submit(mut submission) = Body::submit(vec![job; 2]) else {
+            panic!("jobs are submitted with `Submit`");
+        };
+        for job in &mut submission.jobs {
+            job.request.terms.tenant.clone_from(&tenant);
+        }
+        let share = Some(TenantShare {
+            weight: 1,
+            jobs_live_max: Some(1),
+            slots_max: None,
+        });
+        assert!(proposer.propose(Body::SetTenant { tenant, share }).await);
+
+        let submit = || proposer.propose(Body::Submit(submission.clone()));
+        assert!(submit().await, "the refusal is committed");
+        assert!(!submit().await);
+        assert!(proposer.propose(Body::Tick).await);
+        sleep(Duration::from_secs(60)).await;
+        assert!(submit().await);
+    }
 }
