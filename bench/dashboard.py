@@ -41,6 +41,8 @@ VIEWS = {
     "learning/hex8_2p": "[role=slider]",
     "models": "tbody tr",
 }
+# Each load gets a new window, which would spend over a second of a core on the address bar's hidden popups.
+CHROMIUM_OPTIONS = ["--no-proxy-server", "--disable-gpu", "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup"]
 LOADS = 3
 REPLAYS = 2
 IDLE_SECONDS = 10
@@ -135,7 +137,7 @@ def main() -> None:
     args = parser.parse_args()
     chromium = shutil.which("chromium") or sys.exit("chromium is not on PATH")
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=chromium, args=["--no-proxy-server", "--disable-gpu"])
+        browser = playwright.chromium.launch(executable_path=chromium, args=CHROMIUM_OPTIONS)
         print("| View | Usable after | Requests | Of the leader's core | Without a tab | State at the end |")
         print("|---|---|---|---|---|---|")
         for view in args.view or VIEWS:
