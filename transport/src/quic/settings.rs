@@ -89,6 +89,9 @@ const UNI_STREAMS_MAX: u32 = 64;
 /// The flow control windows of a stream and a connection. For comparison, 1 Gbit/s at a 100 ms RTT needs 12 MB.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
+/// The bytes that a connection buffers until they are acknowledged. Each slow or vanished receiver of files costs this
+/// much memory.
+const SEND_WINDOW_BYTES: u64 = 16 << 20;
 /// The send window of a gossip connection. It is small because a view can be megabytes, and the response to a ping
 /// waits behind the data in flight.
 const GOSSIP_WINDOW_BYTES: u64 = 1 << 20;
@@ -124,7 +127,7 @@ fn transport(timeouts: &Timeouts) -> TransportConfig {
         .max_concurrent_uni_streams(VarInt::from_u32(UNI_STREAMS_MAX))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES))
-        .send_window(u64::from(CONNECTION_WINDOW_BYTES))
+        .send_window(SEND_WINDOW_BYTES)
         .datagram_receive_buffer_size(Some(DATAGRAM_BUFFER_BYTES))
         .datagram_send_buffer_size(DATAGRAM_BUFFER_BYTES);
     let mut path = MtuDiscoveryConfig::default();
