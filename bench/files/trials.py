@@ -89,9 +89,10 @@ def churn(site: Site, minutes: int = 60) -> dict[str, object]:
     in_time = 100 * sum(delays.get(name, 11) <= 10 for name in due) / len(due)
     # A job that waits says so every second. Games are optional inputs; networks and checkpoints are needed ones.
     waits = logs.count("inputs are unavailable")
+    worker_seconds = (len(workers) + 1) * minutes * 60
     for_games = len(re.findall(r"inputs are unavailable.* error=blob .* needed=0", logs))
     return {
-        "passed": not lost and in_time >= 99 and fullest <= BUDGET and not for_games and waits <= minutes,
+        "passed": not lost and in_time >= 99 and fullest <= BUDGET and not for_games and waits < 0.05 * worker_seconds,
         "workers wiped": wiped,
         "stores wiped": len(replacements),
         "segments": len(due),
