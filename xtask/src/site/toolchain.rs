@@ -20,8 +20,8 @@ pub struct WasmToolchain {
 }
 
 impl WasmToolchain {
-    /// Returns the toolchain in use if it has the target, or else conda-forge's, which is installed once. Returns `None`
-    /// if that needs micromamba and there is none.
+    /// Returns the toolchain in use if it has the target, or else conda-forge's, which is installed once. Returns
+    /// `None` if that needs micromamba and there is none.
     ///
     /// # Errors
     /// Fails if the installation does.

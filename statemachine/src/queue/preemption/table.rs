@@ -170,7 +170,8 @@ impl State {
     }
 
     /// Keeps a replaced checkpoint, unless only the earlier one is safe on a store. The copy of the latest's `writer`
-    /// is not safe, and neither is that of the machine which the job may just have lost. Returns the one that is not kept.
+    /// is not safe, and neither is that of the machine which the job may just have lost.
+    /// Returns the one that is not kept.
     fn keep_as_earlier(
         &mut self,
         job: JobId,
