@@ -24,9 +24,10 @@ import tempfile
 import time
 import urllib.request
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
+from urllib.error import HTTPError
 
 from playwright.sync_api import Browser, sync_playwright
 
@@ -101,7 +102,8 @@ def replay(pid: int, requests: list[str]) -> tuple[float, float]:
     idle = (processor_seconds(pid) - before) / IDLE_SECONDS
     before, begun = processor_seconds(pid), time.monotonic()
     for request in requests * REPLAYS:
-        with OPENER.open(request, timeout=120) as response:
+        # The workers have no process, so a request for their logs is refused.
+        with suppress(HTTPError), OPENER.open(request, timeout=120) as response:
             response.read()
     return (processor_seconds(pid) - before - idle * (time.monotonic() - begun)) / REPLAYS, idle
 
