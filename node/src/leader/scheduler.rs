@@ -37,8 +37,9 @@ pub trait Planner: Send {
 pub struct Proposer {
     raft: RaftNode,
     watched: WatchedLoop,
-    /// Submissions are held back until then. A refusal is an entry too, and would start the next round at once.
-    full_until: Mutex<Instant>,
+    /// Submissions of at least this many jobs are held back until then. A refusal is an entry too, and would start the
+    /// next round at once.
+    refused: Mutex<(usize, Instant)>,
 }
 
 impl Proposer {
@@ -46,7 +47,7 @@ impl Proposer {
         Self {
             raft,
             watched,
-            full_until: Mutex::new(Instant::now()),
+            refused: Mutex::new((0, Instant::now())),
         }
     }
 
@@ -54,8 +55,13 @@ impl Proposer {
     pub async fn propose(&self, body: Body) -> bool {
         // A round with many proposals can be long without hanging.
         self.watched.step();
-        let is_submission = matches!(body, Body::Submit(_) | Body::SubmitTasks { .. });
-        if is_submission && Instant::now() < *self.full_until.lock().await {
+        let jobs = match &body {
+            Body::Submit(submission) => Some(submission.jobs.len()),
+            Body::SubmitTasks { jobs, .. } => Some(jobs.len()),
+            _ => None,
+        };
+        let (too_many, until) = *self.refused.lock().await;
+        if jobs.is_some_and(|jobs| jobs >= too_many) && Instant::now() < until {
             return false;
         }
         let words = body.to_string();
@@ -66,8 +72,8 @@ impl Proposer {
         {
             Ok((_, Reply::Refused(refusal))) => {
                 tracing::warn!(%refusal, command = words, "a scheduler command was refused");
-                if is_submission && let Refusal::Full { retry_after, .. } = refusal {
-                    *self.full_until.lock().await = Instant::now() + retry_after.duration();
+                if let (Some(jobs), Refusal::Full { retry_after, .. }) = (jobs, refusal) {
+                    *self.refused.lock().await = (jobs, Instant::now() + retry_after.duration());
                 }
             }
             Ok((_, Reply::Judged { verdict, .. })) => tracing::info!(?verdict, "judged"),
@@ -278,7 +284,9 @@ mod tests {
         let submit = || proposer.propose(Body::Submit(submission.clone()));
         assert!(submit().await, "the refusal is committed");
         assert!(!submit().await);
-        assert!(proposer.propose(Body::Tick).await);
+        let mut smaller = submission.clone();
+        smaller.jobs.truncate(1);
+        assert!(proposer.propose(Body::Submit(smaller)).await);
         sleep(Duration::from_secs(60)).await;
         assert!(submit().await);
     }
