@@ -19,8 +19,8 @@ use crate::protocol::{LOCATE_BLOBS_MAX, Located};
 const OBTAIN_MAX: Duration = Duration::from_secs(30);
 /// The rounds after which a job does without optional blobs that their holders refuse.
 const BUSY_ROUNDS: u32 = 3;
-/// A worker asks this often for a network's manifest. The voter that answers may lag, as after the leader's death.
-const MANIFEST_ROUNDS: u32 = 8;
+/// The time for asking again for a network's manifest. The voter that answers may lag, as after the leader's death.
+const MANIFEST_WAIT: Duration = Duration::from_secs(15);
 /// The delay before a blob is located again.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Downloads at a time, which hides the round trips and the syncs of small files.
@@ -66,12 +66,14 @@ impl BlobAccess {
         networks: &[BlobHash],
         optional: &[BlobHash],
     ) -> anyhow::Result<Obtained> {
-        let mut places = BTreeMap::new();
-        for _ in 0..MANIFEST_ROUNDS {
+        let (mut places, end) = (BTreeMap::new(), Instant::now() + MANIFEST_WAIT);
+        while Instant::now() < end {
             let located = locate(client, configuration, networks, &mut places).await;
             if located.is_ok() && places.values().all(|place| place.manifest.is_some()) {
                 break;
             }
+            let error = located.err().map(|error| error.to_string());
+            tracing::info!(error, "inputs are unavailable; asking again for a manifest");
             sleep(PAUSE).await;
         }
         self.fetch_all(client, configuration, networks, optional, places)
