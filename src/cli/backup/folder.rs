@@ -230,13 +230,15 @@ impl BackupFolder {
         read().with_context(|| format!("cannot read {}", path.display()))
     }
 
-    /// Returns the name of the newest complete backup that has games. One whose manifest is damaged does not count.
+    /// Returns the name of the newest complete backup that has games.
     pub fn newest_with_games(&self) -> anyhow::Result<Option<String>> {
-        let has_games = |name: &String| {
-            let manifest = self.manifest(name);
-            manifest.is_ok_and(|manifest| manifest.is_complete && manifest.has_games)
-        };
-        Ok(self.names()?.into_iter().rfind(has_games))
+        for name in self.names()?.into_iter().rev() {
+            let manifest = self.manifest(&name)?;
+            if manifest.is_complete && manifest.has_games {
+                return Ok(Some(name));
+            }
+        }
+        Ok(None)
     }
 
     /// Finishes a backup, and returns its name.

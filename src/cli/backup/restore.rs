@@ -55,11 +55,12 @@ struct BackupRestoreAnswer {
 pub fn run(args: &RestoreArgs) -> anyhow::Result<Exit> {
     let address = own_address(&args.listen).context("--listen")?;
     let (folder, backup, manifest) = args.chosen.open()?;
+    // Another backup's damaged manifest must not stop this restore.
     if !manifest.has_games
-        && let Some(other) = folder.newest_with_games()?
+        && let Ok(Some(other)) = folder.newest_with_games()
     {
         eprint_line(&format!(
-            "warning: {backup} has no games, but {other} does; --backup chooses it"
+            "warning: {backup} has no games, but {other} does; restore it with --backup and an empty --dir"
         ));
     }
     let snapshot = folder
