@@ -70,7 +70,7 @@ impl FleetWorker {
     }
 }
 
-/// What all workers together offer to one kind of job.
+/// The capacity of all workers for one kind of job is added up here, once a round.
 #[derive(Debug, Clone, Copy)]
 struct FleetTotals {
     /// The number of jobs that can run at once if they need no GPU.
