@@ -1,6 +1,6 @@
 //! The HTTP client. It tries nodes in turn under one overall deadline.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read};
 use std::time::{Duration, Instant};
 
 use riftmesh_base::TraceId;
@@ -254,10 +254,19 @@ impl Asker {
         path: &str,
         bytes: &[u8],
     ) -> Result<Envelope<T>, AskError> {
+        self.upload_within(path, bytes, FILE_DEADLINE)
+    }
+
+    pub(super) fn upload_within<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        bytes: &[u8],
+        deadline: Duration,
+    ) -> Result<Envelope<T>, AskError> {
         let call = Call {
             path,
             changes: true,
-            deadline: Some(FILE_DEADLINE),
+            deadline: Some(deadline),
             send: &|url, left| {
                 let request = self
                     .agent
@@ -294,6 +303,42 @@ impl Asker {
             read: &|mut response| response.body_mut().with_config().limit(max).read_to_vec(),
         };
         Ok(self.call(&call)?.0)
+    }
+
+    /// Opens a file from `offset` on. Reading fails after the deadline of a download, and the caller then goes on.
+    pub(super) fn download_from(
+        &self,
+        path: &str,
+        offset: u64,
+    ) -> Result<impl Read + use<>, AskError> {
+        let call = Call {
+            path,
+            changes: false,
+            deadline: None,
+            send: &|url, _| {
+                let request = self
+                    .agent
+                    .get(url)
+                    .header("range", format!("bytes={offset}-"));
+                self.prepare(request, FILE_DEADLINE).call()
+            },
+            read: &|response| match response.status() {
+                // A proxy that ignores the range would send the file's beginning.
+                StatusCode::OK if offset > 0 => Err(ureq::Error::StatusCode(200)),
+                _ => Ok(response.into_body().into_reader()),
+            },
+        };
+        Ok(self.call(&call)?.0)
+    }
+
+    /// Returns a client that begins `turn` addresses later.
+    pub(super) fn rotated(&self, turn: usize) -> Self {
+        let mut asker = self.clone();
+        if let Ok(addresses) = &mut asker.addresses {
+            let first = turn % addresses.len().max(1);
+            addresses.rotate_left(first);
+        }
+        asker
     }
 
     /// Opens a streaming response from the first node that accepts the request. Reading has no deadline.

@@ -46,6 +46,7 @@ mod failures;
 mod http;
 mod patience;
 pub mod policy;
+mod tasks;
 
 use riftmesh_statemachine::reply::Refusal;
 
@@ -53,6 +54,7 @@ pub use access::{CA_VARIABLE, KEY_VARIABLE, TrustRoots, read_key};
 pub use address::parse_addresses;
 pub use http::{AskError, Asker};
 pub use patience::RatePatience;
+pub use tasks::TaskClient;
 
 /// A failed call, classified by its possible effect. The refusal `R` is a typed value between nodes and a string over
 /// HTTP.

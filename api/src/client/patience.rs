@@ -53,12 +53,17 @@ impl RatePatience {
         if !self.progress.has_waited.swap(true, Ordering::Relaxed) || pause >= LONG_PAUSE {
             (self.announce)(pause);
         }
-        let began = Instant::now();
-        // A parked thread may wake early.
-        while let Some(left) = pause.checked_sub(began.elapsed()) {
-            std::thread::park_timeout(left);
-        }
+        sleep(pause);
         true
+    }
+}
+
+/// Blocks the thread for a time that has no event to wait for.
+pub(super) fn sleep(pause: Duration) {
+    let began = Instant::now();
+    // A parked thread may wake early.
+    while let Some(left) = pause.checked_sub(began.elapsed()) {
+        std::thread::park_timeout(left);
     }
 }
 

@@ -1,0 +1,130 @@
+//! The bodies of requests about tasks.
+
+use std::time::Duration;
+
+use riftmesh_base::JobId;
+use riftmesh_statemachine::job::DeviceNeed;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::{TASKS_NAMED_MAX, UploadedFolder, UploadedItems};
+
+/// A job or an array as a user writes it. An array has one of `count`, `items` and `items_upload`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(example = json!({"task": "resize", "params": {"width": 800}, "name": "photo-17"}))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct TaskText {
+    /// The name under which workers offer the program.
+    pub task: String,
+    /// The parameters, which only the program understands. The default is `{}`.
+    pub params: Option<Value>,
+    /// Makes the request safe to repeat: within a tenant, the same name gives the same job for as long as it is kept.
+    pub name: Option<String>,
+    /// The files of the input folder.
+    pub input: Option<UploadedFolder>,
+    /// Outputs of other jobs for the input folder. The job waits for those jobs.
+    #[serde(default)]
+    pub input_from: Vec<OutputOf>,
+    /// The jobs and arrays that must be done first.
+    #[serde(default)]
+    pub after: Vec<JobId>,
+    /// Higher runs first. The default is 100.
+    pub priority: Option<u8>,
+    /// The number of a worker's slots that the job uses. The default is 1.
+    #[schemars(range(min = 1))]
+    pub slots: Option<u16>,
+    /// The device that the job needs.
+    pub device: Option<DeviceNeed>,
+    /// The labels that its worker must have.
+    #[serde(default)]
+    pub labels: Vec<String>,
+    /// The tenant that owns the job. A key that is not an admin's has only its own.
+    pub tenant: Option<String>,
+    /// The time after which an attempt fails, such as `45m`.
+    #[serde(default, with = "typed_duration")]
+    #[schemars(with = "Option<String>")]
+    pub time_limit: Option<Duration>,
+    /// The number of failed attempts after which the job is dead. The default is 3.
+    #[schemars(range(min = 1))]
+    pub attempts: Option<u32>,
+    /// The delay before the first retry, which doubles for each further one. The default is `1s`.
+    #[serde(default, with = "typed_duration")]
+    #[schemars(with = "Option<String>")]
+    pub backoff: Option<Duration>,
+    /// The time for which results, files and logs stay after the end, such as `7d`.
+    #[serde(default, with = "typed_duration")]
+    #[schemars(with = "Option<String>")]
+    pub keep: Option<Duration>,
+    /// True if more urgent jobs may preempt it.
+    #[serde(default)]
+    pub gives_way: bool,
+    /// Makes an array of this many members, which differ only by their index.
+    pub count: Option<u64>,
+    /// Makes an array with one member per item.
+    pub items: Option<Vec<Value>>,
+    /// Makes an array with one member per line of an uploaded file.
+    pub items_upload: Option<UploadedItems>,
+    /// Files for single members. Member 7 finds `7/photo.jpg` as `photo.jpg` in its input folder.
+    pub item_files: Option<UploadedFolder>,
+    /// The number of failed members that an array tolerates.
+    pub max_fails: Option<u64>,
+    /// True to get events for all members of an array, and not only for those that fail.
+    #[serde(default)]
+    pub member_events: bool,
+}
+
+/// Another job's output as an input.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct OutputOf {
+    /// The job that makes the output.
+    pub job: JobId,
+    /// One file of that output. The default is all of them.
+    pub name: Option<String>,
+}
+
+impl OutputOf {
+    /// Names one file of a job's output, or all of them.
+    pub fn new(job: JobId, name: Option<String>) -> Self {
+        Self { job, name }
+    }
+}
+
+/// The body of `POST /v1/tasks/wait`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct WaitRequest {
+    /// The jobs and arrays to wait for.
+    #[schemars(length(max = TASKS_NAMED_MAX))]
+    pub ids: Vec<JobId>,
+    /// The longest time to wait, such as `30s`.
+    #[serde(default, with = "typed_duration")]
+    #[schemars(with = "Option<String>")]
+    pub wait: Option<Duration>,
+}
+
+/// Durations as people type them.
+mod typed_duration {
+    use riftmesh_base::duration::parse_duration_or_zero;
+    use serde::de::Error;
+    use serde::{Deserializer, Serializer};
+
+    use super::{Deserialize, Duration, Serialize};
+
+    pub fn serialize<S: Serializer>(time: &Option<Duration>, to: S) -> Result<S::Ok, S::Error> {
+        time.map(|time| format!("{}ms", time.as_millis()))
+            .serialize(to)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
+        let parse = |text: String| {
+            parse_duration_or_zero(&text)
+                .map_err(|reason| D::Error::custom(format!("`{text}` is invalid: {reason}")))
+        };
+        Option::deserialize(from)?.map(parse).transpose()
+    }
+}
