@@ -93,6 +93,7 @@ fn worker(number: u64) -> [Body; 3] {
             session: SessionId(number),
             kinds: vec![JobKind::Evaluate],
             jobs_max: SLOTS,
+            ahead: Default::default(),
         },
     ]
 }

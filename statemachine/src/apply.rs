@@ -97,6 +97,7 @@ impl State {
                 session,
                 kinds,
                 jobs_max,
+                ..
             } => return self.claim(context, *session, kinds, *jobs_max),
             Body::Progress {
                 job,

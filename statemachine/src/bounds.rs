@@ -131,6 +131,21 @@ pub const AUTHORITY_BYTES_MAX: usize = 4 << 10;
 /// The longest grace period of a drain.
 pub const DRAIN_GRACE_MAX: Millis = Millis::from_secs(30 * 24 * 3_600);
 
+/// The maximum number of parts of a task's input folder.
+pub const INPUTS_MAX: usize = 64;
+/// The time for which a task's results stay, unless its submission names another.
+pub const KEEP_DEFAULT: Millis = Millis::from_secs(7 * 24 * 3_600);
+/// The shortest time for which a task's results stay.
+pub const KEEP_MIN: Millis = Millis(1_000);
+/// The longest time for which a task's results stay.
+pub const KEEP_MAX: Millis = Millis::from_secs(365 * 24 * 3_600);
+/// The maximum length of a task's result or error.
+pub const RESULT_BYTES_MAX: usize = 4 << 10;
+/// The maximum length of a log that is kept in the state.
+pub const LOG_TEXT_BYTES_MAX: usize = 2 << 10;
+/// The maximum number of members of an array.
+pub const MEMBERS_MAX: u32 = 10_000_000;
+
 /// The caps of the maps in the state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bounds {

@@ -84,6 +84,7 @@ impl Cluster {
                 session: SessionId(1),
                 kinds: JobKind::ALL.to_vec(),
                 jobs_max: 64,
+                ahead: Default::default(),
             });
             for job in reply.granted().unwrap() {
                 let length = Millis::from_secs(job.grant.spec.payload.parse().unwrap());

@@ -188,6 +188,7 @@ fn duplicate_kinds_in_a_claim_are_ignored() {
             session: SessionId(1),
             kinds,
             jobs_max: 1_000,
+            ahead: Default::default(),
         };
         apply(&mut state, claim)
     });

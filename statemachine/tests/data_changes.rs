@@ -242,6 +242,7 @@ fn granted(state: &mut State, jobs: usize, device: DeviceNeed, terms: Terms) -> 
         session: SessionId(1),
         kinds: JobKind::ALL.to_vec(),
         jobs_max: 8,
+        ahead: Default::default(),
     };
     let grants = apply(state, claim).granted().unwrap().len();
     assert_survives_a_snapshot(state);

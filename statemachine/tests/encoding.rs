@@ -179,6 +179,7 @@ fn bodies() -> Vec<Body> {
             session: SessionId(9),
             kinds: JobKind::ALL.to_vec(),
             jobs_max: 4,
+            ahead: Default::default(),
         },
         Body::Progress {
             job,

@@ -46,6 +46,7 @@ fn a_key_does_not_make_a_job_the_planners() {
         session: SessionId(1),
         kinds: vec![JobKind::Train],
         jobs_max: 3,
+        ahead: Default::default(),
     };
     let origin = Origin { client: 1, seq: 1 };
     let command = Command {

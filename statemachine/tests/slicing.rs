@@ -82,6 +82,7 @@ fn claim(state: &mut State) -> Vec<u64> {
         session: SessionId(1),
         kinds: JobKind::ALL.to_vec(),
         jobs_max: 9,
+        ahead: Default::default(),
     };
     let granted = apply(state, claim).granted().unwrap();
     granted.iter().map(|job| job.grant.job.0).collect()

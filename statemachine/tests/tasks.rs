@@ -59,6 +59,7 @@ fn claim(state: &mut State, session: u64) -> Vec<GrantedJob> {
         session: SessionId(session),
         kinds: JobKind::ALL.to_vec(),
         jobs_max: 4,
+        ahead: Default::default(),
     };
     apply_from(state, Some(origin), body);
     state.granted_to(origin).unwrap()

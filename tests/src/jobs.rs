@@ -118,5 +118,6 @@ pub fn claim(session: SessionId) -> Body {
         session,
         kinds: vec![JobKind::Selfplay],
         jobs_max: WORKER_SLOTS,
+        ahead: Default::default(),
     }
 }

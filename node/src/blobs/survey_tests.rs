@@ -369,6 +369,7 @@ fn a_checkpoint_that_is_gone_puts_the_earlier_one_at_risk() {
         session: SessionId(1),
         kinds: vec![JobKind::Train],
         jobs_max: 1,
+        ahead: Default::default(),
     });
     let job = JobId(1);
     let lease = world.state.job_record(job).unwrap().state.lease();

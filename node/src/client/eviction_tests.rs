@@ -132,6 +132,7 @@ async fn evicted_client_can_propose_new_commands() {
         session: SessionId(1),
         kinds: Vec::new(),
         jobs_max: 1,
+        ahead: Default::default(),
     };
     let refused = client.propose(refused, deadlines::COMMAND).await;
     let over = Refusal::SessionOver(SessionId(1));

@@ -276,6 +276,7 @@ impl HealthWorld {
                     session: session.record.id,
                     kinds: JobKind::ALL.to_vec(),
                     jobs_max: 1,
+                    ahead: Default::default(),
                 });
             }
         }

@@ -248,6 +248,7 @@ mod tests {
             session: SessionId(session),
             kinds: Vec::new(),
             jobs_max: 1,
+            ahead: Default::default(),
         };
         let adopt = |node| {
             let step = RotationPhase::Trusting;

@@ -216,6 +216,7 @@ mod tests {
             session: SessionId(1),
             kinds,
             jobs_max: 1,
+            ahead: Default::default(),
         };
         assert!(is_admitted(claim(JobKind::ALL.to_vec())));
         assert!(!is_admitted(claim(vec![JobKind::Train; 1 << 20])));

@@ -475,6 +475,7 @@ async fn one_new_job_brings_few_claims() {
                 session,
                 kinds: kinds(),
                 jobs_max: 1,
+                ahead: Default::default(),
             };
             let origin = Some(
                 riftmesh_statemachine::Sequence::new(rand::random(), riftmesh_base::LogIndex(0))

@@ -502,6 +502,7 @@ async fn claim(
         kinds,
         // Each grant changes the kinds that a GPU has room for.
         jobs_max: if cuda { 1 } else { slots },
+        ahead: Default::default(),
     };
     client.claim(claim, SESSION_TTL.duration()).await.map(Some)
 }

@@ -171,6 +171,7 @@ pub async fn cycle(
         session,
         kinds: vec![JobKind::Selfplay],
         jobs_max,
+        ahead: Default::default(),
     };
     let grants = match clients.propose(worker, leader, claim).await? {
         Reply::Granted { grants } if grants.len() == usize::from(jobs_max) => grants,

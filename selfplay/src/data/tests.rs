@@ -79,6 +79,7 @@ fn played(level: u32, labels: Vec<String>) -> State {
             session: SessionId(1),
             kinds: JobKind::ALL.to_vec(),
             jobs_max: 1,
+            ahead: Default::default(),
         };
         let grant = apply(&mut state, claim).granted().unwrap().remove(0).grant;
         let outputs = vec![Output::Segment(segment(number))];

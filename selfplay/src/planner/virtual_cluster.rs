@@ -201,6 +201,7 @@ impl VirtualCluster {
                 session: session.id,
                 kinds,
                 jobs_max: 64,
+                ahead: Default::default(),
             });
             for grant in reply
                 .granted()

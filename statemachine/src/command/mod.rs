@@ -1,5 +1,6 @@
 //! The commands of the state machine. Nothing else changes the state.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use riftmesh_base::{
@@ -86,6 +87,10 @@ pub enum Body {
         kinds: Vec<JobKind>,
         /// The maximum number of jobs to grant.
         jobs_max: u16,
+        /// By task, the number of members to grant beyond `jobs_max`, from an array of which this claim gets one.
+        /// They need no slot, because the worker runs them after that one. Needs level 9.
+        #[serde(default, skip_serializing_if = "added::is_default")]
+        ahead: BTreeMap<String, u16>,
     },
     /// Reports the progress of a running job.
     Progress {
@@ -324,6 +329,7 @@ impl Body {
     pub(crate) fn first_level(&self) -> u32 {
         match self {
             Self::OpenSession { offer, .. } if !added::is_default(&offer.abilities) => 9,
+            Self::Claim { ahead, .. } if !ahead.is_empty() => 9,
             Self::ReplayDiffered { .. }
             | Self::SetWeights { .. }
             | Self::SubmitTasks { .. }
@@ -405,6 +411,7 @@ impl fmt::Display for Body {
                 session,
                 kinds,
                 jobs_max,
+                ..
             } => write!(f, "claim up to {jobs_max} for {session} of {}", list(kinds)),
             Self::Progress {
                 job,

@@ -3,6 +3,8 @@
 //! The first release wrote some commands in several forms. All of them decode to one [`Body`], and a `Body` is encoded
 //! in the form that this release chose for it, so that both builds can share a log.
 
+use std::collections::BTreeMap;
+
 use riftmesh_base::{
     BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, Millis, NodeId, SessionId,
 };
@@ -213,7 +215,6 @@ macro_rules! convert {
             AdmitNode(inner),
             ForgetNode { node },
             ExpireSession { session, reason },
-            Claim { session, kinds, jobs_max },
             Progress { job, token, done, total },
             Complete { job, token, outputs },
             Fail { job, token, error, retry },
@@ -248,6 +249,16 @@ impl From<EncodedBody> for Body {
         convert!(
             EncodedBody,
             match encoded {
+                EncodedBody::Claim {
+                    session,
+                    kinds,
+                    jobs_max,
+                } => Self::Claim {
+                    session,
+                    kinds,
+                    jobs_max,
+                    ahead: BTreeMap::new(),
+                },
                 EncodedBody::OpenSession {
                     node,
                     generation,
@@ -334,6 +345,16 @@ impl EncodedBody {
         let encoded = convert!(
             Body,
             match body {
+                Body::Claim {
+                    session,
+                    kinds,
+                    jobs_max,
+                    ..
+                } => Self::Claim {
+                    session,
+                    kinds,
+                    jobs_max,
+                },
                 Body::OpenSession {
                     node,
                     generation,

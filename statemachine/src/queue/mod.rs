@@ -8,6 +8,7 @@ pub mod order;
 pub mod preemption;
 pub mod purpose;
 pub mod submission;
+pub mod task;
 pub(crate) mod tenants;
 pub mod terms;
 pub mod waiting;

@@ -255,6 +255,7 @@ fn parse_claim(words: &mut Words<'_>) -> Result<Body, String> {
         session,
         kinds,
         jobs_max,
+        ahead: Default::default(),
     })
 }
 

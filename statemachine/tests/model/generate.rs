@@ -646,6 +646,7 @@ fn plain_body(action: &Action, reference: &Reference) -> Body {
             session: session(pick, reference),
             kinds,
             jobs_max,
+            ahead: Default::default(),
         },
         Action::Held { job, invalid, verb } => held(job, invalid, &verb, reference),
         Action::Cancel { job: pick } => Body::cancel(if pick % 2 == 0 {

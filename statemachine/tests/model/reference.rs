@@ -189,6 +189,7 @@ impl Reference {
                 session,
                 kinds,
                 jobs_max,
+                ..
             } => self.claim(*session, kinds, *jobs_max),
             Body::Progress { job, token, .. } => {
                 self.held(*job, *token)?;

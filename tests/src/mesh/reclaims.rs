@@ -298,6 +298,7 @@ impl SimulatedFleet {
                 session,
                 kinds: vec![JobKind::Selfplay],
                 jobs_max: 1,
+                ahead: Default::default(),
             };
             self.apply(world.now, claim);
             if let Some(process) = self.workers.get_mut(&node) {

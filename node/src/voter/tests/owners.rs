@@ -97,6 +97,7 @@ async fn a_worker_learns_the_owners_at_level_9() {
             session: SessionId(1),
             kinds: vec![JobKind::Train],
             jobs_max: 2,
+            ahead: Default::default(),
         };
         let granted = client.claim(claim, SOON).await.unwrap();
         let owners: Vec<_> = granted.iter().map(|job| job.owner).collect();

@@ -89,18 +89,38 @@ impl State {
         self.attempts.drop_preference(job);
         let record = self.queue.get(job)?;
         self.preemptions.grant(record);
-        Some(GrantedJob {
+        Some(self.granted(record, token))
+    }
+
+    fn granted(&self, record: &StoredJob, token: FencingToken) -> GrantedJob {
+        GrantedJob {
             grant: Grant {
-                job,
+                job: record.id,
                 token,
                 attempt: record.failures + 1,
                 losses: record.losses,
                 spec: record.spec.clone(),
             },
             owner: record.owner,
-            from: self.preemptions.checkpoint(job).cloned(),
+            from: self.preemptions.checkpoint(record.id).cloned(),
             time_limit: record.time_limit(),
-        })
+        }
+    }
+
+    /// Returns the grants of a session whose token is later than `seen`, in the order of their tokens, or `None` if the
+    /// session is over. Jobs that are being cancelled are left out.
+    pub fn grants_after(&self, session: SessionId, seen: FencingToken) -> Option<Vec<GrantedJob>> {
+        let held = self.nodes.sessions.get(&session)?.held.iter();
+        let records = held.filter_map(|job| self.queue.get(*job));
+        let unseen = records.filter_map(|record| match &record.state {
+            JobState::Leased(lease) if lease.token > seen => {
+                Some(self.granted(record, lease.token))
+            }
+            _ => None,
+        });
+        let mut grants: Vec<_> = unseen.collect();
+        grants.sort_unstable_by_key(|granted| granted.grant.token);
+        Some(grants)
     }
 
     /// Returns the next job for `session`, and true if it was chosen by fair share instead of by reservation.

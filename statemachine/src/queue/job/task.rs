@@ -5,7 +5,9 @@ use std::fmt::{self, Display, Formatter};
 use riftmesh_base::{ConfigurationName, JobId, Millis};
 use serde::{Deserialize, Serialize};
 
+use crate::form::added;
 use crate::queue::job::{DeviceNeed, Grant, JobKind, JobSpec, Needs, RetryPolicy};
+use crate::queue::task::TaskSetup;
 
 /// The program that a job runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +56,9 @@ pub struct TaskSpec {
     pub needs: Needs,
     /// The policy for retries after a failure.
     pub retry: RetryPolicy,
+    /// The inputs and the retention of a user's task.
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    pub setup: Option<Box<TaskSetup>>,
 }
 
 /// A grant of any task.
@@ -79,6 +84,7 @@ impl TaskSpec {
                 backoff: Millis::from_secs(1),
                 backoff_max: Millis::from_secs(60),
             },
+            setup: None,
         }
     }
 
@@ -124,6 +130,7 @@ impl From<JobSpec> for TaskSpec {
             not_before: spec.not_before,
             needs: spec.needs,
             retry: spec.retry,
+            setup: None,
         }
     }
 }
