@@ -98,6 +98,8 @@ fn config(
         join: None,
         slots: 1,
         kinds: Vec::new(),
+        tasks: riftmesh_tasks::settings::TaskOffers::default(),
+        tasks_on_voter: false,
         gpus: Vec::new(),
         gpu_memory_mib: 0,
         labels: BTreeSet::new(),

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use riftmesh_base::{HostAddress, Millis, Role};
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_storage::LogKind;
+use riftmesh_tasks::settings::TaskOffers;
 use riftmesh_transport::JoinToken;
 
 use self::hosts::HostList;
@@ -55,6 +56,10 @@ pub struct NodeConfig {
     pub slots: u16,
     /// The kinds of jobs that the node claims.
     pub kinds: Vec<JobKind>,
+    /// The users' programs that the node offers.
+    pub tasks: TaskOffers,
+    /// True if the node may run tasks although it is a voter.
+    pub tasks_on_voter: bool,
     /// The GPUs for jobs, such as `cuda:0` or `wgpu:0`.
     pub gpus: Vec<String>,
     /// The memory in MiB that jobs may reserve on each GPU. Zero asks the driver.

@@ -77,6 +77,8 @@ fn config(i: u64) -> NodeConfig {
         credential: None,
         join: None,
         slots: 0,
+        tasks: riftmesh_tasks::settings::TaskOffers::default(),
+        tasks_on_voter: false,
         gpus: Vec::new(),
         gpu_memory_mib: 0,
         job_silence: Millis::from_secs(900),

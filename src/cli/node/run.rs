@@ -251,6 +251,8 @@ impl RunArgs {
             join,
             slots,
             kinds: self.kinds.into_iter().map(JobKind::from).collect(),
+            tasks: riftmesh_tasks::settings::TaskOffers::default(),
+            tasks_on_voter: false,
             gpus: self.gpu,
             gpu_memory_mib: self.gpu_memory_mib,
             labels,

@@ -20,6 +20,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("membership", &["base", "transport"]),
     ("membership/fuzz", &["base", "membership"]),
     ("raft", &["base", "statemachine", "storage", "transport"]),
+    ("tasks", &["base", "userio"]),
     // Every client program compiles these.
     (
         "api",
@@ -42,6 +43,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "transport",
             "membership",
             "raft",
+            "tasks",
         ],
     ),
     (
@@ -78,6 +80,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "transport",
             "membership",
             "raft",
+            "tasks",
         ],
     ),
     // A black-box test, which may share only the basic types.

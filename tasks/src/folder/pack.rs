@@ -1,0 +1,235 @@
+//! Turns files into pieces and back, with at most one piece in memory.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::Path;
+
+use data_encoding::HEXLOWER;
+use riftmesh_base::BlobHash;
+use ring::digest::{Context, SHA256};
+
+use super::{
+    FolderError, FolderFile, FolderManifest, FolderPiece, PIECE_BYTES_MAX, check_counts,
+    check_name, invalid,
+};
+
+fn failed(verb: &str, what: impl std::fmt::Debug) -> impl FnOnce(io::Error) -> FolderError {
+    move |error| FolderError::Io {
+        action: format!("{verb} {what:?}"),
+        error,
+    }
+}
+
+/// Builds a folder from files. The same files in the same order give the same manifest.
+pub struct FolderPacker<S> {
+    store: S,
+    piece: Vec<u8>,
+    pieces: Vec<FolderPiece>,
+    files: Vec<FolderFile>,
+    stream: u64,
+}
+
+impl<S: FnMut(&[u8]) -> io::Result<BlobHash>> FolderPacker<S> {
+    /// Starts an empty folder. `store` keeps one piece and returns its hash.
+    pub fn new(store: S) -> Self {
+        Self {
+            store,
+            piece: Vec::new(),
+            pieces: Vec::new(),
+            files: Vec::new(),
+            stream: 0,
+        }
+    }
+
+    /// Adds one file.
+    ///
+    /// # Errors
+    /// Fails if the name is invalid, the folder grows too large, or reading or storing fails.
+    pub fn add(
+        &mut self,
+        name: &str,
+        mut content: impl Read,
+        executable: bool,
+    ) -> Result<(), FolderError> {
+        check_name(name)?;
+        check_counts(self.pieces.len(), self.files.len() + 1)?;
+        let (offset, mut digest) = (self.stream, Context::new(&SHA256));
+        loop {
+            let filled = self.piece.len();
+            let room = PIECE_BYTES_MAX - filled as u64;
+            let read = content.by_ref().take(room).read_to_end(&mut self.piece);
+            let read = read.map_err(failed("read", name))? as u64;
+            digest.update(&self.piece[filled..]);
+            self.stream += read;
+            if read < room {
+                break;
+            }
+            self.close_piece()?;
+        }
+        self.files.push(FolderFile {
+            name: name.to_owned(),
+            offset,
+            bytes: self.stream - offset,
+            sha256: HEXLOWER.encode(digest.finish().as_ref()),
+            executable,
+        });
+        Ok(())
+    }
+
+    /// Adds a file or a whole folder under `name`. An empty name adds a folder's contents at the top.
+    ///
+    /// # Errors
+    /// As [`Self::add`]. Links inside the folder are refused, because they could name files outside it.
+    pub fn add_path(&mut self, name: &str, path: &Path) -> Result<(), FolderError> {
+        let metadata = fs::metadata(path).map_err(failed("read", path))?;
+        if metadata.is_file() {
+            let file = File::open(path).map_err(failed("read", path))?;
+            return self.add(name, file, metadata.permissions().mode() & 0o100 != 0);
+        }
+        if !metadata.is_dir() {
+            return invalid(format!("{name:?} is neither a file nor a folder"));
+        }
+        let entries = fs::read_dir(path).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        let mut entries = entries.map_err(failed("list", path))?;
+        entries.sort_by_cached_key(fs::DirEntry::file_name);
+        for entry in entries {
+            let part = match entry.file_name().into_string() {
+                Ok(part) => part,
+                Err(part) => return invalid(format!("the file name {part:?} is not UTF-8")),
+            };
+            let inner = if name.is_empty() {
+                part
+            } else {
+                format!("{name}/{part}")
+            };
+            // The limit on a name's length also bounds the depth.
+            check_name(&inner)?;
+            if entry
+                .file_type()
+                .map_err(failed("read", &inner))?
+                .is_symlink()
+            {
+                return invalid(format!("{inner:?} is a link; copy the file instead"));
+            }
+            self.add_path(&inner, &entry.path())?;
+        }
+        Ok(())
+    }
+
+    /// Stores the last piece and returns the manifest.
+    ///
+    /// # Errors
+    /// Fails if storing fails or a name occurs twice.
+    pub fn finish(mut self) -> Result<FolderManifest, FolderError> {
+        if !self.piece.is_empty() {
+            self.close_piece()?;
+        }
+        FolderManifest::new(self.pieces, self.files)
+    }
+
+    fn close_piece(&mut self) -> Result<(), FolderError> {
+        check_counts(self.pieces.len() + 1, self.files.len())?;
+        let hash =
+            (self.store)(&self.piece).map_err(failed("store piece", self.pieces.len() + 1))?;
+        let bytes = self.piece.len() as u64;
+        self.pieces.push(FolderPiece { hash, bytes });
+        self.piece.clear();
+        Ok(())
+    }
+}
+
+/// A writer that hashes what passes through it.
+struct Hashing<W> {
+    to: W,
+    digest: Context,
+}
+
+impl<W: Write> Hashing<W> {
+    fn new(to: W) -> Self {
+        let digest = Context::new(&SHA256);
+        Self { to, digest }
+    }
+
+    fn copy(&mut self, from: impl Read) -> io::Result<u64> {
+        io::copy(&mut io::BufReader::with_capacity(128 << 10, from), self)
+    }
+
+    fn hex(self) -> String {
+        HEXLOWER.encode(self.digest.finish().as_ref())
+    }
+}
+
+impl<W: Write> Write for Hashing<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.to.write(bytes)?;
+        self.digest.update(&bytes[..written]);
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.to.flush()
+    }
+}
+
+/// Returns the SHA-256 of `content` in lower-case hexadecimal.
+///
+/// # Errors
+/// Fails if reading fails.
+pub fn sha256_of(content: impl Read) -> io::Result<String> {
+    let mut hashing = Hashing::new(io::sink());
+    hashing.copy(content)?;
+    Ok(hashing.hex())
+}
+
+/// Writes one file's content to `to`. `open` gives a piece's content.
+///
+/// # Errors
+/// Fails if reading or writing fails, or what was written does not match the file's SHA-256.
+pub fn copy_file(
+    manifest: &FolderManifest,
+    file: &FolderFile,
+    mut open: impl FnMut(&FolderPiece) -> io::Result<File>,
+    to: &mut impl Write,
+) -> Result<(), FolderError> {
+    let mut hashing = Hashing::new(to);
+    for range in manifest.ranges(file, 0..file.bytes) {
+        let copied = open(&range.piece).and_then(|mut piece| {
+            piece.seek(SeekFrom::Start(range.start))?;
+            hashing.copy(piece.take(range.bytes))
+        });
+        copied.map_err(failed("copy", &file.name))?;
+    }
+    if hashing.hex() != file.sha256 {
+        return Err(FolderError::Damaged(file.name.clone()));
+    }
+    Ok(())
+}
+
+/// Writes all files below `into`. It overwrites nothing.
+///
+/// # Errors
+/// As [`copy_file`], and if a file exists.
+pub fn unpack(
+    manifest: &FolderManifest,
+    into: &Path,
+    mut open: impl FnMut(&FolderPiece) -> io::Result<File>,
+) -> Result<(), FolderError> {
+    let mut files: Vec<_> = manifest.files().iter().collect();
+    // In the order of the stream, each piece is needed only once.
+    files.sort_by_key(|file| file.offset);
+    for file in files {
+        let path = into.join(&file.name);
+        let mode = if file.executable { 0o777 } else { 0o666 };
+        let created = fs::create_dir_all(path.parent().unwrap_or(into)).and_then(|()| {
+            OpenOptions::new()
+                .write(true)
+                .create_new(true)
+                .mode(mode)
+                .open(&path)
+        });
+        let mut created = created.map_err(failed("create", &file.name))?;
+        copy_file(manifest, file, &mut open, &mut created)?;
+    }
+    Ok(())
+}

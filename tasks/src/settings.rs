@@ -1,0 +1,208 @@
+//! The `[task.NAME]` tables of a node's configuration file.
+
+use std::collections::BTreeMap;
+use std::num::{NonZeroU16, NonZeroU64};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use riftmesh_userio::path::folder_of;
+use riftmesh_userio::size::parse_mebibytes;
+use serde::{Deserialize, Deserializer};
+
+/// The variables that every task takes from the node's environment.
+const INHERITED: [&str; 3] = ["PATH", "LANG", "TZ"];
+
+/// How a node runs one task.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct TaskSettings {
+    /// The program and its arguments. Words that start with `./` are relative to the configuration file.
+    pub command: Vec<String>,
+    /// True if the program stays alive between jobs.
+    #[serde(default)]
+    pub warm: bool,
+    /// The most jobs of this task at once.
+    pub slots: Option<NonZeroU16>,
+    /// True if the program sees the job's GPU.
+    #[serde(default)]
+    pub gpu: bool,
+    /// Its environment. Values that start with `./` are relative to the configuration file.
+    #[serde(default)]
+    pub env: BTreeMap<String, String>,
+    /// Variables to copy from the node's environment.
+    #[serde(default)]
+    pub pass_env: Vec<String>,
+    /// The number of jobs after which a warm process is replaced.
+    pub jobs_per_process: Option<NonZeroU64>,
+    /// The most bytes in a job's folder.
+    #[serde(default, deserialize_with = "size")]
+    pub disk_limit: Option<u64>,
+    /// Further paths that the program cannot use.
+    #[serde(default)]
+    pub hide: Vec<PathBuf>,
+    /// Further TCP ports to which it cannot connect.
+    #[serde(default)]
+    pub closed_ports: Vec<u16>,
+}
+
+fn size<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    let mebibytes: u32 =
+        parse_mebibytes(&String::deserialize(from)?).map_err(serde::de::Error::custom)?;
+    Ok(Some(u64::from(mebibytes) << 20))
+}
+
+/// The checked tasks of a node. Their programs and paths are absolute, and `env` is complete.
+#[derive(Debug, Clone, Default)]
+pub struct TaskOffers(BTreeMap<String, TaskSettings>);
+
+impl TaskOffers {
+    /// Checks the tables of `config_file` and finds their programs. The file is hidden from the tasks, because it may
+    /// hold a join token.
+    ///
+    /// # Errors
+    /// Names the table and says what is wrong with it.
+    pub fn new(
+        mut tasks: BTreeMap<String, TaskSettings>,
+        config_file: &Path,
+    ) -> Result<Self, String> {
+        for (name, task) in &mut tasks {
+            let resolved = check_task_name(name).and_then(|()| task.resolve(config_file));
+            resolved.map_err(|why| format!("[task.{}]: {why}", name.escape_debug()))?;
+        }
+        Ok(Self(tasks))
+    }
+
+    /// True if the node offers no task.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the tasks by name.
+    pub fn tasks(&self) -> &BTreeMap<String, TaskSettings> {
+        &self.0
+    }
+}
+
+fn check_task_name(name: &str) -> Result<(), String> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    if (1..=64).contains(&name.len()) && name.bytes().all(is_plain) {
+        return Ok(());
+    }
+    Err("a task's name has 1 to 64 letters, digits, dots, hyphens and underscores".to_owned())
+}
+
+impl TaskSettings {
+    fn resolve(&mut self, config_file: &Path) -> Result<(), String> {
+        let config_file = std::path::absolute(config_file).map_err(|error| error.to_string())?;
+        let base = folder_of(&config_file);
+        if self.jobs_per_process.is_some() && !self.warm {
+            return Err("jobs-per-process needs warm = true".to_owned());
+        }
+        let mut names = self.env.keys().chain(&self.pass_env);
+        if let Some(name) = names.find(|name| name.is_empty() || name.contains(['=', '\0'])) {
+            return Err(format!("{name:?} cannot be the name of a variable"));
+        }
+        for word in self.command.iter_mut().chain(self.env.values_mut()) {
+            if let Some(relative) = word.strip_prefix("./") {
+                *word = text_of(&base.join(relative))?;
+            }
+        }
+        for name in self.pass_env.iter().map(String::as_str).chain(INHERITED) {
+            if let Ok(value) = std::env::var(name) {
+                self.env.entry(name.to_owned()).or_insert(value);
+            }
+        }
+        let Some(program) = self.command.first_mut() else {
+            return Err(
+                r#"command is empty; write for example command = ["python3", "./resize.py"]"#
+                    .to_owned(),
+            );
+        };
+        *program = find_program(
+            program,
+            base,
+            self.env.get("PATH").map_or("", String::as_str),
+        )?;
+        for path in &mut self.hide {
+            *path = base.join(&*path);
+            if !path.exists() {
+                return Err(format!(
+                    "hide names {}, which does not exist",
+                    path.display()
+                ));
+            }
+        }
+        self.hide.push(config_file);
+        Ok(())
+    }
+}
+
+fn text_of(path: &Path) -> Result<String, String> {
+    let text = path.to_str().map(str::to_owned);
+    text.ok_or_else(|| format!("the path {} is not UTF-8", path.display()))
+}
+
+/// Finds a program as a shell in the folder `base` would. Links stay, because a virtual environment's Python is one.
+fn find_program(program: &str, base: &Path, search: &str) -> Result<String, String> {
+    let can_run = |path: &PathBuf| {
+        let metadata = path.metadata();
+        metadata
+            .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
+    };
+    let found = if program.contains('/') {
+        let found = Some(base.join(program)).filter(can_run);
+        found.ok_or_else(|| format!("{program:?} is missing or not executable"))
+    } else {
+        let mut places =
+            std::env::split_paths(search).map(|folder| base.join(folder).join(program));
+        let found = places.find(can_run);
+        found.ok_or_else(|| {
+            format!("{program:?} is not in PATH; a program beside this file starts with ./")
+        })
+    };
+    text_of(&found?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn offers(text: &str) -> Result<TaskOffers, String> {
+        let tables = toml::from_str(text).map_err(|error| error.to_string())?;
+        TaskOffers::new(tables, Path::new("/etc/mesh/node.toml"))
+    }
+
+    #[test]
+    fn paths_are_resolved_and_mistakes_are_named() {
+        let good = offers("a = { command = ['sh', './a.sh', 'b'], disk-limit = '1GiB' }").unwrap();
+        let task = &good.tasks()["a"];
+        assert!(task.command[0].ends_with("/sh"));
+        assert_eq!(task.command[1..], ["/etc/mesh/a.sh", "b"]);
+        assert_eq!(task.disk_limit, Some(1 << 30));
+        assert_eq!(task.hide, [Path::new("/etc/mesh/node.toml")]);
+        assert!(
+            task.env
+                .keys()
+                .all(|name| INHERITED.contains(&name.as_str()))
+        );
+        for (text, why) in [
+            ("a.command = []", "[task.a]: command is empty"),
+            ("a.command = ['no such program']", "not in PATH"),
+            ("a.command = ['./a.sh']", "not executable"),
+            ("'a b'.command = ['sh']", "a task's name"),
+            ("a = { command = ['sh'], slots = 0 }", "nonzero"),
+            (
+                "a = { command = ['sh'], jobs-per-process = 1 }",
+                "needs warm",
+            ),
+            (
+                "a = { command = ['sh'], hide = ['absent'] }",
+                "does not exist",
+            ),
+            ("a = { command = ['sh'], worm = true }", "unknown field"),
+        ] {
+            let error = offers(text).unwrap_err();
+            assert!(error.contains(why), "{text}: {error}");
+        }
+    }
+}
