@@ -196,6 +196,22 @@ impl RaftNode {
         command: Command,
         deadline: Duration,
     ) -> Result<(LogIndex, Reply), ProposeError> {
+        let (index, mut replies) = self.propose_all(&[command], deadline).await?;
+        Ok((index, replies.swap_remove(0)))
+    }
+
+    /// Like [`RaftNode::propose`] for commands that share one entry. Each has its own reply, and may be refused alone.
+    ///
+    /// # Errors
+    /// See [`RaftNode::propose`].
+    ///
+    /// # Panics
+    /// If an entry cannot hold that many commands.
+    pub async fn propose_all(
+        &self,
+        commands: &[Command],
+        deadline: Duration,
+    ) -> Result<(LogIndex, Vec<Reply>), ProposeError> {
         if self.0.stopping.load(Ordering::Relaxed) {
             return Err(ProposeError::Stopped(
                 "the node is shutting down".to_owned(),
@@ -205,7 +221,7 @@ impl RaftNode {
             return Err(ProposeError::NotLeader { hint: None });
         }
         let began = Instant::now();
-        let outcome = self.0.proposer.propose(&command, deadline).await;
+        let outcome = self.0.proposer.propose(commands, deadline).await;
         if outcome.is_ok() {
             let commits = self.0.commits.lock();
             let mut commits = commits.unwrap_or_else(PoisonError::into_inner);

@@ -37,15 +37,17 @@ const CLOCK_TURN: Duration = Duration::from_millis(250);
 /// The retry delay suggested to callers on overload.
 const RETRY_AFTER: Millis = Millis(100);
 
-type Outcome = Result<(LogIndex, Reply), ProposeError>;
+type Outcome = Result<(LogIndex, Vec<Reply>), ProposeError>;
 
 /// A command's stage, so that a caller whose deadline passes knows whether it may have been carried out.
 const QUEUED: u8 = 0;
 const PACKED: u8 = 1;
 const ABANDONED: u8 = 2;
 
+/// Commands that go into one entry, in their order.
 struct Ticket {
     form: Form,
+    commands: usize,
     bytes: Vec<u8>,
     stage: Arc<AtomicU8>,
     reply: oneshot::Sender<Outcome>,
@@ -72,6 +74,7 @@ impl Proposer {
             in_flight: Arc::new(Semaphore::new(ENTRIES_MAX)),
             finished: Arc::new(Notify::new()),
             tickets,
+            held_over: None,
         };
         tokio::spawn(packer.run());
         Self {
@@ -81,11 +84,15 @@ impl Proposer {
         }
     }
 
-    /// Proposes a command and waits for its reply.
-    pub async fn propose(&self, command: &Command, deadline: Duration) -> Outcome {
+    /// Proposes commands for one entry and waits for their replies.
+    pub async fn propose(&self, commands: &[Command], deadline: Duration) -> Outcome {
+        assert!(commands.len() <= BATCH_COMMANDS_MAX);
         let until = Instant::now() + deadline;
         let form = self.applier.read(|_, state| state.form());
-        let bytes = command.to_bytes(form).ok_or(ProposeError::LevelTooLow)?;
+        let mut bytes = Vec::new();
+        for command in commands {
+            bytes.extend(command.to_bytes(form).ok_or(ProposeError::LevelTooLow)?);
+        }
         if bytes.len() > COMMAND_BYTES_MAX {
             return Err(ProposeError::TooLarge {
                 bytes: bytes.len(),
@@ -103,6 +110,7 @@ impl Proposer {
         let (reply, wait) = oneshot::channel();
         let ticket = Ticket {
             form,
+            commands: commands.len(),
             bytes,
             stage: Arc::clone(&stage),
             reply,
@@ -154,24 +162,16 @@ struct Packer {
     in_flight: Arc<Semaphore>,
     finished: Arc<Notify>,
     tickets: mpsc::Receiver<Ticket>,
+    /// The ticket that did not fit into the last entry, and starts the next.
+    held_over: Option<Ticket>,
 }
 
 /// An entry being filled.
 #[derive(Default)]
 struct PendingBatch {
     tickets: Vec<Ticket>,
+    commands: usize,
     bytes: usize,
-}
-
-impl PendingBatch {
-    fn add(&mut self, ticket: Ticket) {
-        self.bytes += ticket.bytes.len();
-        self.tickets.push(ticket);
-    }
-
-    fn is_full(&self) -> bool {
-        self.tickets.len() >= BATCH_COMMANDS_MAX || self.bytes >= BATCH_BYTES_MAX
-    }
 }
 
 impl Packer {
@@ -179,6 +179,10 @@ impl Packer {
         let mut turn = interval(CLOCK_TURN);
         turn.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            if let Some(ticket) = self.held_over.take() {
+                self.fill_and_send(ticket).await;
+                continue;
+            }
             tokio::select! {
                 ticket = self.tickets.recv() => match ticket {
                     Some(ticket) => self.fill_and_send(ticket).await,
@@ -193,15 +197,15 @@ impl Packer {
 
     async fn fill_and_send(&mut self, first: Ticket) {
         let mut pending = PendingBatch::default();
-        pending.add(first);
+        self.add(&mut pending, first);
         let Ok(permit) = Arc::clone(&self.in_flight).acquire_owned().await else {
             return;
         };
         self.take_waiting(&mut pending);
-        while !pending.is_full() && self.entries_in_flight() > EAGER_ENTRIES {
+        while !self.is_full(&pending) && self.entries_in_flight() > EAGER_ENTRIES {
             tokio::select! {
                 ticket = self.tickets.recv() => match ticket {
-                    Some(ticket) => pending.add(ticket),
+                    Some(ticket) => self.add(&mut pending, ticket),
                     None => break,
                 },
                 () = self.finished.notified() => {}
@@ -217,11 +221,27 @@ impl Packer {
     }
 
     fn take_waiting(&mut self, pending: &mut PendingBatch) {
-        while !pending.is_full()
+        while !self.is_full(pending)
             && let Ok(ticket) = self.tickets.try_recv()
         {
-            pending.add(ticket);
+            self.add(pending, ticket);
         }
+    }
+
+    fn add(&mut self, pending: &mut PendingBatch, ticket: Ticket) {
+        if pending.commands + ticket.commands > BATCH_COMMANDS_MAX {
+            self.held_over = Some(ticket);
+            return;
+        }
+        pending.commands += ticket.commands;
+        pending.bytes += ticket.bytes.len();
+        pending.tickets.push(ticket);
+    }
+
+    fn is_full(&self, pending: &PendingBatch) -> bool {
+        self.held_over.is_some()
+            || pending.commands >= BATCH_COMMANDS_MAX
+            || pending.bytes >= BATCH_BYTES_MAX
     }
 
     /// Returns the cluster time, and true if the state supports wall-clock dates in entries.
@@ -259,7 +279,7 @@ impl Packer {
             form,
             now,
             has_dates.then(wall_clock),
-            tickets.len(),
+            commands_in(&tickets),
             commands,
         );
         let (responder, outcome) = ProgressResponder::complete_only();
@@ -280,6 +300,10 @@ impl Packer {
     }
 }
 
+fn commands_in(tickets: &[Ticket]) -> usize {
+    tickets.iter().map(|ticket| ticket.commands).sum()
+}
+
 /// Builds an encoded batch from already encoded commands.
 fn pack<'a>(
     form: Form,
@@ -295,9 +319,11 @@ fn pack<'a>(
 
 fn deliver(tickets: Vec<Ticket>, outcome: Result<(u64, Replies), ClientWriteError<TypeConfig>>) {
     match outcome {
-        Ok((index, Replies(replies))) if replies.len() == tickets.len() => {
-            for (ticket, reply) in tickets.into_iter().zip(replies) {
-                answer(ticket, Ok((LogIndex(index), reply)));
+        Ok((index, Replies(replies))) if replies.len() == commands_in(&tickets) => {
+            let mut replies = replies.into_iter();
+            for ticket in tickets {
+                let own = replies.by_ref().take(ticket.commands).collect();
+                answer(ticket, Ok((LogIndex(index), own)));
             }
         }
         Ok((index, _)) => {
