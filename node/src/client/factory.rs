@@ -5,7 +5,6 @@ use std::sync::Arc;
 use rand::RngExt;
 use riftmesh_base::NodeId;
 use riftmesh_raft::RaftNode;
-use riftmesh_statemachine::roster::Role;
 use riftmesh_transport::link::{SharedLink, Target};
 
 use super::{LocalService, NodeClient, VoterDirectory};
@@ -57,24 +56,14 @@ impl VoterDirectory for Directory {
     }
 
     fn voters(&self) -> Vec<Target> {
-        let mesh = self.mesh.members();
-        let gossip = mesh
-            .iter()
-            .filter(|member| member.role == Some(Role::Voter));
-        let mut targets: Vec<_> = gossip
-            .map(|member| Target {
-                node: Some(member.node),
-                address: member.address,
-            })
-            .collect();
+        let mut targets = self.mesh.voters();
         if let Some(raft) = &self.raft {
             let members = raft
                 .status()
                 .members
                 .into_iter()
                 .filter(|member| member.voter);
-            let unheard =
-                members.filter(|member| !mesh.iter().any(|known| known.node == member.node));
+            let unheard = members.filter(|member| self.mesh.address_of(member.node).is_none());
             targets.extend(unheard.filter_map(|member| {
                 Some(Target {
                     node: Some(member.node),

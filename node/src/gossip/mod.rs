@@ -89,6 +89,16 @@ impl MeshState {
 pub trait MeshView: Send + Sync + 'static {
     /// Returns all known members, including this node.
     fn members(&self) -> Vec<MeshMember>;
+    /// Returns the members that announce themselves as voters.
+    fn voters(&self) -> Vec<Target> {
+        let members = self.members().into_iter();
+        let voters = members.filter(|member| member.role == Some(Role::Voter));
+        let targets = voters.map(|member| Target {
+            node: Some(member.node),
+            address: member.address,
+        });
+        targets.collect()
+    }
     /// Returns a node's current address.
     fn address_of(&self, node: NodeId) -> Option<SocketAddr> {
         let members = self.members();

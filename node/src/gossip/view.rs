@@ -1,6 +1,7 @@
 //! Implements [`MeshView`] on top of the membership crate.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,6 +57,22 @@ impl MeshView for Gossip {
             rtt: rtts.get(&node.id).copied(),
         });
         members.collect()
+    }
+
+    /// Every call to the leader needs this, so it copies nothing of the other members.
+    fn voters(&self) -> Vec<Target> {
+        let view = self.membership.view();
+        let nodes = view.nodes.values();
+        let voters = nodes.filter(|node| node.role() == Some(AdvertisedRole::Voter));
+        let targets = voters.map(|node| Target {
+            node: Some(node.id),
+            address: node.address,
+        });
+        targets.collect()
+    }
+
+    fn address_of(&self, node: NodeId) -> Option<SocketAddr> {
+        Some(self.membership.view().nodes.get(&node)?.address)
     }
 
     fn bodies(&self) -> BTreeMap<NodeId, MemberMetadata> {
