@@ -5,19 +5,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use riftmesh_base::{BlobHash, NodeId};
-use riftmesh_raft::RaftNode;
-use riftmesh_statemachine::State;
+use riftmesh_raft::{Change, RaftNode, Watch};
 use riftmesh_statemachine::archive::{ArchiveLink, walk};
-use riftmesh_statemachine::command::Body;
+use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::roster::Role;
+use riftmesh_statemachine::{Effect, State};
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::blobs::BlobAccess;
 use crate::client::{NodeClient, deadlines};
 use crate::gossip::SharedMesh;
-use crate::protocol::Holder;
+use crate::protocol::{Holder, Request};
 use crate::settings::{Mebibytes, Setting, declare};
 
 declare! {
@@ -117,12 +118,13 @@ impl ArchiveKeeper {
         let mut checks = interval(INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut known = ChainCheck::default();
+        let mut changes = self.raft.subscribe(None);
         loop {
-            checks.tick().await;
-            let own = self.raft.node();
-            for (link, bytes) in self.raft.read(|_, state| pending_batches(state, own)) {
-                if let Err(error) = self.store(link, bytes).await {
-                    tracing::warn!(%error, %link, "cannot store an archive batch; retrying");
+            tokio::select! {
+                _ = checks.tick() => self.store_pending().await,
+                Some(()) = batch_closed(&mut changes) => {
+                    self.store_pending().await;
+                    continue;
                 }
             }
             let (head, trimmed) = self
@@ -161,12 +163,26 @@ impl ArchiveKeeper {
         }
     }
 
+    /// Stores the batches of the outbox. All are synced and registered together, because a full outbox stops submissions.
+    async fn store_pending(&self) {
+        let node = self.raft.node();
+        let pending = self.raft.read(|_, state| pending_batches(state, node));
+        let stores = pending.into_iter().map(async |(link, bytes)| {
+            if let Err(error) = self.store(link, bytes).await {
+                tracing::warn!(%error, %link, "cannot store an archive batch; retrying");
+            }
+        });
+        join_all(stores).await;
+    }
+
     /// Stores a batch from the outbox and registers this node as a holder.
     async fn store(&self, link: ArchiveLink, bytes: Vec<u8>) -> anyhow::Result<()> {
         self.blobs.put_bytes(bytes).await?;
         let (blob, node) = (link.hash, self.raft.node());
-        let body = Body::AddHolder { blob, node };
-        self.client.propose(body, deadlines::COMMAND).await?;
+        // A repetition does no harm, so the command needs no origin and does not wait for the others.
+        let (origin, body) = (None, Body::AddHolder { blob, node });
+        let request = Request::Propose(Command { origin, body });
+        self.client.ask_leader(request, deadlines::COMMAND).await?;
         Ok(())
     }
 
@@ -183,6 +199,18 @@ impl ArchiveKeeper {
         let holders: Vec<_> = holders.collect();
         if let Err(error) = self.blobs.fetch(link.hash, &holders).await {
             tracing::warn!(%error, %link, "cannot fetch an archive batch; retrying");
+        }
+    }
+}
+
+/// Waits until an entry closes a batch.
+async fn batch_closed(changes: &mut Watch) -> Option<()> {
+    let closes = |effect: &Effect| matches!(effect, Effect::ArchiveClosed { .. });
+    loop {
+        if let Change::Applied { effects, .. } = changes.next().await?
+            && effects.iter().any(closes)
+        {
+            return Some(());
         }
     }
 }
