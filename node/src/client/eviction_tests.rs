@@ -53,7 +53,7 @@ impl Cluster {
     fn apply(&self, command: Command) -> (LogIndex, Reply) {
         let mut state = self.state.lock().unwrap();
         let index = LogIndex(state.applied().0 + 1);
-        let batch = Batch::new(Millis(0), vec![command]);
+        let batch = Batch::new(riftmesh_base::Millis(0), vec![command]);
         let (mut replies, _) = state.apply(index, &batch);
         (index, replies.remove(0))
     }

@@ -1,16 +1,17 @@
 //! The node-to-node client. It calls voters over QUIC, authenticated by this node's certificate.
 
+mod exchange;
 pub mod factory;
 pub mod keyed;
 mod rounds;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, Millis, NodeId};
+use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, NodeId};
 use riftmesh_statemachine::command::{Body, Command, Sequence};
 use riftmesh_statemachine::job::GrantedJob;
 use riftmesh_statemachine::reply::{Refusal, Reply};
@@ -18,6 +19,7 @@ use riftmesh_transport::link::{BoxFuture, CallError, Peer, SharedLink, Target};
 use tokio::sync::{Mutex, RwLock};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+pub use self::exchange::ExchangeError;
 use self::rounds::{ATTEMPT_TIMEOUT, Attempt, Next, Rounds};
 use super::protocol::call::EncodedCall;
 use super::protocol::{Holder, Located, Request, Response};
@@ -62,6 +64,8 @@ pub struct NodeClient {
     leader: RwLock<Option<Holder>>,
     turn: AtomicUsize,
     sequence: Mutex<Sequence>,
+    /// True once a voter has said that the cluster is at level 9. A level never falls.
+    has_level_9: AtomicBool,
 }
 
 impl NodeClient {
@@ -79,6 +83,7 @@ impl NodeClient {
             leader: RwLock::new(None),
             turn: AtomicUsize::new(0),
             sequence: Mutex::new(Sequence::new(id, LogIndex(0))),
+            has_level_9: AtomicBool::new(false),
         }
     }
 
@@ -379,15 +384,13 @@ impl NodeClient {
 pub mod deadlines {
     use riftmesh_base::limits::KEEPALIVE_EVERY;
 
-    use super::{Duration, Millis};
+    use super::Duration;
 
     /// For a keep-alive. Shorter than the keep-alive interval.
     pub const KEEPALIVE: Duration = Duration::from_millis(1_800);
     const _: () = assert!(KEEPALIVE.as_millis() < KEEPALIVE_EVERY.0 as u128);
     /// For a command whose loss costs only time.
     pub const COMMAND: Duration = Duration::from_secs(10);
-    /// For a job completion. Minutes of work justify waiting through an election and the session grace period.
-    pub const COMPLETE: Duration = Millis::from_secs(60).duration();
     /// For a user's query, which must be answered within 2 s.
     pub const QUERY: Duration = Duration::from_millis(1_500);
 }

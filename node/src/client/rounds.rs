@@ -85,7 +85,10 @@ pub(super) struct Rounds {
 fn has_side_effects(request: &Request) -> bool {
     matches!(
         request,
-        Request::Propose(_) | Request::Members { .. } | Request::Renew { .. }
+        Request::Propose(_)
+            | Request::Exchange(_)
+            | Request::Members { .. }
+            | Request::Renew { .. }
     )
 }
 
@@ -99,6 +102,7 @@ fn hedge_delay(request: &Request) -> Duration {
             order: MemberOrder::MoveLeader { to: None },
             ..
         } => ATTEMPT_TIMEOUT,
+        Request::Exchange(exchange) if exchange.may_wait() => ATTEMPT_TIMEOUT,
         _ => HEDGE_DELAY,
     }
 }

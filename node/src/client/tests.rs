@@ -203,12 +203,12 @@ async fn a_slow_leader_is_asked_once() {
 /// The client honours `retry_after`, even when other voters redirect it to the leader.
 #[tokio::test(start_paused = true)]
 async fn client_backs_off_from_an_overloaded_leader() {
-    let retry_after = Millis(300);
+    let retry_after = riftmesh_base::Millis(300);
     let busy: Script = |asked| match asked {
         0 => Some((
             0,
             Response::Overloaded {
-                retry_after: Millis(300),
+                retry_after: riftmesh_base::Millis(300),
             },
         )),
         _ => done(0),

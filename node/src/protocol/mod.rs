@@ -3,6 +3,7 @@
 //! The names of the variants and fields of [`Request`] and [`Response`] are part of the protocol.
 
 pub mod call;
+pub mod exchange;
 pub mod files;
 mod legacy;
 pub mod trace;
@@ -42,7 +43,10 @@ pub enum Request {
         /// The leases that the worker believes it holds.
         held: Vec<(JobId, FencingToken)>,
     },
-    /// Waits until a job of one of these kinds is ready, at most [`WORK_WAIT_MAX`]. Grants nothing.
+    /// Reports a worker's ended jobs and claims for its free slots. Needs level 9.
+    Exchange(exchange::Exchange),
+    /// Waits until a job of one of these kinds is ready, at most [`WORK_WAIT_MAX`]. Grants nothing. Workers of da96ae3
+    /// send it, and others below level 9.
     WaitWork {
         /// Kinds the worker can run now.
         kinds: Vec<JobKind>,
@@ -188,7 +192,7 @@ impl<'de> Deserialize<'de> for SecretText {
     }
 }
 
-/// Longest wait of one [`Request::WaitWork`].
+/// Longest wait of one [`Request::Exchange`] or [`Request::WaitWork`].
 pub const WORK_WAIT_MAX: Millis = Millis(2_000);
 /// The maximum number of blobs per [`Request::Locate`] or [`Request::Referenced`].
 pub const LOCATE_BLOBS_MAX: usize = 1_024;
@@ -208,6 +212,8 @@ pub enum Response {
         index: LogIndex,
         jobs: Vec<GrantedJob>,
     },
+    /// The answer to [`Request::Exchange`].
+    Exchanged(exchange::Exchanged),
     /// The keep-alive was recorded.
     KeptAlive {
         /// Jobs that the worker must stop, because they are fenced or being cancelled.

@@ -30,6 +30,8 @@ pub fn permit(
     let allowed = match request {
         Request::Propose(command) => may_propose(worker, &command.body, &owner),
         Request::KeepAlive { session, .. } => is_own(worker, *session, &owner),
+        // The voter checks each of its commands.
+        Request::Exchange(exchange) => is_own(worker, exchange.session, &owner),
         Request::WaitWork { .. }
         | Request::SelfplayModel { .. }
         | Request::Locate { .. }

@@ -122,7 +122,7 @@ impl VoterService {
     }
 
     /// Waits until this node, as the leader, has applied every committed change of rights.
-    async fn catch_up(&self) -> Result<(), Response> {
+    pub(super) async fn catch_up(&self) -> Result<(), Response> {
         if self.raft.leader_term().is_none() || self.raft.linearizable(READ_TIMEOUT).await.is_err()
         {
             return Err(self.not_leader());

@@ -4,6 +4,7 @@ mod admission;
 pub mod archive;
 mod authorize;
 pub mod autopilot;
+mod exchange;
 mod files;
 #[cfg(test)]
 mod tests;
@@ -115,25 +116,26 @@ impl VoterService {
         }
     }
 
-    async fn propose(&self, caller: Caller, mut command: Command) -> Response {
+    /// Checks a command and completes it for the log.
+    async fn prepare(&self, caller: Caller, mut command: Command) -> Result<Command, Response> {
         let error_bytes_max = || self.raft.read(|_, state| error_bytes_max(state));
         if let Err(reason) = self.admission.admit(&mut command.body, error_bytes_max) {
-            return Response::Invalid { reason };
+            return Err(Response::Invalid { reason });
         }
         // Applying an unsupported level would halt this node.
         if matches!(command.body, Body::UpgradeTo { level, .. } if level > LEVEL) {
             let level = self.raft.read(|_, state| state.level());
-            return Response::Invalid {
+            return Err(Response::Invalid {
                 reason: format!(
                     "the cluster is at level {level}, and the leader's build knows levels up to {LEVEL}"
                 ),
-            };
+            });
         }
         // The command must not halt voters that run an older build either.
         if self.level_refusal(&command.body).is_some() {
             // Reject only after a read barrier, because a standby node's state is empty.
             if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
-                return self.not_leader();
+                return Err(self.not_leader());
             }
             if matches!(&command.body, Body::OpenSession { offer, .. } if !offer.fits_labels()) {
                 self.wait_for_founding(&command.body).await;
@@ -143,14 +145,22 @@ impl VoterService {
             self.wait_for_founding(&command.body).await;
             if let Some(refusal) = self.level_refusal(&command.body) {
                 let reason = refusal.to_string();
-                return Response::Invalid { reason };
+                return Err(Response::Invalid { reason });
             }
         }
-        let node = self.node_of(caller);
-        command.body = command.body.ordered_at(node);
+        command.body = command.body.ordered_at(self.node_of(caller));
         if self.raft.read(|_, state| state.level() > BASE_LEVEL) {
             crate::protocol::trace::attach(&mut command.body);
         }
+        Ok(command)
+    }
+
+    async fn propose(&self, caller: Caller, command: Command) -> Response {
+        let command = match self.prepare(caller, command).await {
+            Ok(command) => command,
+            Err(response) => return response,
+        };
+        let node = self.node_of(caller);
         let is_claim = matches!(command.body, Body::Claim { .. });
         let origin = command.origin;
         if is_claim && origin.is_none() {
@@ -159,7 +169,7 @@ impl VoterService {
         }
         let outcome = self.raft.propose(command, PROPOSE_TIMEOUT).await;
         if is_claim {
-            self.waiting.claimed(node);
+            self.waiting.leave(node);
         }
         match outcome {
             Ok((index, reply)) => {
@@ -172,15 +182,18 @@ impl VoterService {
                     _ => Response::Applied { index, reply },
                 }
             }
-            Err(ProposeError::NotLeader { .. }) => self.not_leader(),
-            Err(ProposeError::Overloaded { retry_after }) => Response::Overloaded { retry_after },
-            Err(error @ (ProposeError::TooLarge { .. } | ProposeError::LevelTooLow)) => {
-                Response::Invalid {
-                    reason: error.to_string(),
-                }
-            }
-            Err(ProposeError::Unknown(reason)) => Response::Unknown { reason },
-            Err(ProposeError::Stopped(_)) => self.not_leader(),
+            Err(error) => self.not_committed(error),
+        }
+    }
+
+    fn not_committed(&self, error: ProposeError) -> Response {
+        match error {
+            ProposeError::NotLeader { .. } | ProposeError::Stopped(_) => self.not_leader(),
+            ProposeError::Overloaded { retry_after } => Response::Overloaded { retry_after },
+            ProposeError::TooLarge { .. } | ProposeError::LevelTooLow => Response::Invalid {
+                reason: error.to_string(),
+            },
+            ProposeError::Unknown(reason) => Response::Unknown { reason },
         }
     }
 
@@ -355,6 +368,10 @@ impl LocalService for VoterService {
             match request {
                 Request::Propose(command) => self.propose(caller, command).await,
                 Request::KeepAlive { session, held } => self.keep_alive(session, held).await,
+                Request::Exchange(exchange) => {
+                    let answer = self.exchange(caller, exchange).await;
+                    answer.map_or_else(|other| other, Response::Exchanged)
+                }
                 Request::WaitWork { kinds, slots, cuda } => {
                     let node = self.node_of(caller);
                     let worker = IdleWorker {

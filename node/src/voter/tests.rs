@@ -1,5 +1,6 @@
 //! Tests of Raft, the client lane and bootstrap, with in-process voters on paused time. Gossip and HTTP are left out.
 
+mod exchanges;
 mod owners;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,7 @@
 //! One task watches the state and wakes only as many workers as the ready jobs need. No other worker is woken for those
 //! jobs until the woken worker's claim is answered or times out.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -15,8 +15,10 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// The time that a woken worker has to claim.
 const CLAIMS_WITHIN: Duration = Duration::from_secs(1);
-/// The minimum interval between checks. With many idle workers a check is slow.
-const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
+/// A check that takes longer is followed by a rest, because with many idle workers it could fill a core.
+const QUICK_CHECK_MAX: Duration = Duration::from_micros(500);
+/// The length of that rest, in multiples of the check.
+const REST_PER_CHECK: u32 = 10;
 /// The maximum wait on an idle log, so that missing claims are noticed.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
@@ -30,9 +32,27 @@ pub struct WaitingRoom {
 struct Workers {
     /// Keyed by arrival order.
     waiting: BTreeMap<u64, Waiting>,
+    /// The key of each node in `waiting`.
+    places: BTreeMap<NodeId, u64>,
     /// The woken workers, with their wake-up times.
     woken: BTreeMap<NodeId, (IdleWorker, Instant)>,
     arrivals: u64,
+}
+
+impl Workers {
+    fn remove(&mut self, place: u64) -> Option<Waiting> {
+        let waiting = self.waiting.remove(&place)?;
+        self.places.remove(&waiting.worker.node);
+        Some(waiting)
+    }
+
+    /// Ends a node's wait. Returns true if jobs were set aside for it.
+    fn forget(&mut self, node: NodeId) -> bool {
+        if let Some(place) = self.places.get(&node) {
+            self.remove(*place);
+        }
+        self.woken.remove(&node).is_some()
+    }
 }
 
 struct Waiting {
@@ -52,11 +72,14 @@ impl WaitingRoom {
         tokio::spawn(async move {
             loop {
                 applied.mark_unchanged();
+                let begin = Instant::now();
                 match looking.upgrade() {
                     Some(room) => room.wake_for_ready_jobs(),
                     None => return,
                 }
-                sleep(CHECK_INTERVAL_MIN).await;
+                if begin.elapsed() > QUICK_CHECK_MAX {
+                    sleep((begin.elapsed() * REST_PER_CHECK).min(CHECK_INTERVAL_MAX)).await;
+                }
                 if let Ok(Err(_)) = timeout(CHECK_INTERVAL_MAX, applied.changed()).await {
                     return;
                 }
@@ -70,54 +93,47 @@ impl WaitingRoom {
         let (wake, woken) = oneshot::channel();
         let place = {
             let mut workers = self.workers();
-            workers.woken.remove(&worker.node);
-            workers
-                .waiting
-                .retain(|_, other| other.worker.node != worker.node);
+            workers.forget(worker.node);
             workers.arrivals += 1;
             let place = workers.arrivals;
+            workers.places.insert(worker.node, place);
             workers.waiting.insert(place, Waiting { worker, wake });
             place
         };
         let _place = Place { room: self, place };
         // Check now, because work may be ready and the log idle.
-        self.wake_if_ready(place);
+        self.wake(place);
         matches!(timeout_at(end, woken).await, Ok(Ok(())))
     }
 
-    /// Records that a worker's claim was answered, and offers the remaining jobs to others.
-    pub fn claimed(&self, node: NodeId) {
-        if self.workers().woken.remove(&node).is_some() {
+    /// Records that a worker has claimed or waits no longer, and offers the remaining jobs to others.
+    pub fn leave(&self, node: NodeId) {
+        if self.workers().forget(node) {
             self.wake_for_ready_jobs();
         }
     }
 
-    /// Wakes workers for the ready jobs.
     fn wake_for_ready_jobs(&self) {
-        self.wake(|_| true);
+        self.wake(0);
     }
 
-    /// Considers only the new worker at `place`.
-    fn wake_if_ready(&self, place: u64) {
-        self.wake(|other| other == place);
-    }
-
-    fn wake(&self, is_asked: impl Fn(u64) -> bool) {
+    /// Wakes those workers from the place `first` on that the ready jobs need.
+    fn wake(&self, first: u64) {
         let mut workers = self.workers();
         let late = |at: &Instant| at.elapsed() > CLAIMS_WITHIN;
         workers.woken.retain(|_, (_, at)| !late(at));
-        let waiting = workers.waiting.iter();
-        let waiting: Vec<_> = waiting.filter(|(place, _)| is_asked(**place)).collect();
-        if waiting.is_empty() {
+        if workers.waiting.range(first..).next().is_none() {
             return;
         }
         let woken = workers.woken.values().map(|(worker, _)| worker);
+        let waiting = workers.waiting.range(first..);
         let calls = self.raft.read(|_, state| {
-            state.workers_to_wake(woken, waiting.iter().map(|(_, other)| &other.worker))
+            state.workers_to_wake(woken, waiting.clone().map(|(_, other)| &other.worker))
         });
-        let calls: BTreeSet<u64> = calls.into_iter().map(|at| *waiting[at].0).collect();
-        for place in calls {
-            let Some(Waiting { worker, wake }) = workers.waiting.remove(&place) else {
+        let asked = waiting.take(calls.last().map_or(0, |last| last + 1));
+        let asked: Vec<u64> = asked.map(|(place, _)| *place).collect();
+        for at in calls {
+            let Some(Waiting { worker, wake }) = workers.remove(asked[at]) else {
                 continue;
             };
             // Do not wait for a claim from a worker that has disconnected.
@@ -140,6 +156,6 @@ struct Place<'a> {
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        self.room.workers().waiting.remove(&self.place);
+        self.room.workers().remove(self.place);
     }
 }

@@ -1,14 +1,13 @@
 //! Runs one grant. The workload's handler downloads the inputs and stores the output, `supervise` monitors the job
-//! process, and `report` proposes the result.
+//! process, and `report` turns the result into a command.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Context;
 use futures::FutureExt;
 use riftmesh_base::{FencingToken, Millis, NodeId};
-use riftmesh_statemachine::command::Loss;
+use riftmesh_statemachine::command::{Body, Loss};
 use riftmesh_statemachine::job::TaskGrant;
 use riftmesh_statemachine::preemption::JobCheckpoint;
 use serde_json::Value;
@@ -19,16 +18,13 @@ use super::GrantedJob;
 use super::devices::BoundDevice;
 use super::handler::{InvalidJob, JobHandler, LocalJob, PreparedJob};
 use super::process::{ChildEnd, RunnerProcess, RunnerUse, RunningJob, STOP_WAIT};
-use super::report::GrantEnd;
+use super::report::{GrantEnd, final_command};
 use super::supervise::SupervisionEnd;
 use crate::blobs::{BlobAccess, BlobPin};
 use crate::client::{NodeClient, deadlines};
 use crate::job::fault::MachineFault;
 use crate::protocol::files::{FileRequest, FileResponse};
 use crate::protocol::{Request, Response};
-
-/// The time left for reporting a job's result once the session starts to close.
-pub const FINAL_REPORT_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// The folder in the data directory that holds the scratch directories of jobs.
 pub const WORK_DIR: &str = "work";
@@ -71,9 +67,9 @@ impl GrantSignal {
 }
 
 impl GrantRunner {
-    /// Runs the grant, resuming from its checkpoint if it has one. On return the job has ended and the scratch
-    /// directory is removed.
-    pub async fn run(self, granted: GrantedJob, mut signal: watch::Receiver<GrantSignal>) {
+    /// Runs the grant, resuming from its checkpoint if it has one, and returns the command that ends it. On return the
+    /// job has ended and the scratch directory is removed.
+    pub async fn run(self, granted: GrantedJob, mut signal: watch::Receiver<GrantSignal>) -> Body {
         let (job, token) = (granted.grant.job, granted.grant.token);
         self.client.observe(token.index()).await;
         let scratch = self.dir.join(WORK_DIR).join(format!("{job}-{token}"));
@@ -91,14 +87,18 @@ impl GrantRunner {
                 },
             }
         });
-        tokio::select! {
-            () = self.report_end(&granted.grant, end) => {}
-            // A leader that cannot be reached must not hold up the end of the session.
-            () = final_report_deadline(&mut signal) => {}
+        if let GrantEnd::Preempted(Some(checkpoint)) = &end {
+            let is_leaving = |signal: &GrantSignal| matches!(signal, GrantSignal::Leaving(_));
+            tokio::select! {
+                _ = self.report_checkpoint(&granted.grant, checkpoint.clone()) => {}
+                // A leader that cannot be reached must not hold up the end of the session.
+                () = signal.wait_for(is_leaving).map(drop) => {}
+            }
         }
         if let Err(error) = std::fs::remove_dir_all(&scratch) {
             tracing::debug!(%error, path = %scratch.display(), "cannot remove the scratch directory");
         }
+        final_command(&granted.grant, end)
     }
 
     async fn execute(
@@ -275,14 +275,6 @@ impl GrantRunner {
         );
         GrantEnd::Release(fault.loss(), why)
     }
-}
-
-/// Completes [`FINAL_REPORT_TIMEOUT`] after the session starts to close.
-async fn final_report_deadline(signal: &mut watch::Receiver<GrantSignal>) {
-    let leaves = |signal: &GrantSignal| matches!(signal, GrantSignal::Leaving(_));
-    // An error means that the session was dropped, which also counts as closing.
-    drop(signal.wait_for(leaves).await);
-    tokio::time::sleep(FINAL_REPORT_TIMEOUT).await;
 }
 
 /// Empties the scratch directory, because files from an earlier run belong to expired grants.

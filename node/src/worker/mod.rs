@@ -4,7 +4,9 @@
 //! Only the log grants work. If no keep-alive is acked for a TTL, the jobs may be granted to others, so the agent kills
 //! their processes.
 
+mod ahead;
 mod devices;
+mod endings;
 mod grant;
 pub mod handler;
 mod job_trace;
@@ -12,6 +14,7 @@ pub mod offer;
 mod process;
 mod report;
 mod runner_output;
+mod session;
 mod stall;
 mod supervise;
 #[cfg(test)]
@@ -20,36 +23,38 @@ mod warm;
 #[cfg(test)]
 mod warm_tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use riftmesh_base::limits::{KEEPALIVE_EVERY, SESSION_TTL};
-use riftmesh_base::{FencingToken, JobId, Millis, SessionId};
+use riftmesh_base::limits::KEEPALIVE_EVERY;
+use riftmesh_base::{Millis, SessionId};
 use riftmesh_statemachine::command::{Body, Loss};
 use riftmesh_statemachine::job::{GrantedJob, JobKind, JobOwner};
-use riftmesh_statemachine::reply::{Refusal, Reply};
+use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::roster::NodeRecord;
 use riftmesh_statemachine::terms::Offer;
+use riftmesh_transport::link::BoxFuture;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 pub use self::devices::{JOBS_PER_GPU, MATCHES_PER_GPU, WorkerDevices};
-use self::grant::{FINAL_REPORT_TIMEOUT, GrantRunner, GrantSignal};
+use self::grant::{GrantRunner, GrantSignal};
 use self::handler::JobHandler;
 pub use self::process::JobProgram;
+use self::session::{Beat, Session};
 pub use self::warm::WarmRunner;
 use super::blobs::BlobAccess;
-use super::client::{NodeClient, deadlines};
-use super::protocol::{Request, Response, WORK_WAIT_MAX};
+use super::client::{ExchangeError, NodeClient, deadlines};
+use super::protocol::exchange::{Exchanged, Room};
 use riftmesh_api::client::CallFailure;
 
-/// The backoff after an empty or failed claim.
-const CLAIM_PAUSE: Duration = Duration::from_millis(500);
+/// The backoff after a failed exchange.
+const EXCHANGE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The interval at which a waiting claim checks whether a GPU has room for other kinds of jobs.
 const ROOM_INTERVAL: Duration = Duration::from_millis(100);
@@ -58,8 +63,6 @@ const ROOM_INTERVAL: Duration = Duration::from_millis(100);
 const LEAVE_MAX: Duration = Duration::from_secs(1);
 /// The part of [`LEAVE_MAX`] reserved for proposing the session's end.
 const GOODBYE_MIN: Duration = Duration::from_millis(200);
-const _: () =
-    assert!(FINAL_REPORT_TIMEOUT.as_millis() + GOODBYE_MIN.as_millis() < LEAVE_MAX.as_millis());
 
 /// The settings of a [`WorkerAgent`].
 pub struct AgentConfig {
@@ -96,23 +99,17 @@ pub struct WorkerAgent {
     session_client: Arc<NodeClient>,
     job_clients: Box<dyn Fn() -> NodeClient + Send + Sync>,
     blobs: Arc<BlobAccess>,
+    /// True if it offers named tasks, for which it claims even without room for a built-in one.
+    has_tasks: bool,
 }
 
-/// A job that the session holds.
-struct Held {
-    token: FencingToken,
-    slots: u16,
-    signal: watch::Sender<GrantSignal>,
-}
-
-/// One session and what it holds.
-struct Session {
-    id: SessionId,
-    ttl: Duration,
-    /// When the last acknowledged keep-alive was *sent*.
-    acked: Instant,
-    held: BTreeMap<JobId, Held>,
-    jobs: JoinSet<(JobId, FencingToken)>,
+/// The session's one exchange in flight.
+struct OpenExchange {
+    answer: BoxFuture<'static, Result<Exchanged, ExchangeError>>,
+    /// The room for which it claims.
+    room: Option<Room>,
+    /// Ends its wait for work.
+    hurry: CancellationToken,
 }
 
 /// The reason why a session ended.
@@ -133,6 +130,7 @@ impl WorkerAgent {
         blobs: Arc<BlobAccess>,
     ) -> Self {
         Self {
+            has_tasks: !config.handler.tasks().is_empty(),
             config,
             session_client,
             job_clients,
@@ -192,13 +190,7 @@ impl WorkerAgent {
             .propose(open, deadlines::COMMAND)
             .await?
         {
-            Reply::Session { session, ttl } => Ok(Session {
-                id: session,
-                ttl: ttl.duration(),
-                acked: sent,
-                held: BTreeMap::new(),
-                jobs: JoinSet::new(),
-            }),
+            Reply::Session { session, ttl } => Ok(Session::new(session, ttl.duration(), sent)),
             other => Err(CallFailure::Unknown(format!("unexpected answer {other:?}"))),
         }
     }
@@ -225,71 +217,84 @@ impl WorkerAgent {
     async fn serve(&self, mut session: Session, stop: &CancellationToken) -> SessionEnd {
         let mut beat = interval(KEEPALIVE_EVERY.duration());
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut beats: JoinSet<(Instant, Result<Response, CallFailure>)> = JoinSet::new();
-        let mut claims: JoinSet<Result<Option<Vec<GrantedJob>>, CallFailure>> = JoinSet::new();
+        let mut beats: JoinSet<Beat> = JoinSet::new();
+        let mut exchange: Option<OpenExchange> = None;
         let mut saving: Option<Instant> = None;
         let end = loop {
-            if saving.is_some() && session.held.is_empty() {
+            if saving.is_some() && session.is_idle() {
                 break SessionEnd::Stopping;
             }
-            if session.silence() >= session.ttl {
+            if session.has_expired() {
                 tracing::warn!("no leader for a whole TTL: giving up the session and its jobs");
                 break SessionEnd::Over;
             }
-            if saving.is_none() && claims.is_empty() && self.may_claim(&session) {
-                claims.spawn(self.claim(&session));
+            let room = self.room(&session);
+            let gathering = session.gathers_until();
+            match &exchange {
+                _ if gathering.is_some() => {}
+                // A claim that waits would hold up the endings, or be granted what no longer fits.
+                Some(open) if session.has_endings() || open.room != room => open.hurry.cancel(),
+                Some(_) => {}
+                // It also asks without room, because an earlier claim may have been granted after all.
+                None if session.has_endings() || self.free_slots(&session) > 0 => {
+                    exchange = Some(self.exchange(&mut session, room));
+                }
+                None => {}
             }
             tokio::select! {
                 () = stop.cancelled(), if saving.is_none() => {
                     if !session.has_leader() {
                         break SessionEnd::Stopping;
                     }
-                    claims.shutdown().await;
                     session.ask_to_save();
                     saving = Some(Instant::now() + self.config.save_within);
                 }
                 () = sleep_until(saving.unwrap_or_else(Instant::now)), if saving.is_some() => {
-                    tracing::warn!(jobs = session.held.len(), "some jobs have not saved their work in time");
+                    tracing::warn!(jobs = session.running(), "some jobs have not saved their work in time");
                     break SessionEnd::Stopping;
                 }
                 _ = beat.tick() => {
+                    session.give_back_waiting(|_| false);
                     if beats.is_empty() {
-                        beats.spawn(keep_alive(Arc::clone(&self.session_client), session.request()));
+                        beats.spawn(Beat::send(Arc::clone(&self.session_client), session.id, session.held()));
                     }
                 }
-                Some(Ok((sent, answer))) = beats.join_next() => {
-                    if session.beat(sent, answer).is_err() {
+                Some(Ok(answered)) = beats.join_next() => {
+                    if session.beat(answered).is_err() {
                         tracing::warn!(session = %session.id, "the session is over");
                         break SessionEnd::Over;
                     }
                 }
-                Some(Ok(granted)) = claims.join_next() => match granted {
-                    Ok(Some(grants)) if grants.is_empty() => { claims.spawn(pause()); }
-                    Ok(grants) => grants.into_iter().flatten().for_each(|granted| self.launch(&mut session, granted)),
-                    Err(CallFailure::Refused(Refusal::SessionOver(_))) => break SessionEnd::Over,
-                    Err(CallFailure::Unknown(error)) => {
-                        tracing::warn!(error, "a claim was never answered: giving up the session and what it may hold");
-                        break SessionEnd::Over;
+                Some(answer) = async { Some((&mut exchange.as_mut()?.answer).await) } => {
+                    exchange = None;
+                    match answer {
+                        Ok(answer) => {
+                            let grants = session.exchanged(answer);
+                            self.launch(&mut session, grants);
+                        }
+                        Err(ExchangeError::SessionLost(why)) => {
+                            tracing::warn!(session = %session.id, why, "the session is over");
+                            break SessionEnd::Over;
+                        }
+                        Err(error) => {
+                            tracing::debug!(%error, "the exchange failed; retrying");
+                            exchange = Some(OpenExchange::pause(&mut session));
+                        }
                     }
-                    Err(error) => {
-                        tracing::debug!(%error, "claim failed");
-                        claims.spawn(pause());
-                    }
-                },
-                Some(ended) = session.jobs.join_next() => match ended {
-                    Ok((job, token)) => session.ended(job, token),
-                    Err(error) => tracing::error!(%error, "a job's task was lost"),
-                },
+                }
+                Some(successor) = session.next_ended() => self.launch(&mut session, successor),
+                () = sleep_until(gathering.unwrap_or_else(Instant::now)), if gathering.is_some() => {}
+                () = sleep(ROOM_INTERVAL), if self.config.cuda => {}
             }
         };
-        // Abort pending claims: they would block the client, and their grants would belong to a closed session.
-        claims.shutdown().await;
+        // The grants of a pending claim would belong to a closed session.
+        drop(exchange);
         let (id, deadline) = (session.id, Instant::now() + LEAVE_MAX);
         let reason = match end {
             SessionEnd::Stopping => Loss::Left,
             SessionEnd::Over => Loss::Silent,
         };
-        self.leave(session, reason).await;
+        self.leave(session, reason, deadline - GOODBYE_MIN).await;
         if let SessionEnd::Stopping = end {
             self.close_session(id, deadline).await;
         }
@@ -306,43 +311,68 @@ impl WorkerAgent {
         }
     }
 
-    /// Stops all jobs and waits for their processes. Aborts runners that do not finish in time.
-    async fn leave(&self, mut session: Session, reason: Loss) {
-        for held in session.held.values() {
-            held.signal.send_replace(GrantSignal::Leaving(reason));
+    /// Stops all jobs, waits for their processes and reports how they ended, until `deadline`.
+    async fn leave(&self, mut session: Session, reason: Loss, deadline: Instant) {
+        session.leave(reason);
+        let reported = async {
+            while !session.is_idle() {
+                if !session.has_endings() {
+                    session.next_ended().await;
+                    continue;
+                }
+                match self.exchange(&mut session, None).answer.await {
+                    Ok(answer) => drop(session.exchanged(answer)),
+                    Err(_) => session.drop_endings(),
+                }
+            }
+        };
+        if timeout_at(deadline, reported).await.is_err() {
+            session.abort().await;
         }
-        let ended = async { while session.jobs.join_next().await.is_some() {} };
-        if timeout(LEAVE_MAX - GOODBYE_MIN, ended).await.is_err() {
-            session.jobs.shutdown().await;
-        }
-    }
-
-    fn may_claim(&self, session: &Session) -> bool {
-        let fit = self.config.devices.any_available(Instant::now().into_std());
-        fit && self.free_slots(session) > 0 && session.may_launch()
     }
 
     fn free_slots(&self, session: &Session) -> u16 {
-        let used: u16 = session.held.values().map(|held| held.slots).sum();
-        self.config.slots.saturating_sub(used)
+        self.config.slots.saturating_sub(session.used_slots())
     }
 
-    fn claim(
+    /// Returns what the worker can take now.
+    fn room(&self, session: &Session) -> Option<Room> {
+        let (config, now) = (&self.config, Instant::now().into_std());
+        let slots = self.free_slots(session);
+        if slots == 0 || !session.may_claim() || !config.devices.any_available(now) {
+            return None;
+        }
+        let kinds = config.devices.kinds_with_room(&config.kinds, now);
+        (self.has_tasks || !kinds.is_empty()).then(|| Room {
+            kinds,
+            slots,
+            cuda: config.cuda,
+            ahead: session.ahead(slots),
+        })
+    }
+
+    fn exchange(&self, session: &mut Session, room: Option<Room>) -> OpenExchange {
+        let (client, hurry) = (Arc::clone(&self.session_client), CancellationToken::new());
+        let (exchange, hurried) = (session.exchange(room.clone()), hurry.clone());
+        OpenExchange {
+            answer: Box::pin(async move { client.exchange(exchange, &hurried).await }),
+            room,
+            hurry,
+        }
+    }
+
+    fn launch(&self, session: &mut Session, jobs: impl IntoIterator<Item = GrantedJob>) {
+        for granted in jobs {
+            session.start(granted, |granted, signalled| self.job(granted, signalled));
+        }
+    }
+
+    /// Returns the work of a grant, whose result is the command that ends it.
+    fn job(
         &self,
-        session: &Session,
-    ) -> impl Future<Output = Result<Option<Vec<GrantedJob>>, CallFailure>> + use<> {
-        claim(
-            Arc::clone(&self.session_client),
-            Arc::clone(&self.config.devices),
-            session.id,
-            self.free_slots(session),
-            self.config.cuda,
-            self.config.kinds.clone(),
-            !self.config.handler.tasks().is_empty(),
-        )
-    }
-
-    fn launch(&self, session: &mut Session, granted: GrantedJob) {
+        granted: GrantedJob,
+        signalled: watch::Receiver<GrantSignal>,
+    ) -> BoxFuture<'static, Body> {
         let grant = &granted.grant;
         let now = Instant::now().into_std();
         let is_planned = granted.owner == JobOwner::Planner;
@@ -353,15 +383,6 @@ impl WorkerAgent {
         let (kind, task) = (grant.spec.kind(), grant.spec.task.name());
         let kind = kind.map(tracing::field::display);
         tracing::info!(job = %grant.job, kind, task, token = %grant.token, device = device.name(), "granted");
-        let (signal, signalled) = watch::channel(GrantSignal::Continue);
-        session.held.insert(
-            grant.job,
-            Held {
-                token: grant.token,
-                slots: grant.spec.needs.slots,
-                signal,
-            },
-        );
         let runner = GrantRunner {
             client: Arc::new((self.job_clients)()),
             blobs: Arc::clone(&self.blobs),
@@ -371,138 +392,23 @@ impl WorkerAgent {
             device,
             silence: self.config.silence,
         };
-        let ended = (grant.job, grant.token);
         let span = job_trace::span(Arc::clone(&runner.client), grant.job);
-        session.jobs.spawn(async move {
-            runner.run(granted, signalled).instrument(span).await;
-            ended
-        });
+        Box::pin(runner.run(granted, signalled).instrument(span))
     }
 }
 
-impl Session {
-    /// Removes a finished grant, unless the job has since been granted here again with a new token.
-    fn ended(&mut self, job: JobId, token: FencingToken) {
-        if self.held.get(&job).is_some_and(|held| held.token == token) {
-            self.held.remove(&job);
+impl OpenExchange {
+    /// Returns a backoff in place of an exchange. The endings of the failed one go with the next.
+    fn pause(session: &mut Session) -> Self {
+        session.exchange_failed();
+        let pause = async {
+            sleep(EXCHANGE_PAUSE).await;
+            Ok(Exchanged::default())
+        };
+        Self {
+            answer: Box::pin(pause),
+            room: None,
+            hurry: CancellationToken::new(),
         }
     }
-
-    fn silence(&self) -> Duration {
-        self.acked.elapsed()
-    }
-
-    /// False after two keep-alives without an answer. Saved work could then hardly be recorded.
-    fn has_leader(&self) -> bool {
-        self.silence() < 3 * KEEPALIVE_EVERY.duration()
-    }
-
-    fn ask_to_save(&self) {
-        let running = self
-            .held
-            .values()
-            .filter(|held| *held.signal.borrow() == GrantSignal::Continue);
-        for held in running {
-            held.signal.send_replace(GrantSignal::Save);
-        }
-    }
-
-    /// Past 60 % of the TTL without an acknowledgement nothing new is started, because the jobs may be granted to
-    /// others soon.
-    fn may_launch(&self) -> bool {
-        self.silence() < self.ttl * 6 / 10
-    }
-
-    fn request(&self) -> Request {
-        let held = self
-            .held
-            .iter()
-            .map(|(job, held)| (*job, held.token))
-            .collect();
-        Request::KeepAlive {
-            session: self.id,
-            held,
-        }
-    }
-
-    /// Handles the response to a keep-alive sent at `sent`. Fails if the session has expired.
-    fn beat(&mut self, sent: Instant, answer: Result<Response, CallFailure>) -> Result<(), ()> {
-        match answer {
-            Ok(Response::KeptAlive { stop }) => {
-                self.acked = self.acked.max(sent);
-                for job in stop {
-                    if let Some(held) = self.held.get(&job) {
-                        held.signal.send_replace(GrantSignal::Over);
-                    }
-                }
-                Ok(())
-            }
-            Ok(Response::SessionOver) => Err(()),
-            Ok(other) => {
-                tracing::warn!(?other, "unexpected answer to a keep-alive");
-                Ok(())
-            }
-            Err(error) => {
-                tracing::debug!(%error, "keep-alive failed");
-                Ok(())
-            }
-        }
-    }
-}
-
-async fn keep_alive(
-    client: Arc<NodeClient>,
-    request: Request,
-) -> (Instant, Result<Response, CallFailure>) {
-    let sent = Instant::now();
-    (sent, client.ask_leader(request, deadlines::KEEPALIVE).await)
-}
-
-/// Backs off in place of a claim.
-async fn pause() -> Result<Option<Vec<GrantedJob>>, CallFailure> {
-    sleep(CLAIM_PAUSE).await;
-    Ok(None)
-}
-
-/// Long-polls for work, then claims it. Returns `None` if no claim was made.
-async fn claim(
-    client: Arc<NodeClient>,
-    devices: Arc<WorkerDevices>,
-    session: SessionId,
-    slots: u16,
-    cuda: bool,
-    taken: Vec<JobKind>,
-    has_tasks: bool,
-) -> Result<Option<Vec<GrantedJob>>, CallFailure> {
-    let room = || devices.kinds_with_room(&taken, Instant::now().into_std());
-    let kinds = room();
-    let room_changed = async {
-        while room() == kinds {
-            sleep(ROOM_INTERVAL).await;
-        }
-    };
-    let wait = Request::WaitWork {
-        kinds: kinds.clone(),
-        slots,
-        cuda,
-    };
-    let deadline = WORK_WAIT_MAX.duration() + Duration::from_secs(1);
-    let answer = tokio::select! {
-        answer = client.ask_leader(wait, deadline), if has_tasks || !kinds.is_empty() => answer?,
-        () = room_changed, if cuda => return Ok(None),
-        else => return pause().await,
-    };
-    // A cooldown may have started during the poll.
-    if !matches!(answer, Response::Work { ready: true }) || room() != kinds {
-        return Ok(None);
-    }
-    // Retry for the whole TTL, because grants in a lost response would stay leased to this session.
-    let claim = Body::Claim {
-        session,
-        kinds,
-        // Each grant changes the kinds that a GPU has room for.
-        jobs_max: if cuda { 1 } else { slots },
-        ahead: Default::default(),
-    };
-    client.claim(claim, SESSION_TTL.duration()).await.map(Some)
 }

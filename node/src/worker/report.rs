@@ -1,4 +1,4 @@
-//! Reports the outcome of a grant to the leader.
+//! The commands that tell the leader about the outcome of a grant.
 
 use riftmesh_api::client::CallFailure;
 use riftmesh_base::Millis;
@@ -6,7 +6,7 @@ use riftmesh_statemachine::attempt::ReplayDifference;
 use riftmesh_statemachine::command::{Body, Loss};
 use riftmesh_statemachine::job::{Output, TaskGrant};
 use riftmesh_statemachine::preemption::JobCheckpoint;
-use riftmesh_statemachine::reply::{Refusal, Reply};
+use riftmesh_statemachine::reply::Reply;
 
 use super::grant::GrantRunner;
 use crate::client::deadlines;
@@ -34,45 +34,6 @@ pub enum GrantEnd {
 }
 
 impl GrantRunner {
-    pub(super) async fn report_end(&self, grant: &TaskGrant, end: GrantEnd) {
-        let job = grant.job;
-        if let GrantEnd::Preempted(Some(checkpoint)) = &end {
-            drop(self.report_checkpoint(grant, checkpoint.clone()).await);
-        }
-        let deadline = if matches!(end, GrantEnd::Stopped(_)) {
-            deadlines::KEEPALIVE
-        } else {
-            deadlines::COMPLETE
-        };
-        let command = final_command(grant, end);
-        let mut result = self.client.propose(command.clone(), deadline).await;
-        if let Err(CallFailure::Unknown(_)) = &result {
-            // If the first proposal was applied, this retry is fenced.
-            result = self.client.propose(command.clone(), deadline).await;
-        }
-        // Keep retrying, because the job stays leased while the session lives. Closing the session cancels this.
-        while let Err(CallFailure::Unavailable(why)) = &result {
-            tracing::warn!(%job, why, "cannot report the job's outcome; retrying");
-            result = self.client.propose(command.clone(), deadline).await;
-        }
-        match result {
-            Ok(_) => tracing::info!(%job, "reported the job's outcome"),
-            // The outcome was refused but the lease remains, so fail the attempt to free the job.
-            Err(CallFailure::Refused(
-                refusal @ (Refusal::Invalid(_) | Refusal::Conflict(_) | Refusal::Full { .. }),
-            )) => {
-                let retry = matches!(refusal, Refusal::Full { .. });
-                let why = format!("the outcome was refused: {refusal}");
-                self.fail_unreported(grant, why, retry).await;
-            }
-            Err(CallFailure::Unknown(why)) => {
-                let why = format!("the outcome may not have been told: {why}");
-                self.fail_unreported(grant, why, true).await;
-            }
-            Err(error) => tracing::warn!(%job, %error, "cannot report the job's outcome"),
-        }
-    }
-
     /// Records a checkpoint for the next grant. If this fails, that grant uses the previous checkpoint or starts from
     /// scratch.
     pub(super) async fn report_checkpoint(
@@ -91,25 +52,6 @@ impl GrantRunner {
             tracing::warn!(%job, %error, "cannot report the checkpoint");
         }
         result
-    }
-
-    /// Fails an attempt whose outcome could not be recorded and whose lease may still be held.
-    async fn fail_unreported(&self, grant: &TaskGrant, why: String, retry: bool) {
-        let job = grant.job;
-        tracing::warn!(%job, why, "the attempt has failed");
-        let body = Body::Fail {
-            job,
-            token: grant.token,
-            error: truncate(why),
-            retry,
-        };
-        let deadline = deadlines::COMPLETE;
-        while let Err(error) = self.client.propose(body.clone(), deadline).await {
-            tracing::warn!(%job, %error, "cannot report the failure");
-            if matches!(error, CallFailure::Refused(_)) {
-                return;
-            }
-        }
     }
 }
 

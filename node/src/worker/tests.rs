@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
-use riftmesh_base::{BlobHash, LogIndex, NodeId, Seed};
+use riftmesh_base::limits::SESSION_TTL;
+use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, NodeId, Seed};
 use riftmesh_statemachine::job::{Grant, JobSpec, MatchRecord, Output, Player};
+use riftmesh_statemachine::reply::Refusal;
 use riftmesh_statemachine::roster::Role;
 use riftmesh_storage::BlobStore;
 use riftmesh_transport::MemoryNetwork;
@@ -21,7 +23,7 @@ use super::handler::{JobHandler, LocalJob, PreparedJob};
 use super::*;
 use crate::client::{Caller, LocalService, VoterDirectory};
 use crate::job::fault::MachineFault;
-use crate::protocol::{Holder, Located};
+use crate::protocol::{Holder, Located, Request, Response};
 
 const LEADER: NodeId = NodeId(1);
 const WORKER: NodeId = NodeId(2);
@@ -89,6 +91,11 @@ impl LocalService for Leader {
                     Response::Applied { index, reply }
                 }
                 Request::KeepAlive { .. } => Response::KeptAlive { stop: Vec::new() },
+                Request::Level => Response::Level {
+                    node: LEADER,
+                    known: 8,
+                    at: 8,
+                },
                 Request::WaitWork { .. } => Response::Work { ready: true },
                 Request::Locate { blobs, .. } => {
                     let number = self.places_answered.fetch_add(1, Ordering::Relaxed);
@@ -172,7 +179,7 @@ impl Fixture {
         NodeClient::new(link, Arc::new(Only), Some((LEADER, leader)), 1)
     }
 
-    /// Runs a job with `script` as its process. Returns the last proposed command.
+    /// Runs a job with `script` as its process. Returns the command that ends it.
     async fn run(&self, script: &str) -> Body {
         let shell = JobProgram::new("/bin/sh", ["-c", script]);
         self.run_with(task(shell), None).await
@@ -204,8 +211,7 @@ impl Fixture {
             time_limit,
         };
         let (_signal, signalled) = watch::channel(GrantSignal::Continue);
-        runner.run(granted, signalled).await;
-        self.leader.proposed().pop().unwrap()
+        runner.run(granted, signalled).await
     }
 
     fn is_in_cooldown(&self) -> bool {

@@ -1,0 +1,146 @@
+//! The worker's side of an [`Exchange`]. Below level 9 any voter may be of da96ae3, so it is made of separate calls.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::join_all;
+use riftmesh_api::client::CallFailure;
+use riftmesh_base::limits::SESSION_TTL;
+use riftmesh_statemachine::command::{Body, Command};
+use riftmesh_statemachine::reply::{Refusal, Reply};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::{NodeClient, deadlines};
+use crate::protocol::exchange::{Exchange, Exchanged};
+use crate::protocol::{Request, Response, WORK_WAIT_MAX};
+
+/// The backoff after a separate claim that was granted nothing.
+const CLAIM_PAUSE: Duration = Duration::from_millis(500);
+
+/// The failure of an exchange.
+#[derive(Debug, thiserror::Error)]
+pub enum ExchangeError {
+    /// The session has ended, or holds jobs that the worker cannot learn of.
+    #[error("{0}")]
+    SessionLost(String),
+    /// The exchange may be repeated.
+    #[error(transparent)]
+    Call(CallFailure),
+}
+
+impl From<CallFailure> for ExchangeError {
+    fn from(failure: CallFailure) -> Self {
+        match failure {
+            CallFailure::Refused(over @ Refusal::SessionOver(_)) => {
+                Self::SessionLost(over.to_string())
+            }
+            other => Self::Call(other),
+        }
+    }
+}
+
+impl NodeClient {
+    /// Reports endings and claims jobs. An exchange that waits for work gets an empty answer when `hurry` is cancelled.
+    ///
+    /// # Errors
+    /// See [`ExchangeError`].
+    pub async fn exchange(
+        &self,
+        exchange: Exchange,
+        hurry: &CancellationToken,
+    ) -> Result<Exchanged, ExchangeError> {
+        let (session, may_wait) = (exchange.session, exchange.may_wait());
+        let has_level_9 = tokio::select! {
+            has_level_9 = self.has_level_9() => has_level_9?,
+            () = hurry.cancelled(), if may_wait => return Ok(Exchanged::default()),
+        };
+        if !has_level_9 {
+            return self.exchange_in_parts(exchange, hurry).await;
+        }
+        let answer = tokio::select! {
+            biased;
+            answer = self.ask_leader(Request::Exchange(exchange), deadlines::COMMAND) => answer?,
+            () = hurry.cancelled(), if may_wait => return Ok(Exchanged::default()),
+        };
+        match answer {
+            Response::Exchanged(answer) => Ok(answer),
+            Response::SessionOver => {
+                Err(CallFailure::Refused(Refusal::SessionOver(session)).into())
+            }
+            other => Err(unexpected(&other).into()),
+        }
+    }
+
+    async fn has_level_9(&self) -> Result<bool, CallFailure> {
+        if !self.has_level_9.load(Ordering::Relaxed)
+            && let Response::Level { at: 9.., .. } =
+                self.ask_any(Request::Level, deadlines::COMMAND).await?
+        {
+            self.has_level_9.store(true, Ordering::Relaxed);
+        }
+        Ok(self.has_level_9.load(Ordering::Relaxed))
+    }
+
+    /// Either reports the endings or claims.
+    async fn exchange_in_parts(
+        &self,
+        exchange: Exchange,
+        hurry: &CancellationToken,
+    ) -> Result<Exchanged, ExchangeError> {
+        let mut answer = Exchanged::default();
+        if !exchange.may_wait() {
+            let reports = exchange.endings.into_iter().map(|body| self.report(body));
+            for (position, refusal) in join_all(reports).await.into_iter().enumerate() {
+                answer.refused.extend(refusal?.map(|why| (position, why)));
+            }
+            return Ok(answer);
+        }
+        let Some(room) = exchange.room else {
+            hurry.run_until_cancelled(sleep(CLAIM_PAUSE)).await;
+            return Ok(answer);
+        };
+        let wait = Request::WaitWork {
+            kinds: room.kinds.clone(),
+            slots: room.slots,
+            cuda: room.cuda,
+        };
+        let wait = self.ask_leader(wait, WORK_WAIT_MAX.duration() + Duration::from_secs(1));
+        if hurry.run_until_cancelled(wait).await.transpose()?
+            != Some(Response::Work { ready: true })
+        {
+            return Ok(answer);
+        }
+        // Retry for the whole TTL, because grants in a lost response would stay leased to this session.
+        let claim = self.claim(room.claim(exchange.session), SESSION_TTL.duration());
+        answer.jobs = claim.await.map_err(|failure| match failure {
+            CallFailure::Unknown(why) => {
+                ExchangeError::SessionLost(format!("a claim was never answered: {why}"))
+            }
+            other => other.into(),
+        })?;
+        if answer.jobs.is_empty() {
+            hurry.run_until_cancelled(sleep(CLAIM_PAUSE)).await;
+        }
+        Ok(answer)
+    }
+
+    /// Proposes an ending, which needs no origin, and returns its refusal.
+    async fn report(&self, body: Body) -> Result<Option<Refusal>, CallFailure> {
+        let request = Request::Propose(Command { origin: None, body });
+        match self.ask_leader(request, deadlines::COMMAND).await {
+            Ok(Response::Applied {
+                reply: Reply::Refused(refusal),
+                ..
+            })
+            | Err(CallFailure::Refused(refusal)) => Ok(Some(refusal)),
+            Ok(Response::Applied { .. }) => Ok(None),
+            Ok(other) => Err(unexpected(&other)),
+            Err(failure) => Err(failure),
+        }
+    }
+}
+
+fn unexpected(answer: &Response) -> CallFailure {
+    CallFailure::Unknown(format!("unexpected answer {answer:?}"))
+}

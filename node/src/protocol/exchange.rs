@@ -1,0 +1,74 @@
+//! The one call by which a worker reports its ended jobs and claims new ones.
+//!
+//! It may be repeated, also at another leader. An ending names its fencing token, so its repetition changes nothing.
+//! The answer lists the session's leases that the worker has not seen, so a lost answer loses no grant.
+
+use std::collections::BTreeMap;
+
+use riftmesh_base::limits::BATCH_COMMANDS_MAX;
+use riftmesh_base::{FencingToken, SessionId};
+use riftmesh_statemachine::command::Body;
+use riftmesh_statemachine::job::{GrantedJob, JobKind};
+use riftmesh_statemachine::reply::Refusal;
+use serde::{Deserialize, Serialize};
+
+/// The most endings in one exchange.
+pub const ENDINGS_MAX: usize = 128;
+const _: () = assert!(
+    ENDINGS_MAX < BATCH_COMMANDS_MAX,
+    "the endings and the claim share an entry"
+);
+
+/// A worker's endings and its room for new jobs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Exchange {
+    pub session: SessionId,
+    /// The commands that end grants, at most [`ENDINGS_MAX`].
+    pub endings: Vec<Body>,
+    /// What to claim for, or `None` if the worker can take nothing.
+    pub room: Option<Room>,
+    /// The newest grant that the worker has received in this session, or zero.
+    pub seen: FencingToken,
+}
+
+impl Exchange {
+    /// True if the leader keeps the call until there is work.
+    pub fn may_wait(&self) -> bool {
+        self.endings.is_empty()
+    }
+}
+
+/// What a worker can take now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Room {
+    /// The built-in kinds that it can run.
+    pub kinds: Vec<JobKind>,
+    /// Its free slots.
+    pub slots: u16,
+    /// True if it has a GPU.
+    pub cuda: bool,
+    /// The number of an array's members that it takes beyond its slots, for each task whose jobs are short.
+    pub ahead: BTreeMap<String, u16>,
+}
+
+impl Room {
+    /// Returns the claim that fills the room.
+    pub fn claim(&self, session: SessionId) -> Body {
+        Body::Claim {
+            session,
+            kinds: self.kinds.clone(),
+            // Each grant changes the kinds that a GPU has room for.
+            jobs_max: if self.cuda { 1 } else { self.slots },
+            ahead: self.ahead.clone(),
+        }
+    }
+}
+
+/// The answer to an [`Exchange`]. All its endings were committed, or refused.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Exchanged {
+    /// The refused endings, by their positions.
+    pub refused: Vec<(usize, Refusal)>,
+    /// The session's leases that are newer than `seen`, oldest first.
+    pub jobs: Vec<GrantedJob>,
+}

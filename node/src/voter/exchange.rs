@@ -1,0 +1,148 @@
+//! The leader's side of a worker's [`Exchange`].
+
+use std::time::Duration;
+
+use riftmesh_statemachine::command::{Body, Command};
+use riftmesh_statemachine::job::GrantedJob;
+use riftmesh_statemachine::reply::{Refusal, Reply};
+use riftmesh_statemachine::waiting::IdleWorker;
+use tokio::time::{Instant, sleep_until};
+
+use super::{PROPOSE_TIMEOUT, VoterService};
+use crate::client::Caller;
+use crate::protocol::exchange::{ENDINGS_MAX, Exchange, Exchanged, Room};
+use crate::protocol::{Request, Response, WORK_WAIT_MAX};
+
+/// The pause after a worker was woken in vain for the second time. It doubles, because each claim is a log entry.
+const VAIN_CLAIM_PAUSE: Duration = Duration::from_millis(10);
+
+impl VoterService {
+    /// Commits the endings and the claim in one entry. Without endings, it first waits until there is work.
+    pub(super) async fn exchange(
+        &self,
+        caller: Caller,
+        mut exchange: Exchange,
+    ) -> Result<Exchanged, Response> {
+        if !self.raft.leads() {
+            return Err(self.not_leader());
+        }
+        if exchange.endings.len() > ENDINGS_MAX {
+            let count = exchange.endings.len();
+            let reason = format!("{count} endings at once: {ENDINGS_MAX} are allowed");
+            return Err(Response::Invalid { reason });
+        }
+        let unseen = self.unseen_grants(&exchange).await?;
+        if exchange.may_wait() && !unseen.is_empty() {
+            let (refused, jobs) = (Vec::new(), unseen);
+            return Ok(Exchanged { refused, jobs });
+        }
+        // The room does not allow for grants that the worker has yet to see.
+        exchange.room.take_if(|_| !unseen.is_empty());
+        let refused = match exchange.may_wait() {
+            true => self
+                .wait_and_claim(caller, &exchange)
+                .await
+                .map(|()| Vec::new()),
+            false => self.commit_exchange(caller, &exchange).await,
+        }?;
+        let jobs = self.unseen_grants(&exchange).await?;
+        Ok(Exchanged { refused, jobs })
+    }
+
+    async fn unseen_grants(&self, exchange: &Exchange) -> Result<Vec<GrantedJob>, Response> {
+        let read = || {
+            let (session, seen) = (exchange.session, exchange.seen);
+            self.raft.read(|applied, state| {
+                // A forced recovery can lose grants, and the next ones would then count as seen.
+                (seen.index() <= applied).then(|| state.grants_after(session, seen))?
+            })
+        };
+        if let Some(jobs) = read() {
+            return Ok(jobs);
+        }
+        // A new leader may not have applied all entries yet.
+        self.catch_up().await?;
+        read().ok_or(Response::SessionOver)
+    }
+
+    /// Returns after a grant, after [`WORK_WAIT_MAX`], or when the worker calls again.
+    async fn wait_and_claim(&self, caller: Caller, exchange: &Exchange) -> Result<(), Response> {
+        let end = Instant::now() + WORK_WAIT_MAX.duration();
+        let node = self.node_of(caller);
+        let Some(Room {
+            kinds, slots, cuda, ..
+        }) = exchange.room.clone()
+        else {
+            self.waiting.leave(node);
+            sleep_until(end).await;
+            return Ok(());
+        };
+        let worker = IdleWorker {
+            node,
+            kinds,
+            slots,
+            cuda,
+        };
+        let mut pause = Duration::ZERO;
+        while Instant::now() < end && self.waiting.wait(worker.clone(), end).await {
+            self.commit_exchange(caller, exchange).await?;
+            if !self.unseen_grants(exchange).await?.is_empty() {
+                return Ok(());
+            }
+            // Another worker was quicker, or the waiting room was wrong about the job.
+            if !pause.is_zero() {
+                sleep_until(end.min(Instant::now() + pause)).await;
+            }
+            pause = VAIN_CLAIM_PAUSE.max(pause * 2);
+        }
+        match self.raft.leads() {
+            true => Ok(()),
+            false => Err(self.not_leader()),
+        }
+    }
+
+    /// Returns the refused endings. A refusal affects neither the other endings nor the claim.
+    async fn commit_exchange(
+        &self,
+        caller: Caller,
+        exchange: &Exchange,
+    ) -> Result<Vec<(usize, Refusal)>, Response> {
+        let (mut commands, mut positions, mut refused) = (Vec::new(), Vec::new(), Vec::new());
+        for (position, body) in exchange.endings.iter().enumerate() {
+            match self.checked(caller, body.clone()).await {
+                Ok(command) => {
+                    commands.push(command);
+                    positions.push(position);
+                }
+                Err(Response::Invalid { reason }) => {
+                    refused.push((position, Refusal::Invalid(reason)));
+                }
+                Err(other) => return Err(other),
+            }
+        }
+        if let Some(room) = &exchange.room {
+            commands.push(self.checked(caller, room.claim(exchange.session)).await?);
+        }
+        if commands.is_empty() {
+            return Ok(refused);
+        }
+        let outcome = self.raft.propose_all(&commands, PROPOSE_TIMEOUT).await;
+        self.waiting.leave(self.node_of(caller));
+        let (_, replies) = outcome.map_err(|error| self.not_committed(error))?;
+        for (position, reply) in positions.into_iter().zip(replies) {
+            if let Reply::Refused(refusal) = reply {
+                refused.push((position, refusal));
+            }
+        }
+        Ok(refused)
+    }
+
+    /// Applies the rules for a proposal of its own to a command of an exchange.
+    async fn checked(&self, caller: Caller, body: Body) -> Result<Command, Response> {
+        let proposal = Request::Propose(Command { origin: None, body });
+        match self.authorize(caller, proposal).await? {
+            Request::Propose(command) => self.prepare(caller, command).await,
+            _ => Err(self.not_leader()),
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Tests of the exchange between workers and real voters.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use rand::{RngExt, SeedableRng};
+use riftmesh_base::{FencingToken, JobId, NodeId, SessionId};
+use riftmesh_statemachine::job::{GrantedJob, JobKind, JobPhase, JobSpec};
+use riftmesh_statemachine::roster::{NodeRecord, Role};
+use riftmesh_statemachine::terms::Offer;
+use riftmesh_statemachine::{Body, Refusal, Reply};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::{ALL, Machines, SOON, address, config, no_blobs};
+use crate::client::{ExchangeError, NodeClient};
+use crate::protocol::exchange::{Exchange, Exchanged, Room};
+
+const SLOTS: u16 = 3;
+
+fn client(machines: &Machines, node: u64) -> NodeClient {
+    let link = machines.network.link(NodeId(node), address(node));
+    NodeClient::new(link, Arc::new(config(node)), None, node)
+}
+
+async fn admit(client: &NodeClient, node: u64, role: Role) {
+    let record = NodeRecord {
+        id: NodeId(node),
+        name: node.to_string(),
+        role,
+        address: address(node).to_string(),
+    };
+    client.propose(Body::AdmitNode(record), SOON).await.unwrap();
+}
+
+/// Raises the cluster to `level`, and returns a user's client.
+async fn at_level(machines: &Machines, level: u32) -> NodeClient {
+    machines.leader(&ALL).await;
+    let user = client(machines, 8);
+    admit(&user, 1, Role::Voter).await;
+    for level in 2..=level {
+        let advertised = vec![NodeId(1)];
+        let upgrade = Body::UpgradeTo { level, advertised };
+        user.propose(upgrade, SOON).await.unwrap();
+    }
+    user
+}
+
+async fn submit(user: &NodeClient, jobs: usize) {
+    let spec = JobSpec::plain(JobKind::Selfplay, "hex8_2p".parse().unwrap(), "{}");
+    let submission = Body::submit(vec![spec; jobs]);
+    user.propose(submission, SOON).await.unwrap();
+}
+
+fn ending(granted: &GrantedJob) -> Body {
+    Body::Fail {
+        job: granted.grant.job,
+        token: granted.grant.token,
+        error: "it has run".to_owned(),
+        retry: false,
+    }
+}
+
+struct Worker {
+    client: NodeClient,
+    session: SessionId,
+    seen: FencingToken,
+}
+
+impl Worker {
+    async fn open(machines: &Machines, node: u64) -> Self {
+        let client = client(machines, node);
+        admit(&client, node, Role::Worker).await;
+        let open = Body::OpenSession {
+            node: NodeId(node),
+            generation: 1,
+            offer: Offer::plain(SLOTS, false),
+        };
+        let Ok(Reply::Session { session, .. }) = client.propose(open, SOON).await else {
+            panic!("no session");
+        };
+        Self {
+            client,
+            session,
+            seen: FencingToken(0),
+        }
+    }
+
+    /// Calls without taking note of the answer.
+    async fn call(&self, endings: Vec<Body>) -> Result<Exchanged, ExchangeError> {
+        let room = Room {
+            kinds: JobKind::ALL.to_vec(),
+            slots: SLOTS,
+            cuda: false,
+            ahead: Default::default(),
+        };
+        let exchange = Exchange {
+            session: self.session,
+            endings,
+            room: Some(room),
+            seen: self.seen,
+        };
+        let never = CancellationToken::new();
+        self.client.exchange(exchange, &never).await
+    }
+
+    async fn exchange(&mut self, endings: Vec<Body>) -> Result<Exchanged, ExchangeError> {
+        let answer = self.call(endings).await?;
+        let newest = answer.jobs.last().map(|granted| granted.grant.token);
+        self.seen = newest.unwrap_or(self.seen);
+        Ok(answer)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_exchange_is_one_entry_and_waiting_is_none() {
+    let (_folder, blobs) = no_blobs();
+    let machines = Machines::all(&blobs).await;
+    let user = at_level(&machines, 9).await;
+    let leader = &machines.voters[&machines.leader(&ALL).await].0.raft;
+    let applied = || leader.read(|index, _| index.0);
+    let mut worker = Worker::open(&machines, 9).await;
+    let idle = applied();
+    assert_eq!(worker.exchange(Vec::new()).await.unwrap().jobs, []);
+    assert_eq!(applied(), idle);
+
+    let later = async {
+        sleep(Duration::from_millis(300)).await;
+        submit(&user, 7).await;
+    };
+    let (lost, ()) = tokio::join!(worker.call(Vec::new()), later);
+    let first = worker.exchange(Vec::new()).await.unwrap();
+    assert_eq!((first.jobs.len(), applied()), (3, idle + 2));
+    assert_eq!(first, lost.unwrap(), "a lost answer loses no grant");
+
+    let mut endings: Vec<_> = first.jobs.iter().map(ending).collect();
+    let (job, token) = (JobId(7), first.jobs[0].grant.token);
+    endings.insert(1, Body::TimedOut { job, token });
+    let second = worker.exchange(endings).await.unwrap();
+    assert_eq!(second.refused, [(1, Refusal::Fenced { job })]);
+    assert_eq!((second.jobs.len(), applied()), (3, idle + 3));
+
+    worker.seen = FencingToken(u64::MAX);
+    let ahead_of_the_log = worker.exchange(Vec::new()).await;
+    assert!(matches!(
+        ahead_of_the_log,
+        Err(ExchangeError::SessionLost(_))
+    ));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_goes_on_through_the_upgrade_to_level_9() {
+    let (_folder, blobs) = no_blobs();
+    let machines = Machines::all(&blobs).await;
+    let user = at_level(&machines, 8).await;
+    let mut worker = Worker::open(&machines, 9).await;
+    submit(&user, 6).await;
+    let first = worker.exchange(Vec::new()).await.unwrap().jobs;
+    let reported = worker.exchange(vec![ending(&first[0])]).await;
+    assert_eq!(reported.unwrap(), Exchanged::default());
+    let (level, advertised) = (9, vec![NodeId(1)]);
+    let upgrade = Body::UpgradeTo { level, advertised };
+    user.propose(upgrade, SOON).await.unwrap();
+    sleep(Duration::from_secs(1)).await;
+    let second = worker.exchange(vec![ending(&first[1])]).await.unwrap();
+    let jobs = first.iter().chain(&second.jobs).map(|one| one.grant.job.0);
+    assert_eq!(jobs.collect::<Vec<_>>(), [1, 2, 3, 4, 5]);
+}
+
+/// Workers abandon calls at random, packets are lost, and leaders are killed.
+#[tokio::test(start_paused = true)]
+async fn every_job_is_granted_once_under_faults() {
+    const JOBS: usize = 120;
+    for seed in 0..3 {
+        let (_folder, blobs) = no_blobs();
+        let mut machines = Machines::all(&blobs).await;
+        let user = at_level(&machines, 9).await;
+        let workers = join_all([9, 10, 11].map(|node| Worker::open(&machines, node))).await;
+        submit(&user, JOBS).await;
+        machines.network.set_loss(0.05);
+        let stop = CancellationToken::new();
+        let work = |(number, mut worker): (u64, Worker)| {
+            let stop = stop.clone();
+            tokio::spawn(async move {
+                let mut random = rand::rngs::StdRng::seed_from_u64(seed * 10 + number);
+                let (mut granted, mut endings) = (Vec::new(), Vec::new());
+                while !stop.is_cancelled() {
+                    let patience = Duration::from_millis(1 << random.random_range(0..12));
+                    let call = timeout(patience, worker.exchange(endings.clone()));
+                    if let Ok(Ok(answer)) = call.await {
+                        endings = answer.jobs.iter().map(ending).collect();
+                        granted.extend(answer.jobs.iter().map(|one| one.grant.job));
+                    }
+                    sleep(Duration::from_millis(200)).await;
+                }
+                granted
+            })
+        };
+        let working: Vec<_> = (0..).zip(workers).map(work).collect();
+        for _ in 0..2 {
+            sleep(Duration::from_millis(900 + 70 * seed)).await;
+            let leader = machines.leader(&ALL).await;
+            machines.kill(leader).await;
+            machines.start(leader).await;
+        }
+        let raft = &machines.voters[&1].0.raft;
+        let ended = || raft.read(|_, state| state.jobs_in(JobPhase::Dead)) == JOBS as u64;
+        super::until("all jobs end", || ended().then_some(())).await;
+        stop.cancel();
+        let granted = join_all(working).await.into_iter();
+        let granted: Vec<_> = granted.flat_map(Result::unwrap).collect();
+        let distinct: BTreeSet<_> = granted.iter().collect();
+        assert_eq!((granted.len(), distinct.len()), (JOBS, JOBS), "seed {seed}");
+    }
+}

@@ -1,0 +1,94 @@
+//! Members of arrays that are claimed ahead of free slots.
+//!
+//! A job that is shorter than a commit would leave its slot idle most of the time. So the worker measures its tasks, and
+//! claims a little work in advance for the short ones. Such a grant needs no slot: it inherits that of the job before it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use riftmesh_base::JobId;
+use riftmesh_base::limits::CLAIM_JOBS_MAX;
+use riftmesh_statemachine::job::GrantedJob;
+use tokio::time::Instant;
+
+/// The work that each free slot gets with one claim.
+const WORK_PER_SLOT: Duration = Duration::from_millis(20);
+/// A job that has waited this long is given back, because the one before it was not short after all.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+/// The number of jobs over which a task's duration is averaged.
+const AVERAGED_JOBS: u32 = 8;
+
+/// The usual duration of each named task, and the jobs that wait for a slot.
+#[derive(Default)]
+pub struct Lookahead {
+    durations: BTreeMap<String, Duration>,
+    waiting: VecDeque<(GrantedJob, Instant)>,
+}
+
+impl Lookahead {
+    /// Returns the number of jobs of each short task to claim beyond `slots` free slots.
+    pub fn wanted(&self, slots: u16) -> BTreeMap<String, u16> {
+        let wanted = self.durations.iter().filter_map(|(task, duration)| {
+            let per_slot = WORK_PER_SLOT.as_micros() / duration.as_micros().max(1);
+            let jobs = per_slot.saturating_sub(1) * u128::from(slots);
+            let jobs = u16::try_from(jobs.min(CLAIM_JOBS_MAX as u128)).ok()?;
+            (jobs > 0).then(|| (task.clone(), jobs))
+        });
+        wanted.collect()
+    }
+
+    /// True if jobs of `task` are claimed ahead.
+    pub fn is_short(&self, task: Option<&str>) -> bool {
+        let usual = task.and_then(|task| self.durations.get(task));
+        usual.is_some_and(|usual| *usual * 2 <= WORK_PER_SLOT)
+    }
+
+    /// Records the duration of a job of `task`, and returns the job that takes over its slot.
+    pub fn successor(&mut self, task: &str, took: Duration) -> Option<GrantedJob> {
+        match self.durations.get_mut(task) {
+            // The first job also waited for its program to start, so a shorter one replaces it.
+            Some(usual) if took < *usual / 2 && *usual > WORK_PER_SLOT => *usual = took,
+            Some(usual) => *usual = (*usual * (AVERAGED_JOBS - 1) + took) / AVERAGED_JOBS,
+            None => drop(self.durations.insert(task.to_owned(), took)),
+        }
+        let is_next = |(next, _): &(GrantedJob, _)| next.grant.spec.task.name() == Some(task);
+        let next = self.waiting.iter().position(is_next)?;
+        self.waiting.remove(next).map(|(granted, _)| granted)
+    }
+
+    pub fn push(&mut self, granted: GrantedJob) {
+        self.waiting.push_back((granted, Instant::now()));
+    }
+
+    pub fn jobs(&self) -> impl Iterator<Item = &GrantedJob> {
+        self.waiting.iter().map(|(granted, _)| granted)
+    }
+
+    /// Removes the jobs that have waited too long, and those that `is_unwanted`.
+    pub fn take(&mut self, is_unwanted: impl Fn(JobId) -> bool) -> Vec<GrantedJob> {
+        let goes = |(granted, since): &(GrantedJob, Instant)| {
+            since.elapsed() >= WAIT_MAX || is_unwanted(granted.grant.job)
+        };
+        let (gone, kept): (VecDeque<_>, _) = self.waiting.drain(..).partition(goes);
+        self.waiting = kept;
+        gone.into_iter().map(|(granted, _)| granted).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_short_tasks_are_claimed_ahead() {
+        let mut ahead = Lookahead::default();
+        for (task, micros) in [("long", 11_000), ("short", 2_000), ("empty", 0)] {
+            ahead.successor(task, Duration::from_secs(1));
+            ahead.successor(task, Duration::from_micros(micros));
+        }
+        let wanted = [("short".to_owned(), 18), ("empty".to_owned(), 64)];
+        assert_eq!(ahead.wanted(2), wanted.into());
+        ahead.successor("short", Duration::from_secs(1));
+        assert!(!ahead.wanted(2).contains_key("short"));
+    }
+}

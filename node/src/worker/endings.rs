@@ -1,0 +1,141 @@
+//! The endings that a session has yet to report.
+
+use std::collections::VecDeque;
+
+use riftmesh_base::{FencingToken, JobId};
+use riftmesh_statemachine::command::Body;
+use riftmesh_statemachine::reply::Refusal;
+use tokio::time::Instant;
+
+use super::report::truncate;
+use crate::protocol::exchange::ENDINGS_MAX;
+
+struct Ending {
+    job: JobId,
+    token: FencingToken,
+    body: Body,
+    at: Instant,
+    /// True if it stands for an ending that was refused.
+    is_substitute: bool,
+}
+
+/// A queue of endings, oldest first. Each stays until the leader has answered it, because its job stays leased for as
+/// long as the session lives.
+#[derive(Default)]
+pub struct Endings {
+    queue: VecDeque<Ending>,
+    /// The number of those at the front that are in the open exchange.
+    sent: usize,
+}
+
+impl Endings {
+    pub fn push(&mut self, job: JobId, token: FencingToken, body: Body) {
+        self.queue.push_back(Ending {
+            job,
+            token,
+            body,
+            at: Instant::now(),
+            is_substitute: false,
+        });
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    /// Returns the time of the oldest ending.
+    pub fn since(&self) -> Option<Instant> {
+        self.queue.front().map(|ending| ending.at)
+    }
+
+    /// Returns the endings for the next exchange.
+    pub fn send(&mut self) -> Vec<Body> {
+        self.sent = self.queue.len().min(ENDINGS_MAX);
+        let sent = self.queue.iter().take(self.sent);
+        sent.map(|ending| ending.body.clone()).collect()
+    }
+
+    /// Keeps the endings of a failed exchange for the next.
+    pub fn keep(&mut self) {
+        self.sent = 0;
+    }
+
+    /// Removes the endings that were sent. A refused one leaves its lease, so a failure takes its place.
+    pub fn answered(&mut self, refused: Vec<(usize, Refusal)>) {
+        let sent: Vec<_> = self.queue.drain(..std::mem::take(&mut self.sent)).collect();
+        for (position, refusal) in refused {
+            let Some(ending) = sent.get(position) else {
+                continue;
+            };
+            let (job, token) = (ending.job, ending.token);
+            let retry = match refusal {
+                Refusal::Full { .. } if !ending.is_substitute => true,
+                Refusal::Invalid(_) | Refusal::Conflict(_) if !ending.is_substitute => false,
+                _ => {
+                    tracing::info!(%job, %refusal, "the job's outcome was not recorded");
+                    continue;
+                }
+            };
+            let error = truncate(format!("the outcome was refused: {refusal}"));
+            tracing::warn!(%job, why = error, "the attempt has failed");
+            let body = Body::Fail {
+                job,
+                token,
+                error,
+                retry,
+            };
+            self.queue.push_back(Ending {
+                job,
+                token,
+                body,
+                at: ending.at,
+                is_substitute: true,
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_jobs(count: u64) -> Endings {
+        let mut endings = Endings::default();
+        for number in 0..count {
+            let (job, token) = (JobId(number), FencingToken(number));
+            endings.push(job, token, Body::TimedOut { job, token });
+        }
+        endings
+    }
+
+    #[test]
+    fn an_ending_stays_until_it_is_answered() {
+        let mut endings = with_jobs(ENDINGS_MAX as u64 + 2);
+        let first = endings.send();
+        endings.keep();
+        endings.answered(Vec::new());
+        assert_eq!(endings.send(), first);
+        endings.answered(Vec::new());
+        assert_eq!(endings.send().len(), 2);
+    }
+
+    #[test]
+    fn a_refused_ending_becomes_one_failure() {
+        let mut endings = with_jobs(3);
+        let invalid = || Refusal::Invalid("no".to_owned());
+        endings.send();
+        endings.answered(vec![(0, Refusal::Fenced { job: JobId(0) }), (2, invalid())]);
+        let sent = endings.send();
+        let is_failure = matches!(
+            sent[..],
+            [Body::Fail {
+                job: JobId(2),
+                retry: false,
+                ..
+            }]
+        );
+        assert!(is_failure, "{sent:?}");
+        endings.answered(vec![(0, invalid())]);
+        assert!(endings.is_empty());
+    }
+}

@@ -1,0 +1,295 @@
+//! What a worker's session holds: running jobs, jobs that wait for a slot, and endings to report.
+
+use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use riftmesh_api::client::CallFailure;
+use riftmesh_base::limits::KEEPALIVE_EVERY;
+use riftmesh_base::{FencingToken, JobId, SessionId};
+use riftmesh_statemachine::command::{Body, Loss};
+use riftmesh_statemachine::job::GrantedJob;
+use riftmesh_transport::link::BoxFuture;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::ahead::Lookahead;
+use super::endings::Endings;
+use super::grant::GrantSignal;
+use crate::client::{NodeClient, deadlines};
+use crate::protocol::exchange::{Exchange, Exchanged, Room};
+use crate::protocol::{Request, Response};
+
+/// The longest that an ending waits for others.
+const GATHER_MAX: Duration = Duration::from_millis(40);
+
+/// A running job.
+struct Running {
+    job: JobId,
+    /// The name of its task, unless that is built in.
+    task: Option<String>,
+    slots: u16,
+    since: Instant,
+    /// True if it is part of a run of short jobs.
+    is_short: bool,
+    signal: watch::Sender<GrantSignal>,
+}
+
+/// One session and what it holds.
+pub struct Session {
+    pub id: SessionId,
+    ttl: Duration,
+    /// When the last acknowledged keep-alive was *sent*.
+    acked: Instant,
+    /// The newest grant so far.
+    seen: FencingToken,
+    /// Keyed by token, because a job that was taken back may be granted here again before it has stopped.
+    running: BTreeMap<FencingToken, Running>,
+    jobs: JoinSet<(FencingToken, Option<Body>)>,
+    ahead: Lookahead,
+    endings: Endings,
+    /// True once the worker is stopping, and starts nothing new.
+    is_closing: bool,
+}
+
+impl Session {
+    /// Creates a session whose opening was sent at `acked`.
+    pub fn new(id: SessionId, ttl: Duration, acked: Instant) -> Self {
+        Self {
+            id,
+            ttl,
+            acked,
+            seen: FencingToken(0),
+            running: BTreeMap::new(),
+            jobs: JoinSet::new(),
+            ahead: Lookahead::default(),
+            endings: Endings::default(),
+            is_closing: false,
+        }
+    }
+
+    pub fn running(&self) -> usize {
+        self.running.len()
+    }
+
+    pub fn used_slots(&self) -> u16 {
+        let slots = self.running.values().map(|running| running.slots);
+        slots.fold(0, u16::saturating_add)
+    }
+
+    pub fn has_endings(&self) -> bool {
+        !self.endings.is_empty()
+    }
+
+    /// Returns the time until which the endings wait for those of the short jobs that run now, to share their commit.
+    pub fn gathers_until(&self) -> Option<Instant> {
+        let until = self.endings.since()? + GATHER_MAX;
+        let has_short = || self.running.values().any(|running| running.is_short);
+        (Instant::now() < until && has_short()).then_some(until)
+    }
+
+    /// True if all its jobs have ended and the leader knows it.
+    pub fn is_idle(&self) -> bool {
+        self.running.is_empty() && !self.has_endings()
+    }
+
+    pub fn has_expired(&self) -> bool {
+        self.acked.elapsed() >= self.ttl
+    }
+
+    /// False after two keep-alives without an answer. Saved work could then hardly be recorded.
+    pub fn has_leader(&self) -> bool {
+        self.acked.elapsed() < 3 * KEEPALIVE_EVERY.duration()
+    }
+
+    /// Past 60 % of the TTL without an acknowledgement nothing new is claimed, because the jobs may be granted to
+    /// others soon.
+    pub fn may_claim(&self) -> bool {
+        !self.is_closing && self.acked.elapsed() < self.ttl * 6 / 10
+    }
+
+    /// See [`Lookahead::wanted`].
+    pub fn ahead(&self, slots: u16) -> BTreeMap<String, u16> {
+        self.ahead.wanted(slots)
+    }
+
+    /// Starts a job. `work` gets its signal, and returns the command that ends it.
+    pub fn start(
+        &mut self,
+        granted: GrantedJob,
+        work: impl FnOnce(GrantedJob, watch::Receiver<GrantSignal>) -> BoxFuture<'static, Body>,
+    ) {
+        let (signal, signalled) = watch::channel(GrantSignal::Continue);
+        let (grant, token) = (&granted.grant, granted.grant.token);
+        let running = Running {
+            job: grant.job,
+            task: grant.spec.task.name().map(str::to_owned),
+            slots: grant.spec.needs.slots,
+            since: Instant::now(),
+            is_short: self.ahead.is_short(grant.spec.task.name()),
+            signal,
+        };
+        self.running.insert(token, running);
+        // A panic must not keep the job leased and its slots taken.
+        let work = AssertUnwindSafe(work(granted, signalled)).catch_unwind();
+        self.jobs.spawn(async move { (token, work.await.ok()) });
+    }
+
+    /// Waits for a job to end, and returns the job that takes over its slots. Returns `None` if no job runs.
+    pub async fn next_ended(&mut self) -> Option<Option<GrantedJob>> {
+        let ended = self.jobs.join_next().await?.ok();
+        Some(ended.and_then(|(token, body)| self.ended(token, body)))
+    }
+
+    fn ended(&mut self, token: FencingToken, body: Option<Body>) -> Option<GrantedJob> {
+        let ended = self.running.remove(&token)?;
+        let (job, reason) = (ended.job, Loss::Process);
+        let body = body.unwrap_or(Body::Release { job, token, reason });
+        self.endings.push(job, token, body);
+        let mut next = self.ahead.successor(&ended.task?, ended.since.elapsed())?;
+        next.grant.spec.needs.slots = ended.slots;
+        Some(next)
+    }
+
+    /// Returns the next exchange, with the endings so far.
+    pub fn exchange(&mut self, room: Option<Room>) -> Exchange {
+        Exchange {
+            session: self.id,
+            endings: self.endings.send(),
+            room,
+            seen: self.seen,
+        }
+    }
+
+    pub fn exchange_failed(&mut self) {
+        self.endings.keep();
+    }
+
+    /// Takes the answer to the last exchange, and returns the jobs to start now.
+    pub fn exchanged(&mut self, answer: Exchanged) -> Vec<GrantedJob> {
+        self.endings.answered(answer.refused);
+        let mut starting = Vec::new();
+        for granted in answer.jobs {
+            let spec = &granted.grant.spec;
+            self.seen = self.seen.max(granted.grant.token);
+            if self.is_closing {
+                self.give_back(&granted);
+            } else if spec.needs.slots == 0 && spec.task.name().is_some() {
+                self.ahead.push(granted);
+            } else {
+                starting.push(granted);
+            }
+        }
+        starting
+    }
+
+    /// Gives back the waiting jobs that are overdue or `is_unwanted`.
+    pub fn give_back_waiting(&mut self, is_unwanted: impl Fn(JobId) -> bool) {
+        for granted in self.ahead.take(is_unwanted) {
+            self.give_back(&granted);
+        }
+    }
+
+    /// Releases a job that has not started, which counts as no loss.
+    fn give_back(&mut self, granted: &GrantedJob) {
+        let (job, token, reason) = (granted.grant.job, granted.grant.token, Loss::Left);
+        self.endings
+            .push(job, token, Body::Release { job, token, reason });
+    }
+
+    /// Asks the running jobs to save their work and stop.
+    pub fn ask_to_save(&mut self) {
+        self.close();
+        for running in self.running.values() {
+            if *running.signal.borrow() == GrantSignal::Continue {
+                running.signal.send_replace(GrantSignal::Save);
+            }
+        }
+    }
+
+    /// Stops the running jobs at once.
+    pub fn leave(&mut self, reason: Loss) {
+        self.close();
+        for running in self.running.values() {
+            running.signal.send_replace(GrantSignal::Leaving(reason));
+        }
+    }
+
+    fn close(&mut self) {
+        self.is_closing = true;
+        self.give_back_waiting(|_| true);
+    }
+
+    /// Forgets the endings that no leader takes. The end of the session returns their jobs.
+    pub fn drop_endings(&mut self) {
+        self.endings = Endings::default();
+    }
+
+    /// Aborts the jobs that have not ended.
+    pub async fn abort(mut self) {
+        self.jobs.shutdown().await;
+    }
+
+    /// Returns the jobs for a keep-alive. Only a job's newest grant is named, because the answer names no tokens.
+    pub fn held(&self) -> Vec<(JobId, FencingToken)> {
+        let running = self.running.iter().map(|(token, one)| (one.job, *token));
+        let waiting = self
+            .ahead
+            .jobs()
+            .map(|one| (one.grant.job, one.grant.token));
+        let newest: BTreeMap<_, _> = running.chain(waiting).collect();
+        newest.into_iter().collect()
+    }
+
+    /// Handles the response to a keep-alive. Fails if the session has expired.
+    pub fn beat(&mut self, beat: Beat) -> Result<(), ()> {
+        match beat.answer {
+            Ok(Response::KeptAlive { stop }) => {
+                self.acked = self.acked.max(beat.sent);
+                let is_over = |job: JobId, token: FencingToken| {
+                    let named = beat.held.iter().find(|(held, _)| *held == job);
+                    named.is_some_and(|(_, named)| {
+                        token < *named || (token == *named && stop.contains(&job))
+                    })
+                };
+                for (token, running) in &self.running {
+                    if is_over(running.job, *token) {
+                        running.signal.send_replace(GrantSignal::Over);
+                    }
+                }
+                self.give_back_waiting(|job| stop.contains(&job));
+            }
+            Ok(Response::SessionOver) => return Err(()),
+            Ok(other) => tracing::warn!(?other, "unexpected answer to a keep-alive"),
+            Err(error) => tracing::debug!(%error, "keep-alive failed"),
+        }
+        Ok(())
+    }
+}
+
+/// A keep-alive and its answer.
+pub struct Beat {
+    sent: Instant,
+    held: Vec<(JobId, FencingToken)>,
+    answer: Result<Response, CallFailure>,
+}
+
+impl Beat {
+    /// Sends a keep-alive for the jobs that `session` holds.
+    pub async fn send(
+        client: Arc<NodeClient>,
+        session: SessionId,
+        held: Vec<(JobId, FencingToken)>,
+    ) -> Self {
+        let sent = Instant::now();
+        let request = Request::KeepAlive {
+            session,
+            held: held.clone(),
+        };
+        let answer = client.ask_leader(request, deadlines::KEEPALIVE).await;
+        Self { sent, held, answer }
+    }
+}
