@@ -163,7 +163,7 @@ impl ArchiveKeeper {
         }
     }
 
-    /// Stores the batches of the outbox. All are synced and registered together, because a full outbox stops submissions.
+    /// Stores all batches of the outbox at once, because a full outbox stops submissions.
     async fn store_pending(&self) {
         let node = self.raft.node();
         let pending = self.raft.read(|_, state| pending_batches(state, node));

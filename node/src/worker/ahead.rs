@@ -1,7 +1,7 @@
 //! Members of arrays that are claimed ahead of free slots.
 //!
-//! A job that is shorter than a commit would leave its slot idle most of the time. So the worker measures its tasks, and
-//! claims a little work in advance for the short ones. Such a grant needs no slot: it inherits that of the job before it.
+//! A job that is shorter than a commit would leave its slot idle most of the time. So the worker measures its tasks,
+//! and claims a little work in advance for the short ones. Such a grant inherits the slot of the job before it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

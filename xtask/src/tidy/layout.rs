@@ -40,6 +40,7 @@ const ROOT: &[&str] = &[
     "src",
     "statemachine",
     "storage",
+    "tasks",
     "tests",
     "transport",
     "userio",
