@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use crate::bounds::{ACCOUNTS_MAX, CREDIT_MAX, PREPAID_TIME};
 use crate::cause::{Capacity, Cause};
 use crate::queue::job::DeviceNeed;
+use crate::queue::job::class::Class;
 use crate::queue::job::lifecycle::check_full;
-use crate::queue::job::table::Class;
 use crate::reply::Reply;
 use crate::state::State;
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use riftmesh_base::{JobId, NodeId};
 
-use crate::queue::job::table::Class;
+use crate::queue::job::class::Class;
 use crate::queue::job::{DeviceNeed, JobKind, JobPhase, StoredJob};
 use crate::state::State;
 

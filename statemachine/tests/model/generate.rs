@@ -31,7 +31,10 @@ use crate::services::{ServiceAction, service_action, service_body};
 use crate::slicing::{SlicingAction, slicing_action, slicing_body};
 use crate::trust::trust_verb;
 
+mod outputs;
 mod prologue;
+
+use self::outputs::{model, output, result};
 
 use prologue::prologue;
 
@@ -408,48 +411,6 @@ pub fn session(pick: u64, reference: &Reference) -> SessionId {
     }
 }
 
-fn model(number: u8) -> ModelRecord {
-    ModelRecord {
-        hash: BlobHash([number; 32]),
-        bytes: 10,
-        manifest: BlobHash([0xee; 32]),
-        parent: None,
-        shape: "tiny".to_owned(),
-        rows: 1,
-        steps: 1,
-        holder: NodeId(1),
-    }
-}
-
-fn result(number: u8, opponent: u8, wins: u32, losses: u32, reference: &Reference) -> MatchRecord {
-    let player = |model| Player::Model {
-        model,
-        simulations: BUDGET,
-    };
-    let candidate = player(BlobHash([number; 32]));
-    let untrained = Player::Untrained {
-        simulations: BUDGET,
-    };
-    let opponent = match opponent {
-        0..6 => reference.champion().map_or(untrained, player),
-        6 => untrained,
-        7 => Player::Random,
-        other => player(BlobHash([other; 32])),
-    };
-    // A valid match has two different players and at least one game.
-    let opponent = if opponent == candidate {
-        Player::Heuristic
-    } else {
-        opponent
-    };
-    MatchRecord {
-        candidate,
-        opponent,
-        wins: wins + u32::from(losses == 0),
-        losses,
-    }
-}
-
 fn held(pick: u64, invalid: bool, verb: &Verb, reference: &Reference) -> Body {
     // Workers usually respond to a preemption request soon.
     let preemption = reference.preemption.filter(|_| !pick.is_multiple_of(2));
@@ -512,24 +473,6 @@ fn held(pick: u64, invalid: bool, verb: &Verb, reference: &Reference) -> Body {
             token,
             reason: *reason,
         },
-    }
-}
-
-fn output(kind: JobKind, odd: bool, hash: u8, reference: &Reference) -> Output {
-    let segment = SegmentRecord {
-        hash: BlobHash([hash; 32]),
-        bytes: 100,
-        games: 1 + u32::from(hash),
-        rows: 50,
-        model: None,
-        holder: NodeId(1),
-    };
-    match (kind, odd) {
-        (JobKind::Selfplay, false) | (JobKind::Train, true) => Output::Segment(segment),
-        (JobKind::Train, false) | (JobKind::Evaluate, true) => Output::Model(model(hash % 8)),
-        (JobKind::Evaluate, false) | (JobKind::Selfplay, true) => {
-            Output::Match(result(hash % 8, 0, 20, 10, reference))
-        }
     }
 }
 

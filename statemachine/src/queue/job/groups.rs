@@ -11,7 +11,7 @@ use riftmesh_base::{ConfigurationName, JobId, Millis};
 use serde::{Deserialize, Serialize};
 
 use crate::query::{JobCount, JobFilter};
-use crate::queue::job::table::drop_member;
+use crate::queue::job::index::drop_member;
 use crate::queue::job::{DeviceNeed, JobKind, JobPhase, StoredJob};
 use crate::state::State;
 

@@ -1,8 +1,10 @@
 //! Jobs: the specification that a client submits and the record that the cluster keeps.
 
+pub(crate) mod class;
 mod finish;
 pub(crate) mod granted;
 pub(crate) mod groups;
+mod index;
 pub(crate) mod leases;
 pub(crate) mod lifecycle;
 pub(crate) mod output;

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet, Vector};
-use riftmesh_base::{ConfigurationName, JobId, Millis};
+use riftmesh_base::{JobId, Millis};
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{AGE_PER_PRIORITY, Bounds, CANCEL_GRACE, SKIPPED_JOBS_MAX};
 use crate::cluster::roster::table::Session;
 use crate::queue::accounts::Account;
+use crate::queue::job::class::Class;
 use crate::queue::job::groups::JobGroups;
-use crate::queue::job::{DeviceNeed, JobKind, JobOwner, JobPhase, JobState, StoredJob, TaskSpec};
+use crate::queue::job::index::QueueIndex;
+use crate::queue::job::{DeviceNeed, JobOwner, JobPhase, StoredJob, TaskSpec};
 use crate::queue::tenants::Tenants;
 use crate::queue::terms::{KeyScope, Terms};
 
@@ -26,116 +28,6 @@ pub(crate) struct Queue {
     pub finished: Vector<JobId>,
     #[serde(skip)]
     index: QueueIndex,
-}
-
-/// Indexes that are derived from the jobs and updated incrementally.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct QueueIndex {
-    /// True from level 9 on, where the ready jobs of each learning configuration have classes of their own.
-    has_accounts: bool,
-    /// The use of each account with ready or running jobs. Other jobs are not counted.
-    accounts: OrdMap<Account, QueueUse>,
-    ready: OrdMap<Class, OrdSet<(Rank, JobId)>>,
-    delayed: OrdSet<(Millis, JobId)>,
-    /// Cancelled and still held, by the time of the cancellation.
-    cancelling: OrdSet<(Millis, JobId)>,
-    keys: OrdMap<Key, JobId>,
-    /// The unfinished jobs that have a purpose.
-    purposeful: OrdSet<JobId>,
-    /// The number of unfinished jobs per class.
-    classes: OrdMap<Class, u64>,
-    /// The usage of each tenant with unfinished jobs.
-    tenants: OrdMap<String, QueueUse>,
-    /// Maps a job to the waiting jobs that depend on it.
-    dependants: OrdMap<JobId, OrdSet<JobId>>,
-    counts: OrdMap<JobPhase, u64>,
-    groups: JobGroups,
-    live_bytes: u64,
-    finished_bytes: u64,
-}
-
-/// The requirements and tenant of a job. Jobs of one class can run on the same workers.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Class {
-    /// The kind of a built-in task.
-    kind: Option<JobKind>,
-    /// The name of any other task.
-    task: Option<String>,
-    device: DeviceNeed,
-    slots: u16,
-    gpu_memory_mib: u32,
-    labels: Vec<String>,
-    tenant: String,
-    /// The configuration whose account is charged; see [`Queue::class`].
-    configuration: Option<ConfigurationName>,
-}
-
-impl Class {
-    pub fn of(spec: &TaskSpec, terms: &Terms) -> Self {
-        Self {
-            kind: spec.kind(),
-            task: spec.task.name().map(str::to_owned),
-            device: spec.needs.device,
-            slots: spec.needs.slots,
-            gpu_memory_mib: terms.gpu_memory_mib,
-            labels: terms.labels.clone(),
-            tenant: terms.tenant.clone(),
-            configuration: None,
-        }
-    }
-
-    pub fn kind(&self) -> Option<JobKind> {
-        self.kind
-    }
-
-    pub fn tenant(&self) -> &str {
-        &self.tenant
-    }
-
-    /// Returns the account of the configuration, if these are jobs of the learning loop.
-    pub fn configuration_account(&self) -> Option<Account> {
-        let name = self.configuration.clone()?;
-        Some(Account::Configuration(self.device, name))
-    }
-
-    /// Returns the accounts that are charged for such a job.
-    pub fn accounts(&self) -> impl Iterator<Item = Account> + use<> {
-        let tenant = Account::Tenant(self.tenant.clone());
-        self.configuration_account().into_iter().chain([tenant])
-    }
-
-    /// Returns true if `session` could run such a job beside what it runs now.
-    pub fn fits(&self, session: &Session) -> bool {
-        self.suits(session, &JobKind::ALL)
-            && self.slots <= session.slots_free()
-            && (self.device == DeviceNeed::Any || session.device_free(self.gpu_memory_mib))
-    }
-
-    /// Returns true if its tenant may hold such a job when it holds nothing else.
-    pub fn is_within_share(&self, tenants: &Tenants) -> bool {
-        let share = tenants.share(&self.tenant);
-        let max = share.and_then(|share| share.slots_max);
-        max.is_none_or(|max| u32::from(self.slots) <= max)
-    }
-
-    /// Returns true if `session` could run such a job if it had nothing else to do.
-    pub fn suits(&self, session: &Session, kinds: &[JobKind]) -> bool {
-        let offer = &session.record;
-        let device = match self.device {
-            DeviceNeed::Any => true,
-            DeviceNeed::Cuda => offer.cuda && self.gpu_memory_mib <= offer.gpu_memory_mib,
-        };
-        let takes =
-            |kind| kinds.contains(&kind) && !session.abilities.refused_kinds.contains(&kind);
-        device
-            && self.kind.is_none_or(takes)
-            && self
-                .task
-                .iter()
-                .all(|name| offer.abilities.tasks.contains(name))
-            && self.slots <= offer.slots
-            && self.labels.iter().all(|label| session.has_label(label))
-    }
 }
 
 /// A scoped unique key: the scope, the name of the configuration or tenant, the key, and the owner. Users and the
@@ -555,145 +447,4 @@ pub(crate) type BlockedByShare = BTreeMap<String, (Rank, JobId)>;
 fn is_behind(awaiting: &BlockedByShare, class: &Class, first: &(Rank, JobId)) -> bool {
     let awaited = awaiting.get(&class.tenant);
     awaited.is_some_and(|awaited| first >= awaited)
-}
-
-impl QueueIndex {
-    fn class(&self, record: &StoredJob) -> Class {
-        // A job that an operator has retried has no purpose, and its configuration may have no share any more.
-        let is_charged = self.has_accounts && record.purpose.is_some();
-        Class {
-            configuration: record.spec.configuration().filter(|_| is_charged).cloned(),
-            ..class(record)
-        }
-    }
-
-    /// Returns the accounts that a job keeps active.
-    fn accounts_of(&self, record: &StoredJob) -> impl Iterator<Item = Account> + use<> {
-        let is_active = record.state == JobState::Ready || record.state.lease().is_some();
-        let accounts = is_active.then(|| self.class(record).accounts());
-        accounts.into_iter().flatten()
-    }
-
-    fn add(&mut self, record: &StoredJob) {
-        let phase = record.state.phase();
-        *self.counts.entry(phase).or_default() += 1;
-        self.groups.add(record);
-        if phase.is_final() {
-            self.finished_bytes += weight(record);
-            return;
-        }
-        self.live_bytes += weight(record);
-        if record.purpose.is_some() {
-            self.purposeful.insert(record.id);
-        }
-        if let Some(key) = key_of(record) {
-            self.keys.insert(key, record.id);
-        }
-        *self.classes.entry(class(record)).or_default() += 1;
-        add_use(&mut self.tenants, record.terms.tenant.clone(), record);
-        for account in self.accounts_of(record) {
-            add_use(&mut self.accounts, account, record);
-        }
-        match &record.state {
-            JobState::Ready => {
-                let jobs = self.ready.entry(self.class(record)).or_default();
-                jobs.insert((rank(record), record.id));
-            }
-            JobState::Delayed { until } => {
-                self.delayed.insert((*until, record.id));
-            }
-            JobState::Waiting => {
-                for job in &record.spec.after {
-                    self.dependants.entry(*job).or_default().insert(record.id);
-                }
-            }
-            JobState::Cancelling(_) => {
-                self.cancelling.insert((record.changed, record.id));
-            }
-            JobState::Leased(_) | JobState::Done | JobState::Cancelled | JobState::Dead => {}
-        }
-    }
-
-    /// Undoes [`QueueIndex::add`]. Empty entries are removed, so that equal queues have equal indexes.
-    fn remove(&mut self, record: &StoredJob) {
-        let phase = record.state.phase();
-        drop_one(&mut self.counts, phase);
-        self.groups.remove(record);
-        if phase.is_final() {
-            self.finished_bytes -= weight(record);
-            return;
-        }
-        self.live_bytes -= weight(record);
-        self.purposeful.remove(&record.id);
-        if let Some(key) = key_of(record) {
-            self.keys.remove(&key);
-        }
-        drop_one(&mut self.classes, class(record));
-        drop_use(&mut self.tenants, &record.terms.tenant, record);
-        for account in self.accounts_of(record) {
-            drop_use(&mut self.accounts, &account, record);
-        }
-        match &record.state {
-            JobState::Ready => {
-                let class = self.class(record);
-                drop_member(&mut self.ready, class, &(rank(record), record.id));
-            }
-            JobState::Delayed { until } => {
-                self.delayed.remove(&(*until, record.id));
-            }
-            JobState::Waiting => {
-                for job in &record.spec.after {
-                    drop_member(&mut self.dependants, *job, &record.id);
-                }
-            }
-            JobState::Cancelling(_) => {
-                self.cancelling.remove(&(record.changed, record.id));
-            }
-            JobState::Leased(_) | JobState::Done | JobState::Cancelled | JobState::Dead => {}
-        }
-    }
-}
-
-/// Returns the slots that a job holds now.
-fn held_slots(record: &StoredJob) -> u64 {
-    let held = record.state.lease().is_some();
-    u64::from(held) * u64::from(record.spec.needs.slots)
-}
-
-fn add_use<K: Ord + Clone>(uses: &mut OrdMap<K, QueueUse>, key: K, record: &StoredJob) {
-    let used = uses.entry(key).or_default();
-    used.jobs += 1;
-    used.slots += held_slots(record);
-}
-
-fn drop_use<K: Ord + Clone>(uses: &mut OrdMap<K, QueueUse>, key: &K, record: &StoredJob) {
-    if let Some(used) = uses.get_mut(key) {
-        used.jobs -= 1;
-        used.slots -= held_slots(record);
-        if used.jobs == 0 {
-            uses.remove(key);
-        }
-    }
-}
-
-fn drop_one<K: Ord + Clone>(counts: &mut OrdMap<K, u64>, key: K) {
-    if let Some(count) = counts.get_mut(&key) {
-        *count -= 1;
-        if *count == 0 {
-            counts.remove(&key);
-        }
-    }
-}
-
-pub(super) fn drop_member<K: Ord + Clone, V: Ord + Clone>(
-    sets: &mut OrdMap<K, OrdSet<V>>,
-    key: K,
-    member: &V,
-) {
-    if let Some(set) = sets.get_mut(&key) {
-        set.remove(member);
-        if set.is_empty() {
-            sets.remove(&key);
-        }
-    }
 }

@@ -1,0 +1,93 @@
+//! Classes of jobs, and the workers that they suit.
+
+use riftmesh_base::ConfigurationName;
+
+use crate::cluster::roster::table::Session;
+use crate::queue::accounts::Account;
+use crate::queue::job::{DeviceNeed, JobKind, TaskSpec};
+use crate::queue::tenants::Tenants;
+use crate::queue::terms::Terms;
+
+/// The requirements and tenant of a job. Jobs of one class can run on the same workers.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Class {
+    /// The kind of a built-in task.
+    pub(super) kind: Option<JobKind>,
+    /// The name of any other task.
+    pub(super) task: Option<String>,
+    pub(super) device: DeviceNeed,
+    pub(super) slots: u16,
+    pub(super) gpu_memory_mib: u32,
+    pub(super) labels: Vec<String>,
+    pub(super) tenant: String,
+    /// The configuration whose account is charged; see `Queue::class`.
+    pub(super) configuration: Option<ConfigurationName>,
+}
+
+impl Class {
+    pub fn of(spec: &TaskSpec, terms: &Terms) -> Self {
+        Self {
+            kind: spec.kind(),
+            task: spec.task.name().map(str::to_owned),
+            device: spec.needs.device,
+            slots: spec.needs.slots,
+            gpu_memory_mib: terms.gpu_memory_mib,
+            labels: terms.labels.clone(),
+            tenant: terms.tenant.clone(),
+            configuration: None,
+        }
+    }
+
+    pub fn kind(&self) -> Option<JobKind> {
+        self.kind
+    }
+
+    pub fn tenant(&self) -> &str {
+        &self.tenant
+    }
+
+    /// Returns the account of the configuration, if these are jobs of the learning loop.
+    pub fn configuration_account(&self) -> Option<Account> {
+        let name = self.configuration.clone()?;
+        Some(Account::Configuration(self.device, name))
+    }
+
+    /// Returns the accounts that are charged for such a job.
+    pub fn accounts(&self) -> impl Iterator<Item = Account> + use<> {
+        let tenant = Account::Tenant(self.tenant.clone());
+        self.configuration_account().into_iter().chain([tenant])
+    }
+
+    /// Returns true if `session` could run such a job beside what it runs now.
+    pub fn fits(&self, session: &Session) -> bool {
+        self.suits(session, &JobKind::ALL)
+            && self.slots <= session.slots_free()
+            && (self.device == DeviceNeed::Any || session.device_free(self.gpu_memory_mib))
+    }
+
+    /// Returns true if its tenant may hold such a job when it holds nothing else.
+    pub fn is_within_share(&self, tenants: &Tenants) -> bool {
+        let share = tenants.share(&self.tenant);
+        let max = share.and_then(|share| share.slots_max);
+        max.is_none_or(|max| u32::from(self.slots) <= max)
+    }
+
+    /// Returns true if `session` could run such a job if it had nothing else to do.
+    pub fn suits(&self, session: &Session, kinds: &[JobKind]) -> bool {
+        let offer = &session.record;
+        let device = match self.device {
+            DeviceNeed::Any => true,
+            DeviceNeed::Cuda => offer.cuda && self.gpu_memory_mib <= offer.gpu_memory_mib,
+        };
+        let takes =
+            |kind| kinds.contains(&kind) && !session.abilities.refused_kinds.contains(&kind);
+        device
+            && self.kind.is_none_or(takes)
+            && self
+                .task
+                .iter()
+                .all(|name| offer.abilities.tasks.contains(name))
+            && self.slots <= offer.slots
+            && self.labels.iter().all(|label| session.has_label(label))
+    }
+}

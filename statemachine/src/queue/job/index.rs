@@ -1,0 +1,177 @@
+//! The indexes of the table of jobs.
+
+use imbl::{OrdMap, OrdSet};
+use riftmesh_base::{JobId, Millis};
+
+use crate::queue::accounts::Account;
+use crate::queue::job::class::Class;
+use crate::queue::job::groups::JobGroups;
+use crate::queue::job::table::{Key, QueueUse, Rank, class, key_of, rank, weight};
+use crate::queue::job::{JobPhase, JobState, StoredJob};
+
+/// Indexes that are derived from the jobs and updated incrementally.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct QueueIndex {
+    /// True from level 9 on, where the ready jobs of each learning configuration have classes of their own.
+    pub(super) has_accounts: bool,
+    /// The use of each account with ready or running jobs. Other jobs are not counted.
+    pub(super) accounts: OrdMap<Account, QueueUse>,
+    pub(super) ready: OrdMap<Class, OrdSet<(Rank, JobId)>>,
+    pub(super) delayed: OrdSet<(Millis, JobId)>,
+    /// Cancelled and still held, by the time of the cancellation.
+    pub(super) cancelling: OrdSet<(Millis, JobId)>,
+    pub(super) keys: OrdMap<Key, JobId>,
+    /// The unfinished jobs that have a purpose.
+    pub(super) purposeful: OrdSet<JobId>,
+    /// The number of unfinished jobs per class.
+    pub(super) classes: OrdMap<Class, u64>,
+    /// The usage of each tenant with unfinished jobs.
+    pub(super) tenants: OrdMap<String, QueueUse>,
+    /// Maps a job to the waiting jobs that depend on it.
+    pub(super) dependants: OrdMap<JobId, OrdSet<JobId>>,
+    pub(super) counts: OrdMap<JobPhase, u64>,
+    pub(super) groups: JobGroups,
+    pub(super) live_bytes: u64,
+    pub(super) finished_bytes: u64,
+}
+
+impl QueueIndex {
+    pub(super) fn class(&self, record: &StoredJob) -> Class {
+        // A job that an operator has retried has no purpose, and its configuration may have no share any more.
+        let is_charged = self.has_accounts && record.purpose.is_some();
+        Class {
+            configuration: record.spec.configuration().filter(|_| is_charged).cloned(),
+            ..class(record)
+        }
+    }
+
+    /// Returns the accounts that a job keeps active.
+    fn accounts_of(&self, record: &StoredJob) -> impl Iterator<Item = Account> + use<> {
+        let is_active = record.state == JobState::Ready || record.state.lease().is_some();
+        let accounts = is_active.then(|| self.class(record).accounts());
+        accounts.into_iter().flatten()
+    }
+
+    pub(super) fn add(&mut self, record: &StoredJob) {
+        let phase = record.state.phase();
+        *self.counts.entry(phase).or_default() += 1;
+        self.groups.add(record);
+        if phase.is_final() {
+            self.finished_bytes += weight(record);
+            return;
+        }
+        self.live_bytes += weight(record);
+        if record.purpose.is_some() {
+            self.purposeful.insert(record.id);
+        }
+        if let Some(key) = key_of(record) {
+            self.keys.insert(key, record.id);
+        }
+        *self.classes.entry(class(record)).or_default() += 1;
+        add_use(&mut self.tenants, record.terms.tenant.clone(), record);
+        for account in self.accounts_of(record) {
+            add_use(&mut self.accounts, account, record);
+        }
+        match &record.state {
+            JobState::Ready => {
+                let jobs = self.ready.entry(self.class(record)).or_default();
+                jobs.insert((rank(record), record.id));
+            }
+            JobState::Delayed { until } => {
+                self.delayed.insert((*until, record.id));
+            }
+            JobState::Waiting => {
+                for job in &record.spec.after {
+                    self.dependants.entry(*job).or_default().insert(record.id);
+                }
+            }
+            JobState::Cancelling(_) => {
+                self.cancelling.insert((record.changed, record.id));
+            }
+            JobState::Leased(_) | JobState::Done | JobState::Cancelled | JobState::Dead => {}
+        }
+    }
+
+    /// Undoes [`QueueIndex::add`]. Empty entries are removed, so that equal queues have equal indexes.
+    pub(super) fn remove(&mut self, record: &StoredJob) {
+        let phase = record.state.phase();
+        drop_one(&mut self.counts, phase);
+        self.groups.remove(record);
+        if phase.is_final() {
+            self.finished_bytes -= weight(record);
+            return;
+        }
+        self.live_bytes -= weight(record);
+        self.purposeful.remove(&record.id);
+        if let Some(key) = key_of(record) {
+            self.keys.remove(&key);
+        }
+        drop_one(&mut self.classes, class(record));
+        drop_use(&mut self.tenants, &record.terms.tenant, record);
+        for account in self.accounts_of(record) {
+            drop_use(&mut self.accounts, &account, record);
+        }
+        match &record.state {
+            JobState::Ready => {
+                let class = self.class(record);
+                drop_member(&mut self.ready, class, &(rank(record), record.id));
+            }
+            JobState::Delayed { until } => {
+                self.delayed.remove(&(*until, record.id));
+            }
+            JobState::Waiting => {
+                for job in &record.spec.after {
+                    drop_member(&mut self.dependants, *job, &record.id);
+                }
+            }
+            JobState::Cancelling(_) => {
+                self.cancelling.remove(&(record.changed, record.id));
+            }
+            JobState::Leased(_) | JobState::Done | JobState::Cancelled | JobState::Dead => {}
+        }
+    }
+}
+
+/// Returns the slots that a job holds now.
+fn held_slots(record: &StoredJob) -> u64 {
+    let held = record.state.lease().is_some();
+    u64::from(held) * u64::from(record.spec.needs.slots)
+}
+
+fn add_use<K: Ord + Clone>(uses: &mut OrdMap<K, QueueUse>, key: K, record: &StoredJob) {
+    let used = uses.entry(key).or_default();
+    used.jobs += 1;
+    used.slots += held_slots(record);
+}
+
+fn drop_use<K: Ord + Clone>(uses: &mut OrdMap<K, QueueUse>, key: &K, record: &StoredJob) {
+    if let Some(used) = uses.get_mut(key) {
+        used.jobs -= 1;
+        used.slots -= held_slots(record);
+        if used.jobs == 0 {
+            uses.remove(key);
+        }
+    }
+}
+
+fn drop_one<K: Ord + Clone>(counts: &mut OrdMap<K, u64>, key: K) {
+    if let Some(count) = counts.get_mut(&key) {
+        *count -= 1;
+        if *count == 0 {
+            counts.remove(&key);
+        }
+    }
+}
+
+pub(super) fn drop_member<K: Ord + Clone, V: Ord + Clone>(
+    sets: &mut OrdMap<K, OrdSet<V>>,
+    key: K,
+    member: &V,
+) {
+    if let Some(set) = sets.get_mut(&key) {
+        set.remove(member);
+        if set.is_empty() {
+            sets.remove(&key);
+        }
+    }
+}
