@@ -48,11 +48,13 @@ impl State {
         self.expire_preemption(&mut context);
         self.end_drains(&mut context);
         self.end_archive_wait(&mut context);
+        self.expire_tasks();
         let mut replies = Vec::with_capacity(batch.commands.len());
         for (ordinal, command) in (0..).zip(&batch.commands) {
             replies.push(self.apply_one(&mut context, ordinal, command));
         }
         self.request_preemption(&mut context);
+        context.effects.retain(|effect| !self.is_quiet(effect));
         (replies, context.effects)
     }
 
@@ -97,8 +99,8 @@ impl State {
                 session,
                 kinds,
                 jobs_max,
-                ..
-            } => return self.claim(context, *session, kinds, *jobs_max),
+                ahead,
+            } => return self.claim(context, *session, kinds, *jobs_max, ahead),
             Body::Progress {
                 job,
                 token,
@@ -169,6 +171,7 @@ impl State {
             Body::SetQuotas { quotas } => self.set_quotas(quotas),
             Body::ReportTime { session, attempts } => self.report_time(*session, attempts),
             Body::SetWeights { weights } => self.set_weights(weights),
+            Body::Task(verb) => self.change_tasks(context, verb),
             Body::Tick => Ok(Reply::Done),
             Body::DrainNode { node, grace: None } => self.drain(context, *node, true),
             Body::DrainNode {

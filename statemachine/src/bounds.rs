@@ -145,6 +145,22 @@ pub const RESULT_BYTES_MAX: usize = 4 << 10;
 pub const LOG_TEXT_BYTES_MAX: usize = 2 << 10;
 /// The maximum number of members of an array.
 pub const MEMBERS_MAX: u32 = 10_000_000;
+/// The number of failed members beyond which any array stops.
+pub const ARRAY_FAILS_MAX: u32 = 100_000;
+/// The time after which an array goes behind the jobs of its priority that have come since.
+pub const ARRAY_TURN: Millis = Millis(1_000);
+/// An array pauses while it has this many bytes of results in the state.
+pub const UNPAGED_BYTES_MAX: u64 = 8 << 20;
+/// Tasks are refused while the finished ones and the arrays' results take this many bytes in the state.
+pub const KEPT_BYTES_MAX: u64 = 64 << 20;
+/// The time for which an upload stays that no job names.
+pub const UPLOAD_LEASE: Millis = Millis::from_secs(24 * 3_600);
+/// The maximum number of tenants' files.
+pub const UPLOADS_MAX: usize = 250_000;
+/// The maximum number of pieces in a folder.
+pub const FOLDER_PARTS_MAX: usize = 4_096;
+/// The time for which a task rests on a node after `FAULTS_BEFORE_COOLDOWN` faults in a row.
+pub const TASK_REST: Millis = Millis(60_000);
 
 /// The caps of the maps in the state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

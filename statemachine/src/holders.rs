@@ -71,7 +71,8 @@ impl State {
             .checkpoints()
             .iter()
             .chain(&self.preemptions.earlier);
-        learned.chain(
+        let uploads = self.tasks.uploads.owned_files(self.now());
+        learned.chain(uploads).chain(
             checkpoints.map(|(job, checkpoint)| checkpoint_file(*job, checkpoint, self.now())),
         )
     }

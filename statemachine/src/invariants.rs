@@ -204,6 +204,9 @@ pub enum Violation {
     /// A file's owners differ from the segments, models and checkpoints that name it, or its holders are invalid.
     #[error("file {0} has the wrong owners or holders")]
     File(BlobHash),
+    /// The arrays or the uploads do not match the jobs.
+    #[error("the arrays or the uploads do not match the jobs")]
+    Tasks,
     /// A node outside the roster is a store.
     #[error("node {0} is unknown and stores files")]
     Store(NodeId),
@@ -244,6 +247,9 @@ impl State {
         self.check_archive(&mut found);
         self.check_attempts(&mut found);
         self.check_files(&mut found);
+        if !self.are_tasks_sound() {
+            found.push(Violation::Tasks);
+        }
         if !self.matches.is_consistent() {
             found.push(Violation::MatchIndex);
         }
@@ -384,7 +390,9 @@ impl State {
             // Only the default policy can be checked in both directions. With other policies a dependency may have been
             // requeued after it released the job, or the completed dependency may have been archived.
             let strict = record.terms.after == AfterPolicy::AllDone;
-            if live && (waiting && !waits || strict && waits && !waiting) {
+            // An array also waits for its last members.
+            let has_members = self.array(job).is_some_and(|run| run.live > 0);
+            if live && (waiting && !waits && !has_members || strict && waits && !waiting) {
                 found.push(Violation::Dependency(job));
             }
             if matches!(record.state, JobState::Delayed { until } if until <= self.head.now) {
@@ -437,7 +445,7 @@ impl State {
         let mut keys = BTreeSet::new();
         for record in self.queue.records() {
             let finished = record.state.phase().is_final();
-            if listed.remove(&record.id) != finished {
+            if listed.remove(&record.id) != (finished && !record.is_kept()) {
                 found.push(Violation::FinishedRing(record.id));
             }
             if let Some(key) = key_of(record)

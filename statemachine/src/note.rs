@@ -144,6 +144,11 @@ pub enum JobEvent {
     },
     /// An attempt failed because its replayed games differed. From level 9 on.
     ReplayDiffered(ReplayDifference),
+    /// An array has ended with failed members. From level 9 on.
+    MembersFailed {
+        /// Their number.
+        failed: u32,
+    },
 }
 
 impl Display for JobEvent {
@@ -169,6 +174,7 @@ impl Display for JobEvent {
             Self::Returned(reason) => write!(f, "given back: {reason}"),
             Self::TimedOut => AttemptEnd::TimedOut.fmt(f),
             Self::ReplayDiffered(difference) => difference.fmt(f),
+            Self::MembersFailed { failed } => write!(f, "{failed} of its members failed"),
             Self::Preempted { by } => write!(f, "preempted by {by}"),
             Self::DependencyEnded { job, phase } => write!(f, "its dependency {job} is {phase}"),
         }

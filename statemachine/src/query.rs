@@ -264,8 +264,8 @@ impl State {
         }
     }
 
-    /// Returns the next cluster time at which a delay, lock, cancellation, preemption, drain, cooldown or node
-    /// preference expires. An idle leader proposes a `Tick` then.
+    /// Returns the next cluster time at which a delay, lock, cancellation, preemption, drain, cooldown, node
+    /// preference, result or upload expires. An idle leader proposes a `Tick` then.
     pub fn next_deadline(&self) -> Option<Millis> {
         let deadlines = [
             self.queue.next_deadline(),
@@ -273,6 +273,7 @@ impl State {
             self.drains.next_deadline(),
             self.queue.next_cancellation(),
             self.preemption_deadline(),
+            self.task_deadline(),
             self.attempts.next_deadline(self.now()),
         ];
         deadlines.into_iter().flatten().min()

@@ -26,6 +26,7 @@ use crate::queue::archive::Archive;
 use crate::queue::attempt::table::Attempts;
 use crate::queue::job::table::Queue;
 use crate::queue::preemption::table::Preemptions;
+use crate::queue::task::TaskTables;
 use crate::queue::tenants::Tenants;
 use crate::shared::Shared;
 
@@ -78,6 +79,7 @@ tables! {
     "records" => leader_records: Settings;
     "accounts" => accounts: Accounts;
     "files" => files: FileTable;
+    "tasks" => tasks: TaskTables;
 }
 
 /// The way of one table into a snapshot and back.
@@ -166,6 +168,7 @@ impl State {
         self.matches.rebuild();
         self.locks.rebuild();
         self.attempts.rebuild();
+        self.tasks.uploads.rebuild();
         self.preemptions.rebuild(self.queue.records());
 
         for configuration in self.configurations.values_mut() {

@@ -109,6 +109,9 @@ impl FromStr for WeightedConfigurations {
 impl TryFrom<String> for WeightedConfigurations {
     type Error = String;
     fn try_from(text: String) -> Result<Self, String> {
+        if text.is_empty() {
+            return Ok(Self::default());
+        }
         text.parse()
     }
 }

@@ -207,6 +207,21 @@ pub enum Cause {
     },
     Key(KeyFault),
     OutputOfTask,
+    InvalidSetup,
+    NoOutput {
+        job: JobId,
+    },
+    NotFinished {
+        job: JobId,
+        phase: JobPhase,
+    },
+    UnknownUpload {
+        blob: BlobHash,
+    },
+    OverQuota {
+        tenant: String,
+        quota: u64,
+    },
 }
 
 /// A part of the state that holds a limited number of items.
@@ -226,6 +241,8 @@ pub enum Capacity {
     Certificates,
     Revocations,
     TenantJobs(String),
+    Uploads,
+    KeptResults,
 }
 
 /// The field in which a name is given.

@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 use super::{Cause, NameKind};
 use crate::bounds::{
     AFTER_MAX, ATTEMPTS_MAX, AUTHORITY_BYTES_MAX, DRAIN_GRACE_MAX, EVERY_MIN, FILES_NAMED_MAX,
-    LABEL_BYTES_MAX, LABELS_MAX, LOCK_TTL_MAX, LOCK_TTL_MIN, NAME_BYTES_MAX, OUTPUTS_MAX,
-    QUOTAS_MAX, REPORTED_ATTEMPTS_MAX, SLOTS_MAX, TASKS_MAX, TIME_LIMIT_MAX, TIME_LIMIT_MIN,
-    TOKEN_LIFETIME_MAX, TOKEN_USES_MAX, WEIGHT_MAX,
+    FOLDER_PARTS_MAX, INPUTS_MAX, KEEP_MAX, KEEP_MIN, LABEL_BYTES_MAX, LABELS_MAX, LOCK_TTL_MAX,
+    LOCK_TTL_MIN, MEMBERS_MAX, NAME_BYTES_MAX, OUTPUTS_MAX, QUOTAS_MAX, REPORTED_ATTEMPTS_MAX,
+    RESULT_BYTES_MAX, SLOTS_MAX, TASKS_MAX, TIME_LIMIT_MAX, TIME_LIMIT_MIN, TOKEN_LIFETIME_MAX,
+    TOKEN_USES_MAX, WEIGHT_MAX,
 };
 use crate::queue::job::output::MATCH_GAMES_MAX;
 
@@ -49,6 +50,12 @@ pub enum Quantity {
     Tasks,
     Files,
     ZoneBytes,
+    Keep,
+    Inputs,
+    Members,
+    ResultBytes,
+    UploadBytes,
+    FolderParts,
 }
 
 impl Quantity {
@@ -71,6 +78,12 @@ impl Quantity {
             Self::Tasks => (0, TASKS_MAX as u64),
             Self::Files => (0, FILES_NAMED_MAX as u64),
             Self::ZoneBytes => (0, ZONE_BYTES_MAX as u64),
+            Self::Keep => (KEEP_MIN.0, KEEP_MAX.0),
+            Self::Inputs => (0, INPUTS_MAX as u64),
+            Self::Members => (1, MEMBERS_MAX.into()),
+            Self::ResultBytes => (0, RESULT_BYTES_MAX as u64),
+            Self::UploadBytes => (1, BLOB_BYTES_MAX),
+            Self::FolderParts => (0, FOLDER_PARTS_MAX as u64),
             Self::Outputs => (0, OUTPUTS_MAX as u64),
             Self::CheckpointBytes => (1, BLOB_BYTES_MAX),
             Self::ShapeBytes => (0, NAME_BYTES_MAX as u64),
@@ -106,6 +119,7 @@ impl Quantity {
         [value, min, max].map(|number| match self {
             Self::TimeLimit
             | Self::Period
+            | Self::Keep
             | Self::DrainGrace
             | Self::LockTtl
             | Self::JoinTokenLifetime => Millis(number).to_string(),

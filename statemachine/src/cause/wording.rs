@@ -170,6 +170,20 @@ impl From<Cause> for Refusal {
                 Invalid("a job that needs GPU memory must ask for a CUDA device".to_owned())
             }
             Cause::OutputOfTask => Invalid("a named task has no outputs".to_owned()),
+            Cause::InvalidSetup => Invalid("the job's terms do not suit a user's task".to_owned()),
+            Cause::NoOutput { job } => Invalid(format!(
+                "{job} is no single task of this tenant, so its output cannot be an input"
+            )),
+            Cause::NotFinished { job, phase } => {
+                Conflict(format!("{job} is {phase}; cancel it first"))
+            }
+            Cause::UnknownUpload { blob } => {
+                Unknown(format!("upload {}; upload it again", blob.short()))
+            }
+            Cause::OverQuota { quota, .. } => Conflict(format!(
+                "the tenant's files would pass its quota of {} MiB; delete jobs, or raise `tasks.quota-mib`",
+                quota >> 20
+            )),
             Cause::LabelsUnsorted => Invalid("labels must be sorted and unique".to_owned()),
             Cause::JoinTokenForVoter => Invalid(
                 "a join token admits only workers; a voter needs the cluster's credential"
@@ -224,6 +238,12 @@ fn out_of_range(quantity: Quantity, value: u64) -> String {
         Quantity::Tasks => format!("the worker offers {value} tasks"),
         Quantity::Files => format!("the command names {value} files"),
         Quantity::ZoneBytes => format!("the zone has {value} bytes"),
+        Quantity::Keep => format!("the results are to be kept for {value}"),
+        Quantity::Inputs => format!("the job has {value} inputs"),
+        Quantity::Members => format!("the array has {value} members"),
+        Quantity::ResultBytes => format!("the result has {value} bytes"),
+        Quantity::UploadBytes => format!("the file has {value} bytes"),
+        Quantity::FolderParts => format!("the folder has {value} pieces"),
         Quantity::Outputs => format!("the job has {value} outputs"),
         Quantity::CheckpointBytes => format!("the checkpoint has {value} bytes"),
         Quantity::ShapeBytes => format!("the name of the network shape has {value} bytes"),
@@ -261,6 +281,8 @@ fn capacity(table: &Capacity) -> String {
         Capacity::JoinTokens => "the table of join tokens",
         Capacity::Certificates => "the table of certificates",
         Capacity::Revocations => "the table of revocations",
+        Capacity::Uploads => "the table of tasks' files, from which `job delete` removes some,",
+        Capacity::KeptResults => "the memory for tasks' results, which `job delete` frees,",
         Capacity::TenantJobs(tenant) => {
             return format!("the share of tenant `{tenant}` in the queue");
         }

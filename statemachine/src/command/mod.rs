@@ -25,6 +25,7 @@ use crate::queue::attempt::ReplayDifference;
 use crate::queue::job::{JobKind, JobOwner, MatchRecord, ModelRecord, Output};
 use crate::queue::preemption::JobCheckpoint;
 use crate::queue::submission::{NewTask, Submission};
+use crate::queue::task::TaskVerb;
 use crate::queue::terms::{Offer, TenantShare};
 
 mod batch;
@@ -321,6 +322,8 @@ pub enum Body {
         /// The number of the newest batch to delete.
         through: u64,
     },
+    /// Changes users' tasks or their files. Needs level 9.
+    Task(TaskVerb),
 }
 
 impl Body {
@@ -335,6 +338,7 @@ impl Body {
             | Self::SubmitTasks { .. }
             | Self::Files { .. }
             | Self::Retain { .. }
+            | Self::Task(_)
             | Self::TrimArchive { .. } => 9,
             Self::TimedOut { .. }
             | Self::Data { .. }
@@ -511,6 +515,7 @@ impl fmt::Display for Body {
                 )
             }
             Self::TrimArchive { through } => write!(f, "delete the archive up to batch {through}"),
+            Self::Task(verb) => verb.fmt(f),
             Self::Tick => f.write_str("tick"),
             Self::DrainNode { node, grace: None } => write!(f, "drain {node}"),
             Self::UndrainNode { node } => write!(f, "stop draining {node}"),

@@ -19,6 +19,8 @@ pub enum FileOwner {
     Merge(ConfigurationName),
     /// Games of the configuration's training window.
     Games(ConfigurationName),
+    /// An upload of this tenant, or a file that one of its tasks has made.
+    Tenant(String),
     /// The latest checkpoint of an unfinished job, or the one that it can fall back on.
     Checkpoint(JobId),
     /// The weights of a registered model.
@@ -37,6 +39,8 @@ pub enum FileClass {
     Merge,
     /// Games of a training window.
     Games,
+    /// An input, an output, a log or results of a user's task.
+    Task,
     /// A job's checkpoint.
     Checkpoint,
     /// A model's weights or manifest, which every voter keeps.
@@ -45,10 +49,11 @@ pub enum FileClass {
 
 impl FileClass {
     /// All classes, the least valuable first.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::OldGames,
         Self::Merge,
         Self::Games,
+        Self::Task,
         Self::Checkpoint,
         Self::Network,
     ];
@@ -59,6 +64,7 @@ impl FileClass {
             Self::OldGames => "old-games",
             Self::Merge => "merge",
             Self::Games => "games",
+            Self::Task => "task",
             Self::Checkpoint => "checkpoint",
             Self::Network => "network",
         }
@@ -77,6 +83,7 @@ impl FileOwner {
             Self::OldGames(_) => FileClass::OldGames,
             Self::Merge(_) => FileClass::Merge,
             Self::Games(_) => FileClass::Games,
+            Self::Tenant(_) => FileClass::Task,
             Self::Checkpoint(_) => FileClass::Checkpoint,
             Self::Network(_) | Self::Manifest(..) => FileClass::Network,
         }

@@ -196,7 +196,8 @@ impl State {
             .into_iter()
             .map(|job| self.enter(context, job))
             .collect();
-        let new = (entered + 1..=self.queue.entered()).map(JobId).collect();
+        let new = self.queue.jobs.range(JobId(entered + 1)..);
+        let new = new.map(|(job, _)| *job).collect();
         self.record_order(context, ordered_at, Ordered::Submitted, new);
         Reply::Submitted { jobs: ids }
     }

@@ -1,7 +1,7 @@
 //! The abilities of a worker, and the labels that its session implies.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use riftmesh_base::NodeId;
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,9 @@ pub struct Abilities {
     pub reads_lists: bool,
     /// The named tasks that it runs, at most `TASKS_MAX`. Below level 9 there are none.
     pub tasks: BTreeSet<String>,
+    /// The most jobs at once, for those tasks that have a limit.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub task_slots: BTreeMap<String, u16>,
 }
 
 impl Abilities {

@@ -256,7 +256,9 @@ impl State {
         Quantity::OfferedSlots.check(slots)?;
         check_labels(&offer.labels)?;
         Quantity::Tasks.check(offer.abilities.tasks.len())?;
-        for task in &offer.abilities.tasks {
+        Quantity::Tasks.check(offer.abilities.task_slots.len())?;
+        let limited = offer.abilities.task_slots.keys();
+        for task in offer.abilities.tasks.iter().chain(limited) {
             check_label(NameKind::Task, task)?;
         }
         self.trust
@@ -337,6 +339,7 @@ impl State {
             self.lose(context, job, reason);
         }
         self.nodes.sessions.remove(&session);
+        self.forget_rests(node);
         if let Some(entry) = self.nodes.roster.get_mut(&node) {
             entry.session = None;
         }

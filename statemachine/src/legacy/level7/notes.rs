@@ -36,6 +36,7 @@ pub(crate) fn job_event(event: &JobEvent) -> String {
         ),
         JobEvent::TimedOut => "it took longer than its time limit".to_owned(),
         JobEvent::ReplayDiffered(difference) => level8::replay_error(*difference),
+        JobEvent::MembersFailed { .. } => event.to_string(),
         JobEvent::Preempted { by } => format!("gave way to {by}"),
         JobEvent::DependencyEnded { job, phase } => {
             format!("{job}, which it waits for, is {phase}")

@@ -205,6 +205,12 @@ fn out_of_range(quantity: Quantity, value: u64) -> String {
         | Quantity::ReportedAttempts
         | Quantity::Tasks
         | Quantity::Files
+        | Quantity::Keep
+        | Quantity::Inputs
+        | Quantity::Members
+        | Quantity::ResultBytes
+        | Quantity::UploadBytes
+        | Quantity::FolderParts
         | Quantity::ZoneBytes => {
             format!("{value} entries, at most {max} are allowed")
         }
@@ -250,6 +256,7 @@ fn capacity(table: &Capacity) -> String {
         Capacity::JoinTokens => "the table of join tokens",
         Capacity::Certificates => "the table of certificates",
         Capacity::Revocations => "the table of revocations",
+        Capacity::Uploads | Capacity::KeptResults => "a table of tasks",
         Capacity::TenantJobs(tenant) => {
             return format!("the share of tenant `{tenant}` in the queue");
         }

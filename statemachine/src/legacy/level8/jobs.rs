@@ -133,6 +133,7 @@ fn new(job: OldJob) -> StoredJob {
         changed: job.changed,
         note: job.note,
         outputs: job.outputs,
+        ending: None,
         ..StoredJob::new(super::owner(&spec), spec, job.terms, job.submitted)
     }
 }

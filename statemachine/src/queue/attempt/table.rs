@@ -191,7 +191,10 @@ impl State {
             return;
         };
         let (node, began) = (lease.node, lease.since);
-        self.rate_node(context, node, job, &end);
+        match record.filter(|record| record.spec.setup.is_some()) {
+            Some(task) => self.rate_task(node, &class(task), &end),
+            None => self.rate_node(context, node, job, &end),
+        }
         let ended = context.now;
         let attempt = JobAttempt {
             node,
@@ -333,7 +336,9 @@ impl State {
     fn has_alternative_node(&self, class: &Class, faulted_on: &BTreeSet<NodeId>) -> bool {
         let mut fresh = self.healthy_sessions();
         fresh.any(|session| {
-            !faulted_on.contains(&session.record.node) && class.suits(session, &JobKind::ALL)
+            !faulted_on.contains(&session.record.node)
+                && class.suits(session, &JobKind::ALL)
+                && self.rest_left(session, class).is_none()
         })
     }
 

@@ -42,6 +42,10 @@ impl Class {
         self.kind
     }
 
+    pub fn task(&self) -> Option<&str> {
+        self.task.as_deref()
+    }
+
     pub fn tenant(&self) -> &str {
         &self.tenant
     }

@@ -37,13 +37,24 @@ impl State {
                 | JobPhase::Cancelling => Effect::JobDead { job },
             };
             context.emit(effect);
+            self.attempts.drop_preference(job);
+            if self
+                .queue
+                .get(job)
+                .and_then(|job| job.spec.member())
+                .is_some()
+            {
+                self.drop_checkpoint(context, job);
+                ends.extend(self.finish_member(context, job, end.phase(), note));
+                continue;
+            }
             self.queue.change(job, context.now, |record| {
                 record.state = end.clone();
                 record.note = note;
                 record.purpose = None;
             });
             self.drop_checkpoint(context, job);
-            self.attempts.drop_preference(job);
+            self.cancel_members(context, job);
             let note = self.job_note(JobEvent::DependencyEnded {
                 job,
                 phase: end.phase(),
@@ -75,6 +86,7 @@ impl State {
     }
 
     fn wake_dependant(&mut self, context: &mut ApplyContext, job: JobId) {
+        self.resolve_inputs(job);
         let Some(record) = self.queue.get(job) else {
             return;
         };

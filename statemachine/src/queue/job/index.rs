@@ -33,6 +33,11 @@ pub(crate) struct QueueIndex {
     pub(super) groups: JobGroups,
     pub(super) live_bytes: u64,
     pub(super) finished_bytes: u64,
+    /// Users' tasks and arrays, finished or not.
+    pub tasks: OrdSet<JobId>,
+    /// The finished ones, by the time until which they are kept.
+    pub kept: OrdSet<(Millis, JobId)>,
+    pub kept_bytes: u64,
 }
 
 impl QueueIndex {
@@ -56,8 +61,17 @@ impl QueueIndex {
         let phase = record.state.phase();
         *self.counts.entry(phase).or_default() += 1;
         self.groups.add(record);
+        if record.is_kept() {
+            self.tasks.insert(record.id);
+        }
         if phase.is_final() {
-            self.finished_bytes += weight(record);
+            let Some(until) = kept_until(record) else {
+                self.finished_bytes += weight(record);
+                return;
+            };
+            self.kept.insert((until, record.id));
+            self.kept_bytes += weight(record);
+            self.keys.extend(key_of(record).map(|key| (key, record.id)));
             return;
         }
         self.live_bytes += weight(record);
@@ -97,8 +111,19 @@ impl QueueIndex {
         let phase = record.state.phase();
         drop_one(&mut self.counts, phase);
         self.groups.remove(record);
+        if record.is_kept() {
+            self.tasks.remove(&record.id);
+        }
         if phase.is_final() {
-            self.finished_bytes -= weight(record);
+            let Some(until) = kept_until(record) else {
+                self.finished_bytes -= weight(record);
+                return;
+            };
+            self.kept.remove(&(until, record.id));
+            self.kept_bytes -= weight(record);
+            if let Some(key) = key_of(record) {
+                self.keys.remove(&key);
+            }
             return;
         }
         self.live_bytes -= weight(record);
@@ -130,6 +155,10 @@ impl QueueIndex {
             JobState::Leased(_) | JobState::Done | JobState::Cancelled | JobState::Dead => {}
         }
     }
+}
+
+fn kept_until(record: &StoredJob) -> Option<Millis> {
+    Some(record.changed + record.spec.setup.as_ref()?.keep)
 }
 
 /// Returns the slots that a job holds now.

@@ -2,6 +2,8 @@
 //!
 //! Every report carries a job id and a fencing token. It is refused unless the token matches the job's current lease.
 
+use std::collections::BTreeMap;
+
 use riftmesh_base::limits::CLAIM_JOBS_MAX;
 use riftmesh_base::{ConfigurationName, FencingToken, JobId, Millis, NodeId, SessionId};
 
@@ -16,7 +18,9 @@ use crate::queue::job::GrantedJob;
 use crate::queue::job::class::Class;
 use crate::queue::job::output::check_outputs;
 use crate::queue::job::table::Head;
-use crate::queue::job::{Grant, JobKind, JobState, Lease, Output, RetryPolicy, StoredJob};
+use crate::queue::job::{
+    DeviceNeed, Grant, JobKind, JobState, Lease, Output, RetryPolicy, StoredJob,
+};
 use crate::queue::order::Ordered;
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
@@ -32,6 +36,7 @@ impl State {
         session: SessionId,
         kinds: &[JobKind],
         jobs_max: u16,
+        ahead: &BTreeMap<String, u16>,
     ) -> Result<Outcome, Cause> {
         let Some(claimant) = self.nodes.sessions.get(&session) else {
             return Err(Cause::SessionOver(session));
@@ -48,7 +53,31 @@ impl State {
         {
             grants.push(grant);
         }
+        self.grant_ahead(context, session, ahead, &mut grants);
         Ok(Outcome::Granted(grants))
+    }
+
+    /// Adds members that need no slot, from the first array of each task in `grants`.
+    fn grant_ahead(
+        &mut self,
+        context: &mut ApplyContext,
+        session: SessionId,
+        ahead: &BTreeMap<String, u16>,
+        grants: &mut Vec<GrantedJob>,
+    ) {
+        let mut arrays = BTreeMap::new();
+        for spec in grants.iter().map(|granted| &granted.grant.spec) {
+            if let Some((task, member)) = spec.task.name().zip(spec.member())
+                && let Some((task, jobs)) = ahead.get_key_value(task)
+                && spec.needs.device == DeviceNeed::Any
+            {
+                arrays.entry(task).or_insert((member.array, *jobs));
+            }
+        }
+        for (array, jobs) in arrays.into_values() {
+            let more = std::iter::from_fn(|| self.grant(context, session, array, Turn::Ahead));
+            grants.extend(more.take(usize::from(jobs).min(CLAIM_JOBS_MAX)));
+        }
     }
 
     fn grant_head(
@@ -57,9 +86,26 @@ impl State {
         session: SessionId,
         kinds: &[JobKind],
     ) -> Option<GrantedJob> {
-        let ordinal = u16::try_from(context.grants).ok()?;
-        let claimant = self.nodes.sessions.get(&session)?;
-        let (job, in_turn) = self.next_for(claimant, kinds)?;
+        let (job, turn) = self.next_for(self.nodes.sessions.get(&session)?, kinds)?;
+        self.grant(context, session, job, turn)
+    }
+
+    /// Grants a ready job, or the next member of a ready array.
+    fn grant(
+        &mut self,
+        context: &mut ApplyContext,
+        session: SessionId,
+        job: JobId,
+        turn: Turn,
+    ) -> Option<GrantedJob> {
+        let (ordinal, in_turn) = (u16::try_from(context.grants).ok()?, turn == Turn::Fair);
+        let job = match self.array(job) {
+            Some(_) => {
+                self.preemptions.end_reservation(job);
+                self.issue_member(job, turn == Turn::Ahead)?
+            }
+            None => job,
+        };
         let claimant = self.nodes.sessions.get_mut(&session)?;
         context.grants += 1;
         let lease = Lease {
@@ -124,16 +170,17 @@ impl State {
         Some(grants)
     }
 
-    /// Returns the next job for `session`, and true if it was chosen by fair share instead of by reservation.
-    fn next_for(&self, session: &Session, kinds: &[JobKind]) -> Option<(JobId, bool)> {
+    /// Returns the next job for `session`, and why it is next.
+    fn next_for(&self, session: &Session, kinds: &[JobKind]) -> Option<(JobId, Turn)> {
         if let Some(job) = self.reserved_for(session, kinds) {
-            return Some((job, false));
+            return Some((job, Turn::Reserved));
         }
         let awaiting = self.blocked_by_share();
         let node = session.record.node;
         let first = |class: &Class| {
-            let elsewhere = |job| self.prefers_other_node(job, class, node);
-            let suits = class.suits(session, kinds);
+            let elsewhere =
+                |job| self.prefers_other_node(job, class, node) || self.is_held_back(job);
+            let suits = class.suits(session, kinds) && self.takes_task(session, class);
             suits.then(|| self.queue.first_of(class, elsewhere))?
         };
         let in_turn = self.in_turn(|class| first(class).is_some());
@@ -141,7 +188,7 @@ impl State {
         let place = |tenant: &str| self.tenant_place(tenant);
         let head = (self.queue).head_for(session, offered, place, &self.tenants, &awaiting);
         match head {
-            Head::Fits(job) => Some((job, true)),
+            Head::Fits(job) => Some((job, Turn::Fair)),
             Head::Nothing => None,
         }
     }
@@ -179,6 +226,7 @@ impl State {
             session.give_back(job, record.spec.needs, &record.terms);
         }
         self.preemptions.give_back(record);
+        self.restore_slots(job);
     }
 
     pub(crate) fn progress(
@@ -389,6 +437,17 @@ impl State {
         let note = self.job_note(JobEvent::Stopped { node, timed_out });
         self.finish(context, job, JobState::Cancelled, note);
     }
+}
+
+/// The reason why a job is granted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Turn {
+    /// It is next by rank and share.
+    Fair,
+    /// A preemption has freed its slots.
+    Reserved,
+    /// It follows another member of its array in the same slot.
+    Ahead,
 }
 
 /// Removes duplicates from a list of kinds.

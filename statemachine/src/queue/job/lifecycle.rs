@@ -32,7 +32,11 @@ impl State {
         for job in jobs {
             check_spec(&job.spec, job.purpose.is_some() && !self.has_level_9())?;
             check_terms(&job.spec, &job.terms)?;
-            self.check_after(&job.spec, job.terms.after)?;
+            // A task that is submitted again by its name may have outlived its inputs and dependencies.
+            if !(job.is_kept() && self.queue.by_key(job).is_some()) {
+                self.check_after(&job.spec, job.terms.after)?;
+                self.check_setup(job)?;
+            }
         }
         self.check_room(jobs, check_workload)
     }
@@ -50,6 +54,7 @@ impl State {
         record.state = self.first_state(&record.spec, record.terms.after, context.now);
         let ready = record.state == JobState::Ready;
         let job = self.queue.enter(record);
+        self.enter_task(job);
         if ready {
             context.emit(Effect::JobReady { job });
         }
@@ -92,7 +97,9 @@ impl State {
     fn check_after(&self, spec: &TaskSpec, policy: AfterPolicy) -> Result<(), Cause> {
         let mut failed = 0;
         for job in &spec.after {
-            let Some(record) = self.queue.get(*job) else {
+            // A member leaves the queue without waking anybody, so only its array can be waited for.
+            let record = self.queue.get(*job);
+            let Some(record) = record.filter(|record| record.spec.member().is_none()) else {
                 return Err(Cause::UnknownDependency { job: *job });
             };
             let phase = record.state.phase();
@@ -205,6 +212,8 @@ impl State {
             record.losses = 0;
             record.progress = (0, 0);
         });
+        self.retry_members(job);
+        self.resolve_inputs(job);
         if ready {
             context.emit(Effect::JobReady { job });
         }
@@ -218,7 +227,8 @@ impl State {
             return Err(Cause::NotRequeueable { job, phase });
         }
         let (spec, terms) = (&record.spec, &record.terms);
-        if let Some(other) = self.queue.by_key(record) {
+        self.check_members_stopped(job)?;
+        if let Some(other) = self.queue.by_key(record).filter(|other| *other != job) {
             return Err(Cause::UniqueKeyTaken { job, other });
         }
         // A job that was granted before had its dependencies satisfied, even if they have since been archived.
@@ -230,8 +240,11 @@ impl State {
                 .retain(|parent| self.queue.get(*parent).is_some());
             self.check_after(&spec, terms.after)?;
         }
+        // A kept task would be taken for a repeat of itself.
+        let mut unnamed = record.clone();
+        unnamed.spec.unique_key = None;
         // The workload made room for the job when it was submitted.
-        self.check_room(std::slice::from_ref(record), |_| Ok(()))
+        self.check_room(&[unnamed], |_| Ok(()))
     }
 
     pub(crate) fn job(&self, job: JobId) -> Result<&StoredJob, Cause> {

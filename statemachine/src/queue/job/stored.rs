@@ -7,6 +7,7 @@ use crate::note::{JobEvent, Note};
 use crate::queue::job::{JobRecord, JobState, Output, TaskSpec};
 use crate::queue::purpose::JobPurpose;
 use crate::queue::submission::{JobOption, time_limit};
+use crate::queue::task::TaskEnding;
 use crate::queue::terms::Terms;
 
 /// The owner of a job. Below level 9 the state stores no owner, and goes by the job's unique key.
@@ -56,6 +57,9 @@ pub struct StoredJob {
     pub note: Note<JobEvent>,
     /// The job's results, once it is done.
     pub outputs: Vec<Output>,
+    /// The last report about a user's task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ending: Option<Box<TaskEnding>>,
 }
 
 impl StoredJob {
@@ -78,6 +82,7 @@ impl StoredJob {
             changed: now,
             note: Note::default(),
             outputs: Vec::new(),
+            ending: None,
         }
     }
 

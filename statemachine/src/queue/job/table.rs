@@ -24,7 +24,7 @@ pub(crate) struct Queue {
     pub entered: u64,
     /// Records are shared with frozen copies and copied on write.
     pub jobs: OrdMap<JobId, Arc<StoredJob>>,
-    /// The finished jobs, in the order in which they finished.
+    /// The finished jobs that will be archived, in the order in which they finished.
     pub finished: Vector<JobId>,
     #[serde(skip)]
     index: QueueIndex,
@@ -76,12 +76,15 @@ pub(crate) fn class(record: &StoredJob) -> Class {
 pub(crate) fn estimated_bytes(spec: &TaskSpec, terms: &Terms) -> u64 {
     let key = spec.unique_key.as_ref().map_or(0, String::len);
     let labels: usize = terms.labels.iter().map(|label| 24 + label.len()).sum();
-    let text = spec.payload.len() + spec.task.name().map_or(0, str::len);
+    let inputs = spec.setup.iter().flat_map(|setup| &setup.inputs);
+    let inputs = inputs.map(|input| 64 + input.path.as_ref().map_or(0, String::len));
+    let text = spec.payload.len() + spec.task.name().map_or(0, str::len) + inputs.sum::<usize>();
     (200 + text + key + 8 * spec.after.len() + labels + terms.tenant.len()) as u64
 }
 
 pub(crate) fn weight(record: &StoredJob) -> u64 {
-    estimated_bytes(&record.spec, &record.terms) + 150 * record.outputs.len() as u64
+    let ending = record.ending.as_ref().map_or(0, |ending| ending.bytes());
+    estimated_bytes(&record.spec, &record.terms) + ending + 150 * record.outputs.len() as u64
 }
 
 /// The result of looking for a session's next job.
@@ -171,14 +174,14 @@ impl Queue {
     }
 
     pub fn live(&self) -> usize {
-        self.jobs.len() - self.finished.len()
+        self.jobs.len() - self.finished.len() - self.index.kept.len()
     }
 
     pub fn live_bytes(&self) -> u64 {
         self.index.live_bytes
     }
 
-    /// Returns the unfinished job with the same unique key, if any.
+    /// Returns the unfinished or kept job with the same unique key, if any.
     pub fn by_key(&self, job: &StoredJob) -> Option<JobId> {
         self.index.keys.get(&key_of(job)?).copied()
     }
@@ -262,11 +265,23 @@ impl Queue {
     /// Adds a job and assigns its id.
     pub fn enter(&mut self, mut record: StoredJob) -> JobId {
         self.entered += 1;
-        let id = JobId(self.entered);
-        record.id = id;
+        record.id = JobId(self.entered);
+        self.insert(record)
+    }
+
+    /// Adds an unfinished job whose id has been set aside.
+    pub fn insert(&mut self, record: StoredJob) -> JobId {
+        let id = record.id;
         self.index.add(&record);
         self.jobs.insert(id, Arc::new(record));
         id
+    }
+
+    /// Removes a job that is not in the list of finished jobs.
+    pub fn remove(&mut self, job: JobId) -> Option<StoredJob> {
+        let record = self.jobs.remove(&job)?;
+        self.index.remove(&record);
+        Some(Arc::unwrap_or_clone(record))
     }
 
     /// Like [`Queue::amend`], and records `now` as the time of the job's last change.
@@ -290,6 +305,7 @@ impl Queue {
         change(record);
         self.index.add(record);
         match (was_final, record.state.phase().is_final()) {
+            _ if record.is_kept() => {}
             (false, true) => self.finished.push_back(job),
             (true, false) => self.finished.retain(|id| *id != job),
             (false, false) | (true, true) => {}
@@ -312,9 +328,7 @@ impl Queue {
     /// Removes and returns the job that finished first.
     pub fn forget_oldest(&mut self) -> Option<StoredJob> {
         let job = self.finished.pop_front()?;
-        let record = self.jobs.remove(&job)?;
-        self.index.remove(&record);
-        Some(Arc::unwrap_or_clone(record))
+        self.remove(job)
     }
 
     /// Returns each tenant's first ready job that a worker `could` run but that must wait for room in the tenant's

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::form::added;
 use crate::queue::job::{DeviceNeed, Grant, JobKind, JobSpec, Needs, RetryPolicy};
-use crate::queue::task::TaskSetup;
+use crate::queue::task::{ArrayMember, ArraySpec, TaskSetup};
 
 /// The program that a job runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,6 +91,16 @@ impl TaskSpec {
     /// Returns the kind of a built-in task.
     pub fn kind(&self) -> Option<JobKind> {
         Some(self.task.built_in()?.0)
+    }
+
+    /// Returns the size and the items of an array.
+    pub fn array(&self) -> Option<ArraySpec> {
+        self.setup.as_ref()?.array
+    }
+
+    /// Returns the place of an array's member.
+    pub fn member(&self) -> Option<ArrayMember> {
+        self.setup.as_ref()?.member
     }
 
     /// Returns the configuration of a built-in task.

@@ -96,14 +96,15 @@ impl Preemptions {
 
     /// Records that a job was leased, which ends its reservation.
     pub fn grant(&mut self, record: &StoredJob) {
-        if self
-            .reservation()
-            .is_some_and(|reservation| reservation.job == record.id)
-        {
-            self.phase = PreemptionPhase::Idle;
-        }
+        self.end_reservation(record.id);
         if record.is_preemptible {
             self.held.insert((rank(record), record.id));
+        }
+    }
+
+    pub fn end_reservation(&mut self, job: JobId) {
+        if self.reservation().is_some_and(|known| known.job == job) {
+            self.phase = PreemptionPhase::Idle;
         }
     }
 
@@ -299,6 +300,8 @@ impl State {
         let class = class(record);
         let fits = record.spec.kind().is_none_or(|kind| kinds.contains(&kind))
             && class.fits(session)
+            && self.takes_task(session, &class)
+            && !self.is_held_back(record.id)
             && !self.prefers_other_node(record.id, &class, session.record.node);
         fits.then_some(record.id)
     }
@@ -397,7 +400,9 @@ impl State {
     /// Returns true if an available worker has room for a job of `class` now.
     fn fits_somewhere(&self, class: &Class) -> bool {
         let mut sessions = self.nodes.sessions.values();
-        sessions.any(|session| class.fits(session) && self.gets_work(session))
+        sessions.any(|session| {
+            class.fits(session) && self.gets_work(session) && self.takes_task(session, class)
+        })
     }
 
     /// Returns the least urgent job whose preemption makes room for a job of `class`, unless that already fits.
@@ -425,7 +430,7 @@ impl State {
             let session = session.filter(|session| self.gets_work(session))?;
             let mut without = session.clone();
             without.give_back(*job, record.spec.needs, &record.terms);
-            class.fits(&without).then_some(*job)
+            (class.fits(&without) && self.takes_task(&without, class)).then_some(*job)
         };
         less_urgent.find_map(|(_, job)| makes_room(job))
     }

@@ -2,11 +2,13 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use riftmesh_base::{BlobHash, DecodeError, Millis, NodeId, codec};
+use riftmesh_base::{BlobHash, DecodeError, FencingToken, Millis, NodeId, codec};
 use serde::{Deserialize, Serialize};
 
+use crate::bounds::{LOG_TEXT_BYTES_MAX, RESULT_BYTES_MAX};
+use crate::cause::{Cause, Quantity};
 use crate::form::{Form, added};
-use crate::note::{JobEvent, Note};
+use crate::note::JobEvent;
 use crate::queue::job::JobPhase;
 
 const PAGE_MAGIC: [u8; 4] = *b"RMrp";
@@ -23,6 +25,12 @@ pub struct TaskEnding {
     /// What the program printed.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub log: Option<EndingLog>,
+    /// The uploaded folder from which the next attempt goes on.
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    pub state: Option<BlobHash>,
+    /// The attempt's fencing token. The state fills it in.
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    pub token: Option<FencingToken>,
 }
 
 /// The outcome of an attempt at a task.
@@ -58,6 +66,70 @@ impl From<TaskResult> for TaskEnding {
             result,
             output: None,
             log: None,
+            state: None,
+            token: None,
+        }
+    }
+}
+
+impl TaskEnding {
+    /// Returns the uploads of its output and its log.
+    pub(super) fn files(&self) -> impl Iterator<Item = BlobHash> + use<> {
+        let log = match self.log {
+            Some(EndingLog::File(file)) => Some(file),
+            _ => None,
+        };
+        self.output.into_iter().chain(log)
+    }
+
+    /// Estimates its size in the state.
+    pub(crate) fn bytes(&self) -> u64 {
+        let said = match &self.result {
+            TaskResult::Done(text) | TaskResult::Failed { error: text, .. } => text.len(),
+            TaskResult::TimedOut | TaskResult::Cancelled => 0,
+        };
+        let printed = match &self.log {
+            Some(EndingLog::Text(text)) => text.len(),
+            _ => 0,
+        };
+        (100 + said + printed) as u64
+    }
+
+    /// Cuts the error and the log. A result cannot be cut.
+    pub(super) fn within_limits(mut self) -> Result<Self, Cause> {
+        match &mut self.result {
+            TaskResult::Done(result) => Quantity::ResultBytes.check(result.len())?,
+            TaskResult::Failed { error, .. } => {
+                *error = last_bytes(error, RESULT_BYTES_MAX).to_owned()
+            }
+            TaskResult::TimedOut | TaskResult::Cancelled => {}
+        }
+        if let Some(EndingLog::Text(text)) = &mut self.log {
+            *text = last_bytes(text, LOG_TEXT_BYTES_MAX).to_owned();
+        }
+        Ok(self)
+    }
+}
+
+/// Returns the end of `text`, at most `max` bytes.
+pub(super) fn last_bytes(text: &str, max: usize) -> &str {
+    &text[text.ceil_char_boundary(text.len().saturating_sub(max))..]
+}
+
+impl TaskResult {
+    /// Creates a failure with the end of `error`.
+    pub fn failed(error: impl AsRef<str>, retry: bool) -> Self {
+        let error = last_bytes(error.as_ref(), RESULT_BYTES_MAX).to_owned();
+        Self::Failed { error, retry }
+    }
+
+    /// Returns the reason why the attempt has not succeeded.
+    pub fn error(&self) -> Option<String> {
+        match self {
+            Self::Done(_) => None,
+            Self::Failed { error, .. } => Some(error.clone()),
+            Self::TimedOut => Some(JobEvent::TimedOut.to_string()),
+            Self::Cancelled => Some(JobEvent::Cancelled.to_string()),
         }
     }
 }
@@ -91,22 +163,18 @@ pub struct MemberEnding {
     pub at: Millis,
     /// Its result, output and log.
     pub ending: TaskEnding,
-    /// The cause of an end that no worker reported.
-    #[serde(default, skip_serializing_if = "added::is_default")]
-    pub note: Note<JobEvent>,
 }
 
 impl MemberEnding {
-    /// Returns the reason why the member is not done.
-    pub fn error(&self) -> Option<String> {
-        match &self.ending.result {
-            TaskResult::Done(_) => None,
-            TaskResult::Failed { error, .. } if error.is_empty() => Some(self.note.to_string()),
-            TaskResult::Failed { error, .. } => Some(error.clone()),
-            TaskResult::TimedOut => Some(JobEvent::TimedOut.to_string()),
-            TaskResult::Cancelled => Some(JobEvent::Cancelled.to_string()),
-        }
+    /// Estimates its size in the state.
+    pub fn bytes(&self) -> u64 {
+        self.ending.bytes()
     }
+}
+
+/// Encodes a page for [`decode_page`].
+pub fn encode_page(results: &[&MemberEnding]) -> Vec<u8> {
+    codec::seal(PAGE_MAGIC, PAGE_VERSION, &Form::Tagged.encode(&results))
 }
 
 /// Decodes a page: a file with consecutive endings of one array.

@@ -2,8 +2,131 @@
 //!
 //! A folder is named by the hash of its manifest. Everything here needs level 9.
 
+mod array;
 mod ending;
+mod lifecycle;
+mod rests;
 mod setup;
+mod uploads;
+mod why;
 
-pub use ending::{EndingLog, MemberEnding, TaskEnding, TaskResult, decode_page};
-pub use setup::{ArrayMember, ArraySpec, TaskInput, TaskSetup};
+use std::fmt::{self, Display, Formatter};
+
+use imbl::OrdMap;
+use riftmesh_base::{BlobHash, FencingToken, JobId, NodeId};
+use serde::{Deserialize, Serialize};
+
+pub use self::array::{ArrayRun, ResultFile};
+pub use self::ending::{EndingLog, MemberEnding, TaskEnding, TaskResult, decode_page, encode_page};
+pub use self::setup::{ArrayMember, ArraySpec, TaskInput, TaskSetup};
+pub use self::uploads::{NewUpload, Upload, Uploader};
+pub use self::why::Obstacle;
+use crate::cause::Cause;
+use crate::display::token_position;
+use crate::reply::Reply;
+use crate::state::{ApplyContext, State};
+
+/// What the state keeps for tasks, apart from their job records.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TaskTables {
+    pub arrays: OrdMap<JobId, ArrayRun>,
+    /// The sum of the arrays' sizes.
+    pub array_bytes: u64,
+    pub uploads: uploads::Uploads,
+    pub rests: OrdMap<(NodeId, String), rests::Rest>,
+}
+
+/// A command about users' tasks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TaskVerb {
+    /// Enters files for a tenant. They stay for `UPLOAD_LEASE`, and then for as long as a job or a folder names them.
+    Upload {
+        /// The tenant, or the attempt that has made them.
+        by: Uploader,
+        /// At most `FILES_NAMED_MAX`. A folder follows its pieces.
+        files: Vec<NewUpload>,
+        /// The node that has them. The leader fills it in.
+        holder: NodeId,
+        /// The most bytes that the tenant may have. The leader fills it in.
+        quota: u64,
+    },
+    /// Ends an attempt.
+    End {
+        /// The job's id.
+        job: JobId,
+        /// The holder's fencing token.
+        token: FencingToken,
+        /// The outcome, whose files must have been uploaded.
+        ending: TaskEnding,
+    },
+    /// Replaces an array's oldest results in the state by an uploaded file.
+    Page {
+        /// The array's id.
+        array: JobId,
+        /// The `seq` of the first result in the file.
+        first: u64,
+        /// The number of results in the file.
+        count: u32,
+        /// The file.
+        file: BlobHash,
+    },
+    /// Deletes a finished job or array with its results and files.
+    Delete {
+        /// The job's id.
+        job: JobId,
+    },
+}
+
+impl TaskVerb {
+    /// Returns the lease under which a worker sends the command, if it is a worker's.
+    pub fn lease(&self) -> Option<(JobId, FencingToken)> {
+        match self {
+            Self::End { job, token, .. }
+            | Self::Upload {
+                by: Uploader::Attempt { job, token },
+                ..
+            } => Some((*job, *token)),
+            Self::Upload { .. } | Self::Page { .. } | Self::Delete { .. } => None,
+        }
+    }
+}
+
+/// Leaves out results and errors, because every reader of the cluster may see this text.
+impl Display for TaskVerb {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Upload { files, .. } => write!(f, "upload {} files", files.len()),
+            Self::End { job, token, ending } => {
+                let token = token_position(*token);
+                write!(f, "end {job} under {token}: {}", ending.result)
+            }
+            Self::Page { array, count, .. } => write!(f, "store {count} results of {array}"),
+            Self::Delete { job } => write!(f, "delete {job}"),
+        }
+    }
+}
+
+impl State {
+    pub(crate) fn change_tasks(
+        &mut self,
+        context: &mut ApplyContext,
+        verb: &TaskVerb,
+    ) -> Result<Reply, Cause> {
+        match verb {
+            TaskVerb::Upload {
+                by,
+                files,
+                holder,
+                quota,
+            } => self.enter_uploads(by, files, *holder, *quota),
+            TaskVerb::End { job, token, ending } => self.end_task(context, *job, *token, ending),
+            TaskVerb::Page {
+                array,
+                first,
+                count,
+                file,
+            } => self.page_results(*array, *first, *count, *file),
+            TaskVerb::Delete { job } => self.delete_task(*job),
+        }
+    }
+}

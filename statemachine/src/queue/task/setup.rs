@@ -20,7 +20,10 @@ pub struct TaskSetup {
     /// The job's place in an array. Only the state sets it.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub member: Option<ArrayMember>,
-    /// The job's tenant, for the worker. The state fills it in.
+    /// The folder that an earlier attempt has saved. Only the state sets it.
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    pub state: Option<BlobHash>,
+    /// The tenant of the job's terms, which a grant does not carry.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub tenant: String,
 }
@@ -32,6 +35,7 @@ impl Default for TaskSetup {
             keep: KEEP_DEFAULT,
             array: None,
             member: None,
+            state: None,
             tenant: String::new(),
         }
     }

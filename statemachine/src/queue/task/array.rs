@@ -1,0 +1,324 @@
+//! Arrays. The array's own record is ready for as long as it has members to give out, and never runs. A member is a job
+//! from its first grant until its end, and then only a result.
+
+use imbl::{OrdSet, Vector};
+use riftmesh_base::{BlobHash, JobId, Millis};
+use serde::{Deserialize, Serialize};
+
+use super::{ArrayMember, MemberEnding, TaskEnding, TaskResult};
+use crate::bounds::{ARRAY_FAILS_MAX, ARRAY_TURN, UNPAGED_BYTES_MAX};
+use crate::cause::Cause;
+use crate::effect::Effect;
+use crate::note::{JobEvent, Note};
+use crate::queue::job::{JobPhase, JobState, StoredJob};
+use crate::reply::Reply;
+use crate::state::{ApplyContext, State};
+
+/// The progress and the results of an array.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArrayRun {
+    /// The first index that has never been given out.
+    next: u32,
+    /// The indexes to give out again, after a retry or a cancellation.
+    again: OrdSet<u32>,
+    /// The number of members that are jobs now.
+    pub live: u32,
+    /// The number of members that are done.
+    pub done: u32,
+    /// The members that have failed for good.
+    pub failed: OrdSet<u32>,
+    /// The cluster time of the first grant.
+    pub started: Option<Millis>,
+    /// The files with the older results, in order.
+    pub pages: Vector<ResultFile>,
+    /// The results after those.
+    pub unpaged: Vector<MemberEnding>,
+    /// The estimated size of `unpaged`.
+    pub unpaged_bytes: u64,
+    /// The pages, outputs and logs that the array keeps.
+    pub(super) files: Vector<BlobHash>,
+}
+
+/// A file with consecutive results of an array.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResultFile {
+    /// The file.
+    pub file: BlobHash,
+    /// The `seq` after its last result.
+    pub end: u64,
+    /// The lowest and the highest index in it.
+    pub indexes: (u32, u32),
+}
+
+impl ArrayRun {
+    /// Returns the number of results in files.
+    pub fn paged(&self) -> u64 {
+        self.pages.last().map_or(0, |page| page.end)
+    }
+
+    /// Returns the number of results so far.
+    pub fn results(&self) -> u64 {
+        self.paged() + self.unpaged.len() as u64
+    }
+
+    /// True if the member waits to be given out.
+    pub fn is_pending(&self, index: u32) -> bool {
+        index >= self.next || self.again.contains(&index)
+    }
+
+    fn has_pending(&self, count: u32) -> bool {
+        self.next < count || !self.again.is_empty()
+    }
+
+    /// Estimates the size in the state.
+    pub(super) fn bytes(&self) -> u64 {
+        let indexes = self.again.len() + self.failed.len();
+        self.unpaged_bytes + (8 * indexes + 100 * self.pages.len() + 40 * self.files.len()) as u64
+    }
+
+    /// True if every member that has been given out is counted once.
+    pub(super) fn is_sound(&self) -> bool {
+        let listed = (self.again.len() + self.failed.len()) as u64;
+        u64::from(self.next) == listed + u64::from(self.live) + u64::from(self.done)
+            && self.unpaged_bytes == self.unpaged.iter().map(MemberEnding::bytes).sum::<u64>()
+    }
+}
+
+impl State {
+    /// Returns the progress of an array.
+    pub fn array(&self, array: JobId) -> Option<&ArrayRun> {
+        self.tasks.arrays.get(&array)
+    }
+
+    /// Returns all arrays that run or are kept.
+    pub fn arrays(&self) -> impl Iterator<Item = (JobId, &ArrayRun)> {
+        self.tasks.arrays.iter().map(|(array, run)| (*array, run))
+    }
+
+    /// Returns the array and the index of a member's id, also after the member has ended.
+    pub fn member_of(&self, job: JobId) -> Option<(&StoredJob, u32)> {
+        let (array, _) = self.tasks.arrays.get_prev(&job)?;
+        let record = self.queue.get(*array)?;
+        let index = u32::try_from((job.0 - array.0).checked_sub(1)?).ok()?;
+        (index < record.spec.array()?.count).then_some((record, index))
+    }
+
+    /// Returns the members of an array that are jobs now.
+    pub fn live_members(&self, array: &StoredJob) -> impl Iterator<Item = &StoredJob> + use<'_> {
+        let count = array.spec.array().map_or(0, |spec| spec.count);
+        let ids = JobId(array.id.0 + 1)..JobId(array.id.0 + 1 + u64::from(count));
+        self.queue.jobs.range(ids).map(|(_, member)| &**member)
+    }
+
+    fn change_array<T>(
+        &mut self,
+        array: JobId,
+        change: impl FnOnce(&mut ArrayRun) -> T,
+    ) -> Option<T> {
+        let tables = &mut *self.tasks;
+        let run = tables.arrays.get_mut(&array)?;
+        tables.array_bytes -= run.bytes();
+        let result = change(run);
+        tables.array_bytes += run.bytes();
+        Some(result)
+    }
+
+    /// True for an array that gives out no member for now, because its results have yet to be stored or the queue is
+    /// nearly full. The last quarter of the queue stays free for submissions.
+    pub fn is_held_back(&self, job: JobId) -> bool {
+        let bounds = &self.head.bounds;
+        self.array(job).is_some_and(|run| {
+            run.unpaged_bytes >= UNPAGED_BYTES_MAX
+                || self.queue.live() * 4 >= bounds.jobs_live_max * 3
+                || self.queue.live_bytes() * 4 >= bounds.jobs_live_bytes_max * 3
+        })
+    }
+
+    /// Enters the next member of a ready array as a ready job. One that is claimed `ahead` needs no slot.
+    pub(crate) fn issue_member(&mut self, array: JobId, ahead: bool) -> Option<JobId> {
+        let (record, now) = (self.queue.get(array)?, self.now());
+        let (spec, is_due) = (record.spec.array()?, record.changed + ARRAY_TURN <= now);
+        if record.state != JobState::Ready || self.is_held_back(array) {
+            return None;
+        }
+        let mut member = StoredJob {
+            options: record.options.clone(),
+            is_preemptible: record.is_preemptible && !ahead,
+            state: JobState::Ready,
+            ..StoredJob::new(record.owner, record.spec.clone(), record.terms.clone(), now)
+        };
+        let (index, has_more) = self.change_array(array, |run| {
+            let index = run.again.remove_min().unwrap_or_else(|| {
+                run.next += 1;
+                run.next - 1
+            });
+            run.live += 1;
+            run.started.get_or_insert(now);
+            (index, run.has_pending(spec.count))
+        })?;
+        member.id = JobId(array.0 + 1 + u64::from(index));
+        member.spec.unique_key = None;
+        member.spec.after.clear();
+        member.spec.needs.slots *= u16::from(!ahead);
+        if let Some(setup) = &mut member.spec.setup {
+            let items = spec.items;
+            (setup.array, setup.member) = (
+                None,
+                Some(ArrayMember {
+                    array,
+                    index,
+                    items,
+                }),
+            );
+        }
+        if !has_more {
+            self.queue
+                .change(array, now, |record| record.state = JobState::Waiting);
+        } else if is_due {
+            // The array goes to the back of the queue, or its age would keep every later job waiting until its end.
+            self.queue
+                .change(array, now, |record| record.spec.not_before = now);
+        }
+        Some(self.queue.insert(member))
+    }
+
+    /// Makes a member that was claimed ahead need its slots again, once its lease has ended.
+    pub(crate) fn restore_slots(&mut self, job: JobId) {
+        let member = self.queue.get(job).filter(|job| job.spec.needs.slots == 0);
+        if let Some((array, _)) = member.and_then(|member| self.member_of(member.id)) {
+            let slots = array.spec.needs.slots;
+            self.queue
+                .amend(job, |record| record.spec.needs.slots = slots);
+        }
+    }
+
+    /// Replaces a member's record by its result. Returns the array and its end, if that has come.
+    pub(crate) fn finish_member(
+        &mut self,
+        context: &mut ApplyContext,
+        job: JobId,
+        phase: JobPhase,
+        note: Note<JobEvent>,
+    ) -> Option<(JobId, JobState, Note<JobEvent>)> {
+        let node = self.attempts.of(job).last().map(|attempt| attempt.node);
+        self.attempts.forget_job(job);
+        let mut record = self.queue.remove(job)?;
+        let ArrayMember { array, index, .. } = record.spec.member()?;
+        let (tenant, named) = (record.terms.tenant.clone(), record.files());
+        if !self.queue.is_live(array) {
+            self.tasks.uploads.release(&tenant, named);
+            self.change_array(array, |run| {
+                run.live -= 1;
+                run.again.insert(index);
+            });
+            return None;
+        }
+        let mut ending = record
+            .ending
+            .take()
+            .map_or_else(|| TaskEnding::from(TaskResult::Cancelled), |ending| *ending);
+        // The stored ending may be that of an earlier attempt.
+        let is_reported = ending.token == record.last_token;
+        ending.result = match (phase, ending.result) {
+            (JobPhase::Cancelled, _) => TaskResult::Cancelled,
+            (_, result) if is_reported && result != TaskResult::Cancelled => result,
+            (JobPhase::Done, _) => TaskResult::Done(String::new()),
+            _ => TaskResult::failed(note.to_string(), false),
+        };
+        ending.token = ending.token.filter(|_| ending.log.is_some());
+        self.tasks.uploads.hold(&tenant, ending.files());
+        self.tasks.uploads.release(&tenant, named);
+        let spec = self.queue.get(array)?.spec.array()?;
+        let (failed, is_over) = self.change_array(array, |run| {
+            let result = MemberEnding {
+                seq: run.results(),
+                index,
+                phase,
+                node,
+                failures: record.failures,
+                at: context.now,
+                ending,
+            };
+            run.files.extend(result.ending.files());
+            run.unpaged_bytes += result.bytes();
+            run.unpaged.push_back(result);
+            run.live -= 1;
+            match phase {
+                JobPhase::Done => run.done += 1,
+                _ => drop(run.failed.insert(index)),
+            }
+            let is_over = run.live == 0 && !run.has_pending(spec.count);
+            (run.failed.len() as u32, is_over)
+        })?;
+        let tolerated = spec.max_fails.unwrap_or(u32::MAX).min(ARRAY_FAILS_MAX);
+        match failed {
+            0 => is_over.then(|| (array, JobState::Done, Note::default())),
+            _ => (is_over || failed > tolerated).then(|| {
+                let note = Note::Value(JobEvent::MembersFailed { failed });
+                (array, JobState::Dead, note)
+            }),
+        }
+    }
+
+    /// Cancels the members of an array that has ended.
+    pub(crate) fn cancel_members(&mut self, context: &mut ApplyContext, array: JobId) {
+        let members = self.queue.get(array).into_iter();
+        let members = members.flat_map(|array| self.live_members(array));
+        for member in members.map(|member| member.id).collect::<Vec<_>>() {
+            // It cannot be refused, because a member is unfinished.
+            drop(self.cancel(context, member, None));
+        }
+    }
+
+    /// Lets the failed members of an array run again.
+    pub(crate) fn retry_members(&mut self, array: JobId) {
+        self.change_array(array, |run| {
+            run.again.extend(std::mem::take(&mut run.failed));
+        });
+    }
+
+    pub(super) fn page_results(
+        &mut self,
+        array: JobId,
+        first: u64,
+        count: u32,
+        file: BlobHash,
+    ) -> Result<Reply, Cause> {
+        let (tenant, count) = (self.job(array)?.terms.tenant.clone(), count as usize);
+        self.check_uploaded(&tenant, [file].into_iter())?;
+        let fits =
+            |run: &ArrayRun| run.paged() == first && (1..=run.unpaged.len()).contains(&count);
+        if !self.array(array).is_some_and(fits) {
+            // An earlier transmission has stored them.
+            return Ok(Reply::Done);
+        }
+        self.tasks.uploads.hold(&tenant, [file]);
+        self.change_array(array, |run| {
+            let rest = run.unpaged.split_off(count);
+            let stored = std::mem::replace(&mut run.unpaged, rest);
+            run.unpaged_bytes -= stored.iter().map(MemberEnding::bytes).sum::<u64>();
+            let indexes = stored.iter().fold((u32::MAX, 0), |(low, high), result| {
+                (low.min(result.index), high.max(result.index))
+            });
+            let end = first + count as u64;
+            run.pages.push_back(ResultFile { file, end, indexes });
+            run.files.push_back(file);
+        });
+        Ok(Reply::Done)
+    }
+
+    /// True for the everyday effects of members, which an array has only if it asks for them.
+    pub(crate) fn is_quiet(&self, effect: &Effect) -> bool {
+        let (Effect::JobReady { job }
+        | Effect::JobGranted { job, .. }
+        | Effect::JobReturned { job, .. }
+        | Effect::JobDone { job }) = effect
+        else {
+            return false;
+        };
+        let array = self
+            .member_of(*job)
+            .and_then(|(array, _)| array.spec.array());
+        array.is_some_and(|array| !array.member_events)
+    }
+}

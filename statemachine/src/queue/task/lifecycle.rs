@@ -1,0 +1,244 @@
+//! What happens to a user's task beyond other jobs: it names files, reports a result, and is kept after its end.
+
+use riftmesh_base::{BlobHash, FencingToken, JobId, Millis};
+
+use super::ending::last_bytes;
+use super::{ArrayRun, TaskEnding, TaskResult};
+use crate::bounds::{ATTEMPT_ERROR_BYTES_MAX, KEPT_BYTES_MAX};
+use crate::cause::{Capacity, Cause, Quantity};
+use crate::command::Loss;
+use crate::queue::attempt::AttemptEnd;
+use crate::queue::job::leases::Held;
+use crate::queue::job::lifecycle::check_full;
+use crate::queue::job::{JobPhase, JobState, StoredJob};
+use crate::queue::terms::AfterPolicy;
+use crate::reply::Reply;
+use crate::state::{ApplyContext, State};
+
+impl StoredJob {
+    /// True for a user's task or array, which is kept after its end instead of archived.
+    pub fn is_kept(&self) -> bool {
+        self.spec.setup.is_some() && self.spec.member().is_none()
+    }
+
+    /// Returns the uploads that the record keeps. The inputs of a member are kept by its array.
+    pub(super) fn files(&self) -> Vec<BlobHash> {
+        let Some(setup) = &self.spec.setup else {
+            return Vec::new();
+        };
+        let inputs = setup.inputs.iter().filter(|_| setup.member.is_none());
+        let inputs = inputs.filter_map(|input| input.folder);
+        let items = setup.array.and_then(|array| array.items);
+        let made = self.ending.iter().flat_map(|ending| ending.files());
+        inputs.chain(items).chain(setup.state).chain(made).collect()
+    }
+}
+
+impl State {
+    /// Returns the tasks and arrays before `before` that run or are kept, newest first.
+    pub fn kept_tasks(&self, before: JobId) -> impl Iterator<Item = &StoredJob> {
+        let jobs = self.queue.index().tasks.range(..before).rev();
+        jobs.filter_map(|job| self.queue.get(*job))
+    }
+
+    /// Checks the parts of a new job that only users' tasks have.
+    pub(crate) fn check_setup(&self, job: &StoredJob) -> Result<(), Cause> {
+        let Some(setup) = &job.spec.setup else {
+            return Ok(());
+        };
+        let terms = &job.terms;
+        let is_plain = terms.after == AfterPolicy::AllDone && terms.every.is_none();
+        let is_new = setup.member.is_none() && setup.state.is_none();
+        if !(is_plain && is_new && job.spec.kind().is_none() && setup.tenant == terms.tenant) {
+            return Err(Cause::InvalidSetup);
+        }
+        Quantity::Keep.check(setup.keep.0)?;
+        Quantity::Inputs.check(setup.inputs.len())?;
+        if let Some(array) = setup.array {
+            Quantity::Members.check(array.count)?;
+        }
+        for from in setup.inputs.iter().filter_map(|input| input.from) {
+            let is_single = |source: &StoredJob| {
+                source.is_kept()
+                    && source.spec.array().is_none()
+                    && source.terms.tenant == terms.tenant
+            };
+            if !(self.queue.get(from).is_some_and(is_single) && job.spec.after.contains(&from)) {
+                return Err(Cause::NoOutput { job: from });
+            }
+        }
+        self.check_uploaded(&terms.tenant, job.files().into_iter())?;
+        check_full(Capacity::KeptResults, self.kept_bytes(), KEPT_BYTES_MAX)
+    }
+
+    fn kept_bytes(&self) -> u64 {
+        self.queue.index().kept_bytes + self.tasks.array_bytes
+    }
+
+    /// Takes over the files of a job that has just entered the queue.
+    pub(crate) fn enter_task(&mut self, job: JobId) {
+        let Some(record) = self.queue.get(job).filter(|record| record.is_kept()) else {
+            return;
+        };
+        self.tasks
+            .uploads
+            .hold(&record.terms.tenant, record.files());
+        if let Some(array) = record.spec.array() {
+            self.queue.entered += u64::from(array.count);
+            self.tasks.arrays.insert(job, ArrayRun::default());
+        }
+        self.resolve_inputs(job);
+    }
+
+    /// Changes a record, and with it the files that it keeps.
+    fn amend_task(&mut self, job: JobId, change: impl FnOnce(&mut StoredJob)) {
+        let uploads = &mut self.tasks.uploads;
+        self.queue.amend(job, |record| {
+            let before = record.files();
+            change(record);
+            uploads.hold(&record.terms.tenant, record.files());
+            uploads.release(&record.terms.tenant, before);
+        });
+    }
+
+    /// Gives a job the outputs that it waits for. It keeps them itself, because their jobs may be deleted first.
+    pub(crate) fn resolve_inputs(&mut self, job: JobId) {
+        let setup = self.queue.get(job).and_then(|job| job.spec.setup.as_ref());
+        let Some(mut setup) = setup.filter(|setup| !setup.inputs.is_empty()).cloned() else {
+            return;
+        };
+        for input in &mut setup.inputs {
+            let source = input.from.and_then(|from| self.queue.get(from));
+            let done = source.filter(|source| source.state == JobState::Done);
+            input.folder = input
+                .folder
+                .or(done.and_then(|done| done.ending.as_ref()?.output));
+        }
+        self.amend_task(job, |record| record.spec.setup = Some(setup));
+    }
+
+    pub(super) fn end_task(
+        &mut self,
+        context: &mut ApplyContext,
+        job: JobId,
+        token: FencingToken,
+        ending: &TaskEnding,
+    ) -> Result<Reply, Cause> {
+        let held = self.fence(job, token)?;
+        let record = self.job(job)?;
+        if record.spec.setup.is_none() {
+            return Err(Cause::InvalidSetup);
+        }
+        self.check_uploaded(&record.terms.tenant, ending.files().chain(ending.state))?;
+        let mut ending = ending.clone().within_limits()?;
+        if held == Held::Cancelling {
+            (ending.result, ending.output) = (TaskResult::Cancelled, None);
+        }
+        let (result, state) = (ending.result.clone(), ending.state.take());
+        ending.token = Some(token);
+        self.amend_task(job, |record| {
+            record.ending = Some(Box::new(ending));
+            if let Some(setup) = &mut record.spec.setup {
+                setup.state = state.or(setup.state);
+            }
+        });
+        match result {
+            TaskResult::Done(_) => self.complete(context, job, token, &[]).map(|_| Reply::Done),
+            TaskResult::Failed { error, retry } => {
+                // The cause of a traceback is on its last line.
+                let last = error.lines().rfind(|line| !line.trim().is_empty());
+                let last = last_bytes(last.unwrap_or_default(), ATTEMPT_ERROR_BYTES_MAX);
+                self.fail(
+                    context,
+                    job,
+                    token,
+                    AttemptEnd::Failed(last.to_owned()),
+                    retry,
+                )
+            }
+            TaskResult::TimedOut => self.fail(context, job, token, AttemptEnd::TimedOut, true),
+            TaskResult::Cancelled => self.release(context, job, token, Loss::Left),
+        }
+    }
+
+    pub(super) fn delete_task(&mut self, job: JobId) -> Result<Reply, Cause> {
+        let record = self.queue.get(job).filter(|record| record.is_kept());
+        let phase = record.ok_or(Cause::UnknownJob { job })?.state.phase();
+        if !phase.is_final() {
+            return Err(Cause::NotFinished { job, phase });
+        }
+        self.forget_task(job);
+        self.expire_uploads();
+        Ok(Reply::Done)
+    }
+
+    /// Refuses to retry an array whose members are still being stopped, because their ends would count as failures.
+    pub(crate) fn check_members_stopped(&self, job: JobId) -> Result<(), Cause> {
+        match self.array(job) {
+            Some(run) if run.live > 0 => Err(Cause::NotRequeueable {
+                job,
+                phase: JobPhase::Cancelling,
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    fn forget_task(&mut self, job: JobId) {
+        let Some(record) = self.queue.remove(job) else {
+            return;
+        };
+        self.attempts.forget_job(job);
+        let (tables, tenant) = (&mut *self.tasks, &record.terms.tenant);
+        tables.uploads.release(tenant, record.files());
+        if let Some(run) = tables.arrays.remove(&job) {
+            tables.array_bytes -= run.bytes();
+            tables.uploads.release(tenant, run.files);
+        }
+    }
+
+    /// Deletes the tasks and files whose time is over. Jobs that were accepted before the results reached their limit
+    /// can take them far beyond it, and then those go early that are due first.
+    pub(crate) fn expire_tasks(&mut self) {
+        while let Some((until, job)) = self.queue.index().kept.get_min().copied()
+            && (until <= self.now() || self.queue.index().kept_bytes > KEPT_BYTES_MAX / 2 * 3)
+        {
+            self.forget_task(job);
+        }
+        self.expire_uploads();
+    }
+
+    pub(crate) fn task_deadline(&self) -> Option<Millis> {
+        let kept = self.queue.index().kept.get_min().map(|(until, _)| *until);
+        let deadlines = [
+            kept,
+            self.tasks.uploads.next_deadline(),
+            self.next_rest_end(),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// True if the arrays and the uploads agree with the jobs.
+    pub(crate) fn are_tasks_sound(&self) -> bool {
+        let arrays = || {
+            self.queue
+                .records()
+                .filter(|job| job.spec.array().is_some())
+        };
+        let runs = || arrays().zip(self.tasks.arrays.values());
+        let of_jobs = self.queue.records().flat_map(|job| {
+            let files = job.files().into_iter();
+            files.map(|file| (job.terms.tenant.as_str(), file))
+        });
+        let of_arrays = runs().flat_map(|(job, run)| {
+            let files = run.files.iter();
+            files.map(|file| (job.terms.tenant.as_str(), *file))
+        });
+        let is_counted = |(job, run): (&StoredJob, &ArrayRun)| {
+            run.is_sound() && self.live_members(job).count() == run.live as usize
+        };
+        arrays().map(|job| &job.id).eq(self.tasks.arrays.keys())
+            && runs().all(is_counted)
+            && self.tasks.array_bytes == runs().map(|(_, run)| run.bytes()).sum::<u64>()
+            && self.tasks.uploads.is_sound(of_jobs.chain(of_arrays))
+    }
+}

@@ -1,0 +1,334 @@
+//! The files of tenants. Each counts the jobs and folders that name it, and goes when nothing does.
+
+use imbl::{OrdMap, OrdSet};
+use riftmesh_base::{BlobHash, FencingToken, JobId, Millis, NodeId};
+use serde::{Deserialize, Serialize};
+
+use crate::bounds::{UPLOAD_LEASE, UPLOADS_MAX};
+use crate::cause::{Capacity, Cause, NameKind, Quantity};
+use crate::files::FileOwner;
+use crate::files::table::OwnedFile;
+use crate::form::added;
+use crate::queue::job::lifecycle::check_full;
+use crate::queue::tenants::check_label;
+use crate::reply::Reply;
+use crate::state::State;
+
+/// The tenant to whom new files belong.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Uploader {
+    /// The tenant with this name.
+    Tenant(String),
+    /// The tenant of a running job.
+    Attempt {
+        /// The job's id.
+        job: JobId,
+        /// The holder's fencing token.
+        token: FencingToken,
+    },
+}
+
+/// A file that a node has stored for a tenant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewUpload {
+    /// Its hash.
+    pub hash: BlobHash,
+    /// Its size.
+    pub bytes: u64,
+    /// The SHA-256 by which a client names it.
+    pub sha256: Option<BlobHash>,
+    /// The pieces, if it is a folder's manifest.
+    pub parts: Vec<BlobHash>,
+}
+
+/// A tenant's file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Upload {
+    /// Its size.
+    pub bytes: u64,
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    sha256: Option<BlobHash>,
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    parts: Vec<BlobHash>,
+    /// The number of times that jobs and folders name it.
+    users: u64,
+    /// The cluster time until which it stays without users.
+    until: Millis,
+}
+
+type Key = (String, BlobHash);
+
+/// The files of all tenants. Two tenants with the same file have an entry each.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Uploads {
+    files: OrdMap<Key, Upload>,
+    /// The number of commands that have entered files.
+    revision: u64,
+    #[serde(skip)]
+    index: UploadIndex,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct UploadIndex {
+    /// The files without users, by the end of their lease.
+    unused: OrdSet<(Millis, Key)>,
+    by_sha256: OrdMap<Key, BlobHash>,
+    /// The total size for each tenant that has files.
+    bytes: OrdMap<String, u64>,
+}
+
+impl UploadIndex {
+    fn add(&mut self, key: &Key, upload: &Upload) {
+        if upload.users == 0 {
+            self.unused.insert((upload.until, key.clone()));
+        }
+        if let Some(sha256) = upload.sha256 {
+            self.by_sha256.insert((key.0.clone(), sha256), key.1);
+        }
+        *self.bytes.entry(key.0.clone()).or_default() += upload.bytes;
+    }
+
+    fn remove(&mut self, key: &Key, upload: &Upload) {
+        self.unused.remove(&(upload.until, key.clone()));
+        if let Some(sha256) = upload.sha256 {
+            self.by_sha256.remove(&(key.0.clone(), sha256));
+        }
+        match self.bytes.get(&key.0).map(|bytes| bytes - upload.bytes) {
+            Some(left @ 1..) => self.bytes.insert(key.0.clone(), left),
+            _ => self.bytes.remove(&key.0),
+        };
+    }
+}
+
+impl Uploads {
+    fn change(&mut self, key: &Key, change: impl FnOnce(&mut Upload)) {
+        if let Some(upload) = self.files.get_mut(key) {
+            self.index.remove(key, upload);
+            change(upload);
+            self.index.add(key, upload);
+        }
+    }
+
+    /// Counts a user of each file. Their leases end, so that they go with their last user.
+    pub fn hold(&mut self, tenant: &str, files: impl IntoIterator<Item = BlobHash>) {
+        for file in files {
+            self.change(&(tenant.to_owned(), file), |upload| {
+                (upload.users, upload.until) = (upload.users + 1, Millis(0));
+            });
+        }
+    }
+
+    /// Undoes [`Self::hold`].
+    pub fn release(&mut self, tenant: &str, files: impl IntoIterator<Item = BlobHash>) {
+        for file in files {
+            self.change(&(tenant.to_owned(), file), |upload| upload.users -= 1);
+        }
+    }
+
+    pub fn next_deadline(&self) -> Option<Millis> {
+        self.index.unused.get_min().map(|(until, _)| *until)
+    }
+
+    pub fn rebuild(&mut self) {
+        self.index = UploadIndex::default();
+        for (key, upload) in &self.files {
+            self.index.add(key, upload);
+        }
+    }
+
+    /// True if the index and the counts agree with the folders and with the files that jobs name.
+    pub fn is_sound<'a>(&'a self, named: impl Iterator<Item = (&'a str, BlobHash)>) -> bool {
+        let mut users = std::collections::BTreeMap::new();
+        let parts = self.files.iter().flat_map(|((tenant, _), upload)| {
+            let parts = upload.parts.iter();
+            parts.map(move |part| (tenant.as_str(), *part))
+        });
+        for file in named.chain(parts) {
+            *users.entry(file).or_insert(0) += 1;
+        }
+        let used = self.files.iter().filter(|(_, upload)| upload.users > 0);
+        let used = used.map(|((tenant, file), upload)| ((tenant.as_str(), *file), upload.users));
+        let mut rebuilt = self.clone();
+        rebuilt.rebuild();
+        used.eq(users) && rebuilt.index == self.index
+    }
+
+    pub fn owned_files(&self, made: Millis) -> impl Iterator<Item = OwnedFile> {
+        let files = self.files.iter();
+        files.map(move |((tenant, hash), upload)| OwnedFile {
+            hash: *hash,
+            bytes: upload.bytes,
+            owner: FileOwner::Tenant(tenant.clone()),
+            made,
+        })
+    }
+}
+
+impl State {
+    pub(super) fn enter_uploads(
+        &mut self,
+        by: &Uploader,
+        files: &[NewUpload],
+        holder: NodeId,
+        quota: u64,
+    ) -> Result<Reply, Cause> {
+        let tenant = match by {
+            Uploader::Tenant(tenant) => tenant.clone(),
+            Uploader::Attempt { job, token } => {
+                self.fence(*job, *token)?;
+                self.job(*job)?.terms.tenant.clone()
+            }
+        };
+        self.check_uploads(&tenant, files, holder, quota)?;
+        let until = self.now() + UPLOAD_LEASE;
+        for file in files {
+            let (key, uploads) = ((tenant.clone(), file.hash), &mut self.tasks.uploads);
+            let upload = uploads.files.entry(key.clone()).or_insert_with(|| {
+                let upload = Upload {
+                    bytes: file.bytes,
+                    sha256: None,
+                    parts: Vec::new(),
+                    users: 0,
+                    until,
+                };
+                uploads.index.add(&key, &upload);
+                upload
+            });
+            // The same bytes may have come first as a user's file, and only now as a manifest.
+            let parts = match upload.parts.is_empty() {
+                true => file.parts.as_slice(),
+                false => &[],
+            };
+            let is_free = |sha256: &BlobHash| {
+                let named = (tenant.clone(), *sha256);
+                !uploads.index.by_sha256.contains_key(&named)
+            };
+            let sha256 = file.sha256.filter(is_free);
+            uploads.change(&key, |upload| {
+                upload.until = until;
+                upload.sha256 = upload.sha256.or(sha256);
+                upload.parts.extend(parts);
+            });
+            uploads.hold(&tenant, parts.iter().copied());
+            let owned = OwnedFile {
+                hash: file.hash,
+                bytes: file.bytes,
+                owner: FileOwner::Tenant(tenant.clone()),
+                made: self.now(),
+            };
+            self.enter_file(owned, holder);
+        }
+        self.tasks.uploads.revision += 1;
+        Ok(Reply::Done)
+    }
+
+    fn check_uploads(
+        &self,
+        tenant: &str,
+        files: &[NewUpload],
+        holder: NodeId,
+        quota: u64,
+    ) -> Result<(), Cause> {
+        if !tenant.is_empty() {
+            check_label(NameKind::Tenant, tenant)?;
+        }
+        if self.node(holder).is_none() {
+            return Err(Cause::NotInRoster { node: holder });
+        }
+        Quantity::Files.check(files.len())?;
+        let mut new = std::collections::BTreeMap::new();
+        for file in files {
+            Quantity::UploadBytes.check(file.bytes)?;
+            Quantity::FolderParts.check(file.parts.len())?;
+            let earlier = file.parts.iter().filter(|part| !new.contains_key(*part));
+            self.check_uploaded(tenant, earlier.copied())?;
+            if self.upload(tenant, file.hash).is_none() {
+                new.insert(file.hash, file.bytes);
+            }
+        }
+        if new.is_empty() {
+            return Ok(());
+        }
+        let count = self.tasks.uploads.files.len() + new.len();
+        check_full(Capacity::Uploads, count as u64, UPLOADS_MAX as u64)?;
+        if self.uploaded_bytes(tenant) + new.values().sum::<u64>() > quota {
+            let tenant = tenant.to_owned();
+            return Err(Cause::OverQuota { tenant, quota });
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_uploaded(
+        &self,
+        tenant: &str,
+        mut files: impl Iterator<Item = BlobHash>,
+    ) -> Result<(), Cause> {
+        match files.find(|file| self.upload(tenant, *file).is_none()) {
+            Some(blob) => Err(Cause::UnknownUpload { blob }),
+            None => Ok(()),
+        }
+    }
+
+    /// Removes the files that have neither a user nor a lease.
+    pub(super) fn expire_uploads(&mut self) {
+        while let Some((until, key)) = self.tasks.uploads.index.unused.get_min().cloned()
+            && until <= self.now()
+            && let Some(upload) = self.tasks.uploads.files.remove(&key)
+        {
+            self.tasks.uploads.index.remove(&key, &upload);
+            self.tasks.uploads.release(&key.0, upload.parts);
+            self.files.disown(key.1, &FileOwner::Tenant(key.0));
+        }
+    }
+
+    /// Looks up a tenant's file.
+    pub fn upload(&self, tenant: &str, file: BlobHash) -> Option<&Upload> {
+        self.tasks.uploads.files.get(&(tenant.to_owned(), file))
+    }
+
+    /// Returns the hash of the piece that a tenant has uploaded under this SHA-256.
+    pub fn upload_by_sha256(&self, tenant: &str, sha256: BlobHash) -> Option<BlobHash> {
+        let known = &self.tasks.uploads.index.by_sha256;
+        known.get(&(tenant.to_owned(), sha256)).copied()
+    }
+
+    /// True if only tenants own the file.
+    pub fn is_private(&self, file: BlobHash) -> bool {
+        let is_tenant = |owner: &FileOwner| matches!(owner, FileOwner::Tenant(_));
+        self.files
+            .get(file)
+            .is_some_and(|record| record.owners.iter().all(is_tenant))
+    }
+
+    /// Returns the size of a tenant's files.
+    pub fn uploaded_bytes(&self, tenant: &str) -> u64 {
+        let bytes = self.tasks.uploads.index.bytes.get(tenant);
+        bytes.copied().unwrap_or(0)
+    }
+
+    /// Returns a number that grows with every upload.
+    pub fn uploads_revision(&self) -> u64 {
+        self.tasks.uploads.revision
+    }
+
+    /// Returns the files that nothing names yet and their pieces, newest first. Somebody may wait for their copies.
+    pub fn pending_uploads(&self) -> impl Iterator<Item = BlobHash> {
+        let uploads = &self.tasks.uploads;
+        uploads.index.unused.iter().rev().flat_map(|(_, key)| {
+            let parts = uploads.files.get(key).into_iter();
+            let parts = parts.flat_map(|upload| upload.parts.iter().copied());
+            [key.1].into_iter().chain(parts)
+        })
+    }
+
+    /// True if a store other than `writer` has the file, or if the cluster has no such node and `writer` has it.
+    pub fn has_second_copy(&self, file: BlobHash, writer: NodeId) -> bool {
+        let holders = self.holders(file);
+        let could_copy =
+            |node: NodeId| node != writer && (self.is_store(node) || self.is_voter(node));
+        match self.nodes.roster.keys().copied().any(could_copy) {
+            true => holders.into_iter().any(could_copy),
+            false => holders.contains(&writer),
+        }
+    }
+}

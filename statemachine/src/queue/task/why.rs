@@ -1,0 +1,94 @@
+//! Says what keeps a job from each worker.
+
+use std::fmt::{self, Display, Formatter};
+
+use riftmesh_base::{JobId, Millis, NodeId};
+
+use crate::cluster::roster::table::Session;
+use crate::queue::job::table::class;
+use crate::queue::job::{DeviceNeed, JobKind, StoredJob};
+use crate::state::State;
+
+/// The reason why a worker does not start a job. Lasting reasons come first.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Obstacle {
+    /// It does not offer the job's task or kind.
+    NotOffered,
+    /// It lacks this label.
+    Label(String),
+    /// It has no GPU with enough memory.
+    NoGpu,
+    /// It has only this many slots.
+    TooSmall(u16),
+    /// It is being drained.
+    Draining,
+    /// It is in a cooldown.
+    Cooldown,
+    /// The task rests there for this long.
+    Resting(Millis),
+    /// The job has failed there, and waits for another worker.
+    FailedThere,
+    /// The tenant holds all the slots that it may.
+    TenantLimit,
+    /// It runs as many jobs of the task as it allows.
+    TaskLimit,
+    /// Its slots or its GPU are in use.
+    Busy,
+    /// This job goes first.
+    Behind(JobId),
+}
+
+impl Display for Obstacle {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotOffered => f.write_str("does not offer this task"),
+            Self::Label(label) => write!(f, "lacks the label {label}"),
+            Self::NoGpu => f.write_str("has no GPU that fits"),
+            Self::TooSmall(slots) => write!(f, "has too few slots ({slots})"),
+            Self::Draining => f.write_str("is being drained"),
+            Self::Cooldown => f.write_str("is in a cooldown after several failures"),
+            Self::Resting(left) => write!(f, "rests this task for {left}, after several failures"),
+            Self::FailedThere => f.write_str("has failed at this job, so others go first"),
+            Self::TenantLimit => f.write_str("is held back by the tenant's limit on slots"),
+            Self::TaskLimit => f.write_str("runs as many jobs of this task as it allows"),
+            Self::Busy => f.write_str("is busy"),
+            Self::Behind(job) => write!(f, "takes {job} first"),
+        }
+    }
+}
+
+impl State {
+    /// Returns each worker with what would keep the job from it, if the job were ready.
+    pub fn obstacles(&self, job: &StoredJob) -> Vec<(NodeId, Option<Obstacle>)> {
+        let sessions = self.nodes.sessions.values();
+        let verdicts = sessions.map(|session| (session.record.node, self.obstacle(job, session)));
+        verdicts.collect()
+    }
+
+    fn obstacle(&self, job: &StoredJob, session: &Session) -> Option<Obstacle> {
+        let (class, offer, needs) = (class(job), &session.record, job.spec.needs);
+        let is_offered = match job.spec.task.name() {
+            Some(task) => offer.abilities.tasks.contains(task),
+            None => job.spec.kind().is_some_and(|kind| offer.takes(kind)),
+        };
+        let has_gpu = offer.cuda && job.terms.gpu_memory_mib <= offer.gpu_memory_mib;
+        let mut labels = job.terms.labels.iter();
+        let lacking = labels.find(|label| !session.has_label(label));
+        let first = self.work_for(offer.node, &JobKind::ALL);
+        let found = [
+            (!is_offered).then_some(Obstacle::NotOffered),
+            lacking.cloned().map(Obstacle::Label),
+            (needs.device == DeviceNeed::Cuda && !has_gpu).then_some(Obstacle::NoGpu),
+            (needs.slots > offer.slots).then_some(Obstacle::TooSmall(offer.slots)),
+            self.is_draining(session).then_some(Obstacle::Draining),
+            (self.claim_limit(session) == 0).then_some(Obstacle::Cooldown),
+            self.rest_left(session, &class).map(Obstacle::Resting),
+            (self.prefers_other_node(job.id, &class, offer.node)).then_some(Obstacle::FailedThere),
+            (!self.queue.may_hold(&class, &self.tenants)).then_some(Obstacle::TenantLimit),
+            (self.is_task_full(session, &class)).then_some(Obstacle::TaskLimit),
+            (!class.fits(session)).then_some(Obstacle::Busy),
+            (first.filter(|first| first.id != job.id)).map(|first| Obstacle::Behind(first.id)),
+        ];
+        found.into_iter().flatten().next()
+    }
+}
