@@ -2,4 +2,5 @@
 
 pub mod folder;
 pub mod log;
+pub mod process;
 pub mod settings;

@@ -25,6 +25,11 @@ pub const FILES_MAX: usize = 50_000;
 /// The largest encoded manifest.
 pub const ENCODED_BYTES_MAX: u64 = 16 << 20;
 
+/// In an array's folder of items, the file with one JSON value for each member.
+pub const ITEMS_FILE: &str = "items.jsonl";
+/// In that folder, the subfolder with a folder of input files for each index.
+pub const ITEM_FILES: &str = "files";
+
 const VERSION: u32 = 1;
 const NAME_BYTES_MAX: usize = 1_024;
 /// The longest name of one file or folder that Linux takes.
@@ -44,11 +49,12 @@ pub enum FolderError {
     #[error("the content of {0:?} does not match its SHA-256")]
     Damaged(String),
     /// Reading or writing failed.
-    #[error("cannot {action}: {error}")]
+    #[error("cannot {action}")]
     Io {
         /// What was tried, such as `read "a.txt"`.
         action: String,
         /// The system's error.
+        #[source]
         error: io::Error,
     },
 }
