@@ -99,7 +99,7 @@ fn config(
         slots: 1,
         kinds: Vec::new(),
         tasks: riftmesh_tasks::settings::TaskOffers::default(),
-        tasks_on_voter: false,
+        join_file: None,
         gpus: Vec::new(),
         gpu_memory_mib: 0,
         labels: BTreeSet::new(),

@@ -343,6 +343,18 @@ impl RaftNode {
         self.0.applier.index()
     }
 
+    /// Waits until this node's state meets a condition. Returns false if it does not `within` that time.
+    pub async fn wait_until(&self, within: Duration, is_met: impl Fn(&State) -> bool) -> bool {
+        let mut applied = self.applied();
+        let met = async {
+            while !self.read(|_, state| is_met(state)) {
+                applied.changed().await.ok()?;
+            }
+            Some(())
+        };
+        matches!(tokio::time::timeout(within, met).await, Ok(Some(())))
+    }
+
     /// Subscribes to state changes. With `after`, the buffered changes after that entry are replayed first.
     pub fn subscribe(&self, after: Option<LogIndex>) -> Watch {
         self.0.applier.feed().watch(after)

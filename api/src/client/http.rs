@@ -331,6 +331,10 @@ impl Asker {
         Ok(self.call(&call)?.0)
     }
 
+    pub(super) fn address_count(&self) -> usize {
+        self.addresses.as_ref().map_or(0, Vec::len)
+    }
+
     /// Returns a client that begins `turn` addresses later.
     pub(super) fn rotated(&self, turn: usize) -> Self {
         let mut asker = self.clone();

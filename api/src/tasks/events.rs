@@ -19,8 +19,6 @@ pub enum TaskEventKind {
     Started,
     /// An attempt has ended without success, and another one will follow.
     Retrying,
-    /// More of the work is done.
-    Progress,
     /// The job has succeeded.
     Completed,
     /// The job has failed for good.
@@ -48,7 +46,7 @@ pub struct TaskEvent {
     pub tenant: String,
     /// The status after the change.
     pub status: TaskStatus,
-    /// The work done, from 0 to 100.
+    /// 100 if the job has succeeded, and otherwise 0.
     pub progress: u8,
     /// The time of the change, in milliseconds since the Unix epoch.
     pub timestamp: Millis,
@@ -63,7 +61,7 @@ impl TaskEvent {
     pub fn new(id: EventId, kind: TaskEventKind, job: TaskRef, timestamp: Millis) -> Self {
         let (status, progress) = match kind {
             TaskEventKind::Queued | TaskEventKind::Retrying => (TaskStatus::Queued, 0),
-            TaskEventKind::Started | TaskEventKind::Progress => (TaskStatus::Processing, 0),
+            TaskEventKind::Started => (TaskStatus::Processing, 0),
             TaskEventKind::Completed => (TaskStatus::Completed, 100),
             TaskEventKind::Failed | TaskEventKind::Cancelled => (TaskStatus::Error, 0),
         };

@@ -167,8 +167,6 @@ pub struct LogPage {
     pub offset: u64,
     /// Identifies the attempt that wrote the log. A request that names another one gets this log from its beginning.
     pub attempt: u64,
-    /// True if more text is ready.
-    pub more: bool,
     /// True if the job has ended and this is the last page.
     pub ended: bool,
 }

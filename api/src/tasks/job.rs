@@ -7,9 +7,8 @@ use riftmesh_base::{JobId, Millis};
 use riftmesh_statemachine::job::JobPhase;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
-use super::TASKS_NAMED_MAX;
+use super::{JsonText, TASKS_NAMED_MAX};
 
 /// A job, an array, or one member of an array.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,7 +129,7 @@ pub struct TaskJob {
     /// Its tenant; empty for the default tenant.
     pub tenant: String,
     /// Its parameters.
-    pub params: Value,
+    pub params: JsonText,
     /// Higher runs first.
     pub priority: u8,
     /// Its state in four words.
@@ -140,7 +139,7 @@ pub struct TaskJob {
     /// The work done, from 0 to 100. Only a completed job has 100.
     pub progress: u8,
     /// The result of a completed job.
-    pub result: Option<Value>,
+    pub result: Option<JsonText>,
     /// The end of its last error.
     pub error: Option<String>,
     /// The last thing that happened to it.
@@ -174,7 +173,7 @@ impl TaskJob {
             task: task.to_owned(),
             name: None,
             tenant: String::new(),
-            params: Value::Null,
+            params: JsonText::default(),
             priority: 0,
             status: state.into(),
             state,
@@ -209,7 +208,7 @@ pub struct ArrayCounts {
     pub completed: u64,
     /// The members that have failed for good.
     pub failed: u64,
-    /// The number of failed members that the array tolerates.
+    /// The array stops when more members than this have failed.
     pub max_fails: Option<u64>,
 }
 
@@ -263,7 +262,7 @@ pub struct MemberResult {
     pub status: TaskStatus,
     /// The result of a completed member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub result: Option<Value>,
+    pub result: Option<JsonText>,
     /// The end of a failed member's error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,

@@ -5,6 +5,7 @@
 mod events;
 mod files;
 mod job;
+mod json;
 mod text;
 
 use std::time::Duration;
@@ -18,6 +19,7 @@ pub use job::{
     ArrayCounts, EndedTasks, MemberResult, OfferedTask, ResultPage, TaskFilter, TaskJob, TaskList,
     TaskRef, TaskStatus, WhyAnswer, WorkerVerdict,
 };
+pub use json::JsonText;
 pub use text::{OutputOf, TaskText, WaitRequest};
 
 /// The longest wait of one request. A longer one is cut to this.

@@ -6,9 +6,9 @@ use riftmesh_base::JobId;
 use riftmesh_statemachine::job::DeviceNeed;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{TASKS_NAMED_MAX, UploadedFolder, UploadedItems};
+use super::{JsonText, TASKS_NAMED_MAX, UploadedFolder, UploadedItems};
 
 /// A job or an array as a user writes it. An array has one of `count`, `items` and `items_upload`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -19,7 +19,7 @@ pub struct TaskText {
     /// The name under which workers offer the program.
     pub task: String,
     /// The parameters, which only the program understands. The default is `{}`.
-    pub params: Option<Value>,
+    pub params: Option<JsonText>,
     /// Makes the request safe to repeat: within a tenant, the same name gives the same job for as long as it is kept.
     pub name: Option<String>,
     /// The files of the input folder.
@@ -63,12 +63,12 @@ pub struct TaskText {
     /// Makes an array of this many members, which differ only by their index.
     pub count: Option<u64>,
     /// Makes an array with one member per item.
-    pub items: Option<Vec<Value>>,
+    pub items: Option<Vec<JsonText>>,
     /// Makes an array with one member per line of an uploaded file.
     pub items_upload: Option<UploadedItems>,
     /// Files for single members. Member 7 finds `7/photo.jpg` as `photo.jpg` in its input folder.
     pub item_files: Option<UploadedFolder>,
-    /// The number of failed members that an array tolerates.
+    /// An array stops when more members than this have failed.
     pub max_fails: Option<u64>,
     /// True to get events for all members of an array, and not only for those that fail.
     #[serde(default)]

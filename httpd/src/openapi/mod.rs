@@ -211,6 +211,9 @@ fn path_schema(name: &str, generator: &mut SchemaGenerator) -> Value {
     match name {
         "id" => generator.subschema_for::<JobId>().to_value(),
         "hash" => generator.subschema_for::<BlobHash>().to_value(),
+        "sha256" => generator
+            .subschema_for::<riftmesh_api::tasks::Checksum>()
+            .to_value(),
         "configuration" => generator.subschema_for::<ConfigurationName>().to_value(),
         "model" => text(
             "A number, the start of a hash, `champion` or `latest`, with `:CONFIGURATION` if several fit.",

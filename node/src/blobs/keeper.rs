@@ -10,8 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_base::BlobHash;
+use riftmesh_raft::RaftNode;
+use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
-use riftmesh_statemachine::files::{FileVerb, StoreOffer};
+use riftmesh_statemachine::files::{FileClass, FileVerb, StoreOffer};
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -48,6 +50,8 @@ pub struct KeeperConfig {
     pub zone: Option<String>,
     /// The value of `--store`, in bytes.
     pub store: Option<u64>,
+    /// A voter's state, in which it notices uploads at once.
+    pub raft: Option<RaftNode>,
 }
 
 /// Keeps the files of one node.
@@ -61,6 +65,8 @@ pub struct FileKeeper {
     inventory: Inventory,
     /// The copies that have not been reported yet.
     copied: Vec<BlobHash>,
+    /// True while it copies files of tasks, whose jobs wait for its report.
+    is_awaited: bool,
     /// The blobs that have appeared or vanished, and that the table may not reflect yet.
     changed: BTreeSet<BlobHash>,
     /// The bytes that all files may take now.
@@ -89,6 +95,7 @@ impl FileKeeper {
             collector: Collector::default(),
             inventory: Inventory::default(),
             copied: Vec::new(),
+            is_awaited: false,
             changed: BTreeSet::new(),
             budget: 0,
             bytes_in_use: 0,
@@ -101,6 +108,10 @@ impl FileKeeper {
     pub async fn run(mut self) {
         let mut has_failed = false;
         loop {
+            let raft = self.config.raft.clone();
+            let seen = raft
+                .as_ref()
+                .map(|raft| raft.read(|_, state| state.uploads_revision()));
             let outcome = self.round().await;
             if let Err(error) = &outcome
                 && !has_failed
@@ -114,16 +125,27 @@ impl FileKeeper {
                 } else {
                     IDLE_INTERVAL
                 };
+            let mut uploaded = std::pin::pin!(async {
+                let is_new = |state: &State| Some(state.uploads_revision()) != seen;
+                Some(raft?.wait_until(IDLE_INTERVAL, is_new).await)
+            });
+            let mut may_wake = !has_failed;
             loop {
                 let used = self.inventory.bytes + self.copier.bytes_running();
                 self.copier.begin(self.budget.saturating_sub(used));
                 tokio::select! {
+                    biased;
+                    () = sleep_until(next) => break,
                     file = self.copier.next() => if let Some(file) = file {
                         // Otherwise a look could not notice that it has vanished again.
                         self.inventory.add(&self.blobs.store, file);
                         self.copied.push(file);
                     },
-                    () = sleep_until(next) => break,
+                    () = std::future::ready(()), if self.is_awaited && !self.copied.is_empty() => break,
+                    is_new = &mut uploaded, if may_wake => match is_new {
+                        Some(true) => break,
+                        _ => may_wake = false,
+                    },
                 }
             }
         }
@@ -161,6 +183,10 @@ impl FileKeeper {
             return Ok(());
         }
         self.offer(&plan).await?;
+        self.is_awaited = plan
+            .copies
+            .iter()
+            .any(|order| order.class == FileClass::Task);
         self.copier.plan(plan.copies);
         if self.is_sweep_due(&policy) {
             self.sweep(policy).await?;

@@ -17,6 +17,7 @@ pub(crate) mod surveyor;
 pub(crate) mod table_client;
 #[cfg(test)]
 mod tests;
+mod uploads;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -31,6 +32,7 @@ use tokio::sync::Semaphore;
 use crate::protocol::Holder;
 
 pub use self::download::BorrowedBlob;
+pub use self::uploads::NewFiles;
 use crate::gossip::SharedMesh;
 
 /// The downloads for readers that may be on this disk at once.

@@ -46,7 +46,7 @@ pub type StoreUse = BTreeMap<NodeId, u64>;
 fn fill_max(class: FileClass) -> u64 {
     match class {
         FileClass::Network | FileClass::Checkpoint => 100,
-        FileClass::Games | FileClass::Merge => 90,
+        FileClass::Games | FileClass::Merge | FileClass::Task => 90,
         _ => 70,
     }
 }

@@ -15,7 +15,9 @@ use super::placement::{Store, StoreFleet};
 use super::survey::FileSurvey;
 use crate::disk::chosen_reserve;
 use crate::gossip::{MeshState, SharedMesh};
-use crate::protocol::files::{FilePlan, FilePolicy, FileRequest, FileResponse, FileStanding};
+use crate::protocol::files::{
+    CopyOrder, FilePlan, FilePolicy, FileRequest, FileResponse, FileStanding,
+};
 use crate::settings::{Setting, declare};
 
 declare! {
@@ -35,6 +37,8 @@ const SURVEY_LIFE_MAX: Duration = Duration::from_secs(2);
 const SURVEY_LIFE_FACTOR: u32 = 20;
 /// The files in one page of holdings.
 const HOLDINGS_MAX: usize = 16_384;
+/// The newest uploads that a plan looks at. The survey finds the others.
+const PENDING_MAX: usize = 256;
 
 /// Returns the configured retention period of unreferenced blobs.
 ///
@@ -137,6 +141,9 @@ impl Surveyor {
             FileRequest::EarlierCheckpoint { job } => {
                 FileResponse::EarlierCheckpoint(state.earlier_checkpoint(job).cloned())
             }
+            FileRequest::Uncopied { blobs } => {
+                FileResponse::Uncopied(uncopied(state, node, &blobs))
+            }
             FileRequest::Risk { without } => {
                 let (lost, mut answer) =
                     survey.risk(&state.file_table(), &without.into_iter().collect());
@@ -158,8 +165,47 @@ fn plan(state: &State, survey: &FileSurvey, node: NodeId) -> FilePlan {
         },
         is_admitted: state.node(node).is_some(),
         offer: survey.table.store(node).cloned(),
-        copies: survey.orders.get(&node).cloned().unwrap_or_default(),
+        copies: orders(state, survey, node),
     }
+}
+
+/// Puts the orders for new uploads before those of the survey, which is too old for somebody who waits for a copy.
+fn orders(state: &State, survey: &FileSurvey, node: NodeId) -> Vec<CopyOrder> {
+    let surveyed = survey.orders.get(&node).into_iter().flatten().cloned();
+    if !state.has_level_9() || !state.is_store(node) {
+        return surveyed.collect();
+    }
+    let (table, fleet) = (state.file_table(), &survey.fleet);
+    let fresh = state
+        .pending_uploads()
+        .take(PENDING_MAX)
+        .filter_map(|file| {
+            let record = table
+                .get(file)
+                .filter(|record| !record.holders.contains(&node))?;
+            let targets = fleet.targets(file, record, &survey.used);
+            targets
+                .iter()
+                .any(|store| store.node == node)
+                .then(|| CopyOrder {
+                    file,
+                    bytes: record.bytes,
+                    class: record.class(),
+                    holders: fleet.sources(file, &record.holders),
+                })
+        });
+    fresh
+        .filter(|order| !order.holders.is_empty())
+        .chain(surveyed)
+        .collect()
+}
+
+/// Returns the files of `writer` that have no second copy yet.
+pub fn uncopied(state: &State, writer: NodeId, blobs: &[BlobHash]) -> Vec<BlobHash> {
+    let blobs = blobs.iter().copied();
+    blobs
+        .filter(|blob| !state.has_second_copy(*blob, writer))
+        .collect()
 }
 
 /// Reads the state and not the survey's older table, because the node deletes what this calls unnamed.

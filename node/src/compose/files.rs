@@ -35,6 +35,7 @@ impl Parts {
             dir: dir.clone(),
             zone: self.config.zone.clone(),
             store: self.config.files.store,
+            raft: clients.own.as_ref().map(|(_, raft)| raft.clone()),
         };
         // It outlives the stop signal, so that nodes which stop together still fetch each other's files.
         self.work

@@ -6,6 +6,7 @@ pub mod exit_evidence;
 mod files;
 mod gpus;
 mod monitoring;
+mod programs;
 mod router;
 mod routes;
 mod voter;
@@ -481,6 +482,7 @@ impl Parts {
             labels: self.config.labels.clone(),
             dir: self.config.dir.clone(),
             handler: self.workload.jobs(),
+            programs: self.programs(&clients)?,
             silence: self.config.job_silence,
             // The rest of the grace is for handing over the files.
             save_within: self.config.stop_grace.duration() * 2 / 3,

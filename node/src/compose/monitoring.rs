@@ -8,6 +8,7 @@ use super::Parts;
 use crate::event_history::key_uses::KeyUses;
 use crate::event_history::recorder::EventRecorder;
 use crate::event_history::store::EventStore;
+use crate::event_history::task_events::TaskEventLog;
 use crate::metrics::cluster::VoterMetrics;
 use crate::queries::QueryHandler;
 use crate::queries::inspector::InspectedVoter;
@@ -34,6 +35,7 @@ impl Parts {
             health: queries.health(),
             key_uses,
             store: sources.events.clone(),
+            task_log: TaskEventLog::new(self.data.path()),
         };
         self.tasks
             .spawn(Arc::clone(&sources.metrics).run(queries.workload()));

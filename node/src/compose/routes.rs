@@ -44,6 +44,7 @@ impl Parts {
             Arc::clone(&self.inspector),
         ));
         routes.extend(http::files::routes(files));
+        routes.extend(self.task_routes(services));
         routes.extend(http::monitoring::routes(&self.inspector));
         routes.extend(self.probes(handlers).await?);
         let (guard, key_routes) = self.guard(clients);

@@ -22,6 +22,7 @@ use crate::trust::{Issuer, watch_authorities, watch_revocations};
 use crate::view::VoterServices;
 use crate::voter::archive::ArchiveKeeper;
 use crate::voter::autopilot::Autopilot;
+use crate::voter::pager::ResultPager;
 use crate::voter::{Admission, VoterService};
 
 /// The interval of a background read barrier. It lets bounded-staleness reads be served locally, even during an
@@ -146,6 +147,12 @@ impl Parts {
         let scheduler = Scheduler::new(raft.clone(), self.cluster, clients.make());
         tasks.spawn(scheduler.run(tasks.watchdog.clone(), move || workload.planner(&planned)));
         let VoterServices { raft, mesh, blobs } = voter.clone();
+        let pager = ResultPager {
+            raft: raft.clone(),
+            blobs: Arc::clone(&blobs),
+            client: clients.make(),
+        };
+        tasks.spawn(pager.run());
         let archive = ArchiveKeeper {
             raft,
             mesh,

@@ -58,8 +58,8 @@ pub struct NodeConfig {
     pub kinds: Vec<JobKind>,
     /// The users' programs that the node offers.
     pub tasks: TaskOffers,
-    /// True if the node may run tasks although it is a voter.
-    pub tasks_on_voter: bool,
+    /// The file that the join token came from, which tasks must not read.
+    pub join_file: Option<PathBuf>,
     /// The GPUs for jobs, such as `cuda:0` or `wgpu:0`.
     pub gpus: Vec<String>,
     /// The memory in MiB that jobs may reserve on each GPU. Zero asks the driver.

@@ -4,3 +4,4 @@ pub(crate) mod describe;
 pub mod key_uses;
 pub mod recorder;
 pub mod store;
+pub mod task_events;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use riftmesh_api::event_history::{EventKind, StoredEvent};
 use riftmesh_api::problem::ProblemEntry;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{Millis, NodeId, Term};
+use riftmesh_base::{LogIndex, Millis, NodeId, Term};
 use riftmesh_raft::{Change, RaftNode, RaftStatus};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::describe;
 use super::key_uses::KeyUses;
 use super::store::{EventStore, RecordedUpTo};
+use super::task_events::{TaskEventLine, TaskEventLog, task_events};
 use crate::gossip::SharedMesh;
 use crate::gossip::event_log::MeshReader;
 use crate::health::HealthMonitor;
@@ -39,6 +40,7 @@ pub struct EventRecorder {
     pub health: Arc<HealthMonitor>,
     pub key_uses: KeyUses,
     pub store: EventStore,
+    pub task_log: TaskEventLog,
 }
 
 /// A running recorder, with what it has seen so far.
@@ -47,6 +49,9 @@ struct Recording {
     up_to: RecordedUpTo,
     /// The events of the current batch.
     events: Vec<StoredEvent>,
+    task_events: Vec<TaskEventLine>,
+    /// True if events of tasks may be missing before the next entry.
+    has_task_gap: bool,
     leader: Option<(NodeId, Term)>,
     /// The last term that had a leader.
     led_term: Option<Term>,
@@ -102,6 +107,8 @@ impl Recording {
             sources,
             up_to,
             events: vec![started],
+            task_events: Vec::new(),
+            has_task_gap: false,
             leader: None,
             led_term: None,
             voters: Vec::new(),
@@ -187,6 +194,9 @@ impl Recording {
         }
         self.events.extend(uses);
         self.add_names();
+        // First, because a restart goes on from the mark of the other events.
+        let task_events = std::mem::take(&mut self.task_events);
+        self.has_task_gap |= self.sources.task_log.append(&task_events).is_err();
         let written = self.sources.store.append(before, &self.events);
         if let (Err(error), None) = (&written, self.lost_from) {
             tracing::warn!(%error, "cannot store events; dropping them until the disk works");
@@ -209,10 +219,17 @@ impl Recording {
         else {
             let gap = describe::gap(self.up_to.unix_ms, wall_clock(), "this voter was behind");
             self.events.push(gap);
+            self.has_task_gap = true;
             return;
         };
         let EventRecorder { raft, metrics, .. } = &self.sources;
         let (time, leads) = (date.unwrap_or_else(wall_clock), raft.leads());
+        if std::mem::take(&mut self.has_task_gap) {
+            let before = LogIndex(index.0.saturating_sub(1));
+            self.task_events.push(TaskEventLine::Gap(before.into()));
+        }
+        self.task_events
+            .extend(raft.read(|_, state| task_events(state, *index, time, effects)));
         let contexts: Vec<_> = raft.read(|_, state| {
             let context = |effect| {
                 (

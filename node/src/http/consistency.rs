@@ -46,29 +46,28 @@ impl FromRequestParts<HttpHandlers> for Reader {
 
 /// Parses the `read` parameter and removes it from `uri`.
 fn take_consistency(uri: &mut Uri) -> Result<ReadWish, String> {
-    let (parameters, rest): (Vec<_>, Vec<_>) = uri
-        .query()
-        .into_iter()
-        .flat_map(|query| query.split('&'))
-        .partition(|pair| pair.starts_with("read="));
-    let consistency = match parameters[..] {
-        [] => return Ok(ReadWish::default()),
-        [consistency] => unescaped(consistency)?.parse()?,
-        [..] => return Err("`read` is given more than once".to_owned()),
+    let Some(alone) = take_parameter(uri, "read")? else {
+        return Ok(ReadWish::default());
     };
-    let rest = format!("{}?{}", uri.path(), rest.join("&"));
-    *uri = rest.parse().map_err(|error| format!("{rest}: {error}"))?;
-    Ok(consistency)
+    // It is percent-decoded, because some clients escape the colon.
+    let UrlQuery(ReadParameter { read }) =
+        UrlQuery::try_from_uri(&alone).map_err(|error| format!("{alone}: {error}"))?;
+    read.parse()
 }
 
-/// Percent-decodes the value of `read=...`, because some clients escape the colon.
-fn unescaped(pair: &str) -> Result<String, String> {
-    let alone: Uri = format!("/?{pair}")
-        .parse()
-        .map_err(|error| format!("{pair}: {error}"))?;
-    let UrlQuery(consistency) = UrlQuery::<ReadParameter>::try_from_uri(&alone)
-        .map_err(|error| format!("{pair}: {error}"))?;
-    Ok(consistency.read)
+/// Removes a parameter from `uri`, and returns an address that has only that one.
+pub(super) fn take_parameter(uri: &mut Uri, name: &str) -> Result<Option<Uri>, String> {
+    let pairs = uri.query().into_iter().flat_map(|query| query.split('&'));
+    let is_named = |pair: &&str| pair.split_once('=').is_some_and(|(key, _)| key == name);
+    let (named, rest): (Vec<_>, Vec<_>) = pairs.partition(is_named);
+    let parse = |text: String| text.parse().map_err(|error| format!("{text}: {error}"));
+    let alone = match named[..] {
+        [] => return Ok(None),
+        [pair] => parse(format!("/?{pair}"))?,
+        [..] => return Err(format!("`{name}` is given more than once")),
+    };
+    *uri = parse(format!("{}?{}", uri.path(), rest.join("&")))?;
+    Ok(Some(alone))
 }
 
 /// The query parameter that [`Reader`] takes.

@@ -13,6 +13,7 @@ pub mod monitoring;
 pub mod probes;
 pub mod routes;
 mod submit;
+pub(crate) mod tasks;
 pub mod webhook;
 
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Holder;
 
-/// A question about the caller's files. Any voter answers it, and all but `Plan` only with a quorum.
+/// A question about the caller's files. Any voter answers it, and all but `Plan` and `Uncopied` only with a quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FileRequest {
     /// Asks what to copy.
@@ -21,6 +21,8 @@ pub enum FileRequest {
     Risk { without: Vec<NodeId> },
     /// Asks for the checkpoint before a job's latest.
     EarlierCheckpoint { job: JobId },
+    /// Asks which of the caller's new files no other store has. The voter waits a moment for there to be none.
+    Uncopied { blobs: Vec<BlobHash> },
 }
 
 /// The answer to the [`FileRequest`] of the same name.
@@ -32,6 +34,7 @@ pub enum FileResponse {
     Holdings(Vec<BlobHash>),
     Risk(RiskAnswer),
     EarlierCheckpoint(Option<JobCheckpoint>),
+    Uncopied(Vec<BlobHash>),
 }
 
 /// A node's orders, and the settings that it needs.

@@ -136,6 +136,8 @@ pub enum Inspection {
     Logs { lines: u16 },
     /// Its state, options and last lines.
     Diagnosis,
+    /// What a running task has printed from an offset on. The node waits a second for there to be something.
+    TaskLog { job: JobId, from: u64 },
 }
 
 /// The [`Request`]s that can come with an API key. They are a type of their own so that decoding cannot recurse.

@@ -14,6 +14,7 @@ use riftmesh_api::event_history::StoredEventPage;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{NodeId, Role};
 use riftmesh_raft::RaftNode;
+use riftmesh_tasks::log::RunningLogs;
 use riftmesh_transport::link::{BoxFuture, Lane, SharedLink};
 use riftmesh_transport::{CallError, Target};
 use serde::Serialize;
@@ -43,6 +44,7 @@ const DEADLINE: Duration = Duration::from_secs(5);
 const CONCURRENCY: usize = 2;
 /// The number of log lines in a diagnosis.
 const DIAGNOSIS_LINES: u16 = 1_000;
+const TASK_LOG_WAIT: Duration = Duration::from_secs(1);
 
 type Answer = Result<String, AnswerError>;
 
@@ -63,6 +65,8 @@ pub struct Inspector {
     link: SharedLink,
     pub mesh: SharedMesh,
     pub metrics: NodeMetrics,
+    /// The logs of the tasks that run here.
+    pub task_logs: RunningLogs,
     /// Set when Raft has started.
     pub voter: OnceLock<InspectedVoter>,
     /// Scrapes have their own permits, so that they never wait behind reads of a slow disk.
@@ -84,6 +88,7 @@ impl Inspector {
             link: Arc::clone(&metrics.link) as SharedLink,
             mesh: Arc::clone(&metrics.mesh),
             metrics,
+            task_logs: RunningLogs::default(),
             voter: OnceLock::new(),
             scrapes: Arc::new(Semaphore::new(CONCURRENCY)),
             reads: Arc::new(Semaphore::new(CONCURRENCY)),
@@ -103,6 +108,12 @@ impl Inspector {
         match what {
             Inspection::Metrics => self.build(&self.scrapes, Self::scrape).await,
             Inspection::Diagnosis => self.build(&self.reads, Self::diagnosis).await,
+            Inspection::TaskLog { job, from } => {
+                let part = self.task_logs.read(job, from, TASK_LOG_WAIT).await;
+                self.wrap(
+                    part.map(|part| (String::from_utf8_lossy(&part.bytes).into_owned(), part.next)),
+                )
+            }
             Inspection::Logs { lines } => self.wrap(NodeLogs {
                 lines: recent_log::last(lines),
             }),
@@ -250,6 +261,7 @@ fn options(config: &NodeConfig) -> serde_json::Value {
         "join": config.join.as_ref().map(|_| REDACTED),
         "slots": config.slots,
         "kinds": config.kinds,
+        "tasks": Vec::from_iter(config.tasks.tasks().keys()),
         "cuda": config.gpus,
         "gpu_memory_mib": config.gpu_memory_mib,
         "labels": config.labels,

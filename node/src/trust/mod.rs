@@ -17,7 +17,7 @@ pub(crate) use keeper::{CertificateKeeper, Expiries};
 pub(crate) use key_source::{KeySource, keys_response};
 pub(crate) use permits::permit;
 pub use rights::workers_may_order;
-pub(crate) use rights::{founding_setting, is_order, permit_key, permit_token_worker};
+pub(crate) use rights::{founding_setting, is_order, permit_key, permit_token_worker, task_quota};
 pub(crate) use ring::AuthorityRing;
 pub use rotation::authority_state;
 pub(crate) use rotation::{poll_authorities, watch_authorities};

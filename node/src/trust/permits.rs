@@ -112,6 +112,7 @@ fn may_propose(worker: NodeId, body: &Body, owner: &impl Fn(SessionId) -> Option
             Output::Model(model) => model.holder == worker,
             Output::Match(_) => true,
         }),
+        Body::Task(verb) => verb.lease().is_some(),
         Body::Progress { .. }
         | Body::Fail { .. }
         | Body::Release { .. }

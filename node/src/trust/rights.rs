@@ -6,12 +6,14 @@ use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::rotation::RotationVerb;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
+use riftmesh_statemachine::submission::NewTask;
+use riftmesh_statemachine::task::{TaskVerb, Uploader};
 use riftmesh_statemachine::terms::{JobRequest, KeyScope};
 use riftmesh_statemachine::trust::TrustVerb;
 use riftmesh_statemachine::trust::keys::KeyRecord;
 
 use crate::protocol::KeyedRequest;
-use crate::settings::{Setting, declare};
+use crate::settings::{Mebibytes, Setting, declare};
 
 declare! {
     /// Lets workers that joined with a token give orders without a key, as they could in the first release. A new
@@ -19,6 +21,18 @@ declare! {
     const MAY_ORDER: Setting<bool> = Setting::new("workers.may-order", true).kept_because("would let workers order");
     /// Makes a server that cannot confirm its API keys refuse all of them, also for reads and moves.
     const STRICT: Setting<bool> = Setting::new("keys.strict", false);
+    /// Lets keys with the scope `submit` use the task `python`, and so run any code on the workers that offer it.
+    const MAY_RUN_PYTHON: Setting<bool> = Setting::new("keys.python", false);
+    /// The size of the inputs, outputs and logs of each tenant's tasks. Copies do not count.
+    const QUOTA: Setting<Mebibytes> = Setting::new("tasks.quota-mib", Mebibytes(102_400));
+}
+
+/// The task that runs functions which come with its jobs.
+const PYTHON_TASK: &str = "python";
+
+/// Returns the bytes that each tenant's files may take.
+pub fn task_quota(state: &State) -> u64 {
+    QUOTA.read_or_default(state).0.saturating_mul(1 << 20)
 }
 
 /// True if workers that joined with a token may give orders without a key. An invalid value denies it.
@@ -52,6 +66,7 @@ fn report_of(body: &Body) -> Option<(JobId, FencingToken)> {
         | Body::Checkpoint { job, token, .. }
         | Body::ReplayDiffered { job, token, .. }
         | Body::TimedOut { job, token } => Some((*job, *token)),
+        Body::Task(verb) => verb.lease(),
         _ => None,
     }
 }
@@ -126,15 +141,45 @@ pub fn permit_key(
             let mut jobs = submission.jobs.iter_mut();
             jobs.try_for_each(|job| assign_tenant(&mut job.request, tenant))
         }
+        (Scope::Submit, Some(Body::SubmitTasks { jobs, .. })) => jobs
+            .iter()
+            .try_for_each(|job| check_task(job, tenant, state)),
         (
             Scope::Submit,
-            Some(Body::Cancel { job, .. } | Body::Requeue { job, .. } | Body::TakeBack { job, .. }),
+            Some(Body::Task(TaskVerb::Upload {
+                by: Uploader::Tenant(by),
+                ..
+            })),
+        ) if by == tenant => Ok(()),
+        (
+            Scope::Submit,
+            Some(
+                Body::Cancel { job, .. }
+                | Body::Requeue { job, .. }
+                | Body::TakeBack { job, .. }
+                | Body::Task(TaskVerb::Delete { job }),
+            ),
         ) => check_owner(*job, tenant, state),
         (scope, _) => Err(format!(
             "key {} has the scope {scope}, which does not allow this order; use an admin key",
             key.id
         )),
     }
+}
+
+fn check_task(job: &NewTask, tenant: &str, state: &State) -> Result<(), String> {
+    if job.terms.tenant != tenant || job.terms.scope != KeyScope::Tenant || job.spec.setup.is_none()
+    {
+        return Err(format!(
+            "this key submits tasks only for {}",
+            describe(tenant)
+        ));
+    }
+    if job.spec.task.name() == Some(PYTHON_TASK) && !MAY_RUN_PYTHON.read(state).unwrap_or(false) {
+        let why = "only admin keys may use the task `python`; `riftmesh config set keys.python true` lets others";
+        return Err(why.to_owned());
+    }
+    Ok(())
 }
 
 fn assign_tenant(job: &mut JobRequest, tenant: &str) -> Result<(), String> {

@@ -141,7 +141,7 @@ impl VoterService {
 /// Describes an order for its event, without payloads, which are large, and values of settings, which may be secret.
 fn order_text(body: &Body) -> String {
     match body {
-        Body::Submit(_) => "submit".to_owned(),
+        Body::Submit(_) | Body::SubmitTasks { .. } => "submit".to_owned(),
         Body::WriteSetting(write) if write.value.is_some() => format!("set {}", write.key),
         _ => body.to_string(),
     }

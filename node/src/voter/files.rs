@@ -2,21 +2,29 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 use riftmesh_statemachine::State;
 use tokio::task::spawn_blocking;
 
 use super::{READ_TIMEOUT, VoterService};
-use crate::blobs::surveyor::retention;
+use crate::blobs::surveyor::{retention, uncopied};
 use crate::protocol::files::FileRequest;
 use crate::protocol::{Holder, Located, Response};
+
+/// The longest wait for second copies. It is below the time after which a client also asks the next voter.
+const COPIES_WAIT: Duration = Duration::from_millis(300);
 
 impl VoterService {
     pub(super) async fn files(&self, node: NodeId, request: FileRequest) -> Response {
         // A stale state would let the caller delete what was registered lately. A stale plan only wastes a copy.
         let is_usable = match request {
             FileRequest::Plan => !self.is_detached(),
+            FileRequest::Uncopied { ref blobs } => {
+                self.wait_for_copies(node, blobs).await;
+                !self.is_detached()
+            }
             _ => self.raft.linearizable(READ_TIMEOUT).await.is_ok(),
         };
         if !is_usable {
@@ -36,6 +44,11 @@ impl VoterService {
         spawn_blocking(answer)
             .await
             .map_or_else(|_| self.not_leader(), Response::Files)
+    }
+
+    async fn wait_for_copies(&self, writer: NodeId, blobs: &[BlobHash]) {
+        let is_copied = |state: &State| uncopied(state, writer, blobs).is_empty();
+        self.raft.wait_until(COPIES_WAIT, is_copied).await;
     }
 
     pub(super) async fn referenced(&self, blobs: &[BlobHash]) -> Response {
@@ -82,7 +95,11 @@ impl VoterService {
         };
         let blobs = self.raft.read(|_, state| {
             let located = blobs.iter().map(|&blob| {
-                let nodes = state.holders(blob);
+                let mut nodes = state.holders(blob);
+                // Every reader may ask for a configuration's files by their hash, and must not get a tenant's.
+                if configuration.is_some() && state.is_private(blob) {
+                    nodes.clear();
+                }
                 let mut holders: Vec<_> = nodes
                     .into_iter()
                     .filter_map(|node| holder(state, node))

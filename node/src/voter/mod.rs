@@ -6,6 +6,7 @@ mod authorize;
 pub mod autopilot;
 mod exchange;
 mod files;
+pub mod pager;
 #[cfg(test)]
 mod tests;
 mod waiting_room;
@@ -21,6 +22,7 @@ use riftmesh_statemachine::cause::Cause;
 use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::job::JobState;
 use riftmesh_statemachine::level::{BASE_LEVEL, LEVEL};
+use riftmesh_statemachine::task::TaskVerb;
 use riftmesh_statemachine::waiting::IdleWorker;
 use riftmesh_statemachine::{Origin, Reply, State};
 use riftmesh_transport::link::BoxFuture;
@@ -34,7 +36,7 @@ use super::client::{Caller, LocalService};
 use super::gossip::SharedMesh;
 use super::protocol::{Holder, LOCATE_BLOBS_MAX, Request, Response, WORK_WAIT_MAX};
 use super::queries::QueryHandler;
-use super::trust::{Issuer, authority_state, keys_response};
+use super::trust::{Issuer, authority_state, keys_response, task_quota};
 use crate::event_history::key_uses::KeyUses;
 use crate::protocol::files::FileRequest;
 use crate::queries::to_response;
@@ -149,6 +151,13 @@ impl VoterService {
             }
         }
         command.body = command.body.ordered_at(self.node_of(caller));
+        if let Body::Task(TaskVerb::Upload { holder, quota, .. }) = &mut command.body {
+            *holder = self.node_of(caller);
+            // Only the leader's own pages of results are exempt, because an array cannot go on without them.
+            if (caller, *quota) != (Caller::Own, u64::MAX) {
+                *quota = self.raft.read(|_, state| task_quota(state));
+            }
+        }
         if self.raft.read(|_, state| state.level() > BASE_LEVEL) {
             crate::protocol::trace::attach(&mut command.body);
         }
@@ -356,7 +365,9 @@ impl LocalService for VoterService {
             };
             if let Request::Locate { blobs, .. }
             | Request::Referenced { blobs }
-            | Request::Files(FileRequest::Standings { blobs }) = &request
+            | Request::Files(
+                FileRequest::Standings { blobs } | FileRequest::Uncopied { blobs },
+            ) = &request
                 && blobs.len() > LOCATE_BLOBS_MAX
             {
                 let reason = format!(

@@ -79,7 +79,7 @@ fn config(i: u64) -> NodeConfig {
         join: None,
         slots: 0,
         tasks: riftmesh_tasks::settings::TaskOffers::default(),
-        tasks_on_voter: false,
+        join_file: None,
         gpus: Vec::new(),
         gpu_memory_mib: 0,
         job_silence: Millis::from_secs(900),

@@ -10,6 +10,7 @@ use riftmesh_base::{FencingToken, Millis, NodeId};
 use riftmesh_statemachine::command::{Body, Loss};
 use riftmesh_statemachine::job::TaskGrant;
 use riftmesh_statemachine::preemption::JobCheckpoint;
+use riftmesh_tasks::process::Workspace;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -283,7 +284,7 @@ impl GrantRunner {
 /// Fails if the directory cannot be created or emptied.
 pub fn clear_work_dir(dir: &Path) -> anyhow::Result<()> {
     if dir.exists() {
-        std::fs::remove_dir_all(dir).with_context(|| format!("cannot empty {}", dir.display()))?;
+        Workspace::remove_tree(dir).with_context(|| format!("cannot empty {}", dir.display()))?;
     }
     std::fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))
 }

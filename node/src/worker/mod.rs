@@ -12,6 +12,7 @@ pub mod handler;
 mod job_trace;
 pub mod offer;
 mod process;
+pub mod programs;
 mod report;
 mod runner_output;
 mod session;
@@ -46,6 +47,7 @@ pub use self::devices::{JOBS_PER_GPU, MATCHES_PER_GPU, WorkerDevices};
 use self::grant::{GrantRunner, GrantSignal};
 use self::handler::JobHandler;
 pub use self::process::JobProgram;
+use self::programs::Programs;
 use self::session::{Beat, Session};
 pub use self::warm::WarmRunner;
 use super::blobs::BlobAccess;
@@ -86,6 +88,8 @@ pub struct AgentConfig {
     pub dir: PathBuf,
     /// The workload's part of each job.
     pub handler: Arc<dyn JobHandler>,
+    /// The users' programs that it offers.
+    pub programs: Option<Arc<Programs>>,
     /// The minimum time without output before a job counts as hung.
     pub silence: Millis,
     /// The time that jobs get to save their work when the node stops.
@@ -130,7 +134,7 @@ impl WorkerAgent {
         blobs: Arc<BlobAccess>,
     ) -> Self {
         Self {
-            has_tasks: !config.handler.tasks().is_empty(),
+            has_tasks: config.programs.is_some() || !config.handler.tasks().is_empty(),
             config,
             session_client,
             job_clients,
@@ -207,6 +211,9 @@ impl WorkerAgent {
         };
         let mut offer = offer::with_abilities(given, &config.kinds, gpus);
         offer.abilities.tasks = config.handler.tasks();
+        if let Some(programs) = &config.programs {
+            programs.offer(&mut offer.abilities);
+        }
         Body::OpenSession {
             node,
             generation,
@@ -380,6 +387,15 @@ impl WorkerAgent {
             .config
             .devices
             .bind(grant.token, &grant.spec, is_planned, now);
+        if let Some(programs) = self
+            .config
+            .programs
+            .as_ref()
+            .filter(|_| grant.spec.setup.is_some())
+        {
+            tracing::debug!(job = %grant.job, task = grant.spec.task.name(), "granted");
+            return Box::pin(Arc::clone(programs).run(granted, device, signalled));
+        }
         let (kind, task) = (grant.spec.kind(), grant.spec.task.name());
         let kind = kind.map(tracing::field::display);
         tracing::info!(job = %grant.job, kind, task, token = %grant.token, device = device.name(), "granted");

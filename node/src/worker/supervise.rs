@@ -17,15 +17,15 @@ use super::GrantedJob;
 use super::grant::{GrantRunner, GrantSignal};
 use super::process::{ChildEnd, RunningJob};
 use super::stall::{CHECK_INTERVAL, JobLimits, JobPace, ProgressWatch};
-use crate::client::deadlines;
+use crate::client::{NodeClient, deadlines};
 use crate::job::wire::{ChildLine, Saved};
 
 /// The minimum interval between progress commands, because each is written to the log.
-const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+pub const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 /// Unchanged progress is resent at this interval, because the reply signals preemption.
-const PROGRESS_RESEND_INTERVAL: Duration = Duration::from_secs(10);
+pub const PROGRESS_RESEND_INTERVAL: Duration = Duration::from_secs(10);
 /// The time that a preempted child has to write its checkpoint. The rest of the grace period is for committing it.
-const SAVE_MAX: Duration = Duration::from_secs(PREEMPTION_GRACE.0 / 1_000 * 3 / 4);
+pub const SAVE_MAX: Duration = Duration::from_secs(PREEMPTION_GRACE.0 / 1_000 * 3 / 4);
 
 /// The reason why supervision ended. Except for `Ended`, the job is still running.
 pub enum SupervisionEnd {
@@ -42,7 +42,7 @@ pub enum SupervisionEnd {
 }
 
 /// The state machine's instruction in reply to a progress command.
-enum Instruction {
+pub enum Instruction {
     Continue,
     /// The grant is over.
     Stop,
@@ -111,7 +111,7 @@ impl GrantRunner {
                         continue;
                     }
                     reported = (done, Instant::now());
-                    match self.progress(grant, done).await {
+                    match report_progress(&self.client, grant, done).await {
                         Instruction::Continue => {}
                         Instruction::Stop => return SupervisionEnd::GrantOver,
                         Instruction::Preempt => {
@@ -171,39 +171,41 @@ impl GrantRunner {
             holder: self.node,
         })
     }
+}
 
-    /// Reports progress and returns the instruction in the reply. Only the end of the lease stops the job.
-    async fn progress(&self, grant: &TaskGrant, (done, total): (u64, u64)) -> Instruction {
-        let body = Body::Progress {
-            job: grant.job,
-            token: grant.token,
-            done,
-            // The state refuses more than the total, and a refusal cannot tell of a preemption.
-            total: total.max(done),
-        };
-        match self.client.propose(body, deadlines::KEEPALIVE).await {
-            Err(CallFailure::Refused(
-                refusal @ (Refusal::Fenced { .. } | Refusal::SessionOver(_)),
-            )) => {
-                tracing::warn!(job = %grant.job, %refusal, "the grant is over");
-                Instruction::Stop
-            }
-            Err(CallFailure::Refused(refusal)) => {
-                tracing::warn!(job = %grant.job, %refusal, "a progress report was refused; the job goes on");
-                Instruction::Continue
-            }
-            Ok(Reply::Cancelled { .. }) => {
-                tracing::info!(job = %grant.job, "cancelled");
-                Instruction::Stop
-            }
-            Ok(Reply::Yield { .. }) => {
-                tracing::info!(job = %grant.job, "asked to save its work, for a more urgent job or a drain");
-                Instruction::Preempt
-            }
-            Ok(_)
-            | Err(
-                CallFailure::Unavailable(_) | CallFailure::Unknown(_) | CallFailure::Forgotten(_),
-            ) => Instruction::Continue,
+/// Reports progress and returns the instruction in the reply. Only the end of the lease stops the job.
+pub async fn report_progress(
+    client: &NodeClient,
+    grant: &TaskGrant,
+    (done, total): (u64, u64),
+) -> Instruction {
+    let body = Body::Progress {
+        job: grant.job,
+        token: grant.token,
+        done,
+        // The state refuses more than the total, and a refusal cannot tell of a preemption.
+        total: total.max(done),
+    };
+    match client.propose(body, deadlines::KEEPALIVE).await {
+        Err(CallFailure::Refused(refusal @ (Refusal::Fenced { .. } | Refusal::SessionOver(_)))) => {
+            tracing::warn!(job = %grant.job, %refusal, "the grant is over");
+            Instruction::Stop
+        }
+        Err(CallFailure::Refused(refusal)) => {
+            tracing::warn!(job = %grant.job, %refusal, "a progress report was refused; the job goes on");
+            Instruction::Continue
+        }
+        Ok(Reply::Cancelled { .. }) => {
+            tracing::info!(job = %grant.job, "cancelled");
+            Instruction::Stop
+        }
+        Ok(Reply::Yield { .. }) => {
+            tracing::info!(job = %grant.job, "asked to save its work, for a more urgent job or a drain");
+            Instruction::Preempt
+        }
+        Ok(_)
+        | Err(CallFailure::Unavailable(_) | CallFailure::Unknown(_) | CallFailure::Forgotten(_)) => {
+            Instruction::Continue
         }
     }
 }

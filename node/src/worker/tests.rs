@@ -535,6 +535,7 @@ async fn a_worker_that_stops_while_it_opens_a_session_closes_it() {
 async fn closes_its_session_if_stopped_at(leader: Leader, is_the_moment: fn(&Body) -> bool) {
     let fixture = Fixture::new(leader);
     let config = AgentConfig {
+        programs: None,
         record: NodeRecord {
             id: WORKER,
             name: "w".to_owned(),

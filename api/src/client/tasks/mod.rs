@@ -122,6 +122,13 @@ impl TaskClient {
         self.post(&format!("/v1/tasks/{id}/retry"), &once, Duration::ZERO)
     }
 
+    /// Deletes a job or an array that has ended, with its results and files.
+    pub fn delete(&self, id: JobId) -> Result<(), AskError> {
+        let path = format!("/v1/tasks/{id}/delete");
+        self.post::<JobId>(&path, &json!({}), Duration::ZERO)
+            .map(drop)
+    }
+
     /// Says for each worker what keeps a job waiting.
     pub fn why(&self, id: JobId) -> Result<WhyAnswer, AskError> {
         self.get(&format!("/v1/tasks/{id}/why"), json!({}), Duration::ZERO)
@@ -154,13 +161,20 @@ impl TaskClient {
         self.get(&format!("/v1/tasks/{}/log", job.id), query, wait)
     }
 
-    /// Returns the next events, and waits for at least one.
+    /// Returns the next events, and waits for at least one. It reports a gap only if every node has one.
     pub fn events(
         &self,
         filter: &TaskEventFilter,
         wait: Duration,
     ) -> Result<TaskEventPage, AskError> {
-        self.get("/v1/tasks/events", json!(filter), wait)
+        let mut others = 1..self.asker.address_count();
+        loop {
+            let page: TaskEventPage = self.get("/v1/tasks/events", json!(filter), wait)?;
+            if !page.gap || others.next().is_none() {
+                return Ok(page);
+            }
+            self.turn.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
     fn get<T: DeserializeOwned>(

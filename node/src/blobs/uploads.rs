@@ -1,0 +1,164 @@
+//! Tenants' files: stores them on this node, enters them in the table, and waits for their second copy.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::ensure;
+use riftmesh_api::client::CallFailure;
+use riftmesh_base::BlobHash;
+use riftmesh_statemachine::archive::ArchiveBatch;
+use riftmesh_statemachine::command::{Body, Command};
+use riftmesh_statemachine::reply::{Refusal, Reply};
+use riftmesh_statemachine::task::{NewUpload, TaskVerb, Uploader};
+use riftmesh_tasks::folder::{FolderManifest, FolderPacker};
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+
+use super::{BlobAccess, BlobPin};
+use crate::client::{NodeClient, deadlines};
+use crate::protocol::files::{FileRequest, FileResponse};
+use crate::protocol::{Request, Response};
+
+/// The files in one command or question.
+const FILES_AT_ONCE: usize = 512;
+
+/// Files on this disk that the table does not know yet. They stay while this lives. Its methods block.
+pub struct NewFiles {
+    blobs: Arc<BlobAccess>,
+    files: Vec<NewUpload>,
+    pins: Vec<BlobPin>,
+}
+
+impl NewFiles {
+    /// Stores a file, which a client may know by its `sha256`.
+    ///
+    /// # Errors
+    /// Fails if the disk does.
+    pub fn add(&mut self, bytes: &[u8], sha256: Option<BlobHash>) -> io::Result<BlobHash> {
+        // No store would copy it, and no collector delete it.
+        if ArchiveBatch::number_in(&bytes[..bytes.len().min(32)]).is_some() {
+            let why = "it begins like a batch of a cluster's job archive; compress it first";
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+        }
+        let hash = BlobHash::of(bytes);
+        self.pins.push(self.blobs.pin(hash));
+        self.blobs.store.put(bytes).map_err(io::Error::other)?;
+        self.files.push(NewUpload {
+            hash,
+            bytes: bytes.len() as u64,
+            sha256,
+            parts: Vec::new(),
+        });
+        Ok(hash)
+    }
+
+    /// Stores the manifest of a folder whose pieces the tenant has, or gets with it.
+    ///
+    /// # Errors
+    /// Fails if the disk does.
+    pub fn add_manifest(&mut self, manifest: &FolderManifest) -> io::Result<BlobHash> {
+        let hash = self.add(&manifest.encode(), None)?;
+        if let Some(file) = self.files.last_mut() {
+            file.parts = manifest.pieces().iter().map(|piece| piece.hash).collect();
+        }
+        Ok(hash)
+    }
+
+    /// Stores the contents of a folder.
+    ///
+    /// # Errors
+    /// Fails if the folder is too large or has anything but files and folders.
+    pub fn add_folder(&mut self, folder: &Path) -> anyhow::Result<BlobHash> {
+        ensure!(
+            !folder.is_symlink(),
+            "the folder has been replaced by a link"
+        );
+        let mut packer = FolderPacker::new(|piece: &[u8]| self.add(piece, None));
+        packer.add_path("", folder)?;
+        let manifest = packer.finish()?;
+        Ok(self.add_manifest(&manifest)?)
+    }
+
+    /// Enters the files in the table. It fails if `patience` passes without another one getting its second copy.
+    ///
+    /// # Errors
+    /// `Refused` if the tenant may not have them.
+    pub async fn publish(
+        self,
+        client: &NodeClient,
+        by: Uploader,
+        is_exempt_from_quota: bool,
+        patience: Duration,
+    ) -> Result<(), CallFailure> {
+        for files in self.files.chunks(FILES_AT_ONCE) {
+            let upload = TaskVerb::Upload {
+                by: by.clone(),
+                files: files.to_vec(),
+                holder: self.blobs.node,
+                quota: if is_exempt_from_quota { u64::MAX } else { 0 },
+            };
+            // A repetition does no harm, so the command needs no origin.
+            let (origin, body) = (None, Body::Task(upload));
+            let request = Request::Propose(Command { origin, body });
+            match client.ask_leader(request, patience).await? {
+                Response::Applied {
+                    reply: Reply::Refused(refusal),
+                    ..
+                } => return Err(CallFailure::Refused(refusal)),
+                Response::Forbidden { reason } => {
+                    return Err(CallFailure::Refused(Refusal::Invalid(reason)));
+                }
+                _ => {}
+            }
+        }
+        for files in self.files.chunks(FILES_AT_ONCE) {
+            let files = files.iter().map(|file| file.hash);
+            wait_for_copies(client, files.collect(), patience).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn wait_for_copies(
+    client: &NodeClient,
+    mut blobs: Vec<BlobHash>,
+    patience: Duration,
+) -> Result<(), CallFailure> {
+    let mut end = Instant::now() + patience;
+    while !blobs.is_empty() {
+        let request = Request::Files(FileRequest::Uncopied {
+            blobs: blobs.clone(),
+        });
+        if let Ok(Response::Files(FileResponse::Uncopied(left))) =
+            client.ask_any(request, deadlines::COMMAND).await
+            && left.len() < blobs.len()
+        {
+            (blobs, end) = (left, Instant::now() + patience);
+        } else if Instant::now() >= end {
+            let why =
+                "no store has taken a second copy in time; `riftmesh data risk` shows their room";
+            return Err(CallFailure::Unavailable(why.to_owned()));
+        }
+    }
+    Ok(())
+}
+
+impl BlobAccess {
+    /// Runs `store` on a thread that may block, and returns its result with the files that it has added.
+    ///
+    /// # Errors
+    /// Passes on the error of `store`.
+    pub async fn new_files<T: Send + 'static>(
+        self: &Arc<Self>,
+        store: impl FnOnce(&mut NewFiles) -> anyhow::Result<T> + Send + 'static,
+    ) -> anyhow::Result<(T, NewFiles)> {
+        let mut files = NewFiles {
+            blobs: Arc::clone(self),
+            files: Vec::new(),
+            pins: Vec::new(),
+        };
+        spawn_blocking(move || Ok((store(&mut files)?, files))).await?
+    }
+}

@@ -1,0 +1,64 @@
+//! Assembles the parts that run users' programs and answer about them.
+
+use std::path::absolute;
+use std::sync::Arc;
+
+use riftmesh_httpd::route::Route;
+use tokio::sync::Semaphore;
+
+use super::Parts;
+use crate::client::factory::ClientFactory;
+use crate::event_history::task_events::TaskEventLog;
+use crate::http::tasks::{self, TaskHandler};
+use crate::worker::programs::{ProgramConfig, Programs};
+use crate::workload::NodeServices;
+
+impl Parts {
+    /// Returns the runner of the node's programs, if it offers any.
+    pub(super) fn programs(
+        &self,
+        clients: &ClientFactory,
+    ) -> anyhow::Result<Option<Arc<Programs>>> {
+        let config = &self.config;
+        if config.tasks.is_empty() {
+            return Ok(None);
+        }
+        let api_key = config
+            .api
+            .iter()
+            .flat_map(|api| &api.files)
+            .map(|(_, key)| key);
+        let secrets = config
+            .credential
+            .iter()
+            .chain(api_key)
+            .chain(&config.join_file);
+        let config = ProgramConfig {
+            offers: config.tasks.clone(),
+            dir: absolute(self.data.path())?,
+            hide: secrets.map(absolute).collect::<Result<_, _>>()?,
+            keyless_port: config.http.port(),
+        };
+        let (blobs, logs) = (Arc::clone(&self.blobs), self.inspector.task_logs.clone());
+        Ok(Some(Arc::new(Programs::new(
+            config,
+            blobs,
+            logs,
+            clients.clone(),
+        ))))
+    }
+
+    pub(super) fn task_routes(&self, services: &NodeServices) -> Vec<Route> {
+        tasks::routes(&Arc::new(TaskHandler {
+            node: self.node,
+            name: self.config.name.clone(),
+            raft: services.voter.as_ref().map(|voter| voter.raft.clone()),
+            client: services.clients.make(),
+            blobs: Arc::clone(&self.blobs),
+            commands: Arc::clone(&services.handlers.commands),
+            inspector: Arc::clone(&self.inspector),
+            events: TaskEventLog::new(self.data.path()),
+            uploads: Semaphore::new(tasks::UPLOADS_AT_ONCE),
+        }))
+    }
+}

@@ -1,0 +1,74 @@
+//! `GET /v1/tasks/events`: the stored events of a tenant's tasks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Query, State as Extract};
+use riftmesh_api::answers::Envelope;
+use riftmesh_api::event_history::PAGE_EVENTS_MAX;
+use riftmesh_api::tasks::{TaskEvent, TaskEventFilter, TaskEventPage};
+use riftmesh_base::Scope::Read;
+use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::route::Route;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    Answer, CONFIRM_INTERVAL, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid,
+    unavailable,
+};
+
+/// The interval at which a waiting request reads the events. They are written as often.
+const INTERVAL: Duration = Duration::from_millis(100);
+
+pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
+    let summary = "Returns the next events of tasks.";
+    let route = Route::get(
+        "/v1/tasks/events",
+        Read,
+        summary,
+        events,
+        Arc::clone(handler),
+    );
+    vec![
+        route
+            .query::<TaskEventFilter>()
+            .query::<WaitParameter>()
+            .answers::<Envelope<TaskEventPage>>(),
+    ]
+}
+
+async fn events(
+    Extract(node): Handler,
+    viewer: Viewer,
+    Wait(wait): Wait,
+    Query(filter): Query<TaskEventFilter>,
+) -> Answer<TaskEventPage> {
+    let limit = filter.limit.unwrap_or(PAGE_EVENTS_MAX);
+    if !(1..=PAGE_EVENTS_MAX).contains(&limit) {
+        return Err(invalid(format!("`limit` is 1 to {PAGE_EVENTS_MAX}")));
+    }
+    let (now, began) = (node.confirmed().await?.applied(), Instant::now());
+    let (mut after, mut confirmed) = (filter.after.unwrap_or(now.into()), began);
+    if after.index > now {
+        let why = format!("the position {after} is from another cluster, or from before a restore");
+        return Err(AnswerError::Refused(why));
+    }
+    loop {
+        let (log, viewer, task) = (node.events.clone(), viewer.clone(), filter.task.clone());
+        let wanted = move |event: &TaskEvent| {
+            viewer.sees(&event.tenant) && task.as_ref().is_none_or(|task| *task == event.task)
+        };
+        let page = spawn_blocking(move || log.page(after, limit, wanted)).await;
+        let page = page.map_err(unavailable)?.map_err(unavailable)?;
+        if !page.events.is_empty() || page.more || page.gap || began.elapsed() >= wait {
+            return node.wrap(page);
+        }
+        after = page.cursor;
+        sleep(INTERVAL).await;
+        if confirmed.elapsed() >= CONFIRM_INTERVAL {
+            node.confirmed().await?;
+            confirmed = Instant::now();
+        }
+    }
+}

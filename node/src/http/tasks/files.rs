@@ -1,0 +1,340 @@
+//! The routes for the files and logs of tasks. None serves a file by its hash, so each has a tenant.
+
+use std::io::{self, SeekFrom};
+use std::sync::Arc;
+
+use axum::body::Body as HttpBody;
+use axum::extract::{Path, Query, State as Extract};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use futures::{StreamExt, TryStreamExt, stream};
+use riftmesh_api::answers::Envelope;
+use riftmesh_api::tasks::{FileInfo, FolderKind, LogPage, TaskRef};
+use riftmesh_base::JobId;
+use riftmesh_base::Scope::Read;
+use riftmesh_httpd::answer::{AnswerError, FILE};
+use riftmesh_httpd::error::ApiError;
+use riftmesh_httpd::route::Route;
+use riftmesh_statemachine::job::Lease;
+use riftmesh_statemachine::task::{EndingLog, TaskEnding};
+use riftmesh_tasks::folder::{FolderManifest, PieceRange};
+use riftmesh_tasks::log::TaskLog;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tokio::io::{AsyncReadExt, AsyncSeekExt};
+use tokio::time::{Duration, Instant};
+
+use super::views::{Found, has_ended};
+use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid};
+use crate::protocol::Inspection;
+
+const CHUNK_BYTES: usize = 256 << 10;
+/// The interval at which a reader looks whether a job has begun to print.
+const LOG_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct InFolder {
+    /// The index of one member of an array.
+    index: Option<u64>,
+    /// The folder. The default is `output`.
+    folder: Option<FolderKind>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct OneFile {
+    /// The index of one member of an array.
+    index: Option<u64>,
+    /// The folder. The default is `output`.
+    folder: Option<FolderKind>,
+    /// The file's name, as the list has it.
+    name: String,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct LogPlace {
+    /// The index of one member of an array.
+    index: Option<u64>,
+    /// The `offset` of the previous page.
+    offset: Option<u64>,
+    /// The `attempt` of the previous page.
+    attempt: Option<u64>,
+}
+
+pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
+    let node = || Arc::clone(handler);
+    vec![
+        Route::get(
+            "/v1/tasks/{id}/files",
+            Read,
+            "Lists the files of a task.",
+            list,
+            node(),
+        )
+        .query::<InFolder>()
+        .answers::<Envelope<Vec<FileInfo>>>(),
+        Route::get(
+            "/v1/tasks/{id}/file",
+            Read,
+            "Downloads one of them, or a `Range` of it.",
+            download,
+            node(),
+        )
+        .query::<OneFile>()
+        .answers_with(FILE),
+        Route::get(
+            "/v1/tasks/{id}/log",
+            Read,
+            "Returns what a task has printed.",
+            log,
+            node(),
+        )
+        .query::<LogPlace>()
+        .query::<WaitParameter>()
+        .answers::<Envelope<LogPage>>(),
+    ]
+}
+
+impl TaskHandler {
+    async fn folder(
+        &self,
+        viewer: &Viewer,
+        job: TaskRef,
+        kind: Option<FolderKind>,
+    ) -> Result<FolderManifest, AnswerError> {
+        let state = self.confirmed().await?;
+        let record = viewer.find(&state, job.id)?;
+        let found = self.locate(&state, record, job.index).await?;
+        let folder = match kind {
+            Some(FolderKind::Input) => {
+                let mut inputs = record.spec.setup.iter().flat_map(|setup| &setup.inputs);
+                inputs
+                    .find(|input| input.from.is_none())
+                    .and_then(|input| input.folder)
+            }
+            _ if job.index.is_none() && record.spec.array().is_some() => {
+                return Err(name_a_member(job.id));
+            }
+            _ if !has_ended(&state, job) => {
+                return Err(AnswerError::Refused(format!(
+                    "{job} has not ended, so it has no output yet"
+                )));
+            }
+            _ => found.ending().and_then(|ending| ending.output),
+        };
+        match folder {
+            Some(folder) => self.read(folder, FolderManifest::decode).await,
+            None => Ok(FolderManifest::default()),
+        }
+    }
+
+    /// Asks the worker for the log of an attempt. Returns `None` if the attempt does not run there, or no longer.
+    async fn running_log(
+        &self,
+        job: JobId,
+        lease: &Lease,
+        from: u64,
+    ) -> Result<Option<(String, u64)>, AnswerError> {
+        let json = self
+            .inspector
+            .member(&lease.node.to_string(), Inspection::TaskLog { job, from })
+            .await?;
+        let answer: Envelope<_> = serde_json::from_str(&json).map_err(super::unavailable)?;
+        Ok(answer.answer)
+    }
+
+    async fn stored_log(
+        &self,
+        ending: &TaskEnding,
+        from: u64,
+    ) -> Result<(String, u64), AnswerError> {
+        let mut log = TaskLog::default();
+        match &ending.log {
+            Some(EndingLog::File(file)) => log = self.read(*file, TaskLog::decode).await?,
+            Some(EndingLog::Text(text)) => log.append(text.as_bytes()),
+            None => {}
+        }
+        let part = log.read(from);
+        Ok((String::from_utf8_lossy(&part.bytes).into_owned(), part.next))
+    }
+}
+
+fn name_a_member(array: JobId) -> AnswerError {
+    invalid(format!(
+        "{array} is an array; name one of its members, such as {array}.0"
+    ))
+}
+
+async fn list(
+    Extract(node): Handler,
+    viewer: Viewer,
+    Path(id): Path<JobId>,
+    Query(query): Query<InFolder>,
+) -> Answer<Vec<FileInfo>> {
+    let manifest = node
+        .folder(&viewer, TaskRef::new(id, query.index), query.folder)
+        .await?;
+    let files = manifest.files().iter().map(|file| {
+        let mut info = FileInfo::default();
+        (info.name, info.bytes, info.executable) = (file.name.clone(), file.bytes, file.executable);
+        info.sha256 = file.sha256.parse().unwrap_or_default();
+        info
+    });
+    node.wrap(files.collect())
+}
+
+/// Returns the bytes that a `Range` header names in a file, or `None` for a form that HTTP lets a server ignore.
+fn parse_range(header: &str, size: u64) -> Option<std::ops::Range<u64>> {
+    let (first, last) = header.strip_prefix("bytes=")?.split_once('-')?;
+    Some(match (first, last) {
+        ("", count) => size.saturating_sub(count.parse().ok()?)..size,
+        (first, "") => first.parse().ok()?..size,
+        (first, last) => first.parse().ok()?..last.parse::<u64>().ok()?.saturating_add(1).min(size),
+    })
+}
+
+async fn download(
+    Extract(node): Handler,
+    viewer: Viewer,
+    Path(id): Path<JobId>,
+    Query(query): Query<OneFile>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let job = TaskRef::new(id, query.index);
+    let manifest = node.folder(&viewer, job, query.folder).await?;
+    let missing = || AnswerError::NotFound(format!("{job} has no file {:?}", query.name));
+    let file = manifest.file(&query.name).ok_or_else(missing)?;
+    let asked = headers
+        .get(header::RANGE)
+        .and_then(|range| parse_range(range.to_str().ok()?, file.bytes));
+    let range = asked.clone().unwrap_or(0..file.bytes);
+    if asked.is_some() && range.is_empty() {
+        let message = format!("the file has {} bytes", file.bytes);
+        return Err(ApiError::new(
+            StatusCode::RANGE_NOT_SATISFIABLE,
+            "invalid",
+            message,
+        ));
+    }
+    let parts = stream::iter(manifest.ranges(file, range.clone()));
+    let chunks = parts
+        .then(move |part| chunks_of(Arc::clone(&node), part))
+        .try_flatten();
+    let kind = [
+        (header::CONTENT_TYPE, FILE),
+        (header::ACCEPT_RANGES, "bytes"),
+    ];
+    let mut response = (kind, HttpBody::from_stream(chunks)).into_response();
+    response
+        .headers_mut()
+        .insert(header::CONTENT_LENGTH, (range.end - range.start).into());
+    if asked.is_some()
+        && let Ok(place) = HeaderValue::try_from(format!(
+            "bytes {}-{}/{}",
+            range.start,
+            range.end - 1,
+            file.bytes
+        ))
+    {
+        *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+        response.headers_mut().insert(header::CONTENT_RANGE, place);
+    }
+    Ok(response)
+}
+
+/// Streams a part of a piece, which stays borrowed until the client has it.
+async fn chunks_of(
+    node: Arc<TaskHandler>,
+    part: PieceRange,
+) -> io::Result<impl futures::Stream<Item = io::Result<Vec<u8>>>> {
+    let blob = node
+        .borrow(part.piece.hash)
+        .await
+        .map_err(io::Error::other)?;
+    let mut file = tokio::fs::File::open(blob.path()).await?;
+    file.seek(SeekFrom::Start(part.start)).await?;
+    Ok(stream::try_unfold(
+        (file.take(part.bytes), blob),
+        |(mut file, blob)| async move {
+            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+            let read = file.read_buf(&mut chunk).await;
+            read.map(|bytes| (bytes > 0).then_some((chunk, (file, blob))))
+        },
+    ))
+}
+
+async fn log(
+    Extract(node): Handler,
+    viewer: Viewer,
+    Path(id): Path<JobId>,
+    Wait(wait): Wait,
+    Query(place): Query<LogPlace>,
+) -> Answer<LogPage> {
+    let (job, end) = (TaskRef::new(id, place.index), Instant::now() + wait);
+    let mut page = LogPage::default();
+    (page.offset, page.attempt) = (place.offset.unwrap_or(0), place.attempt.unwrap_or(0));
+    let offset_in = |attempt: u64| {
+        place
+            .offset
+            .filter(|_| place.attempt.is_none_or(|asked| asked == attempt))
+            .unwrap_or(0)
+    };
+    loop {
+        let state = node.confirmed().await?;
+        let record = viewer.find(&state, id)?;
+        if job.index.is_none() && record.spec.array().is_some() {
+            return Err(name_a_member(id));
+        }
+        let found = node.locate(&state, record, job.index).await?;
+        let running = match &found {
+            Found::Job(job) => job.state.lease().map(|lease| (job.id, lease)),
+            Found::Pending | Found::Ended(_) => None,
+        };
+        let stored = found
+            .ending()
+            .and_then(|ending| Some((ending, ending.token?.0)));
+        let read = match (running, stored) {
+            (Some((job, lease)), _) => {
+                match node.running_log(job, lease, offset_in(lease.token.0)).await {
+                    // The worker may have died, and then the job goes on elsewhere.
+                    Err(_) if !wait.is_zero() => None,
+                    part => part?.map(|part| (part, lease.token.0)),
+                }
+            }
+            (None, Some((ending, attempt))) if attempt >= page.attempt => {
+                Some((node.stored_log(ending, offset_in(attempt)).await?, attempt))
+            }
+            (None, _) => None,
+        };
+        if let Some(((text, offset), attempt)) = read {
+            (page.text, page.offset, page.attempt) = (text, offset, attempt);
+        }
+        page.ended = running.is_none() && has_ended(&state, job);
+        if page.ended || !page.text.is_empty() || Instant::now() >= end {
+            return node.wrap(page);
+        }
+        tokio::time::sleep(LOG_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_stay_inside_the_file() {
+        for (header, range) in [
+            ("bytes=3-", Some(3..10)),
+            ("bytes=3-4", Some(3..5)),
+            ("bytes=0-18446744073709551615", Some(0..10)),
+            ("bytes=-40", Some(0..10)),
+            ("bytes=1-2,4-5", None),
+            ("bytes=-", None),
+            ("lines=1-", None),
+        ] {
+            assert_eq!(parse_range(header, 10), range, "{header}");
+        }
+    }
+}

@@ -1,0 +1,338 @@
+//! The routes that read, wait for and change tasks.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Path, Query, State as Extract};
+use riftmesh_api::answers::Envelope;
+use riftmesh_api::orders::{Order, OrderMark, OrderRequest};
+use riftmesh_api::tasks::{
+    EndedTasks, OfferedTask, PAGE_RESULTS_MAX, ResultPage, TASKS_NAMED_MAX, TaskFilter, TaskJob,
+    TaskList, TaskRef, WAIT_MAX, WaitRequest, WhyAnswer,
+};
+use riftmesh_base::Scope::{Read, Submit};
+use riftmesh_base::{JobId, Seed};
+use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::route::Route;
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::command::Body;
+use riftmesh_statemachine::job::JobPhase;
+use riftmesh_statemachine::task::{ArrayRun, MemberEnding, TaskVerb, decode_page};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tokio::task::spawn_blocking;
+
+use super::views::{check_index, describe, describe_found, describe_result, has_ended};
+use super::{
+    Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable, views,
+};
+use crate::event_history::task_events::array_counts;
+
+/// The estimated size after which a page of results ends.
+const PAGE_BYTES: u64 = 2 << 20;
+const LISTED_DEFAULT: usize = 100;
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Member {
+    /// The index of one member of an array.
+    index: Option<u64>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Cursor {
+    /// The `cursor` of the previous page.
+    cursor: Option<u64>,
+}
+
+/// The body of a change.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct TaskChange {
+    /// A random number that makes the request safe to repeat.
+    client: Option<u64>,
+}
+
+pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
+    let node = || Arc::clone(handler);
+    let change = |route: Route| route.body::<TaskChange>().answers::<Envelope<TaskJob>>();
+    vec![
+        Route::get(
+            "/v1/tasks",
+            Read,
+            "Lists tasks and arrays, newest first.",
+            list,
+            node(),
+        )
+        .query::<TaskFilter>()
+        .answers::<Envelope<TaskList>>(),
+        Route::get(
+            "/v1/tasks/offers",
+            Read,
+            "Lists the tasks that workers offer.",
+            offers,
+            node(),
+        )
+        .answers::<Envelope<Vec<OfferedTask>>>(),
+        Route::post(
+            "/v1/tasks/wait",
+            Read,
+            "Waits until one of these tasks has ended.",
+            wait_any,
+            node(),
+        )
+        .body::<WaitRequest>()
+        .answers::<Envelope<EndedTasks>>(),
+        Route::get(
+            "/v1/tasks/{id}",
+            Read,
+            "Returns a task, an array or a member.",
+            show,
+            node(),
+        )
+        .query::<Member>()
+        .query::<WaitParameter>()
+        .answers::<Envelope<TaskJob>>(),
+        Route::get(
+            "/v1/tasks/{id}/results",
+            Read,
+            "Returns the next results of an array.",
+            results,
+            node(),
+        )
+        .query::<Cursor>()
+        .query::<WaitParameter>()
+        .answers::<Envelope<ResultPage>>(),
+        Route::get(
+            "/v1/tasks/{id}/why",
+            Read,
+            "Says for each worker what keeps a job waiting.",
+            why,
+            node(),
+        )
+        .answers::<Envelope<WhyAnswer>>(),
+        change(Route::post(
+            "/v1/tasks/{id}/cancel",
+            Submit,
+            "Cancels a task or an array.",
+            cancel,
+            node(),
+        )),
+        change(Route::post(
+            "/v1/tasks/{id}/retry",
+            Submit,
+            "Runs a failed task again, or an array's failed members.",
+            retry,
+            node(),
+        )),
+        Route::post(
+            "/v1/tasks/{id}/delete",
+            Submit,
+            "Deletes a finished task with its results and files.",
+            delete,
+            node(),
+        )
+        .body::<TaskChange>()
+        .answers::<Envelope<JobId>>(),
+    ]
+}
+
+async fn list(
+    Extract(node): Handler,
+    viewer: Viewer,
+    Query(filter): Query<TaskFilter>,
+) -> Answer<TaskList> {
+    let limit = filter.limit.unwrap_or(LISTED_DEFAULT);
+    if !(1..=TASKS_NAMED_MAX).contains(&limit) {
+        return Err(invalid(format!("`limit` is 1 to {TASKS_NAMED_MAX}")));
+    }
+    let state = node.confirmed().await?;
+    let listed = spawn_blocking(move || {
+        let meets = |wanted: &Option<String>, found: Option<&str>| {
+            wanted.is_none() || wanted.as_deref() == found
+        };
+        let jobs = state
+            .kept_tasks(filter.before.unwrap_or(JobId(u64::MAX)))
+            .filter(|job| {
+                viewer.sees(&job.terms.tenant)
+                    && meets(&filter.tenant, Some(&job.terms.tenant))
+                    && meets(&filter.task, job.spec.task.name())
+                    && meets(&filter.name, job.spec.unique_key.as_deref())
+            });
+        let jobs = jobs.map(|job| describe(&state, job));
+        let mut jobs = jobs.filter(|job| filter.status.is_none_or(|status| status == job.status));
+        let mut list = TaskList::default();
+        list.jobs = jobs.by_ref().take(limit).collect();
+        list.next = jobs.next().and(list.jobs.last()).map(|last| last.id);
+        list
+    });
+    node.wrap(listed.await.map_err(unavailable)?)
+}
+
+async fn offers(Extract(node): Handler) -> Answer<Vec<OfferedTask>> {
+    node.wrap(views::offers(&node.confirmed().await?))
+}
+
+async fn wait_any(
+    Extract(node): Handler,
+    viewer: Viewer,
+    Json(request): Json<WaitRequest>,
+) -> Answer<EndedTasks> {
+    if request.ids.len() > TASKS_NAMED_MAX {
+        return Err(invalid(format!("`ids` has at most {TASKS_NAMED_MAX} jobs")));
+    }
+    node.confirmed().await?;
+    let is_over = |state: &State, job: JobId| {
+        has_ended(state, job.into()) || viewer.find(state, job).is_err()
+    };
+    let wait = request.wait.unwrap_or_default().min(WAIT_MAX);
+    let is_news = |state: &State| {
+        request.ids.is_empty() || request.ids.iter().any(|job| is_over(state, *job))
+    };
+    let state = node.until(wait, is_news).await?;
+    let (mut answer, mut bytes) = (EndedTasks::default(), 0);
+    for job in request.ids.iter().filter(|job| is_over(&state, **job)) {
+        match viewer.find(&state, *job) {
+            Ok(record) if bytes < PAGE_BYTES => {
+                bytes += record.spec.payload.len() as u64;
+                answer.ended.push(describe(&state, record));
+            }
+            Ok(_) => {}
+            Err(_) => answer.unknown.push(*job),
+        }
+    }
+    node.wrap(answer)
+}
+
+async fn show(
+    Extract(node): Handler,
+    viewer: Viewer,
+    Path(id): Path<JobId>,
+    Wait(wait): Wait,
+    Query(Member { index }): Query<Member>,
+) -> Answer<TaskJob> {
+    check_index(viewer.find(&node.confirmed().await?, id)?, index)?;
+    let state = node
+        .until(wait, |state| has_ended(state, TaskRef::new(id, index)))
+        .await?;
+    let job = viewer.find(&state, id)?;
+    let found = node.locate(&state, job, index).await?;
+    node.wrap(describe_found(&state, job, index, &found))
+}
+
+async fn results(
+    Extract(node): Handler,
+    viewer: Viewer,
+    Path(id): Path<JobId>,
+    Wait(wait): Wait,
+    Query(Cursor { cursor }): Query<Cursor>,
+) -> Answer<ResultPage> {
+    let cursor = cursor.unwrap_or(0);
+    viewer.find(&node.confirmed().await?, id)?;
+    let is_news = |state: &State| {
+        has_ended(state, id.into()) || state.array(id).is_none_or(|run| run.results() != cursor)
+    };
+    let state = node.until(wait, is_news).await?;
+    let (job, mut page) = (viewer.find(&state, id)?, ResultPage::default());
+    let run = state
+        .array(id)
+        .ok_or_else(|| invalid(format!("{id} is no array; its result is in the job itself")))?;
+    if cursor > run.results() {
+        return Err(invalid(format!("{id} has only {} results", run.results())));
+    }
+    page.cursor = cursor;
+    match run.pages.iter().find(|page| page.end > cursor) {
+        Some(stored) => {
+            let results = node.read(stored.file, decode_page).await?;
+            add_results(
+                &mut page,
+                run,
+                results.iter().skip_while(|result| result.seq < cursor),
+            );
+        }
+        None => add_results(
+            &mut page,
+            run,
+            run.unpaged.skip((cursor - run.paged()) as usize).iter(),
+        ),
+    }
+    page.more = page.cursor < run.results();
+    page.ended = !page.more && job.state.phase().is_final();
+    page.array = array_counts(&state, job).unwrap_or_default();
+    node.wrap(page)
+}
+
+/// Adds the results that fit, without the failures that a retry has made obsolete.
+fn add_results<'a>(
+    page: &mut ResultPage,
+    run: &ArrayRun,
+    results: impl Iterator<Item = &'a MemberEnding>,
+) {
+    let mut bytes = 0;
+    for result in results.take(PAGE_RESULTS_MAX) {
+        if result.phase == JobPhase::Done || run.failed.contains(&result.index) {
+            page.results.push(describe_result(result));
+        }
+        (page.cursor, bytes) = (result.seq + 1, bytes + result.bytes());
+        if bytes >= PAGE_BYTES {
+            return;
+        }
+    }
+}
+
+/// It also answers for self-play, training and matches, which are no secret.
+async fn why(Extract(node): Handler, viewer: Viewer, Path(id): Path<JobId>) -> Answer<WhyAnswer> {
+    let state = node.confirmed().await?;
+    let built_in = state.job_record(id).filter(|job| job.spec.setup.is_none());
+    let job = built_in.map_or_else(|| viewer.find(&state, id), Ok)?;
+    node.wrap(views::why(&state, job))
+}
+
+async fn cancel(
+    node: Handler,
+    viewer: Viewer,
+    Path(id): Path<JobId>,
+    Json(body): Json<TaskChange>,
+) -> Answer<TaskJob> {
+    order(node, &viewer, id, Order::CancelJob(id), body).await
+}
+
+async fn retry(
+    node: Handler,
+    viewer: Viewer,
+    Path(id): Path<JobId>,
+    Json(body): Json<TaskChange>,
+) -> Answer<TaskJob> {
+    order(node, &viewer, id, Order::RetryJob(id), body).await
+}
+
+async fn order(
+    Extract(node): Handler,
+    viewer: &Viewer,
+    id: JobId,
+    order: Order,
+    body: TaskChange,
+) -> Answer<TaskJob> {
+    viewer.find(&node.confirmed().await?, id)?;
+    let number = |client| Seed(client).derive(&format!("{order:?}"), 0).0;
+    let client = body.client.map_or_else(rand::random, number);
+    node.commands
+        .order(OrderRequest { client, order }, OrderMark { after: None })
+        .await?;
+    let state = node.confirmed().await;
+    let state = state.map_err(|error| AnswerError::Unknown(error.to_string()))?;
+    node.wrap(describe(&state, viewer.find(&state, id)?))
+}
+
+async fn delete(
+    Extract(node): Handler,
+    viewer: Viewer,
+    Path(id): Path<JobId>,
+    _: Json<TaskChange>,
+) -> Answer<JobId> {
+    viewer.find(&node.confirmed().await?, id)?;
+    node.propose(Body::Task(TaskVerb::Delete { job: id }))
+        .await?;
+    node.wrap(id)
+}

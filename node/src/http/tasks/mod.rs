@@ -1,0 +1,266 @@
+//! The routes of users' tasks. Only voters serve them, because a rented worker must not read every tenant's results.
+
+mod events;
+mod files;
+mod jobs;
+mod submit;
+mod views;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{FromRequestParts, Query as UrlQuery};
+use axum::http::request::Parts;
+use riftmesh_api::answers::{Envelope, ReadMode};
+use riftmesh_api::keys::WhoAmI;
+use riftmesh_api::tasks::WAIT_MAX;
+use riftmesh_base::duration::parse_duration_or_zero;
+use riftmesh_base::{BlobHash, JobId, LogIndex, NodeId, Scope};
+use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::route::Route;
+use riftmesh_raft::RaftNode;
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::command::{Body, Command};
+use riftmesh_statemachine::job::StoredJob;
+use riftmesh_statemachine::reply::{Refusal, Reply};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+
+use super::CommandService;
+use super::consistency::take_parameter;
+use crate::blobs::{BlobAccess, BorrowedBlob};
+use crate::client::{NodeClient, deadlines};
+use crate::event_history::task_events::TaskEventLog;
+use crate::protocol::{Request, Response};
+use crate::queries::inspector::Inspector;
+
+/// The number of uploads that a node has in memory.
+pub const UPLOADS_AT_ONCE: usize = 8;
+/// The time for which a read waits for a quorum. It spans an election.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
+/// The interval at which a waiting request checks that this voter still hears from a leader.
+const CONFIRM_INTERVAL: Duration = Duration::from_secs(2);
+
+type Answer<T> = Result<Json<Envelope<T>>, AnswerError>;
+type Handler = axum::extract::State<Arc<TaskHandler>>;
+
+/// The state of this module's routes.
+pub struct TaskHandler {
+    pub node: NodeId,
+    pub name: String,
+    /// `None` on a worker.
+    pub raft: Option<RaftNode>,
+    pub client: NodeClient,
+    pub blobs: Arc<BlobAccess>,
+    pub commands: Arc<dyn CommandService>,
+    pub inspector: Arc<Inspector>,
+    pub events: TaskEventLog,
+    pub uploads: Semaphore,
+}
+
+/// Returns the routes of this module.
+pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
+    let groups = [submit::routes, jobs::routes, files::routes, events::routes];
+    groups.iter().flat_map(|group| group(handler)).collect()
+}
+
+fn invalid(error: impl std::fmt::Display) -> AnswerError {
+    AnswerError::Invalid(format!("{error:#}"))
+}
+
+fn unavailable(error: impl std::fmt::Display) -> AnswerError {
+    AnswerError::Unavailable(format!("{error:#}"))
+}
+
+impl TaskHandler {
+    /// A worker counts as unavailable, so that a client goes on to its next address.
+    fn raft(&self) -> Result<&RaftNode, AnswerError> {
+        let why = || {
+            unavailable(format!(
+                "{} is a worker; ask a voter about tasks",
+                self.name
+            ))
+        };
+        self.raft.as_ref().ok_or_else(why)
+    }
+
+    /// Returns a state that has every change up to now.
+    async fn confirmed(&self) -> Result<State, AnswerError> {
+        let raft = self.raft()?;
+        let barrier = raft.linearizable(CONFIRM_TIMEOUT).await;
+        barrier.map_err(|_| unavailable("no quorum confirms an answer now"))?;
+        Ok(raft.read(|_, state| state.clone()))
+    }
+
+    /// Returns the first state that `is_news`, or the latest after `wait`. This voter's state must be confirmed.
+    async fn until(
+        &self,
+        wait: Duration,
+        is_news: impl Fn(&State) -> bool,
+    ) -> Result<State, AnswerError> {
+        let (raft, end) = (self.raft()?, Instant::now() + wait);
+        loop {
+            let left = end.saturating_duration_since(Instant::now());
+            if raft.wait_until(left.min(CONFIRM_INTERVAL), &is_news).await
+                || left <= CONFIRM_INTERVAL
+            {
+                return Ok(raft.read(|_, state| state.clone()));
+            }
+            self.confirmed().await?;
+        }
+    }
+
+    /// Proposes a command that may be applied twice, and waits until this voter has applied it.
+    async fn propose(&self, body: Body) -> Result<Reply, AnswerError> {
+        let raft = self.raft()?;
+        let request = Request::Propose(Command { origin: None, body });
+        let (index, reply): (LogIndex, _) =
+            match self.client.ask_leader(request, deadlines::COMMAND).await? {
+                Response::Applied { index, reply } => (index, reply),
+                Response::Forbidden { reason } => return Err(AnswerError::Forbidden(reason)),
+                other => return Err(AnswerError::Unknown(format!("unexpected answer {other:?}"))),
+            };
+        match reply {
+            Reply::Refused(Refusal::Invalid(why)) => Err(AnswerError::Invalid(why)),
+            Reply::Refused(refusal) => Err(AnswerError::Refused(refusal.to_string())),
+            _ if raft
+                .wait_until(CONFIRM_TIMEOUT, |state| state.applied() >= index)
+                .await =>
+            {
+                Ok(reply)
+            }
+            _ => Err(AnswerError::Unknown(
+                "it is done, but this voter lags behind".to_owned(),
+            )),
+        }
+    }
+
+    async fn borrow(&self, file: BlobHash) -> Result<BorrowedBlob, AnswerError> {
+        let places = self
+            .client
+            .locate(None, vec![file], deadlines::COMMAND)
+            .await?;
+        let holders: Vec<_> = places.into_iter().flat_map(|place| place.holders).collect();
+        self.blobs.set_damaged_aside(vec![file]).await;
+        self.blobs
+            .borrow_blob(file, &holders)
+            .await
+            .map_err(unavailable)
+    }
+
+    /// Reads and decodes a small file of the cluster. A worker may have registered anything as such.
+    async fn read<T: Send + 'static, E: std::fmt::Display>(
+        &self,
+        file: BlobHash,
+        decode: impl FnOnce(&[u8]) -> Result<T, E> + Send + 'static,
+    ) -> Result<T, AnswerError> {
+        let blob = self.borrow(file).await?;
+        let decoded = spawn_blocking(move || {
+            let mut bytes = Vec::new();
+            let opened = std::fs::File::open(blob.path()).map_err(unavailable)?;
+            let mut start = std::io::Read::take(opened, riftmesh_tasks::folder::ENCODED_BYTES_MAX);
+            std::io::Read::read_to_end(&mut start, &mut bytes).map_err(unavailable)?;
+            decode(&bytes).map_err(|error| AnswerError::Refused(error.to_string()))
+        });
+        decoded.await.map_err(unavailable)?
+    }
+
+    fn wrap<T>(&self, answer: T) -> Answer<T> {
+        let mode = ReadMode::Linearizable;
+        Ok(Json(Envelope::without_state(
+            self.node, &self.name, mode, answer,
+        )))
+    }
+}
+
+/// The sender of a request. It sees the tasks of its tenant, and an admin sees all.
+#[derive(Debug, Clone)]
+struct Viewer {
+    tenant: String,
+    is_admin: bool,
+}
+
+impl<S: Sync> FromRequestParts<S> for Viewer {
+    type Rejection = AnswerError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, AnswerError> {
+        let caller = parts
+            .extensions
+            .get::<WhoAmI>()
+            .cloned()
+            .unwrap_or_default();
+        let is_admin = caller.scope == Some(Scope::Admin);
+        if !is_admin && caller.key.is_none() {
+            let why = "tasks are private to their tenant: send a key, or be the node's user";
+            return Err(AnswerError::Forbidden(why.to_owned()));
+        }
+        let tenant = caller.tenant.unwrap_or_default();
+        Ok(Self { tenant, is_admin })
+    }
+}
+
+impl Viewer {
+    fn sees(&self, tenant: &str) -> bool {
+        self.is_admin || self.tenant == tenant
+    }
+
+    /// Returns the tenant for which a request acts.
+    fn acting_for(&self, named: Option<&str>) -> Result<String, AnswerError> {
+        match named {
+            Some(tenant) if !self.sees(tenant) => Err(AnswerError::Forbidden(
+                "this key is for another tenant; leave the tenant out".to_owned(),
+            )),
+            named => Ok(named.unwrap_or(&self.tenant).to_owned()),
+        }
+    }
+
+    /// Finds a task or an array. Another tenant's is as unknown as one that never was.
+    fn find<'a>(&self, state: &'a State, job: JobId) -> Result<&'a StoredJob, AnswerError> {
+        let record = state
+            .job_record(job)
+            .filter(|job| job.is_kept() && self.sees(&job.terms.tenant));
+        record.ok_or_else(|| {
+            AnswerError::NotFound(
+                match state
+                    .member_of(job)
+                    .filter(|(array, _)| self.sees(&array.terms.tenant))
+                {
+                    Some((array, index)) => format!(
+                        "{job} is a member of an array; ask for {}.{index}",
+                        array.id
+                    ),
+                    None => format!("there is no task {job}, or it is no longer kept"),
+                },
+            )
+        })
+    }
+}
+
+/// The query parameter that [`Wait`] takes.
+#[derive(Deserialize, JsonSchema)]
+struct WaitParameter {
+    /// The longest time for which the answer waits for news, such as `30s`. The most is `60s`.
+    #[schemars(with = "Option<String>")]
+    wait: String,
+}
+
+/// The `wait` of a request. It is removed from the query, so it must precede extractors that parse the rest.
+struct Wait(Duration);
+
+impl<S: Sync> FromRequestParts<S> for Wait {
+    type Rejection = AnswerError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, AnswerError> {
+        let Some(alone) = take_parameter(&mut parts.uri, "wait").map_err(invalid)? else {
+            return Ok(Self(Duration::ZERO));
+        };
+        let UrlQuery(WaitParameter { wait }) = UrlQuery::try_from_uri(&alone).map_err(invalid)?;
+        let time = parse_duration_or_zero(&wait)
+            .map_err(|why| invalid(format!("`wait` is invalid: {why}")))?;
+        Ok(Self(time.min(WAIT_MAX)))
+    }
+}

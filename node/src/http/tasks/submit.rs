@@ -1,0 +1,449 @@
+//! The routes that upload pieces and submit tasks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::Body as HttpBody;
+use axum::extract::{Path, Query, State as Extract};
+use axum::http::{HeaderMap, StatusCode, header};
+use futures::StreamExt;
+use riftmesh_api::answers::Envelope;
+use riftmesh_api::client::CallFailure;
+use riftmesh_api::tasks::{Checksum, FileInfo, TaskJob, TaskText, UPLOAD_BYTES_MAX, UploadStatus};
+use riftmesh_base::Scope::Submit;
+use riftmesh_base::{BlobHash, Millis};
+use riftmesh_httpd::answer::{AnswerError, FILE};
+use riftmesh_httpd::error::ApiError;
+use riftmesh_httpd::route::Route;
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::command::Body;
+use riftmesh_statemachine::job::{JobOwner, Task, TaskSpec};
+use riftmesh_statemachine::reply::Reply;
+use riftmesh_statemachine::submission::{JobOption, NewTask};
+use riftmesh_statemachine::task::{ArraySpec, TaskInput, TaskSetup, Uploader};
+use riftmesh_statemachine::terms::{KeyScope, Terms};
+use riftmesh_tasks::folder::{
+    FolderFile, FolderManifest, FolderPacker, FolderPiece, ITEM_FILES, ITEMS_FILE, check_name,
+};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::views::{describe, has_ended};
+use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable};
+use crate::blobs::NewFiles;
+use crate::job::fault::MachineFault;
+use crate::trust::task_quota;
+
+/// The largest submission. It has room for the longest list of files.
+const TEXT_BYTES_MAX: usize = 16 << 20;
+/// The time for which a piece, and a manifest, waits for its second copy.
+const PIECE_PATIENCE: Duration = Duration::from_secs(120);
+const MANIFEST_PATIENCE: Duration = Duration::from_secs(10);
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct ForTenant {
+    /// The tenant, if it is not the key's. Only an admin may name another.
+    tenant: Option<String>,
+}
+
+pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
+    let node = || Arc::clone(handler);
+    let piece = |route: Route| {
+        route
+            .query::<ForTenant>()
+            .answers::<Envelope<UploadStatus>>()
+    };
+    vec![
+        Route::post(
+            "/v1/tasks",
+            Submit,
+            "Submits a task or an array.",
+            submit,
+            node(),
+        )
+        .body::<TaskText>()
+        .query::<WaitParameter>()
+        .body_limit(TEXT_BYTES_MAX)
+        .answers::<Envelope<TaskJob>>(),
+        piece(Route::get(
+            "/v1/uploads/{sha256}",
+            Submit,
+            "Says whether a piece has been uploaded.",
+            status,
+            node(),
+        )),
+        piece(Route::post(
+            "/v1/uploads/{sha256}",
+            Submit,
+            "Uploads a piece of at most 16 MiB.",
+            upload,
+            node(),
+        ))
+        .body_with(FILE),
+    ]
+}
+
+fn upload_status(sha256: Checksum, stored: bool) -> UploadStatus {
+    let mut status = UploadStatus::default();
+    (status.sha256, status.stored) = (sha256, stored);
+    status
+}
+
+async fn status(
+    Extract(node): Handler,
+    viewer: Viewer,
+    Path(sha256): Path<Checksum>,
+    Query(named): Query<ForTenant>,
+) -> Answer<UploadStatus> {
+    let (tenant, state) = (
+        viewer.acting_for(named.tenant.as_deref())?,
+        node.confirmed().await?,
+    );
+    // A piece whose only holder died during the upload has to come again.
+    let stored = state
+        .upload_by_sha256(&tenant, BlobHash(sha256.0))
+        .is_some_and(|file| {
+            let first = state.holders(file).first().copied();
+            first.is_some_and(|writer| state.has_second_copy(file, writer))
+        });
+    node.wrap(upload_status(sha256, stored))
+}
+
+async fn upload(
+    Extract(node): Handler,
+    viewer: Viewer,
+    Path(sha256): Path<Checksum>,
+    Query(named): Query<ForTenant>,
+    headers: HeaderMap,
+    body: HttpBody,
+) -> Result<Json<Envelope<UploadStatus>>, ApiError> {
+    // A web page cannot send this type to another origin without asking first.
+    if headers
+        .get(header::CONTENT_TYPE)
+        .is_none_or(|kind| kind != FILE)
+    {
+        let message = format!("send the piece with `Content-Type: {FILE}`");
+        return Err(ApiError::new(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            "wrong-content-type",
+            message,
+        ));
+    }
+    let (tenant, raft) = (viewer.acting_for(named.tenant.as_deref())?, node.raft()?);
+    let _room = node.uploads.acquire().await.map_err(unavailable)?;
+    let piece = read_piece(body).await?;
+    // The leader checks again. This check keeps the piece off the disk.
+    let (used, quota) = raft.read(|_, state| (state.uploaded_bytes(&tenant), task_quota(state)));
+    let is_known = raft.read(|_, state| {
+        state
+            .upload_by_sha256(&tenant, BlobHash(sha256.0))
+            .is_some()
+    });
+    if !is_known && used + piece.len() as u64 > quota {
+        let cause = riftmesh_statemachine::cause::Cause::OverQuota { tenant, quota };
+        return Err(AnswerError::Refused(cause.to_string()).into());
+    }
+    let store = move |files: &mut NewFiles| {
+        let found = Checksum::of(&piece);
+        anyhow::ensure!(
+            found == sha256,
+            "the piece has the SHA-256 {found}; send it again"
+        );
+        Ok(files.add(&piece, Some(BlobHash(sha256.0)))?)
+    };
+    node.publish(tenant, PIECE_PATIENCE, store).await?;
+    Ok(node.wrap(upload_status(sha256, true))?)
+}
+
+async fn read_piece(body: HttpBody) -> Result<Vec<u8>, AnswerError> {
+    let expected = axum::body::HttpBody::size_hint(&body).exact();
+    let room = expected.map_or(UPLOAD_BYTES_MAX, |bytes| {
+        UPLOAD_BYTES_MAX.min(bytes as usize)
+    });
+    let (mut piece, mut chunks) = (Vec::with_capacity(room), body.into_data_stream());
+    let wrong_size = || invalid("a piece has 1 byte to 16 MiB");
+    while let Some(chunk) = chunks.next().await {
+        let chunk = chunk.map_err(unavailable)?;
+        if piece.len() + chunk.len() > UPLOAD_BYTES_MAX {
+            return Err(wrong_size());
+        }
+        piece.extend_from_slice(&chunk);
+    }
+    Some(piece)
+        .filter(|piece| !piece.is_empty())
+        .ok_or_else(wrong_size)
+}
+
+impl TaskHandler {
+    /// Stores a tenant's files, and returns once they have their second copy.
+    async fn publish<T: Send + 'static>(
+        &self,
+        tenant: String,
+        patience: Duration,
+        store: impl FnOnce(&mut NewFiles) -> anyhow::Result<T> + Send + 'static,
+    ) -> Result<T, AnswerError> {
+        let (value, files) =
+            self.blobs
+                .new_files(store)
+                .await
+                .map_err(|error| match MachineFault::of(&error) {
+                    Some(_) => unavailable(error),
+                    None => invalid(error),
+                })?;
+        match files
+            .publish(&self.client, Uploader::Tenant(tenant), false, patience)
+            .await
+        {
+            Err(CallFailure::Refused(refusal)) => Err(AnswerError::Refused(refusal.to_string())),
+            published => Ok(published.map(|()| value)?),
+        }
+    }
+
+    /// Stores the manifests of the input folder and of the array's items.
+    async fn store_folders(
+        &self,
+        tenant: &str,
+        text: &mut TaskText,
+    ) -> Result<[Option<BlobHash>; 2], AnswerError> {
+        if text.input.is_none()
+            && text.items.is_none()
+            && text.items_upload.is_none()
+            && text.item_files.is_none()
+        {
+            return Ok([None; 2]);
+        }
+        let state = self.confirmed().await?;
+        let folder =
+            |files: &[FileInfo], pieces: &[Checksum]| manifest(&state, tenant, files, pieces);
+        let input = text
+            .input
+            .as_ref()
+            .map(|input| folder(&input.files, &input.pieces))
+            .transpose()?;
+        let mut parts = Vec::new();
+        if let Some(lines) = &text.items_upload {
+            let mut file = FileInfo::default();
+            (file.name, file.bytes, file.sha256) =
+                (ITEMS_FILE.to_owned(), lines.bytes, lines.sha256);
+            parts.push(folder(&[file], &lines.pieces)?);
+        }
+        if let Some(own) = &text.item_files {
+            parts.push(
+                folder(&own.files, &own.pieces)?
+                    .select("", ITEM_FILES)
+                    .map_err(invalid)?,
+            );
+        }
+        let items = text.items.take();
+        let store = move |files: &mut NewFiles| {
+            if let Some(items) = items {
+                let lines: String = items
+                    .iter()
+                    .flat_map(|item| [item.as_str(), "\n"])
+                    .collect();
+                let mut packer = FolderPacker::new(|piece: &[u8]| files.add(piece, None));
+                packer.add(ITEMS_FILE, lines.as_bytes(), false)?;
+                parts.push(packer.finish()?);
+            }
+            let items = (!parts.is_empty())
+                .then(|| FolderManifest::merge(&parts))
+                .transpose()?;
+            let [input, items] =
+                [input, items].map(|folder| folder.map(|it| files.add_manifest(&it)).transpose());
+            Ok([input?, items?])
+        };
+        self.publish(tenant.to_owned(), MANIFEST_PATIENCE, store)
+            .await
+    }
+}
+
+/// Describes files that lie one after another in a tenant's uploads.
+fn manifest(
+    state: &State,
+    tenant: &str,
+    files: &[FileInfo],
+    pieces: &[Checksum],
+) -> Result<FolderManifest, AnswerError> {
+    let piece = |sha256: &Checksum| {
+        let hash = state.upload_by_sha256(tenant, BlobHash(sha256.0));
+        let found = hash.and_then(|hash| {
+            Some(FolderPiece {
+                hash,
+                bytes: state.upload(tenant, hash)?.bytes,
+            })
+        });
+        found.ok_or_else(|| {
+            invalid(format!(
+                "the piece {sha256} has not been uploaded, or is no longer kept"
+            ))
+        })
+    };
+    let pieces = pieces.iter().map(piece).collect::<Result<Vec<_>, _>>()?;
+    let mut end = 0_u64;
+    let files = files.iter().map(|file| {
+        let offset = end;
+        end = end.saturating_add(file.bytes);
+        FolderFile {
+            name: file.name.clone(),
+            offset,
+            bytes: file.bytes,
+            sha256: file.sha256.to_string(),
+            executable: file.executable,
+        }
+    });
+    let (files, uploaded) = (
+        files.collect(),
+        pieces.iter().map(|piece| piece.bytes).sum::<u64>(),
+    );
+    if end != uploaded {
+        return Err(invalid(format!(
+            "the files have {end} bytes, and their pieces {uploaded}"
+        )));
+    }
+    FolderManifest::new(pieces, files).map_err(invalid)
+}
+
+/// Returns the array that the text describes, without its items.
+fn array_of(text: &TaskText) -> Result<Option<ArraySpec>, AnswerError> {
+    let listed = text.items.as_ref().map(|items| items.len() as u64);
+    let uploaded = text.items_upload.as_ref().map(|items| items.count);
+    let clamped = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
+    match Vec::from_iter([text.count, listed, uploaded].into_iter().flatten())[..] {
+        [] if text.item_files.is_some() || text.max_fails.is_some() || text.member_events => {
+            Err(invalid(
+                "`item_files`, `max_fails` and `member_events` are for arrays: give `count` or `items`",
+            ))
+        }
+        [] => Ok(None),
+        [0] => Err(invalid("the array has no members")),
+        [count] => Ok(Some(ArraySpec {
+            count: clamped(count),
+            items: None,
+            max_fails: text.max_fails.map(clamped),
+            member_events: text.member_events,
+        })),
+        [..] => Err(invalid(
+            "give only one of `count`, `items` and `items_upload`",
+        )),
+    }
+}
+
+fn new_task(text: TaskText, mut setup: TaskSetup) -> Result<NewTask, AnswerError> {
+    let params = text.params.as_ref().map_or("{}", |params| params.as_str());
+    let mut spec = TaskSpec::plain(Task::Named(text.task), params);
+    // The name also makes this node's own retries safe.
+    let name = text.name.filter(|name| !name.is_empty());
+    spec.unique_key = Some(name.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>())));
+    spec.after = text.after;
+    for output in text.input_from {
+        output
+            .name
+            .as_deref()
+            .map_or(Ok(()), check_name)
+            .map_err(invalid)?;
+        spec.after.push(output.job);
+        setup.inputs.push(TaskInput {
+            folder: None,
+            from: Some(output.job),
+            path: output.name,
+        });
+    }
+    spec.after.sort_unstable();
+    spec.after.dedup();
+    spec.priority = text.priority.unwrap_or(spec.priority);
+    spec.needs.slots = text.slots.unwrap_or(spec.needs.slots);
+    spec.needs.device = text.device.unwrap_or(spec.needs.device);
+    spec.retry.attempts_max = text.attempts.unwrap_or(spec.retry.attempts_max);
+    spec.retry.backoff = text.backoff.map_or(spec.retry.backoff, Millis::from);
+    spec.retry.backoff_max = spec.retry.backoff_max.max(spec.retry.backoff);
+    setup.keep = text.keep.map_or(setup.keep, Millis::from);
+    let mut terms = Terms {
+        tenant: setup.tenant.clone(),
+        labels: text.labels,
+        scope: KeyScope::Tenant,
+        ..Terms::default()
+    };
+    terms.labels.sort_unstable();
+    terms.labels.dedup();
+    spec.setup = Some(Box::new(setup));
+    Ok(NewTask {
+        spec,
+        terms,
+        options: Vec::from_iter(
+            text.time_limit
+                .map(|limit| JobOption::TimeLimit(limit.into())),
+        ),
+        is_preemptible: text.gives_way,
+    })
+}
+
+/// True if two submissions would compute the same.
+fn is_same_work(one: &TaskSpec, other: &TaskSpec) -> bool {
+    let work = |spec: &TaskSpec| {
+        let inputs = spec.setup.iter().flat_map(|setup| setup.inputs.clone());
+        let inputs = inputs.map(|input| {
+            (
+                input.folder.filter(|_| input.from.is_none()),
+                input.from,
+                input.path,
+            )
+        });
+        let array = spec.array().map(|array| (array.count, array.items));
+        (
+            spec.task.clone(),
+            spec.payload.clone(),
+            Vec::from_iter(inputs),
+            array,
+        )
+    };
+    work(one) == work(other)
+}
+
+async fn submit(
+    Extract(node): Handler,
+    viewer: Viewer,
+    Wait(wait): Wait,
+    Json(mut text): Json<TaskText>,
+) -> Answer<TaskJob> {
+    let (tenant, array) = (viewer.acting_for(text.tenant.as_deref())?, array_of(&text)?);
+    let [input, items] = node.store_folders(&tenant, &mut text).await?;
+    let uploaded = input.map(|folder| TaskInput {
+        folder: Some(folder),
+        ..TaskInput::default()
+    });
+    let setup = TaskSetup {
+        inputs: Vec::from_iter(uploaded),
+        array: array.map(|array| ArraySpec { items, ..array }),
+        tenant,
+        ..TaskSetup::default()
+    };
+    let task = new_task(text, setup)?;
+    let (owner, spec) = (JobOwner::User, task.spec.clone());
+    let reply = node
+        .propose(Body::SubmitTasks {
+            owner,
+            jobs: vec![task],
+        })
+        .await?;
+    let Some(&id) = (match &reply {
+        Reply::Submitted { jobs } => jobs.first(),
+        _ => None,
+    }) else {
+        return Err(AnswerError::Unknown(format!("unexpected answer {reply}")));
+    };
+    if node.raft()?.read(|_, state| {
+        state
+            .job_record(id)
+            .is_some_and(|job| !is_same_work(&job.spec, &spec))
+    }) {
+        return Err(AnswerError::Refused(format!(
+            "{id} has this name, but another task, parameters or files; choose another name, or delete {id}"
+        )));
+    }
+    let state = node.until(wait, |state| has_ended(state, id.into())).await;
+    let state =
+        state.map_err(|error| AnswerError::Unknown(format!("{id} is submitted, but {error}")))?;
+    node.wrap(describe(&state, viewer.find(&state, id)?))
+}

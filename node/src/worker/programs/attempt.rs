@@ -1,0 +1,189 @@
+//! Watches a program during one job: reports its progress, enforces its limits, and stops it on request.
+
+use std::path::Path;
+use std::time::Duration;
+
+use riftmesh_statemachine::job::GrantedJob;
+use riftmesh_statemachine::task::TaskResult;
+use riftmesh_tasks::log::OpenLog;
+use riftmesh_tasks::process::{ProgramEnd, ProgramEvent, ProgramSlot, Workspace};
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep_until};
+
+use crate::client::factory::ClientFactory;
+use crate::disk::DiskSpace;
+use crate::worker::grant::GrantSignal;
+use crate::worker::supervise::{
+    Instruction, PROGRESS_EVERY, PROGRESS_RESEND_INTERVAL, SAVE_MAX, report_progress,
+};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The time from SIGTERM to SIGKILL for a job that has nothing to save.
+const STOP_GRACE: Duration = Duration::from_secs(1);
+/// A job with fewer bytes than this is not blamed for a full disk.
+const BLAMELESS_BYTES: u64 = 16 << 20;
+/// Measuring a folder takes at most the inverse of this share of the time.
+const REST_FACTOR: u32 = 20;
+/// The end of the log that stands in the error of a crash.
+const QUOTED_BYTES: u64 = 1_000;
+
+/// One attempt at a job.
+pub struct Attempt<'a> {
+    pub granted: &'a GrantedJob,
+    pub clients: &'a ClientFactory,
+    /// The node's data directory.
+    pub dir: &'a Path,
+    pub disk_limit: Option<u64>,
+    pub log: &'a OpenLog,
+}
+
+/// A reason to end a program, and the time that it then has.
+struct Stop {
+    result: TaskResult,
+    grace: Duration,
+}
+
+impl Stop {
+    fn on_request(grace: Duration) -> Self {
+        let result = TaskResult::Cancelled;
+        Self { result, grace }
+    }
+
+    fn for_signal(signal: GrantSignal) -> Option<Self> {
+        Some(Self::on_request(match signal {
+            GrantSignal::Continue => return None,
+            GrantSignal::Save => SAVE_MAX,
+            GrantSignal::Over => STOP_GRACE,
+            GrantSignal::Leaving(_) => Duration::ZERO,
+        }))
+    }
+}
+
+impl Attempt<'_> {
+    /// Returns the job's outcome, and true if it has stopped in time to go on from its `state` folder.
+    pub async fn supervise(
+        &self,
+        program: &mut ProgramSlot,
+        signal: &mut watch::Receiver<GrantSignal>,
+    ) -> (TaskResult, bool) {
+        let began = Instant::now();
+        let (mut check, mut measure) = (began + CHECK_INTERVAL, began);
+        let (mut progress, mut reported) = ((0, 0), ((0, 0), began));
+        let mut client = None;
+        let stop = loop {
+            tokio::select! {
+                biased;
+                Ok(()) = signal.changed() => if let Some(stop) = Stop::for_signal(*signal.borrow()) {
+                    break stop;
+                },
+                () = sleep_until(check) => {
+                    if let Some(stop) = self.check_limits(began, &mut measure, program.workspace()).await {
+                        break stop;
+                    }
+                    let every = if progress == reported.0 { PROGRESS_RESEND_INTERVAL } else { PROGRESS_EVERY };
+                    if reported.1.elapsed() >= every {
+                        let client = client.get_or_insert_with(|| self.clients.make());
+                        client.observe(self.granted.grant.token.index()).await;
+                        reported = (progress, Instant::now());
+                        match report_progress(client, &self.granted.grant, progress).await {
+                            Instruction::Continue => {}
+                            Instruction::Stop => break Stop::on_request(STOP_GRACE),
+                            Instruction::Preempt => break Stop::on_request(SAVE_MAX),
+                        }
+                    }
+                    check = Instant::now() + CHECK_INTERVAL;
+                }
+                event = program.next(self.log) => match event {
+                    ProgramEvent::Progress(done, total) => progress = (done, total),
+                    ProgramEvent::Ended(end) => return (self.result(end), false),
+                },
+            }
+        };
+        self.stop(program, stop, signal).await
+    }
+
+    async fn stop(
+        &self,
+        program: &mut ProgramSlot,
+        stop: Stop,
+        signal: &mut watch::Receiver<GrantSignal>,
+    ) -> (TaskResult, bool) {
+        program.terminate().await;
+        let (mut end, mut is_killed) = (Instant::now() + stop.grace, false);
+        let may_save = stop.grace == SAVE_MAX;
+        loop {
+            tokio::select! {
+                biased;
+                () = sleep_until(end), if !is_killed => {
+                    is_killed = true;
+                    program.kill().await;
+                }
+                Ok(()) = signal.changed() => if let Some(sooner) = Stop::for_signal(*signal.borrow()) {
+                    end = end.min(Instant::now() + sooner.grace);
+                },
+                event = program.next(self.log) => match event {
+                    ProgramEvent::Progress(..) => {}
+                    ProgramEvent::Ended(ProgramEnd::Done(json)) if may_save => return (TaskResult::Done(json), false),
+                    // A program that had to be killed may have left its state half written.
+                    ProgramEvent::Ended(_) => return (stop.result, may_save && !is_killed),
+                },
+            }
+        }
+    }
+
+    async fn check_limits(
+        &self,
+        began: Instant,
+        measure: &mut Instant,
+        workspace: &Workspace,
+    ) -> Option<Stop> {
+        let limit = self.granted.time_limit;
+        if limit.is_some_and(|limit| began.elapsed() >= limit.duration()) {
+            let (result, grace) = (TaskResult::TimedOut, STOP_GRACE);
+            return Some(Stop { result, grace });
+        }
+        let now = Instant::now();
+        if now < *measure {
+            return None;
+        }
+        let (workspace, dir, limit) = (workspace.clone(), self.dir.to_owned(), self.disk_limit);
+        let why = spawn_blocking(move || disk_trouble(&workspace, &dir, limit)).await;
+        *measure = now + now.elapsed() * REST_FACTOR;
+        Some(Stop {
+            result: TaskResult::failed(why.ok()??, true),
+            grace: Duration::ZERO,
+        })
+    }
+
+    fn result(&self, end: ProgramEnd) -> TaskResult {
+        match end {
+            ProgramEnd::Done(json) => TaskResult::Done(json),
+            ProgramEnd::Failed { error, retry } => TaskResult::failed(error, retry),
+            ProgramEnd::Crashed(how) => {
+                let log = self.log.copy();
+                let tail = log.read(log.end().saturating_sub(QUOTED_BYTES)).bytes;
+                let error = format!("{}\n{how}", String::from_utf8_lossy(&tail).trim_end());
+                TaskResult::failed(error.trim_start(), true)
+            }
+        }
+    }
+}
+
+/// Says why a job must not write any more. The node stops claiming at its reserve, and stops jobs at half of it.
+fn disk_trouble(workspace: &Workspace, dir: &Path, limit: Option<u64>) -> Option<String> {
+    let is_full = DiskSpace::of(dir).is_some_and(|space| space.free < space.reserve(None) / 2);
+    let bytes = (is_full || limit.is_some()).then(|| workspace.bytes())?;
+    match limit {
+        Some(limit) if bytes > limit => Some(format!(
+            "its files passed the disk-limit of {} MiB",
+            limit >> 20
+        )),
+        _ => (is_full && bytes > BLAMELESS_BYTES).then(|| {
+            format!(
+                "the node's disk is nearly full, and the job has {} MiB on it",
+                bytes >> 20
+            )
+        }),
+    }
+}

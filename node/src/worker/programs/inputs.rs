@@ -1,0 +1,288 @@
+//! Fills a job's `input` and `state` folders, and writes its description.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Seek};
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use anyhow::{Context, bail, ensure};
+use riftmesh_base::{BlobHash, FencingToken, JobId};
+use riftmesh_statemachine::job::TaskGrant;
+use riftmesh_statemachine::task::{ArrayMember, TaskInput};
+use riftmesh_tasks::folder::{
+    FolderError, FolderManifest, FolderPiece, ITEM_FILES, ITEMS_FILE, copy_file, unpack,
+};
+use riftmesh_tasks::process::Workspace;
+use serde::Serialize;
+use serde_json::value::RawValue;
+use tokio::sync::OnceCell;
+use tokio::task::spawn_blocking;
+
+use crate::blobs::BlobAccess;
+use crate::client::NodeClient;
+use crate::job::fault::MissingBlob;
+use crate::worker::grant::WORK_DIR;
+
+/// The number of arrays whose items stay ready.
+const ARRAYS_KEPT: usize = 16;
+/// The longest item.
+const ITEM_BYTES_MAX: u64 = 1 << 20;
+
+/// The contents of `job.json`, and the line that a warm program gets.
+#[derive(Serialize)]
+struct JobDescription<'a> {
+    id: JobId,
+    index: Option<u32>,
+    task: &'a str,
+    tenant: &'a str,
+    attempt: u32,
+    token: FencingToken,
+    params: &'a RawValue,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    item: Option<Box<RawValue>>,
+}
+
+/// A job whose files are in place.
+pub struct PreparedProgram {
+    /// Its description, as one line of JSON.
+    pub job: Vec<u8>,
+    pub has_files: bool,
+}
+
+/// An array's folder of items, with an unnamed copy of its file of lines.
+struct ArrayItems {
+    manifest: FolderManifest,
+    /// The file, and the end of each line in it.
+    lines: Option<(File, Vec<u64>)>,
+}
+
+type CachedItems = (BlobHash, Arc<OnceCell<ArrayItems>>);
+
+/// Prepares jobs, and remembers the items of the latest arrays.
+pub struct InputCache {
+    dir: PathBuf,
+    arrays: Mutex<VecDeque<CachedItems>>,
+}
+
+/// The means to get a tenant's files.
+#[derive(Clone, Copy)]
+struct Source<'a> {
+    blobs: &'a Arc<BlobAccess>,
+    client: &'a NodeClient,
+}
+
+impl InputCache {
+    pub fn new(dir: PathBuf) -> Self {
+        let arrays = Mutex::default();
+        Self { dir, arrays }
+    }
+
+    pub async fn prepare(
+        &self,
+        blobs: &Arc<BlobAccess>,
+        client: &NodeClient,
+        grant: &TaskGrant,
+        workspace: &Workspace,
+    ) -> anyhow::Result<PreparedProgram> {
+        let source = Source { blobs, client };
+        let setup = grant
+            .spec
+            .setup
+            .as_deref()
+            .context("it is no user's task")?;
+        let (mut parts, mut item) = (Vec::new(), None);
+        for input in &setup.inputs {
+            parts.push(source.part(input).await?);
+        }
+        if let Some(ArrayMember {
+            index,
+            items: Some(items),
+            ..
+        }) = setup.member
+        {
+            let cell = self.cell(items);
+            let items = cell.get_or_try_init(|| self.load(source, items)).await?;
+            item = items.item(index)?;
+            let own = format!("{ITEM_FILES}/{index}");
+            if !items.manifest.files_under(&own).is_empty() {
+                parts.push(items.manifest.select(&own, "")?);
+            }
+        }
+        let has_files = !parts.is_empty() || setup.state.is_some();
+        if !parts.is_empty() {
+            source
+                .unpack(FolderManifest::merge(&parts)?, workspace.part("input"))
+                .await?;
+        }
+        if let Some(state) = setup.state {
+            source
+                .unpack(source.manifest(state).await?, workspace.part("state"))
+                .await?;
+        }
+        let job = serde_json::to_vec(&JobDescription {
+            id: setup.member.map_or(grant.job, |member| member.array),
+            index: setup.member.map(|member| member.index),
+            task: grant.spec.task.name().unwrap_or_default(),
+            tenant: &setup.tenant,
+            attempt: grant.attempt,
+            token: grant.token,
+            params: serde_json::from_str(&grant.spec.payload)
+                .context("its parameters are not JSON")?,
+            item,
+        })?;
+        ensure!(!job.contains(&b'\n'), "its parameters are not on one line");
+        Ok(PreparedProgram { job, has_files })
+    }
+
+    fn cell(&self, items: BlobHash) -> Arc<OnceCell<ArrayItems>> {
+        let mut arrays = self.arrays.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = arrays.iter().position(|(hash, _)| *hash == items);
+        let (_, cell) = known
+            .and_then(|place| arrays.remove(place))
+            .unwrap_or_else(|| (items, Arc::default()));
+        arrays.push_front((items, Arc::clone(&cell)));
+        arrays.truncate(ARRAYS_KEPT);
+        cell
+    }
+
+    async fn load(&self, source: Source<'_>, items: BlobHash) -> anyhow::Result<ArrayItems> {
+        let manifest = source.manifest(items).await?;
+        if manifest.file(ITEMS_FILE).is_none() {
+            return Ok(ArrayItems {
+                manifest,
+                lines: None,
+            });
+        }
+        let work = self.dir.join(WORK_DIR);
+        let lines = source.read(
+            manifest.select(ITEMS_FILE, ITEMS_FILE)?,
+            move |only, open| {
+                let mut file = tempfile::tempfile_in(&work)?;
+                copy_file(only, &only.files()[0], open, &mut file)?;
+                file.rewind()?;
+                let (mut reader, mut ends, mut end) = (BufReader::new(&file), Vec::new(), 0);
+                while let length @ 1.. = reader.skip_until(b'\n')? {
+                    end += length as u64;
+                    ends.push(end);
+                }
+                Ok((file, ends))
+            },
+        );
+        let lines = Some(lines.await?);
+        Ok(ArrayItems { manifest, lines })
+    }
+}
+
+impl ArrayItems {
+    fn item(&self, index: u32) -> anyhow::Result<Option<Box<RawValue>>> {
+        let Some((file, ends)) = &self.lines else {
+            return Ok(None);
+        };
+        let (index, number) = (index as usize, index + 1);
+        let end = *ends
+            .get(index)
+            .with_context(|| format!("the items have no line {number}"))?;
+        let start = index.checked_sub(1).map_or(0, |before| ends[before]);
+        ensure!(
+            end - start <= ITEM_BYTES_MAX,
+            "its item is larger than 1 MiB; send it as a file"
+        );
+        let mut line = vec![0; (end - start) as usize];
+        file.read_exact_at(&mut line, start)?;
+        serde_json::from_slice(&line)
+            .map(Some)
+            .with_context(|| format!("line {number} of the items is not JSON"))
+    }
+}
+
+type Open<'a> = &'a dyn Fn(&FolderPiece) -> io::Result<File>;
+
+impl Source<'_> {
+    async fn part(self, input: &TaskInput) -> anyhow::Result<FolderManifest> {
+        let manifest = match (input.folder, input.from) {
+            (Some(folder), _) => self.manifest(folder).await?,
+            (None, Some(job)) => bail!("{job} has left no output files"),
+            (None, None) => FolderManifest::default(),
+        };
+        let Some(path) = &input.path else {
+            return Ok(manifest);
+        };
+        let name = path.rsplit('/').next().unwrap_or(path);
+        manifest
+            .select(path, name)
+            .context("cannot take its input from the other job's output")
+    }
+
+    async fn manifest(self, folder: BlobHash) -> anyhow::Result<FolderManifest> {
+        let _obtained = match self.blobs.local(&folder) {
+            Some(_) => None,
+            None => Some(self.blobs.obtain(self.client, None, &[folder]).await?),
+        };
+        let blobs = Arc::clone(self.blobs);
+        match spawn_blocking(move || blobs.read_whole(&folder)).await? {
+            Ok(bytes) => Ok(FolderManifest::decode(&bytes)?),
+            Err(reason) => {
+                self.blobs.set_damaged_aside(vec![folder]).await;
+                Err(unusable(folder, reason))
+            }
+        }
+    }
+
+    async fn unpack(self, manifest: FolderManifest, into: PathBuf) -> anyhow::Result<()> {
+        self.read(manifest, move |manifest, open| {
+            Ok(unpack(manifest, &into, open)?)
+        })
+        .await
+    }
+
+    /// Downloads a folder's pieces, and lets `work` read them on a thread that may block.
+    async fn read<T: Send + 'static>(
+        self,
+        manifest: FolderManifest,
+        work: impl FnOnce(&FolderManifest, Open<'_>) -> anyhow::Result<T> + Send + 'static,
+    ) -> anyhow::Result<T> {
+        let mut pieces: Vec<_> = manifest.pieces().iter().map(|piece| piece.hash).collect();
+        pieces.sort_unstable();
+        pieces.dedup();
+        let obtained = self.blobs.obtain(self.client, None, &pieces).await?;
+        let read = spawn_blocking(move || {
+            let obtained = obtained;
+            let open = |piece: &FolderPiece| {
+                File::open(
+                    obtained
+                        .files
+                        .get(&piece.hash)
+                        .ok_or(io::ErrorKind::NotFound)?,
+                )
+            };
+            work(&manifest, &open)
+        });
+        let error = match read.await? {
+            Ok(value) => return Ok(value),
+            Err(error) => error,
+        };
+        let (first, is_damaged) = (
+            pieces.first().copied(),
+            matches!(error.downcast_ref(), Some(FolderError::Damaged(_))),
+        );
+        match first {
+            Some(first) if is_damaged && self.blobs.set_damaged_aside(pieces).await > 0 => {
+                Err(unusable(first, error.to_string()))
+            }
+            _ => Err(error),
+        }
+    }
+}
+
+/// The error for a local copy that is damaged. It costs the job no attempt, because other nodes have the file.
+fn unusable(hash: BlobHash, reason: String) -> anyhow::Error {
+    let is_held = true;
+    MissingBlob {
+        hash,
+        is_held,
+        reason,
+    }
+    .into()
+}

@@ -1,0 +1,245 @@
+//! Runs the jobs of the programs that the node's operator offers (`docs/programming/task-programs.md`).
+
+mod attempt;
+mod inputs;
+mod pool;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use riftmesh_api::client::CallFailure;
+use riftmesh_statemachine::bounds::{LOG_TEXT_BYTES_MAX, RESULT_BYTES_MAX};
+use riftmesh_statemachine::command::{Body, Loss};
+use riftmesh_statemachine::job::{GrantedJob, TaskGrant};
+use riftmesh_statemachine::roster::abilities::Abilities;
+use riftmesh_statemachine::task::{EndingLog, TaskEnding, TaskResult, TaskVerb, Uploader};
+use riftmesh_tasks::log::{OpenLog, RunningLogs};
+use riftmesh_tasks::process::{Workspace, unenforced};
+use riftmesh_tasks::settings::TaskOffers;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+
+use self::attempt::Attempt;
+use self::inputs::InputCache;
+use self::pool::{PooledSlot, SlotPool};
+use super::devices::BoundDevice;
+use super::grant::GrantSignal;
+use crate::blobs::BlobAccess;
+use crate::client::NodeClient;
+use crate::client::factory::ClientFactory;
+use crate::job::fault::MachineFault;
+
+/// The time after which a job gives up waiting for the next of its files to be copied.
+const COPY_PATIENCE: Duration = Duration::from_secs(300);
+
+/// What a node offers, and what it keeps its programs from.
+pub struct ProgramConfig {
+    /// The programs.
+    pub offers: TaskOffers,
+    /// The node's data directory, as an absolute path.
+    pub dir: PathBuf,
+    /// The node's secrets outside that directory.
+    pub hide: Vec<PathBuf>,
+    /// The port that needs no key.
+    pub keyless_port: u16,
+}
+
+/// Runs users' programs on one node.
+pub struct Programs {
+    pool: SlotPool,
+    inputs: InputCache,
+    blobs: Arc<BlobAccess>,
+    logs: RunningLogs,
+    clients: ClientFactory,
+    /// The client for calls that do not wait for one another.
+    client: NodeClient,
+}
+
+impl Programs {
+    /// Creates the runner, and says in the log what this system cannot keep the programs from.
+    pub fn new(
+        config: ProgramConfig,
+        blobs: Arc<BlobAccess>,
+        logs: RunningLogs,
+        clients: ClientFactory,
+    ) -> Self {
+        if let Some(what) = unenforced() {
+            tracing::warn!("on this system a task can {what}");
+        }
+        Self {
+            inputs: InputCache::new(config.dir.clone()),
+            pool: SlotPool::new(config),
+            blobs,
+            logs,
+            client: clients.make(),
+            clients,
+        }
+    }
+
+    /// Adds the programs to a worker's abilities.
+    pub(super) fn offer(&self, abilities: &mut Abilities) {
+        for (name, task) in self.pool.config.offers.tasks() {
+            abilities.tasks.insert(name.clone());
+            let limit = task.slots.map(|slots| (name.clone(), slots.get()));
+            abilities.task_slots.extend(limit);
+        }
+    }
+
+    /// Runs a grant, and returns the command that ends it. On return no process of a cold program is left.
+    pub(super) async fn run(
+        self: Arc<Self>,
+        granted: GrantedJob,
+        device: BoundDevice,
+        mut signal: watch::Receiver<GrantSignal>,
+    ) -> Body {
+        let (job, token) = (granted.grant.job, granted.grant.token);
+        let log = self.logs.open(job);
+        let ending = match self.attempt(&granted, &device, &log, &mut signal).await {
+            Ok(ending) => ending,
+            Err(error) => match MachineFault::of(&error) {
+                Some(fault) => {
+                    tracing::warn!(%job, "giving the job back: {error:#}");
+                    let reason = fault.loss();
+                    return Body::Release { job, token, reason };
+                }
+                None => TaskResult::failed(format!("{error:#}"), false).into(),
+            },
+        };
+        match *signal.borrow() {
+            GrantSignal::Leaving(reason)
+                if reason != Loss::Left && ending.result == TaskResult::Cancelled =>
+            {
+                Body::Release { job, token, reason }
+            }
+            _ => Body::Task(TaskVerb::End { job, token, ending }),
+        }
+    }
+
+    async fn attempt(
+        &self,
+        granted: &GrantedJob,
+        device: &BoundDevice,
+        log: &OpenLog,
+        signal: &mut watch::Receiver<GrantSignal>,
+    ) -> anyhow::Result<TaskEnding> {
+        let grant = &granted.grant;
+        let mut slot = self.pool.take(&grant.spec, device.name()).await?;
+        let workspace = slot.program.workspace().clone();
+        let prepared = tokio::select! {
+            biased;
+            prepared = self.inputs.prepare(&self.blobs, &self.client, grant, &workspace) => prepared?,
+            _ = signal.changed() => return Ok(TaskResult::Cancelled.into()),
+        };
+        slot.program.begin(prepared.job).await?;
+        let attempt = Attempt {
+            granted,
+            clients: &self.clients,
+            dir: &self.pool.config.dir,
+            disk_limit: slot.disk_limit,
+            log,
+        };
+        let (result, saves) = attempt.supervise(&mut slot.program, signal).await;
+        let is_done = matches!(result, TaskResult::Done(_));
+        let part = |name: &str, is_wanted: bool| {
+            (is_wanted && workspace.has_files(name)).then(|| workspace.part(name))
+        };
+        let (output, state) = (part("output", is_done), part("state", saves));
+        let has_used_files = prepared.has_files || output.is_some() || !is_done;
+        let is_leaving = |signal: &GrantSignal| matches!(signal, GrantSignal::Leaving(_));
+        let ending = tokio::select! {
+            biased;
+            ending = self.publish(grant, checked(result), log, [output, state]) => ending,
+            _ = signal.wait_for(is_leaving) => TaskResult::Cancelled.into(),
+        };
+        self.put_back(slot, workspace, has_used_files).await;
+        Ok(ending)
+    }
+
+    /// Returns the ending once its files have their second copy. If they cannot get one, the attempt has failed.
+    async fn publish(
+        &self,
+        grant: &TaskGrant,
+        result: TaskResult,
+        log: &OpenLog,
+        folders: [Option<PathBuf>; 2],
+    ) -> TaskEnding {
+        let (log, mut ending) = (log.copy(), TaskEnding::from(result));
+        let tail = log.read(log.end().saturating_sub(LOG_TEXT_BYTES_MAX as u64));
+        let is_long = log.end() > LOG_TEXT_BYTES_MAX as u64;
+        let text = String::from_utf8_lossy(&tail.bytes).into_owned();
+        ending.log = (!text.is_empty()).then_some(EndingLog::Text(text));
+        if !is_long && folders == [None, None] {
+            return ending;
+        }
+        let stored = self.blobs.new_files(move |files| {
+            let [output, state] =
+                folders.map(|folder| folder.map(|path| files.add_folder(&path)).transpose());
+            let log = is_long
+                .then(|| files.add(&log.encode(), None))
+                .transpose()?;
+            Ok((output?, state?, log))
+        });
+        let published = async {
+            let (hashes, files) = stored.await?;
+            let (job, token) = (grant.job, grant.token);
+            files
+                .publish(
+                    &self.client,
+                    Uploader::Attempt { job, token },
+                    false,
+                    COPY_PATIENCE,
+                )
+                .await?;
+            anyhow::Ok(hashes)
+        };
+        match published.await {
+            Ok((output, state, log)) => {
+                (ending.output, ending.state) = (output, state);
+                ending.log = log.map(EndingLog::File).or(ending.log);
+            }
+            // Any other ending matters more than the files that come with it.
+            Err(error) if matches!(ending.result, TaskResult::Done(_)) => {
+                let is_refused = matches!(
+                    error.downcast_ref::<CallFailure>(),
+                    Some(CallFailure::Refused(_))
+                );
+                ending.result =
+                    TaskResult::failed(format!("cannot store its files: {error:#}"), !is_refused);
+            }
+            Err(error) => {
+                tracing::warn!(job = %grant.job, "cannot store the job's log or state: {error:#}")
+            }
+        }
+        ending
+    }
+
+    /// Makes the slot ready for another job. The folder of a warm program is looked at only if it may have changed.
+    async fn put_back(&self, mut slot: PooledSlot, workspace: Workspace, has_used_files: bool) {
+        let may_be_dirty = has_used_files || !slot.is_warm || workspace.has_files("state");
+        if !slot.program.is_usable() {
+            return;
+        }
+        if may_be_dirty && !workspace.is_clean() {
+            let reset = spawn_blocking(move || workspace.reset()).await;
+            if !matches!(reset, Ok(Ok(()))) {
+                return;
+            }
+        }
+        self.pool.put_back(slot);
+    }
+}
+
+/// Turns a result that the state has no room for into a failure.
+fn checked(result: TaskResult) -> TaskResult {
+    match result {
+        TaskResult::Done(json) if json.len() > RESULT_BYTES_MAX => {
+            let bytes = json.len();
+            let why = format!(
+                "the result has {bytes} bytes, and {RESULT_BYTES_MAX} are allowed; write it to output/"
+            );
+            TaskResult::failed(why, false)
+        }
+        result => result,
+    }
+}
