@@ -28,6 +28,11 @@ pub fn print_line(line: &str) {
     write(&format!("{line}\n"));
 }
 
+/// Like [`print_line`], without the line break.
+pub fn print_part(text: &str) {
+    write(&escape_for_terminal(text, io::stdout().is_terminal()));
+}
+
 /// Writes a sentence to stdout. A terminal gets it broken between words.
 pub fn print_text(text: &str) {
     match TerminalSize::of_stdout() {

@@ -30,6 +30,14 @@ impl fmt::Debug for SecretOrFile {
 }
 
 impl SecretOrFile {
+    /// Returns the file, if the secret is in one.
+    pub fn into_file(self) -> Option<PathBuf> {
+        match self {
+            Self::Text(_) => None,
+            Self::File(path) => Some(path),
+        }
+    }
+
     /// Tells a file from a text.
     ///
     /// # Errors

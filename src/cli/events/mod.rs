@@ -1,6 +1,8 @@
 //! `events`: streams changes of the replicated state, and searches past events.
 
 mod history;
+mod publish;
+mod receivers;
 mod tail;
 
 use clap::Subcommand;
@@ -35,16 +37,22 @@ Exit codes: 0 --count or --until was reached, 1 the node ended the stream or kee
         #[command(flatten)]
         ask: AskArgs,
     },
+    /// Send the events of tasks to an MQTT broker, a webhook or a file
+    #[command(after_help = publish::EXAMPLES)]
+    Publish(publish::PublishArgs),
 }
 
 /// Runs an `events` command.
 pub fn run(command: &EventsCommand) -> anyhow::Result<Exit> {
-    let EventsCommand::Tail {
-        after,
-        count,
-        filter,
-        ask,
-    } = command;
+    let (after, count, filter, ask) = match command {
+        EventsCommand::Publish(args) => return publish::run(args),
+        EventsCommand::Tail {
+            after,
+            count,
+            filter,
+            ask,
+        } => (after, count, filter, ask),
+    };
     let count = count.filter(|count| *count > 0).unwrap_or(u64::MAX);
     match *filter == EventFilterArgs::default() {
         true => tail::run(*after, count, ask),

@@ -9,9 +9,11 @@ mod matching;
 mod select;
 mod show;
 mod submit;
+mod task;
 mod watch;
 
 use clap::{Subcommand, ValueEnum};
+use riftmesh_api::tasks::TaskRef;
 use riftmesh_base::JobId;
 use riftmesh_statemachine::job::JobKind;
 
@@ -25,17 +27,20 @@ use crate::cli::common::query::AskArgs;
 /// The `job` family.
 #[derive(Debug, Subcommand)]
 pub enum JobCommand {
-    /// List jobs, newest first
+    /// List self-play, training and matches, newest first
     #[command(after_help = list::EXAMPLES)]
     List(JobListArgs),
+    /// List the jobs of your own programs, and the tasks that workers offer
+    #[command(after_help = task::list::EXAMPLES)]
+    Tasks(task::list::TasksArgs),
     /// Show the details of one job
     #[command(after_help = "\
 Example:
   riftmesh job show j42 --json
 Exit codes: 0 shown, 1 there is no such job (`job history` may have it), 3 no node answered")]
     Show {
-        /// Job id, such as `j42`
-        id: JobId,
+        /// Job id, such as `j42`, or `j42.7` for a member of an array
+        id: TaskRef,
         #[command(flatten)]
         ask: AskArgs,
     },
@@ -67,6 +72,38 @@ Exit codes: 0 all are done, 1 one is dead or cancelled, or there is none, 3 no n
         #[command(flatten)]
         ask: AskArgs,
     },
+    /// Say for each worker what keeps a job waiting
+    #[command(after_help = "\
+Example:
+  riftmesh job why j42
+Exit codes: 0 shown, 1 there is no such job, 3 no voter answered")]
+    Why(task::JobArgs),
+    /// Print the result of a task, or those of an array as they come
+    #[command(after_help = "\
+Examples:
+  riftmesh job results j42
+  riftmesh job results j42 --json > results.jsonl
+It waits until the job has ended. After a retry, a member's last line counts.
+Exit codes: 0 all are done, 1 one has failed, or there is no such task, 3 no voter answered")]
+    Results(task::JobArgs),
+    /// Print what a task has printed
+    #[command(after_help = task::logs::EXAMPLES)]
+    Logs(task::logs::LogsArgs),
+    /// List the files that a task has made
+    #[command(after_help = task::files::LIST_EXAMPLES)]
+    Files(task::files::FilesArgs),
+    /// Download the files that a task or an array has made
+    #[command(after_help = task::files::FETCH_EXAMPLES)]
+    Fetch(task::files::FetchArgs),
+    /// Delete a finished task or array with its results and files
+    #[command(after_help = "\
+Example:
+  riftmesh job delete j42
+Exit codes: 0 deleted, 1 there is no such task, or it has not ended, 3 no voter answered")]
+    Delete(task::JobArgs),
+    /// Start a task's program, and end all that it starts (used by nodes)
+    #[command(hide = true)]
+    Reap,
     /// Run assignments from stdin (used by nodes)
     #[command(hide = true)]
     Exec(exec::ExecArgs),
@@ -102,6 +139,14 @@ pub fn run(command: JobCommand) -> anyhow::Result<Exit> {
         JobCommand::Retry(args) => change::run(JobChange::Retry, &args),
         JobCommand::Release(args) => change::run(JobChange::Release, &args),
         JobCommand::Watch { ids, ask } => watch::run(&ids, &ask),
+        JobCommand::Tasks(args) => task::finish(task::list::run(&args)),
+        JobCommand::Why(args) => task::finish(task::show::why(&args)),
+        JobCommand::Results(args) => task::finish(task::results::run(&args)),
+        JobCommand::Logs(args) => task::finish(task::logs::run(&args)),
+        JobCommand::Files(args) => task::finish(task::files::list(&args)),
+        JobCommand::Fetch(args) => task::finish(task::files::fetch(&args)),
+        JobCommand::Delete(args) => task::finish(task::delete(&args)),
+        JobCommand::Reap => Ok(riftmesh_tasks::process::reaper::run().map(|()| Exit::Ok)?),
         JobCommand::Exec(args) => exec::run(args),
     }
 }

@@ -1,21 +1,48 @@
 //! `job show`: prints the details of one job.
 
-use riftmesh_api::answers::{AttemptAnswer, JobAnswer};
-use riftmesh_base::{JobId, Millis};
+use std::time::Duration;
+
+use riftmesh_api::answers::{AttemptAnswer, Envelope, JobAnswer};
+use riftmesh_api::client::{AskError, CallFailure};
+use riftmesh_api::tasks::TaskRef;
+use riftmesh_base::Millis;
 use riftmesh_statemachine::job::{DeviceNeed, JobRecord, JobState};
 use riftmesh_statemachine::terms::Terms;
 
+use super::task;
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
-use crate::cli::common::query::{AskArgs, ask_and_print};
-use crate::output::{count, job_state, print_line, wrapped};
+use crate::cli::common::order::report_failure;
+use crate::cli::common::query::AskArgs;
+use crate::output::{count, job_state, json, print_freshness, print_line, wrapped};
 
 /// The output width, that of a standard terminal.
 const WIDTH: usize = 80;
 
 /// Runs `job show`.
-pub fn run(id: JobId, ask: &AskArgs) -> anyhow::Result<Exit> {
-    ask_and_print(ask, &format!("/v1/jobs/{id}"), print, |_| Exit::Ok)
+pub fn run(job: TaskRef, ask: &AskArgs) -> anyhow::Result<Exit> {
+    let path = format!("/v1/jobs/{}", job.id);
+    let may_be_task = |error: &AskError| matches!(error, CallFailure::Refused(_));
+    let envelope: Envelope<JobAnswer> = match ask.asker().get(&path) {
+        Ok(_) if job.index.is_some() => anyhow::bail!("{} is no array", job.id),
+        Ok(envelope) => envelope,
+        Err(error) => {
+            return match may_be_task(&error).then(|| task::client(ask).show(job, Duration::ZERO)) {
+                Some(Ok(found)) => task::show::print(&found, ask),
+                Some(Err(other @ CallFailure::Refused(_))) if job.index.is_some() => {
+                    Ok(report_failure(&other))
+                }
+                _ => Ok(report_failure(&error)),
+            };
+        }
+    };
+    if ask.json {
+        json(&envelope)?;
+    } else {
+        print(&envelope.answer);
+        print_freshness(&envelope);
+    }
+    Ok(Exit::Ok)
 }
 
 /// Prints a job's details and the outcome of each attempt.
@@ -143,6 +170,7 @@ pub fn progress(job: &JobRecord) -> String {
 
 #[cfg(test)]
 mod tests {
+    use riftmesh_base::JobId;
     use riftmesh_base::NodeId;
     use riftmesh_statemachine::job::{JobKind, JobSpec};
 

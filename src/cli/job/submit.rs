@@ -1,4 +1,4 @@
-//! `job submit`: submits one job from options, or many from JSON.
+//! `job submit`: submits one job from options, or many from JSON. `task` handles users' own programs.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -16,6 +16,8 @@ use riftmesh_statemachine::reply::Reply;
 use riftmesh_userio::json::parse;
 use riftmesh_userio::text::{named_file, read_text};
 
+use super::task;
+use super::task::submit::TaskArgs;
 use crate::cli::Exit;
 use crate::cli::common::access::only_as_api_key;
 use crate::cli::common::order::{OrderArgs, order, outcome_text, report_failure};
@@ -25,6 +27,9 @@ use crate::output::eprint_line;
 
 /// The examples in `job submit --help`.
 pub const EXAMPLES: &str = r#"Examples:
+  riftmesh job submit --task resize --param width=800 --input photo.jpg --wait
+  riftmesh job submit --task blur --input j41:out.png --keep 1d
+  riftmesh job submit --task simulate --items seeds.jsonl --max-fails 10
   riftmesh job submit --configuration hex8_2p --priority 200 --payload \
     '{"do":"selfplay","seed":7,"games":16,"simulations":16,"shape":"tiny"}'
   riftmesh job submit --configuration hex8_2p --payload @train.json --after j41,j42 --gives-way
@@ -40,8 +45,8 @@ Exit codes: 0 submitted, 1 refused or a file that cannot be read, 3 no node answ
 /// Options of `job submit`.
 #[derive(Debug, Args)]
 #[command(mut_arg("api_key", only_as_api_key))]
-#[command(mut_arg("configuration", |arg| arg.value_parser(parse_configuration).required_unless_present("file")))]
-#[command(mut_arg("payload", |arg| arg.value_parser(OsStringValueParser::new().try_map(parse_payload)).required_unless_present("file")))]
+#[command(mut_arg("configuration", |arg| arg.value_parser(parse_configuration).required_unless_present_any(["file", "task"])))]
+#[command(mut_arg("payload", |arg| arg.value_parser(OsStringValueParser::new().try_map(parse_payload)).required_unless_present_any(["file", "task"])))]
 pub struct SubmitArgs {
     /// JSON file of jobs; `-` reads from stdin
     #[arg(long, value_name = "FILE", conflicts_with_all = options_of_one_job())]
@@ -53,6 +58,8 @@ pub struct SubmitArgs {
     gives_way: bool,
     #[command(flatten)]
     order: OrderArgs,
+    #[command(flatten)]
+    task: TaskArgs,
 }
 
 /// Returns the options that a file replaces. `--key` is not among them, because it may hold an API key.
@@ -84,6 +91,9 @@ fn read_payload(text: &OsStr) -> anyhow::Result<Payload> {
 /// Runs `job submit`.
 pub fn run(mut args: SubmitArgs) -> anyhow::Result<Exit> {
     args.order.ask.access.take_key(&mut args.job.key)?;
+    if args.task.is_given() {
+        return task::finish(args.task.submit(args.job, args.gives_way, &args.order.ask));
+    }
     if args.file.is_some() && args.job.key.is_some() {
         eprint_line(
             "error: with --file, --key takes only an API key; give each job its \"key\" in the file",

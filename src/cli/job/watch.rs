@@ -8,6 +8,7 @@ use riftmesh_base::JobId;
 use riftmesh_statemachine::job::{JobRecord, JobState};
 
 use super::select::LISTED_MAX;
+use super::task;
 use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
@@ -44,6 +45,9 @@ pub fn run(ids: &[JobId], ask: &AskArgs) -> anyhow::Result<Exit> {
                 if !ids.is_empty() && jobs.iter().all(over) {
                     return Ok(Exit::of(jobs.iter().all(|job| job.state == JobState::Done)));
                 }
+            }
+            Err(CallFailure::Refused(_)) if seen.is_empty() && task::are_tasks(ids, ask) => {
+                return task::finish(task::show::watch(ids, ask));
             }
             // Retry if the cluster has responded before. A refusal is permanent.
             Err(error) if seen.is_empty() || matches!(error, CallFailure::Refused(_)) => {

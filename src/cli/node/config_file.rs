@@ -2,6 +2,7 @@
 //!
 //! The file's options are appended to the command line, so that one parser validates both.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -11,6 +12,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, CommandFactory, Parser};
 use riftmesh_node::config::NodeConfig;
+use riftmesh_tasks::settings::{TaskOffers, TaskSettings};
 use riftmesh_userio::spelling::nearest;
 use riftmesh_userio::text::read_text;
 use toml::de::{DeTable, DeValue};
@@ -26,6 +28,8 @@ const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// The option that names the file. It is not allowed inside the file.
 const CONFIG: &str = "config";
+/// The one key that is no option.
+const TASKS: &str = "task";
 
 /// Appends the options from the `node run --config` file to the command line `typed`, except for those already given
 /// there or in the environment. Other command lines only have their lists normalized.
@@ -50,6 +54,11 @@ pub fn complete(root: Command, typed: Vec<OsString>) -> anyhow::Result<Vec<OsStr
         return Ok(typed);
     };
     let text = read_text(path, FILE_BYTES_MAX).context("--config")?;
+    let has_tasks = DeTable::parse(&text).is_ok_and(|table| table.get_ref().contains_key(TASKS));
+    anyhow::ensure!(
+        path.is_file() || !has_tasks,
+        "--config: tasks must be in a regular file"
+    );
     let from_file = Options::new().read(&text, run);
     let from_file = from_file.map_err(|mistake| {
         let (path, line) = (path.display(), mistake.line);
@@ -70,6 +79,33 @@ pub fn node(path: &Path) -> anyhow::Result<NodeConfig> {
         Family::Node(NodeCommand::Run(args)) => Ok(args.check()?.0),
         other => anyhow::bail!("{other:?} is not `node run`"),
     }
+}
+
+/// Returns the file's `[task.NAME]` tables.
+///
+/// # Errors
+/// Names the line or the table that is wrong.
+pub fn tasks(path: &Path) -> anyhow::Result<TaskOffers> {
+    #[derive(serde::Deserialize)]
+    struct Tables {
+        #[serde(default)]
+        task: BTreeMap<String, TaskSettings>,
+    }
+    // A pipe can be read only once, and the options have been read from it.
+    if !path.is_file() {
+        return Ok(TaskOffers::default());
+    }
+    let text = read_text(path, FILE_BYTES_MAX).context("--config")?;
+    let tables: Tables = toml::from_str(&text).map_err(|error| {
+        let mistake = FileError::at(&text, error.span(), error.message().to_owned());
+        anyhow::anyhow!(
+            "{}, line {}: {}",
+            path.display(),
+            mistake.line,
+            mistake.reason
+        )
+    })?;
+    TaskOffers::new(tables.task, path).map_err(|why| anyhow::anyhow!("{}: {why}", path.display()))
 }
 
 /// An error in the file.
@@ -104,6 +140,7 @@ impl Options {
             FileError::at(text, error.span(), reason)
         })?;
         let mut entries: Vec<_> = table.get_ref().iter().collect();
+        entries.retain(|(key, _)| key.get_ref() != TASKS);
         entries.sort_by_key(|(key, _)| key.span().start);
         let mut options = Vec::new();
         for (key, value) in entries {

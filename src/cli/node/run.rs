@@ -1,9 +1,9 @@
 //! `node run`: runs one node in the foreground.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +21,7 @@ use riftmesh_selfplay::workload::Selfplay;
 use riftmesh_statemachine::bounds::{LABELS_MAX, SLOTS_MAX};
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_storage::LogKind;
+use riftmesh_tasks::settings::TaskOffers;
 use riftmesh_userio::size::parse_mebibytes;
 
 use super::api_args::ApiArgs;
@@ -46,6 +47,8 @@ A worker, which never sees the credential:
   riftmesh node run --join TOKEN --seeds 10.0.0.1:7700,10.0.0.2:7700,10.0.0.3:7700
 Once it has joined, start it with the same command without --join. Behind NAT, add --dial-out.
 Seeds may be host names, which are resolved again until a node responds: --seeds node-a,node-b,node-c, or one name for all.
+Your own programs on one machine, from the [task.NAME] tables of a file:
+  riftmesh node run --alone --config node.toml
 With options from a file, and one overridden:
   riftmesh node run --config /etc/riftmesh/node.toml --slots 2
 Environment variables control logging (to stderr):
@@ -100,8 +103,11 @@ pub struct RunArgs {
     role: Option<RoleArg>,
     /// Nodes to contact at startup, by host name or address, the same list on every node: `node-a:7700,10.0.0.2`. The
     /// default port is 7700, and a name may resolve to several nodes
-    #[arg(long, value_delimiter = ',', required_unless_present = "config")]
+    #[arg(long, value_delimiter = ',', required_unless_present_any = ["config", "alone"])]
     seeds: Vec<HostAddress>,
+    /// Be a whole cluster of one node, which runs tasks and learns nothing. It keeps its own credential in --dir
+    #[arg(long, conflicts_with_all = ["seeds", "bootstrap_expect", "credential", "join", "role", "configuration"])]
+    alone: bool,
     /// Form a new cluster once exactly this many new voters have found each other; use the same number on each voter
     #[arg(long)]
     bootstrap_expect: Option<u16>,
@@ -119,6 +125,9 @@ pub struct RunArgs {
     /// Kinds of jobs this node runs
     #[arg(long, value_delimiter = ',', default_value = "selfplay,train,evaluate")]
     kinds: Vec<KindArg>,
+    /// Run the [task.NAME] tables of --config although this node is a voter, whose keys control the cluster
+    #[arg(long)]
+    tasks_on_voter: bool,
     /// GPUs to spread jobs over: `all`, `cuda:0`, `cuda:0,cuda:1` or `wgpu:0`; append `:bf16` for mixed precision with
     /// CUDA. `simulated` is treated like a GPU but computes on the CPU. Default: jobs run on the CPU
     #[arg(long, visible_alias = "cuda", value_delimiter = ',', value_parser = parse_gpu)]
@@ -175,7 +184,27 @@ impl RunArgs {
         format!("no seed nodes: give --seeds, or `seeds = [\"10.0.0.1:7700\"]` in {file}")
     }
 
-    pub(super) fn check(self) -> anyhow::Result<(NodeConfig, Selfplay)> {
+    /// Replaces `--alone` by the options that it stands for.
+    fn found_alone(&mut self) -> anyhow::Result<()> {
+        let credential = self.dir.join("cluster.credential");
+        if !credential.exists() {
+            std::fs::create_dir_all(&self.dir)
+                .with_context(|| format!("cannot make {}", self.dir.display()))?;
+            riftmesh_node::make_credential(&credential)?;
+        }
+        let own = SocketAddr::from((Ipv4Addr::LOCALHOST, self.http.port()));
+        self.seeds = vec![self.listen.get_or_insert(HostAddress::Ip(own)).clone()];
+        (self.credential, self.bootstrap_expect) = (Some(credential), Some(1));
+        self.slots.get_or_insert_with(cores);
+        self.configuration.clear();
+        self.dir.push("node");
+        Ok(())
+    }
+
+    pub(super) fn check(mut self) -> anyhow::Result<(NodeConfig, Selfplay)> {
+        if self.alone {
+            self.found_alone()?;
+        }
         let no_seeds = self.no_seeds();
         let role = match (self.role, &self.credential) {
             (Some(RoleArg::Voter), _) | (None, Some(_)) => Role::Voter,
@@ -214,10 +243,8 @@ impl RunArgs {
             self.leave_when_idle.is_none() || (role == Role::Worker && self.files.store.is_none()),
             "--leave-when-idle is for rentals: the cluster needs its voters and stores also when they have no job"
         );
-        let cores = std::thread::available_parallelism();
-        let cores = cores.map_or(1, |n| u16::try_from(n.get()).unwrap_or(SLOTS_MAX));
-        let usual = if role == Role::Worker { cores } else { 0 };
-        let slots = self.slots.unwrap_or(usual.min(SLOTS_MAX));
+        let usual = if role == Role::Worker { cores() } else { 0 };
+        let slots = self.slots.unwrap_or(usual);
         if slots > 0 {
             check_job_folder(&self.dir)?;
         }
@@ -251,8 +278,8 @@ impl RunArgs {
             join,
             slots,
             kinds: self.kinds.into_iter().map(JobKind::from).collect(),
-            tasks: riftmesh_tasks::settings::TaskOffers::default(),
-            tasks_on_voter: false,
+            tasks: TaskOffers::default(),
+            join_file: self.join.and_then(SecretOrFile::into_file),
             gpus: self.gpu,
             gpu_memory_mib: self.gpu_memory_mib,
             labels,
@@ -267,11 +294,40 @@ impl RunArgs {
     }
 }
 
+fn cores() -> u16 {
+    let cores = std::thread::available_parallelism();
+    cores.map_or(1, |n| {
+        u16::try_from(n.get()).unwrap_or(SLOTS_MAX).min(SLOTS_MAX)
+    })
+}
+
+/// Returns the tasks of the configuration file, if the node may run them.
+fn offered_tasks(
+    file: &Path,
+    config: &NodeConfig,
+    is_allowed_on_voter: bool,
+) -> anyhow::Result<TaskOffers> {
+    let tasks = super::config_file::tasks(file)?;
+    anyhow::ensure!(
+        tasks.is_empty() || config.role == Role::Worker || is_allowed_on_voter,
+        "a voter runs no tasks, because its keys control the cluster; offer them on a worker, or add --tasks-on-voter"
+    );
+    anyhow::ensure!(
+        tasks.is_empty() || config.slots > 0,
+        "the node offers tasks, but has no slots; give --slots"
+    );
+    Ok(tasks)
+}
+
 /// Runs `node run`.
 pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
     let lifeline = args.lifeline;
     let has_default_slots = args.slots.is_none();
+    let (file, tasks_on_voter) = (args.config.clone(), args.tasks_on_voter || args.alone);
     let (mut config, workload) = args.check()?;
+    if let Some(file) = file {
+        config.tasks = offered_tasks(&file, &config, tasks_on_voter)?;
+    }
     config.gpus = find_devices(&config.gpus)?;
     if has_default_slots && config.slots > 0 {
         let gpus = u16::try_from(config.gpus.len()).unwrap_or(u16::MAX);

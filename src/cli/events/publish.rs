@@ -1,0 +1,194 @@
+//! `events publish`: delivers the events of tasks in order and at least once.
+//!
+//! The position is written after the receiver has confirmed a page, so a crash repeats events and loses none.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context;
+use clap::{ArgGroup, Args, ValueEnum};
+use riftmesh_api::client::{CallFailure, TaskClient};
+use riftmesh_api::events::EventId;
+use riftmesh_api::tasks::{TaskEvent, TaskEventFilter, TaskRef, WAIT_MAX};
+use riftmesh_base::{BlobHash, LogIndex};
+use riftmesh_userio::output::{Replace, write_file};
+use riftmesh_userio::text::read_ascii;
+use serde_json::json;
+
+use super::receivers::{Broker, Receiver, Webhook};
+use crate::cli::Exit;
+use crate::cli::common::order::report_failure;
+use crate::cli::common::query::AskArgs;
+use crate::cli::common::secret::{SecretOrFile, SecretParser};
+use crate::output::{eprint_line, print_line};
+
+pub const EXAMPLES: &str = "\
+Examples:
+  riftmesh events publish --mqtt mqtt://broker:1883 --topic inference/events --form cl
+  riftmesh events publish --webhook @hook.url --task resize
+  riftmesh events publish --jsonl events.jsonl --all --once
+It goes on where the same command stopped, and waits for a receiver that is down. An event may arrive twice.
+Exit codes: 0 --once has sent all, 1 refused, or a file cannot be written, 3 no voter answered at the start";
+
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// Options of `events publish`.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("receiver").required(true)))]
+pub struct PublishArgs {
+    /// Broker, as `mqtt://[USER:PASSWORD@]HOST[:PORT]` or `mqtts://...`, or @FILE to read that from a file
+    #[arg(long, value_name = "URL", group = "receiver", value_parser = SecretParser("--mqtt"))]
+    mqtt: Option<SecretOrFile>,
+    /// MQTT topic
+    #[arg(long, default_value = "riftmesh/events", conflicts_with_all = ["webhook", "jsonl"])]
+    topic: String,
+    /// URL that gets one POST for each event, or @FILE to read it from a file
+    #[arg(long, value_name = "URL", group = "receiver", value_parser = SecretParser("--webhook"))]
+    webhook: Option<SecretOrFile>,
+    /// File that gets one more line for each event
+    #[arg(long, value_name = "FILE", group = "receiver")]
+    jsonl: Option<PathBuf>,
+    /// Form of an event
+    #[arg(long, value_enum, default_value_t = EventForm::Riftmesh)]
+    form: EventForm,
+    /// Only the events of this task
+    #[arg(long)]
+    task: Option<String>,
+    /// File that remembers how far it has come. Default: riftmesh-HASH.position here, one for each receiver
+    #[arg(long, value_name = "FILE")]
+    position: Option<PathBuf>,
+    /// On the first run, begin with the oldest stored event instead of now
+    #[arg(long)]
+    all: bool,
+    /// Exit when the stored events are sent
+    #[arg(long)]
+    once: bool,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum EventForm {
+    /// All fields
+    Riftmesh,
+    /// job_id, event_type, timestamp and progress, as cl_server_shared sends them
+    Cl,
+}
+
+impl EventForm {
+    fn text(self, event: &TaskEvent) -> serde_json::Result<String> {
+        match self {
+            Self::Riftmesh => serde_json::to_string(event),
+            Self::Cl => serde_json::to_string(&json!({
+                "job_id": TaskRef::new(event.job, event.index).to_string(),
+                "event_type": event.status,
+                "timestamp": event.timestamp,
+                "progress": event.progress,
+            })),
+        }
+    }
+}
+
+impl PublishArgs {
+    fn receiver(&self) -> anyhow::Result<Receiver> {
+        let wrong = |option: &str, why: String| anyhow::anyhow!("{option}: {why}");
+        Ok(match (&self.mqtt, &self.webhook) {
+            (Some(url), _) => {
+                let broker = url.parse::<Broker>().map_err(|why| wrong("--mqtt", why))?;
+                Receiver::mqtt(broker, &self.topic)?
+            }
+            (_, Some(url)) => Receiver::Webhook(
+                url.parse::<Webhook>()
+                    .map_err(|why| wrong("--webhook", why))?,
+            ),
+            _ => Receiver::file(self.jsonl.as_deref().context("no receiver is named")?)?,
+        })
+    }
+}
+
+fn read_position(path: &Path) -> anyhow::Result<Option<EventId>> {
+    match read_ascii(path, 100) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        text => {
+            let position = text?.trim().parse().map_err(anyhow::Error::msg);
+            position
+                .map(Some)
+                .with_context(|| format!("{} holds no position", path.display()))
+        }
+    }
+}
+
+/// Repeats a step until it succeeds, and reports the first failure.
+fn insist(what: &str, mut step: impl FnMut() -> Result<(), String>) {
+    let mut pause = PAUSE_MIN;
+    while let Err(why) = step() {
+        if pause == PAUSE_MIN {
+            eprint_line(&format!("{what}: {why}; trying again"));
+        }
+        std::thread::park_timeout(pause);
+        pause = PAUSE_MAX.min(pause * 2);
+    }
+}
+
+/// Runs `events publish`.
+pub fn run(args: &PublishArgs) -> anyhow::Result<Exit> {
+    let mut receiver = args.receiver()?;
+    let named = BlobHash::of(format!("{} {:?}", receiver.identity(), args.task).as_bytes());
+    let path = args
+        .position
+        .clone()
+        .unwrap_or_else(|| format!("riftmesh-{}.position", named.short()).into());
+    let (client, mut filter) = (
+        TaskClient::new(args.ask.asker()),
+        TaskEventFilter::default(),
+    );
+    filter.after = read_position(&path)?.or(args.all.then_some(LogIndex(0).into()));
+    filter.task.clone_from(&args.task);
+    let mut is_first = true;
+    loop {
+        let wait = if is_first || args.once {
+            Duration::ZERO
+        } else {
+            WAIT_MAX
+        };
+        let page = match client.events(&filter, wait) {
+            Ok(page) => page,
+            Err(error @ CallFailure::Refused(_)) => return Ok(report_failure(&error)),
+            Err(error) if is_first || args.once => return Ok(report_failure(&error)),
+            Err(error) => {
+                eprint_line(&format!("{error}; trying again"));
+                continue;
+            }
+        };
+        if page.gap {
+            eprint_line(&format!(
+                "warning: events before {} may be lost, because no voter has them all",
+                page.cursor
+            ));
+        }
+        let texts = page.events.iter().map(|event| args.form.text(event));
+        let mut texts = texts.collect::<Result<_, _>>()?;
+        insist("cannot deliver", || receiver.deliver(&mut texts));
+        if filter.after.replace(page.cursor) != Some(page.cursor) {
+            write_file(
+                &path,
+                format!("{}\n", page.cursor).as_bytes(),
+                Replace::AnyFile,
+            )?;
+        }
+        if args.ask.json {
+            print_line(&json!({"sent": page.events.len(), "position": page.cursor}).to_string());
+        } else if is_first && !args.once {
+            eprint_line(&format!(
+                "publishing; the position is kept in {}",
+                path.display()
+            ));
+        }
+        if args.once && !page.more {
+            return Ok(Exit::Ok);
+        }
+        is_first = false;
+    }
+}

@@ -1,0 +1,192 @@
+//! `job files` and `job fetch`: list and download the files of tasks.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use indicatif::HumanBytes;
+use riftmesh_api::client::TaskClient;
+use riftmesh_api::tasks::{ChecksumWriter, FileInfo, FolderKind, TaskRef, TaskStatus};
+use riftmesh_base::JobId;
+use riftmesh_tasks::folder::check_name;
+
+use super::results::last_line;
+use super::{byte_bar, client, wait_for_end};
+use crate::cli::Exit;
+use crate::cli::common::query::AskArgs;
+use crate::output::Column::{Whole, Wide};
+use crate::output::{count, eprint_line, json, print_line, table};
+
+pub const LIST_EXAMPLES: &str = "\
+Examples:
+  riftmesh job files j42
+  riftmesh job files j42.7 --json      member 7 of an array, with SHA-256 digests
+Exit codes: 0 listed, 1 there is no such task, or it has not ended, 3 no voter answered";
+
+pub const FETCH_EXAMPLES: &str = "\
+Examples:
+  riftmesh job fetch j42 --out results
+  riftmesh job fetch j42 out.png
+It waits until the job has ended. The files of an array's member 7 go to the subfolder 7.
+The same command goes on after an interruption, and skips the files that are there.
+Exit codes: 0 fetched, 1 the job has failed, or a different file is in the way, 3 no voter answered";
+
+/// Options of `job files`.
+#[derive(Debug, Args)]
+pub struct FilesArgs {
+    /// Job id, such as `j42`, or `j42.7` for a member of an array
+    id: TaskRef,
+    /// Take the files that were uploaded for the job instead
+    #[arg(long)]
+    inputs: bool,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+/// Options of `job fetch`.
+#[derive(Debug, Args)]
+pub struct FetchArgs {
+    #[command(flatten)]
+    job: FilesArgs,
+    /// Only what has these names, or lies below them
+    names: Vec<String>,
+    /// Folder for the files
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    out: PathBuf,
+    /// Replace files that have other contents
+    #[arg(long)]
+    force: bool,
+}
+
+impl FilesArgs {
+    fn kind(&self) -> FolderKind {
+        if self.inputs {
+            FolderKind::Input
+        } else {
+            FolderKind::Output
+        }
+    }
+}
+
+/// Runs `job files`.
+pub fn list(args: &FilesArgs) -> anyhow::Result<Exit> {
+    let files = client(&args.ask).files(args.id, args.kind())?;
+    if args.ask.json {
+        return json(&files).map(|()| Exit::Ok);
+    }
+    let rows = files.into_iter().map(|file| {
+        vec![
+            file.name,
+            HumanBytes(file.bytes).to_string(),
+            file.sha256.to_string(),
+        ]
+    });
+    table(&[Whole("NAME"), Whole("SIZE"), Wide("SHA-256")], rows);
+    Ok(Exit::Ok)
+}
+
+fn members_with_files(client: &TaskClient, array: JobId) -> anyhow::Result<BTreeSet<u64>> {
+    let (mut members, mut cursor) = (BTreeSet::new(), 0);
+    loop {
+        let page = client.results(array, cursor, Duration::ZERO)?;
+        members.extend(
+            page.results
+                .iter()
+                .filter(|result| result.has_files)
+                .map(|result| result.index),
+        );
+        if !page.more {
+            return Ok(members);
+        }
+        cursor = page.cursor;
+    }
+}
+
+/// Returns true if `path` has the file already.
+fn is_there(path: &Path, file: &FileInfo, may_replace: bool) -> anyhow::Result<bool> {
+    let Ok(metadata) = path.metadata() else {
+        return Ok(false);
+    };
+    let mut digest = ChecksumWriter::default();
+    if metadata.is_file() && metadata.len() == file.bytes {
+        let read =
+            std::fs::File::open(path).and_then(|mut old| std::io::copy(&mut old, &mut digest));
+        read.with_context(|| format!("cannot read {}", path.display()))?;
+    }
+    let is_same =
+        metadata.is_file() && metadata.len() == file.bytes && digest.finish() == file.sha256;
+    ensure!(
+        is_same || may_replace,
+        "{} exists, with other contents; give another --out, or --force",
+        path.display()
+    );
+    Ok(is_same)
+}
+
+/// Runs `job fetch`.
+pub fn fetch(args: &FetchArgs) -> anyhow::Result<Exit> {
+    let (client, id, kind) = (client(&args.job.ask), args.job.id, args.job.kind());
+    let job = (kind == FolderKind::Output)
+        .then(|| wait_for_end(&client, id))
+        .transpose()?;
+    let mut folders = vec![(id, args.out.clone())];
+    if job.as_ref().is_some_and(|job| job.array.is_some()) {
+        let members = members_with_files(&client, id.id)?.into_iter();
+        folders = members
+            .map(|index| {
+                (
+                    TaskRef::new(id.id, Some(index)),
+                    args.out.join(index.to_string()),
+                )
+            })
+            .collect();
+    }
+    let is_under = |file: &str, name: &str| Path::new(file).starts_with(name);
+    let mut wanted = Vec::new();
+    for (job, folder) in folders {
+        for file in client.files(job, kind)? {
+            // The name comes from a worker.
+            check_name(&file.name)?;
+            if args.names.is_empty() || args.names.iter().any(|name| is_under(&file.name, name)) {
+                wanted.push((job, folder.join(&file.name), file));
+            }
+        }
+    }
+    let failed = job.filter(|job| job.status == TaskStatus::Error);
+    if let Some(job) = &failed {
+        eprint_line(&format!(
+            "error: {id} has failed: {}",
+            last_line(job.error.as_deref().unwrap_or_default())
+        ));
+    }
+    let mut names = args.names.iter();
+    let missing = names.find(|name| !wanted.iter().any(|(_, _, file)| is_under(&file.name, name)));
+    if let Some(name) = missing {
+        anyhow::bail!("{id} has no file {name:?}; `riftmesh job files {id}` lists them");
+    }
+    let bar = byte_bar(wanted.iter().map(|(_, _, file)| file.bytes).sum())?;
+    let mut bytes = 0;
+    for (job, path, file) in &wanted {
+        if !is_there(path, file, args.force)? {
+            client.fetch(*job, kind, file, path, &mut |have| {
+                bar.set_position(bytes + have)
+            })?;
+        }
+        bytes += file.bytes;
+    }
+    bar.finish_and_clear();
+    match args.job.ask.json {
+        true => json(&Vec::from_iter(
+            wanted.iter().map(|(_, path, _)| path.to_string_lossy()),
+        ))?,
+        false => print_line(&format!(
+            "{}, {}, in {}",
+            count(wanted.len(), "file"),
+            HumanBytes(bytes),
+            args.out.display()
+        )),
+    }
+    Ok(Exit::of(failed.is_none()))
+}

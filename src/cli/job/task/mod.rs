@@ -1,0 +1,86 @@
+//! The `job` commands for users' own programs.
+
+pub mod files;
+pub mod list;
+pub mod logs;
+pub mod results;
+pub mod show;
+pub mod submit;
+
+use std::time::Duration;
+
+use clap::Args;
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use riftmesh_api::client::{AskError, TaskClient};
+use riftmesh_api::tasks::{TaskJob, TaskRef, WAIT_MAX};
+use riftmesh_base::JobId;
+
+use crate::cli::Exit;
+use crate::cli::common::order::report_failure;
+use crate::cli::common::query::AskArgs;
+use crate::output::{json, print_line};
+
+/// Options of the commands about one whole job or array.
+#[derive(Debug, Args)]
+pub struct JobArgs {
+    /// Job id, such as `j42`
+    id: JobId,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+pub fn client(ask: &AskArgs) -> TaskClient {
+    TaskClient::new(ask.asker())
+}
+
+/// Gives a failed request the exit code of its kind.
+pub fn finish(outcome: anyhow::Result<Exit>) -> anyhow::Result<Exit> {
+    outcome.or_else(|error| Ok(report_failure(&error.downcast::<AskError>()?)))
+}
+
+/// True if the first of these jobs is a user's task.
+pub fn are_tasks(ids: &[JobId], ask: &AskArgs) -> bool {
+    let is_task = |id: &JobId| client(ask).show((*id).into(), Duration::ZERO).is_ok();
+    ids.first().is_some_and(is_task)
+}
+
+/// Runs `job delete`.
+pub fn delete(JobArgs { id, ask }: &JobArgs) -> anyhow::Result<Exit> {
+    client(ask).delete(*id)?;
+    match ask.json {
+        true => json(&serde_json::json!({"deleted": id}))?,
+        false => print_line(&format!("{id} is deleted")),
+    }
+    Ok(Exit::Ok)
+}
+
+/// Returns a bar on stderr that counts in the form of `count`, and vanishes when it is dropped.
+fn bar(total: u64, count: &str) -> anyhow::Result<ProgressBar> {
+    let style =
+        ProgressStyle::with_template(&format!("{{bar:24}} {count}, {{eta}} left  {{msg}}"))?;
+    Ok(ProgressBar::new(total)
+        .with_style(style)
+        .with_finish(ProgressFinish::AndClear))
+}
+
+fn byte_bar(total: u64) -> anyhow::Result<ProgressBar> {
+    bar(total, "{bytes} of {total_bytes}, {bytes_per_sec}")
+}
+
+/// Waits for the end of a job, with a bar once it takes a while.
+fn wait_for_end(client: &TaskClient, job: TaskRef) -> anyhow::Result<TaskJob> {
+    let bar = bar(100, "{pos} %")?;
+    let wait = if bar.is_hidden() {
+        WAIT_MAX
+    } else {
+        Duration::from_secs(1)
+    };
+    loop {
+        let found = client.show(job, wait)?;
+        if found.status.is_ended() {
+            return Ok(found);
+        }
+        bar.set_message(format!("{job} is {}", show::state(&found)));
+        bar.set_position(found.progress.into());
+    }
+}

@@ -1,0 +1,93 @@
+//! `job results`: waits for a task or an array, and prints what it returns.
+
+use std::time::Duration;
+
+use riftmesh_api::client::TaskClient;
+use riftmesh_api::tasks::{MemberResult, TaskJob, TaskStatus};
+
+use super::{JobArgs, bar, client, wait_for_end};
+use crate::cli::Exit;
+use crate::output::{eprint_line, is_open, json, print_line};
+
+const WAIT: Duration = Duration::from_secs(5);
+
+/// Runs `job results`.
+pub fn run(JobArgs { id, ask }: &JobArgs) -> anyhow::Result<Exit> {
+    let client = client(ask);
+    print(
+        &client,
+        &client.show((*id).into(), Duration::ZERO)?,
+        ask.json,
+    )
+}
+
+pub fn print(client: &TaskClient, job: &TaskJob, as_json: bool) -> anyhow::Result<Exit> {
+    if job.array.is_some() {
+        return print_members(client, job, as_json);
+    }
+    let job = wait_for_end(client, job.id.into())?;
+    match (&job.result, &job.error) {
+        _ if as_json => json(&job)?,
+        (_, Some(error)) => eprint_line(&format!(
+            "error: {} has failed: {}",
+            job.id,
+            error.trim_end()
+        )),
+        (Some(result), None) => print_line(result.as_str()),
+        (None, None) => {}
+    }
+    if job.has_files && !as_json {
+        eprint_line(&format!(
+            "`riftmesh job fetch {}` downloads its files",
+            job.id
+        ));
+    }
+    Ok(Exit::of(job.status == TaskStatus::Completed))
+}
+
+fn print_members(client: &TaskClient, array: &TaskJob, as_json: bool) -> anyhow::Result<Exit> {
+    let bar = bar(
+        array.array.map_or(0, |counts| counts.count),
+        "{pos} of {len}",
+    )?;
+    let mut cursor = 0;
+    while is_open() {
+        let page = client.results(array.id, cursor, WAIT)?;
+        let lines = page.results.iter().map(|result| match as_json {
+            true => serde_json::to_string(result),
+            false => Ok(line(result)),
+        });
+        let lines = lines.collect::<Result<Vec<_>, _>>()?;
+        if !lines.is_empty() {
+            bar.suspend(|| print_line(&lines.join("\n")));
+        }
+        let counts = page.array;
+        bar.set_position(counts.completed + counts.failed);
+        if page.ended {
+            bar.finish_and_clear();
+            if counts.completed < counts.count {
+                let (id, done, all) = (array.id, counts.completed, counts.count);
+                eprint_line(&format!(
+                    "{done} of {all} members are done; `riftmesh job retry {id}` runs the others"
+                ));
+            }
+            return Ok(Exit::of(counts.completed == counts.count));
+        }
+        cursor = page.cursor;
+    }
+    Ok(Exit::Ok)
+}
+
+fn line(member: &MemberResult) -> String {
+    let said = match (&member.error, &member.result) {
+        (Some(error), _) => format!("failed: {}", last_line(error)),
+        (None, Some(result)) => result.to_string(),
+        (None, None) => "done".to_owned(),
+    };
+    format!("{}\t{said}", member.index)
+}
+
+/// Returns the line of an error that names its cause.
+pub fn last_line(error: &str) -> &str {
+    error.trim_end().lines().next_back().unwrap_or_default()
+}

@@ -1,0 +1,280 @@
+//! `job submit --task`: uploads a job's files, and submits it or an array.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use clap::builder::{OsStringValueParser, TypedValueParser};
+use riftmesh_api::client::TaskClient;
+use riftmesh_api::job_text::JobText;
+use riftmesh_api::tasks::{JsonText, OutputOf, TaskText, UploadedFolder};
+use riftmesh_base::duration::parse_duration;
+use riftmesh_base::limits::JOB_PAYLOAD_BYTES_MAX;
+use riftmesh_tasks::folder::{FILES_MAX, check_name};
+use riftmesh_userio::path::parse_path;
+use riftmesh_userio::text::{decode_text, named_file, read_text};
+use serde_json::Value;
+
+use super::{byte_bar, client, results};
+use crate::cli::Exit;
+use crate::cli::common::query::AskArgs;
+use crate::output::{eprint_line, json, print_line};
+
+/// The options that only built-in jobs have.
+const BUILT_IN: [&str; 10] = [
+    "file",
+    "configuration",
+    "payload",
+    "scope",
+    "after_policy",
+    "delay",
+    "every",
+    "gpu_memory_mib",
+    "backoff_max",
+    "repeat",
+];
+
+/// The options of `job submit` for users' own programs.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Tasks")]
+#[group(requires = "task", conflicts_with_all = BUILT_IN)]
+pub struct TaskArgs {
+    /// Run the program that workers offer under this name
+    #[arg(long, value_name = "NAME")]
+    task: Option<String>,
+    /// One parameter, such as `width=800`. A value that is not JSON is text
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_param)]
+    param: Vec<(String, JsonText)>,
+    /// All parameters, as JSON or as @FILE
+    #[arg(long, value_name = "JSON", conflicts_with = "param")]
+    #[arg(value_parser = OsStringValueParser::new().try_map(parse_params))]
+    params: Option<JsonText>,
+    /// A file or folder to upload, another job's output file as `j41:out.png`, or all of them as `j41:`
+    #[arg(long, value_parser = OsStringValueParser::new().try_map(parse_input))]
+    input: Vec<Input>,
+    /// Submitting the same name again returns the same job, for as long as that is kept
+    #[arg(long)]
+    name: Option<String>,
+    /// Time for which results, files and logs stay after the end [default: 7d]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    keep: Option<Duration>,
+    /// Make an array of this many members, which differ by their index
+    #[arg(long)]
+    count: Option<u64>,
+    /// Make an array with one member for each line of JSON; `-` reads from stdin
+    #[arg(long, value_name = "FILE", conflicts_with = "count")]
+    items: Option<PathBuf>,
+    /// Stop the array when more members than this have failed
+    #[arg(long, value_name = "COUNT")]
+    max_fails: Option<u64>,
+    /// Give every member events, and not only those that fail
+    #[arg(long)]
+    member_events: bool,
+    /// Wait for the end, and print the results like `job results`
+    #[arg(long)]
+    wait: bool,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+enum Input {
+    Local(PathBuf),
+    Output(OutputOf),
+}
+
+fn parse_param(text: &str) -> Result<(String, JsonText), String> {
+    let pair = text.split_once('=').filter(|(key, _)| !key.is_empty());
+    let (key, value) = pair.ok_or("write KEY=VALUE, such as width=800")?;
+    Ok((
+        key.to_owned(),
+        value.parse().unwrap_or_else(|_| Value::from(value).into()),
+    ))
+}
+
+fn parse_params(value: OsString) -> Result<JsonText, String> {
+    let text = match named_file(&value)? {
+        Some(path) => read_text(&path, 16 * JOB_PAYLOAD_BYTES_MAX as u64)
+            .map_err(|error| error.to_string())?,
+        None => value.into_string().map_err(|_| "the text is not UTF-8")?,
+    };
+    text.parse()
+        .map_err(|error| format!("it is not JSON: {error}"))
+}
+
+fn parse_input(value: OsString) -> Result<Input, String> {
+    let output = value.to_str().and_then(|text| {
+        let (job, name) = text.split_once(':')?;
+        Some(OutputOf::new(
+            job.parse().ok()?,
+            Some(name.to_owned()).filter(|name| !name.is_empty()),
+        ))
+    });
+    output.map_or_else(
+        || parse_path(&value).map(Input::Local),
+        |output| Ok(Input::Output(output)),
+    )
+}
+
+/// Adds a file, or the files below a folder, under `name`. Returns their size.
+fn collect(name: String, path: &Path, files: &mut Vec<(String, PathBuf)>) -> anyhow::Result<u64> {
+    let unreadable = || format!("cannot read {}", path.display());
+    let metadata = path.metadata().with_context(unreadable)?;
+    if !metadata.is_dir() || !name.is_empty() {
+        // Its limit on the length also ends a circle of links.
+        check_name(&name)?;
+    }
+    if !metadata.is_dir() {
+        ensure!(
+            files.len() < FILES_MAX,
+            "a job has at most {FILES_MAX} files; put them into an archive"
+        );
+        files.push((name, path.to_owned()));
+        return Ok(metadata.len());
+    }
+    let entries = path
+        .read_dir()
+        .and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let mut entries = entries.with_context(unreadable)?;
+    entries.sort_by_key(std::fs::DirEntry::file_name);
+    let sizes = entries.iter().map(|entry| {
+        let inner = format!("{name}/{}", last_part(&entry.path())?);
+        collect(
+            inner.trim_start_matches('/').to_owned(),
+            &entry.path(),
+            files,
+        )
+    });
+    sizes.sum()
+}
+
+/// Returns an empty name for `.` and `..`, whose files then go to the top of the input folder.
+fn last_part(path: &Path) -> anyhow::Result<String> {
+    let name = path.file_name().unwrap_or_default().to_str();
+    Ok(name
+        .with_context(|| format!("the name {} is not UTF-8", path.display()))?
+        .to_owned())
+}
+
+fn upload(client: &TaskClient, paths: &[PathBuf]) -> anyhow::Result<Option<UploadedFolder>> {
+    let (mut files, mut bytes) = (Vec::new(), 0);
+    for path in paths {
+        bytes += collect(last_part(path)?, path, &mut files).context("--input")?;
+    }
+    files.sort();
+    if let Some([(name, one), (_, other)]) = files.windows(2).find(|pair| pair[0].0 == pair[1].0) {
+        bail!(
+            "--input: {} and {} would both be called {name}",
+            one.display(),
+            other.display()
+        );
+    }
+    let bar = byte_bar(bytes)?;
+    let uploaded =
+        (!files.is_empty()).then(|| client.upload(&files, &mut |sent| bar.set_position(sent)));
+    Ok(uploaded.transpose()?)
+}
+
+impl TaskArgs {
+    pub fn is_given(&self) -> bool {
+        self.task.is_some()
+    }
+
+    /// Submits the task with the options that it shares with other jobs.
+    pub fn submit(self, job: JobText, gives_way: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
+        if job.key.is_some() {
+            eprint_line(
+                "error: with --task, --key takes only an API key; --name avoids a second job",
+            );
+            return Ok(Exit::Usage);
+        }
+        let (client, mut text) = (client(ask).for_tenant(job.tenant), TaskText::default());
+        text.task = self.task.unwrap_or_default();
+        let pairs = self
+            .param
+            .iter()
+            .map(|(key, value)| format!("{}:{value}", Value::from(key.as_str())));
+        text.params = self
+            .params
+            .or(format!("{{{}}}", Vec::from_iter(pairs).join(","))
+                .parse()
+                .ok());
+        (text.name, text.keep, text.count) = (self.name, self.keep, self.count);
+        (text.max_fails, text.member_events, text.gives_way) =
+            (self.max_fails, self.member_events, gives_way);
+        (text.after, text.labels, text.priority, text.slots) =
+            (job.after, job.label, job.priority, job.slots);
+        (text.device, text.time_limit, text.attempts, text.backoff) =
+            (job.device, job.time_limit, job.attempts, job.backoff);
+        let mut paths = Vec::new();
+        for input in self.input {
+            match input {
+                Input::Local(path) => paths.push(path),
+                Input::Output(output) => text.input_from.push(output),
+            }
+        }
+        text.input = upload(&client, &paths)?;
+        if let Some(path) = &self.items {
+            let lines = match path.to_str() {
+                Some("-") => decode_text(std::io::stdin()),
+                _ => std::fs::File::open(path).and_then(decode_text),
+            };
+            let mut lines =
+                lines.with_context(|| format!("--items: cannot read {}", path.display()))?;
+            text.items_upload = Some(client.upload_items(&mut lines)?);
+        }
+        let job = client.submit(&text, Duration::ZERO)?;
+        let offers = client.offers().ok().filter(|_| !job.status.is_ended());
+        if offers.is_some_and(|offers| offers.iter().all(|offer| offer.task != job.task)) {
+            eprint_line(&format!(
+                "{} waits until a worker offers the task {}; see `riftmesh job tasks`",
+                job.id, job.task
+            ));
+        }
+        if self.wait {
+            eprint_line(&format!("submitted {}", job.id));
+            return results::print(&client, &job, ask.json);
+        }
+        match ask.json {
+            true => json(&job)?,
+            false => print_line(&job.id.to_string()),
+        }
+        Ok(Exit::Ok)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_base::JobId;
+
+    use super::*;
+
+    #[test]
+    fn parameters_are_json_or_else_text() {
+        for (typed, json) in [
+            ("w=800", "800"),
+            ("w=a=b", "\"a=b\""),
+            ("w=007", "\"007\""),
+            ("w=", "\"\""),
+            ("w=[1]", "[1]"),
+        ] {
+            assert_eq!(parse_param(typed).unwrap().1.as_str(), json);
+        }
+        assert!(parse_param("800").is_err() && parse_param("=1").is_err());
+    }
+
+    #[test]
+    fn only_a_job_id_before_a_colon_names_an_output() {
+        let output = |name: Option<&str>| {
+            Ok(Input::Output(OutputOf::new(
+                JobId(41),
+                name.map(str::to_owned),
+            )))
+        };
+        assert_eq!(parse_input("j41:a/b.png".into()), output(Some("a/b.png")));
+        assert_eq!(parse_input("j41:".into()), output(None));
+        for local in ["j41", "./j41:a", "july:a"] {
+            assert_eq!(parse_input(local.into()), Ok(Input::Local(local.into())));
+        }
+    }
+}
