@@ -6,6 +6,7 @@ import random
 import shutil
 import socket
 import subprocess
+import sys
 import time
 import urllib.request
 from collections.abc import Callable
@@ -66,6 +67,17 @@ def riftmesh(*args: str | Path) -> str:
     done = subprocess.run([BINARY, *args], capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False)
     assert done.returncode == 0, f"riftmesh {args} exited with {done.returncode}: {done.stderr}"
     return done.stdout
+
+
+def task_options(directory: Path) -> tuple[str, Path]:
+    """Returns the options with which a node offers the tasks of the tests."""
+    tables = ['shell = { command = ["sh", "input/run.sh"], disk-limit = "64MiB" }', 'quiet.command = ["true"]']
+    sources = dict.fromkeys(("echo", "odd", "resume", "snoop", "python"), "tests/interop/worker_tasks.py")
+    for name, source in {**sources, "resize": "examples/pictures.py"}.items():
+        command, path = json.dumps([sys.executable, "-m", "riftmesh", str(ROOT / source)]), ROOT / "python"
+        tables.append(f'{name} = {{ command = {command}, warm = true, env.PYTHONPATH = "{path}" }}')
+    (directory / "tasks.toml").write_text("\n".join(["[task]", *tables]))
+    return "--config", directory / "tasks.toml"
 
 
 def accessibility_findings(page: Page) -> list[str]:

@@ -1,0 +1,17 @@
+"""Runs functions and programs as jobs of a riftmesh cluster.
+
+cluster = riftmesh.Cluster("https://node-a:7443", key)
+print(cluster.submit("resize", {"width": 800}, files=["photo.jpg"]).result())
+"""
+
+from .array import Array
+from .cluster import Cluster, Options
+from .errors import Refused, RiftmeshError, TaskError, Unavailable
+from .job import Job
+from .node import local
+from .worker import Fatal, RunningJob, Stopping, current_job, task
+
+__all__ = [
+    "Array", "Cluster", "Fatal", "Job", "Options", "Refused", "RiftmeshError", "RunningJob", "Stopping", "TaskError",
+    "Unavailable", "current_job", "local", "task",
+]

@@ -1,0 +1,57 @@
+"""python -m riftmesh [--list] SOURCE...
+
+The command of a [task.NAME] table. A SOURCE is a file or a module with @task functions, or MODULE:CLASS for a
+ComputeModule of cl_ml_tools. The task `python` needs none. --list prints the tasks' names.
+"""
+
+import importlib
+import importlib.util
+import io
+import os
+import sys
+from pathlib import Path
+
+from . import cl, functions
+from .worker import TASKS, serve
+
+
+def load(source: str) -> None:
+    """Imports a source, which registers its tasks."""
+    if not source.endswith(".py"):
+        name, _, member = source.partition(":")
+        module = importlib.import_module(name)
+        if member:
+            cl.register(getattr(module, member)())
+        return
+    path = Path(source).resolve()
+    sys.path.insert(0, str(path.parent))
+    # Under its own name it could hide a module that it imports itself.
+    spec = importlib.util.spec_from_file_location(f"riftmesh_task_{path.stem}", path)
+    assert spec is not None and spec.loader is not None
+    sys.modules[spec.name] = module = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+
+
+def main(arguments: list[str]) -> str | None:
+    """Returns the reason for a failure."""
+    name = os.environ.get("RIFTMESH_TASK")
+    if name is None and "--list" not in arguments:
+        return __doc__
+    # `job logs --follow` should show each line when it is printed.
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(line_buffering=True)
+    for source in arguments:
+        if source != "--list":
+            load(source)
+    if name is None or "--list" in arguments:
+        print("\ntasks:", *TASKS)
+        return None
+    function = TASKS.get(name, functions.run if name == functions.TASK else None)
+    if function is None:
+        return f"there is no @task({name!r}) in {' '.join(arguments)}; there are: {', '.join(TASKS) or 'none'}"
+    serve(function)
+    return None
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,146 @@
+"""Uploads and downloads of any size. Both are checked by SHA-256, and go on from where they broke."""
+
+import hashlib
+import http.client
+import os
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path, PurePosixPath
+from typing import Any
+
+from ._http import Query, Transport, encode
+from .errors import RiftmeshError
+
+PathLike = str | os.PathLike[str]
+# Paths, whose last parts become the names, or names with a path or the contents.
+Files = PathLike | Iterable[PathLike] | Mapping[str, PathLike | bytes]
+
+PIECE_BYTES = 16 << 20
+CHUNK_BYTES = 256 << 10
+# The node answers an upload when the piece has its second copy.
+COPY_SECONDS = 120
+
+
+def named(files: Files) -> Iterator[tuple[str, Path | bytes]]:
+    """Yields each file with its name in the input folder. Folders are listed in a fixed order."""
+    if isinstance(files, str | os.PathLike):
+        files = [files]
+    pairs = files.items() if isinstance(files, Mapping) else ((Path(path).name, path) for path in files)
+    for name, source in pairs:
+        if isinstance(source, bytes):
+            yield name, source
+        elif (path := Path(source).expanduser()).is_dir():
+            yield from named({str(PurePosixPath(name, inner.name)): inner for inner in sorted(path.iterdir())})
+        else:
+            yield name, path
+
+
+class _Pieces:
+    """Cuts a stream into pieces, and uploads those that the cluster lacks."""
+
+    def __init__(self, transport: Transport, tenant: str | None) -> None:
+        self._transport, self._query = transport, {"tenant": tenant}
+        self._piece = bytearray()
+        self._sent: list[str] = []
+
+    def add(self, chunks: Iterable[bytes]) -> dict[str, Any]:
+        digest, size = hashlib.sha256(), 0
+        for chunk in chunks:
+            digest.update(chunk)
+            size += len(chunk)
+            rest = memoryview(chunk)
+            while len(rest) >= (room := PIECE_BYTES - len(self._piece)):
+                self._piece += rest[:room]
+                self._send()
+                rest = rest[room:]
+            self._piece += rest
+        return {"bytes": size, "sha256": digest.hexdigest()}
+
+    def finish(self) -> list[str]:
+        if self._piece:
+            self._send()
+        return self._sent
+
+    def _send(self) -> None:
+        sha256 = hashlib.sha256(self._piece).hexdigest()
+        path, headers = f"/v1/uploads/{sha256}", {"Content-Type": "application/octet-stream"}
+        if not self._transport.get(path, self._query)["stored"]:
+            read = http.client.HTTPResponse.read
+            self._transport.request(
+                "POST", path, self._query, body=self._piece, headers=lambda: headers, wait=COPY_SECONDS, read=read
+            )
+        self._sent.append(sha256)
+        self._piece.clear()
+
+
+def upload(transport: Transport, tenant: str | None, files: Iterable[tuple[str, Path | bytes]]) -> dict[str, Any]:
+    """Uploads files, and returns the folder for a submission."""
+    pieces, listed = _Pieces(transport, tenant), []
+    for name, source in files:
+        if isinstance(source, bytes):
+            listed.append({"name": name, **pieces.add([source])})
+            continue
+        with source.open("rb") as file:
+            executable = bool(os.fstat(file.fileno()).st_mode & 0o100)
+            chunks = iter(lambda: file.read(CHUNK_BYTES), b"")
+            listed.append({"name": name, "executable": executable, **pieces.add(chunks)})
+    return {"files": listed, "pieces": pieces.finish()}
+
+
+def upload_items(transport: Transport, tenant: str | None, items: Iterable[object]) -> dict[str, Any]:
+    """Uploads the items of an array as they come."""
+    pieces, count = _Pieces(transport, tenant), 0
+
+    def lines() -> Iterator[bytes]:
+        nonlocal count
+        for item in items:
+            count += 1
+            yield encode(item) + b"\n"
+
+    return {**pieces.add(lines()), "count": count, "pieces": pieces.finish()}
+
+
+def download(transport: Transport, path: str, query: Query, file: Mapping[str, Any], folder: Path) -> Path:
+    """Downloads a listed file. Until its digest is right it has another name, under which a later call finds it."""
+    name = PurePosixPath(file["name"])
+    if name.is_absolute() or ".." in name.parts:
+        raise RiftmeshError(f"the file name {file['name']!r} leaves its folder")
+    target = folder / name
+    if target.is_file() and target.stat().st_size == file["bytes"] and _digest(target) == file["sha256"]:
+        return target
+    target.parent.mkdir(parents=True, exist_ok=True)
+    partial = target.with_name(f".riftmesh-{file['sha256'][:16]}.part")
+    with partial.open("ab", buffering=0) as output:
+
+        def receive(response: http.client.HTTPResponse) -> None:
+            before = output.tell()
+            while chunk := _read(response):
+                try:
+                    while chunk:
+                        chunk = chunk[output.write(chunk) :]
+                except OSError as error:
+                    raise RiftmeshError(f"cannot write {target}: {error}") from error
+            if output.tell() == before:
+                raise http.client.IncompleteRead(b"")
+
+        while output.tell() < file["bytes"]:
+            where = {**query, "name": file["name"]}
+            transport.request("GET", path, where, headers=lambda: {"Range": f"bytes={output.tell()}-"}, read=receive)
+    if _digest(partial) != file["sha256"]:
+        partial.unlink()
+        raise RiftmeshError(f"the download of {name} has a wrong SHA-256, and was deleted; fetch it again")
+    if file["executable"]:
+        partial.chmod(partial.stat().st_mode | 0o100)
+    return partial.replace(target)
+
+
+def _read(response: http.client.HTTPResponse) -> bytes:
+    """A broken stream ends like a whole one, so that any progress renews the client's patience."""
+    try:
+        return response.read(CHUNK_BYTES)
+    except (OSError, http.client.HTTPException):
+        return b""
+
+
+def _digest(path: Path) -> str:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()

@@ -1,0 +1,182 @@
+"""The client of a cluster."""
+
+import os
+import subprocess
+import tempfile
+import uuid
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from concurrent.futures import Executor
+from datetime import timedelta
+from pathlib import Path
+from typing import Any, Self, TypedDict, Unpack
+from urllib.parse import quote
+
+from ._files import Files, PathLike, named, upload, upload_items
+from ._http import Transport
+from .array import Array
+from .errors import RiftmeshError
+from .job import Job, Remote, Watcher
+
+# Text such as "45m", or seconds.
+Time = str | float | timedelta
+
+
+class Options(TypedDict, total=False):
+    """What `submit` and `map` take beside the work. The names are those of `riftmesh job submit`."""
+
+    name: str
+    after: Iterable[Remote | str]
+    # Jobs whose output files become inputs: all files, or with a name only that one.
+    input_from: Iterable[Remote | str | tuple[Remote | str, str]]
+    priority: int
+    slots: int
+    device: str
+    labels: Sequence[str]
+    tenant: str
+    time_limit: Time
+    attempts: int
+    backoff: Time
+    keep: Time
+    gives_way: bool
+
+
+def _duration(time: Time) -> str:
+    seconds = time.total_seconds() if isinstance(time, timedelta) else time
+    return seconds if isinstance(seconds, str) else f"{round(seconds * 1000)}ms"
+
+
+class Cluster:
+    """Submits jobs and reads their results. Threads may share it.
+
+    `url` names one or several voters, and defaults to RIFTMESH_ADDR or this machine. `key` is an API key or `@FILE`, and
+    `ca` the file of the cluster's authority; they default to RIFTMESH_KEY and RIFTMESH_CA. A request is repeated at
+    other nodes for `patience` seconds.
+    """
+
+    def __init__(
+        self,
+        url: str | Sequence[str] | None = None,
+        key: str | None = None,
+        *,
+        ca: PathLike | None = None,
+        patience: float = 60,
+    ) -> None:
+        self._transport = Transport(url, key, ca, patience)
+        self._watcher = Watcher(self._transport)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    @property
+    def url(self) -> str:
+        """The nodes' addresses, as `--addr` takes them."""
+        return ",".join(node.address for node in self._transport.nodes)
+
+    def close(self) -> None:
+        """Closes the connections. Jobs run on."""
+        self._transport.close()
+
+    def submit(self, task: str, params: object = None, *, files: Files = (), **options: Unpack[Options]) -> Job:
+        """Submits one job. `files` go to its input folder."""
+        return Job(self._watcher, self._submit(task, params, files, options))
+
+    def map(
+        self,
+        task: str,
+        items: Iterable[Any],
+        params: object = None,
+        *,
+        files: Files = (),
+        item_files: Callable[[Any], Files] | None = None,
+        ordered: bool = True,
+        return_exceptions: bool = False,
+        progress: bool | None = None,
+        max_fails: int | None = None,
+        member_events: bool = False,
+        **options: Unpack[Options],
+    ) -> Array:
+        """Submits an array with one member for each item, and returns its results as they are asked for.
+
+        All members get `params` and `files`, and each gets `item_files(item)`. With a `name`, the same call in a later
+        run attaches to the same array.
+        """
+        tenant, array = options.get("tenant"), dict[str, Any](max_fails=max_fails, member_events=member_events)
+        if item_files is not None:
+            items = list(items)
+            own = ((f"{n}/{name}", file) for n, item in enumerate(items) for name, file in named(item_files(item)))
+            array["item_files"] = upload(self._transport, tenant, own)
+        array["items_upload"] = upload_items(self._transport, tenant, items)
+        if array["items_upload"]["count"] == 0:
+            raise ValueError("there are no items")
+        record = self._submit(task, params, files, options, array)
+        return Array(self._watcher, record, ordered, return_exceptions, progress)
+
+    def job(self, id: str) -> Job:
+        """Returns a job that was submitted earlier, such as "j42", or a member, such as "j42.7"."""
+        job, _, index = id.partition(".")
+        return Job(self._watcher, self._transport.get(f"/v1/tasks/{quote(job, safe='')}", {"index": index or None}))
+
+    def array(self, id: str, *, ordered: bool = True, return_exceptions: bool = False) -> Array:
+        """Returns an array that was submitted earlier."""
+        record = self._transport.get(f"/v1/tasks/{quote(id, safe='')}")
+        if record["array"] is None:
+            raise RiftmeshError(f"{id} is a single job; use `job`")
+        return Array(self._watcher, record, ordered, return_exceptions)
+
+    def jobs(self, task: str | None = None, status: str | None = None, limit: int = 100) -> list[dict[str, Any]]:
+        """Returns the records of the newest jobs and arrays."""
+        return list(self._transport.get("/v1/tasks", {"task": task, "status": status, "limit": limit})["jobs"])
+
+    def offers(self) -> dict[str, int]:
+        """Returns the slots that workers offer for each task."""
+        return {offer["task"]: offer["slots"] for offer in self._transport.get("/v1/tasks/offers")}
+
+    def executor(self, **options: Unpack[Options]) -> Executor:
+        """Returns an executor for plain functions. Workers must offer the task `python`."""
+        from .functions import FunctionExecutor
+
+        return FunctionExecutor(self, options)
+
+    def status(self) -> dict[str, Any]:
+        """Returns what `riftmesh status` shows."""
+        return dict(self._transport.get("/v1/status"))
+
+    def ratings(self, configuration: str) -> list[dict[str, Any]]:
+        """Returns the rated players of a configuration such as "hex8_2p", best first."""
+        return list(self._transport.get(f"/v1/ratings/{quote(configuration, safe='')}")["players"])
+
+    def games(self, configuration: str, rows: int = 10_000) -> dict[str, Any]:
+        """Returns the newest games as numpy arrays. The binary replays them, so it must be installed here."""
+        import numpy
+
+        from .node import binary
+
+        access = {"RIFTMESH_KEY": self._transport.key, "RIFTMESH_CA": os.fspath(self._transport.ca or "")}
+        with tempfile.TemporaryDirectory() as folder:
+            segments, archive = Path(folder, "games"), Path(folder, "games.npz")
+            pull = ["pull", f"--rows={rows}", f"--out={segments}", f"--addr={self.url}", "--", configuration]
+            for command in (pull, ["export", f"--out={archive}", str(segments)]):
+                done = subprocess.run([binary(), "data", *command], env=os.environ | access, capture_output=True)
+                if done.returncode != 0:
+                    raise RiftmeshError(done.stderr.decode(errors="replace").strip())
+            with numpy.load(archive, allow_pickle=False) as arrays:
+                return dict(arrays)
+
+    def _submit(
+        self, task: str, params: object, files: Files, options: Options, array: Mapping[str, Any] | None = None
+    ) -> dict[str, Any]:
+        # A name makes the request safe to repeat.
+        text: dict[str, Any] = {"task": task, "params": params, **options, **(array or {})}
+        text["name"] = options.get("name") or uuid.uuid4().hex
+        for key in ("time_limit", "backoff", "keep"):
+            if text.get(key) is not None:
+                text[key] = _duration(text[key])
+        text["after"] = [str(job) for job in options.get("after", ())]
+        sources = (one if isinstance(one, tuple) else (one, None) for one in options.get("input_from", ()))
+        text["input_from"] = [{"job": str(job), "name": name} for job, name in sources]
+        if inputs := list(named(files)):
+            text["input"] = upload(self._transport, options.get("tenant"), inputs)
+        return dict(self._transport.post("/v1/tasks", text))

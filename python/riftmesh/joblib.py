@@ -1,0 +1,53 @@
+"""A joblib backend, with which scikit-learn runs on a cluster unchanged.
+
+with joblib.parallel_config(backend=ClusterBackend(cluster), n_jobs=-1):
+    search.fit(X, y)
+"""
+
+from collections.abc import Callable
+from concurrent.futures import Executor, Future
+from typing import Any, Unpack
+
+from joblib.parallel import AutoBatchingMixin, ParallelBackendBase, SequentialBackend
+
+from .cluster import Cluster, Options
+from .functions import TASK
+
+
+class ClusterBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc]
+    """Sends joblib's batches to the task `python`."""
+
+    supports_retrieve_callback = True
+
+    def __init__(self, cluster: Cluster | None = None, **options: Unpack[Options]) -> None:
+        super().__init__(nesting_level=0)
+        self._cluster, self._options = cluster or Cluster(), options
+        self._executor: Executor = self._cluster.executor(**options)
+
+    def effective_n_jobs(self, n_jobs: int | None) -> int:
+        # With one job, joblib would run everything here.
+        return max(2, n_jobs if n_jobs is not None and n_jobs > 0 else self._cluster.offers().get(TASK, 0))
+
+    def configure(self, n_jobs: int | None = 1, parallel: Any = None, **_: Any) -> int:
+        self.parallel = parallel
+        return self.effective_n_jobs(n_jobs)
+
+    def get_nested_backend(self) -> tuple[Any, None]:
+        return SequentialBackend(nesting_level=1), None
+
+    def submit(self, func: Callable[[], Any], callback: Callable[[Future[Any]], None] | None = None) -> Future[Any]:
+        future = self._executor.submit(func)
+        if callback is not None:
+            future.add_done_callback(callback)
+        return future
+
+    def retrieve_result_callback(self, out: Future[Any]) -> Any:
+        return out.result()
+
+    def abort_everything(self, ensure_ready: bool = True) -> None:
+        self._executor.shutdown(wait=False, cancel_futures=True)
+        if ensure_ready:
+            self._executor = self._cluster.executor(**self._options)
+
+    def terminate(self) -> None:
+        self.reset_batch_stats()

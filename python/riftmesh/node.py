@@ -1,0 +1,98 @@
+"""A cluster of one node on this machine, for trying tasks."""
+
+import json
+import os
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+import weakref
+from pathlib import Path
+
+from ._files import PathLike
+from .cluster import Cluster
+from .errors import RiftmeshError, Unavailable
+from .functions import TASK
+
+START_SECONDS = 60
+
+
+def binary() -> str:
+    """Returns the path of the riftmesh program."""
+    path = os.environ.get("RIFTMESH_BINARY") or shutil.which("riftmesh")
+    if not path:
+        raise RiftmeshError("the program `riftmesh` is not in PATH; install it, or name it in RIFTMESH_BINARY")
+    return path
+
+
+def _free_port() -> int:
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return int(probe.getsockname()[1])
+
+
+def _tables(sources: list[str]) -> dict[str, str]:
+    """Returns a [task.NAME] table for each task of the sources, and one for plain functions."""
+    command = [sys.executable, "-m", "riftmesh", *sources]
+    path = os.pathsep.join(os.path.abspath(folder) for folder in sys.path)
+    environment = os.environ | {"PYTHONPATH": path, "RIFTMESH_TASK": ""}
+    listed = subprocess.run([*command, "--list"], env=environment, capture_output=True, text=True)
+    if listed.returncode != 0:
+        raise RiftmeshError(f"cannot load the tasks:\n{listed.stderr}")
+    words, path = json.dumps(command, ensure_ascii=False), json.dumps(path, ensure_ascii=False)
+    names = [*listed.stdout.rpartition("tasks:")[2].split(), TASK]
+    return {name: f"[task.{json.dumps(name)}]\ncommand = {words}\nwarm = true\nenv.PYTHONPATH = {path}\n" for name in names}
+
+
+def _stop(process: subprocess.Popen[bytes], folder: Path) -> None:
+    process.communicate()
+    shutil.rmtree(folder, ignore_errors=True)
+
+
+class LocalCluster(Cluster):
+    """A node that ends with this object or this program. Its data ends with it."""
+
+    def __init__(self, sources: list[str], slots: int | None) -> None:
+        tables, address = _tables(sources), f"127.0.0.1:{_free_port()}"
+        command = [binary(), "node", "run", "--alone", "--lifeline", f"--http={address}"]
+        folder = Path(tempfile.mkdtemp(prefix="riftmesh-"))
+        (folder / "node.toml").write_text("".join(tables.values()), "utf-8")
+        command += [f"--dir={folder}/data", f"--config={folder}/node.toml", *([f"--slots={slots}"] if slots else [])]
+        with (folder / "log").open("wb") as log:
+            process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log, start_new_session=True)
+        super().__init__(address)
+        # Jobs keep the transport, so the node lives for as long as they do.
+        self._stop = weakref.finalize(self._transport, _stop, process, folder)
+        # The variable's key belongs to another cluster.
+        self._transport.key = ""
+        deadline = time.monotonic() + START_SECONDS
+        while not self._offers_all(set(tables)):
+            if process.poll() is not None or time.monotonic() > deadline:
+                printed = (folder / "log").read_text(errors="replace")[-2000:]
+                self.close()
+                raise RiftmeshError(f"the node does not start:\n{printed}")
+            time.sleep(0.05)
+
+    def _offers_all(self, names: set[str]) -> bool:
+        try:
+            return names <= self.offers().keys()
+        except Unavailable:
+            return False
+
+    def close(self) -> None:
+        """Stops the node, and deletes its data."""
+        super().close()
+        self._stop()
+
+
+def local(*sources: PathLike, slots: int | None = None) -> Cluster:
+    """Starts a node that learns nothing, and offers the tasks in `sources` and plain functions.
+
+    A source is a file or a module with @task functions, such as `__file__`.
+    """
+    if "RIFTMESH_TASK" in os.environ:
+        raise RiftmeshError('a worker is importing this file; call `local` below `if __name__ == "__main__":`')
+    named = (os.fspath(source) for source in sources)
+    return LocalCluster([os.path.abspath(name) if name.endswith(".py") else name for name in named], slots)

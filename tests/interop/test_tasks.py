@@ -1,0 +1,295 @@
+"""Users' programs as jobs, through the command line and the Python package."""
+
+import concurrent.futures
+import json
+import os
+import signal
+import subprocess
+import sys
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+import pytest
+from api_client import send
+from harness import BINARY, ROOT, TIMEOUT_SECONDS, free_port, program, task_options, wait_for
+from PIL import Image
+
+import riftmesh
+
+ENVIRONMENT = os.environ | {"PYTHONPATH": str(ROOT / "python"), "RIFTMESH_BINARY": str(BINARY)}
+
+
+def worker(launcher, voters, name="w", slots=2):
+    options = task_options(launcher.directory)
+    node = launcher.node(name, voters, "--role", "worker", "--kinds", "evaluate", "--slots", str(slots), *options)
+    wait_for("its offer", lambda: any(name in offer["nodes"] for offer in voters[0].ask("/v1/tasks/offers")))
+    return node
+
+
+@pytest.fixture(scope="module")
+def nodes(module_launcher):
+    """A voter that plays no games, and a worker."""
+    (voter,) = module_launcher.voters()
+    voter.run("learn", "remove", "hex8_2p")
+    with pytest.MonkeyPatch.context() as environment:
+        environment.setenv("A_SECRET", "of the node")
+        return voter, worker(module_launcher, [voter])
+
+
+@pytest.fixture
+def cluster(nodes):
+    # The worker comes first, and must send the client on.
+    with riftmesh.Cluster([nodes[1].address, nodes[0].address]) as client:
+        yield client
+
+
+def shell(cluster, script, **options):
+    return cluster.submit("shell", files={"run.sh": script.encode()}, attempts=1, **options)
+
+
+def failing(node, *words):
+    done = subprocess.run([BINARY, *words, "--addr", node.address], capture_output=True, text=True)
+    assert done.returncode != 0, done.stdout
+    return done.stderr
+
+
+def test_files_go_in_and_out_on_the_command_line(nodes, tmp_path):
+    voter, data = nodes[0], os.urandom(17 << 20)
+    (tmp_path / "big").write_bytes(data)
+    (tmp_path / "run.sh").write_text('cp input/big job.json output; echo copied; echo \'{"result": 1e400}\' >&3')
+    submit = ("job", "submit", "--task", "shell", "--input", tmp_path / "run.sh")
+    first = voter.run(*submit, "--input", tmp_path / "big", "--param", "width=800").strip()
+    second = voter.run(*submit, "--input", f"{first}:big").strip()
+    voter.run("job", "fetch", second, "--out", tmp_path / "out")
+    assert (tmp_path / "out/big").read_bytes() == data
+    assert voter.run("job", "results", first) == "1e400\n"
+    assert voter.run("job", "logs", first, "--follow") == "copied\n"
+    assert "17.00 MiB" in voter.run("job", "files", first)
+    assert '{"width":800}' in voter.run("job", "show", first)
+    assert "done" in voter.run("job", "watch", first, second)
+    assert "--force" in failing(voter, "job", "fetch", first, "--out", tmp_path / "out")
+    with send(f"{voter.url}/v1/tasks/{first}/file?name=big", headers={"Range": "bytes=16777210-16777220"}) as part:
+        assert (part.status, part.read()) == (206, data[16777210:16777221])
+    voter.run("job", "delete", first)
+    assert "no job" in failing(voter, "job", "show", first)
+
+
+def test_jobs_are_futures(cluster):
+    values = [2**100, 0.1 + 0.2, "é" * 3000, {"z": 1, "a": [None]}]
+    jobs = [cluster.submit("echo", {"value": value}) for value in values]
+    assert not concurrent.futures.wait(jobs, TIMEOUT_SECONDS).not_done
+    assert repr([job.result() for job in jobs]) == repr(values)
+    assert "".join(jobs[0].logs()) == "a stray line\n"
+    with pytest.raises(riftmesh.TaskError, match="SIGABRT"):
+        cluster.submit("echo", "crash", attempts=2, backoff=0).result()
+    waiting = cluster.submit("echo", labels=["nobody"])
+    assert "w lacks the label nobody" in waiting.why()
+    assert waiting.cancel() and concurrent.futures.wait([waiting], TIMEOUT_SECONDS).done
+
+
+def test_an_array_is_found_by_its_name_and_retries_its_failures(cluster, tmp_path):
+    def odd(count=6):
+        return cluster.map("odd", range(count), {"unless": str(tmp_path / "fixed")}, name="odd", return_exceptions=True)
+
+    array = odd()
+    assert [isinstance(result, riftmesh.TaskError) for result in array] == [False, True] * 3
+    assert 'raise riftmesh.Fatal(f"{number} is odd")' in array.member(3).exception().traceback
+    (tmp_path / "fixed").touch()
+    array.retry()
+    assert (odd().id, list(odd())) == (array.id, list(range(6)))
+    with pytest.raises(riftmesh.Refused, match="has this name"):
+        odd(7)
+
+
+def test_old_results_are_read_from_files(cluster):
+    items = [f"{n:01000}" for n in range(2500)]
+    array = cluster.map("echo", items)
+    assert list(array) == items
+    wait_for("pages", lambda: cluster.url and page_files(cluster) >= 2)
+    assert (list(array), array.member(7).result()) == (items, items[7])
+
+
+def page_files(cluster):
+    metrics = send(f"{cluster.url.split(',')[1]}/metrics").read().decode()
+    return sum(float(line.split()[1]) for line in metrics.splitlines() if line.startswith('riftmesh_files{class="task"'))
+
+
+def is_alive(pid):
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().split()[2] != "Z"
+    except OSError:
+        return False
+
+
+ESCAPE = "trap '' TERM; setsid sh -c 'sleep 600 & echo $!' ; sleep 600"
+
+
+def escaped_process(job):
+    return int(next(text for text in job.logs(follow=True) if text))
+
+
+@pytest.mark.parametrize(
+    ("script", "reason"),
+    [
+        ("echo last words; kill -SEGV $$", "last words\nthe program was killed by signal 11"),
+        ("cat /dev/zero > output/zeros", "disk-limit of 64 MiB"),
+        ("yes | head -c 50000000; exit 3", "exited with code 3"),
+        ("echo hello >&3", "descriptor 3 is invalid"),
+        ("ln -s /etc/passwd output/a", "is a link"),
+    ],
+)
+def test_a_bad_program_fails_with_its_reason(cluster, script, reason):
+    job = shell(cluster, script)
+    assert reason in job.exception(TIMEOUT_SECONDS).traceback
+    assert len("".join(job.logs())) < 2 << 20
+
+
+def test_no_process_outlives_its_job(cluster):
+    job = shell(cluster, ESCAPE, time_limit=1)
+    assert "time limit" in str(job.exception(TIMEOUT_SECONDS))
+    assert not is_alive(escaped_process(job))
+
+
+def test_a_tenant_sees_only_its_own(nodes, cluster):
+    def client(tenant):
+        key = nodes[0].run("key", "create", "--scope", "submit", "--tenant", tenant)
+        return riftmesh.Cluster(nodes[0].address, key)
+
+    ana, bob = client("ana"), client("bob")
+    job = shell(ana, "echo private | tee output/a", name="mine")
+    job.result()
+    assert bob.jobs() == [] and cluster.job(job.id).info()["tenant"] == "ana"
+    headers = {"Authorization": f"Bearer {bob._transport.key}"}
+    for route in ("", "/log", "/files", "/file?name=a", "/why", "/results"):
+        assert send(f"{nodes[0].url}/v1/tasks/{job.id}{route}", headers=headers).status == 404
+    assert json.load(send(f"{nodes[0].url}/v1/tasks/events?after=0", headers=headers))["answer"]["events"] == []
+    for wrong, why in (
+        (lambda: bob.submit("shell", input_from=[job]), "no single task of this tenant"),
+        (lambda: bob.submit("shell", tenant="ana"), "another tenant"),
+        (lambda: bob.submit("python"), "only admin keys"),
+        (lambda: bob.submit("shell", files={"../a": b"a"}), "leaves its folder"),
+    ):
+        with pytest.raises(riftmesh.Refused, match=why):
+            wrong()
+    nodes[0].run("config", "set", "tasks.quota-mib", "1")
+    try:
+        with pytest.raises(riftmesh.Refused, match="quota"):
+            bob.submit("shell", files={"a": os.urandom(2 << 20)})
+        assert "quota" in str(shell(bob, "head -c 2000000 /dev/urandom > output/a").exception(TIMEOUT_SECONDS))
+    finally:
+        nodes[0].run("config", "delete", "tasks.quota-mib")
+
+
+def test_a_task_has_neither_the_nodes_keys_nor_its_port(nodes, cluster, module_launcher):
+    port, folder = nodes[1].address.split(":")[1], module_launcher.directory
+    paths = [module_launcher.credential, *(path for path in (folder / port).iterdir() if path.is_file())]
+    seen = cluster.submit("snoop", {"paths": paths, "port": int(port)}).result()
+    assert "A_SECRET" not in seen["variables"]
+    if "on this system a task can" in nodes[1].log.read_text():
+        pytest.skip("this kernel has no Landlock, or an old one, and the node has said so")
+    assert (len(paths) > 1, seen["read"], seen["connected"]) == (True, [], False)
+
+
+def test_a_voter_offers_no_task_unless_it_is_told_to(launcher):
+    voter = launcher.node("v", [], "--bootstrap-expect", "1", "--slots", "1", *task_options(launcher.directory))
+    assert voter.process.wait(TIMEOUT_SECONDS) == 1
+    assert "--tasks-on-voter" in voter.log.read_text()
+
+
+def test_a_webhook_and_a_file_get_events_in_order(nodes, cluster, tmp_path):
+    received = []
+
+    class Hook(BaseHTTPRequestHandler):
+        def do_POST(self):
+            received.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+            self.send_response(503 if len(received) == 1 else 204)
+            self.end_headers()
+
+    server = HTTPServer(("127.0.0.1", 0), Hook)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    lines, once = tmp_path / "events.jsonl", ("events", "publish", "--once", "--task", "quiet", "--position")
+    nodes[0].run(*once, tmp_path / "file", "--jsonl", lines)
+    cluster.submit("quiet").result()
+    wait_for("three lines", lambda: nodes[0].run(*once, tmp_path / "file", "--jsonl", lines) or lines.read_text().count("\n") == 3)
+    assert [json.loads(line)["type"] for line in lines.open()] == ["queued", "started", "completed"]
+    nodes[0].run(*once, tmp_path / "hook", "--all", "--form", "cl", "--webhook", f"http://127.0.0.1:{server.server_port}")
+    server.shutdown()
+    assert [event["event_type"] for event in received] == ["queued", "queued", "processing", "completed"]
+
+
+def test_work_survives_its_workers_its_leader_and_its_script(launcher, tmp_path):
+    voters = launcher.voters(3)
+    voters[0].run("learn", "remove", "hex8_2p")
+    addresses, first = ",".join(voter.address for voter in voters), worker(launcher, voters, "first")
+    cluster = riftmesh.Cluster(addresses)
+    resumed = cluster.submit("resume")
+    wait_for("its progress", lambda: resumed.info()["progress"] == 40)
+    first.process.terminate()
+    first.process.wait(TIMEOUT_SECONDS)
+    second = worker(launcher, voters, "second")
+    assert resumed.result(TIMEOUT_SECONDS) == ["half", 1]
+
+    port = str(free_port())
+    broker = subprocess.Popen([program("mosquitto"), "-p", port])
+    listen = [program("mosquitto_sub"), "-h", "127.0.0.1", "-p", port, "-t", "t", "-q", "1", "-c", "-i", "listener"]
+    heard = tmp_path / "heard"
+    try:
+        wait_for("the subscription", lambda: subprocess.run([*listen, "-E"]).returncode == 0)
+        publish = ("--mqtt", f"mqtt://127.0.0.1:{port}", "--topic", "t", "--all", "--position", tmp_path / "position")
+        launcher.start("publisher", "", "events", "publish", *publish, "--addr", addresses)
+        (tmp_path / "in").mkdir()
+        for n in range(30):
+            Image.new("RGB", (128, 64), (n, 0, 0)).save(tmp_path / f"in/{n:02}.png")
+        script = [sys.executable, ROOT / "examples/pictures.py", tmp_path / "in", tmp_path / "out", addresses]
+        stubborn = shell(cluster, ESCAPE)
+        escaped = escaped_process(stubborn)
+        with subprocess.Popen(script, env=ENVIRONMENT, stdout=subprocess.PIPE) as killed:
+            killed.stdout.readline()
+            leader = voters[0].ask("/v1/leader")["name"]
+            for process in (killed, second.process, *(voter.process for voter in voters if voter.name == leader)):
+                process.send_signal(signal.SIGKILL)
+        wait_for("the end of the dead node's processes", lambda: not is_alive(escaped))
+        stubborn.cancel()
+        worker(launcher, [voter for voter in voters if voter.name != leader], "third")
+        printed = subprocess.check_output(script, env=ENVIRONMENT, text=True, timeout=TIMEOUT_SECONDS)
+        assert printed.splitlines() == [f"{n:02}.png 64 32" for n in range(30)]
+        assert [Image.open(tmp_path / f"out/{n}/{n:02}.png").getpixel((0, 0))[0] for n in range(30)] == list(range(30))
+
+        def endings():
+            with heard.open("a") as output:
+                subprocess.run([*listen, "-W", "1"], stdout=output)
+            events = map(json.loads, heard.read_text().splitlines())
+            return {event["index"] for event in events if (event["task"], event["type"]) == ("resize", "completed")}
+
+        wait_for("every ending", lambda: endings() == {None, *range(30)})
+    finally:
+        broker.kill()
+
+
+@pytest.mark.parametrize(
+    ("example", "last"),
+    [("hello", "332833500"), ("grid_search", "the same as here: True"), ("cl_resize", "completed small.png (40, 30)")],
+)
+def test_the_examples_run(example, last):
+    command = [sys.executable, ROOT / f"examples/{example}.py"]
+    assert subprocess.check_output(command, env=ENVIRONMENT, text=True, timeout=TIMEOUT_SECONDS).splitlines()[-1] == last
+
+
+def test_the_cold_example_runs_on_a_node_alone(launcher, tmp_path):
+    address = f"127.0.0.1:{free_port()}"
+    options = ("--config", ROOT / "examples/node.toml", "--dir", tmp_path / "data", "--http", address)
+    node = launcher.start("alone", address, "node", "run", "--alone", *options)
+    wait_for("its offer", lambda: node.ask("/v1/tasks/offers"))
+    (tmp_path / "a.txt").write_text("one two two")
+    assert node.run("job", "submit", "--task", "words", "--input", tmp_path / "a.txt", "--wait") == '{"words": 3}\n'
+    assert node.ask("/v1/jobs") == []
+
+
+def test_an_executor_runs_plain_functions(cluster):
+    with cluster.executor() as executor:
+        assert list(executor.map(lambda data: data[::-1], [b"ab", b"a" * 50_000])) == [b"ba", b"a" * 50_000]
+        error = executor.submit(int, "x").exception(TIMEOUT_SECONDS)
+    assert isinstance(error, ValueError) and "Traceback" in str(error.__cause__)
+    with pytest.raises(riftmesh.TaskError, match="from Python 2.7"):
+        cluster.submit("python", {"python": "2.7"}).result()
