@@ -12,6 +12,18 @@ from .node import local
 from .worker import Fatal, RunningJob, Stopping, current_job, task
 
 __all__ = [
-    "Array", "Cluster", "Fatal", "Job", "Options", "Refused", "RiftmeshError", "RunningJob", "Stopping", "TaskError",
-    "Unavailable", "current_job", "local", "task",
+    "Array",
+    "Cluster",
+    "Fatal",
+    "Job",
+    "Options",
+    "Refused",
+    "RiftmeshError",
+    "RunningJob",
+    "Stopping",
+    "TaskError",
+    "Unavailable",
+    "current_job",
+    "local",
+    "task",
 ]

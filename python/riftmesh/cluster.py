@@ -48,8 +48,8 @@ def _duration(time: Time) -> str:
 class Cluster:
     """Submits jobs and reads their results. Threads may share it.
 
-    `url` names one or several voters, and defaults to RIFTMESH_ADDR or this machine. `key` is an API key or `@FILE`, and
-    `ca` the file of the cluster's authority; they default to RIFTMESH_KEY and RIFTMESH_CA. A request is repeated at
+    `url` names one or several voters, and defaults to RIFTMESH_ADDR or this machine. `key` is an API key or `@FILE`,
+    and `ca` the file of the cluster's authority; they default to RIFTMESH_KEY and RIFTMESH_CA. A request is repeated at
     other nodes for `patience` seconds.
     """
 

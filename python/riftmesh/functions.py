@@ -75,7 +75,7 @@ class FunctionExecutor(Executor):
         if "name" in options:
             raise ValueError("an executor submits many jobs, so it takes no name")
         if TASK not in cluster.offers():
-            raise Refused('no worker offers the task `python`; add [task.python] to its node.toml')
+            raise Refused("no worker offers the task `python`; add [task.python] to its node.toml")
         self._cluster = cluster
         self._options: Options = {"keep": "1h", **options}
         self._open: set[Job] = set()

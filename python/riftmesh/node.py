@@ -43,7 +43,9 @@ def _tables(sources: list[str]) -> dict[str, str]:
         raise RiftmeshError(f"cannot load the tasks:\n{listed.stderr}")
     words, path = json.dumps(command, ensure_ascii=False), json.dumps(path, ensure_ascii=False)
     names = [*listed.stdout.rpartition("tasks:")[2].split(), TASK]
-    return {name: f"[task.{json.dumps(name)}]\ncommand = {words}\nwarm = true\nenv.PYTHONPATH = {path}\n" for name in names}
+    return {
+        name: f"[task.{json.dumps(name)}]\ncommand = {words}\nwarm = true\nenv.PYTHONPATH = {path}\n" for name in names
+    }
 
 
 def _stop(process: subprocess.Popen[bytes], folder: Path) -> None:

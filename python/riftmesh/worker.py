@@ -100,7 +100,8 @@ def _say(line: bytes) -> None:
 
 
 def _call(function: Callable[..., Any], description: dict[str, Any]) -> Any:
-    positional, keywords = [], {}
+    positional: list[Any] = []
+    keywords = {}
     for given in (description[part] for part in ("params", "item") if part in description):
         if isinstance(given, dict):
             keywords.update(given)

@@ -363,7 +363,7 @@ proptest! {
 
     #[test]
     fn each_member_is_done_exactly_once(steps in prop::collection::vec((0..16_u8, any::<prop::sample::Index>()), 0..70)) {
-        let (mut cluster, mut grants) = (Cluster::new(), Vec::new());
+        let (mut cluster, mut grants) = (Cluster::new(), Vec::<GrantedJob>::new());
         cluster.submit(array(30, Some(3)));
         for (step, pick) in steps {
             let node = 1 + pick.index(2) as u64;

@@ -146,6 +146,7 @@ fn name(body: &Body) -> &'static str {
         Body::SetWeights { .. } => "SetWeights",
         Body::SubmitTasks { .. } => "SubmitTasks",
         Body::Files { .. } => "Files",
+        Body::Task(_) => "Task",
         Body::Retain { .. } => "Retain",
         Body::TrimArchive { .. } => "TrimArchive",
         Body::ReportTime { .. } => "ReportTime",

@@ -57,7 +57,7 @@ def failing(node, *words):
 def test_files_go_in_and_out_on_the_command_line(nodes, tmp_path):
     voter, data = nodes[0], os.urandom(17 << 20)
     (tmp_path / "big").write_bytes(data)
-    (tmp_path / "run.sh").write_text('cp input/big job.json output; echo copied; echo \'{"result": 1e400}\' >&3')
+    (tmp_path / "run.sh").write_text("cp input/big job.json output; echo copied; echo '{\"result\": 1e400}' >&3")
     submit = ("job", "submit", "--task", "shell", "--input", tmp_path / "run.sh")
     first = voter.run(*submit, "--input", tmp_path / "big", "--param", "width=800").strip()
     second = voter.run(*submit, "--input", f"{first}:big").strip()
@@ -112,7 +112,9 @@ def test_old_results_are_read_from_files(cluster):
 
 def page_files(cluster):
     metrics = send(f"{cluster.url.split(',')[1]}/metrics").read().decode()
-    return sum(float(line.split()[1]) for line in metrics.splitlines() if line.startswith('riftmesh_files{class="task"'))
+    return sum(
+        float(line.split()[1]) for line in metrics.splitlines() if line.startswith('riftmesh_files{class="task"')
+    )
 
 
 def is_alive(pid):
@@ -211,9 +213,14 @@ def test_a_webhook_and_a_file_get_events_in_order(nodes, cluster, tmp_path):
     lines, once = tmp_path / "events.jsonl", ("events", "publish", "--once", "--task", "quiet", "--position")
     nodes[0].run(*once, tmp_path / "file", "--jsonl", lines)
     cluster.submit("quiet").result()
-    wait_for("three lines", lambda: nodes[0].run(*once, tmp_path / "file", "--jsonl", lines) or lines.read_text().count("\n") == 3)
+    wait_for(
+        "three lines",
+        lambda: nodes[0].run(*once, tmp_path / "file", "--jsonl", lines) or lines.read_text().count("\n") == 3,
+    )
     assert [json.loads(line)["type"] for line in lines.open()] == ["queued", "started", "completed"]
-    nodes[0].run(*once, tmp_path / "hook", "--all", "--form", "cl", "--webhook", f"http://127.0.0.1:{server.server_port}")
+    nodes[0].run(
+        *once, tmp_path / "hook", "--all", "--form", "cl", "--webhook", f"http://127.0.0.1:{server.server_port}"
+    )
     server.shutdown()
     assert [event["event_type"] for event in received] == ["queued", "queued", "processing", "completed"]
 
@@ -273,7 +280,9 @@ def test_work_survives_its_workers_its_leader_and_its_script(launcher, tmp_path)
 )
 def test_the_examples_run(example, last):
     command = [sys.executable, ROOT / f"examples/{example}.py"]
-    assert subprocess.check_output(command, env=ENVIRONMENT, text=True, timeout=TIMEOUT_SECONDS).splitlines()[-1] == last
+    assert (
+        subprocess.check_output(command, env=ENVIRONMENT, text=True, timeout=TIMEOUT_SECONDS).splitlines()[-1] == last
+    )
 
 
 def test_the_cold_example_runs_on_a_node_alone(launcher, tmp_path):

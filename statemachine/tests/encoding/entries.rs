@@ -8,6 +8,9 @@ use riftmesh_statemachine::files::{FileVerb, StoreOffer};
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::retention::Retention;
 use riftmesh_statemachine::roster::abilities::Abilities;
+use riftmesh_statemachine::task::{
+    EndingLog, NewUpload, TaskEnding, TaskResult, TaskVerb, Uploader,
+};
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::{Batch, Body, Command, Form};
 
@@ -52,7 +55,39 @@ fn level_9() -> Vec<Body> {
     others
         .into_iter()
         .chain(verbs.map(|verb| Body::Files { node, verb }))
+        .chain(task_verbs().map(Body::Task))
         .collect()
+}
+
+fn task_verbs() -> [TaskVerb; 4] {
+    let (job, token, file) = (crate::JOB, crate::token(), BlobHash([0xa1; 32]));
+    let upload = NewUpload {
+        hash: file,
+        bytes: 300,
+        sha256: Some(BlobHash([0xa2; 32])),
+        parts: vec![BlobHash([0xa3; 32])],
+    };
+    let ending = TaskEnding {
+        output: Some(file),
+        log: Some(EndingLog::Text("hi".to_owned())),
+        ..TaskResult::Done("1".to_owned()).into()
+    };
+    [
+        TaskVerb::Upload {
+            by: Uploader::Attempt { job, token },
+            files: vec![upload],
+            holder: crate::NODE,
+            quota: 1 << 40,
+        },
+        TaskVerb::End { job, token, ending },
+        TaskVerb::Page {
+            array: job,
+            first: 7,
+            count: 2,
+            file,
+        },
+        TaskVerb::Delete { job },
+    ]
 }
 
 /// Every command encodes to its recorded bytes and decodes to itself. Only those of level 9 lack a positional form.

@@ -213,6 +213,7 @@ impl Reference {
             Body::TimedOut { .. } if self.level < 8 => Err("conflict"),
             Body::SetQuotas { .. } | Body::ReportTime { .. } if self.level < 8 => Err("conflict"),
             Body::SubmitTasks { .. } => unreachable!("`tasks.rs` tests named tasks"),
+            Body::Task(_) => unreachable!("`arrays.rs` tests users' tasks"),
             Body::Files { .. } | Body::Retain { .. } | Body::TrimArchive { .. } => {
                 unreachable!("`files.rs` and `archive.rs` test these")
             }
