@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Tries to lose files on real nodes, and prints what each trial saw as a line of JSON.
 
-    python3 bench/files/trials.py target/release/riftmesh stops scrub
+    python3 bench/cluster/trials.py target/release/riftmesh stops scrub
 
 Needs root, iproute2 and `pip install blake3`; `restore` also needs garage and restic. Everything runs in network, mount
 and PID namespaces of its own. If a trial fails or misses a limit, the exit code is 1 and its logs stay in a temporary
