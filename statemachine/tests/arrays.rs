@@ -355,7 +355,7 @@ fn results_move_to_pages_whose_bytes_are_pinned() {
         (2, 3, (0, 1))
     );
     let hashes = [BlobHash::of(&bytes).short(), cluster.state.hash().short()];
-    assert_eq!(hashes, ["PAGE", "STATE"]);
+    assert_eq!(hashes, ["395929e6", "091ea7bf"]);
 }
 
 proptest! {
