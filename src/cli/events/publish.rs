@@ -16,7 +16,7 @@ use riftmesh_userio::output::{Replace, write_file};
 use riftmesh_userio::text::read_ascii;
 use serde_json::json;
 
-use super::receivers::{Broker, Receiver, Webhook};
+use super::receivers::{Broker, Receiver, WebhookUrl};
 use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
@@ -100,7 +100,7 @@ impl PublishArgs {
                 Receiver::mqtt(broker, &self.topic)?
             }
             (_, Some(url)) => Receiver::Webhook(
-                url.parse::<Webhook>()
+                url.parse::<WebhookUrl>()
                     .map_err(|why| wrong("--webhook", why))?,
             ),
             _ => Receiver::file(self.jsonl.as_deref().context("no receiver is named")?)?,

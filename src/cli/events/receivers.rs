@@ -19,7 +19,7 @@ const DEADLINE: Duration = Duration::from_secs(15);
 const IN_FLIGHT_MAX: usize = 16;
 
 /// The address of a webhook. Errors do not quote it, because it often holds a secret.
-pub struct Webhook(Uri);
+pub struct WebhookUrl(Uri);
 
 /// The address of an MQTT broker.
 pub struct Broker(Uri);
@@ -39,7 +39,7 @@ fn parse_url(text: &str, schemes: [&str; 2]) -> Result<Uri, String> {
     })
 }
 
-impl FromStr for Webhook {
+impl FromStr for WebhookUrl {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -91,7 +91,7 @@ pub enum Receiver {
         topic: String,
         connection: Option<Box<(Client, Connection)>>,
     },
-    Webhook(Webhook),
+    Webhook(WebhookUrl),
     File(File, PathBuf),
 }
 

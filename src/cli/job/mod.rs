@@ -88,7 +88,7 @@ Exit codes: 0 all are done, 1 one has failed, or there is no such task, 3 no vot
     Results(task::JobArgs),
     /// Print what a task has printed
     #[command(after_help = task::logs::EXAMPLES)]
-    Logs(task::logs::LogsArgs),
+    Logs(task::logs::TaskLogsArgs),
     /// List the files that a task has made
     #[command(after_help = task::files::LIST_EXAMPLES)]
     Files(task::files::FilesArgs),

@@ -29,7 +29,7 @@ const REST_FACTOR: u32 = 20;
 const QUOTED_BYTES: u64 = 1_000;
 
 /// One attempt at a job.
-pub struct Attempt<'a> {
+pub struct ProgramAttempt<'a> {
     pub granted: &'a GrantedJob,
     pub clients: &'a ClientFactory,
     /// The node's data directory.
@@ -60,7 +60,7 @@ impl Stop {
     }
 }
 
-impl Attempt<'_> {
+impl ProgramAttempt<'_> {
     /// Returns the job's outcome, and true if it has stopped in time to go on from its `state` folder.
     pub async fn supervise(
         &self,

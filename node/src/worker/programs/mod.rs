@@ -20,7 +20,7 @@ use riftmesh_tasks::settings::TaskOffers;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
-use self::attempt::Attempt;
+use self::attempt::ProgramAttempt;
 use self::inputs::InputCache;
 use self::pool::{PooledSlot, SlotPool};
 use super::devices::BoundDevice;
@@ -132,7 +132,7 @@ impl Programs {
             _ = signal.changed() => return Ok(TaskResult::Cancelled.into()),
         };
         slot.program.begin(prepared.job).await?;
-        let attempt = Attempt {
+        let attempt = ProgramAttempt {
             granted,
             clients: &self.clients,
             dir: &self.pool.config.dir,

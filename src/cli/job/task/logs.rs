@@ -20,7 +20,7 @@ Exit codes: 0 shown, 1 there is no such task, 3 no voter answered";
 
 /// Options of `job logs`.
 #[derive(Debug, Args)]
-pub struct LogsArgs {
+pub struct TaskLogsArgs {
     /// Job id, such as `j42`, or `j42.7` for a member of an array
     id: TaskRef,
     /// Go on until the job has ended
@@ -31,7 +31,7 @@ pub struct LogsArgs {
 }
 
 /// Runs `job logs`.
-pub fn run(args: &LogsArgs) -> anyhow::Result<Exit> {
+pub fn run(args: &TaskLogsArgs) -> anyhow::Result<Exit> {
     exit_when_stdout_closes()?;
     let (client, mut last) = (client(&args.ask), None::<LogPage>);
     let wait = if args.follow {
