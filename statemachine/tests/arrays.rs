@@ -1,4 +1,4 @@
-//! Users' tasks: arrays, results, uploads and rests. Every entry is followed by a snapshot, which checks the invariants.
+//! Users' tasks: arrays, results, uploads and rests. A snapshot after every entry checks the invariants.
 
 #![expect(
     clippy::unwrap_used,
