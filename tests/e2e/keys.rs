@@ -151,6 +151,9 @@ impl Fixture {
 fn needed_scope(method: &str, path: &str) -> &'static str {
     match (method, path) {
         ("POST", "/v1/orders" | "/v1/jobs" | "/v1/matches") => "submit",
+        ("POST", "/v1/tasks/wait") => "read",
+        ("POST", _) if path.starts_with("/v1/tasks") => "submit",
+        (_, "/v1/uploads/{sha256}") => "submit",
         (_, "/v1/move" | "/v1/predict" | "/v1/players" | "/v1/board") => "play",
         ("POST", _) => "admin",
         (_, "/" | "/play") => "public",
