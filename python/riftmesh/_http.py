@@ -33,7 +33,9 @@ def encode(value: object) -> bytes:
             return os.fspath(other)
         raise TypeError(f"{type(other).__name__} is not JSON; convert it, or send it as a file")
 
-    return json.dumps(value, separators=(",", ":"), allow_nan=False, default=plain).encode()
+    text = json.dumps(value, separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=plain)
+    # Half of a surrogate pair has no UTF-8, and this writes it as JSON's own escape.
+    return text.encode(errors="backslashreplace")
 
 
 def _is_loopback(host: str) -> bool:
