@@ -27,11 +27,16 @@ def worker(launcher, voters, name="w", slots=2):
     return node
 
 
+def stop_learning(voter):
+    wait_for("the configuration", lambda: voter.ask("/v1/status")["progress"])
+    voter.run("learn", "remove", "hex8_2p")
+
+
 @pytest.fixture(scope="module")
 def nodes(module_launcher):
     """A voter that plays no games, and a worker."""
     (voter,) = module_launcher.voters()
-    voter.run("learn", "remove", "hex8_2p")
+    stop_learning(voter)
     with pytest.MonkeyPatch.context() as environment:
         environment.setenv("A_SECRET", "of the node")
         return voter, worker(module_launcher, [voter])
@@ -180,7 +185,7 @@ def test_a_tenant_sees_only_its_own(nodes, cluster):
             bob.submit("shell", files={"a": os.urandom(2 << 20)})
         assert "quota" in str(shell(bob, "head -c 2000000 /dev/urandom > output/a").exception(TIMEOUT_SECONDS))
     finally:
-        nodes[0].run("config", "delete", "tasks.quota-mib")
+        nodes[0].run("config", "unset", "tasks.quota-mib")
 
 
 def test_a_task_has_neither_the_nodes_keys_nor_its_port(nodes, cluster, module_launcher):
@@ -227,7 +232,7 @@ def test_a_webhook_and_a_file_get_events_in_order(nodes, cluster, tmp_path):
 
 def test_work_survives_its_workers_its_leader_and_its_script(launcher, tmp_path):
     voters = launcher.voters(3)
-    voters[0].run("learn", "remove", "hex8_2p")
+    stop_learning(voters[0])
     addresses, first = ",".join(voter.address for voter in voters), worker(launcher, voters, "first")
     cluster = riftmesh.Cluster(addresses)
     resumed = cluster.submit("resume")
