@@ -5,6 +5,7 @@ import json
 import os
 import shutil
 import subprocess
+import sys
 import time
 import urllib.request
 from collections.abc import Callable
@@ -19,6 +20,14 @@ VOTERS = ("v1", "v2", "v3")
 
 def shell(line: str) -> None:
     subprocess.run(line, shell=True, check=True)
+
+
+def isolate() -> None:
+    """Starts this program again in mount, network and PID namespaces of its own, unless it is in them."""
+    if os.getpid() != 1:
+        room = "unshare --mount --net --pid --fork --kill-child=SIGKILL --mount-proc --"
+        os.execvp("unshare", [*room.split(), sys.executable, *sys.argv])
+    shell("ip link set lo up && mount -t tmpfs none /run")
 
 
 def wait(what: str, holds: Callable[[], object], seconds: float = 300) -> float:

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tries to lose files on real nodes, and prints what each trial saw as a line of JSON.
+"""Tries to lose files and results on real nodes, and prints what each trial saw as a line of JSON.
 
     python3 bench/cluster/trials.py target/release/riftmesh stops scrub
 
@@ -26,7 +26,8 @@ from pathlib import Path
 
 from blake3 import blake3
 from lines import line, rate
-from machines import VOTERS, Machine, Site, shell, wait
+from machines import VOTERS, Machine, Site, isolate, shell, wait
+from programs import large, million, pictures, unruly
 
 ENDLESS = '{"do":"selfplay","seed":1,"games":100000,"simulations":8,"shape":"tiny"}'
 BUDGET = 96 << 20
@@ -387,7 +388,8 @@ def crowd(site: Site, workers: int = 2000) -> dict[str, object]:
 
 
 TRIALS: dict[str, Callable[..., dict[str, object]]] = {
-    trial.__name__: trial for trial in (churn, stops, line, rate, scrub, disks, restore, crowd)
+    trial.__name__: trial
+    for trial in (churn, stops, line, rate, scrub, disks, restore, crowd, pictures, million, large, unruly)
 }
 
 
@@ -395,12 +397,9 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=Path)
     parser.add_argument("trials", nargs="+", choices=TRIALS)
-    parser.add_argument("--size", type=int, help="minutes of churn, rounds of stops or workers of crowd")
+    parser.add_argument("--size", type=int, help="minutes of churn, GiB of large, or the count in other trials")
     args = parser.parse_args()
-    if os.getpid() != 1:
-        room = "unshare --mount --net --pid --fork --kill-child=SIGKILL --mount-proc --"
-        os.execvp("unshare", [*room.split(), sys.executable, *sys.argv])
-    shell("ip link set lo up && mount -t tmpfs none /run")
+    isolate()
     has_missed = False
     for name in args.trials:
         site = Site(args.binary.resolve(), Path(tempfile.mkdtemp(prefix=f"riftmesh-{name}-")))
