@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{PROPOSE_TIMEOUT, VoterService};
 use crate::client::Caller;
-use crate::protocol::exchange::{ENDINGS_MAX, Exchange, Exchanged, Room};
+use crate::protocol::exchange::{ENDINGS_MAX, Exchange, Exchanged};
 use crate::protocol::{Request, Response, WORK_WAIT_MAX};
 
 /// The pause after a worker was woken in vain for the second time. It doubles, because each claim is a log entry.
@@ -69,22 +69,20 @@ impl VoterService {
     async fn wait_and_claim(&self, caller: Caller, exchange: &Exchange) -> Result<(), Response> {
         let end = Instant::now() + WORK_WAIT_MAX.duration();
         let node = self.node_of(caller);
-        let Some(Room {
-            kinds, slots, cuda, ..
-        }) = exchange.room.clone()
-        else {
+        let Some(room) = &exchange.room else {
             self.waiting.leave(node);
             sleep_until(end).await;
             return Ok(());
         };
         let worker = IdleWorker {
             node,
-            kinds,
-            slots,
-            cuda,
+            kinds: room.kinds.clone(),
+            slots: room.slots,
+            cuda: room.cuda,
         };
+        let claim = Some(self.checked(caller, room.claim(exchange.session)).await?);
         let mut pause = Duration::ZERO;
-        while Instant::now() < end && self.waiting.wait(worker.clone(), end).await {
+        while Instant::now() < end && self.waiting.wait(worker.clone(), claim.clone(), end).await {
             self.commit_exchange(caller, exchange).await?;
             if !self.unseen_grants(exchange).await?.is_empty() {
                 return Ok(());

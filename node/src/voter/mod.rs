@@ -176,12 +176,15 @@ impl VoterService {
             let reason = "a claim needs an origin".to_owned();
             return Response::Invalid { reason };
         }
-        let outcome = self.raft.propose(command, PROPOSE_TIMEOUT).await;
+        let (claim, _in_flight) = self.waiting.claim_for(&command.body).unzip();
+        let commands = Vec::from_iter([command].into_iter().chain(claim));
+        let outcome = self.raft.propose_all(&commands, PROPOSE_TIMEOUT).await;
         if is_claim {
             self.waiting.leave(node);
         }
         match outcome {
-            Ok((index, reply)) => {
+            Ok((index, mut replies)) => {
+                let reply = replies.swap_remove(0);
                 if current_trace().is_some() {
                     tracing::info!(index = index.0, from = %node, "committed");
                 }
@@ -339,7 +342,7 @@ impl VoterService {
             return self.not_leader();
         }
         let end = Instant::now() + WORK_WAIT_MAX.duration();
-        let ready = self.waiting.wait(worker, end).await;
+        let ready = self.waiting.wait(worker, None, end).await;
         match self.raft.leads() {
             true => Response::Work { ready },
             false => self.not_leader(),

@@ -1,7 +1,8 @@
 //! The long polls of idle workers at the leader.
 //!
 //! One task watches the state and wakes only as many workers as the ready jobs need. No other worker is woken for those
-//! jobs until the woken worker's claim is answered or times out.
+//! jobs until the woken worker's claim is answered or times out. A submission takes a waiting worker's claim along, so
+//! that its job starts after one commit.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,6 +10,7 @@ use std::time::Duration;
 
 use riftmesh_base::NodeId;
 use riftmesh_raft::RaftNode;
+use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::waiting::IdleWorker;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -57,6 +59,8 @@ impl Workers {
 
 struct Waiting {
     worker: IdleWorker,
+    /// The worker's checked claim. A worker of da96ae3 sends its own once it is woken.
+    claim: Option<Command>,
     wake: oneshot::Sender<()>,
 }
 
@@ -88,8 +92,9 @@ impl WaitingRoom {
         room
     }
 
-    /// Waits until there is work for this worker. Returns false at `end`, or if the same worker polls again.
-    pub async fn wait(&self, worker: IdleWorker, end: Instant) -> bool {
+    /// Waits until there is work for this worker. Returns false at `end`, if the same worker polls again, or if a
+    /// submission has taken its `claim` along.
+    pub async fn wait(&self, worker: IdleWorker, claim: Option<Command>, end: Instant) -> bool {
         let (wake, woken) = oneshot::channel();
         let place = {
             let mut workers = self.workers();
@@ -97,13 +102,38 @@ impl WaitingRoom {
             workers.arrivals += 1;
             let place = workers.arrivals;
             workers.places.insert(worker.node, place);
-            workers.waiting.insert(place, Waiting { worker, wake });
+            let waiting = Waiting {
+                worker,
+                claim,
+                wake,
+            };
+            workers.waiting.insert(place, waiting);
             place
         };
         let _place = Place { room: self, place };
         // Check now, because work may be ready and the log idle.
         self.wake(place);
         matches!(timeout_at(end, woken).await, Ok(Ok(())))
+    }
+
+    /// Takes the claim of the first worker that suits a submission. The worker waits until the guard is dropped.
+    pub fn claim_for(&self, submission: &Body) -> Option<(Command, ClaimInFlight<'_>)> {
+        let mut workers = self.workers();
+        workers.waiting.first_key_value()?;
+        let place = self.raft.read(|_, state| {
+            let takes = state.takers_of(submission)?;
+            let mut waiting = workers.waiting.iter();
+            let found = waiting.find(|(_, one)| one.claim.is_some() && takes(&one.worker));
+            found.map(|(place, _)| *place)
+        })?;
+        let waiting = workers.remove(place)?;
+        let (node, claim) = (waiting.worker.node, waiting.claim?);
+        let guard = ClaimInFlight {
+            room: self,
+            node,
+            _wake: waiting.wake,
+        };
+        Some((claim, guard))
     }
 
     /// Records that a worker has claimed or waits no longer, and offers the remaining jobs to others.
@@ -133,7 +163,7 @@ impl WaitingRoom {
         let asked = waiting.take(calls.last().map_or(0, |last| last + 1));
         let asked: Vec<u64> = asked.map(|(place, _)| *place).collect();
         for at in calls {
-            let Some(Waiting { worker, wake }) = workers.remove(asked[at]) else {
+            let Some(Waiting { worker, wake, .. }) = workers.remove(asked[at]) else {
                 continue;
             };
             // Do not wait for a claim from a worker that has disconnected.
@@ -157,5 +187,19 @@ struct Place<'a> {
 impl Drop for Place<'_> {
     fn drop(&mut self) {
         self.room.workers().remove(self.place);
+    }
+}
+
+/// A guard that ends a worker's wait, so that it looks for its grants.
+pub struct ClaimInFlight<'a> {
+    room: &'a WaitingRoom,
+    node: NodeId,
+    _wake: oneshot::Sender<()>,
+}
+
+impl Drop for ClaimInFlight<'_> {
+    fn drop(&mut self) {
+        // The worker may have called again meanwhile.
+        self.room.leave(self.node);
     }
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use riftmesh_base::{JobId, NodeId};
 
+use crate::command::Body;
 use crate::queue::job::class::Class;
 use crate::queue::job::{DeviceNeed, JobKind, JobPhase, StoredJob};
 use crate::state::State;
@@ -74,6 +75,30 @@ impl State {
         let needs = &job.spec.needs;
         let fits = needs.slots <= worker.slots && (worker.cuda || needs.device == DeviceNeed::Any);
         fits.then_some(job)
+    }
+
+    /// Returns a test for the workers that have room for the first job of a submission. Returns `None` for any other
+    /// command, and for a job that has to wait.
+    pub fn takers_of(&self, body: &Body) -> Option<impl Fn(&IdleWorker) -> bool + use<'_>> {
+        let (spec, terms) = match body {
+            Body::SubmitTasks { jobs, .. } => {
+                jobs.first().map(|job| (job.spec.clone(), &job.terms))?
+            }
+            Body::Submit(submission) => {
+                let request = &submission.jobs.first()?.request;
+                (request.spec.clone().into(), &request.terms)
+            }
+            _ => return None,
+        };
+        let class = Class::of(&spec, terms);
+        let is_ready = spec.after.is_empty() && spec.not_before <= self.now();
+        is_ready.then_some(move |worker: &IdleWorker| {
+            self.claimant(worker.node).is_some_and(|session| {
+                class.suits(session, &worker.kinds)
+                    && class.fits(session)
+                    && self.takes_task(session, &class)
+            })
+        })
     }
 
     /// Returns the positions in `waiting` of the first workers that are needed for the ready jobs. Workers in `called`

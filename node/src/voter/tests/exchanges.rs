@@ -132,7 +132,11 @@ async fn an_exchange_is_one_entry_and_waiting_is_none() {
     };
     let (lost, ()) = tokio::join!(worker.call(Vec::new()), later);
     let first = worker.exchange(Vec::new()).await.unwrap();
-    assert_eq!((first.jobs.len(), applied()), (3, idle + 2));
+    assert_eq!(
+        (first.jobs.len(), applied()),
+        (3, idle + 1),
+        "the claim shares the submission's entry"
+    );
     assert_eq!(first, lost.unwrap(), "a lost answer loses no grant");
 
     let mut endings: Vec<_> = first.jobs.iter().map(ending).collect();
@@ -140,7 +144,7 @@ async fn an_exchange_is_one_entry_and_waiting_is_none() {
     endings.insert(1, Body::TimedOut { job, token });
     let second = worker.exchange(endings).await.unwrap();
     assert_eq!(second.refused, [(1, Refusal::Fenced { job })]);
-    assert_eq!((second.jobs.len(), applied()), (3, idle + 3));
+    assert_eq!((second.jobs.len(), applied()), (3, idle + 2));
 
     worker.seen = FencingToken(u64::MAX);
     let ahead_of_the_log = worker.exchange(Vec::new()).await;

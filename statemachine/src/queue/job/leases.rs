@@ -193,15 +193,17 @@ impl State {
         }
     }
 
-    /// Returns the job of one of `kinds` that `node` would be granted first if it claimed some now.
-    pub fn work_for(&self, node: NodeId, kinds: &[JobKind]) -> Option<&StoredJob> {
+    /// Returns the session of `node`, unless its claims are granted nothing now.
+    pub(crate) fn claimant(&self, node: NodeId) -> Option<&Session> {
         let entry = self.nodes.roster.get(&node);
         let session = entry.filter(|entry| !entry.draining)?.session?;
         let session = self.nodes.sessions.get(&session)?;
-        if self.claim_limit(session) == 0 {
-            return None;
-        }
-        let (job, _) = self.next_for(session, &deduplicate(kinds))?;
+        (self.claim_limit(session) > 0).then_some(session)
+    }
+
+    /// Returns the job of one of `kinds` that `node` would be granted first if it claimed some now.
+    pub fn work_for(&self, node: NodeId, kinds: &[JobKind]) -> Option<&StoredJob> {
+        let (job, _) = self.next_for(self.claimant(node)?, &deduplicate(kinds))?;
         self.queue.get(job)
     }
 
