@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use crate::disk::Disk;
 use crate::error::OpenError;
+use crate::log_bound::LogSpans;
 use crate::mutants::{Mutant, as_applied, is_planted};
 use crate::types::{
     Entry, LogId, Membership, Replies, Snapshot, SnapshotBytes, SnapshotMeta, TypeConfig,
@@ -37,6 +38,7 @@ struct Shared {
     /// The highest applied index at which the state was too large for a snapshot, or zero.
     too_large: AtomicU64,
     feed: Feed,
+    spans: LogSpans,
     index: watch::Sender<LogIndex>,
     /// The instant at which a timestamped entry was last applied.
     stamped: Mutex<Instant>,
@@ -89,6 +91,7 @@ impl Applier {
             saved: Mutex::new(saved),
             too_large: AtomicU64::new(0),
             feed: Feed::new(index_of(saved)),
+            spans: LogSpans::new(index_of(saved)),
             index,
             stamped: Mutex::new(Instant::now()),
         })))
@@ -119,6 +122,11 @@ impl Applier {
     /// Returns the feed of state changes.
     pub fn feed(&self) -> &Feed {
         &self.0.feed
+    }
+
+    /// Returns the sizes of the applied entries.
+    pub fn spans(&self) -> &LogSpans {
+        &self.0.spans
     }
 
     /// Applies an entry from a stopped node's log.
@@ -178,6 +186,9 @@ impl Applier {
             None => (Vec::new(), Vec::new()),
         };
         applied.last = Some(entry.log_id);
+        if let EntryPayload::Normal(payload) = &entry.payload {
+            self.0.spans.add_entry(index, payload.0.len());
+        }
         if let EntryPayload::Membership(members) = entry.payload {
             applied.membership = Membership::new(Some(entry.log_id), members);
         }
@@ -194,6 +205,7 @@ impl Applier {
         if *saved > meta.last_log_id {
             return Ok(());
         }
+        self.0.spans.set_snapshot_bytes(image.0.len());
         let bytes = encode(&(&meta.last_log_id, &meta.last_membership));
         if !is_planted(Mutant::SnapshotNotDurable) {
             self.0.slot.save(&bytes, &image.0)?;

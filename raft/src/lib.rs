@@ -19,6 +19,7 @@ pub mod error;
 mod fast_failover;
 mod greeting;
 pub mod inspect;
+mod log_bound;
 mod log_store;
 pub mod lost_writes;
 pub mod members;

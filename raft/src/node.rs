@@ -24,6 +24,7 @@ use crate::epoch::Epoch;
 use crate::error::{MemberError, OpenError, ProposeError, ReadError};
 use crate::fast_failover;
 use crate::greeting;
+use crate::log_bound;
 use crate::log_store::LogStore;
 use crate::lost_writes::LostWriteRecord;
 use crate::members::Members;
@@ -155,6 +156,7 @@ impl RaftNode {
         });
         tokio::spawn(membership_actor.run(Arc::downgrade(&inner)));
         greeting::start(&inner);
+        log_bound::start(&inner);
         fast_failover::start(&inner);
         warm_connections::start(&inner);
         Ok(Self(inner))

@@ -14,6 +14,7 @@ use riftmesh_transport::memory::MemoryNetwork;
 use riftmesh_transport::{BoxFuture, Handler, Lane, Link as _, Peer, Refused};
 
 use crate::error::MemberError;
+use crate::log_bound::SPAN_BYTES;
 use crate::network::PART_BYTES;
 use crate::node::RaftNode;
 use crate::recovery;
@@ -229,4 +230,25 @@ async fn recovery_with_oversized_state_changes_nothing() {
     let before = recovery::holdings(&store).unwrap();
     recovery::recover(&store, NodeId(1), String::new(), 7).unwrap_err();
     assert_eq!(recovery::holdings(&store).unwrap(), before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_few_large_entries_are_purged() {
+    let group = Group::of(1, RaftTimings::default()).await;
+    let node = group.node(group.leader().await);
+    let mut ends = Vec::new();
+    for _span in 0..2 {
+        let mut last = LogIndex(0);
+        for _ in 0..SPAN_BYTES >> 20 {
+            // The state refuses such a payload, so it stays small.
+            last = group.propose(submit(1, 1 << 20)).await.0;
+        }
+        until("a snapshot", || {
+            node.status().snapshot.filter(|made| *made >= last)
+        })
+        .await;
+        ends.push(last);
+    }
+    let purged = until("a purge", || node.status().purged).await;
+    assert_eq!(purged, ends[0], "the latest span stays");
 }
