@@ -200,6 +200,9 @@ fn parse_and_run() -> Exit {
     if typed.len() < 2 {
         return help::welcome();
     }
+    if let Some(child) = job::child_command(&typed[1..]) {
+        return run_to_exit(Command::Job(child));
+    }
     let complete = match node::config_file::complete(Cli::command(), typed) {
         Ok(complete) => complete,
         Err(error) => {
@@ -207,11 +210,14 @@ fn parse_and_run() -> Exit {
             return Exit::Usage;
         }
     };
-    let cli = match parse(complete) {
-        Ok(cli) => cli,
-        Err(error) => return help::explain(&error),
-    };
-    match catch_fault(|| run(cli.command)).unwrap_or_else(|fault| Err(fault.into())) {
+    match parse(complete) {
+        Ok(cli) => run_to_exit(cli.command),
+        Err(error) => help::explain(&error),
+    }
+}
+
+fn run_to_exit(command: Command) -> Exit {
+    match catch_fault(|| run(command)).unwrap_or_else(|fault| Err(fault.into())) {
         Ok(exit) => exit,
         Err(error) => {
             eprint_line(&format!("error: {}", format_error_chain(&error)));

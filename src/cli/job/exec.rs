@@ -10,7 +10,7 @@ use riftmesh_selfplay::runner::warm::WarmSettings;
 use crate::cli::Exit;
 
 /// Options of `job exec`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct ExecArgs {
     /// Own this GPU and run assignments until stdin closes
     #[arg(long, requires = "kernels", value_parser = parse_gpu)]

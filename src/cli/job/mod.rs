@@ -109,6 +109,14 @@ Exit codes: 0 deleted, 1 there is no such task, or it has not ended, 3 no voter 
     Exec(exec::ExecArgs),
 }
 
+/// Recognises the commands that a node starts for its jobs. Building the parser would take longer than a short job.
+pub fn child_command(words: &[std::ffi::OsString]) -> Option<JobCommand> {
+    if words == ["job", "exec"] {
+        return Some(JobCommand::Exec(exec::ExecArgs::default()));
+    }
+    (words == ["job", "reap"]).then_some(JobCommand::Reap)
+}
+
 /// A kind of job on the command line.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum KindArg {
