@@ -24,9 +24,12 @@ def load(source: str) -> None:
             cl.register(getattr(module, member)())
         return
     path = Path(source).resolve()
-    sys.path.insert(0, str(path.parent))
-    # Under its own name it could hide a module that it imports itself.
-    spec = importlib.util.spec_from_file_location(f"riftmesh_task_{path.stem}", path)
+    # A process pool imports the file again by its own name, but that name must not hide another module.
+    is_free = path.stem.isidentifier() and path.stem not in sys.modules
+    if is_free and (other := importlib.util.find_spec(path.stem)) and other.origin:
+        is_free = Path(other.origin).resolve() == path
+    sys.path.insert(0 if is_free else len(sys.path), str(path.parent))
+    spec = importlib.util.spec_from_file_location(path.stem if is_free else f"riftmesh_task_{path.stem}", path)
     assert spec is not None and spec.loader is not None
     sys.modules[spec.name] = module = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(module)

@@ -87,13 +87,20 @@ class Array(Remote):
         return Job(self._watcher, self._transport.get(self._path, {"index": index}))
 
     def fetch(self, out: PathLike = ".") -> list[Path]:
-        """Downloads the output files of each member as it ends, into a subfolder that is named by its index."""
-        paths = []
+        """Downloads the output files of each member as it ends, into a subfolder that is named by its index.
+
+        If a member has failed, it raises that error at the end, unless the array returns its exceptions.
+        """
+        paths, failure = [], None
         for member in self._endings():
+            if member["status"] != "completed":
+                failure = failure or TaskError(f"{self}.{member['index']}", member["error"])
             if member.get("has_files"):
                 folder = Path(out).expanduser() / str(member["index"])
                 remote = Remote(self._transport, self.id, member["index"])
                 paths += remote._download(folder, lambda name: name != LARGE_RESULT)
+        if failure and not self._return_exceptions:
+            raise failure
         return paths
 
     def cancel(self) -> None:
@@ -105,7 +112,7 @@ class Array(Remote):
         self._change("retry")
 
     def _endings(self) -> Iterator[dict[str, Any]]:
-        seen, cursor = bytearray(self._count), 0
+        seen, cursor, cause = bytearray(self._count), 0, ""
         progress = _Progress(f"{self._task} {self}", self._progress)
         try:
             while True:
@@ -114,6 +121,8 @@ class Array(Remote):
                 for member in page["results"]:
                     if not seen[member["index"]]:
                         seen[member["index"]] = True
+                        if not cause and member["status"] != "completed":
+                            cause = f"{self}.{member['index']} failed first:\n{member['error'].rstrip()}\n"
                         yield member
                 if page["ended"]:
                     break
@@ -121,7 +130,7 @@ class Array(Remote):
         finally:
             progress.clear()
         if 0 in seen:
-            error = f"it has not run, because the array ended: {self.info()['note']}"
+            error = f"{cause}it has not run, because the array ended: {self.info()['note']}"
             yield from ({"index": n, "status": "error", "error": error} for n, has in enumerate(seen) if not has)
 
 

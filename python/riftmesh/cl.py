@@ -7,12 +7,13 @@ from .job import Remote
 from .worker import Fatal, current_job, task
 
 
-def _inside(folder: Path, name: str) -> str:
-    """A path of the old shared disk keeps only its last part."""
+def _inside(folder: Path, name: str, is_input: bool) -> str:
+    """A path of the old shared disk keeps only its last part, and so does an input that was sent under that."""
     path = PurePosixPath(name)
     if ".." in path.parts:
         raise Fatal(f"the path {name!r} leaves the job's folder")
-    inside = folder / (path.name if path.is_absolute() else path)
+    is_flat = path.is_absolute() or (is_input and not (folder / path).exists())
+    inside = folder / (path.name if is_flat else path)
     inside.parent.mkdir(parents=True, exist_ok=True)
     return str(inside)
 
@@ -25,7 +26,10 @@ def register(module: Any) -> None:
     async def run(**given: Any) -> Any:
         job = current_job()
         for key, folder in (("input_paths", job.input), ("output_paths", job.output)):
-            given[key] = [_inside(folder, name) for name in given.get(key, [])]
+            names = given.get(key, [])
+            given[key] = [_inside(folder, name, folder == job.input) for name in names]
+            if len(set(given[key])) < len(set(names)):
+                raise Fatal(f"two of the {key} have the same file name; give them relative paths")
         try:
             params = module.get_schema()(**given)
         except ValueError as error:

@@ -25,9 +25,9 @@ class Options(TypedDict, total=False):
     """What `submit` and `map` take beside the work. The names are those of `riftmesh job submit`."""
 
     name: str
-    after: Iterable[Remote | str]
+    after: Remote | str | Iterable[Remote | str]
     # Jobs whose output files become inputs: all files, or with a name only that one.
-    input_from: Iterable[Remote | str | tuple[Remote | str, str]]
+    input_from: Remote | str | Iterable[Remote | str | tuple[Remote | str, str]]
     priority: int
     slots: int
     device: str
@@ -43,6 +43,11 @@ class Options(TypedDict, total=False):
 def _duration(time: Time) -> str:
     seconds = time.total_seconds() if isinstance(time, timedelta) else time
     return seconds if isinstance(seconds, str) else f"{round(seconds * 1000)}ms"
+
+
+def _listed(given: Any) -> list[Any]:
+    """A name and an array can be iterated too, but mean one thing."""
+    return [given] if isinstance(given, str | Remote) else list(given or ())
 
 
 class Cluster:
@@ -76,7 +81,8 @@ class Cluster:
         return ",".join(node.address for node in self._transport.nodes)
 
     def close(self) -> None:
-        """Closes the connections. Jobs run on."""
+        """Closes the connections, and fails the futures that are open. Their jobs run on."""
+        self._watcher.close()
         self._transport.close()
 
     def submit(self, task: str, params: object = None, *, files: Files = (), **options: Unpack[Options]) -> Job:
@@ -110,7 +116,7 @@ class Cluster:
             array["item_files"] = upload(self._transport, tenant, own)
         array["items_upload"] = upload_items(self._transport, tenant, items)
         if array["items_upload"]["count"] == 0:
-            raise ValueError("there are no items")
+            raise ValueError("there are no items, and an array needs at least one member")
         record = self._submit(task, params, files, options, array)
         return Array(self._watcher, record, ordered, return_exceptions, progress)
 
@@ -174,8 +180,9 @@ class Cluster:
         for key in ("time_limit", "backoff", "keep"):
             if text.get(key) is not None:
                 text[key] = _duration(text[key])
-        text["after"] = [str(job) for job in options.get("after", ())]
-        sources = (one if isinstance(one, tuple) else (one, None) for one in options.get("input_from", ()))
+        text["after"] = [str(job) for job in _listed(options.get("after"))]
+        text["labels"] = _listed(options.get("labels"))
+        sources = (one if isinstance(one, tuple) else (one, None) for one in _listed(options.get("input_from")))
         text["input_from"] = [{"job": str(job), "name": name} for job, name in sources]
         if inputs := list(named(files)):
             text["input"] = upload(self._transport, options.get("tenant"), inputs)

@@ -13,12 +13,13 @@ from typing import Any
 
 from ._files import PathLike, download
 from ._http import Transport
-from .errors import Refused, RiftmeshError, TaskError
+from .errors import Refused, RiftmeshError, TaskError, Unavailable
 from .worker import LARGE_RESULT
 
 WAIT_SECONDS = 30.0
-# A job that is submitted during one of the watcher's requests waits for the next.
-WATCH_SECONDS = 0.1
+# A job that is submitted during one of the watcher's requests waits for the next. So they are short while jobs are
+# being submitted, and grow afterwards, to spare the key's rate limit.
+WATCH_SECONDS_MIN, WATCH_SECONDS_MAX = 0.1, 2.0
 WATCHED_MAX = 1000
 
 
@@ -140,7 +141,15 @@ class Job(Remote, Future[Any]):
         try:
             if record["status"] == "error":
                 raise TaskError(str(self), record["error"] or record["note"])
-            value = self._decode(self._value(record["result"]))
+            value = self._value(record["result"])
+        except Unavailable:
+            # The result is still there, so the future stays open.
+            raise
+        except Exception as error:
+            self._fail(error)
+            return
+        try:
+            value = self._decode(value)
         except Exception as error:
             self._fail(error)
             return
@@ -160,10 +169,19 @@ class Watcher:
         self._lock = threading.Lock()
         self._jobs: list[Job] = []
         self._is_running = False
+        self._added = 0.0
+
+    def close(self) -> None:
+        """Fails the open futures, which nothing would end any more. Their jobs run on."""
+        with self._lock:
+            jobs, self._jobs = self._jobs, []
+        for job in jobs:
+            job._fail(RiftmeshError(f"the client was closed before {job} had ended"))
 
     def add(self, job: Job) -> None:
         with self._lock:
             self._jobs.append(job)
+            self._added = time.monotonic()
             if not self._is_running:
                 self._is_running = True
                 threading.Thread(target=self._run, name="riftmesh-watcher", daemon=True).start()
@@ -177,10 +195,14 @@ class Watcher:
                 jobs = [job for job in self._jobs if not job._is_awaited]
                 if not self._is_running:
                     return
+            wait = min(WATCH_SECONDS_MIN + (time.monotonic() - self._added) / 4, WATCH_SECONDS_MAX)
             for start in range(0, len(jobs), WATCHED_MAX):
                 some = jobs[start : start + WATCHED_MAX]
                 try:
-                    self._look(some, 0 if start else WATCH_SECONDS)
+                    self._look(some, 0 if start else wait)
+                except Unavailable:
+                    # The jobs outlast an outage, and so do their futures.
+                    break
                 except Exception as error:
                     for job in some:
                         job._fail(error)
@@ -191,7 +213,10 @@ class Watcher:
         ended, unknown = {record["id"]: record for record in answer["ended"]}, set(answer["unknown"])
         for job in jobs:
             if job.index is not None:
-                job._settle(job.info(0 if ids else wait / len(jobs)))
+                try:
+                    job._settle(job.info(0 if ids else wait / len(jobs)))
+                except Refused as error:
+                    job._fail(error)
             elif job.id in ended:
                 job._settle(ended[job.id])
             elif job.id in unknown:

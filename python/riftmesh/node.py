@@ -48,7 +48,11 @@ def _tables(sources: list[str]) -> dict[str, str]:
     }
 
 
-def _stop(process: subprocess.Popen[bytes], folder: Path) -> None:
+def _stop(process: subprocess.Popen[bytes], folder: Path, owner: int) -> None:
+    # A forked child may hold the node's stdin open, or end first and run this too.
+    if os.getpid() != owner:
+        return
+    process.terminate()
     process.communicate()
     shutil.rmtree(folder, ignore_errors=True)
 
@@ -66,7 +70,7 @@ class LocalCluster(Cluster):
             process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log, start_new_session=True)
         super().__init__(address)
         # Jobs keep the transport, so the node lives for as long as they do.
-        self._stop = weakref.finalize(self._transport, _stop, process, folder)
+        self._stop = weakref.finalize(self._transport, _stop, process, folder, os.getpid())
         # The variable's key belongs to another cluster.
         self._transport.key = ""
         deadline = time.monotonic() + START_SECONDS

@@ -113,7 +113,11 @@ def _call(function: Callable[..., Any], description: dict[str, Any]) -> Any:
 
 def _answer(function: Callable[..., Any], job: RunningJob, description: dict[str, Any]) -> bytes:
     try:
-        result = encode(_call(function, description))
+        value = _call(function, description)
+        try:
+            result = encode(value)
+        except (TypeError, ValueError) as error:
+            raise Fatal(f"cannot send the result: {error}") from None
         if len(result) > RESULT_BYTES_MAX:
             (job.output / LARGE_RESULT).write_bytes(result)
             result = encode({"$file": LARGE_RESULT})
@@ -124,7 +128,7 @@ def _answer(function: Callable[..., Any], job: RunningJob, description: dict[str
             frames = frames.tb_next
         text = "".join(traceback.format_exception(type(error), error, frames))
         text = text[-RESULT_BYTES_MAX:].encode(errors="backslashreplace").decode()
-        # Without a frame of the user's, the arguments or the result are wrong, and will be again.
+        # Without a frame of the user's, the arguments are wrong, and will be again.
         return encode({"error": text, "retry": frames is not None and not isinstance(error, Fatal)})
 
 
