@@ -147,11 +147,17 @@ pub const LOG_TEXT_BYTES_MAX: usize = 2 << 10;
 pub const MEMBERS_MAX: u32 = 10_000_000;
 /// The number of failed members beyond which any array stops.
 pub const ARRAY_FAILS_MAX: u32 = 100_000;
-/// The time after which an array goes behind the jobs of its priority that have come since.
-pub const ARRAY_TURN: Millis = Millis(1_000);
+/// The shortest turn of an array, after which it goes behind the jobs of its priority that have come since.
+pub const ARRAY_TURN_MIN: Millis = Millis(1_000);
+/// The longest turn of an array.
+pub const ARRAY_TURN_MAX: Millis = Millis(60_000);
+/// An array's results are not worth a file up to this size.
+pub const UNPAGED_BYTES_MIN: u64 = 16 << 10;
 /// An array pauses while it has this many bytes of results in the state.
 pub const UNPAGED_BYTES_MAX: u64 = 8 << 20;
-/// Tasks are refused while the finished ones and the arrays' results take this many bytes in the state.
+/// The number of deleted tasks whose names and tenants are remembered.
+pub const DELETED_TASKS_KEPT: usize = 1_024;
+/// Finished tasks go early while they and the arrays' results take more bytes than this in the state.
 pub const KEPT_BYTES_MAX: u64 = 64 << 20;
 /// The time for which an upload stays that no job names.
 pub const UPLOAD_LEASE: Millis = Millis::from_secs(24 * 3_600);

@@ -20,6 +20,9 @@ use riftmesh_statemachine::task::{
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::{Batch, Body, Command, Effect, Reply, State};
 
+#[path = "arrays/sharing.rs"]
+mod sharing;
+
 const FIRST: JobId = JobId(1);
 
 struct Cluster {
@@ -219,11 +222,13 @@ fn a_long_array_lets_later_jobs_pass() {
     cluster.after(Millis::from_secs(3_600), Body::Tick);
     cluster.submit(task(TaskSetup::default()));
     cluster.after(Millis(1), Body::Tick);
-    let jobs = cluster
-        .claim(1, 0)
-        .into_iter()
-        .map(|granted| granted.grant.job.0);
-    assert!(jobs.eq([2, 102]));
+    let ids = |grants: Vec<GrantedJob>| grants.into_iter().map(|granted| granted.grant.job.0);
+    assert!(
+        ids(cluster.claim(1, 0)).eq([2, 3]),
+        "waiting has not used up its turn"
+    );
+    cluster.after(Millis::from_secs(60), Body::Tick);
+    assert!(ids(cluster.claim(2, 0)).eq([4, 102]));
 }
 
 #[test]
@@ -355,7 +360,7 @@ fn results_move_to_pages_whose_bytes_are_pinned() {
         (2, 3, (0, 1))
     );
     let hashes = [BlobHash::of(&bytes).short(), cluster.state.hash().short()];
-    assert_eq!(hashes, ["395929e6", "091ea7bf"]);
+    assert_eq!(hashes, ["395929e6", "26e4a4a1"]);
 }
 
 proptest! {

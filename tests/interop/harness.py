@@ -72,7 +72,7 @@ def riftmesh(*args: str | Path) -> str:
 def task_options(directory: Path) -> tuple[str, Path]:
     """Returns the options with which a node offers the tasks of the tests."""
     tables = ['shell = { command = ["sh", "input/run.sh"], disk-limit = "64MiB" }', 'quiet.command = ["true"]']
-    sources = dict.fromkeys(("echo", "odd", "resume", "snoop", "python"), "tests/interop/worker_tasks.py")
+    sources = dict.fromkeys(("echo", "odd", "resume", "snoop", "pool", "python"), "tests/interop/worker_tasks.py")
     for name, source in {**sources, "resize": "examples/pictures.py"}.items():
         command, path = json.dumps([sys.executable, "-m", "riftmesh", str(ROOT / source)]), ROOT / "python"
         tables.append(f'{name} = {{ command = {command}, warm = true, env.PYTHONPATH = "{path}" }}')

@@ -107,6 +107,38 @@ def test_an_array_is_found_by_its_name_and_retries_its_failures(cluster, tmp_pat
         odd(7)
 
 
+def test_a_failed_array_shows_its_latest_cause(nodes, cluster, tmp_path):
+    script = b"grep -q '\"index\":0' job.json && sleep 600; cat job.json; exit 1"
+    array = cluster.map("shell", range(2), files={"run.sh": script}, attempts=1, max_fails=0)
+    for read in (list, lambda array: array.fetch(tmp_path)):
+        with pytest.raises(riftmesh.TaskError, match="exited with code 1"):
+            read(array)
+    wait_for("its members' end", lambda: array.info()["array"]["processing"] == 0)
+    array.retry()
+    assert array.info(60)["state"] == "dead"
+    (failure,) = nodes[0].ask(f"/v1/tasks/{array}/results")["results"]
+    assert failure["error"] == array.member(1).exception().traceback
+
+
+def test_ordinary_python_works(cluster):
+    array = cluster.map("echo", [1])
+    assert cluster.submit("pool", after=array).result(TIMEOUT_SECONDS) == [2, 4]
+    unsendable = cluster.submit("echo", "set", after=array.id, backoff="1h")
+    assert "set is not JSON" in str(unsendable.exception(TIMEOUT_SECONDS))
+
+
+def test_a_future_outlasts_an_outage(cluster, monkeypatch):
+    post, outages = cluster._transport.post, [riftmesh.Unavailable("no voter answers")] * 2
+
+    def unreliable(path, *rest):
+        if path == "/v1/tasks/wait" and outages:
+            raise outages.pop()
+        return post(path, *rest)
+
+    monkeypatch.setattr(cluster._transport, "post", unreliable)
+    assert (shell(cluster, "sleep 1").exception(TIMEOUT_SECONDS), outages) == (None, [])
+
+
 def test_old_results_are_read_from_files(cluster):
     items = [f"{n:01000}" for n in range(2500)]
     array = cluster.map("echo", items)
@@ -156,6 +188,23 @@ def test_no_process_outlives_its_job(cluster):
     job = shell(cluster, ESCAPE, time_limit=1)
     assert "time limit" in str(job.exception(TIMEOUT_SECONDS))
     assert not is_alive(escaped_process(job))
+
+
+def test_no_program_outlives_its_reaper(cluster):
+    job = shell(cluster, "sleep 600 & echo $PPID $!; wait")
+    reaper, child = map(int, next(text for text in job.logs(follow=True) if text).split())
+    os.kill(reaper, signal.SIGKILL)
+    assert "was killed" in str(job.exception(TIMEOUT_SECONDS))
+    wait_for("the end of its child", lambda: not is_alive(child))
+
+
+def test_the_child_of_a_shell_saves_its_state_when_it_is_preempted(cluster):
+    child = "trap 'sleep 1; echo whole > state/a; exit' TERM; echo ready; while :; do sleep 1; done"
+    job = shell(cluster, f'cat state/a 2>&- && exit; sh -c "{child}"; exit 1', gives_way=True, slots=2)
+    next(text for text in job.logs(follow=True) if text)
+    cluster.submit("echo", priority=200).result(TIMEOUT_SECONDS)
+    job.result(TIMEOUT_SECONDS)
+    assert "".join(job.logs()) == "whole\n"
 
 
 def test_a_tenant_sees_only_its_own(nodes, cluster):
@@ -217,7 +266,10 @@ def test_a_webhook_and_a_file_get_events_in_order(nodes, cluster, tmp_path):
     threading.Thread(target=server.serve_forever, daemon=True).start()
     lines, once = tmp_path / "events.jsonl", ("events", "publish", "--once", "--task", "quiet", "--position")
     nodes[0].run(*once, tmp_path / "file", "--jsonl", lines)
-    cluster.submit("quiet").result()
+    job = cluster.submit("quiet")
+    job.result()
+    # The record goes before its events are stored.
+    job.delete()
     wait_for(
         "three lines",
         lambda: nodes[0].run(*once, tmp_path / "file", "--jsonl", lines) or lines.read_text().count("\n") == 3,

@@ -1,5 +1,6 @@
 """The tasks that test_tasks.py offers."""
 
+import multiprocessing
 import os
 import socket
 import time
@@ -13,7 +14,7 @@ def echo(value=None, **rest):
     print("a stray line")
     if value == "crash":
         os.abort()
-    return rest or value
+    return {1} if value == "set" else rest or value
 
 
 @riftmesh.task("odd")
@@ -51,3 +52,13 @@ def snoop(paths, port):
         "connected": works(socket.create_connection, ("127.0.0.1", port)),
         "variables": sorted(os.environ),
     }
+
+
+def double(number):
+    return 2 * number
+
+
+@riftmesh.task("pool")
+def pool():
+    with multiprocessing.get_context("spawn").Pool(1) as processes:
+        return processes.map(double, [1, 2])

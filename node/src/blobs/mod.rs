@@ -9,6 +9,7 @@ mod gather;
 mod inventory;
 pub(crate) mod keeper;
 mod placement;
+mod recent;
 pub(crate) mod scrub;
 pub mod survey;
 #[cfg(test)]
@@ -32,6 +33,7 @@ use tokio::sync::Semaphore;
 use crate::protocol::Holder;
 
 pub use self::download::BorrowedBlob;
+pub use self::recent::RecentFiles;
 pub use self::uploads::NewFiles;
 use crate::gossip::SharedMesh;
 

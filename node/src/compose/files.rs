@@ -29,7 +29,7 @@ impl Parts {
             node: self.node,
             client: clients.make(),
         };
-        let (policy, policies) = watch::channel(None);
+        let (policy, policies) = (self.file_policy.clone(), self.file_policy.subscribe());
         let config = KeeperConfig {
             record: self.record(),
             dir: dir.clone(),

@@ -54,6 +54,7 @@ use crate::http::files::FileHandler;
 use crate::http::mesh::MeshHandler;
 use crate::logging::recent as recent_log;
 use crate::metrics::node::NodeMetrics;
+use crate::protocol::files::FilePolicy;
 use crate::queries::forward::QueryForwarder;
 use crate::queries::inspector::{InspectedService, Inspector};
 use crate::settings::SettingRegistry;
@@ -113,6 +114,8 @@ pub(super) struct Parts {
     pub blobs: Arc<BlobAccess>,
     /// The devices that run this node's jobs.
     pub devices: Arc<WorkerDevices>,
+    /// The cluster's settings for files, once the keeper has fetched them.
+    pub file_policy: watch::Sender<Option<FilePolicy>>,
     pub consensus: Handle,
     pub work: Handle,
     pub tasks: Tasks,
@@ -219,6 +222,7 @@ pub async fn start(
         mesh_handler,
         blobs,
         devices,
+        file_policy: watch::Sender::new(None),
         consensus,
         work: work.clone(),
         tasks: tasks.clone(),

@@ -38,6 +38,7 @@ impl Parts {
             dir: absolute(self.data.path())?,
             hide: secrets.map(absolute).collect::<Result<_, _>>()?,
             keyless_port: config.http.port(),
+            policy: self.file_policy.subscribe(),
         };
         let (blobs, logs) = (Arc::clone(&self.blobs), self.inspector.task_logs.clone());
         Ok(Some(Arc::new(Programs::new(
@@ -59,6 +60,7 @@ impl Parts {
             inspector: Arc::clone(&self.inspector),
             events: TaskEventLog::new(self.data.path()),
             uploads: Semaphore::new(tasks::UPLOADS_AT_ONCE),
+            recent: tasks::RecentReads::default(),
         }))
     }
 }

@@ -97,6 +97,11 @@ impl Recording {
         if up_to.epoch != epoch {
             // A forced recovery may reuse the indexes of entries that it dropped.
             up_to.index = up_to.index.min(*sources.raft.applied().borrow());
+            if stored.is_some()
+                && let Err(error) = sources.task_log.cut_after(up_to.index)
+            {
+                tracing::warn!(%error, "cannot shorten the events of tasks; the next ones may be missing");
+            }
         }
         let text = format!("{node} started");
         let started = StoredEvent {

@@ -79,21 +79,17 @@ pub fn task_events(
             Effect::JobCancelled { job } => (job, TaskEventKind::Cancelled),
             _ => return None,
         };
-        let member = state.member_of(job);
-        let record = member
-            .map(|(array, _)| array)
-            .or_else(|| state.job_record(job).filter(|job| job.is_kept()))?;
+        let label = state.task_label(job)?;
         let id = EventId {
             index,
             effects: Some(place + 1),
         };
-        let named = TaskRef::new(record.id, member.map(|(_, index)| index.into()));
+        let named = TaskRef::new(label.job, label.index_of(job));
         let mut event = TaskEvent::new(id, kind, named, time);
-        event.task = record.spec.task.name()?.to_owned();
-        event.tenant.clone_from(&record.terms.tenant);
-        if member.is_none() {
-            event.array = array_counts(state, record);
-        }
+        (event.task, event.tenant) = (label.task, label.tenant);
+        event.array = state
+            .job_record(job)
+            .and_then(|record| array_counts(state, record));
         if matches!(kind, TaskEventKind::Retrying | TaskEventKind::Failed) {
             event.error = last_error(state, job);
         }
@@ -147,6 +143,22 @@ impl TaskEventLog {
             bytes.push(b'\n');
         }
         self.0.append(&bytes)
+    }
+
+    /// Removes the events of the entries after `index`, which a forced recovery may have dropped.
+    pub fn cut_after(&self, index: LogIndex) -> io::Result<()> {
+        for file in self.0.files()?.iter().rev() {
+            let bytes = self.0.read(file, file.start, file.end - file.start)?;
+            let lines = bytes.split_inclusive(|byte| *byte == b'\n');
+            let kept =
+                lines.take_while(|line| decode(line).is_none_or(|line| line.id().index <= index));
+            let kept: usize = kept.map(<[u8]>::len).sum();
+            self.0.truncate(file, kept as u64)?;
+            if kept > 0 {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the next events after a position, of those that are `wanted`.
@@ -240,6 +252,18 @@ mod tests {
         let golden = r#"[{"event":{"id":"3.1","type":"completed","job":"j3","index":null,"task":"","tenant":"","status":"completed","progress":100,"timestamp":7,"error":null,"array":null}},{"gap":"4.1"}]"#;
         let lines = [event(3), TaskEventLine::Gap(id(4))];
         assert_eq!(serde_json::to_string(&lines).unwrap(), golden);
+    }
+
+    #[test]
+    fn indexes_can_be_used_again_after_a_cut() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut log = TaskEventLog::new(dir.path());
+        log.0.file_bytes = 1_000;
+        log.append(&Vec::from_iter((1..=30).map(event))).unwrap();
+        log.cut_after(LogIndex(2)).unwrap();
+        log.append(&[event(4)]).unwrap();
+        let events = log.page(id(0), 100, |_| true).unwrap().events;
+        assert!(events.iter().map(|event| event.job.0).eq([1, 2, 4]));
     }
 
     #[test]

@@ -84,6 +84,15 @@ impl RotatedFile {
         Ok(lines)
     }
 
+    /// Shortens the newest file to `bytes`, or removes it if that is zero.
+    pub fn truncate(&self, file: &Range<u64>, bytes: u64) -> io::Result<()> {
+        let path = self.path(file.start);
+        match bytes {
+            0 => fs::remove_file(path),
+            _ => File::options().write(true).open(path)?.set_len(bytes),
+        }
+    }
+
     fn open_newest(&self) -> io::Result<File> {
         // Do not create parents: a data directory that was deleted must stay so.
         if !self.dir.is_dir() {

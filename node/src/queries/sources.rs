@@ -269,7 +269,7 @@ impl Sources {
             })?;
             let (task, phase) = (&record.spec.task, record.state.phase());
             let rendered = record.rendered();
-            let rendered = rendered.ok_or_else(|| format!("{job} ({task}, {phase}) has no form in this API"));
+            let rendered = rendered.ok_or_else(|| format!("{job} ({task}, {phase}) is a task; ask a voter about it, with a key of its tenant"));
             rendered.map(|record| records::job(state, record))
         });
         found.map_err(AnswerError::NotFound)

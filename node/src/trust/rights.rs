@@ -23,7 +23,8 @@ declare! {
     const STRICT: Setting<bool> = Setting::new("keys.strict", false);
     /// Lets keys with the scope `submit` use the task `python`, and so run any code on the workers that offer it.
     const MAY_RUN_PYTHON: Setting<bool> = Setting::new("keys.python", false);
-    /// The size of the inputs, outputs and logs of each tenant's tasks. Copies do not count.
+    /// The size of the inputs, outputs and logs of each tenant's tasks. Copies do not count. Until it is set, a tenant
+    /// also gets at most half of the stores' room.
     const QUOTA: Setting<Mebibytes> = Setting::new("tasks.quota-mib", Mebibytes(102_400));
 }
 
@@ -32,7 +33,15 @@ const PYTHON_TASK: &str = "python";
 
 /// Returns the bytes that each tenant's files may take.
 pub fn task_quota(state: &State) -> u64 {
-    QUOTA.read_or_default(state).0.saturating_mul(1 << 20)
+    let quota = QUOTA.read_or_default(state).0.saturating_mul(1 << 20);
+    let table = state.file_table();
+    let copies = table.stores().count().min(2) as u64;
+    if state.setting(QUOTA.key).is_some() || copies == 0 {
+        // The largest value would mean a page of results, which has no limits.
+        return quota.min(u64::MAX - 1);
+    }
+    let budgets = table.stores().map(|(_, offer)| offer.budget);
+    quota.min(budgets.fold(0, u64::saturating_add) / copies / 2)
 }
 
 /// True if workers that joined with a token may give orders without a key. An invalid value denies it.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use riftmesh_base::JobId;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
+use riftmesh_statemachine::bounds::UNPAGED_BYTES_MIN;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::task::{TaskVerb, Uploader, encode_page};
 use tokio::time::sleep;
@@ -17,8 +18,8 @@ use crate::tasks::leadership::Leadership;
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The estimated size of a full page. A running array keeps as much again in the state, for the clients that follow it.
 const PAGE_BYTES: u64 = 1 << 20;
-/// An array that has ended may keep this much in the state.
-const REST_BYTES_MAX: u64 = 16 << 10;
+/// The results of all arrays in the state, beyond which pages are stored before they are full.
+const TOTAL_BYTES_MAX: u64 = 8 << 20;
 
 /// The leader's task that stores results.
 pub struct ResultPager {
@@ -89,12 +90,14 @@ impl ResultPager {
 fn due_arrays(state: &State) -> Vec<JobId> {
     let large = state
         .arrays()
-        .filter(|(_, run)| run.unpaged_bytes > REST_BYTES_MAX);
-    let due = large.filter(|(array, run)| {
+        .filter(|(_, run)| run.unpaged_bytes > UNPAGED_BYTES_MIN);
+    let large = Vec::from_iter(large);
+    let total: u64 = large.iter().map(|(_, run)| run.unpaged_bytes).sum();
+    let due = large.into_iter().filter(|(array, run)| {
         let has_ended = state
             .job_record(*array)
             .is_some_and(|job| job.state.phase().is_final());
-        has_ended || run.unpaged_bytes >= 2 * PAGE_BYTES
+        has_ended || run.unpaged_bytes >= 2 * PAGE_BYTES || total > TOTAL_BYTES_MAX
     });
     due.map(|(array, _)| array).collect()
 }

@@ -68,14 +68,12 @@ impl Endings {
                 continue;
             };
             let (job, token) = (ending.job, ending.token);
-            let retry = match refusal {
-                Refusal::Full { .. } if !ending.is_substitute => true,
-                Refusal::Invalid(_) | Refusal::Conflict(_) if !ending.is_substitute => false,
-                _ => {
-                    tracing::info!(%job, %refusal, "the job's outcome was not recorded");
-                    continue;
-                }
-            };
+            let is_over = matches!(refusal, Refusal::Fenced { .. } | Refusal::SessionOver(_));
+            if is_over || ending.is_substitute {
+                tracing::info!(%job, %refusal, "the job's outcome was not recorded");
+                continue;
+            }
+            let retry = !matches!(refusal, Refusal::Invalid(_) | Refusal::Conflict(_));
             let error = truncate(format!("the outcome was refused: {refusal}"));
             tracing::warn!(%job, why = error, "the attempt has failed");
             let body = Body::Fail {
@@ -117,6 +115,17 @@ mod tests {
         assert_eq!(endings.send(), first);
         endings.answered(Vec::new());
         assert_eq!(endings.send().len(), 2);
+    }
+
+    #[test]
+    fn a_job_whose_upload_is_gone_runs_again() {
+        let mut endings = with_jobs(1);
+        endings.send();
+        endings.answered(vec![(0, Refusal::Unknown("upload".to_owned()))]);
+        assert!(matches!(
+            endings.send()[..],
+            [Body::Fail { retry: true, .. }]
+        ));
     }
 
     #[test]

@@ -32,7 +32,7 @@ use std::time::Duration;
 use riftmesh_base::limits::KEEPALIVE_EVERY;
 use riftmesh_base::{Millis, SessionId};
 use riftmesh_statemachine::command::{Body, Loss};
-use riftmesh_statemachine::job::{GrantedJob, JobKind, JobOwner};
+use riftmesh_statemachine::job::{DeviceNeed, GrantedJob, JobKind, JobOwner};
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::roster::NodeRecord;
 use riftmesh_statemachine::terms::Offer;
@@ -262,6 +262,7 @@ impl WorkerAgent {
                 }
                 _ = beat.tick() => {
                     session.give_back_waiting(|_| false);
+                    self.config.programs.iter().for_each(|programs| programs.pool.end_expired());
                     if beats.is_empty() {
                         beats.spawn(Beat::send(Arc::clone(&self.session_client), session.id, session.held()));
                     }
@@ -387,12 +388,13 @@ impl WorkerAgent {
             .config
             .devices
             .bind(grant.token, &grant.spec, is_planned, now);
-        if let Some(programs) = self
-            .config
-            .programs
-            .as_ref()
-            .filter(|_| grant.spec.setup.is_some())
-        {
+        let programs = self.config.programs.as_ref();
+        if let Some(programs) = programs.filter(|_| grant.spec.needs.device == DeviceNeed::Cuda) {
+            programs
+                .pool
+                .clear_gpu(device.name(), grant.spec.task.name());
+        }
+        if let Some(programs) = programs.filter(|_| grant.spec.setup.is_some()) {
             tracing::debug!(job = %grant.job, task = grant.spec.task.name(), "granted");
             return Box::pin(Arc::clone(programs).run(granted, device, signalled));
         }

@@ -108,8 +108,8 @@ impl State {
         called: impl Iterator<Item = &'a IdleWorker>,
         waiting: impl Iterator<Item = &'a IdleWorker>,
     ) -> Vec<usize> {
-        let ready = usize::try_from(self.jobs_in(JobPhase::Ready)).unwrap_or(usize::MAX);
-        let (mut taken, mut taken_of) = (0, BTreeMap::new());
+        let mut ready = usize::try_from(self.jobs_in(JobPhase::Ready)).unwrap_or(usize::MAX);
+        let (mut taken, mut left_of) = (0, BTreeMap::new());
         let mut calls = Vec::new();
         let called = called.map(|worker| (None, worker));
         let waiting = waiting.enumerate().map(|(at, worker)| (Some(at), worker));
@@ -121,11 +121,15 @@ impl State {
                 continue;
             };
             let class = self.queue.class(job);
-            let ready_of = self.queue.ready_of(&class);
-            let taken_of = taken_of.entry(class).or_insert(0);
-            let takes = worker.takes(job).min(ready_of - *taken_of);
+            let left = left_of.entry(class).or_insert_with_key(|class| {
+                // An array is one ready job that stands for all its members.
+                let members = self.pending_members(job).unwrap_or(1).saturating_sub(1);
+                ready += members;
+                self.queue.ready_of(class) + members
+            });
+            let takes = worker.takes(job).min(*left);
             if takes > 0 {
-                *taken_of += takes;
+                *left -= takes;
                 taken += takes;
                 calls.extend(place);
             }

@@ -22,7 +22,7 @@ pub fn unenforced() -> Option<&'static str> {
     let files = required().handle_access(AccessFs::from_all(FILES_ABI));
     if files.and_then(Ruleset::create).is_err() {
         Some(
-            "reach the node's key and its port without keys; Linux 6.7 with Landlock prevents both",
+            "reach the node's key and its port without keys; Linux 6.7 with Landlock prevents both, unless a filter of system calls forbids it",
         )
     } else if required().handle_access(AccessNet::ConnectTcp).is_err() {
         Some("use the node's port without keys; Linux 6.7 prevents that")

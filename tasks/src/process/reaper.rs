@@ -1,12 +1,14 @@
 //! The reaper's side. It starts the program on request, again and again, and leaves no descendant behind.
 
+use std::ffi::CStr;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use rustix::process::{
-    Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, set_child_subreaper, wait,
+    Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, set_child_subreaper,
+    setsid, test_kill_process_group, wait,
 };
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
@@ -15,6 +17,11 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::confine::confine;
 use super::{Launch, Order, Report, Workspace, line};
 
+/// The reaper's name among the processes. `pkill -9 riftmesh` must leave it to clean up.
+pub const NAME: &CStr = c"task-reaper";
+/// The places of two fields in a process's `stat`, counted from the one after its name.
+const PARENT: usize = 1;
+const SESSION: usize = 3;
 /// The descriptor on which a program finds its channel.
 const CHANNEL: i32 = 3;
 
@@ -23,6 +30,9 @@ const CHANNEL: i32 = 3;
 /// # Errors
 /// Fails if the streams are not those that a [`ProgramSlot`](super::ProgramSlot) sets up.
 pub fn run() -> io::Result<()> {
+    // Ctrl-C is for the node alone, and the session marks the program's processes if this one is killed.
+    setsid()?;
+    rustix::thread::set_name(NAME)?;
     // Descriptors that the node has inherited must not reach the program.
     for inherited in CHANNEL..1_024 {
         nix::unistd::close(inherited).ok();
@@ -44,7 +54,7 @@ async fn serve() -> io::Result<()> {
     let (orders, mut reports) = UnixStream::from_std(control)?.into_split();
     let mut orders = BufReader::new(orders).lines();
     let mut children = signal(SignalKind::child())?;
-    // `pkill riftmesh` must stop the node first, and this process only through that.
+    // A signal to all processes must stop the node first, and this process only through that.
     let _ignored = (
         signal(SignalKind::terminate())?,
         signal(SignalKind::interrupt())?,
@@ -54,7 +64,7 @@ async fn serve() -> io::Result<()> {
     };
     let launch: Launch = serde_json::from_str(&launch)?;
     let confined = confine(&launch).map_err(|error| format!("cannot confine the program: {error}"));
-    let mut program = None;
+    let mut program: Option<Program> = None;
     loop {
         let report = tokio::select! {
             order = orders.next_line() => match order? {
@@ -62,11 +72,11 @@ async fn serve() -> io::Result<()> {
                 Some(order) => match serde_json::from_str(&order)? {
                     Order::Start => {
                         let started = confined.clone().and_then(|()| start(&launch));
-                        program = started.as_ref().ok().copied();
+                        program = started.as_ref().ok().copied().map(Program::new);
                         started.err().map(Report::CannotStart)
                     }
-                    Order::Terminate => send(program, Signal::TERM),
-                    Order::Kill => send(program, Signal::KILL),
+                    Order::Terminate => send(&mut program, Signal::TERM),
+                    Order::Kill => send(&mut program, Signal::KILL),
                 },
             },
             _ = children.recv() => reap(&mut program),
@@ -95,54 +105,87 @@ fn start(launch: &Launch) -> Result<Pid, String> {
     Ok(Pid::from_child(&child))
 }
 
-fn send(program: Option<Pid>, signal: Signal) -> Option<Report> {
-    // The program may have left its group, and may have ended just now.
-    let program = program?;
-    if kill_process_group(program, signal).is_err() || signal == Signal::KILL {
-        kill_process(program, signal).ok();
-    }
-    None
+/// A program whose end has not been reported.
+struct Program {
+    pid: Pid,
+    /// True from SIGTERM until SIGKILL.
+    is_stopping: bool,
+    end: Option<Report>,
 }
 
-/// Collects the children that have ended. If the program is among them, it ends all others too.
-fn reap(program: &mut Option<Pid>) -> Option<Report> {
+impl Program {
+    fn new(pid: Pid) -> Self {
+        Self {
+            pid,
+            is_stopping: false,
+            end: None,
+        }
+    }
+
+    /// A shell dies of SIGTERM at once, while the command that it has started still saves its work.
+    fn is_over(&self) -> bool {
+        self.end.is_some() && !(self.is_stopping && test_kill_process_group(self.pid).is_ok())
+    }
+}
+
+fn send(program: &mut Option<Program>, signal: Signal) -> Option<Report> {
+    let running = program.as_mut()?;
+    running.is_stopping = signal == Signal::TERM;
+    // The program may have left its group, and may have ended just now.
+    let has_group = kill_process_group(running.pid, signal).is_ok();
+    if running.end.is_none() && (!has_group || signal == Signal::KILL) {
+        kill_process(running.pid, signal).ok();
+    }
+    reap(program)
+}
+
+/// Collects the children that have ended. Once the program is over, it ends all others too.
+fn reap(program: &mut Option<Program>) -> Option<Report> {
     while let Ok(Some((child, status))) = wait(WaitOptions::NOHANG) {
-        if program.take_if(|program| *program == child).is_some() {
-            kill_process_group(child, Signal::KILL).ok();
-            kill_descendants();
-            let exited = || Report::Exited(status.exit_status().unwrap_or_default());
-            return Some(
+        if let Some(program) = program.as_mut().filter(|program| program.pid == child) {
+            let exited = Report::Exited(status.exit_status().unwrap_or_default());
+            program.end = Some(
                 status
                     .terminating_signal()
-                    .map_or_else(exited, Report::Signalled),
+                    .map_or(exited, Report::Signalled),
             );
         }
     }
-    None
+    let program = program.take_if(|program| program.is_over())?;
+    kill_process_group(program.pid, Signal::KILL).ok();
+    kill_descendants();
+    program.end
+}
+
+/// Kills what a reaper has left behind by its own death, except processes that have called `setsid`.
+pub(super) fn kill_session(reaper: Pid) {
+    processes_with(SESSION, reaper).for_each(kill_with_group);
+}
+
+fn kill_with_group(process: Pid) {
+    kill_process_group(process, Signal::KILL).ok();
+    kill_process(process, Signal::KILL).ok();
 }
 
 /// Kills the children until none is left. Each orphan becomes a child in its turn.
 fn kill_descendants() {
     while let Ok(ended) = wait(WaitOptions::NOHANG) {
         if ended.is_none() {
-            for child in children() {
-                kill_process_group(child, Signal::KILL).ok();
-                kill_process(child, Signal::KILL).ok();
-            }
+            processes_with(PARENT, getpid()).for_each(kill_with_group);
             wait(WaitOptions::empty()).ok();
         }
     }
 }
 
-fn children() -> impl Iterator<Item = Pid> {
-    let own = getpid().as_raw_nonzero().to_string();
+fn processes_with(field: usize, value: Pid) -> impl Iterator<Item = Pid> {
+    let value = value.as_raw_nonzero().to_string();
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(move |entry| {
         let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
         let stat = std::fs::read(entry.path().join("stat")).ok()?;
-        // The state and the parent follow the name, which may contain anything.
+        // The fields follow the name, which may contain anything.
         let stat = String::from_utf8_lossy(&stat);
-        let parent = stat.rsplit_once(')')?.1.split_whitespace().nth(1)?;
-        (parent == own).then_some(pid)
+        let found = stat.rsplit_once(')')?.1.split_whitespace().nth(field)?;
+        (found == value).then_some(pid)
     })
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream as StdStream;
 
+use rustix::process::{Pid, Signal};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
@@ -11,6 +12,7 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf, pipe};
 use tokio::process::{Child, Command};
 
+use super::reaper::kill_session;
 use super::{Launch, Order, Report, Workspace, line};
 use crate::log::OpenLog;
 
@@ -101,6 +103,7 @@ pub struct ProgramSlot {
     named: Option<ProgramEnd>,
     is_running: bool,
     is_signalled: bool,
+    has_crashed: bool,
     /// True if it must get no further job.
     is_spent: bool,
 }
@@ -120,8 +123,8 @@ impl ProgramSlot {
         };
         let ((control, their_control), (channel, their_channel)) = (pair()?, pair()?);
         let (printed, their_log) = io::pipe()?;
-        // The program could read the reaper's environment, and Ctrl-C is for the node alone.
-        reaper.env_clear().process_group(0);
+        // The program could read the reaper's environment.
+        reaper.env_clear();
         let reaper = reaper
             .stdin(their_channel)
             .stdout(their_control)
@@ -143,6 +146,7 @@ impl ProgramSlot {
             named: None,
             is_running: false,
             is_signalled: false,
+            has_crashed: false,
             is_spent: false,
         })
     }
@@ -150,6 +154,11 @@ impl ProgramSlot {
     /// Returns its folders.
     pub fn workspace(&self) -> &Workspace {
         &self.workspace
+    }
+
+    /// True if the program has died of another signal than SIGTERM, or lost its reaper.
+    pub fn has_crashed(&self) -> bool {
+        self.has_crashed
     }
 
     /// True if it can take another job. A warm program that has ended, or spoken while it had no job, cannot.
@@ -280,6 +289,11 @@ impl ProgramSlot {
             }
         }
         self.is_running = false;
+        self.has_crashed = match report {
+            Some(Report::Signalled(signal)) => signal != Signal::TERM.as_raw(),
+            Some(Report::Exited(_) | Report::CannotStart(_)) => false,
+            None => true,
+        };
         self.is_spent |= self.is_warm || report.is_none();
         let how = match (report, self.named.take()) {
             (_, Some(failed @ ProgramEnd::Failed { .. })) => return failed,
@@ -316,9 +330,15 @@ impl Drop for ProgramSlot {
         let (reaper, workspace) = (self.reaper.take(), self.workspace.clone());
         if let (Some(mut reaper), Ok(runtime)) = (reaper, tokio::runtime::Handle::try_current()) {
             runtime.spawn(async move {
-                reaper.wait().await.ok();
-                // The node's next start removes what is left.
-                tokio::task::spawn_blocking(move || workspace.remove().ok());
+                let pid = reaper.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
+                let was_killed = reaper.wait().await.is_ok_and(|end| end.code().is_none());
+                tokio::task::spawn_blocking(move || {
+                    if let Some(pid) = pid.filter(|_| was_killed) {
+                        kill_session(pid);
+                    }
+                    // The node's next start removes what is left.
+                    workspace.remove().ok();
+                });
             });
         }
     }

@@ -103,7 +103,7 @@ impl TaskHandler {
         viewer: &Viewer,
         job: TaskRef,
         kind: Option<FolderKind>,
-    ) -> Result<FolderManifest, AnswerError> {
+    ) -> Result<Arc<FolderManifest>, AnswerError> {
         let state = self.confirmed().await?;
         let record = viewer.find(&state, job.id)?;
         let found = self.locate(&state, record, job.index).await?;
@@ -125,8 +125,8 @@ impl TaskHandler {
             _ => found.ending().and_then(|ending| ending.output),
         };
         match folder {
-            Some(folder) => self.read(folder, FolderManifest::decode).await,
-            None => Ok(FolderManifest::default()),
+            Some(folder) => self.manifest(folder).await,
+            None => Ok(Arc::default()),
         }
     }
 
@@ -218,8 +218,12 @@ async fn download(
             message,
         ));
     }
-    let parts = stream::iter(manifest.ranges(file, range.clone()));
-    let chunks = parts
+    let parts = manifest.ranges(file, range.clone());
+    // An error in the body has no words. The client then asks for the rest, and gets them here.
+    if let Some(first) = parts.first() {
+        node.piece(first.piece.hash).await?;
+    }
+    let chunks = stream::iter(parts)
         .then(move |part| chunks_of(Arc::clone(&node), part))
         .try_flatten();
     let kind = [
@@ -250,7 +254,7 @@ async fn chunks_of(
     part: PieceRange,
 ) -> io::Result<impl futures::Stream<Item = io::Result<Vec<u8>>>> {
     let blob = node
-        .borrow(part.piece.hash)
+        .piece(part.piece.hash)
         .await
         .map_err(io::Error::other)?;
     let mut file = tokio::fs::File::open(blob.path()).await?;

@@ -17,7 +17,7 @@ use riftmesh_httpd::route::Route;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::JobPhase;
-use riftmesh_statemachine::task::{ArrayRun, MemberEnding, TaskVerb, decode_page};
+use riftmesh_statemachine::task::{ArrayRun, MemberEnding, TaskVerb};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::task::spawn_blocking;
@@ -244,7 +244,7 @@ async fn results(
     page.cursor = cursor;
     match run.pages.iter().find(|page| page.end > cursor) {
         Some(stored) => {
-            let results = node.read(stored.file, decode_page).await?;
+            let results = node.page(stored.file).await?;
             add_results(
                 &mut page,
                 run,
@@ -271,7 +271,7 @@ fn add_results<'a>(
 ) {
     let mut bytes = 0;
     for result in results.take(PAGE_RESULTS_MAX) {
-        if result.phase == JobPhase::Done || run.failed.contains(&result.index) {
+        if result.phase == JobPhase::Done || result.seq >= run.retried_at {
             page.results.push(describe_result(result));
         }
         (page.cursor, bytes) = (result.seq + 1, bytes + result.bytes());

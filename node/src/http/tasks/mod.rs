@@ -3,6 +3,7 @@
 mod events;
 mod files;
 mod jobs;
+mod stored;
 mod submit;
 mod views;
 
@@ -16,7 +17,7 @@ use riftmesh_api::answers::{Envelope, ReadMode};
 use riftmesh_api::keys::WhoAmI;
 use riftmesh_api::tasks::WAIT_MAX;
 use riftmesh_base::duration::parse_duration_or_zero;
-use riftmesh_base::{BlobHash, JobId, LogIndex, NodeId, Scope};
+use riftmesh_base::{JobId, LogIndex, NodeId, Scope};
 use riftmesh_httpd::answer::AnswerError;
 use riftmesh_httpd::route::Route;
 use riftmesh_raft::RaftNode;
@@ -27,12 +28,12 @@ use riftmesh_statemachine::reply::{Refusal, Reply};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
+pub use self::stored::RecentReads;
 use super::CommandService;
 use super::consistency::take_parameter;
-use crate::blobs::{BlobAccess, BorrowedBlob};
+use crate::blobs::BlobAccess;
 use crate::client::{NodeClient, deadlines};
 use crate::event_history::task_events::TaskEventLog;
 use crate::protocol::{Request, Response};
@@ -60,6 +61,7 @@ pub struct TaskHandler {
     pub inspector: Arc<Inspector>,
     pub events: TaskEventLog,
     pub uploads: Semaphore,
+    pub recent: RecentReads,
 }
 
 /// Returns the routes of this module.
@@ -137,36 +139,6 @@ impl TaskHandler {
                 "it is done, but this voter lags behind".to_owned(),
             )),
         }
-    }
-
-    async fn borrow(&self, file: BlobHash) -> Result<BorrowedBlob, AnswerError> {
-        let places = self
-            .client
-            .locate(None, vec![file], deadlines::COMMAND)
-            .await?;
-        let holders: Vec<_> = places.into_iter().flat_map(|place| place.holders).collect();
-        self.blobs.set_damaged_aside(vec![file]).await;
-        self.blobs
-            .borrow_blob(file, &holders)
-            .await
-            .map_err(unavailable)
-    }
-
-    /// Reads and decodes a small file of the cluster. A worker may have registered anything as such.
-    async fn read<T: Send + 'static, E: std::fmt::Display>(
-        &self,
-        file: BlobHash,
-        decode: impl FnOnce(&[u8]) -> Result<T, E> + Send + 'static,
-    ) -> Result<T, AnswerError> {
-        let blob = self.borrow(file).await?;
-        let decoded = spawn_blocking(move || {
-            let mut bytes = Vec::new();
-            let opened = std::fs::File::open(blob.path()).map_err(unavailable)?;
-            let mut start = std::io::Read::take(opened, riftmesh_tasks::folder::ENCODED_BYTES_MAX);
-            std::io::Read::read_to_end(&mut start, &mut bytes).map_err(unavailable)?;
-            decode(&bytes).map_err(|error| AnswerError::Refused(error.to_string()))
-        });
-        decoded.await.map_err(unavailable)?
     }
 
     fn wrap<T>(&self, answer: T) -> Answer<T> {

@@ -9,7 +9,7 @@ use riftmesh_base::{JobId, Millis, NodeId};
 use riftmesh_httpd::answer::AnswerError;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::{JobPhase, JobState, StoredJob};
-use riftmesh_statemachine::task::{MemberEnding, Obstacle, TaskEnding, TaskResult, decode_page};
+use riftmesh_statemachine::task::{MemberEnding, Obstacle, TaskEnding, TaskResult};
 
 use super::TaskHandler;
 use crate::event_history::task_events::array_counts;
@@ -90,9 +90,9 @@ impl TaskHandler {
             .copied()
             .collect();
         for page in pages {
-            let results = self.read(page.file, decode_page).await?;
-            if let Some(result) = results.into_iter().rfind(|result| result.index == index) {
-                return Ok(Found::Ended(result));
+            let results = self.page(page.file).await?;
+            if let Some(result) = results.iter().rfind(|result| result.index == index) {
+                return Ok(Found::Ended(result.clone()));
             }
         }
         Ok(Found::Pending)

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 
+use super::ProgramConfig;
 use crate::client::factory::ClientFactory;
 use crate::disk::DiskSpace;
 use crate::worker::grant::GrantSignal;
@@ -32,8 +33,7 @@ const QUOTED_BYTES: u64 = 1_000;
 pub struct ProgramAttempt<'a> {
     pub granted: &'a GrantedJob,
     pub clients: &'a ClientFactory,
-    /// The node's data directory.
-    pub dir: &'a Path,
+    pub config: &'a ProgramConfig,
     pub disk_limit: Option<u64>,
     pub log: &'a OpenLog,
 }
@@ -125,8 +125,8 @@ impl ProgramAttempt<'_> {
                 event = program.next(self.log) => match event {
                     ProgramEvent::Progress(..) => {}
                     ProgramEvent::Ended(ProgramEnd::Done(json)) if may_save => return (TaskResult::Done(json), false),
-                    // A program that had to be killed may have left its state half written.
-                    ProgramEvent::Ended(_) => return (stop.result, may_save && !is_killed),
+                    // A program that crashed or had to be killed may have left its state half written.
+                    ProgramEvent::Ended(_) => return (stop.result, may_save && !is_killed && !program.has_crashed()),
                 },
             }
         }
@@ -147,8 +147,13 @@ impl ProgramAttempt<'_> {
         if now < *measure {
             return None;
         }
-        let (workspace, dir, limit) = (workspace.clone(), self.dir.to_owned(), self.disk_limit);
-        let why = spawn_blocking(move || disk_trouble(&workspace, &dir, limit)).await;
+        let (workspace, dir, limit) = (workspace.clone(), self.config.dir.clone(), self.disk_limit);
+        let reserve = self
+            .config
+            .policy
+            .borrow()
+            .and_then(|policy| policy.reserve_mib);
+        let why = spawn_blocking(move || disk_trouble(&workspace, &dir, limit, reserve)).await;
         *measure = now + now.elapsed() * REST_FACTOR;
         Some(Stop {
             result: TaskResult::failed(why.ok()??, true),
@@ -171,8 +176,14 @@ impl ProgramAttempt<'_> {
 }
 
 /// Says why a job must not write any more. The node stops claiming at its reserve, and stops jobs at half of it.
-fn disk_trouble(workspace: &Workspace, dir: &Path, limit: Option<u64>) -> Option<String> {
-    let is_full = DiskSpace::of(dir).is_some_and(|space| space.free < space.reserve(None) / 2);
+fn disk_trouble(
+    workspace: &Workspace,
+    dir: &Path,
+    limit: Option<u64>,
+    reserve_mib: Option<u64>,
+) -> Option<String> {
+    let is_full =
+        DiskSpace::of(dir).is_some_and(|space| space.free < space.reserve(reserve_mib) / 2);
     let bytes = (is_full || limit.is_some()).then(|| workspace.bytes())?;
     match limit {
         Some(limit) if bytes > limit => Some(format!(

@@ -1,11 +1,11 @@
 //! Fills a job's `input` and `state` folders, and writes its description.
 
-use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use riftmesh_base::{BlobHash, FencingToken, JobId};
@@ -17,16 +17,16 @@ use riftmesh_tasks::folder::{
 use riftmesh_tasks::process::Workspace;
 use serde::Serialize;
 use serde_json::value::RawValue;
-use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
 
-use crate::blobs::BlobAccess;
+use crate::blobs::{BlobAccess, RecentFiles};
 use crate::client::NodeClient;
 use crate::job::fault::MissingBlob;
 use crate::worker::grant::WORK_DIR;
 
-/// The number of arrays whose items stay ready.
+/// The number of arrays whose items stay ready, and for how long.
 const ARRAYS_KEPT: usize = 16;
+const ITEMS_LIFE: Duration = Duration::from_secs(3_600);
 /// The longest item.
 const ITEM_BYTES_MAX: u64 = 1 << 20;
 
@@ -58,12 +58,10 @@ struct ArrayItems {
     lines: Option<(File, Vec<u64>)>,
 }
 
-type CachedItems = (BlobHash, Arc<OnceCell<ArrayItems>>);
-
 /// Prepares jobs, and remembers the items of the latest arrays.
 pub struct InputCache {
     dir: PathBuf,
-    arrays: Mutex<VecDeque<CachedItems>>,
+    arrays: RecentFiles<ArrayItems>,
 }
 
 /// The means to get a tenant's files.
@@ -75,7 +73,7 @@ struct Source<'a> {
 
 impl InputCache {
     pub fn new(dir: PathBuf) -> Self {
-        let arrays = Mutex::default();
+        let arrays = RecentFiles::new(ARRAYS_KEPT, ITEMS_LIFE);
         Self { dir, arrays }
     }
 
@@ -102,8 +100,7 @@ impl InputCache {
             ..
         }) = setup.member
         {
-            let cell = self.cell(items);
-            let items = cell.get_or_try_init(|| self.load(source, items)).await?;
+            let items = self.arrays.get(items, self.load(source, items)).await?;
             item = items.item(index)?;
             let own = format!("{ITEM_FILES}/{index}");
             if !items.manifest.files_under(&own).is_empty() {
@@ -134,17 +131,6 @@ impl InputCache {
         })?;
         ensure!(!job.contains(&b'\n'), "its parameters are not on one line");
         Ok(PreparedProgram { job, has_files })
-    }
-
-    fn cell(&self, items: BlobHash) -> Arc<OnceCell<ArrayItems>> {
-        let mut arrays = self.arrays.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = arrays.iter().position(|(hash, _)| *hash == items);
-        let (_, cell) = known
-            .and_then(|place| arrays.remove(place))
-            .unwrap_or_else(|| (items, Arc::default()));
-        arrays.push_front((items, Arc::clone(&cell)));
-        arrays.truncate(ARRAYS_KEPT);
-        cell
     }
 
     async fn load(&self, source: Source<'_>, items: BlobHash) -> anyhow::Result<ArrayItems> {

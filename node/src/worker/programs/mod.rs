@@ -14,6 +14,7 @@ use riftmesh_statemachine::command::{Body, Loss};
 use riftmesh_statemachine::job::{GrantedJob, TaskGrant};
 use riftmesh_statemachine::roster::abilities::Abilities;
 use riftmesh_statemachine::task::{EndingLog, TaskEnding, TaskResult, TaskVerb, Uploader};
+use riftmesh_tasks::folder::FolderError;
 use riftmesh_tasks::log::{OpenLog, RunningLogs};
 use riftmesh_tasks::process::{Workspace, unenforced};
 use riftmesh_tasks::settings::TaskOffers;
@@ -29,6 +30,7 @@ use crate::blobs::BlobAccess;
 use crate::client::NodeClient;
 use crate::client::factory::ClientFactory;
 use crate::job::fault::MachineFault;
+use crate::protocol::files::FilePolicy;
 
 /// The time after which a job gives up waiting for the next of its files to be copied.
 const COPY_PATIENCE: Duration = Duration::from_secs(300);
@@ -43,11 +45,13 @@ pub struct ProgramConfig {
     pub hide: Vec<PathBuf>,
     /// The port that needs no key.
     pub keyless_port: u16,
+    /// The settings with the disk's reserve.
+    pub policy: watch::Receiver<Option<FilePolicy>>,
 }
 
 /// Runs users' programs on one node.
 pub struct Programs {
-    pool: SlotPool,
+    pub(super) pool: SlotPool,
     inputs: InputCache,
     blobs: Arc<BlobAccess>,
     logs: RunningLogs,
@@ -135,7 +139,7 @@ impl Programs {
         let attempt = ProgramAttempt {
             granted,
             clients: &self.clients,
-            dir: &self.pool.config.dir,
+            config: &self.pool.config,
             disk_limit: slot.disk_limit,
             log,
         };
@@ -203,7 +207,7 @@ impl Programs {
                 let is_refused = matches!(
                     error.downcast_ref::<CallFailure>(),
                     Some(CallFailure::Refused(_))
-                );
+                ) || matches!(error.downcast_ref(), Some(FolderError::Invalid(_)));
                 ending.result =
                     TaskResult::failed(format!("cannot store its files: {error:#}"), !is_refused);
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use riftmesh_statemachine::job::TaskSpec;
-use riftmesh_tasks::process::{Launch, ProgramSlot};
+use riftmesh_tasks::process::{Launch, ProgramSlot, reaper};
 use riftmesh_tasks::settings::TaskSettings;
 use tokio::process::Command;
 use tokio::time::Instant;
@@ -18,6 +18,8 @@ use crate::worker::grant::WORK_DIR;
 /// The age at which the reaper of a cold program is replaced. Beside a hidden path, it can use only the files that
 /// existed at its start, and people edit their scripts beside `node.toml`.
 const COLD_LIFE: Duration = Duration::from_secs(3);
+/// The time for which a warm program stays without a job.
+const IDLE_MAX: Duration = Duration::from_secs(600);
 
 /// A reaper for one task, tenant and device.
 pub struct PooledSlot {
@@ -28,7 +30,8 @@ pub struct PooledSlot {
     /// Tenants share no process, because it remembers their data.
     tenant: String,
     device: Option<String>,
-    started: Instant,
+    /// The time from which it gets no job.
+    expires: Instant,
     jobs_left: u64,
 }
 
@@ -63,14 +66,16 @@ impl SlotPool {
                 None => idle.pop().filter(suits),
             };
             if let Some(mut slot) = taken
-                && (slot.is_warm || slot.started.elapsed() < COLD_LIFE)
+                && Instant::now() < slot.expires
                 && slot.program.is_usable()
             {
                 return Ok(slot);
             }
         }
         let mut reaper = Command::new("/proc/self/exe");
-        reaper.arg0("riftmesh").args(["job", "reap"]);
+        reaper
+            .arg0(&*reaper::NAME.to_string_lossy())
+            .args(["job", "reap"]);
         let launch = self.launch(task, settings, device);
         let program = ProgramSlot::open(reaper, &launch, settings.warm).await;
         Ok(PooledSlot {
@@ -80,7 +85,7 @@ impl SlotPool {
             task: task.to_owned(),
             tenant: tenant.to_owned(),
             device: device.map(str::to_owned),
-            started: Instant::now(),
+            expires: Instant::now() + COLD_LIFE,
             jobs_left: settings.jobs_per_process.map_or(u64::MAX, u64::from),
         })
     }
@@ -88,8 +93,27 @@ impl SlotPool {
     /// Keeps a slot whose job has ended, unless it has run its number of jobs.
     pub fn put_back(&self, mut slot: PooledSlot) {
         slot.jobs_left -= 1;
+        if slot.is_warm {
+            slot.expires = Instant::now() + IDLE_MAX;
+        }
         if slot.jobs_left > 0 {
             self.idle().entry(slot.task.clone()).or_default().push(slot);
+        }
+    }
+
+    /// Ends the programs that have been idle for too long.
+    pub fn end_expired(&self) {
+        self.end_idle(|slot| slot.expires <= Instant::now());
+    }
+
+    /// Ends the idle programs of other tasks on a GPU, because the queue counts their memory as free.
+    pub fn clear_gpu(&self, device: &str, task: Option<&str>) {
+        self.end_idle(|slot| slot.device.as_deref() == Some(device) && task != Some(&slot.task));
+    }
+
+    fn end_idle(&self, ends: impl Fn(&PooledSlot) -> bool) {
+        for slots in self.idle().values_mut() {
+            slots.retain(|slot| !ends(slot));
         }
     }
 

@@ -191,9 +191,22 @@ impl State {
             return;
         };
         let (node, began) = (lease.node, lease.since);
-        match record.filter(|record| record.spec.setup.is_some()) {
-            Some(task) => self.rate_task(node, &class(task), &end),
-            None => self.rate_node(context, node, job, &end),
+        let task = record
+            .filter(|record| record.spec.setup.is_some())
+            .map(class);
+        let cooldown = self
+            .attempts
+            .nodes
+            .get(&node)
+            .and_then(|record| record.cooldown_until);
+        // A node that gets only users' tasks would otherwise stay on trial for ever.
+        let passes_trial =
+            end == AttemptEnd::Done && cooldown.is_some_and(|until| until <= context.now);
+        if let Some(task) = &task {
+            self.rate_task(node, task, &end);
+        }
+        if task.is_none() || passes_trial {
+            self.rate_node(context, node, job, &end);
         }
         let ended = context.now;
         let attempt = JobAttempt {

@@ -3,6 +3,7 @@
 use imbl::{OrdMap, OrdSet};
 use riftmesh_base::{JobId, Millis};
 
+use crate::bounds::UNPAGED_BYTES_MIN;
 use crate::queue::accounts::Account;
 use crate::queue::job::class::Class;
 use crate::queue::job::groups::JobGroups;
@@ -38,9 +39,24 @@ pub(crate) struct QueueIndex {
     /// The finished ones, by the time until which they are kept.
     pub kept: OrdSet<(Millis, JobId)>,
     pub kept_bytes: u64,
+    /// The same tasks for each tenant.
+    pub(super) kept_of: OrdMap<String, KeptTasks>,
+}
+
+/// The finished tasks of one tenant.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct KeptTasks {
+    jobs: OrdSet<(Millis, JobId)>,
+    bytes: u64,
 }
 
 impl QueueIndex {
+    /// Returns the finished task that is due first, of the tenant whose tasks take the most room.
+    pub fn first_to_go(&self) -> Option<JobId> {
+        let largest = self.kept_of.values().max_by_key(|own| own.bytes)?;
+        largest.jobs.get_min().map(|(_, job)| *job)
+    }
+
     pub(super) fn class(&self, record: &StoredJob) -> Class {
         // A job that an operator has retried has no purpose, and its configuration may have no share any more.
         let is_charged = self.has_accounts && record.purpose.is_some();
@@ -71,6 +87,9 @@ impl QueueIndex {
             };
             self.kept.insert((until, record.id));
             self.kept_bytes += weight(record);
+            let own = self.kept_of.entry(record.terms.tenant.clone()).or_default();
+            own.jobs.insert((until, record.id));
+            own.bytes += kept_weight(record);
             self.keys.extend(key_of(record).map(|key| (key, record.id)));
             return;
         }
@@ -121,6 +140,13 @@ impl QueueIndex {
             };
             self.kept.remove(&(until, record.id));
             self.kept_bytes -= weight(record);
+            if let Some(own) = self.kept_of.get_mut(&record.terms.tenant) {
+                own.jobs.remove(&(until, record.id));
+                own.bytes -= kept_weight(record);
+                if own.jobs.is_empty() {
+                    self.kept_of.remove(&record.terms.tenant);
+                }
+            }
             if let Some(key) = key_of(record) {
                 self.keys.remove(&key);
             }
@@ -155,6 +181,11 @@ impl QueueIndex {
             JobState::Leased(_) | JobState::Done | JobState::Cancelled | JobState::Dead => {}
         }
     }
+}
+
+/// Estimates the size of a finished task, with the results that an array may keep beside its record.
+fn kept_weight(record: &StoredJob) -> u64 {
+    weight(record) + record.spec.array().map_or(0, |_| UNPAGED_BYTES_MIN)
 }
 
 fn kept_until(record: &StoredJob) -> Option<Millis> {

@@ -155,15 +155,13 @@ impl State {
     }
 
     /// Returns the grants of a session whose token is later than `seen`, in the order of their tokens, or `None` if the
-    /// session is over. Jobs that are being cancelled are left out.
+    /// session is over. Jobs that are being cancelled are among them, because only their worker frees their slots.
     pub fn grants_after(&self, session: SessionId, seen: FencingToken) -> Option<Vec<GrantedJob>> {
         let held = self.nodes.sessions.get(&session)?.held.iter();
         let records = held.filter_map(|job| self.queue.get(*job));
-        let unseen = records.filter_map(|record| match &record.state {
-            JobState::Leased(lease) if lease.token > seen => {
-                Some(self.granted(record, lease.token))
-            }
-            _ => None,
+        let unseen = records.filter_map(|record| {
+            let token = record.state.lease()?.token;
+            (token > seen).then(|| self.granted(record, token))
         });
         let mut grants: Vec<_> = unseen.collect();
         grants.sort_unstable_by_key(|granted| granted.grant.token);

@@ -49,6 +49,7 @@ impl State {
                 self.queue
                     .amend(job, |known| known.purpose = record.purpose);
             }
+            self.end_upload_leases(job);
             return job;
         }
         record.state = self.first_state(&record.spec, record.terms.after, context.now);

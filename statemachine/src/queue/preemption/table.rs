@@ -410,10 +410,12 @@ impl State {
     /// No job is preempted for a tenant that has received more, because priority would then bypass the shares. A job
     /// of the learning loop also needs the higher priority, because it grows old while it waits for its turn.
     fn victim(&self, urgent: &StoredJob, class: &Class) -> Option<JobId> {
-        if self.fits_somewhere(class) {
+        if self.fits_somewhere(class) || self.is_held_back(urgent.id) {
             return None;
         }
         let takes_turns = class.configuration_account().is_some();
+        // Members are as young as their grants, so age would let their own array preempt them.
+        let needs_priority = |job: &StoredJob| takes_turns || job.spec.member().is_some();
         let less_urgent = self.preemptions.held.iter().rev();
         let mut less_urgent = less_urgent.take_while(|(held, _)| *held > rank(urgent));
         let makes_room = |job: &JobId| {
@@ -421,7 +423,7 @@ impl State {
             let JobState::Leased(lease) = &record.state else {
                 return None;
             };
-            if (takes_turns && record.spec.priority >= urgent.spec.priority)
+            if (needs_priority(record) && record.spec.priority >= urgent.spec.priority)
                 || self.has_received_less(&record.terms.tenant, class.tenant())
             {
                 return None;

@@ -6,7 +6,10 @@ use riftmesh_base::{BlobHash, JobId, Millis};
 use serde::{Deserialize, Serialize};
 
 use super::{ArrayMember, MemberEnding, TaskEnding, TaskResult};
-use crate::bounds::{ARRAY_FAILS_MAX, ARRAY_TURN, UNPAGED_BYTES_MAX};
+use crate::bounds::{
+    ARRAY_FAILS_MAX, ARRAY_TURN_MAX, ARRAY_TURN_MIN, KEPT_BYTES_MAX, UNPAGED_BYTES_MAX,
+    UNPAGED_BYTES_MIN,
+};
 use crate::cause::Cause;
 use crate::effect::Effect;
 use crate::note::{JobEvent, Note};
@@ -27,6 +30,10 @@ pub struct ArrayRun {
     pub done: u32,
     /// The members that have failed for good.
     pub failed: OrdSet<u32>,
+    /// The number of results at the last retry. The failures among them are obsolete.
+    pub retried_at: u64,
+    /// The end of its turn at the head of the queue, while it has one.
+    turn_ends: Option<Millis>,
     /// The cluster time of the first grant.
     pub started: Option<Millis>,
     /// The files with the older results, in order.
@@ -36,7 +43,7 @@ pub struct ArrayRun {
     /// The estimated size of `unpaged`.
     pub unpaged_bytes: u64,
     /// The pages, outputs and logs that the array keeps.
-    pub(super) files: Vector<BlobHash>,
+    pub(super) files: OrdSet<BlobHash>,
 }
 
 /// A file with consecutive results of an array.
@@ -66,8 +73,17 @@ impl ArrayRun {
         index >= self.next || self.again.contains(&index)
     }
 
-    fn has_pending(&self, count: u32) -> bool {
-        self.next < count || !self.again.is_empty()
+    /// Returns the number of members that wait to be given out.
+    fn pending(&self, count: u32) -> usize {
+        (count - self.next) as usize + self.again.len()
+    }
+
+    /// Begins a turn or goes on with it, and returns true if it is over. A turn is as long as the wait for it, so that
+    /// short members get their share of the time beside long jobs.
+    fn take_turn(&mut self, now: Millis, waited: Millis) -> bool {
+        let length = waited.clamp(ARRAY_TURN_MIN, ARRAY_TURN_MAX);
+        self.turn_ends.get_or_insert(now + length);
+        self.turn_ends.take_if(|end| *end <= now).is_some()
     }
 
     /// Estimates the size in the state.
@@ -110,6 +126,25 @@ impl State {
         self.queue.jobs.range(ids).map(|(_, member)| &**member)
     }
 
+    /// Returns the number of members that an array has yet to give out.
+    pub(crate) fn pending_members(&self, array: &StoredJob) -> Option<usize> {
+        Some(self.array(array.id)?.pending(array.spec.array()?.count))
+    }
+
+    /// Makes an array keep files, each once however many members have made it.
+    fn keep_for_array(
+        &mut self,
+        array: JobId,
+        tenant: &str,
+        files: impl IntoIterator<Item = BlobHash>,
+    ) {
+        for file in files {
+            if let Some(None) = self.change_array(array, |run| run.files.insert(file)) {
+                self.tasks.uploads.hold(tenant, [file]);
+            }
+        }
+    }
+
     fn change_array<T>(
         &mut self,
         array: JobId,
@@ -127,8 +162,12 @@ impl State {
     /// nearly full. The last quarter of the queue stays free for submissions.
     pub fn is_held_back(&self, job: JobId) -> bool {
         let bounds = &self.head.bounds;
+        let unpaged_max = match self.tasks.array_bytes < KEPT_BYTES_MAX / 2 {
+            true => UNPAGED_BYTES_MAX,
+            false => UNPAGED_BYTES_MIN,
+        };
         self.array(job).is_some_and(|run| {
-            run.unpaged_bytes >= UNPAGED_BYTES_MAX
+            run.unpaged_bytes > unpaged_max
                 || self.queue.live() * 4 >= bounds.jobs_live_max * 3
                 || self.queue.live_bytes() * 4 >= bounds.jobs_live_bytes_max * 3
         })
@@ -137,7 +176,7 @@ impl State {
     /// Enters the next member of a ready array as a ready job. One that is claimed `ahead` needs no slot.
     pub(crate) fn issue_member(&mut self, array: JobId, ahead: bool) -> Option<JobId> {
         let (record, now) = (self.queue.get(array)?, self.now());
-        let (spec, is_due) = (record.spec.array()?, record.changed + ARRAY_TURN <= now);
+        let (spec, waited) = (record.spec.array()?, now.since(record.changed));
         if record.state != JobState::Ready || self.is_held_back(array) {
             return None;
         }
@@ -147,14 +186,18 @@ impl State {
             state: JobState::Ready,
             ..StoredJob::new(record.owner, record.spec.clone(), record.terms.clone(), now)
         };
-        let (index, has_more) = self.change_array(array, |run| {
+        let (index, has_more, is_turn_over) = self.change_array(array, |run| {
             let index = run.again.remove_min().unwrap_or_else(|| {
                 run.next += 1;
                 run.next - 1
             });
             run.live += 1;
             run.started.get_or_insert(now);
-            (index, run.has_pending(spec.count))
+            (
+                index,
+                run.pending(spec.count) > 0,
+                run.take_turn(now, waited),
+            )
         })?;
         member.id = JobId(array.0 + 1 + u64::from(index));
         member.spec.unique_key = None;
@@ -174,7 +217,7 @@ impl State {
         if !has_more {
             self.queue
                 .change(array, now, |record| record.state = JobState::Waiting);
-        } else if is_due {
+        } else if is_turn_over {
             // The array goes to the back of the queue, or its age would keep every later job waiting until its end.
             self.queue
                 .change(array, now, |record| record.spec.not_before = now);
@@ -226,7 +269,7 @@ impl State {
             _ => TaskResult::failed(note.to_string(), false),
         };
         ending.token = ending.token.filter(|_| ending.log.is_some());
-        self.tasks.uploads.hold(&tenant, ending.files());
+        self.keep_for_array(array, &tenant, ending.files());
         self.tasks.uploads.release(&tenant, named);
         let spec = self.queue.get(array)?.spec.array()?;
         let (failed, is_over) = self.change_array(array, |run| {
@@ -239,7 +282,6 @@ impl State {
                 at: context.now,
                 ending,
             };
-            run.files.extend(result.ending.files());
             run.unpaged_bytes += result.bytes();
             run.unpaged.push_back(result);
             run.live -= 1;
@@ -247,7 +289,7 @@ impl State {
                 JobPhase::Done => run.done += 1,
                 _ => drop(run.failed.insert(index)),
             }
-            let is_over = run.live == 0 && !run.has_pending(spec.count);
+            let is_over = run.live == 0 && run.pending(spec.count) == 0;
             (run.failed.len() as u32, is_over)
         })?;
         let tolerated = spec.max_fails.unwrap_or(u32::MAX).min(ARRAY_FAILS_MAX);
@@ -274,6 +316,7 @@ impl State {
     pub(crate) fn retry_members(&mut self, array: JobId) {
         self.change_array(array, |run| {
             run.again.extend(std::mem::take(&mut run.failed));
+            (run.retried_at, run.turn_ends) = (run.results(), None);
         });
     }
 
@@ -292,7 +335,7 @@ impl State {
             // An earlier transmission has stored them.
             return Ok(Reply::Done);
         }
-        self.tasks.uploads.hold(&tenant, [file]);
+        self.keep_for_array(array, &tenant, [file]);
         self.change_array(array, |run| {
             let rest = run.unpaged.split_off(count);
             let stored = std::mem::replace(&mut run.unpaged, rest);
@@ -302,7 +345,6 @@ impl State {
             });
             let end = first + count as u64;
             run.pages.push_back(ResultFile { file, end, indexes });
-            run.files.push_back(file);
         });
         Ok(Reply::Done)
     }

@@ -68,11 +68,18 @@ impl State {
             }
         }
         self.check_uploaded(&terms.tenant, job.files().into_iter())?;
-        check_full(Capacity::KeptResults, self.kept_bytes(), KEPT_BYTES_MAX)
+        check_full(
+            Capacity::KeptResults,
+            self.tasks.array_bytes,
+            KEPT_BYTES_MAX / 2 * 3,
+        )
     }
 
-    fn kept_bytes(&self) -> u64 {
-        self.queue.index().kept_bytes + self.tasks.array_bytes
+    /// Ends the leases that a repeated submission has renewed, so that the job's files go when it does.
+    pub(crate) fn end_upload_leases(&mut self, job: JobId) {
+        if self.queue.get(job).is_some_and(StoredJob::is_kept) {
+            self.amend_task(job, |_| {});
+        }
     }
 
     /// Takes over the files of a job that has just entered the queue.
@@ -142,7 +149,7 @@ impl State {
                 setup.state = state.or(setup.state);
             }
         });
-        match result {
+        let reply = match result {
             TaskResult::Done(_) => self.complete(context, job, token, &[]).map(|_| Reply::Done),
             TaskResult::Failed { error, retry } => {
                 // The cause of a traceback is on its last line.
@@ -158,7 +165,13 @@ impl State {
             }
             TaskResult::TimedOut => self.fail(context, job, token, AttemptEnd::TimedOut, true),
             TaskResult::Cancelled => self.release(context, job, token, Loss::Left),
+        };
+        // The tracebacks and logs of jobs that will run again must not take a full queue beyond its size.
+        if self.queue.live_bytes() > self.head.bounds.jobs_live_bytes_max && self.queue.is_live(job)
+        {
+            self.amend_task(job, |record| record.ending = None);
         }
+        reply
     }
 
     pub(super) fn delete_task(&mut self, job: JobId) -> Result<Reply, Cause> {
@@ -188,6 +201,7 @@ impl State {
             return;
         };
         self.attempts.forget_job(job);
+        self.remember_deleted(&record);
         let (tables, tenant) = (&mut *self.tasks, &record.terms.tenant);
         tables.uploads.release(tenant, record.files());
         if let Some(run) = tables.arrays.remove(&job) {
@@ -196,11 +210,16 @@ impl State {
         }
     }
 
-    /// Deletes the tasks and files whose time is over. Jobs that were accepted before the results reached their limit
-    /// can take them far beyond it, and then those go early that are due first.
+    /// Deletes the tasks and files whose time is over. When the results lack room, the tenant with the most loses those
+    /// that are due first.
     pub(crate) fn expire_tasks(&mut self) {
         while let Some((until, job)) = self.queue.index().kept.get_min().copied()
-            && (until <= self.now() || self.queue.index().kept_bytes > KEPT_BYTES_MAX / 2 * 3)
+            && until <= self.now()
+        {
+            self.forget_task(job);
+        }
+        while self.queue.index().kept_bytes + self.tasks.array_bytes > KEPT_BYTES_MAX
+            && let Some(job) = self.queue.index().first_to_go()
         {
             self.forget_task(job);
         }

@@ -4,6 +4,7 @@
 
 mod array;
 mod ending;
+mod label;
 mod lifecycle;
 mod rests;
 mod setup;
@@ -12,12 +13,13 @@ mod why;
 
 use std::fmt::{self, Display, Formatter};
 
-use imbl::OrdMap;
+use imbl::{OrdMap, Vector};
 use riftmesh_base::{BlobHash, FencingToken, JobId, NodeId};
 use serde::{Deserialize, Serialize};
 
 pub use self::array::{ArrayRun, ResultFile};
 pub use self::ending::{EndingLog, MemberEnding, TaskEnding, TaskResult, decode_page, encode_page};
+pub use self::label::TaskLabel;
 pub use self::setup::{ArrayMember, ArraySpec, TaskInput, TaskSetup};
 pub use self::uploads::{NewUpload, Upload, Uploader};
 pub use self::why::Obstacle;
@@ -33,7 +35,9 @@ pub(crate) struct TaskTables {
     /// The sum of the arrays' sizes.
     pub array_bytes: u64,
     pub uploads: uploads::Uploads,
-    pub rests: OrdMap<(NodeId, String), rests::Rest>,
+    pub rests: OrdMap<rests::RestKey, rests::Rest>,
+    /// The latest deletions, oldest first.
+    pub deleted: Vector<TaskLabel>,
 }
 
 /// A command about users' tasks.

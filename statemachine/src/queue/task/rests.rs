@@ -11,6 +11,14 @@ use crate::queue::job::JobKind;
 use crate::queue::job::class::Class;
 use crate::state::State;
 
+/// A node, a task and a tenant. One tenant's wrong parameters must not rest the task for the others.
+pub(crate) type RestKey = (NodeId, String, String);
+
+fn key(node: NodeId, class: &Class) -> RestKey {
+    let task = class.task().unwrap_or_default();
+    (node, task.to_owned(), class.tenant().to_owned())
+}
+
 /// The faults of one task on one node since its last success there.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Rest {
@@ -21,7 +29,7 @@ pub(crate) struct Rest {
 impl State {
     /// Counts an attempt. A task rests only if another node could take its jobs, so a wrong program fails quickly.
     pub(crate) fn rate_task(&mut self, node: NodeId, class: &Class, end: &AttemptEnd) {
-        let key = (node, class.task().unwrap_or_default().to_owned());
+        let key = key(node, class);
         if *end == AttemptEnd::Done && self.tasks.rests.contains_key(&key) {
             self.tasks.rests.remove(&key);
         }
@@ -44,7 +52,7 @@ impl State {
 
     /// Returns the time for which the task of `class` still rests on a session's node.
     pub(crate) fn rest_left(&self, session: &Session, class: &Class) -> Option<Millis> {
-        let key = (session.record.node, class.task()?.to_owned());
+        let key = class.task().map(|_| key(session.record.node, class))?;
         let until = self.tasks.rests.get(&key)?.until;
         (until > self.now()).then(|| until.since(self.now()))
     }

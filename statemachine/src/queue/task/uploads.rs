@@ -246,7 +246,8 @@ impl State {
                 new.insert(file.hash, file.bytes);
             }
         }
-        if new.is_empty() {
+        // Pages of results have no quota, because an array cannot go on without them.
+        if new.is_empty() || quota == u64::MAX {
             return Ok(());
         }
         let count = self.tasks.uploads.files.len() + new.len();

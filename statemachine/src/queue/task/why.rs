@@ -28,6 +28,8 @@ pub enum Obstacle {
     Resting(Millis),
     /// The job has failed there, and waits for another worker.
     FailedThere,
+    /// The array gives out no member for now.
+    HeldBack,
     /// The tenant holds all the slots that it may.
     TenantLimit,
     /// It runs as many jobs of the task as it allows.
@@ -49,6 +51,7 @@ impl Display for Obstacle {
             Self::Cooldown => f.write_str("is in a cooldown after several failures"),
             Self::Resting(left) => write!(f, "rests this task for {left}, after several failures"),
             Self::FailedThere => f.write_str("has failed at this job, so others go first"),
+            Self::HeldBack => f.write_str("waits for room in the stores or in the queue"),
             Self::TenantLimit => f.write_str("is held back by the tenant's limit on slots"),
             Self::TaskLimit => f.write_str("runs as many jobs of this task as it allows"),
             Self::Busy => f.write_str("is busy"),
@@ -84,6 +87,7 @@ impl State {
             (self.claim_limit(session) == 0).then_some(Obstacle::Cooldown),
             self.rest_left(session, &class).map(Obstacle::Resting),
             (self.prefers_other_node(job.id, &class, offer.node)).then_some(Obstacle::FailedThere),
+            self.is_held_back(job.id).then_some(Obstacle::HeldBack),
             (!self.queue.may_hold(&class, &self.tenants)).then_some(Obstacle::TenantLimit),
             (self.is_task_full(session, &class)).then_some(Obstacle::TaskLimit),
             (!class.fits(session)).then_some(Obstacle::Busy),

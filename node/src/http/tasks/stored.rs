@@ -1,0 +1,83 @@
+//! Reads the manifests, pieces and pages of results that the cluster stores for tasks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use riftmesh_base::BlobHash;
+use riftmesh_httpd::answer::AnswerError;
+use riftmesh_statemachine::task::{MemberEnding, decode_page};
+use riftmesh_tasks::folder::FolderManifest;
+use tokio::task::spawn_blocking;
+
+use super::{TaskHandler, unavailable};
+use crate::blobs::{BorrowedBlob, RecentFiles};
+use crate::client::deadlines;
+
+/// The number of files of each kind that stay ready, and for how long. A piece cannot be deleted meanwhile.
+const FILES_KEPT: usize = 4;
+const LIFE: Duration = Duration::from_secs(5);
+
+/// The latest reads, because a client fetches the files of a folder and the members of an array one by one.
+pub struct RecentReads {
+    manifests: RecentFiles<FolderManifest>,
+    pages: RecentFiles<Vec<MemberEnding>>,
+    pieces: RecentFiles<BorrowedBlob>,
+}
+
+impl Default for RecentReads {
+    fn default() -> Self {
+        Self {
+            manifests: RecentFiles::new(FILES_KEPT, LIFE),
+            pages: RecentFiles::new(FILES_KEPT, LIFE),
+            pieces: RecentFiles::new(FILES_KEPT, LIFE),
+        }
+    }
+}
+
+type Shared<T> = Result<Arc<T>, AnswerError>;
+
+impl TaskHandler {
+    pub(super) async fn manifest(&self, file: BlobHash) -> Shared<FolderManifest> {
+        let read = self.read(file, FolderManifest::decode);
+        self.recent.manifests.get(file, read).await
+    }
+
+    pub(super) async fn page(&self, file: BlobHash) -> Shared<Vec<MemberEnding>> {
+        let read = self.read(file, decode_page);
+        self.recent.pages.get(file, read).await
+    }
+
+    pub(super) async fn piece(&self, file: BlobHash) -> Shared<BorrowedBlob> {
+        self.recent.pieces.get(file, self.borrow(file)).await
+    }
+
+    async fn borrow(&self, file: BlobHash) -> Result<BorrowedBlob, AnswerError> {
+        let places = self
+            .client
+            .locate(None, vec![file], deadlines::COMMAND)
+            .await?;
+        let holders: Vec<_> = places.into_iter().flat_map(|place| place.holders).collect();
+        self.blobs.set_damaged_aside(vec![file]).await;
+        self.blobs
+            .borrow_blob(file, &holders)
+            .await
+            .map_err(unavailable)
+    }
+
+    /// Reads and decodes a small file of the cluster. A worker may have registered anything as such.
+    pub(super) async fn read<T: Send + 'static, E: std::fmt::Display>(
+        &self,
+        file: BlobHash,
+        decode: impl FnOnce(&[u8]) -> Result<T, E> + Send + 'static,
+    ) -> Result<T, AnswerError> {
+        let blob = self.borrow(file).await?;
+        let decoded = spawn_blocking(move || {
+            let mut bytes = Vec::new();
+            let opened = std::fs::File::open(blob.path()).map_err(unavailable)?;
+            let mut start = std::io::Read::take(opened, riftmesh_tasks::folder::ENCODED_BYTES_MAX);
+            std::io::Read::read_to_end(&mut start, &mut bytes).map_err(unavailable)?;
+            decode(&bytes).map_err(|error| AnswerError::Refused(error.to_string()))
+        });
+        decoded.await.map_err(unavailable)?
+    }
+}
