@@ -14,7 +14,7 @@ use std::ops::Range;
 use riftmesh_base::BlobHash;
 use serde::{Deserialize, Serialize};
 
-pub use self::pack::{FolderPacker, copy_file, sha256_of, unpack};
+pub use self::pack::{FolderPacker, copy_file, piece_buffer, sha256_of, unpack};
 
 /// The largest piece.
 pub const PIECE_BYTES_MAX: u64 = 16 << 20;

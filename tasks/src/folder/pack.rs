@@ -21,6 +21,12 @@ fn failed(verb: &str, what: impl std::fmt::Debug) -> impl FnOnce(io::Error) -> F
     }
 }
 
+/// Returns an empty buffer for a piece. Only the pages that are written take memory.
+pub fn piece_buffer() -> Vec<u8> {
+    // glibc returns a block of over 32 MiB to the system. It would keep a smaller one for each thread.
+    Vec::with_capacity(33 << 20)
+}
+
 /// Builds a folder from files. The same files in the same order give the same manifest.
 pub struct FolderPacker<S> {
     store: S,
@@ -35,7 +41,7 @@ impl<S: FnMut(&[u8]) -> io::Result<BlobHash>> FolderPacker<S> {
     pub fn new(store: S) -> Self {
         Self {
             store,
-            piece: Vec::new(),
+            piece: piece_buffer(),
             pieces: Vec::new(),
             files: Vec::new(),
             stream: 0,

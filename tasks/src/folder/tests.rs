@@ -21,7 +21,7 @@ fn small() -> FolderManifest {
 }
 
 #[test]
-fn the_encoding_is_pinned() {
+fn golden_bytes() {
     let golden = concat!(
         r#"{"version":1,"pieces":[{"hash":"6437b3ac38465133ffb63b75273a8db548c558465d79db03fd359c6cd5bd9d85","#,
         r#""bytes":3}],"files":[{"name":"a","offset":3,"bytes":0,"#,

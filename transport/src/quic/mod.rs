@@ -17,6 +17,7 @@ mod pace;
 mod peer_stats;
 mod pool;
 mod relay;
+mod send_budget;
 mod serve;
 mod settings;
 #[cfg(test)]

@@ -345,7 +345,8 @@ impl Pool {
         let configs = lock(&self.configs).clone();
         let (config, limiter) = match class {
             Class::Gossip => (configs.gossip, Some(Arc::clone(&self.gossip_dials))),
-            Class::Consensus | Class::General | Class::Bulk | Class::Relay => (configs.usual, None),
+            Class::Bulk => (configs.bulk, None),
+            Class::Consensus | Class::General | Class::Relay => (configs.usual, None),
         };
         let (cluster, dial_timeout) = (self.cluster, self.dial_timeout);
         let (checks, ports) = (Arc::clone(&self.checks), Arc::clone(&self.ports));

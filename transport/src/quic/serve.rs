@@ -18,6 +18,7 @@ use super::join_endpoint::JoinEndpoint;
 use super::pace::Pace;
 use super::peer_stats::{ConnectionStats, PeerPermits};
 use super::relay::{FRAME_BYTES_MAX, RelayServer, TunnelEnd, canonical};
+use super::send_budget::SendBudget;
 use super::settings::QuicSettings;
 use super::transfer::{self, BlobRange};
 use super::{REJECTED, id_prefix};
@@ -89,6 +90,7 @@ pub(super) struct Server {
     mesh: Semaphore,
     blobs: Semaphore,
     upload_pace: Option<Pace>,
+    send_budget: SendBudget,
     connections: Arc<Semaphore>,
     connections_max: usize,
     calls_per_peer_max: usize,
@@ -118,6 +120,7 @@ impl Server {
             mesh: lane(),
             blobs: Semaphore::new(settings.blobs_served_max),
             upload_pace: settings.upload_limit.map(Pace::new),
+            send_budget: SendBudget::new(),
             connections: Arc::new(Semaphore::new(settings.connections_accepted_max)),
             connections_max: settings.connections_accepted_max,
             calls_per_peer_max: settings.calls_per_peer_max,
@@ -415,7 +418,10 @@ impl Server {
             None => Err(format!("no blob {} here", range.hash)),
         };
         match opened {
-            Ok(file) => transfer::send_range(file, range, self.upload_pace.as_ref(), send).await,
+            Ok(file) => {
+                let (pace, budget) = (self.upload_pace.as_ref(), self.send_budget.transfer());
+                transfer::send_range(file, range, pace, budget, send).await
+            }
             Err(reason) => reply(send, Outcome::Refused, reason.into()).await,
         }
     }

@@ -89,8 +89,7 @@ const UNI_STREAMS_MAX: u32 = 64;
 /// The flow control windows of a stream and a connection. For comparison, 1 Gbit/s at a 100 ms RTT needs 12 MB.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
-/// The bytes that a connection buffers until they are acknowledged. Each slow or vanished receiver of files costs this
-/// much memory.
+/// The bytes that a connection buffers until they are acknowledged. Blobs have a tighter limit in `send_budget`.
 const SEND_WINDOW_BYTES: u64 = 16 << 20;
 /// The send window of a gossip connection. It is small because a view can be megabytes, and the response to a ping
 /// waits behind the data in flight.
@@ -152,6 +151,13 @@ fn gossip_transport(timeouts: &Timeouts) -> TransportConfig {
     config
 }
 
+/// Gives all downloads from one node the window of a single one. A disk that is slower than the link keeps it full.
+fn bulk_transport(timeouts: &Timeouts) -> TransportConfig {
+    let mut config = transport(timeouts);
+    config.receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES));
+    config
+}
+
 /// The configurations for incoming connections.
 pub(super) struct AcceptConfigs {
     pub(super) usual: ServerConfig,
@@ -186,6 +192,7 @@ pub(super) fn server(
 pub(super) struct DialConfigs {
     pub(super) usual: ClientConfig,
     pub(super) gossip: ClientConfig,
+    pub(super) bulk: ClientConfig,
 }
 
 pub(super) fn client(
@@ -195,17 +202,23 @@ pub(super) fn client(
     let crypto = QuicClientConfig::try_from(tls::client(credential)?)
         .map_err(|e| CredentialError::Crypto(e.to_string()))?;
     let mut usual = ClientConfig::new(Arc::new(crypto));
-    let mut gossip = usual.clone();
-    usual.transport_config(Arc::new(transport(&Timeouts {
+    let (mut gossip, mut bulk) = (usual.clone(), usual.clone());
+    let timeouts = Timeouts {
         keep_alive: Some(settings.keep_alive),
         idle: settings.idle,
-    })));
+    };
+    usual.transport_config(Arc::new(transport(&timeouts)));
+    bulk.transport_config(Arc::new(bulk_transport(&timeouts)));
     gossip.transport_config(Arc::new(gossip_transport(&Timeouts {
         keep_alive: Some(settings.gossip_keep_alive),
         idle: settings.gossip_idle,
     })));
     gossip.initial_dst_cid_provider(Arc::new(|| id_prefix::GOSSIP.id()));
-    Ok(DialConfigs { usual, gossip })
+    Ok(DialConfigs {
+        usual,
+        gossip,
+        bulk,
+    })
 }
 
 /// Builds the endpoint configuration. The stateless reset key is derived from the node's private key, so that a

@@ -19,6 +19,7 @@ use super::exchange::Stream;
 use super::frame::{self, FrameError, Kind, Outcome};
 use super::pace::Pace;
 use super::pool::Class;
+use super::send_budget::TransferBudget;
 use super::{QuicLink, Until};
 use crate::blob::{BlobFetch, BlobSink};
 use crate::link::{CallError, Target, retry_if_lost};
@@ -215,6 +216,7 @@ pub(super) async fn send_range(
     (file, length): (File, u64),
     range: BlobRange,
     pace: Option<&Pace>,
+    budget: TransferBudget,
     mut send: SendStream,
 ) -> Result<(), FrameError> {
     let stalled = |_| FrameError::Lost("the peer stopped reading the blob".to_owned());
@@ -240,7 +242,12 @@ pub(super) async fn send_range(
         if let Some(pace) = pace {
             pace.wait_for(chunk.len()).await;
         }
-        timeout(WRITE_TIMEOUT, send.write_chunk(chunk.freeze()))
+        let chunk = tokio::select! {
+            biased;
+            chunk = timeout(WRITE_TIMEOUT, budget.charge(chunk)) => chunk.map_err(stalled)?,
+            _ = send.stopped() => return Err(FrameError::Lost("the peer has left".to_owned())),
+        };
+        timeout(WRITE_TIMEOUT, send.write_chunk(chunk))
             .await
             .map_err(stalled)??;
     }

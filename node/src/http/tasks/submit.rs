@@ -25,6 +25,7 @@ use riftmesh_statemachine::task::{ArraySpec, TaskInput, TaskSetup, Uploader};
 use riftmesh_statemachine::terms::{KeyScope, Terms};
 use riftmesh_tasks::folder::{
     FolderFile, FolderManifest, FolderPacker, FolderPiece, ITEM_FILES, ITEMS_FILE, check_name,
+    piece_buffer,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -158,11 +159,7 @@ async fn upload(
 }
 
 async fn read_piece(body: HttpBody) -> Result<Vec<u8>, AnswerError> {
-    let expected = axum::body::HttpBody::size_hint(&body).exact();
-    let room = expected.map_or(UPLOAD_BYTES_MAX, |bytes| {
-        UPLOAD_BYTES_MAX.min(bytes as usize)
-    });
-    let (mut piece, mut chunks) = (Vec::with_capacity(room), body.into_data_stream());
+    let (mut piece, mut chunks) = (piece_buffer(), body.into_data_stream());
     let wrong_size = || invalid("a piece has 1 byte to 16 MiB");
     while let Some(chunk) = chunks.next().await {
         let chunk = chunk.map_err(unavailable)?;

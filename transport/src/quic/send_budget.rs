@@ -1,0 +1,101 @@
+//! Bounds the memory of the blobs that a node is sending. QUIC keeps each chunk until it is acknowledged, and its own
+//! limit is for one connection.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The chunks that all transfers share. They fill the window of one stream.
+const SHARED_CHUNKS: usize = 32;
+/// The chunks that each transfer has for itself, so that a receiver which has vanished cannot stop the others.
+const OWN_CHUNKS: usize = 2;
+
+/// The room that a node's transfers share.
+#[derive(Clone)]
+pub(super) struct SendBudget {
+    chunks: Arc<Semaphore>,
+    /// Each transfer has a clone, which counts them.
+    transfers: Arc<()>,
+}
+
+/// The room of one transfer.
+pub(super) struct TransferBudget {
+    own: Arc<Semaphore>,
+    shared: SendBudget,
+    /// Each of its chunks has a clone, which counts them.
+    chunks: Arc<()>,
+}
+
+struct ChargedChunk {
+    bytes: BytesMut,
+    _room: Option<OwnedSemaphorePermit>,
+    _counted: Arc<()>,
+}
+
+impl AsRef<[u8]> for ChargedChunk {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl SendBudget {
+    pub fn new() -> Self {
+        Self {
+            chunks: Arc::new(Semaphore::new(SHARED_CHUNKS)),
+            transfers: Arc::default(),
+        }
+    }
+
+    pub fn transfer(&self) -> TransferBudget {
+        TransferBudget {
+            own: Arc::new(Semaphore::new(OWN_CHUNKS)),
+            shared: self.clone(),
+            chunks: Arc::default(),
+        }
+    }
+}
+
+impl TransferBudget {
+    /// Waits for room, which the chunk then takes until it is dropped.
+    pub async fn charge(&self, bytes: BytesMut) -> Bytes {
+        // A slow receiver keeps its chunks longest, so without shares it would end up with all of them.
+        let clones = |counter| Arc::strong_count(counter) - 1;
+        let share = OWN_CHUNKS + SHARED_CHUNKS / clones(&self.shared.transfers).max(1);
+        let has_share = clones(&self.chunks) < share;
+        let room = tokio::select! {
+            biased;
+            room = Arc::clone(&self.own).acquire_owned() => room,
+            room = Arc::clone(&self.shared.chunks).acquire_owned(), if has_share => room,
+        };
+        // Neither semaphore is ever closed.
+        Bytes::from_owner(ChargedChunk {
+            bytes,
+            _room: room.ok(),
+            _counted: Arc::clone(&self.chunks),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_stalled_transfer_leaves_the_others_their_own_room() {
+        let budget = SendBudget::new();
+        let fill = || {
+            let transfer = budget.transfer();
+            let chunk = || transfer.charge(BytesMut::zeroed(1)).now_or_never();
+            Vec::from_iter(std::iter::from_fn(chunk).take(100))
+        };
+        let stalled = fill();
+        assert_eq!(fill().len(), OWN_CHUNKS);
+        drop(stalled);
+        assert_eq!(fill().len(), OWN_CHUNKS + SHARED_CHUNKS);
+        let _other = budget.transfer();
+        assert_eq!(fill().len(), OWN_CHUNKS + SHARED_CHUNKS / 2);
+    }
+}
