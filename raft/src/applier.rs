@@ -205,12 +205,12 @@ impl Applier {
         if *saved > meta.last_log_id {
             return Ok(());
         }
-        self.0.spans.set_snapshot_bytes(image.0.len());
         let bytes = encode(&(&meta.last_log_id, &meta.last_membership));
         if !is_planted(Mutant::SnapshotNotDurable) {
             self.0.slot.save(&bytes, &image.0)?;
         }
         *saved = meta.last_log_id;
+        self.0.spans.add_snapshot(index_of(*saved), image.0.len());
         Ok(())
     }
 

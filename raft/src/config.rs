@@ -11,6 +11,16 @@ use crate::settings::RaftTimings;
 /// The maximum number of entries per append request. The log reader limits their size.
 const ENTRIES_PER_MESSAGE: u64 = 256;
 
+/// Returns the number of entries between two snapshots, and of those before a snapshot that are kept.
+pub(crate) fn entry_limits(timings: &RaftTimings) -> (u64, u64) {
+    let (every, kept) = (timings.snapshot_every, timings.entries_kept);
+    match is_planted(Mutant::ForgetPurgePoint) {
+        // Purge early, because the mutant has no effect until there is a purge point.
+        true => (every.min(500), kept.min(100)),
+        false => (every, kept),
+    }
+}
+
 /// Returns the openraft configuration. These choices are deliberate:
 /// - Leader restore is off. A restarted leader that resumed its term could replace lost unsynced entries with different
 ///   ones, and committed data would diverge.
@@ -24,11 +34,7 @@ pub(crate) fn effective(timings: &RaftTimings) -> Result<Arc<Config>, OpenError>
             timings.quorum_loss_probe, timings.election_max
         )));
     }
-    let (mut every, mut kept) = (timings.snapshot_every, timings.entries_kept);
-    if is_planted(Mutant::ForgetPurgePoint) {
-        // Purge early, because the mutant has no effect until there is a purge point.
-        (every, kept) = (every.min(500), kept.min(100));
-    }
+    let (every, kept) = entry_limits(timings);
     let config = Config {
         cluster_name: "riftmesh".to_owned(),
         election_timeout_min: timings.election_min.0,
@@ -39,7 +45,8 @@ pub(crate) fn effective(timings: &RaftTimings) -> Result<Arc<Config>, OpenError>
         enable_pre_vote: Some(!is_planted(Mutant::NoPreVote)),
         enable_leader_restore: Some(is_planted(Mutant::LeaderRestore)),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(every),
-        max_in_snapshot_log_to_keep: kept,
+        // `log_bound` purges. With a second policy, a purge that is postponed could move backwards.
+        max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: kept,
         install_snapshot_timeout: timings.install_snapshot.0,
         max_payload_entries: ENTRIES_PER_MESSAGE,

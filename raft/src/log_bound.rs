@@ -1,12 +1,18 @@
-//! Bounds the log in bytes. openraft counts only entries, and one entry can hold megabytes.
+//! Purges the log, by entries and by bytes. openraft's own policy counts only entries, and one can hold megabytes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use riftmesh_base::LogIndex;
 use tokio::sync::watch;
 
+use crate::config::entry_limits;
 use crate::node::Inner;
+use crate::types::Core;
+
+/// The time that openraft has to take note of a saved snapshot.
+const SNAPSHOT_WAIT: Duration = Duration::from_secs(5);
 
 /// The smallest span. The log holds up to two.
 pub(crate) const SPAN_BYTES: u64 = 32 << 20;
@@ -18,6 +24,8 @@ pub(crate) struct LogSpans {
     open_bytes: AtomicU64,
     /// The last entry of the latest full span.
     end: watch::Sender<LogIndex>,
+    /// The last entry of the latest snapshot.
+    snapshot: watch::Sender<LogIndex>,
 }
 
 impl LogSpans {
@@ -27,6 +35,7 @@ impl LogSpans {
             snapshot_bytes: AtomicU64::new(0),
             open_bytes: AtomicU64::new(0),
             end: watch::Sender::new(start),
+            snapshot: watch::Sender::new(start),
         }
     }
 
@@ -38,26 +47,56 @@ impl LogSpans {
         }
     }
 
-    pub fn set_snapshot_bytes(&self, bytes: usize) {
+    pub fn add_snapshot(&self, index: LogIndex, bytes: usize) {
+        self.snapshot.send_replace(index);
         self.snapshot_bytes.store(bytes as u64, Ordering::Relaxed);
     }
 }
 
-/// Makes a snapshot after each span, and purges the spans before it. The latest one stays for lagging followers.
+/// Makes a snapshot after each span, and purges after each snapshot. For lagging followers it keeps `entries_kept`
+/// entries, but none from before the latest full span.
 pub(crate) fn start(inner: &Arc<Inner>) {
-    let (mut ends, inner) = (inner.applier.spans().end.subscribe(), Arc::downgrade(inner));
-    let mut previous = *ends.borrow();
+    let (spans, (_, kept)) = (inner.applier.spans(), entry_limits(&inner.timings));
+    let (mut ends, mut snapshots) = (spans.end.subscribe(), spans.snapshot.subscribe());
+    let (inner, mut obsolete, mut latest) = (Arc::downgrade(inner), LogIndex(0), *ends.borrow());
     tokio::spawn(async move {
-        while ends.changed().await.is_ok() {
-            let obsolete = std::mem::replace(&mut previous, *ends.borrow_and_update());
+        loop {
+            let is_span = tokio::select! {
+                biased;
+                Ok(()) = ends.changed() => true,
+                Ok(()) = snapshots.changed() => false,
+                else => return,
+            };
             let Some(core) = inner.upgrade().map(|inner| inner.core.clone()) else {
                 return;
             };
-            // openraft purges no entry that the saved snapshot lacks. Both calls fail only once it has stopped.
-            let trigger = core.trigger();
-            if trigger.purge_log(obsolete.0).await.is_err() || trigger.snapshot().await.is_err() {
-                return;
+            if is_span {
+                (obsolete, latest) = (latest, *ends.borrow_and_update());
+                // A trigger fails only once the core has stopped.
+                core.trigger().snapshot().await.ok();
+            } else {
+                let snapshot = snapshots.borrow_and_update().0;
+                purge(
+                    &core,
+                    snapshot,
+                    obsolete.0.max(snapshot.saturating_sub(kept)),
+                )
+                .await;
             }
         }
     });
+}
+
+/// Purges up to the entry `last`. openraft purges nothing that its snapshot lacks, so this waits for `snapshot`.
+async fn purge(core: &Core, snapshot: u64, last: u64) {
+    if last == 0 {
+        return;
+    }
+    let wait = core.wait(Some(SNAPSHOT_WAIT));
+    let noted = wait.metrics(
+        |now| now.snapshot.is_some_and(|id| id.index >= snapshot),
+        "a snapshot",
+    );
+    noted.await.ok();
+    core.trigger().purge_log(last).await.ok();
 }
