@@ -8,8 +8,10 @@ from typing import Any
 
 import pytest
 from api_client import wait_for_dates
-from harness import Launcher, Server, accessibility_findings, free_port, program, riftmesh, wait_for
+from harness import BINARY, Launcher, Server, accessibility_findings, free_port, program, riftmesh, wait_for
 from playwright.sync_api import Locator, Page, Route, expect
+
+from riftmesh import Cluster
 
 MARKUP = "<script>alert(1)</script>"
 
@@ -380,3 +382,11 @@ def test_markup_in_every_field_stays_text(page: Page, launcher: Launcher) -> Non
     expect(page.get_by_role("dialog")).to_contain_text(f"Drain v1{MARKUP}?")
     expect(page.locator("body script")).to_have_count(0)
     page.unroute_all(behavior="wait")
+
+
+def test_a_notebook_reads_what_the_dashboard_shows(learned: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("RIFTMESH_BINARY", str(BINARY))
+    with Cluster(learned.address) as cluster:
+        assert cluster.status()["leader"]["name"] == "v1"
+        assert len(cluster.ratings("hex8_2p")) >= 2
+        assert max(array.shape[0] for array in cluster.games("hex8_2p", rows=100).values() if array.ndim > 2) >= 100

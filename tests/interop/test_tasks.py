@@ -141,13 +141,16 @@ def test_a_future_outlasts_an_outage(cluster, monkeypatch):
 
 def test_old_results_are_read_from_files(cluster):
     items = [f"{n:01000}" for n in range(2500)]
-    array = cluster.map("echo", items)
+    gate = shell(cluster, "sleep 5")
+    array = cluster.map("echo", items, after=gate)
+    gate.result()
+    before = task_files(cluster)
     assert list(array) == items
-    wait_for("pages", lambda: cluster.url and page_files(cluster) >= 2)
+    wait_for("pages", lambda: task_files(cluster) > before)
     assert (list(array), array.member(7).result()) == (items, items[7])
 
 
-def page_files(cluster):
+def task_files(cluster):
     metrics = send(f"{cluster.url.split(',')[1]}/metrics").read().decode()
     return sum(
         float(line.split()[1]) for line in metrics.splitlines() if line.startswith('riftmesh_files{class="task"')
@@ -306,10 +309,11 @@ def test_work_survives_its_workers_its_leader_and_its_script(launcher, tmp_path)
         for n in range(30):
             Image.new("RGB", (128, 64), (n, 0, 0)).save(tmp_path / f"in/{n:02}.png")
         script = [sys.executable, ROOT / "examples/pictures.py", tmp_path / "in", tmp_path / "out", addresses]
-        stubborn = shell(cluster, ESCAPE)
+        stubborn = shell(cluster, ESCAPE, slots=2)
         escaped = escaped_process(stubborn)
-        with subprocess.Popen(script, env=ENVIRONMENT, stdout=subprocess.PIPE) as killed:
-            killed.stdout.readline()
+        with subprocess.Popen(script, env=ENVIRONMENT) as killed:
+            # The stubborn job holds every slot, so all pictures are still to do.
+            wait_for("the array", lambda: cluster.jobs("resize"))
             leader = voters[0].ask("/v1/leader")["name"]
             for process in (killed, second.process, *(voter.process for voter in voters if voter.name == leader)):
                 process.send_signal(signal.SIGKILL)

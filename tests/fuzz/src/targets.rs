@@ -15,6 +15,8 @@ use riftmesh_learning::games::game_validation::GameValidator;
 use riftmesh_learning::games::segment::{Segment, SegmentIndex, merge, split};
 use riftmesh_node::{EventSearch, EventStore};
 use riftmesh_statemachine::{Batch, Form};
+use riftmesh_tasks::folder::{FolderManifest, check_name};
+use riftmesh_tasks::log::TaskLog;
 use riftmesh_userio::size::parse_mebibytes;
 use riftmesh_userio::text::{decode_text, named_file};
 use riftmesh_userio::time::{parse_moment, parse_query_time};
@@ -22,12 +24,13 @@ use riftmesh_userio::time::{parse_moment, parse_query_time};
 pub type FuzzTarget = fn(&[u8]);
 
 /// Each target, with the name of its folder in `corpus`.
-pub const ALL: [(&str, FuzzTarget); 7] = [
+pub const ALL: [(&str, FuzzTarget); 8] = [
     ("values", values),
     ("segments", segments),
     ("merged", merged),
     ("events", events),
     ("entries", entries),
+    ("tasks", tasks),
     ("engine", |input| engine_input(input).unwrap()),
     ("positions", |input| drop(game_server_request(input))),
 ];
@@ -37,6 +40,20 @@ fn entries(input: &[u8]) {
     if let Ok(batch) = Batch::from_bytes(input) {
         let bytes = batch.to_bytes(Form::Tagged).unwrap();
         assert_eq!(Batch::from_bytes(&bytes), Ok(batch));
+    }
+}
+
+/// The files of an accepted manifest stay in their folder and lie whole in its pieces. An accepted log reads back.
+fn tasks(input: &[u8]) {
+    if let Ok(manifest) = FolderManifest::decode(input) {
+        for file in manifest.files() {
+            check_name(&file.name).unwrap();
+            let parts = manifest.ranges(file, 0..u64::MAX);
+            assert_eq!(parts.iter().map(|part| part.bytes).sum::<u64>(), file.bytes);
+        }
+    }
+    if let Ok(log) = TaskLog::decode(input) {
+        assert_eq!((&log.encode()[..], log.read(1).next), (input, log.end()));
     }
 }
 
