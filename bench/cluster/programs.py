@@ -1,9 +1,7 @@
 """Trials of users' programs. They need Pillow and mosquitto."""
 
-import hashlib
 import json
 import os
-import random
 import re
 import subprocess
 import sys
@@ -141,39 +139,47 @@ def _interrupted(site: Site, line: str, size: int, cuts: int) -> tuple[str, int,
     return printed, peak, _http_bytes() - first
 
 
-def large(site: Site, gibibytes: int = 10) -> dict[str, object]:
-    """Sends one file in and out, each way with five interruptions. It needs nftables, and six times the file's size."""
-    addresses, size = task_site(site, f"--store {3 * gibibytes}GiB"), gibibytes << 30
+def _transfer_site(site: Site, gibibytes: int) -> tuple[str, dict[str, int]]:
+    """Returns the voters' addresses and each node's memory. It needs nftables, and five times the file's size."""
+    addresses = task_site(site, f"--store {3 * gibibytes}GiB")
     task_worker(site, "w")
     shell("nft 'add table ip trial; add chain ip trial out { type filter hook output priority 0; }'")
-    shell("nft add rule ip trial out ip protocol tcp counter")
-    digest, block = hashlib.sha256(), random.Random(1).randbytes(1 << 20)
-    with (site.folder / "large").open("wb") as file:
-        for n in range(size >> 20):
-            digest.update(chunk := n.to_bytes(8) + block[8:])
-            file.write(chunk)
-    (site.folder / "run.sh").write_text("mv input/large output")
-    before, begin = {name: one.memory("VmRSS") for name, one in site.machines.items()}, time.monotonic()
-    submit = f"job submit --task shell --input large --input run.sh --addr {addresses}"
-    job, up_peak, up = _interrupted(site, submit, size, 5)
-    (site.folder / "large").unlink()
-    uploaded = time.monotonic()
-    site.run(f"job results {job}")
-    ran = time.monotonic()
-    _, down_peak, down = _interrupted(site, f"job fetch {job} --out out --addr {addresses}", size, 5)
-    seconds = [round(time) for time in (uploaded - begin, ran - uploaded, time.monotonic() - ran)]
-    with (site.folder / "out/large").open("rb") as fetched:
-        is_whole = hashlib.file_digest(fetched, "sha256").digest() == digest.digest()
+    shell("nft 'flush table ip trial; add rule ip trial out ip protocol tcp counter'")
+    return addresses, {name: one.memory("VmRSS") for name, one in site.machines.items()}
+
+
+def _transfer_seen(site: Site, before: dict[str, int], is_whole: bool, peak: int, sent: float) -> dict[str, object]:
     grown = {name: (one.memory("VmHWM") - before[name]) // 10**6 for name, one in site.machines.items()}
-    grown["whole client"] = max(up_peak, down_peak) // 10**6
-    twice = [round(100 * (sent / size - 1), 2) for sent in (up, down)]
+    grown["whole client"] = peak // 10**6
     return {
-        "passed": is_whole and max(grown.values()) <= 64 and max(twice) < 2,
+        "passed": is_whole and max(grown.values()) <= 64 and sent < 1.02,
         "whole": is_whole,
         "MB more": grown,
-        "% more sent, in and out": twice,
-        "seconds in, running and out": seconds,
+        "% more sent": round(100 * (sent - 1), 2),
     }
+
+
+def upload(site: Site, gibibytes: int = 10) -> dict[str, object]:
+    """Sends one file to a job, with five interruptions."""
+    (addresses, before), size = _transfer_site(site, gibibytes), gibibytes << 30
+    make = f"head -c {size} /dev/urandom | tee large | cksum"
+    checksum = subprocess.check_output(make, shell=True, cwd=site.folder, text=True)
+    (site.folder / "run.sh").write_text("cksum < input/large")
+    submit = f"job submit --task shell --input large --input run.sh --addr {addresses}"
+    job, peak, sent = _interrupted(site, submit, size, 5)
+    (site.folder / "large").unlink()
+    site.run(f"job results {job}")
+    return _transfer_seen(site, before, site.run(f"job logs {job}") == checksum, peak, sent / size)
+
+
+def download(site: Site, gibibytes: int = 10) -> dict[str, object]:
+    """Fetches one file that a job has made, with five interruptions."""
+    (addresses, before), size = _transfer_site(site, gibibytes), gibibytes << 30
+    job = script_job(site, f"head -c {size} /dev/urandom | tee output/large | cksum")
+    site.run(f"job results {job}")
+    _, peak, sent = _interrupted(site, f"job fetch {job} --addr {addresses}", size, 5)
+    checksum = subprocess.check_output("cksum < large", shell=True, cwd=site.folder, text=True)
+    return _transfer_seen(site, before, site.run(f"job logs {job}") == checksum, peak, sent / size)
 
 
 def _sleepers() -> int:

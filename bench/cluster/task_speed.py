@@ -18,6 +18,7 @@ import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Callable
+from concurrent.futures import wait
 from pathlib import Path
 from typing import Any
 
@@ -31,7 +32,8 @@ CELERY_APP = f"""
 from celery import Celery
 app = Celery(broker="{REDIS}", backend="{REDIS}")
 app.conf.worker_prefetch_multiplier = 64
-app.task(name="empty")(lambda number: None)
+@app.task(name="empty")
+def empty(number): pass
 """
 
 Figures = dict[str, float]
@@ -79,7 +81,13 @@ def ours(args: argparse.Namespace, folder: Path) -> Figures:
             args.count,
         )
         cold = rate(lambda count: list(cluster.map("true", range(count), progress=False)), args.count // 10)
-        return {**figures, "cold a second": cold, "ms for a lone commit": commit}
+        singly = rate(lambda count: wait([cluster.submit("empty") for _ in range(count)]), args.count // 10)
+        return {
+            **figures,
+            "a second with one submit each": singly,
+            "cold a second": cold,
+            "ms for a lone commit": commit,
+        }
     finally:
         site.close()
 
@@ -88,7 +96,7 @@ def celery(args: argparse.Namespace, folder: Path) -> Figures:
     from celery.result import ResultSet
 
     (folder / "app.py").write_text(CELERY_APP)
-    scope: dict[str, Any] = {}
+    scope: dict[str, Any] = {"__name__": "app"}
     exec(CELERY_APP, scope)
     quiet: dict[str, Any] = {"cwd": folder, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
     subprocess.Popen(["redis-server", "--save", ""], **quiet)
@@ -121,7 +129,7 @@ def hyperqueue(args: argparse.Namespace, folder: Path) -> Figures:
     from hyperqueue import Job, LocalCluster
     from hyperqueue.cluster import WorkerConfig
 
-    cluster = LocalCluster(folder, WorkerConfig(cores=SLOTS))
+    cluster = LocalCluster(str(folder), WorkerConfig(cores=SLOTS))
     client = cluster.client()
 
     def run(count: int) -> None:

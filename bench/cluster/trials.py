@@ -27,7 +27,7 @@ from pathlib import Path
 from blake3 import blake3
 from lines import line, rate
 from machines import VOTERS, Machine, Site, isolate, shell, wait
-from programs import large, million, pictures, unruly
+from programs import download, million, pictures, unruly, upload
 
 ENDLESS = '{"do":"selfplay","seed":1,"games":100000,"simulations":8,"shape":"tiny"}'
 BUDGET = 96 << 20
@@ -389,7 +389,7 @@ def crowd(site: Site, workers: int = 2000) -> dict[str, object]:
 
 TRIALS: dict[str, Callable[..., dict[str, object]]] = {
     trial.__name__: trial
-    for trial in (churn, stops, line, rate, scrub, disks, restore, crowd, pictures, million, large, unruly)
+    for trial in (churn, stops, line, rate, scrub, disks, restore, crowd, pictures, million, upload, download, unruly)
 }
 
 
@@ -397,7 +397,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=Path)
     parser.add_argument("trials", nargs="+", choices=TRIALS)
-    parser.add_argument("--size", type=int, help="minutes of churn, GiB of large, or the count in other trials")
+    parser.add_argument("--size", type=int, help="minutes of churn, GiB of a transfer, or the count in other trials")
     args = parser.parse_args()
     isolate()
     has_missed = False
