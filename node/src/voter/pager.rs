@@ -97,7 +97,10 @@ fn due_arrays(state: &State) -> Vec<JobId> {
         let has_ended = state
             .job_record(*array)
             .is_some_and(|job| job.state.phase().is_final());
-        has_ended || run.unpaged_bytes >= 2 * PAGE_BYTES || total > TOTAL_BYTES_MAX
+        has_ended
+            || state.is_held_back(*array)
+            || run.unpaged_bytes >= 2 * PAGE_BYTES
+            || total > TOTAL_BYTES_MAX
     });
     due.map(|(array, _)| array).collect()
 }

@@ -106,6 +106,8 @@ fn a_tenant_with_too_many_results_loses_its_own_oldest() {
     let last = KEPT_BYTES_MAX / PAYLOAD_BYTES + 10;
     // A snapshot after each of these entries would take minutes.
     for job in 2..=last {
+        // The newest are due first.
+        large.spec.setup.as_mut().unwrap().keep.0 -= 1;
         let (owner, jobs) = (JobOwner::User, vec![large.clone()]);
         let bodies = [Body::SubmitTasks { owner, jobs }, Body::cancel(JobId(job))];
         let commands = bodies.map(|body| Command { origin: None, body });

@@ -51,7 +51,7 @@ pub(super) struct KeptTasks {
 }
 
 impl QueueIndex {
-    /// Returns the finished task that is due first, of the tenant whose tasks take the most room.
+    /// Returns the task that has ended first, of the tenant whose tasks take the most room.
     pub fn first_to_go(&self) -> Option<JobId> {
         let largest = self.kept_of.values().max_by_key(|own| own.bytes)?;
         largest.jobs.get_min().map(|(_, job)| *job)
@@ -88,7 +88,7 @@ impl QueueIndex {
             self.kept.insert((until, record.id));
             self.kept_bytes += weight(record);
             let own = self.kept_of.entry(record.terms.tenant.clone()).or_default();
-            own.jobs.insert((until, record.id));
+            own.jobs.insert((record.changed, record.id));
             own.bytes += kept_weight(record);
             self.keys.extend(key_of(record).map(|key| (key, record.id)));
             return;
@@ -141,7 +141,7 @@ impl QueueIndex {
             self.kept.remove(&(until, record.id));
             self.kept_bytes -= weight(record);
             if let Some(own) = self.kept_of.get_mut(&record.terms.tenant) {
-                own.jobs.remove(&(until, record.id));
+                own.jobs.remove(&(record.changed, record.id));
                 own.bytes -= kept_weight(record);
                 if own.jobs.is_empty() {
                     self.kept_of.remove(&record.terms.tenant);
@@ -185,7 +185,9 @@ impl QueueIndex {
 
 /// Estimates the size of a finished task, with the results that an array may keep beside its record.
 fn kept_weight(record: &StoredJob) -> u64 {
-    weight(record) + record.spec.array().map_or(0, |_| UNPAGED_BYTES_MIN)
+    const RESULT_BYTES: u64 = 128;
+    let members = record.spec.array().map_or(0, |array| array.count);
+    weight(record) + (u64::from(members) * RESULT_BYTES).min(UNPAGED_BYTES_MIN)
 }
 
 fn kept_until(record: &StoredJob) -> Option<Millis> {

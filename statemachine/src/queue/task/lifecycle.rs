@@ -210,8 +210,8 @@ impl State {
         }
     }
 
-    /// Deletes the tasks and files whose time is over. When the results lack room, the tenant with the most loses those
-    /// that are due first.
+    /// Deletes the tasks and files whose time is over. When the results lack room, the tenant with the most loses its
+    /// oldest.
     pub(crate) fn expire_tasks(&mut self) {
         while let Some((until, job)) = self.queue.index().kept.get_min().copied()
             && until <= self.now()
