@@ -7,8 +7,8 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use rustix::process::{
-    Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, set_child_subreaper,
-    setsid, test_kill_process_group, wait,
+    Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, kill_process_group,
+    set_child_subreaper, setsid, test_kill_process_group, wait,
 };
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
@@ -122,6 +122,17 @@ impl Program {
         }
     }
 
+    /// While the program stops, the crash of a process that it has left counts as its own.
+    fn note_end(&mut self, child: Pid, status: WaitStatus) {
+        let signal = status.terminating_signal();
+        let crashes = [Signal::SEGV, Signal::ABORT, Signal::BUS, Signal::KILL];
+        let is_crash = crashes.iter().any(|crash| signal == Some(crash.as_raw()));
+        if child == self.pid || (is_crash && self.is_stopping && self.end.is_some()) {
+            let exited = Report::Exited(status.exit_status().unwrap_or_default());
+            self.end = Some(signal.map_or(exited, Report::Signalled));
+        }
+    }
+
     /// A shell dies of SIGTERM at once, while the command that it has started still saves its work.
     fn is_over(&self) -> bool {
         self.end.is_some() && !(self.is_stopping && test_kill_process_group(self.pid).is_ok())
@@ -142,13 +153,8 @@ fn send(program: &mut Option<Program>, signal: Signal) -> Option<Report> {
 /// Collects the children that have ended. Once the program is over, it ends all others too.
 fn reap(program: &mut Option<Program>) -> Option<Report> {
     while let Ok(Some((child, status))) = wait(WaitOptions::NOHANG) {
-        if let Some(program) = program.as_mut().filter(|program| program.pid == child) {
-            let exited = Report::Exited(status.exit_status().unwrap_or_default());
-            program.end = Some(
-                status
-                    .terminating_signal()
-                    .map_or(exited, Report::Signalled),
-            );
+        if let Some(program) = program {
+            program.note_end(child, status);
         }
     }
     let program = program.take_if(|program| program.is_over())?;
