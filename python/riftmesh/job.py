@@ -21,6 +21,7 @@ WAIT_SECONDS = 30.0
 # being submitted, and grow afterwards, to spare the key's rate limit.
 WATCH_SECONDS_MIN, WATCH_SECONDS_MAX = 0.1, 2.0
 WATCHED_MAX = 1000
+REST_SECONDS = 60.0
 
 
 class Remote:
@@ -89,7 +90,7 @@ class Job(Remote, Future[Any]):
         Future.__init__(self)
         self._watcher, self._decode = watcher, decode
         self._ending = threading.Lock()
-        self._is_awaited = False
+        self._is_awaited, self._rests_until = False, 0.0
         self._settle(record)
         if not self.done():
             watcher.add(self)
@@ -192,7 +193,7 @@ class Watcher:
             with self._lock:
                 self._jobs = [job for job in self._jobs if not job.done()]
                 self._is_running = bool(self._jobs)
-                jobs = [job for job in self._jobs if not job._is_awaited]
+                jobs = [job for job in self._jobs if not job._is_awaited and job._rests_until <= time.monotonic()]
                 if not self._is_running:
                     return
             wait = min(WATCH_SECONDS_MIN + (time.monotonic() - self._added) / 4, WATCH_SECONDS_MAX)
@@ -212,12 +213,13 @@ class Watcher:
         answer = self.transport.post("/v1/tasks/wait", {"ids": ids, "wait": f"{round(wait * 1000)}ms"}, wait)
         ended, unknown = {record["id"]: record for record in answer["ended"]}, set(answer["unknown"])
         for job in jobs:
-            if job.index is not None:
+            if job.index is not None or job.id in ended:
                 try:
-                    job._settle(job.info(0 if ids else wait / len(jobs)))
+                    job._settle(ended[job.id] if job.index is None else job.info(0 if ids else wait / len(jobs)))
+                except Unavailable:
+                    # Its result may be on stores that are down, and the other jobs must not wait for that.
+                    job._rests_until = time.monotonic() + REST_SECONDS
                 except Refused as error:
                     job._fail(error)
-            elif job.id in ended:
-                job._settle(ended[job.id])
             elif job.id in unknown:
                 job._fail(Refused(f"{job} is no longer kept", 404))
