@@ -24,6 +24,7 @@ use crate::output::{eprint_line, job_state, json, or_dash, print_freshness, tabl
 pub const EXAMPLES: &str = "\
 NODE runs the job now, and AGE counts from its submission. FAILURES are attempts
 in which the job failed, and LOST those that it lost with its worker.
+`job tasks` lists the jobs of your own programs.
 
 Examples:
   riftmesh job list
