@@ -23,19 +23,21 @@ CONNECT_SECONDS = 5.0
 PAUSE_SECONDS = 0.2
 
 
+def _plain(other: Any) -> object:
+    if hasattr(other, "tolist"):
+        return other.tolist()
+    if isinstance(other, os.PathLike):
+        return os.fspath(other)
+    raise TypeError(f"{type(other).__name__} is not JSON; convert it, or send it as a file")
+
+
+_ENCODER = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_plain)
+
+
 def encode(value: object) -> bytes:
     """Returns compact JSON. The numbers and arrays of numpy become plain ones."""
-
-    def plain(other: Any) -> object:
-        if hasattr(other, "tolist"):
-            return other.tolist()
-        if isinstance(other, os.PathLike):
-            return os.fspath(other)
-        raise TypeError(f"{type(other).__name__} is not JSON; convert it, or send it as a file")
-
-    text = json.dumps(value, separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=plain)
     # Half of a surrogate pair has no UTF-8, and this writes it as JSON's own escape.
-    return text.encode(errors="backslashreplace")
+    return _ENCODER.encode(value).encode(errors="backslashreplace")
 
 
 def _is_loopback(host: str) -> bool:

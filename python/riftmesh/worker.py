@@ -145,7 +145,7 @@ def serve(function: Callable[..., Any]) -> None:
     signal.signal(signal.SIGTERM, _stop)
     with contextlib.suppress(Stopping), open(CHANNEL if is_warm else "job.json", "rb") as jobs:
         for line in jobs:
-            description = json.loads(line)
+            description = json.loads(line.decode())
             _current = RunningJob(description, folder)
             answer = _answer(function, _current, description)
             _current = None

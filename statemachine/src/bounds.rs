@@ -145,6 +145,8 @@ pub const RESULT_BYTES_MAX: usize = 4 << 10;
 pub const LOG_TEXT_BYTES_MAX: usize = 2 << 10;
 /// The maximum number of members of an array.
 pub const MEMBERS_MAX: u32 = 10_000_000;
+/// The most members that one claim is granted beyond its slots.
+pub const AHEAD_JOBS_MAX: u16 = 192;
 /// The number of failed members beyond which any array stops.
 pub const ARRAY_FAILS_MAX: u32 = 100_000;
 /// The shortest turn of an array, after which it goes behind the jobs of its priority that have come since.
@@ -217,6 +219,6 @@ impl Default for Bounds {
 }
 
 const _: () = assert!(
-    BATCH_COMMANDS_MAX * CLAIM_JOBS_MAX <= 1 << 16,
+    BATCH_COMMANDS_MAX * (CLAIM_JOBS_MAX + AHEAD_JOBS_MAX as usize) <= 1 << 16,
     "every grant of an entry has an ordinal of its own"
 );

@@ -13,7 +13,7 @@ use riftmesh_statemachine::reply::Refusal;
 use serde::{Deserialize, Serialize};
 
 /// The most endings in one exchange.
-pub const ENDINGS_MAX: usize = 128;
+pub const ENDINGS_MAX: usize = 255;
 const _: () = assert!(
     ENDINGS_MAX < BATCH_COMMANDS_MAX,
     "the endings and the claim share an entry"

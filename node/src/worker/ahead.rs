@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use riftmesh_base::JobId;
-use riftmesh_base::limits::CLAIM_JOBS_MAX;
+use riftmesh_statemachine::bounds::AHEAD_JOBS_MAX;
 use riftmesh_statemachine::job::GrantedJob;
 use tokio::time::Instant;
 
@@ -31,7 +31,7 @@ impl Lookahead {
         let wanted = self.durations.iter().filter_map(|(task, duration)| {
             let per_slot = WORK_PER_SLOT.as_micros() / duration.as_micros().max(1);
             let jobs = per_slot.saturating_sub(1) * u128::from(slots);
-            let jobs = u16::try_from(jobs.min(CLAIM_JOBS_MAX as u128)).ok()?;
+            let jobs = u16::try_from(jobs.min(AHEAD_JOBS_MAX.into())).ok()?;
             (jobs > 0).then(|| (task.clone(), jobs))
         });
         wanted.collect()
@@ -86,7 +86,7 @@ mod tests {
             ahead.successor(task, Duration::from_secs(1));
             ahead.successor(task, Duration::from_micros(micros));
         }
-        let wanted = [("short".to_owned(), 18), ("empty".to_owned(), 64)];
+        let wanted = [("short".to_owned(), 18), ("empty".to_owned(), 192)];
         assert_eq!(ahead.wanted(2), wanted.into());
         ahead.successor("short", Duration::from_secs(1));
         assert!(!ahead.wanted(2).contains_key("short"));

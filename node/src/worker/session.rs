@@ -23,7 +23,7 @@ use crate::client::{NodeClient, deadlines};
 use crate::protocol::exchange::{Exchange, Exchanged, Room};
 use crate::protocol::{Request, Response};
 
-/// The longest that an ending waits for others.
+/// The longest that an exchange waits for short jobs.
 const GATHER_MAX: Duration = Duration::from_millis(40);
 
 /// A running job.
@@ -84,11 +84,11 @@ impl Session {
         !self.endings.is_empty()
     }
 
-    /// Returns the time until which the endings wait for those of the short jobs that run now, to share their commit.
+    /// Returns the time until which the next exchange waits for the short jobs that run now, to carry their endings.
     pub fn gathers_until(&self) -> Option<Instant> {
-        let until = self.endings.since()? + GATHER_MAX;
-        let has_short = || self.running.values().any(|running| running.is_short);
-        (Instant::now() < until && has_short()).then_some(until)
+        let short = self.running.values().find(|running| running.is_short)?;
+        let until = self.endings.since().unwrap_or(short.since) + GATHER_MAX;
+        (Instant::now() < until).then_some(until)
     }
 
     /// True if all its jobs have ended and the leader knows it.

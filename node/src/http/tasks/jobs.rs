@@ -1,6 +1,7 @@
 //! The routes that read, wait for and change tasks.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, Query, State as Extract};
@@ -14,6 +15,7 @@ use riftmesh_base::Scope::{Read, Submit};
 use riftmesh_base::{JobId, Seed};
 use riftmesh_httpd::answer::AnswerError;
 use riftmesh_httpd::route::Route;
+use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::JobPhase;
@@ -30,6 +32,8 @@ use crate::event_history::task_events::array_counts;
 
 /// The estimated size after which a page of results ends.
 const PAGE_BYTES: u64 = 2 << 20;
+/// The time for which a waiting request watches a job before it asks a quorum.
+const WATCH_FIRST: Duration = Duration::from_millis(20);
 const LISTED_DEFAULT: usize = 100;
 
 #[derive(Deserialize, JsonSchema)]
@@ -205,6 +209,17 @@ async fn wait_any(
     node.wrap(answer)
 }
 
+/// Returns the state if this voter sees the job succeed within a moment. A success is final, so it needs no quorum,
+/// whose messages would delay the commit that the request waits for.
+async fn sees_success(raft: &RaftNode, job: JobId) -> Option<State> {
+    let phase = |state: &State| Some(state.job_record(job)?.state.phase());
+    raft.read(|_, state| phase(state))
+        .filter(|phase| !phase.is_final())?;
+    raft.wait_until(WATCH_FIRST, |state| has_ended(state, job.into()))
+        .await;
+    raft.read(|_, state| (phase(state) == Some(JobPhase::Done)).then(|| state.clone()))
+}
+
 async fn show(
     Extract(node): Handler,
     viewer: Viewer,
@@ -212,6 +227,12 @@ async fn show(
     Wait(wait): Wait,
     Query(Member { index }): Query<Member>,
 ) -> Answer<TaskJob> {
+    if wait > WATCH_FIRST
+        && index.is_none()
+        && let Some(state) = sees_success(node.raft()?, id).await
+    {
+        return node.wrap(describe(&state, viewer.find(&state, id)?));
+    }
     check_index(viewer.find(&node.confirmed().await?, id)?, index)?;
     let state = node
         .until(wait, |state| has_ended(state, TaskRef::new(id, index)))

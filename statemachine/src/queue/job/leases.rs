@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use riftmesh_base::limits::CLAIM_JOBS_MAX;
 use riftmesh_base::{ConfigurationName, FencingToken, JobId, Millis, NodeId, SessionId};
 
+use crate::bounds::AHEAD_JOBS_MAX;
 use crate::cause::Cause;
 use crate::cluster::roster::table::Session;
 use crate::command::Loss;
@@ -74,9 +75,10 @@ impl State {
                 arrays.entry(task).or_insert((member.array, *jobs));
             }
         }
+        let jobs_max = usize::from(AHEAD_JOBS_MAX) / arrays.len().max(1);
         for (array, jobs) in arrays.into_values() {
             let more = std::iter::from_fn(|| self.grant(context, session, array, Turn::Ahead));
-            grants.extend(more.take(usize::from(jobs).min(CLAIM_JOBS_MAX)));
+            grants.extend(more.take(usize::from(jobs).min(jobs_max)));
         }
     }
 
