@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore, watch};
 
 /// The chunks that all transfers share. They fill the window of one stream.
 const SHARED_CHUNKS: usize = 32;
@@ -23,14 +23,20 @@ pub(super) struct SendBudget {
 pub(super) struct TransferBudget {
     own: Arc<Semaphore>,
     shared: SendBudget,
-    /// Each of its chunks has a clone, which counts them.
-    chunks: Arc<()>,
+    /// The number of its chunks in memory.
+    held: watch::Sender<usize>,
 }
 
 struct ChargedChunk {
     bytes: BytesMut,
     _room: Option<OwnedSemaphorePermit>,
-    _counted: Arc<()>,
+    held: watch::Sender<usize>,
+}
+
+impl Drop for ChargedChunk {
+    fn drop(&mut self) {
+        self.held.send_modify(|held| *held -= 1);
+    }
 }
 
 impl AsRef<[u8]> for ChargedChunk {
@@ -51,28 +57,33 @@ impl SendBudget {
         TransferBudget {
             own: Arc::new(Semaphore::new(OWN_CHUNKS)),
             shared: self.clone(),
-            chunks: Arc::default(),
+            held: watch::Sender::new(0),
         }
     }
 }
 
 impl TransferBudget {
+    /// A slow receiver keeps its chunks longest, so without equal shares it would end up with all of them.
+    async fn shared_room(&self) -> Result<OwnedSemaphorePermit, AcquireError> {
+        let transfers = || (Arc::strong_count(&self.shared.transfers) - 1).max(1);
+        let has_share = |held: &usize| *held < OWN_CHUNKS + SHARED_CHUNKS / transfers();
+        self.held.subscribe().wait_for(has_share).await.ok();
+        Arc::clone(&self.shared.chunks).acquire_owned().await
+    }
+
     /// Waits for room, which the chunk then takes until it is dropped.
     pub async fn charge(&self, bytes: BytesMut) -> Bytes {
-        // A slow receiver keeps its chunks longest, so without shares it would end up with all of them.
-        let clones = |counter| Arc::strong_count(counter) - 1;
-        let share = OWN_CHUNKS + SHARED_CHUNKS / clones(&self.shared.transfers).max(1);
-        let has_share = clones(&self.chunks) < share;
         let room = tokio::select! {
             biased;
             room = Arc::clone(&self.own).acquire_owned() => room,
-            room = Arc::clone(&self.shared.chunks).acquire_owned(), if has_share => room,
+            room = self.shared_room() => room,
         };
+        self.held.send_modify(|held| *held += 1);
         // Neither semaphore is ever closed.
         Bytes::from_owner(ChargedChunk {
             bytes,
             _room: room.ok(),
-            _counted: Arc::clone(&self.chunks),
+            held: self.held.clone(),
         })
     }
 }
@@ -82,6 +93,17 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
+
+    #[test]
+    fn any_acknowledged_chunk_makes_room() {
+        let transfer = SendBudget::new().transfer();
+        let charge = || Box::pin(transfer.charge(BytesMut::zeroed(1)));
+        let mut sent = Vec::from_iter(std::iter::from_fn(|| charge().now_or_never()).take(100));
+        let mut next = charge();
+        assert!((&mut next).now_or_never().is_none());
+        sent.pop();
+        assert!(next.now_or_never().is_some());
+    }
 
     #[test]
     fn a_stalled_transfer_leaves_the_others_their_own_room() {
