@@ -118,3 +118,24 @@ fn a_tenant_with_too_many_results_loses_its_own_oldest() {
     let kept = [1, 2, last].map(|job| cluster.phase(JobId(job)).is_some());
     assert_eq!(kept, [true, false, true]);
 }
+
+#[test]
+fn large_grants_come_in_several_answers() {
+    let mut cluster = Cluster::new();
+    cluster.upload("", "folder", &[]);
+    let (folder, path) = (Some(file("folder")), Some("a".repeat(700)));
+    let mut large = array(150, None);
+    large.spec.setup.as_mut().unwrap().inputs = vec![
+        TaskInput {
+            folder,
+            from: None,
+            path
+        };
+        64
+    ];
+    cluster.submit(large);
+    let first = cluster.claim(1, 150);
+    let seen = first.last().unwrap().grant.token;
+    let rest = cluster.state.grants_after(SessionId(1), seen).unwrap();
+    assert_eq!((rest.is_empty(), first.len() + rest.len()), (false, 150));
+}

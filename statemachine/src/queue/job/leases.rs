@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_base::limits::CLAIM_JOBS_MAX;
+use riftmesh_base::limits::{CLAIM_JOBS_MAX, MESSAGE_BYTES_MAX};
 use riftmesh_base::{ConfigurationName, FencingToken, JobId, Millis, NodeId, SessionId};
 
 use crate::bounds::AHEAD_JOBS_MAX;
@@ -18,7 +18,7 @@ use crate::queue::attempt::AttemptEnd;
 use crate::queue::job::GrantedJob;
 use crate::queue::job::class::Class;
 use crate::queue::job::output::check_outputs;
-use crate::queue::job::table::Head;
+use crate::queue::job::table::{Head, weight};
 use crate::queue::job::{
     DeviceNeed, Grant, JobKind, JobState, Lease, Output, RetryPolicy, StoredJob,
 };
@@ -158,16 +158,24 @@ impl State {
 
     /// Returns the grants of a session whose token is later than `seen`, in the order of their tokens, or `None` if the
     /// session is over. Jobs that are being cancelled are among them, because only their worker frees their slots.
+    /// The list ends where it would no longer fit a message.
     pub fn grants_after(&self, session: SessionId, seen: FencingToken) -> Option<Vec<GrantedJob>> {
         let held = self.nodes.sessions.get(&session)?.held.iter();
         let records = held.filter_map(|job| self.queue.get(*job));
         let unseen = records.filter_map(|record| {
             let token = record.state.lease()?.token;
-            (token > seen).then(|| self.granted(record, token))
+            (token > seen).then_some((token, record))
         });
-        let mut grants: Vec<_> = unseen.collect();
-        grants.sort_unstable_by_key(|granted| granted.grant.token);
-        Some(grants)
+        let (mut unseen, mut bytes) = (Vec::from_iter(unseen), 0);
+        unseen.sort_unstable_by_key(|(token, _)| *token);
+        let fitting = unseen.into_iter().take_while(|(_, record)| {
+            let before = bytes;
+            bytes += weight(record);
+            before < MESSAGE_BYTES_MAX as u64 / 2
+        });
+        Some(Vec::from_iter(
+            fitting.map(|(token, record)| self.granted(record, token)),
+        ))
     }
 
     /// Returns the next job for `session`, and why it is next.
