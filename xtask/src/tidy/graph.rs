@@ -100,7 +100,15 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     (
         "tests/fuzz",
-        &["api", "base", "learning", "node", "statemachine", "userio"],
+        &[
+            "api",
+            "base",
+            "learning",
+            "node",
+            "statemachine",
+            "tasks",
+            "userio",
+        ],
     ),
     ("xtask", &[]),
 ];
