@@ -13,6 +13,9 @@ import attrs
 import httpx
 from harness import TIMEOUT_SECONDS, Server, program
 
+# These routes need a task or an upload, and have a test of their own.
+TASK_ROUTES = ("/v1/tasks", "/v1/uploads")
+
 
 class FirstChunk(httpx.HTTPTransport):
     """Ends a stream after its first chunk, because a generated client waits for the whole body."""
@@ -81,9 +84,9 @@ class GeneratedClient:
         return response.parsed
 
     def call_reads(self, **names: str) -> None:
-        """Calls every GET of the description. `names` fills in the parameters of the paths."""
+        """Calls every GET but those of tasks. `names` fills in the parameters of the paths."""
         for route, item in self.description["paths"].items():
-            if "get" in item:
+            if "get" in item and not route.startswith(TASK_ROUTES):
                 in_path = [names[one["name"]] for one in item["get"]["parameters"] if one["in"] == "path"]
                 # Without it, the stream is silent until something changes.
                 start = {"after": "0"} if route == "/v1/events" else {}

@@ -389,4 +389,11 @@ def test_a_notebook_reads_what_the_dashboard_shows(learned: Server, monkeypatch:
     with Cluster(learned.address) as cluster:
         assert cluster.status()["leader"]["name"] == "v1"
         assert len(cluster.ratings("hex8_2p")) >= 2
-        assert max(array.shape[0] for array in cluster.games("hex8_2p", rows=100).values() if array.ndim > 2) >= 100
+        assert (
+            max(
+                array.shape[0]
+                for array in cluster.games("hex8_2p", rows=100).values()
+                if hasattr(array, "ndim") and array.ndim > 2
+            )
+            >= 100
+        )

@@ -1,5 +1,6 @@
 """Holds the OpenAPI descriptions to outside validators, and every route to its description."""
 
+import hashlib
 import json
 import os
 import re
@@ -11,7 +12,7 @@ from typing import Any
 
 import pytest
 from api_client import Api, send, submit, until, wait_for_dates
-from generated_client import GeneratedClient
+from generated_client import TASK_ROUTES, GeneratedClient
 from harness import ROOT, TIMEOUT_SECONDS, Launcher, Server, free_port, program, wait_for
 
 CONFIGURATION = "hex8_2p"
@@ -170,6 +171,7 @@ def call_reads(api: Api, **names: str) -> None:
 def test_every_route_of_a_node_answers_as_described(cluster: list[Server]) -> None:
     voter, worker = cluster
     api = Api(voter)
+    api.uncalled = {call for call in api.uncalled if not call[1].startswith(TASK_ROUTES)}
     names = names_in_paths(voter)
     until(api.events("/v1/events", last="0"), lambda event: event["event"] == "progress")
     until(api.events("/v1/jobs/{id}/events", id=names["id"]), lambda event: event["event"] == "end")
@@ -224,4 +226,23 @@ def test_every_route_of_serve_answers_as_described(serve: Server) -> None:
         api.call("post", route, request)
     option = {"targetPosition": {"x": 1, "y": 0}, "landingPosition": {"x": 5, "y": 0}}
     api.call("post", "/ai/choice/{kind}", {"game_state": game, "options": [option]}, kind="capture_direction")
+    assert not api.uncalled, "every route needs a call in this test"
+
+
+def test_every_route_of_tasks_answers_as_described(launcher: Launcher) -> None:
+    (node,) = launcher.voters(1, "--slots", "0")
+    api, sha256 = Api(node), hashlib.sha256(b"a").hexdigest()
+    api.uncalled = {call for call in api.uncalled if call[1].startswith(TASK_ROUTES)}
+    wait_for("level 9", lambda: node.request("/v1/tasks", {"task": "t"}))
+    api.call("post", "/v1/uploads/{sha256}", b"a", sha256=sha256)
+    folder = {"pieces": [sha256], "files": [{"name": "a", "bytes": 1, "sha256": sha256}]}
+    job = api.call("post", "/v1/tasks", {"task": "t", "input": folder})["answer"]["id"]
+    array = api.call("post", "/v1/tasks", {"task": "t", "count": 2})["answer"]["id"]
+    api.call("get", "/v1/tasks/{id}/results", id=array)
+    assert api.call("get", "/v1/tasks/{id}/file", query="folder=input&name=a", id=job) == b"a"
+    for verb in ("cancel", "retry", "cancel"):
+        api.call("post", "/v1/tasks/{id}/" + verb, {}, id=job)
+    api.call("post", "/v1/tasks/wait", {"ids": [job]})
+    call_reads(api, id=job, sha256=sha256)
+    api.call("post", "/v1/tasks/{id}/delete", {}, id=job)
     assert not api.uncalled, "every route needs a call in this test"
