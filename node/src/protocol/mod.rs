@@ -136,7 +136,7 @@ pub enum Inspection {
     Logs { lines: u16 },
     /// Its state, options and last lines.
     Diagnosis,
-    /// What a running task has printed from an offset on. The node waits a second for there to be something.
+    /// The log of a running task from an offset on. The node waits a second for there to be something.
     TaskLog { job: JobId, from: u64 },
 }
 

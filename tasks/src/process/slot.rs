@@ -96,7 +96,7 @@ pub struct ProgramSlot {
     channel: UnixStream,
     printed: pipe::Receiver,
     chunk: Box<[u8]>,
-    /// What has been read from the channel and not parsed, and what is yet to be written to it.
+    /// The unparsed bytes from the channel, and those yet to be written to it.
     heard: Vec<u8>,
     unsent: Vec<u8>,
     /// The outcome that a cold program has named before its exit.

@@ -35,7 +35,7 @@ use crate::protocol::files::FilePolicy;
 /// The time after which a job gives up waiting for the next of its files to be copied.
 const COPY_PATIENCE: Duration = Duration::from_secs(300);
 
-/// What a node offers, and what it keeps its programs from.
+/// The programs of a node, and the paths and the port that they may not use.
 pub struct ProgramConfig {
     /// The programs.
     pub offers: TaskOffers,

@@ -1,4 +1,4 @@
-//! What happens to a user's task beyond other jobs: it names files, reports a result, and is kept after its end.
+//! Unlike other jobs, a task names files, reports a result, and is kept after its end.
 
 use riftmesh_base::{BlobHash, FencingToken, JobId, Millis};
 

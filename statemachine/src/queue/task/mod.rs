@@ -28,7 +28,7 @@ use crate::display::token_position;
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 
-/// What the state keeps for tasks, apart from their job records.
+/// The tables for tasks, apart from their job records.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TaskTables {
     pub arrays: OrdMap<JobId, ArrayRun>,
