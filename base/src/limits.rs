@@ -14,10 +14,10 @@ pub const DATAGRAM_BYTES_MAX: usize = 1_150;
 /// Largest request or reply on a message lane.
 pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// Maximum concurrent calls that a node serves on one lane. An idle worker's long poll occupies a slot for seconds.
-pub const CALLS_PER_LANE_MAX: usize = 4_096;
+pub const CALLS_PER_LANE_MAX: usize = 12_288;
 /// Maximum nodes in a cluster, and therefore maximum sessions. The state machine's replies depend on this value, so
-/// changing it needs a new command version.
-pub const NODES_MAX: usize = 1_024;
+/// changing it needs a new level.
+pub const NODES_MAX: usize = 4_096;
 /// Largest blob (segment or checkpoint).
 pub const BLOB_BYTES_MAX: u64 = 1 << 30;
 /// Largest Raft snapshot.

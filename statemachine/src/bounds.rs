@@ -5,10 +5,12 @@
 
 use riftmesh_base::Millis;
 use riftmesh_base::limits::{
-    BATCH_COMMANDS_MAX, CLAIM_JOBS_MAX, JOBS_FINISHED_KEPT, JOBS_LIVE_MAX, LOSSES_MAX, NODES_MAX,
+    BATCH_COMMANDS_MAX, CLAIM_JOBS_MAX, JOBS_FINISHED_KEPT, JOBS_LIVE_MAX, LOSSES_MAX,
 };
 use serde::{Deserialize, Serialize};
 
+/// The size of the roster in the releases. The upgrade to level 9 raises it.
+pub const NODES_MAX_BELOW_LEVEL_9: usize = 1_024;
 /// Waiting this long is worth one step of priority.
 pub const AGE_PER_PRIORITY: Millis = Millis(10_000);
 /// A refused submission may be repeated after this time.
@@ -202,7 +204,7 @@ pub struct Bounds {
 impl Default for Bounds {
     fn default() -> Self {
         Self {
-            nodes_max: NODES_MAX,
+            nodes_max: NODES_MAX_BELOW_LEVEL_9,
             clients_max: 4_096,
             jobs_live_max: JOBS_LIVE_MAX,
             jobs_live_bytes_max: 64 << 20,

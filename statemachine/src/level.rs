@@ -12,8 +12,10 @@
 //!   [table](crate::files) lists all files, and a node that leaves or is drained costs its jobs no loss.
 
 use riftmesh_base::NodeId;
+use riftmesh_base::limits::NODES_MAX;
 use serde::{Deserialize, Serialize};
 
+use crate::bounds::NODES_MAX_BELOW_LEVEL_9;
 use crate::cause::Cause;
 use crate::cluster::roster::Role;
 use crate::command::{Batch, BatchError, Body, Loss};
@@ -206,6 +208,9 @@ impl State {
             }
         }
         if level == 9 {
+            if self.head.bounds.nodes_max == NODES_MAX_BELOW_LEVEL_9 {
+                self.head.bounds.nodes_max = NODES_MAX;
+            }
             self.move_leader_records();
             level8::holders::convert(self);
             level8::settle_owners(self);
@@ -219,5 +224,41 @@ impl State {
         context.emit(Effect::LevelRaised { level });
 
         Ok(Reply::Done)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_base::{LogIndex, Millis};
+
+    use super::*;
+    use crate::Command;
+    use crate::cluster::roster::NodeRecord;
+
+    #[test]
+    fn level_9_makes_room_for_4_096_nodes() {
+        let admit = |node| {
+            let role = if node == 0 { Role::Voter } else { Role::Worker };
+            Body::AdmitNode(NodeRecord {
+                id: NodeId(node),
+                name: format!("n{node}"),
+                role,
+                address: String::new(),
+            })
+        };
+        let admitted = |level| {
+            let raise = |level| Body::UpgradeTo {
+                level,
+                advertised: vec![NodeId(0)],
+            };
+            let bodies = [admit(0)].into_iter().chain((2..=level).map(raise));
+            let commands = bodies
+                .chain((1..5_000).map(admit))
+                .map(|body| Command { origin: None, body });
+            let mut state = State::new();
+            state.apply(LogIndex(1), &Batch::new(Millis(1), commands.collect()));
+            State::restore(&state.snapshot()).unwrap().nodes().len()
+        };
+        assert_eq!([8, 9].map(admitted), [1_024, 4_096]);
     }
 }

@@ -308,7 +308,7 @@ impl State {
     pub fn ended(&self) -> impl Iterator<Item = &StoredJob> {
         let kept = self.queue.finished().iter().rev();
         let kept = kept.filter_map(|job| self.queue.get(*job));
-        kept.chain(self.archive.open().iter().rev())
+        kept.chain(self.archive.open().iter().rev().map(AsRef::as_ref))
     }
 
     /// Returns the latest checkpoint of an unfinished job.

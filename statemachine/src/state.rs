@@ -167,6 +167,7 @@ impl State {
         self.queue.rebuild(has_accounts);
         self.matches.rebuild();
         self.locks.rebuild();
+        self.archive.rebuild();
         self.attempts.rebuild();
         self.tasks.uploads.rebuild();
         self.preemptions.rebuild(self.queue.records());

@@ -16,6 +16,7 @@ use riftmesh_statemachine::{Batch, Body, Bounds, Command, Refusal, Reply, State}
 
 const FINISHED_KEPT: usize = 10;
 const CHUNK: usize = 64;
+const LIVE_MAX: usize = 10 * CHUNK;
 
 fn apply(state: &mut State, bodies: Vec<Body>) -> Vec<Reply> {
     apply_at(state, 0, bodies)
@@ -36,6 +37,7 @@ fn apply_at(state: &mut State, now: u64, bodies: Vec<Body>) -> Vec<Reply> {
 fn cluster(level: u32) -> State {
     let mut state = State::with_bounds(Bounds {
         jobs_finished_kept: FINISHED_KEPT,
+        jobs_live_max: LIVE_MAX,
         ..Bounds::default()
     });
     let admit = |node| {
@@ -241,4 +243,14 @@ fn trimming_spares_the_newest_batch_and_those_without_copies() {
     copy(&mut state, &mut store);
     assert_eq!(trim(&mut state, 9), 4);
     assert_eq!(State::restore(&state.snapshot()), Ok(state));
+}
+
+#[test]
+fn from_level_9_jobs_that_wait_for_the_archive_only_take_room_in_the_queue() {
+    let accepted = |level| {
+        let mut state = cluster(level);
+        CHUNK * (0..).take_while(|_| submit_and_cancel(&mut state)).count()
+    };
+    let outbox = ARCHIVE_OUTBOX_MAX * ARCHIVE_BATCH_JOBS;
+    assert_eq!([8, 9].map(accepted), [outbox + CHUNK, outbox + LIVE_MAX]);
 }

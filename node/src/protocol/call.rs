@@ -180,6 +180,7 @@ mod tests {
             owner: JobOwner::User,
             from: None,
             time_limit: None,
+            trace: None,
         }];
         let granted = Response::Granted {
             index: LogIndex(1),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_raft::{Change, RaftNode, Watch};
-use riftmesh_statemachine::archive::{ArchiveLink, walk};
+use riftmesh_statemachine::archive::{ArchiveBatch, ArchiveLink};
 use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::roster::Role;
 use riftmesh_statemachine::{Effect, State};
@@ -29,7 +29,7 @@ declare! {
 /// The interval between checks.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The number of batches verified per check, so that a long archive does not delay new batches.
-const BATCHES_PER_CHECK: usize = 64;
+const BATCHES_PER_CHECK: usize = 256;
 /// The number of verified batches whose files are looked for per check.
 const LOOKS_PER_CHECK: usize = 256;
 
@@ -83,19 +83,19 @@ impl ChainCheck {
             else {
                 break;
             };
-            let (link, mut bytes) = (ArchiveLink { number, hash }, 0);
-            let walked = walk(Some(link), 1, |hash| {
-                blobs
-                    .read_whole(hash)
-                    .inspect(|read| bytes = read.len() as u64)
-            });
-            if let Some((_, problem)) = walked.broken {
-                tracing::warn!(%link, problem, "an archive batch is missing; asking the other voters");
-                broken.push(link);
-                continue;
+            let link = ArchiveLink { number, hash };
+            match blobs.read_whole(&hash) {
+                Ok(bytes) => {
+                    self.intact.insert(number, (hash, bytes.len() as u64));
+                    if let Some(before) = ArchiveBatch::before_in(&bytes) {
+                        self.want(before);
+                    }
+                }
+                Err(problem) => {
+                    tracing::warn!(%link, problem, "an archive batch is missing or damaged; asking the other voters");
+                    broken.push(link);
+                }
             }
-            self.intact.insert(number, (hash, bytes));
-            walked.next.into_iter().for_each(|before| self.want(before));
         }
         broken.iter().for_each(|link| self.want(*link));
         broken
@@ -163,7 +163,7 @@ impl ArchiveKeeper {
         }
     }
 
-    /// Stores all batches of the outbox at once, because a full outbox stops submissions.
+    /// Stores all batches of the outbox at once, because finished jobs take room in the queue while it is full.
     async fn store_pending(&self) {
         let node = self.raft.node();
         let pending = self.raft.read(|_, state| pending_batches(state, node));

@@ -129,7 +129,12 @@ impl State {
             return None;
         };
         match stored.outcome(&self.queue) {
-            Outcome::Granted(jobs) => Some(jobs),
+            Outcome::Granted(mut jobs) => {
+                for job in &mut jobs {
+                    job.trace = self.trace(job.grant.job);
+                }
+                Some(jobs)
+            }
             _ => None,
         }
     }

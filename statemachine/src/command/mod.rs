@@ -327,6 +327,16 @@ pub enum Body {
 }
 
 impl Body {
+    /// Returns a report of a job's work done and its total work.
+    pub fn progress(job: JobId, token: FencingToken, (done, total): (u64, u64)) -> Self {
+        Self::Progress {
+            job,
+            token,
+            done,
+            total,
+        }
+    }
+
     /// Returns the first level that allows the command. The match names every variant, so that a new
     /// command cannot reach an old build by accident.
     pub(crate) fn first_level(&self) -> u32 {

@@ -136,10 +136,14 @@ impl State {
     }
 
     /// Returns a filter for classes. Of the learning loop's classes it passes only those whose configuration is first
-    /// in line on their kind of device, among the configurations with a ready job that `could` run.
-    pub(crate) fn in_turn(&self, could: impl Fn(&Class) -> bool) -> impl Fn(&Class) -> bool {
+    /// in line on their kind of device, among the configurations with a `ready` class that `could` run.
+    pub(crate) fn in_turn<'a>(
+        &self,
+        ready: impl IntoIterator<Item = &'a Class>,
+        could: impl Fn(&Class) -> bool,
+    ) -> impl Fn(&Class) -> bool {
         let mut first = BTreeMap::new();
-        for (class, _) in self.queue.ready_classes() {
+        for class in ready {
             if let Some(account) = class.configuration_account().filter(|_| could(class)) {
                 let place = first.entry(account.pool()).or_insert(u64::MAX);
                 *place = self.place(&account).min(*place);

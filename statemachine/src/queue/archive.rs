@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
+use std::sync::Arc;
 
 use riftmesh_base::{BlobHash, ClusterId, DecodeError, Millis, NodeId, codec, encode};
 use schemars::JsonSchema;
@@ -158,11 +159,19 @@ impl ArchiveBatch {
         Ok(batch)
     }
 
-    /// Returns the time at which an encoded batch was closed, without decoding its jobs.
-    fn closed_in(bytes: &[u8]) -> Option<Millis> {
+    /// Decodes the start of a batch without its jobs.
+    fn head_in(bytes: &[u8]) -> Option<BatchHead> {
         let payload = bytes.get(codec::SEAL_BYTES..)?;
-        let ((_, _, _, closed), _) = codec::decode_first::<BatchHead>(payload).ok()?;
-        Some(closed)
+        Some(codec::decode_first(payload).ok()?.0)
+    }
+
+    /// Like [`ArchiveBatch::before`], for an encoded batch whose hash the caller has checked.
+    pub fn before_in(bytes: &[u8]) -> Option<ArchiveLink> {
+        let (number, previous, ..) = Self::head_in(bytes)?;
+        Some(ArchiveLink {
+            number: number.checked_sub(1)?,
+            hash: previous?,
+        })
     }
 
     /// Returns the prefix that distinguishes batches from all other blobs.
@@ -201,7 +210,10 @@ pub(crate) struct Archive {
     /// The number of jobs in all batches.
     pub jobs: u64,
     /// Jobs that have left the queue since the last batch was closed, oldest first.
-    pub open: Vec<StoredJob>,
+    pub open: Vec<Arc<StoredJob>>,
+    /// Their estimated size.
+    #[serde(skip)]
+    open_bytes: u64,
     /// Batches that too few nodes have stored, by number.
     pub outbox: BTreeMap<u64, Shared<Outgoing>>,
     /// The batches up to this number have been deleted for room.
@@ -227,7 +239,7 @@ impl Archive {
         self.jobs
     }
 
-    pub fn open(&self) -> &[StoredJob] {
+    pub fn open(&self) -> &[Arc<StoredJob>] {
         &self.open
     }
 
@@ -235,21 +247,26 @@ impl Archive {
         &self.outbox
     }
 
-    /// Returns true if finished jobs may leave the queue. Otherwise they exceed their bound and new jobs are refused.
+    /// Returns true if finished jobs may leave the queue. Otherwise they exceed their bound.
     pub fn has_room(&self) -> bool {
         self.outbox.len() < ARCHIVE_OUTBOX_MAX
     }
 
     /// Returns true if the outbox is full and its oldest batch has waited for `ARCHIVE_COPY_TIMEOUT`.
     fn is_stuck(&self, now: Millis) -> bool {
-        let closed = |outgoing: &Shared<Outgoing>| ArchiveBatch::closed_in(&outgoing.bytes);
-        let oldest = self.outbox.values().next().and_then(closed);
-        !self.has_room() && oldest.is_some_and(|closed| now.since(closed) >= ARCHIVE_COPY_TIMEOUT)
+        let oldest = self.outbox.values().next();
+        let oldest = oldest.and_then(|outgoing| ArchiveBatch::head_in(&outgoing.bytes));
+        !self.has_room()
+            && oldest.is_some_and(|(.., closed)| now.since(closed) >= ARCHIVE_COPY_TIMEOUT)
+    }
+
+    /// Computes what snapshots do not store.
+    pub fn rebuild(&mut self) {
+        self.open_bytes = self.open.iter().map(|job| weight(job)).sum();
     }
 
     fn is_due(&self) -> bool {
-        let bytes: u64 = self.open.iter().map(weight).sum();
-        self.open.len() >= ARCHIVE_BATCH_JOBS || bytes >= ARCHIVE_BATCH_BYTES
+        self.open.len() >= ARCHIVE_BATCH_JOBS || self.open_bytes >= ARCHIVE_BATCH_BYTES
     }
 
     /// Closes a batch with the open jobs.
@@ -259,14 +276,14 @@ impl Archive {
             previous: self.head.map(|head| head.hash),
             cluster,
             closed: now,
-            jobs: std::mem::take(&mut self.open),
+            jobs: self.open.drain(..).map(Arc::unwrap_or_clone).collect(),
         };
         let bytes = batch.to_bytes(level);
         let link = ArchiveLink {
             number: batch.number,
             hash: BlobHash::of(&bytes),
         };
-        self.head = Some(link);
+        (self.head, self.open_bytes) = (Some(link), 0);
         self.jobs += batch.jobs.len() as u64;
         let outgoing = Outgoing {
             hash: link.hash,
@@ -292,8 +309,9 @@ impl State {
             self.slicing.forget(record.id);
             let record = match self.has_level_9() {
                 true => record,
-                false => level8::jobs::archived(record),
+                false => level8::jobs::archived(Arc::unwrap_or_clone(record)).into(),
             };
+            self.archive.open_bytes += weight(&record);
             self.archive.open.push(record);
             if self.archive.is_due() {
                 let link = self

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cause::{Cause, Quantity};
 use crate::display::{list, ordered};
+use crate::form::added;
 use crate::legacy::level8;
 use crate::queue::job::{JobOwner, StoredJob, TaskSpec};
 use crate::queue::order::Ordered;
@@ -45,10 +46,13 @@ pub struct NewTask {
     /// The work to do.
     pub spec: TaskSpec,
     /// The conditions under which the job is scheduled.
+    #[serde(default, skip_serializing_if = "added::is_default")]
     pub terms: Terms,
     /// The job's options, at most one of each kind.
+    #[serde(default, skip_serializing_if = "added::is_default")]
     pub options: Vec<JobOption>,
     /// True if more urgent jobs may preempt it.
+    #[serde(default, skip_serializing_if = "added::is_default")]
     pub is_preemptible: bool,
 }
 

@@ -13,7 +13,7 @@ use quinn::{
     IdleTimeout, MtuDiscoveryConfig, ServerConfig, TransportConfig, VarInt,
 };
 use rand::RngExt;
-use riftmesh_base::limits::CALLS_PER_LANE_MAX;
+use riftmesh_base::limits::{CALLS_PER_LANE_MAX, NODES_MAX};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::id_prefix;
@@ -67,8 +67,8 @@ impl Default for QuicSettings {
             gossip_idle: Duration::from_secs(300),
             dial: Duration::from_secs(3),
             gossip_dials_max: 32,
-            connections_dialled_max: 2_048,
-            connections_accepted_max: 4_096,
+            connections_dialled_max: 2 * NODES_MAX,
+            connections_accepted_max: 4 * NODES_MAX,
             calls_per_lane_max: CALLS_PER_LANE_MAX,
             calls_per_peer_max: 512,
             blobs_served_max: 32,

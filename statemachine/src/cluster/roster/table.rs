@@ -124,13 +124,15 @@ impl Session {
                 <= u64::from(self.record.gpu_memory_mib)
     }
 
-    pub fn has_label(&self, label: &str) -> bool {
-        let mut labels = self
-            .record
+    pub fn labels(&self) -> impl Iterator<Item = &String> {
+        self.record
             .labels
             .iter()
-            .chain(&self.abilities.implied_labels);
-        labels.any(|known| known == label)
+            .chain(&self.abilities.implied_labels)
+    }
+
+    pub fn has_label(&self, label: &str) -> bool {
+        self.labels().any(|known| known == label)
     }
 }
 

@@ -65,14 +65,14 @@ pub(crate) static SECTIONS: &[Section] = &[
         is_empty: |_| false,
         encode: |state| {
             let archive = &state.archive;
-            let open: Vec<_> = archive.open.iter().filter_map(old).collect();
+            let open: Vec<_> = archive.open.iter().filter_map(|job| old(job)).collect();
             encode(&(archive.head, archive.jobs, open, &archive.outbox))
         },
         decode: |state, _, bytes| {
             let (archive, open): (_, Vec<OldJob>);
             archive = &mut state.archive;
             (archive.head, archive.jobs, open, archive.outbox) = decode(bytes)?;
-            archive.open = open.into_iter().map(new).collect();
+            archive.open = open.into_iter().map(|job| new(job).into()).collect();
             Ok(())
         },
     },

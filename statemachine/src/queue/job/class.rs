@@ -76,6 +76,27 @@ impl Class {
         max.is_none_or(|max| u32::from(self.slots) <= max)
     }
 
+    /// If `session` lacks this class's task or one of its labels, returns a later class before which none suits it.
+    /// Users choose those names freely, so most classes differ in them.
+    pub(super) fn next_candidate(&self, session: &Session) -> Option<Self> {
+        let (mut next, tasks) = (self.clone(), &session.record.abilities.tasks);
+        (next.tenant, next.configuration) = (String::new(), None);
+        if let Some(task) = self.task.as_ref().filter(|task| !tasks.contains(*task)) {
+            next.task = Some(name_after(task, tasks)?);
+            (next.device, next.slots, next.gpu_memory_mib) = (DeviceNeed::Any, 0, 0);
+            next.labels.clear();
+        } else {
+            let lacking = self
+                .labels
+                .iter()
+                .position(|label| !session.has_label(label))?;
+            next.labels.truncate(lacking);
+            next.labels
+                .push(name_after(&self.labels[lacking], session.labels())?);
+        }
+        Some(next)
+    }
+
     /// Returns true if `session` could run such a job if it had nothing else to do.
     pub fn suits(&self, session: &Session, kinds: &[JobKind]) -> bool {
         let offer = &session.record;
@@ -93,5 +114,52 @@ impl Class {
                 .all(|name| offer.abilities.tasks.contains(name))
             && self.slots <= offer.slots
             && self.labels.iter().all(|label| session.has_label(label))
+    }
+}
+
+/// Returns the first of the `offered` names after `name`, or else a name that sorts after all valid ones.
+fn name_after<'a>(name: &str, offered: impl IntoIterator<Item = &'a String>) -> Option<String> {
+    let names = offered.into_iter().map(String::as_str).chain(["\x7f"]);
+    names.filter(|other| *other > name).min().map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::{btree_set, vec};
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+    use riftmesh_base::Millis;
+
+    use super::*;
+    use crate::queue::job::table::Queue;
+    use crate::queue::job::{JobOwner, JobState, StoredJob, Task};
+    use crate::script::Script;
+
+    const NAME: &str = "[ab~]a?";
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn skipping_classes_misses_none_that_suits(
+            jobs in vec((NAME, btree_set(NAME, 0..3), 1..4_u16, "[ab]?"), 0..200),
+            tasks in btree_set(NAME, 0..5),
+            labels in btree_set(NAME, 0..5),
+        ) {
+            let (mut queue, mut script) = (Queue::default(), Script::new());
+            for (task, labels, slots, tenant) in jobs {
+                let terms = Terms { tenant, labels: Vec::from_iter(labels), ..Terms::default() };
+                let spec = TaskSpec::plain(Task::Named(task), "");
+                let mut job = StoredJob::new(JobOwner::User, spec, terms, Millis(0));
+                (job.state, job.spec.needs.slots) = (JobState::Ready, slots);
+                queue.enter(job);
+            }
+            script.line("admit n1 worker ; open n1 slots=2").unwrap();
+            let mut session = script.state().nodes.sessions.values().next().unwrap().clone();
+            (session.record.abilities.tasks, session.record.labels) = (tasks, Vec::from_iter(labels));
+            let all = queue.ready_classes().map(|(class, _)| class.clone());
+            let suitable = Vec::from_iter(all.filter(|class| class.suits(&session, &[])));
+            prop_assert_eq!(queue.classes_for(&session, &[]), suitable);
+        }
     }
 }

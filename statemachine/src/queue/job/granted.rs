@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_base::{JobId, Millis};
+use riftmesh_base::{JobId, Millis, TraceId};
 use serde::{Deserialize, Serialize};
 
+use crate::form::added;
 use crate::legacy::level8;
 use crate::queue::job::{JobOwner, TaskGrant, TaskSpec};
 use crate::queue::preemption::JobCheckpoint;
@@ -19,9 +20,14 @@ pub struct GrantedJob {
     /// The owner of the job.
     pub owner: JobOwner,
     /// The checkpoint from which to resume.
+    #[serde(default, skip_serializing_if = "added::is_default")]
     pub from: Option<JobCheckpoint>,
     /// The maximum duration of this attempt.
+    #[serde(default, skip_serializing_if = "added::is_default")]
     pub time_limit: Option<Millis>,
+    /// The trace of the request that submitted the job. A leader of da96ae3 sends none.
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    pub trace: Option<TraceId>,
 }
 
 /// The checkpoints and options of those grants that have any.
@@ -52,6 +58,7 @@ impl GrantExtras {
             owner,
             from: checkpoints.remove(&grant.job),
             time_limit: options.get(&grant.job).and_then(|known| time_limit(known)),
+            trace: None,
             grant,
         });
         jobs.collect()

@@ -47,10 +47,14 @@ impl State {
         let draining = node.is_none_or(|entry| entry.draining);
         let jobs_max = usize::from(jobs_max).min(CLAIM_JOBS_MAX);
         let jobs_max = jobs_max.min(self.claim_limit(claimant));
+        // A grant adds no class, so one search serves the whole claim.
+        let classes = self.queue.classes_for(claimant, kinds);
         let mut grants = Vec::new();
         while !draining
             && grants.len() < jobs_max
-            && let Some(grant) = self.grant_head(context, session, kinds)
+            && let Some(claimant) = self.nodes.sessions.get(&session)
+            && let Some((job, turn)) = self.next_for(claimant, kinds, &classes)
+            && let Some(grant) = self.grant(context, session, job, turn)
         {
             grants.push(grant);
         }
@@ -80,16 +84,6 @@ impl State {
             let more = std::iter::from_fn(|| self.grant(context, session, array, Turn::Ahead));
             grants.extend(more.take(usize::from(jobs).min(jobs_max)));
         }
-    }
-
-    fn grant_head(
-        &mut self,
-        context: &mut ApplyContext,
-        session: SessionId,
-        kinds: &[JobKind],
-    ) -> Option<GrantedJob> {
-        let (job, turn) = self.next_for(self.nodes.sessions.get(&session)?, kinds)?;
-        self.grant(context, session, job, turn)
     }
 
     /// Grants a ready job, or the next member of a ready array.
@@ -153,6 +147,7 @@ impl State {
             owner: record.owner,
             from: self.preemptions.checkpoint(record.id).cloned(),
             time_limit: record.time_limit(),
+            trace: record.trace(),
         }
     }
 
@@ -178,8 +173,13 @@ impl State {
         ))
     }
 
-    /// Returns the next job for `session`, and why it is next.
-    fn next_for(&self, session: &Session, kinds: &[JobKind]) -> Option<(JobId, Turn)> {
+    /// Returns the next job for `session` from the `classes` that suit it, and why it is next.
+    fn next_for(
+        &self,
+        session: &Session,
+        kinds: &[JobKind],
+        classes: &[Class],
+    ) -> Option<(JobId, Turn)> {
         if let Some(job) = self.reserved_for(session, kinds) {
             return Some((job, Turn::Reserved));
         }
@@ -188,11 +188,12 @@ impl State {
         let first = |class: &Class| {
             let elsewhere =
                 |job| self.prefers_other_node(job, class, node) || self.is_held_back(job);
-            let suits = class.suits(session, kinds) && self.takes_task(session, class);
-            suits.then(|| self.queue.first_of(class, elsewhere))?
+            self.takes_task(session, class)
+                .then(|| self.queue.first_of(class, elsewhere))?
         };
-        let in_turn = self.in_turn(|class| first(class).is_some());
-        let offered = |class: &Class| first(class).filter(|_| in_turn(class));
+        let in_turn = self.in_turn(classes, |class| first(class).is_some());
+        let offered = classes.iter().filter(|class| in_turn(class));
+        let offered = offered.filter_map(|class| Some((first(class)?, class)));
         let place = |tenant: &str| self.tenant_place(tenant);
         let head = (self.queue).head_for(session, offered, place, &self.tenants, &awaiting);
         match head {
@@ -211,7 +212,8 @@ impl State {
 
     /// Returns the job of one of `kinds` that `node` would be granted first if it claimed some now.
     pub fn work_for(&self, node: NodeId, kinds: &[JobKind]) -> Option<&StoredJob> {
-        let (job, _) = self.next_for(self.claimant(node)?, &deduplicate(kinds))?;
+        let (session, kinds) = (self.claimant(node)?, &deduplicate(kinds));
+        let (job, _) = self.next_for(session, kinds, &self.queue.classes_for(session, kinds))?;
         self.queue.get(job)
     }
 
@@ -273,8 +275,10 @@ impl State {
         }
         let configuration = record.spec.configuration().cloned();
         self.give_back(context, job, AttemptEnd::Done);
-        self.queue
-            .change(job, context.now, |record| record.outputs = outputs.to_vec());
+        if !outputs.is_empty() {
+            self.queue
+                .amend(job, |record| record.outputs = outputs.to_vec());
+        }
         self.finish(context, job, JobState::Done, Note::default());
         Ok(Completion::Accepted(configuration))
     }

@@ -132,7 +132,16 @@ impl State {
         check_full(Capacity::Queue, jobs as u64, bounds.jobs_live_max as u64)?;
         check_full(Capacity::QueueMemory, bytes, bounds.jobs_live_bytes_max)?;
         check_workload(&fresh)?;
-        if !fresh.is_empty() && self.queue.has_too_many_finished(bounds) {
+        // From level 9 on, jobs that wait for the archive only keep their room, so that a burst of endings stops nobody.
+        let (more_jobs, more_bytes) = self.queue.unarchived(bounds);
+        let is_behind = match self.has_level_9() {
+            true => {
+                jobs + more_jobs > bounds.jobs_live_max
+                    || bytes + more_bytes > bounds.jobs_live_bytes_max
+            }
+            false => self.queue.has_too_many_finished(bounds),
+        };
+        if !fresh.is_empty() && is_behind {
             return Err(Cause::Full {
                 table: Capacity::ArchiveOutbox,
                 max: ARCHIVE_OUTBOX_MAX as u64,

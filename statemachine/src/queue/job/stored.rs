@@ -3,6 +3,7 @@
 use riftmesh_base::{FencingToken, JobId, Millis, TraceId};
 use serde::{Deserialize, Serialize};
 
+use crate::form::added;
 use crate::note::{JobEvent, Note};
 use crate::queue::job::{JobRecord, JobState, Output, TaskSpec};
 use crate::queue::purpose::JobPurpose;
@@ -21,7 +22,7 @@ pub enum JobOwner {
 }
 
 /// A job as the state stores it. Clients get a [`JobRecord`] instead, so this type can gain fields. A new field needs
-/// a default for the records that lack it.
+/// a default for the records that lack it. Defaults are not written, which halves a record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StoredJob {
@@ -32,30 +33,40 @@ pub struct StoredJob {
     /// The specification as it was submitted.
     pub spec: TaskSpec,
     /// The terms it was submitted on.
+    #[serde(default, skip_serializing_if = "added::is_default")]
     pub terms: Terms,
     /// Its time limit and trace, in the order in which they were submitted.
+    #[serde(default, skip_serializing_if = "added::is_default")]
     pub options: Vec<JobOption>,
     /// True if more urgent jobs may preempt it.
+    #[serde(default, skip_serializing_if = "added::is_default")]
     pub is_preemptible: bool,
     /// Its part in the learning loop, while it is unfinished.
+    #[serde(default, skip_serializing_if = "added::is_default")]
     pub purpose: Option<JobPurpose>,
     /// The job's current state.
     pub state: JobState,
     /// The token of its last grant. It is kept after the end, so that a repeated completion is recognised.
+    #[serde(default, skip_serializing_if = "added::is_default")]
     pub last_token: Option<FencingToken>,
     /// The number of attempts that failed.
+    #[serde(default, skip_serializing_if = "added::is_default")]
     pub failures: u32,
     /// The number of times that the job lost its worker.
+    #[serde(default, skip_serializing_if = "added::is_default")]
     pub losses: u32,
     /// The work done and the total work of the current grant.
+    #[serde(default, skip_serializing_if = "added::is_default")]
     pub progress: (u64, u64),
     /// Cluster time of submission.
     pub submitted: Millis,
     /// Cluster time of the last change of state.
     pub changed: Millis,
     /// The last error or reason.
+    #[serde(default, skip_serializing_if = "added::is_default")]
     pub note: Note<JobEvent>,
     /// The job's results, once it is done.
+    #[serde(default, skip_serializing_if = "added::is_default")]
     pub outputs: Vec<Output>,
     /// The last report about a user's task.
     #[serde(default, skip_serializing_if = "Option::is_none")]

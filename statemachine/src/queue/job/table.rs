@@ -13,7 +13,7 @@ use crate::queue::accounts::Account;
 use crate::queue::job::class::Class;
 use crate::queue::job::groups::JobGroups;
 use crate::queue::job::index::QueueIndex;
-use crate::queue::job::{DeviceNeed, JobOwner, JobPhase, StoredJob, TaskSpec};
+use crate::queue::job::{DeviceNeed, JobKind, JobOwner, JobPhase, StoredJob, TaskSpec};
 use crate::queue::tenants::Tenants;
 use crate::queue::terms::{KeyScope, Terms};
 
@@ -168,6 +168,19 @@ impl Queue {
         self.index.ready.iter()
     }
 
+    /// Returns the classes with ready jobs that `session` could run if it had nothing else to do.
+    pub fn classes_for(&self, session: &Session, kinds: &[JobKind]) -> Vec<Class> {
+        let (mut classes, mut suitable) = (self.index.ready.range::<_, Class>(..), Vec::new());
+        while let Some((class, _)) = classes.next() {
+            if class.suits(session, kinds) {
+                suitable.push(class.clone());
+            } else if let Some(next) = class.next_candidate(session) {
+                classes = self.index.ready.range(next..);
+            }
+        }
+        suitable
+    }
+
     /// Returns the number of ready jobs of a class.
     pub fn ready_of(&self, class: &Class) -> usize {
         self.index.ready.get(class).map_or(0, OrdSet::len)
@@ -278,10 +291,10 @@ impl Queue {
     }
 
     /// Removes a job that is not in the list of finished jobs.
-    pub fn remove(&mut self, job: JobId) -> Option<StoredJob> {
+    pub fn remove(&mut self, job: JobId) -> Option<Arc<StoredJob>> {
         let record = self.jobs.remove(&job)?;
         self.index.remove(&record);
-        Some(Arc::unwrap_or_clone(record))
+        Some(record)
     }
 
     /// Like [`Queue::amend`], and records `now` as the time of the job's last change.
@@ -321,12 +334,25 @@ impl Queue {
 
     /// Returns true if the finished jobs exceed their bounds.
     pub fn has_too_many_finished(&self, bounds: &Bounds) -> bool {
-        self.finished.len() > bounds.jobs_finished_kept
-            || self.index.finished_bytes > bounds.jobs_finished_bytes_kept
+        self.unarchived(bounds) != (0, 0)
+    }
+
+    /// Returns the number and the size of the finished jobs beyond their bounds, which wait for the archive.
+    pub fn unarchived(&self, bounds: &Bounds) -> (usize, u64) {
+        let jobs = self
+            .finished
+            .len()
+            .saturating_sub(bounds.jobs_finished_kept);
+        (
+            jobs,
+            self.index
+                .finished_bytes
+                .saturating_sub(bounds.jobs_finished_bytes_kept),
+        )
     }
 
     /// Removes and returns the job that finished first.
-    pub fn forget_oldest(&mut self) -> Option<StoredJob> {
+    pub fn forget_oldest(&mut self) -> Option<Arc<StoredJob>> {
         let job = self.finished.pop_front()?;
         self.remove(job)
     }
@@ -339,6 +365,13 @@ impl Queue {
         could: impl Fn(&Class) -> bool,
     ) -> BlockedByShare {
         let mut awaiting = BlockedByShare::new();
+        if tenants
+            .shares()
+            .values()
+            .all(|share| share.slots_max.is_none())
+        {
+            return awaiting;
+        }
         for (class, jobs) in &self.index.ready {
             let is_late = class.is_within_share(tenants) && !self.may_hold(class, tenants);
             if is_late
@@ -382,18 +415,16 @@ impl Queue {
     /// If that job needs more slots than are free, no later job is granted, so that small jobs cannot starve it. In the
     /// same way a job that waits for the device blocks later CUDA jobs, and a job that waits for its tenant's share
     /// blocks that tenant's later jobs. The guests of level 8 go first, because they take no slot from anyone.
-    pub fn head_for(
+    pub fn head_for<'a>(
         &self,
         session: &Session,
-        offered: impl Fn(&Class) -> Option<(Rank, JobId)>,
+        offered: impl Iterator<Item = ((Rank, JobId), &'a Class)>,
         place: impl Fn(&str) -> u64,
         tenants: &Tenants,
         awaiting: &BlockedByShare,
     ) -> Head {
-        let classes = self.index.ready.keys();
-        let mut heads: Vec<_> = classes
-            .filter_map(|class| offered(class).map(|head| (place(&class.tenant), head, class)))
-            .collect();
+        let mut heads =
+            Vec::from_iter(offered.map(|(head, class)| (place(&class.tenant), head, class)));
         heads.sort_unstable_by_key(|(place, head, class)| (class.slots > 0, *place, *head));
         let mut device = true;
         for (_, first, class) in heads {

@@ -47,18 +47,47 @@ pub struct TaskSpec {
     /// Higher is granted first.
     pub priority: u8,
     /// The deduplication key.
+    #[serde(default, skip_serializing_if = "added::is_default")]
     pub unique_key: Option<String>,
     /// The job's dependencies.
+    #[serde(default, skip_serializing_if = "added::is_default")]
     pub after: Vec<JobId>,
     /// The cluster time before which the job is not granted.
+    #[serde(default, skip_serializing_if = "added::is_default")]
     pub not_before: Millis,
     /// The resources that the job needs.
+    #[serde(default = "plain_needs", skip_serializing_if = "are_plain_needs")]
     pub needs: Needs,
     /// The policy for retries after a failure.
+    #[serde(default = "plain_retry", skip_serializing_if = "is_plain_retry")]
     pub retry: RetryPolicy,
     /// The inputs and the retention of a user's task.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub setup: Option<Box<TaskSetup>>,
+}
+
+// A stored job leaves these two values out, so they are part of the format.
+fn plain_needs() -> Needs {
+    Needs {
+        slots: 1,
+        device: DeviceNeed::Any,
+    }
+}
+
+fn plain_retry() -> RetryPolicy {
+    RetryPolicy {
+        attempts_max: 3,
+        backoff: Millis::from_secs(1),
+        backoff_max: Millis::from_secs(60),
+    }
+}
+
+fn are_plain_needs(needs: &Needs) -> bool {
+    *needs == plain_needs()
+}
+
+fn is_plain_retry(retry: &RetryPolicy) -> bool {
+    *retry == plain_retry()
 }
 
 /// A grant of any task.
@@ -75,15 +104,8 @@ impl TaskSpec {
             unique_key: None,
             after: Vec::new(),
             not_before: Millis(0),
-            needs: Needs {
-                slots: 1,
-                device: DeviceNeed::Any,
-            },
-            retry: RetryPolicy {
-                attempts_max: 3,
-                backoff: Millis::from_secs(1),
-                backoff_max: Millis::from_secs(60),
-            },
+            needs: plain_needs(),
+            retry: plain_retry(),
             setup: None,
         }
     }

@@ -223,6 +223,12 @@ impl State {
         }
     }
 
+    /// Returns true if the holder of a valid lease should save its work and release the job.
+    pub fn must_save(&self, job: JobId, token: FencingToken) -> bool {
+        let reply = self.holder_reply(job, token, Held::Leased);
+        matches!(reply, Reply::Yield { .. })
+    }
+
     /// Returns the deadline of the drain that will soon take a running job back. A match cannot save its work, so it
     /// runs to the last moment.
     fn imminent_drain(&self, job: JobId) -> Option<Millis> {
@@ -363,7 +369,8 @@ impl State {
     fn next_urgent(&self, accepts: impl Fn(JobId) -> bool) -> Option<(JobId, JobId)> {
         let (last, _) = self.preemptions.held.last()?;
         // A configuration that is ahead of its share gets no slot by preemption either.
-        let in_turn = self.in_turn(|class| self.suits_any_worker(class));
+        let ready = self.queue.ready_classes().map(|(class, _)| class);
+        let in_turn = self.in_turn(ready, |class| self.suits_any_worker(class));
         let could = |class: &Class| in_turn(class) && self.suits_any_worker(class);
         let (max, awaiting) = (PREEMPTION_CLASSES_MAX, self.blocked_by_share());
         let heads = self

@@ -1,6 +1,8 @@
 //! Arrays. The array's own record is ready for as long as it has members to give out, and never runs. A member is a job
 //! from its first grant until its end, and then only a result.
 
+use std::sync::Arc;
+
 use imbl::{OrdSet, Vector};
 use riftmesh_base::{BlobHash, JobId, Millis};
 use serde::{Deserialize, Serialize};
@@ -245,7 +247,7 @@ impl State {
     ) -> Option<(JobId, JobState, Note<JobEvent>)> {
         let node = self.attempts.of(job).last().map(|attempt| attempt.node);
         self.attempts.forget_job(job);
-        let mut record = self.queue.remove(job)?;
+        let mut record = Arc::unwrap_or_clone(self.queue.remove(job)?);
         let ArrayMember { array, index, .. } = record.spec.member()?;
         let (tenant, named) = (record.terms.tenant.clone(), record.files());
         if !self.queue.is_live(array) {
