@@ -16,6 +16,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use super::allowance::EventAllowance;
 use super::describe;
 use super::key_uses::KeyUses;
 use super::store::{EventStore, RecordedUpTo};
@@ -49,6 +50,7 @@ struct Recording {
     up_to: RecordedUpTo,
     /// The events of the current batch.
     events: Vec<StoredEvent>,
+    allowance: EventAllowance,
     task_events: Vec<TaskEventLine>,
     /// True if events of tasks may be missing before the next entry.
     has_task_gap: bool,
@@ -112,6 +114,7 @@ impl Recording {
             sources,
             up_to,
             events: vec![started],
+            allowance: EventAllowance::default(),
             task_events: Vec::new(),
             has_task_gap: false,
             leader: None,
@@ -127,6 +130,7 @@ impl Recording {
         let lines = self.sources.mesh_events.unread().into_iter();
         self.events
             .extend(lines.map(|line| describe::mesh(line, wall_clock())));
+        self.events.extend(self.allowance.summary(wall_clock()));
         let status = self.sources.raft.status();
         self.up_to.epoch = status.epoch;
         self.observe_voters(&status);
@@ -233,26 +237,23 @@ impl Recording {
             let before = LogIndex(index.0.saturating_sub(1));
             self.task_events.push(TaskEventLine::Gap(before.into()));
         }
-        self.task_events
-            .extend(raft.read(|_, state| task_events(state, *index, time, effects)));
-        let contexts: Vec<_> = raft.read(|_, state| {
-            let context = |effect| {
-                (
-                    describe::effect_text(effect, state),
-                    JobContext::of(state, effect, *at),
-                )
-            };
-            effects.iter().map(context).collect()
-        });
-        for (effect, (text, job)) in effects.iter().zip(contexts) {
-            if let Some(job) = job.as_ref().filter(|_| leads) {
-                metrics.jobs().record(effect, job);
+        raft.read(|_, state| {
+            self.task_events
+                .extend(task_events(state, *index, time, effects));
+            for effect in effects.iter() {
+                let job = LazyCell::new(|| JobContext::of(state, effect, *at));
+                if leads && let Some(job) = &*job {
+                    metrics.jobs().record(effect, job);
+                }
+                if self.allowance.admits(effect, time) {
+                    let text = describe::effect_text(effect, state);
+                    self.events.push(StoredEvent {
+                        index: Some(*index),
+                        ..describe::effect(time, effect, text, job.as_ref())
+                    });
+                }
             }
-            self.events.push(StoredEvent {
-                index: Some(*index),
-                ..describe::effect(time, effect, text, job.as_ref())
-            });
-        }
+        });
         (self.up_to.index, self.up_to.unix_ms) = (*index, time);
     }
 
