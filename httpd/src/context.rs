@@ -3,12 +3,28 @@
 //! Both are task-local, so that no route can forget to pass them on.
 
 use riftmesh_api::keys::ApiKey;
+use riftmesh_api::trace::new_trace;
 use riftmesh_base::TraceId;
 use tracing::Instrument;
 
 tokio::task_local! {
     static TRACE: TraceId;
     static KEY: ApiKey;
+}
+
+/// The start of the ids that no caller has chosen. The mark is part of the id, so it travels wherever the id does.
+const UNREQUESTED: [u8; 4] = *b"rift";
+
+/// Returns an id for a request that came without one.
+pub fn unrequested_trace() -> TraceId {
+    let mut trace = new_trace();
+    trace.0[..UNREQUESTED.len()].copy_from_slice(&UNREQUESTED);
+    trace
+}
+
+/// True if a caller has sent this id, and so wants its request followed through the voters' logs.
+pub fn is_requested(trace: TraceId) -> bool {
+    !trace.0.starts_with(&UNREQUESTED)
 }
 
 /// Returns the trace of the request that this task is handling.

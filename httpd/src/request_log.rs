@@ -5,11 +5,11 @@ use axum::http::{HeaderValue, Method, StatusCode};
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::MethodRouter;
-use riftmesh_api::trace::{TRACEPARENT, new_trace, parse_traceparent};
+use riftmesh_api::trace::{TRACEPARENT, parse_traceparent};
 use riftmesh_base::Scope;
 use tokio::time::Instant;
 
-use super::context::with_trace;
+use super::context::{unrequested_trace, with_trace};
 use super::route::{Access, RouteSpec};
 
 /// Wraps a route's handler. Changes to the cluster are logged at the level `info`, all else at `debug`.
@@ -26,7 +26,7 @@ async fn log(
 ) -> Response {
     let given = request.headers().get(TRACEPARENT);
     let given = given.and_then(|value| parse_traceparent(value.to_str().ok()?));
-    let id = given.unwrap_or_else(new_trace);
+    let id = given.unwrap_or_else(unrequested_trace);
     let answer = async {
         let (method, began) = (request.method().clone(), Instant::now());
         let response = next.run(request).await;

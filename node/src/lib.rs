@@ -50,6 +50,7 @@ use zeroize::Zeroizing;
 
 use crate::config::NodeConfig;
 pub use crate::event_history::store::{EventSearch, EventStore, RecordedUpTo};
+pub use crate::sessions::LiveProgress;
 pub use crate::worker::JOBS_PER_GPU;
 use crate::workload::Workload;
 

@@ -13,6 +13,7 @@ use serde_json::value::RawValue;
 use crate::blobs::BlobAccess;
 use crate::gossip::SharedMesh;
 use crate::health::facts::WorkloadRules;
+use crate::sessions::LiveProgress;
 use riftmesh_httpd::answer::AnswerError;
 use riftmesh_httpd::metrics::exposition::Exposition;
 
@@ -58,4 +59,6 @@ pub struct VoterServices {
     pub mesh: SharedMesh,
     /// The voter's files.
     pub blobs: Arc<BlobAccess>,
+    /// The progress of running jobs.
+    pub progress: LiveProgress,
 }

@@ -65,7 +65,9 @@ impl Workload for Selfplay {
         };
         node.tasks.spawn(merger.run());
         if let Some(voter) = &node.voter {
-            let VoterServices { raft, mesh, blobs } = voter.clone();
+            let VoterServices {
+                raft, mesh, blobs, ..
+            } = voter.clone();
             let recorder = CurveRecorder {
                 raft,
                 mesh,

@@ -73,13 +73,13 @@ impl NodeClient {
     }
 
     async fn has_level_9(&self) -> Result<bool, CallFailure> {
-        if !self.has_level_9.load(Ordering::Relaxed)
+        if !self.knows_level_9()
             && let Response::Level { at: 9.., .. } =
                 self.ask_any(Request::Level, deadlines::COMMAND).await?
         {
             self.has_level_9.store(true, Ordering::Relaxed);
         }
-        Ok(self.has_level_9.load(Ordering::Relaxed))
+        Ok(self.knows_level_9())
     }
 
     /// Either reports the endings or claims.
@@ -90,9 +90,17 @@ impl NodeClient {
     ) -> Result<Exchanged, ExchangeError> {
         let mut answer = Exchanged::default();
         if !exchange.may_wait() {
-            let reports = exchange.endings.into_iter().map(|body| self.report(body));
-            for (position, refusal) in join_all(reports).await.into_iter().enumerate() {
-                answer.refused.extend(refusal?.map(|why| (position, why)));
+            // A job's last progress would be refused after its ending.
+            let endings = exchange.endings.into_iter().enumerate();
+            let (first, then): (Vec<_>, _) =
+                endings.partition(|(_, body)| matches!(body, Body::Progress { .. }));
+            for commands in [first, then] {
+                let reports = commands
+                    .into_iter()
+                    .map(async |(position, body)| (position, self.report(body).await));
+                for (position, refusal) in join_all(reports).await {
+                    answer.refused.extend(refusal?.map(|why| (position, why)));
+                }
             }
             return Ok(answer);
         }

@@ -2,6 +2,7 @@
 
 mod exchange;
 pub mod factory;
+mod keep_alive;
 pub mod keyed;
 mod rounds;
 
@@ -15,12 +16,13 @@ use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, NodeId};
 use riftmesh_statemachine::command::{Body, Command, Sequence};
 use riftmesh_statemachine::job::GrantedJob;
 use riftmesh_statemachine::reply::{Refusal, Reply};
-use riftmesh_transport::link::{BoxFuture, CallError, Peer, SharedLink, Target};
+use riftmesh_transport::link::{BoxFuture, CallError, Lane, Peer, SharedLink, Target};
 use tokio::sync::{Mutex, RwLock};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 pub use self::exchange::ExchangeError;
 use self::rounds::{ATTEMPT_TIMEOUT, Attempt, Next, Rounds};
+use super::gossip::metadata::TAGGED_PROTOCOL;
 use super::protocol::call::EncodedCall;
 use super::protocol::{Holder, Located, Request, Response};
 use riftmesh_api::client::CallFailure;
@@ -320,9 +322,11 @@ impl NodeClient {
         }
         let left = end.saturating_duration_since(Instant::now());
         let left = left.min(ATTEMPT_TIMEOUT);
-        let newest = target
-            .node
-            .and_then(|node| self.directory.protocol_of(node));
+        let published = || self.directory.protocol_of(target.node?);
+        let newest = match self.knows_level_9() && request.lane() == Lane::Client {
+            true => Some(TAGGED_PROTOCOL),
+            false => published(),
+        };
         let call = match EncodedCall::new(request, newest) {
             Ok(call) => call,
             Err(too_old) => return Attempt::NotDone(too_old.0),
@@ -366,6 +370,10 @@ impl NodeClient {
             targets.push(own);
         }
         targets
+    }
+
+    fn knows_level_9(&self) -> bool {
+        self.has_level_9.load(Ordering::Relaxed)
     }
 
     async fn remember(&self, leader: Holder) {

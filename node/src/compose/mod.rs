@@ -57,9 +57,11 @@ use crate::metrics::node::NodeMetrics;
 use crate::protocol::files::FilePolicy;
 use crate::queries::forward::QueryForwarder;
 use crate::queries::inspector::{InspectedService, Inspector};
+use crate::sessions::LiveProgress;
 use crate::settings::SettingRegistry;
 use crate::tasks::Tasks;
 use crate::view::VoterServices;
+use crate::worker::executor::ProcessExecutor;
 use crate::workload::{NodeServices, Workload};
 use riftmesh_httpd::listener;
 use riftmesh_httpd::metrics::http::HttpMetrics;
@@ -116,6 +118,7 @@ pub(super) struct Parts {
     pub devices: Arc<WorkerDevices>,
     /// The cluster's settings for files, once the keeper has fetched them.
     pub file_policy: watch::Sender<Option<FilePolicy>>,
+    pub progress: LiveProgress,
     pub consensus: Handle,
     pub work: Handle,
     pub tasks: Tasks,
@@ -223,6 +226,7 @@ pub async fn start(
         blobs,
         devices,
         file_policy: watch::Sender::new(None),
+        progress: LiveProgress::default(),
         consensus,
         work: work.clone(),
         tasks: tasks.clone(),
@@ -484,20 +488,19 @@ impl Parts {
             devices: Arc::clone(&self.devices),
             gpu_memory_mib: self.config.gpu_memory_mib,
             labels: self.config.labels.clone(),
+            // The rest of the grace is for handing over the files.
+            save_within: self.config.stop_grace.duration() * 2 / 3,
+        };
+        let executor = ProcessExecutor {
+            node: self.node,
             dir: self.config.dir.clone(),
             handler: self.workload.jobs(),
             programs: self.programs(&clients)?,
             silence: self.config.job_silence,
-            // The rest of the grace is for handing over the files.
-            save_within: self.config.stop_grace.duration() * 2 / 3,
+            client: Arc::new(clients.make()),
+            blobs: Arc::clone(&self.blobs),
         };
-        let session = Arc::new(clients.make());
-        let agent = WorkerAgent::new(
-            config,
-            session,
-            Box::new(move || clients.make()),
-            Arc::clone(&self.blobs),
-        );
+        let agent = WorkerAgent::new(config, clients.make(), executor);
         let tasks = self.tasks.clone();
         self.tasks.spawn_graceful(|stop| async move {
             if let Err(error) = agent.run(stop).await {

@@ -45,7 +45,7 @@ impl Parts {
             config,
             blobs,
             logs,
-            clients.clone(),
+            clients.make(),
         ))))
     }
 
@@ -53,6 +53,7 @@ impl Parts {
         tasks::routes(&Arc::new(TaskHandler {
             node: self.node,
             name: self.config.name.clone(),
+            progress: self.progress.clone(),
             raft: services.voter.as_ref().map(|voter| voter.raft.clone()),
             client: services.clients.make(),
             blobs: Arc::clone(&self.blobs),

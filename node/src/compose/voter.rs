@@ -51,6 +51,7 @@ impl Parts {
             raft: raft.clone(),
             mesh: Arc::clone(&self.mesh),
             blobs: Arc::clone(&self.blobs),
+            progress: self.progress.clone(),
         };
         let answers = Arc::new(QueryHandler::new(
             self.config.name.clone(),
@@ -146,7 +147,13 @@ impl Parts {
         let (workload, planned) = (Arc::clone(&self.workload), voter.clone());
         let scheduler = Scheduler::new(raft.clone(), self.cluster, clients.make());
         tasks.spawn(scheduler.run(tasks.watchdog.clone(), move || workload.planner(&planned)));
-        let VoterServices { raft, mesh, blobs } = voter.clone();
+        let VoterServices {
+            raft,
+            mesh,
+            blobs,
+            progress,
+        } = voter.clone();
+        tasks.spawn(progress.follow(raft.clone(), clients.make()));
         let pager = ResultPager {
             raft: raft.clone(),
             blobs: Arc::clone(&blobs),

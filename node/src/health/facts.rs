@@ -17,6 +17,7 @@ use super::settings::HealthSettings;
 use super::tracker::{ProblemKey, RuleFinding};
 use crate::blobs::survey::FileSurvey;
 use crate::gossip::MeshState;
+use crate::sessions::LiveProgress;
 use crate::trust::workers_may_order;
 
 /// The inputs of a health check that come from Raft, gossip and the scheduler.
@@ -45,6 +46,7 @@ pub struct VoterObservations {
     pub invalid_settings: Vec<(String, String)>,
     /// The copies of the files.
     pub files: Arc<FileSurvey>,
+    pub progress: LiveProgress,
 }
 
 /// A node's state according to gossip.

@@ -18,6 +18,7 @@ use super::{actions, vitals};
 use crate::blobs::surveyor::Surveyor;
 use crate::bootstrap::Introductions;
 use crate::gossip::SharedMesh;
+use crate::sessions::LiveProgress;
 use crate::settings::SettingRegistry;
 use crate::trust::Expiries;
 
@@ -41,6 +42,7 @@ pub struct HealthMonitor {
     autopilot: watch::Receiver<AutopilotReport>,
     settings: SettingRegistry,
     workload: Arc<dyn WorkloadRules>,
+    progress: LiveProgress,
     bootstrap: OnceLock<Arc<Introductions>>,
     memory: Mutex<HealthMemory>,
     current: watch::Sender<Arc<Vec<ProblemEntry>>>,
@@ -55,6 +57,7 @@ impl HealthMonitor {
         autopilot: watch::Receiver<AutopilotReport>,
         settings: SettingRegistry,
         workload: Arc<dyn WorkloadRules>,
+        progress: LiveProgress,
     ) -> Self {
         Self {
             files: Surveyor::new(raft.clone(), Arc::clone(&mesh)),
@@ -65,6 +68,7 @@ impl HealthMonitor {
             autopilot,
             settings,
             workload,
+            progress,
             bootstrap: OnceLock::new(),
             memory: Mutex::default(),
             current: watch::Sender::default(),
@@ -150,6 +154,7 @@ impl HealthMonitor {
             authority: self.expires.borrow().authority_warning(date),
             gossip: self.gossip(),
             files: self.files.current(),
+            progress: self.progress.clone(),
             ..VoterObservations::default()
         };
         self.raft.read(|_, state| {

@@ -7,6 +7,7 @@ use riftmesh_base::{ClusterId, Millis, NodeId, Role};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::{Body, Command};
+use riftmesh_statemachine::job::JobPhase;
 use riftmesh_statemachine::level::BASE_LEVEL;
 use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_statemachine::rotation::RotationVerb;
@@ -24,6 +25,8 @@ use crate::tasks::watchdog::{Watchdog, WatchedLoop};
 const ROUND: Duration = Duration::from_millis(250);
 /// The maximum wait on an idle log, because certificate expiry and gossip can also make work due.
 const ROUND_MAX: Duration = Duration::from_secs(2);
+/// The longest time without an entry while jobs run, because entries charge their time and announce drains.
+const BUSY_TICK: Millis = Millis::from_secs(2);
 /// The timeout for a proposal. The next round sees whether it was applied.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -186,6 +189,8 @@ impl Scheduler {
             bodies.extend(raise_to_base_level(state));
             // Cluster time advances only with entries, so an idle log needs a tick for delayed jobs and lock expiry.
             let due = state.next_deadline().map(|at| at.since(state.now()));
+            let is_busy = state.jobs_in(JobPhase::Leased) > 0;
+            let due = due.into_iter().chain(is_busy.then_some(BUSY_TICK)).min();
             let due = due.map(|due| due.duration().saturating_sub(time_since_entry));
             bodies.extend(due.filter(Duration::is_zero).map(|_| Body::Tick));
             bodies.extend(next_phase(state));

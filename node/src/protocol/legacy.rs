@@ -14,8 +14,8 @@ use riftmesh_statemachine::{Command, Reply};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AuthorityState, Holder, Inspection, KeyedRequest, Located, Request, Response, SecretText,
-    Vitals,
+    AuthorityState, GrantProgress, Holder, Inspection, KeyedRequest, Located, Request, Response,
+    SecretText, Vitals,
 };
 
 /// The first byte of a call that starts with a trace id. No request has this number.
@@ -93,6 +93,8 @@ enum PositionalRequest {
     KeepAlive {
         session: SessionId,
         held: Vec<(JobId, FencingToken)>,
+        #[serde(skip)]
+        progress: GrantProgress,
     },
     WaitWork {
         kinds: Vec<JobKind>,
@@ -160,6 +162,8 @@ enum PositionalResponse {
     },
     KeptAlive {
         stop: Vec<JobId>,
+        #[serde(skip)]
+        save: Vec<JobId>,
     },
     SessionOver,
     Work {

@@ -8,6 +8,7 @@ pub mod files;
 mod legacy;
 pub mod trace;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use riftmesh_base::{
@@ -31,6 +32,9 @@ use riftmesh_api::filter::JobListQuery;
 use riftmesh_api::keys::{ApiKey, KeyList};
 use riftmesh_httpd::certificate_files::ChainValidity;
 
+/// The work done and the total work of each grant that has reported any.
+pub type GrantProgress = BTreeMap<FencingToken, (u64, u64)>;
+
 /// A request to a voter. Only the leader answers, unless the variant says otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
@@ -42,7 +46,12 @@ pub enum Request {
         session: SessionId,
         /// The leases that the worker believes it holds.
         held: Vec<(JobId, FencingToken)>,
+        /// Their progress, from level 9 on.
+        #[serde(default, skip_serializing_if = "added::is_default")]
+        progress: GrantProgress,
     },
+    /// Asks for the progress that the sessions `from` this one on have reported. Only voters may ask.
+    Progress { from: SessionId },
     /// Reports a worker's ended jobs and claims for its free slots. Needs level 9.
     Exchange(exchange::Exchange),
     /// Waits until a job of one of these kinds is ready, at most [`WORK_WAIT_MAX`]. Grants nothing. Workers of da96ae3
@@ -220,6 +229,15 @@ pub enum Response {
     KeptAlive {
         /// Jobs that the worker must stop, because they are fenced or being cancelled.
         stop: Vec<JobId>,
+        /// Jobs that must save their work and stop, for a more urgent job or a drain. Protocol 4 lacks it.
+        #[serde(default, skip_serializing_if = "added::is_default")]
+        save: Vec<JobId>,
+    },
+    /// The answer to [`Request::Progress`].
+    Progress {
+        sessions: BTreeMap<SessionId, GrantProgress>,
+        /// The start of the next page.
+        next: Option<SessionId>,
     },
     /// The session is not in the state: open a new one.
     SessionOver,

@@ -8,7 +8,7 @@ use riftmesh_statemachine::Effect;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::submission::JobOption;
 
-use riftmesh_httpd::context::current_trace;
+use riftmesh_httpd::context::{current_trace, is_requested};
 
 /// Records the current trace in the jobs that `body` submits. Needs level 8.
 pub fn attach(body: &mut Body) {
@@ -22,7 +22,7 @@ pub fn attach(body: &mut Body) {
     }
 }
 
-/// Logs the changes of traced jobs as this voter applies them, in one line per entry and trace.
+/// Logs the changes of jobs with a requested trace as this voter applies them, in one line per entry and trace.
 pub async fn log_applied(raft: RaftNode) {
     let mut changes = raft.subscribe(None);
     while let Some(change) = changes.next().await {
@@ -30,13 +30,14 @@ pub async fn log_applied(raft: RaftNode) {
             continue;
         };
         let mut traces: BTreeMap<TraceId, (&Effect, usize)> = BTreeMap::new();
-        for effect in effects.iter() {
-            if let Some(trace) =
-                job_of(effect).and_then(|job| raft.read(|_, state| state.trace(job)))
-            {
-                traces.entry(trace).or_insert((effect, 0)).1 += 1;
+        raft.read(|_, state| {
+            for effect in effects.iter() {
+                let trace = job_of(effect).and_then(|job| state.trace(job));
+                if let Some(trace) = trace.filter(|trace| is_requested(*trace)) {
+                    traces.entry(trace).or_insert((effect, 0)).1 += 1;
+                }
             }
-        }
+        });
         for (trace, (first, changes)) in traces {
             let _entered = tracing::error_span!("job", %trace).entered();
             tracing::info!(index = index.0, changes, "applied: {first}");

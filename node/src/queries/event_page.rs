@@ -16,6 +16,7 @@ use serde_json::Value;
 
 use super::unavailable;
 use crate::event_history::describe::effect_text;
+use crate::sessions::LiveProgress;
 use riftmesh_httpd::answer::AnswerError;
 
 /// The number of effects examined for one page, which bounds its size and the time to build it.
@@ -45,6 +46,7 @@ struct Logged {
 /// Returns the page that follows `query.after`.
 pub fn read(
     raft: &RaftNode,
+    progress: &LiveProgress,
     query: &EventPageQuery,
     mode: ReadMode,
 ) -> Result<EventPage, AnswerError> {
@@ -52,7 +54,7 @@ pub fn read(
     let filter = filter.map_err(AnswerError::Invalid)?;
     let jobs = query
         .with_jobs
-        .then(|| raft.read(|_, state| watched_jobs(state, query.job, &filter)));
+        .then(|| raft.read(|_, state| watched_jobs(state, progress, query.job, &filter)));
     // An id beyond a confirmed state is from another cluster, or from before a restore.
     let after = query
         .after
@@ -82,7 +84,7 @@ pub fn read(
         let is_wanted = raft.read(|_, state| {
             let job = subjects.job.and_then(|job| state.job_record(job));
             change.text = effect_text(&logged.effect, state);
-            change.job = job.and_then(|job| status(state, job));
+            change.job = job.and_then(|job| status(state, progress, job));
             admits(state, &filter, query.job, &logged, &subjects)
         });
         page.changes.extend(is_wanted.then_some(change));
@@ -191,9 +193,18 @@ fn entered_state(effect: &Effect) -> Option<JobPhase> {
     }
 }
 
-fn watched_jobs(state: &State, only: Option<JobId>, filter: &ResolvedFilter) -> Vec<JobStatus> {
+fn watched_jobs(
+    state: &State,
+    progress: &LiveProgress,
+    only: Option<JobId>,
+    filter: &ResolvedFilter,
+) -> Vec<JobStatus> {
     if let Some(job) = only {
-        return Vec::from_iter(state.job_record(job).and_then(|job| status(state, job)));
+        return Vec::from_iter(
+            state
+                .job_record(job)
+                .and_then(|job| status(state, progress, job)),
+        );
     }
     let running = state.jobs(&JobFilter {
         phase: Some(JobPhase::Leased),
@@ -208,12 +219,13 @@ fn watched_jobs(state: &State, only: Option<JobId>, filter: &ResolvedFilter) -> 
         .filter(|job| filter.admits(job, last_node(state, job)));
     matching
         .take(RUNNING_MAX)
-        .filter_map(|job| status(state, job))
+        .filter_map(|job| status(state, progress, job))
         .collect()
 }
 
-fn status(state: &State, job: &StoredJob) -> Option<JobStatus> {
+fn status(state: &State, progress: &LiveProgress, job: &StoredJob) -> Option<JobStatus> {
     let (kind, configuration) = job.spec.task.built_in()?;
+    let (done, total) = progress.of(job);
     Some(JobStatus {
         id: job.id,
         kind,
@@ -221,8 +233,8 @@ fn status(state: &State, job: &StoredJob) -> Option<JobStatus> {
         configuration: configuration.clone(),
         state: job.state.phase(),
         node: last_node(state, job),
-        done: job.progress.0,
-        total: job.progress.1,
+        done,
+        total,
         note: job.note.to_string(),
         trace: state.trace(job.id),
     })

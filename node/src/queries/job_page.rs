@@ -6,23 +6,30 @@ use riftmesh_api::filter::{JobListQuery, ListFilter, ListedJob, last_node};
 use riftmesh_base::JobId;
 use riftmesh_base::limits::MESSAGE_BYTES_MAX;
 use riftmesh_raft::RaftNode;
-use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
+use riftmesh_statemachine::job::{JobKind, JobPhase, JobRecord, StoredJob};
 use riftmesh_statemachine::query::JobFilter;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::{JOBS_LISTED_MAX, records};
+use crate::sessions::LiveProgress;
 use riftmesh_httpd::answer::AnswerError;
 
 /// A page ends with the job that reaches this size.
 const PAGE_BYTES: usize = MESSAGE_BYTES_MAX / 4;
 
 /// A job whose record is shared and not copied, because payloads can be large. It is rendered when it is written.
-pub struct SharedRecord(Arc<StoredJob>);
+pub struct SharedRecord {
+    record: Arc<StoredJob>,
+    progress: (u64, u64),
+}
 
 impl Serialize for SharedRecord {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.0.rendered().serialize(serializer)
+        let (rendered, progress) = (self.record.rendered(), self.progress);
+        rendered
+            .map(|record| JobRecord { progress, ..record })
+            .serialize(serializer)
     }
 }
 
@@ -61,7 +68,11 @@ fn phase_named(name: &str) -> Result<JobPhase, AnswerError> {
 
 /// Returns the matching jobs, newest first. Tenant, node and date have no index, so a search by them may scan the
 /// queue.
-pub fn select(raft: &RaftNode, query: &JobListQuery) -> Result<Vec<SharedJob>, AnswerError> {
+pub fn select(
+    raft: &RaftNode,
+    progress: &LiveProgress,
+    query: &JobListQuery,
+) -> Result<Vec<SharedJob>, AnswerError> {
     let indexed = JobFilter {
         phase: query.filter.state,
         kind: query.filter.kind,
@@ -77,7 +88,10 @@ pub fn select(raft: &RaftNode, query: &JobListQuery) -> Result<Vec<SharedJob>, A
         let listed = jobs.map(|record| ListedJob {
             submitted_date: records::date(state, record.submitted),
             changed_date: records::date(state, record.changed),
-            record: SharedRecord(record),
+            record: SharedRecord {
+                progress: progress.of(&record),
+                record,
+            },
         });
         Ok(listed
             .take(query.limit.min(JOBS_LISTED_MAX) as usize)
@@ -103,7 +117,7 @@ impl JobPage {
             bytes += json.get().len();
             page.jobs.push(json);
             if bytes >= PAGE_BYTES && page.jobs.len() < jobs.len() {
-                page.next = Some(job.record.0.id);
+                page.next = Some(job.record.record.id);
                 break;
             }
         }

@@ -32,6 +32,7 @@ use super::health::HealthMonitor;
 use super::protocol::{Request, Response};
 use super::trust::Expiries;
 use crate::service::unconfirmed;
+use crate::sessions::LiveProgress;
 use crate::settings::SettingRegistry;
 use crate::view::{VoterServices, WorkloadView};
 use riftmesh_api::answers::{Query, ReadMode, ReadWish, is_confirmed};
@@ -64,7 +65,12 @@ impl QueryHandler {
     /// Creates the query handler of the voter called `name`.
     pub fn new(
         name: String,
-        VoterServices { raft, mesh, blobs }: VoterServices,
+        VoterServices {
+            raft,
+            mesh,
+            blobs,
+            progress,
+        }: VoterServices,
         workload: Arc<dyn WorkloadView>,
         settings: SettingRegistry,
         expires: watch::Receiver<Expiries>,
@@ -77,12 +83,14 @@ impl QueryHandler {
             autopilot.clone(),
             settings,
             workload.clone(),
+            progress.clone(),
         );
         let sources = Sources {
             name,
             raft,
             mesh,
             blobs,
+            progress,
             autopilot,
             workload,
             health: Arc::new(health),
@@ -98,6 +106,10 @@ impl QueryHandler {
     /// Returns the monitor of problems, which the caller must drive.
     pub fn health(&self) -> Arc<HealthMonitor> {
         Arc::clone(&self.sources.health)
+    }
+
+    pub(crate) fn progress(&self) -> &LiveProgress {
+        &self.sources.progress
     }
 
     /// Returns the view of the workload.

@@ -7,6 +7,7 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_base::{JobId, Millis, NodeId};
 use riftmesh_raft::{AutopilotReport, RaftNode, RaftStatus};
 
+use riftmesh_statemachine::job::JobRecord;
 use riftmesh_statemachine::query::{QueueView, RosterRow};
 use serde::Serialize;
 use tokio::sync::watch;
@@ -16,6 +17,7 @@ use super::{cluster_view, event_page, job_page, name_of, records, unavailable};
 use crate::blobs::BlobAccess;
 use crate::gossip::{MeshMember, SharedMesh};
 use crate::health::HealthMonitor;
+use crate::sessions::LiveProgress;
 use crate::view::WorkloadView;
 use riftmesh_api::answers::{
     AuthorityAnswer, CertificatesAnswer, Envelope, JobAnswer, LockAnswer, MemberAnswer, Query,
@@ -32,6 +34,7 @@ pub struct Sources {
     pub raft: RaftNode,
     pub mesh: SharedMesh,
     pub blobs: Arc<BlobAccess>,
+    pub progress: LiveProgress,
     /// The status of the local autopilot.
     pub autopilot: watch::Receiver<AutopilotReport>,
     pub workload: Arc<dyn WorkloadView>,
@@ -82,10 +85,16 @@ impl Sources {
                 let query = job_page::unfiltered_query(*kind, state.as_deref(), *limit)?;
                 self.answer(&Query::JobList(query), mode)
             }
-            Query::JobList(query) => self.wrap(&status, mode, job_page::select(&self.raft, query)?),
-            Query::Events(query) => {
-                self.wrap(&status, mode, event_page::read(&self.raft, query, mode)?)
-            }
+            Query::JobList(query) => self.wrap(
+                &status,
+                mode,
+                job_page::select(&self.raft, &self.progress, query)?,
+            ),
+            Query::Events(query) => self.wrap(
+                &status,
+                mode,
+                event_page::read(&self.raft, &self.progress, query, mode)?,
+            ),
             Query::FilteredHistory(query, filter) => {
                 self.wrap(&status, mode, self.history(query, filter)?)
             }
@@ -125,7 +134,7 @@ impl Sources {
     /// Returns one page of a job list, as a JSON envelope.
     pub fn job_page(&self, query: &JobListQuery, mode: ReadMode) -> Result<String, AnswerError> {
         let status = self.raft.status();
-        let jobs = job_page::select(&self.raft, query)?;
+        let jobs = job_page::select(&self.raft, &self.progress, query)?;
         self.wrap(&status, mode, JobPage::first(&jobs).map_err(unavailable)?)
     }
 
@@ -268,7 +277,8 @@ impl Sources {
                 format!("there is no job {job} among the unfinished and recently finished jobs; `job history {job}` looks further")
             })?;
             let (task, phase) = (&record.spec.task, record.state.phase());
-            let rendered = record.rendered();
+            let progress = self.progress.of(record);
+            let rendered = record.rendered().map(|record| JobRecord { progress, ..record });
             let rendered = rendered.ok_or_else(|| format!("{job} ({task}, {phase}) is a task; ask a voter about it, with a key of its tenant"));
             rendered.map(|record| records::job(state, record))
         });

@@ -19,8 +19,10 @@
 //! [`SESSION_GRACE`]: riftmesh_base::limits::SESSION_GRACE
 
 mod driver;
+mod progress;
 pub mod rule;
 #[cfg(test)]
 mod tests;
 
 pub use driver::{KeepAlives, SessionKeeper};
+pub use progress::LiveProgress;

@@ -51,6 +51,7 @@ pub fn permit(
         Request::Members { .. }
         | Request::AuthorityKey { .. }
         | Request::Inspect(_)
+        | Request::Progress { .. }
         | Request::Keyed { .. } => false,
     };
     if allowed {

@@ -6,6 +6,7 @@ mod authorize;
 pub mod autopilot;
 mod exchange;
 mod files;
+mod keep_alive;
 pub mod pager;
 #[cfg(test)]
 mod tests;
@@ -14,17 +15,14 @@ mod waiting_room;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use riftmesh_base::{
-    Clock, ConfigurationName, FencingToken, JobId, LogIndex, Millis, NodeId, SessionId,
-};
+use riftmesh_base::{Clock, ConfigurationName, LogIndex, Millis, NodeId};
 use riftmesh_raft::{MemberError, MemberOrder, ProposeError, RaftNode, SeedFact};
 use riftmesh_statemachine::cause::Cause;
 use riftmesh_statemachine::command::{Body, Command};
-use riftmesh_statemachine::job::JobState;
 use riftmesh_statemachine::level::{BASE_LEVEL, LEVEL};
 use riftmesh_statemachine::task::TaskVerb;
 use riftmesh_statemachine::waiting::IdleWorker;
-use riftmesh_statemachine::{Origin, Reply, State};
+use riftmesh_statemachine::{Origin, Reply};
 use riftmesh_transport::link::BoxFuture;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -41,7 +39,7 @@ use crate::event_history::key_uses::KeyUses;
 use crate::protocol::files::FileRequest;
 use crate::queries::to_response;
 use crate::sessions::KeepAlives;
-use riftmesh_httpd::context::current_trace;
+use riftmesh_httpd::context::{current_trace, is_requested};
 
 /// The timeout for committing a command. The client then retries.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -185,7 +183,7 @@ impl VoterService {
         match outcome {
             Ok((index, mut replies)) => {
                 let reply = replies.swap_remove(0);
-                if current_trace().is_some() {
+                if current_trace().is_some_and(is_requested) {
                     tracing::info!(index = index.0, from = %node, "committed");
                 }
                 match reply {
@@ -286,45 +284,6 @@ impl VoterService {
         }
     }
 
-    /// Acks a keep-alive, which lets the worker run for one TTL from when it sent the request.
-    ///
-    /// A new leader may already exist and not know of this ack. It expires a silent session one TTL plus the grace
-    /// period after its election, which came after this leader's last quorum ack. That ack is at most an election
-    /// timeout old, which is less than the grace period, so no job runs twice.
-    async fn keep_alive(&self, session: SessionId, held: Vec<(JobId, FencingToken)>) -> Response {
-        // Record it even without a quorum, so that the session survives if the quorum returns.
-        self.keep_alives.heard(session);
-        if !self.raft.leads() {
-            return self.not_leader();
-        }
-        let look = |_: LogIndex, state: &State| {
-            if state.session(session).is_none() {
-                return Response::SessionOver;
-            }
-            let over = |(job, token): &(JobId, FencingToken)| {
-                let lease = state.job_record(*job).map(|record| &record.state);
-                !matches!(lease, Some(JobState::Leased(lease)) if lease.token == *token)
-            };
-            let stop = held
-                .iter()
-                .filter(|one| over(one))
-                .map(|(job, _)| *job)
-                .collect();
-            Response::KeptAlive { stop }
-        };
-        let response = self.raft.read(look);
-        if let Response::KeptAlive { stop } = &response
-            && stop.is_empty()
-        {
-            return response;
-        }
-        // Stop jobs only after a read barrier, because a new leader may not have applied all entries.
-        if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
-            return self.not_leader();
-        }
-        self.raft.read(look)
-    }
-
     /// Reads linearizably, because a stale state could make nodes trust a retired authority.
     async fn authorities(&self) -> Response {
         if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
@@ -381,7 +340,15 @@ impl LocalService for VoterService {
             }
             match request {
                 Request::Propose(command) => self.propose(caller, command).await,
-                Request::KeepAlive { session, held } => self.keep_alive(session, held).await,
+                Request::KeepAlive {
+                    session,
+                    held,
+                    progress,
+                } => self.keep_alive(session, &held, &progress).await,
+                Request::Progress { from } => match self.raft.leads() {
+                    true => self.answers.progress().page(from),
+                    false => self.not_leader(),
+                },
                 Request::Exchange(exchange) => {
                     let answer = self.exchange(caller, exchange).await;
                     answer.map_or_else(|other| other, Response::Exchanged)

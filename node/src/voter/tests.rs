@@ -1,6 +1,7 @@
 //! Tests of Raft, the client lane and bootstrap, with in-process voters on paused time. Gossip and HTTP are left out.
 
 mod exchanges;
+mod keep_alives;
 mod owners;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -243,6 +244,7 @@ impl Machines {
             VoterServices {
                 raft: raft.clone(),
                 mesh: Arc::new(EmptyMesh),
+                progress: crate::sessions::LiveProgress::default(),
                 blobs: Arc::new(BlobAccess::new(
                     Arc::clone(&self.blobs),
                     shared.clone(),
@@ -349,9 +351,16 @@ async fn leader_without_a_quorum_acks_no_keep_alives() {
     };
     let alive = || {
         let held = Vec::new();
-        Request::KeepAlive { session, held }
+        Request::KeepAlive {
+            session,
+            held,
+            progress: [].into(),
+        }
     };
-    let kept = Ok(Response::KeptAlive { stop: Vec::new() });
+    let kept = Ok(Response::KeptAlive {
+        stop: Vec::new(),
+        save: Vec::new(),
+    });
     let first = client.ask_leader(alive(), deadlines::KEEPALIVE).await;
     assert_eq!(first, kept);
 

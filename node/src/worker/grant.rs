@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::GrantedJob;
 use super::devices::BoundDevice;
+use super::executor::ProgressCell;
 use super::handler::{InvalidJob, JobHandler, LocalJob, PreparedJob};
 use super::process::{ChildEnd, RunnerProcess, RunnerUse, RunningJob, STOP_WAIT};
 use super::report::{GrantEnd, final_command};
@@ -40,6 +41,7 @@ pub struct GrantRunner {
     pub dir: PathBuf,
     /// The device assigned to this job.
     pub device: BoundDevice,
+    pub progress: ProgressCell,
     /// The minimum time without output before the job counts as hung.
     pub silence: Millis,
 }
@@ -50,6 +52,8 @@ pub enum GrantSignal {
     Continue,
     /// The node is stopping. The job saves its work and is released.
     Save,
+    /// A more urgent job or a drain needs the slots. The job saves its work and is released.
+    Preempt,
     /// The grant was fenced or cancelled. A cancellation waits for the job to end.
     Over,
     /// The session ends for this reason, and all its grants with it.
@@ -61,7 +65,7 @@ impl GrantSignal {
     fn end(self) -> GrantEnd {
         GrantEnd::Stopped(match self {
             Self::Leaving(reason) => reason,
-            Self::Save => Loss::Left,
+            Self::Save | Self::Preempt => Loss::Left,
             Self::Continue | Self::Over => Loss::TakenBack,
         })
     }
@@ -72,9 +76,11 @@ impl GrantRunner {
     /// job has ended and the scratch directory is removed.
     pub async fn run(self, granted: GrantedJob, mut signal: watch::Receiver<GrantSignal>) -> Body {
         let (job, token) = (granted.grant.job, granted.grant.token);
-        self.client.observe(token.index()).await;
         let scratch = self.dir.join(WORK_DIR).join(format!("{job}-{token}"));
         let executed = self.execute(&granted, &scratch, &mut signal).await;
+        if *signal.borrow() == GrantSignal::Preempt {
+            self.device.record_preemption();
+        }
         let end = executed.unwrap_or_else(|error| {
             if let Some(difference) = error.downcast_ref() {
                 return GrantEnd::ReplayDiffered(*difference);

@@ -20,7 +20,7 @@ pub struct LocalJob<'a> {
     pub grant: &'a TaskGrant,
     /// This node.
     pub node: NodeId,
-    /// The job's own client.
+    /// The client that the worker's jobs share.
     pub client: &'a NodeClient,
     /// This node's files.
     pub blobs: &'a BlobAccess,

@@ -7,9 +7,9 @@
 mod ahead;
 mod devices;
 mod endings;
+pub mod executor;
 mod grant;
 pub mod handler;
-mod job_trace;
 pub mod offer;
 mod process;
 pub mod programs;
@@ -25,32 +25,27 @@ mod warm;
 mod warm_tests;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use riftmesh_base::SessionId;
 use riftmesh_base::limits::KEEPALIVE_EVERY;
-use riftmesh_base::{Millis, SessionId};
 use riftmesh_statemachine::command::{Body, Loss};
-use riftmesh_statemachine::job::{DeviceNeed, GrantedJob, JobKind, JobOwner};
+use riftmesh_statemachine::job::{GrantedJob, JobKind, JobOwner};
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::roster::NodeRecord;
+use riftmesh_statemachine::roster::abilities::Abilities;
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_transport::link::BoxFuture;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
-use tracing::Instrument;
 
 pub use self::devices::{JOBS_PER_GPU, MATCHES_PER_GPU, WorkerDevices};
-use self::grant::{GrantRunner, GrantSignal};
-use self::handler::JobHandler;
+use self::executor::JobExecutor;
 pub use self::process::JobProgram;
-use self::programs::Programs;
 use self::session::{Beat, Session};
 pub use self::warm::WarmRunner;
-use super::blobs::BlobAccess;
 use super::client::{ExchangeError, NodeClient, deadlines};
 use super::protocol::exchange::{Exchanged, Room};
 use riftmesh_api::client::CallFailure;
@@ -84,14 +79,6 @@ pub struct AgentConfig {
     pub cuda: bool,
     /// The devices that run jobs.
     pub devices: Arc<WorkerDevices>,
-    /// The node's data directory.
-    pub dir: PathBuf,
-    /// The workload's part of each job.
-    pub handler: Arc<dyn JobHandler>,
-    /// The users' programs that it offers.
-    pub programs: Option<Arc<Programs>>,
-    /// The minimum time without output before a job counts as hung.
-    pub silence: Millis,
     /// The time that jobs get to save their work when the node stops.
     pub save_within: Duration,
 }
@@ -99,10 +86,8 @@ pub struct AgentConfig {
 /// Claims and runs jobs for one node.
 pub struct WorkerAgent {
     config: AgentConfig,
-    /// The client for session commands, which must not queue behind the jobs' slow commands.
-    session_client: Arc<NodeClient>,
-    job_clients: Box<dyn Fn() -> NodeClient + Send + Sync>,
-    blobs: Arc<BlobAccess>,
+    client: Arc<NodeClient>,
+    executor: Box<dyn JobExecutor>,
     /// True if it offers named tasks, for which it claims even without room for a built-in one.
     has_tasks: bool,
 }
@@ -125,29 +110,24 @@ enum SessionEnd {
 }
 
 impl WorkerAgent {
-    /// Creates an agent. `job_clients` creates a client per job, so that their commands do not queue behind one
-    /// another.
-    pub fn new(
-        config: AgentConfig,
-        session_client: Arc<NodeClient>,
-        job_clients: Box<dyn Fn() -> NodeClient + Send + Sync>,
-        blobs: Arc<BlobAccess>,
-    ) -> Self {
+    /// Creates an agent.
+    pub fn new(config: AgentConfig, client: NodeClient, executor: impl JobExecutor) -> Self {
+        let mut abilities = Abilities::default();
+        executor.offer(&mut abilities);
         Self {
-            has_tasks: config.programs.is_some() || !config.handler.tasks().is_empty(),
             config,
-            session_client,
-            job_clients,
-            blobs,
+            client: Arc::new(client),
+            executor: Box::new(executor),
+            has_tasks: !abilities.tasks.is_empty(),
         }
     }
 
     /// Runs until `stop` is cancelled. On return all jobs have ended.
     ///
     /// # Errors
-    /// Fails if the scratch directory is unusable.
+    /// Fails if the executor cannot start.
     pub async fn run(self, stop: CancellationToken) -> anyhow::Result<()> {
-        grant::clear_work_dir(&self.config.dir.join(grant::WORK_DIR))?;
+        self.executor.start()?;
         while !stop.is_cancelled() {
             let mut opening = std::pin::pin!(self.open_session());
             let opened = tokio::select! {
@@ -182,18 +162,14 @@ impl WorkerAgent {
 
     async fn open_session(&self) -> Result<Session, CallFailure> {
         let sent = Instant::now();
-        self.session_client
+        self.client
             .propose(
                 Body::AdmitNode(self.config.record.clone()),
                 deadlines::COMMAND,
             )
             .await?;
         let open = self.opening();
-        match self
-            .session_client
-            .propose(open, deadlines::COMMAND)
-            .await?
-        {
+        match self.client.propose(open, deadlines::COMMAND).await? {
             Reply::Session { session, ttl } => Ok(Session::new(session, ttl.duration(), sent)),
             other => Err(CallFailure::Unknown(format!("unexpected answer {other:?}"))),
         }
@@ -210,10 +186,7 @@ impl WorkerAgent {
             ..Offer::plain(config.slots, config.cuda)
         };
         let mut offer = offer::with_abilities(given, &config.kinds, gpus);
-        offer.abilities.tasks = config.handler.tasks();
-        if let Some(programs) = &config.programs {
-            programs.offer(&mut offer.abilities);
-        }
+        self.executor.offer(&mut offer.abilities);
         Body::OpenSession {
             node,
             generation,
@@ -262,9 +235,9 @@ impl WorkerAgent {
                 }
                 _ = beat.tick() => {
                     session.give_back_waiting(|_| false);
-                    self.config.programs.iter().for_each(|programs| programs.pool.end_expired());
+                    self.executor.release_idle();
                     if beats.is_empty() {
-                        beats.spawn(Beat::send(Arc::clone(&self.session_client), session.id, session.held()));
+                        beats.spawn(session.keep_alive(Arc::clone(&self.client)));
                     }
                 }
                 Some(Ok(answered)) = beats.join_next() => {
@@ -314,7 +287,7 @@ impl WorkerAgent {
         let within = (deadline - Instant::now()).max(GOODBYE_MIN);
         let reason = Loss::Left;
         let end = Body::ExpireSession { session, reason };
-        if let Err(error) = self.session_client.propose(end, within).await {
+        if let Err(error) = self.client.propose(end, within).await {
             tracing::info!(%session, %error, "cannot close the session; it will expire");
         }
     }
@@ -360,7 +333,7 @@ impl WorkerAgent {
     }
 
     fn exchange(&self, session: &mut Session, room: Option<Room>) -> OpenExchange {
-        let (client, hurry) = (Arc::clone(&self.session_client), CancellationToken::new());
+        let (client, hurry) = (Arc::clone(&self.client), CancellationToken::new());
         let (exchange, hurried) = (session.exchange(room.clone()), hurry.clone());
         OpenExchange {
             answer: Box::pin(async move { client.exchange(exchange, &hurried).await }),
@@ -371,47 +344,11 @@ impl WorkerAgent {
 
     fn launch(&self, session: &mut Session, jobs: impl IntoIterator<Item = GrantedJob>) {
         for granted in jobs {
-            session.start(granted, |granted, signalled| self.job(granted, signalled));
+            let (grant, is_planned) = (&granted.grant, granted.owner == JobOwner::Planner);
+            let (devices, now) = (&self.config.devices, Instant::now().into_std());
+            let device = devices.bind(grant.token, &grant.spec, is_planned, now);
+            session.start(granted, device, &*self.executor);
         }
-    }
-
-    /// Returns the work of a grant, whose result is the command that ends it.
-    fn job(
-        &self,
-        granted: GrantedJob,
-        signalled: watch::Receiver<GrantSignal>,
-    ) -> BoxFuture<'static, Body> {
-        let grant = &granted.grant;
-        let now = Instant::now().into_std();
-        let is_planned = granted.owner == JobOwner::Planner;
-        let device = self
-            .config
-            .devices
-            .bind(grant.token, &grant.spec, is_planned, now);
-        let programs = self.config.programs.as_ref();
-        if let Some(programs) = programs.filter(|_| grant.spec.needs.device == DeviceNeed::Cuda) {
-            programs
-                .pool
-                .clear_gpu(device.name(), grant.spec.task.name());
-        }
-        if let Some(programs) = programs.filter(|_| grant.spec.setup.is_some()) {
-            tracing::debug!(job = %grant.job, task = grant.spec.task.name(), "granted");
-            return Box::pin(Arc::clone(programs).run(granted, device, signalled));
-        }
-        let (kind, task) = (grant.spec.kind(), grant.spec.task.name());
-        let kind = kind.map(tracing::field::display);
-        tracing::info!(job = %grant.job, kind, task, token = %grant.token, device = device.name(), "granted");
-        let runner = GrantRunner {
-            client: Arc::new((self.job_clients)()),
-            blobs: Arc::clone(&self.blobs),
-            node: self.config.record.id,
-            handler: Arc::clone(&self.config.handler),
-            dir: self.config.dir.clone(),
-            device,
-            silence: self.config.silence,
-        };
-        let span = job_trace::span(Arc::clone(&runner.client), grant.job);
-        Box::pin(runner.run(granted, signalled).instrument(span))
     }
 }
 

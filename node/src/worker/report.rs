@@ -47,6 +47,7 @@ impl GrantRunner {
             token,
             checkpoint,
         };
+        self.client.observe(token.index()).await;
         let result = self.client.propose(body, deadlines::COMMAND).await;
         if let Err(error) = &result {
             tracing::warn!(%job, %error, "cannot report the checkpoint");

@@ -11,17 +11,18 @@ use riftmesh_base::limits::KEEPALIVE_EVERY;
 use riftmesh_base::{FencingToken, JobId, SessionId};
 use riftmesh_statemachine::command::{Body, Loss};
 use riftmesh_statemachine::job::GrantedJob;
-use riftmesh_transport::link::BoxFuture;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::ahead::Lookahead;
+use super::devices::BoundDevice;
 use super::endings::Endings;
+use super::executor::{JobExecutor, ProgressCell, StartedJob};
 use super::grant::GrantSignal;
-use crate::client::{NodeClient, deadlines};
+use crate::client::NodeClient;
+use crate::protocol::Response;
 use crate::protocol::exchange::{Exchange, Exchanged, Room};
-use crate::protocol::{Request, Response};
 
 /// The longest that an exchange waits for short jobs.
 const GATHER_MAX: Duration = Duration::from_millis(40);
@@ -36,6 +37,18 @@ struct Running {
     /// True if it is part of a run of short jobs.
     is_short: bool,
     signal: watch::Sender<GrantSignal>,
+    progress: ProgressCell,
+}
+
+impl Running {
+    /// Sends a request to save, unless the job has been told something already.
+    fn ask(&self, signal: GrantSignal) -> bool {
+        let is_first = *self.signal.borrow() == GrantSignal::Continue;
+        if is_first {
+            self.signal.send_replace(signal);
+        }
+        is_first
+    }
 }
 
 /// One session and what it holds.
@@ -116,12 +129,7 @@ impl Session {
         self.ahead.wanted(slots)
     }
 
-    /// Starts a job. `work` gets its signal, and returns the command that ends it.
-    pub fn start(
-        &mut self,
-        granted: GrantedJob,
-        work: impl FnOnce(GrantedJob, watch::Receiver<GrantSignal>) -> BoxFuture<'static, Body>,
-    ) {
+    pub fn start(&mut self, granted: GrantedJob, device: BoundDevice, executor: &dyn JobExecutor) {
         let (signal, signalled) = watch::channel(GrantSignal::Continue);
         let (grant, token) = (&granted.grant, granted.grant.token);
         let running = Running {
@@ -131,10 +139,17 @@ impl Session {
             since: Instant::now(),
             is_short: self.ahead.is_short(grant.spec.task.name()),
             signal,
+            progress: ProgressCell::default(),
+        };
+        let job = StartedJob {
+            granted,
+            progress: running.progress.clone(),
+            device,
+            signal: signalled,
         };
         self.running.insert(token, running);
         // A panic must not keep the job leased and its slots taken.
-        let work = AssertUnwindSafe(work(granted, signalled)).catch_unwind();
+        let work = AssertUnwindSafe(executor.run(job)).catch_unwind();
         self.jobs.spawn(async move { (token, work.await.ok()) });
     }
 
@@ -148,6 +163,11 @@ impl Session {
         let ended = self.running.remove(&token)?;
         let (job, reason) = (ended.job, Loss::Process);
         let body = body.unwrap_or(Body::Release { job, token, reason });
+        // The record keeps the last report, by which the planner and the health checks measure the work.
+        if let Some(progress) = ended.progress.get().filter(|_| !ended.is_short) {
+            let report = Body::progress(job, token, progress);
+            self.endings.push(job, token, report);
+        }
         self.endings.push(job, token, body);
         let mut next = self.ahead.successor(&ended.task?, ended.since.elapsed())?;
         next.grant.spec.needs.slots = ended.slots;
@@ -204,9 +224,7 @@ impl Session {
     pub fn ask_to_save(&mut self) {
         self.close();
         for running in self.running.values() {
-            if *running.signal.borrow() == GrantSignal::Continue {
-                running.signal.send_replace(GrantSignal::Save);
-            }
+            running.ask(GrantSignal::Save);
         }
     }
 
@@ -234,7 +252,7 @@ impl Session {
     }
 
     /// Returns the jobs for a keep-alive. Only a job's newest grant is named, because the answer names no tokens.
-    pub fn held(&self) -> Vec<(JobId, FencingToken)> {
+    fn held(&self) -> Vec<(JobId, FencingToken)> {
         let running = self.running.iter().map(|(token, one)| (one.job, *token));
         let waiting = self
             .ahead
@@ -244,10 +262,23 @@ impl Session {
         newest.into_iter().collect()
     }
 
+    /// Returns the call of a keep-alive for the jobs that the session holds now.
+    pub fn keep_alive(&self, client: Arc<NodeClient>) -> impl Future<Output = Beat> + use<> {
+        let (session, held, sent) = (self.id, self.held(), Instant::now());
+        let progress = held
+            .iter()
+            .filter_map(|(_, token)| Some((*token, self.running.get(token)?.progress.get()?)));
+        let progress = progress.collect();
+        async move {
+            let answer = client.keep_alive(session, &held, progress).await;
+            Beat { sent, held, answer }
+        }
+    }
+
     /// Handles the response to a keep-alive. Fails if the session has expired.
     pub fn beat(&mut self, beat: Beat) -> Result<(), ()> {
         match beat.answer {
-            Ok(Response::KeptAlive { stop }) => {
+            Ok(Response::KeptAlive { stop, save }) => {
                 self.acked = self.acked.max(beat.sent);
                 let is_over = |job: JobId, token: FencingToken| {
                     let named = beat.held.iter().find(|(held, _)| *held == job);
@@ -258,9 +289,14 @@ impl Session {
                 for (token, running) in &self.running {
                     if is_over(running.job, *token) {
                         running.signal.send_replace(GrantSignal::Over);
+                    } else if save.contains(&running.job)
+                        && beat.held.contains(&(running.job, *token))
+                        && running.ask(GrantSignal::Preempt)
+                    {
+                        tracing::info!(job = %running.job, "asked to save its work, for a more urgent job or a drain");
                     }
                 }
-                self.give_back_waiting(|job| stop.contains(&job));
+                self.give_back_waiting(|job| stop.contains(&job) || save.contains(&job));
             }
             Ok(Response::SessionOver) => return Err(()),
             Ok(other) => tracing::warn!(?other, "unexpected answer to a keep-alive"),
@@ -275,21 +311,4 @@ pub struct Beat {
     sent: Instant,
     held: Vec<(JobId, FencingToken)>,
     answer: Result<Response, CallFailure>,
-}
-
-impl Beat {
-    /// Sends a keep-alive for the jobs that `session` holds.
-    pub async fn send(
-        client: Arc<NodeClient>,
-        session: SessionId,
-        held: Vec<(JobId, FencingToken)>,
-    ) -> Self {
-        let sent = Instant::now();
-        let request = Request::KeepAlive {
-            session,
-            held: held.clone(),
-        };
-        let answer = client.ask_leader(request, deadlines::KEEPALIVE).await;
-        Self { sent, held, answer }
-    }
 }

@@ -6,10 +6,8 @@ use futures::FutureExt;
 use riftmesh_api::client::CallFailure;
 use riftmesh_base::{BlobHash, Millis};
 use riftmesh_statemachine::bounds::PREEMPTION_GRACE;
-use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::TaskGrant;
 use riftmesh_statemachine::preemption::JobCheckpoint;
-use riftmesh_statemachine::reply::{Refusal, Reply};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
@@ -17,13 +15,8 @@ use super::GrantedJob;
 use super::grant::{GrantRunner, GrantSignal};
 use super::process::{ChildEnd, RunningJob};
 use super::stall::{CHECK_INTERVAL, JobLimits, JobPace, ProgressWatch};
-use crate::client::{NodeClient, deadlines};
 use crate::job::wire::{ChildLine, Saved};
 
-/// The minimum interval between progress commands, because each is written to the log.
-pub const PROGRESS_EVERY: Duration = Duration::from_secs(2);
-/// Unchanged progress is resent at this interval, because the reply signals preemption.
-pub const PROGRESS_RESEND_INTERVAL: Duration = Duration::from_secs(10);
 /// The time that a preempted child has to write its checkpoint. The rest of the grace period is for committing it.
 pub const SAVE_MAX: Duration = Duration::from_secs(PREEMPTION_GRACE.0 / 1_000 * 3 / 4);
 
@@ -39,15 +32,6 @@ pub enum SupervisionEnd {
     Stalled(String),
     /// The job exceeded this time limit.
     OverTime(Millis),
-}
-
-/// The state machine's instruction in reply to a progress command.
-pub enum Instruction {
-    Continue,
-    /// The grant is over.
-    Stop,
-    /// The job is preempted: write a checkpoint and stop.
-    Preempt,
 }
 
 impl GrantRunner {
@@ -66,13 +50,10 @@ impl GrantRunner {
             time: granted.time_limit,
         };
         let mut watch = ProgressWatch::new(limits, clock());
-        let (mut rounds, mut checks) = (
-            interval(PROGRESS_EVERY),
-            interval(CHECK_INTERVAL.duration()),
-        );
-        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut checks = interval(CHECK_INTERVAL.duration());
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut done, mut reported) = ((0, 0), ((0, 0), Instant::now()));
+        let wants_save =
+            |signal: &GrantSignal| matches!(signal, GrantSignal::Save | GrantSignal::Preempt);
         // The timer is effectively off until the job is preempted.
         let save = sleep_until(Instant::now() + Duration::from_secs(u64::from(u32::MAX)));
         tokio::pin!(save);
@@ -82,9 +63,9 @@ impl GrantRunner {
                 line = child.next_line() => {
                     watch.heartbeat(clock());
                     match line {
-                        Some(ChildLine::Progress { done: now, total }) => {
-                            done = (now, total);
-                            self.device.advance(now, total);
+                        Some(ChildLine::Progress { done, total }) => {
+                            self.progress.set(done, total);
+                            self.device.advance(done, total);
                         }
                         Some(ChildLine::Working) => {}
                         Some(ChildLine::Saved { saved }) => {
@@ -105,27 +86,13 @@ impl GrantRunner {
                         return SupervisionEnd::Stalled(format!("{} has shown no progress for {silent}{usual}", grant.job));
                     }
                 },
-                _ = rounds.tick() => {
-                    let is_due = done != reported.0 || reported.1.elapsed() >= PROGRESS_RESEND_INTERVAL;
-                    if asked || !is_due {
-                        continue;
-                    }
-                    reported = (done, Instant::now());
-                    match report_progress(&self.client, grant, done).await {
-                        Instruction::Continue => {}
-                        Instruction::Stop => return SupervisionEnd::GrantOver,
-                        Instruction::Preempt => {
-                            asked = true;
-                            self.device.record_preemption();
-                            child.ask_to_save().await;
-                            save.as_mut().reset(Instant::now() + SAVE_MAX);
-                        }
-                    }
-                }
-                // The agent has its own deadline.
-                true = signal.wait_for(|signal| *signal == GrantSignal::Save).map(|seen| seen.is_ok()), if !asked => {
+                Ok(reason) = signal.wait_for(wants_save).map(|seen| seen.map(|seen| *seen)), if !asked => {
                     asked = true;
                     child.ask_to_save().await;
+                    // An agent that stops has its own deadline.
+                    if reason == GrantSignal::Preempt {
+                        save.as_mut().reset(Instant::now() + SAVE_MAX);
+                    }
                 }
                 () = &mut save => return SupervisionEnd::Overdue,
             }
@@ -170,42 +137,5 @@ impl GrantRunner {
             done: saved.done,
             holder: self.node,
         })
-    }
-}
-
-/// Reports progress and returns the instruction in the reply. Only the end of the lease stops the job.
-pub async fn report_progress(
-    client: &NodeClient,
-    grant: &TaskGrant,
-    (done, total): (u64, u64),
-) -> Instruction {
-    let body = Body::Progress {
-        job: grant.job,
-        token: grant.token,
-        done,
-        // The state refuses more than the total, and a refusal cannot tell of a preemption.
-        total: total.max(done),
-    };
-    match client.propose(body, deadlines::KEEPALIVE).await {
-        Err(CallFailure::Refused(refusal @ (Refusal::Fenced { .. } | Refusal::SessionOver(_)))) => {
-            tracing::warn!(job = %grant.job, %refusal, "the grant is over");
-            Instruction::Stop
-        }
-        Err(CallFailure::Refused(refusal)) => {
-            tracing::warn!(job = %grant.job, %refusal, "a progress report was refused; the job goes on");
-            Instruction::Continue
-        }
-        Ok(Reply::Cancelled { .. }) => {
-            tracing::info!(job = %grant.job, "cancelled");
-            Instruction::Stop
-        }
-        Ok(Reply::Yield { .. }) => {
-            tracing::info!(job = %grant.job, "asked to save its work, for a more urgent job or a drain");
-            Instruction::Preempt
-        }
-        Ok(_)
-        | Err(CallFailure::Unavailable(_) | CallFailure::Unknown(_) | CallFailure::Forgotten(_)) => {
-            Instruction::Continue
-        }
     }
 }

@@ -2,25 +2,28 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use riftmesh_base::limits::SESSION_TTL;
-use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, NodeId, Seed};
+use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, Millis, NodeId, Seed};
 use riftmesh_statemachine::job::{Grant, JobSpec, MatchRecord, Output, Player};
-use riftmesh_statemachine::reply::Refusal;
 use riftmesh_statemachine::roster::Role;
 use riftmesh_storage::BlobStore;
 use riftmesh_transport::MemoryNetwork;
 use riftmesh_transport::link::{BoxFuture, Handler, Lane, Link as _, Peer, Refused, Target};
 use rustix::process::{Pid, test_kill_process};
 use serde_json::{Value, json};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::executor::{ProcessExecutor, ProgressCell};
+use super::grant::{GrantRunner, GrantSignal};
 use super::handler::{JobHandler, LocalJob, PreparedJob};
 use super::*;
+use crate::blobs::BlobAccess;
 use crate::client::{Caller, LocalService, VoterDirectory};
 use crate::job::fault::MachineFault;
 use crate::protocol::{Holder, Located, Request, Response};
@@ -50,8 +53,6 @@ struct Leader {
     is_stuck: bool,
     /// The time between applying a command and answering it.
     delay: Duration,
-    /// The answer to every progress report.
-    refuses_progress: Option<Refusal>,
 }
 
 impl Leader {
@@ -67,10 +68,6 @@ impl Leader {
                 session: SessionId(1),
                 ttl: SESSION_TTL,
             },
-            Body::Progress { .. } => self
-                .refuses_progress
-                .clone()
-                .map_or(Reply::Done, Reply::Refused),
             _ => Reply::Done,
         }
     }
@@ -90,7 +87,10 @@ impl LocalService for Leader {
                     let index = LogIndex(9);
                     Response::Applied { index, reply }
                 }
-                Request::KeepAlive { .. } => Response::KeptAlive { stop: Vec::new() },
+                Request::KeepAlive { .. } => Response::KeptAlive {
+                    stop: Vec::new(),
+                    save: Vec::new(),
+                },
                 Request::Level => Response::Level {
                     node: LEADER,
                     known: 8,
@@ -196,6 +196,7 @@ impl Fixture {
             handler: Arc::new(handler),
             dir: self.folder.path().to_owned(),
             device: self.devices.bind(token, &spec, false, now),
+            progress: ProgressCell::default(),
             silence: Millis(300),
         };
         let granted = GrantedJob {
@@ -209,6 +210,7 @@ impl Fixture {
             },
             from: None,
             time_limit,
+            trace: None,
         };
         let (_signal, signalled) = watch::channel(GrantSignal::Continue);
         runner.run(granted, signalled).await
@@ -304,50 +306,6 @@ async fn job_output_is_reported() {
     };
     assert_eq!(proposed, done);
     assert!(!fixture.is_in_cooldown());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn only_a_lost_lease_stops_a_job_that_reports_progress() {
-    let run = async |refusal| {
-        let fixture = Fixture::new(Leader {
-            refuses_progress: Some(refusal),
-            ..Leader::default()
-        });
-        let mark = fixture.folder.path().join("reported");
-        let script = format!(
-            r#"read job
-            step() {{ echo '{{"say":"progress","done":5,"total":4}}'; sleep 0.05; }}
-            until test -e '{}'; do step; done
-            for _ in $(seq 10); do step; done
-            echo '{{"say":"done","made":{{"made":"match","wins":3,"losses":1}}}}'"#,
-            mark.display()
-        );
-        let is_report = |body: &Body| {
-            matches!(
-                body,
-                Body::Progress {
-                    done: 5,
-                    total: 5,
-                    ..
-                }
-            )
-        };
-        let marking = async {
-            while !fixture.leader.proposed().iter().any(is_report) {
-                sleep(Duration::from_millis(20)).await;
-            }
-            std::fs::write(&mark, "").unwrap();
-        };
-        let both = futures::future::join(fixture.run(&script), marking);
-        timeout(Duration::from_secs(60), both).await.unwrap().0
-    };
-    let (invalid, fenced) = tokio::join!(
-        run(Refusal::Invalid("no".to_owned())),
-        run(Refusal::Fenced { job: JobId(7) })
-    );
-    assert!(matches!(invalid, Body::Complete { .. }), "{invalid:?}");
-    let is_stopped = matches!(fenced, Body::Release { reason, .. } if reason != Loss::Left);
-    assert!(is_stopped, "{fenced:?}");
 }
 
 /// Otherwise a worker with a missing binary would use up all attempts of all jobs within seconds.
@@ -535,7 +493,6 @@ async fn a_worker_that_stops_while_it_opens_a_session_closes_it() {
 async fn closes_its_session_if_stopped_at(leader: Leader, is_the_moment: fn(&Body) -> bool) {
     let fixture = Fixture::new(leader);
     let config = AgentConfig {
-        programs: None,
         record: NodeRecord {
             id: WORKER,
             name: "w".to_owned(),
@@ -550,14 +507,17 @@ async fn closes_its_session_if_stopped_at(leader: Leader, is_the_moment: fn(&Bod
         labels: BTreeSet::new(),
         cuda: false,
         devices: Arc::clone(&fixture.devices),
+    };
+    let executor = ProcessExecutor {
+        node: WORKER,
+        programs: None,
+        client: Arc::new(fixture.client()),
+        blobs: Arc::clone(&fixture.blobs),
         dir: fixture.folder.path().to_owned(),
         handler: Arc::new(task(JobProgram::own())),
         silence: Millis::from_secs(900),
     };
-    let client = Arc::new(fixture.client());
-    let unused = Fixture::new(Leader::default());
-    let blobs = Arc::clone(&fixture.blobs);
-    let agent = WorkerAgent::new(config, client, Box::new(move || unused.client()), blobs);
+    let agent = WorkerAgent::new(config, fixture.client(), executor);
     let stop = CancellationToken::new();
     let agent = tokio::spawn(agent.run(stop.clone()));
     while !fixture.leader.proposed().iter().any(is_the_moment) {

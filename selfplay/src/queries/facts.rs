@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use riftmesh_base::{ConfigurationName, Millis};
+use riftmesh_node::LiveProgress;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
@@ -23,7 +24,7 @@ pub struct StateFacts {
 
 impl StateFacts {
     /// Copies the facts. Slow if the ratings have to be refitted.
-    pub fn gather(raft: &RaftNode, ratings: &RatingCache) -> Self {
+    pub fn gather(raft: &RaftNode, progress: &LiveProgress, ratings: &RatingCache) -> Self {
         let time_since_entry = Millis::from(raft.time_since_entry());
         let mut facts = raft.read(|_, state| Self {
             now: state.now() + time_since_entry,
@@ -31,6 +32,9 @@ impl StateFacts {
             running: newest(state, JobPhase::Leased, None, 64),
             matches: newest(state, JobPhase::Done, Some(JobKind::Evaluate), 16),
         });
+        for job in &mut facts.running {
+            Arc::make_mut(job).progress = progress.of(job);
+        }
         facts.configurations = ratings.configurations(raft);
         facts
     }

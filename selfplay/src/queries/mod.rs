@@ -24,6 +24,7 @@ use super::problems;
 use super::promotion::lineage;
 use riftmesh_httpd::answer::AnswerError;
 use riftmesh_httpd::metrics::exposition::Exposition;
+use riftmesh_node::LiveProgress;
 use riftmesh_node::blobs::BlobAccess;
 use riftmesh_node::gossip::SharedMesh;
 use riftmesh_node::health::facts::{HealthFacts, WorkloadRules};
@@ -36,24 +37,33 @@ pub struct LearningView {
     raft: RaftNode,
     mesh: SharedMesh,
     blobs: Arc<BlobAccess>,
+    progress: LiveProgress,
     ratings: RatingCache,
     /// The configurations that had the rows for their next training at the last review.
     trainings_due: Mutex<Vec<ConfigurationName>>,
 }
 
 impl LearningView {
-    pub fn new(VoterServices { raft, mesh, blobs }: VoterServices) -> Self {
+    pub fn new(
+        VoterServices {
+            raft,
+            mesh,
+            blobs,
+            progress,
+        }: VoterServices,
+    ) -> Self {
         Self {
             raft,
             mesh,
             blobs,
+            progress,
             ratings: RatingCache::default(),
             trainings_due: Mutex::default(),
         }
     }
 
     fn all_progress(&self) -> Vec<ProgressAnswer> {
-        let facts = StateFacts::gather(&self.raft, &self.ratings);
+        let facts = StateFacts::gather(&self.raft, &self.progress, &self.ratings);
         progress::with_learning(progress::all(&facts, &self.blobs), &self.raft)
     }
 

@@ -71,7 +71,7 @@ fn stalled_jobs(facts: &HealthFacts) -> Vec<RuleFinding> {
         let advice = format!("`riftmesh job release {id}` puts it back in the queue");
         Some(
             RuleFinding::new(Code::JobStalled, &id, summary, advice)
-                .unless_moving((lease.token.0, job.progress), after),
+                .unless_moving((lease.token.0, facts.observed.progress.of(job)), after),
         )
     });
     jobs.collect()

@@ -152,6 +152,7 @@ async fn list(
         return Err(invalid(format!("`limit` is 1 to {TASKS_NAMED_MAX}")));
     }
     let state = node.confirmed().await?;
+    let progress = node.progress.clone();
     let listed = spawn_blocking(move || {
         let meets = |wanted: &Option<String>, found: Option<&str>| {
             wanted.is_none() || wanted.as_deref() == found
@@ -164,7 +165,7 @@ async fn list(
                     && meets(&filter.task, job.spec.task.name())
                     && meets(&filter.name, job.spec.unique_key.as_deref())
             });
-        let jobs = jobs.map(|job| describe(&state, job));
+        let jobs = jobs.map(|job| describe(&state, &progress, job));
         let mut jobs = jobs.filter(|job| filter.status.is_none_or(|status| status == job.status));
         let mut list = TaskList::default();
         list.jobs = jobs.by_ref().take(limit).collect();
@@ -200,7 +201,7 @@ async fn wait_any(
         match viewer.find(&state, *job) {
             Ok(record) if bytes < PAGE_BYTES => {
                 bytes += record.spec.payload.len() as u64;
-                answer.ended.push(describe(&state, record));
+                answer.ended.push(describe(&state, &node.progress, record));
             }
             Ok(_) => {}
             Err(_) => answer.unknown.push(*job),
@@ -231,7 +232,7 @@ async fn show(
         && index.is_none()
         && let Some(state) = sees_success(node.raft()?, id).await
     {
-        return node.wrap(describe(&state, viewer.find(&state, id)?));
+        return node.wrap(describe(&state, &node.progress, viewer.find(&state, id)?));
     }
     check_index(viewer.find(&node.confirmed().await?, id)?, index)?;
     let state = node
@@ -239,7 +240,7 @@ async fn show(
         .await?;
     let job = viewer.find(&state, id)?;
     let found = node.locate(&state, job, index).await?;
-    node.wrap(describe_found(&state, job, index, &found))
+    node.wrap(describe_found(&state, &node.progress, job, index, &found))
 }
 
 async fn results(
@@ -343,7 +344,7 @@ async fn order(
         .await?;
     let state = node.confirmed().await;
     let state = state.map_err(|error| AnswerError::Unknown(error.to_string()))?;
-    node.wrap(describe(&state, viewer.find(&state, id)?))
+    node.wrap(describe(&state, &node.progress, viewer.find(&state, id)?))
 }
 
 async fn delete(

@@ -38,6 +38,7 @@ use crate::client::{NodeClient, deadlines};
 use crate::event_history::task_events::TaskEventLog;
 use crate::protocol::{Request, Response};
 use crate::queries::inspector::Inspector;
+use crate::sessions::LiveProgress;
 
 /// The number of uploads that a node has in memory.
 pub const UPLOADS_AT_ONCE: usize = 8;
@@ -55,6 +56,7 @@ pub struct TaskHandler {
     pub name: String,
     /// `None` on a worker.
     pub raft: Option<RaftNode>,
+    pub progress: LiveProgress,
     pub client: NodeClient,
     pub blobs: Arc<BlobAccess>,
     pub commands: Arc<dyn CommandService>,

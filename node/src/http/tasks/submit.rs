@@ -442,5 +442,5 @@ async fn submit(
     let state = node.until(wait, |state| has_ended(state, id.into())).await;
     let state =
         state.map_err(|error| AnswerError::Unknown(format!("{id} is submitted, but {error}")))?;
-    node.wrap(describe(&state, viewer.find(&state, id)?))
+    node.wrap(describe(&state, &node.progress, viewer.find(&state, id)?))
 }

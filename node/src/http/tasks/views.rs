@@ -13,6 +13,7 @@ use riftmesh_statemachine::task::{MemberEnding, Obstacle, TaskEnding, TaskResult
 
 use super::TaskHandler;
 use crate::event_history::task_events::array_counts;
+use crate::sessions::LiveProgress;
 
 /// A task, an array or a member, wherever the cluster keeps it.
 pub enum Found<'a> {
@@ -121,7 +122,7 @@ fn date(state: &State, at: Millis) -> Millis {
 }
 
 /// Describes a task, an array or a member that has a record.
-pub fn describe(state: &State, job: &StoredJob) -> TaskJob {
+pub fn describe(state: &State, live: &LiveProgress, job: &StoredJob) -> TaskJob {
     let (spec, phase) = (&job.spec, job.state.phase());
     let member = spec
         .member()
@@ -144,7 +145,7 @@ pub fn describe(state: &State, job: &StoredJob) -> TaskJob {
         .chain(job.state.lease().map(|lease| (lease.node, lease.since)))
         .collect();
     view.node = attempts.last().map(|(node, _)| name_of(state, *node));
-    let (mut started, mut progress) = (attempts.first().map(|(_, began)| *began), job.progress);
+    let (mut started, mut progress) = (attempts.first().map(|(_, began)| *began), live.of(job));
     view.array = array_counts(state, job);
     if let Some(counts) = view.array {
         started = state.array(job.id).and_then(|run| run.started);
@@ -181,17 +182,18 @@ pub fn describe(state: &State, job: &StoredJob) -> TaskJob {
 /// Describes whatever [`TaskHandler::locate`] has found of `job`.
 pub fn describe_found(
     state: &State,
+    live: &LiveProgress,
     job: &StoredJob,
     index: Option<u64>,
     found: &Found<'_>,
 ) -> TaskJob {
     let phase = match found {
-        Found::Job(job) => return describe(state, job),
+        Found::Job(job) => return describe(state, live, job),
         Found::Pending if job.state.phase().is_final() => JobPhase::Cancelled,
         Found::Pending => JobPhase::Ready,
         Found::Ended(result) => result.phase,
     };
-    let array = describe(state, job);
+    let array = describe(state, live, job);
     let mut view = TaskJob::new(TaskRef::new(job.id, index), &array.task, phase);
     (view.tenant, view.params, view.priority) = (array.tenant, array.params, array.priority);
     (view.created_at, view.max_retries) = (array.created_at, array.max_retries);

@@ -20,7 +20,7 @@ use crate::protocol::exchange::{Exchange, Exchanged, Room};
 
 const SLOTS: u16 = 3;
 
-fn client(machines: &Machines, node: u64) -> NodeClient {
+pub fn client(machines: &Machines, node: u64) -> NodeClient {
     let link = machines.network.link(NodeId(node), address(node));
     NodeClient::new(link, Arc::new(config(node)), None, node)
 }
@@ -36,7 +36,7 @@ async fn admit(client: &NodeClient, node: u64, role: Role) {
 }
 
 /// Raises the cluster to `level`, and returns a user's client.
-async fn at_level(machines: &Machines, level: u32) -> NodeClient {
+pub async fn at_level(machines: &Machines, level: u32) -> NodeClient {
     machines.leader(&ALL).await;
     let user = client(machines, 8);
     admit(&user, 1, Role::Voter).await;
@@ -48,13 +48,13 @@ async fn at_level(machines: &Machines, level: u32) -> NodeClient {
     user
 }
 
-async fn submit(user: &NodeClient, jobs: usize) {
+pub async fn submit(user: &NodeClient, jobs: usize) {
     let spec = JobSpec::plain(JobKind::Selfplay, "hex8_2p".parse().unwrap(), "{}");
     let submission = Body::submit(vec![spec; jobs]);
     user.propose(submission, SOON).await.unwrap();
 }
 
-fn ending(granted: &GrantedJob) -> Body {
+pub fn ending(granted: &GrantedJob) -> Body {
     Body::Fail {
         job: granted.grant.job,
         token: granted.grant.token,
@@ -63,14 +63,14 @@ fn ending(granted: &GrantedJob) -> Body {
     }
 }
 
-struct Worker {
-    client: NodeClient,
-    session: SessionId,
+pub struct Worker {
+    pub client: NodeClient,
+    pub session: SessionId,
     seen: FencingToken,
 }
 
 impl Worker {
-    async fn open(machines: &Machines, node: u64) -> Self {
+    pub async fn open(machines: &Machines, node: u64) -> Self {
         let client = client(machines, node);
         admit(&client, node, Role::Worker).await;
         let open = Body::OpenSession {
@@ -106,7 +106,7 @@ impl Worker {
         self.client.exchange(exchange, &never).await
     }
 
-    async fn exchange(&mut self, endings: Vec<Body>) -> Result<Exchanged, ExchangeError> {
+    pub async fn exchange(&mut self, endings: Vec<Body>) -> Result<Exchanged, ExchangeError> {
         let answer = self.call(endings).await?;
         let newest = answer.jobs.last().map(|granted| granted.grant.token);
         self.seen = newest.unwrap_or(self.seen);

@@ -12,12 +12,10 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 
 use super::ProgramConfig;
-use crate::client::factory::ClientFactory;
 use crate::disk::DiskSpace;
+use crate::worker::executor::ProgressCell;
 use crate::worker::grant::GrantSignal;
-use crate::worker::supervise::{
-    Instruction, PROGRESS_EVERY, PROGRESS_RESEND_INTERVAL, SAVE_MAX, report_progress,
-};
+use crate::worker::supervise::SAVE_MAX;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The time from SIGTERM to SIGKILL for a job that has nothing to save.
@@ -32,7 +30,7 @@ const QUOTED_BYTES: u64 = 1_000;
 /// One attempt at a job.
 pub struct ProgramAttempt<'a> {
     pub granted: &'a GrantedJob,
-    pub clients: &'a ClientFactory,
+    pub progress: &'a ProgressCell,
     pub config: &'a ProgramConfig,
     pub disk_limit: Option<u64>,
     pub log: &'a OpenLog,
@@ -53,7 +51,7 @@ impl Stop {
     fn for_signal(signal: GrantSignal) -> Option<Self> {
         Some(Self::on_request(match signal {
             GrantSignal::Continue => return None,
-            GrantSignal::Save => SAVE_MAX,
+            GrantSignal::Save | GrantSignal::Preempt => SAVE_MAX,
             GrantSignal::Over => STOP_GRACE,
             GrantSignal::Leaving(_) => Duration::ZERO,
         }))
@@ -69,8 +67,6 @@ impl ProgramAttempt<'_> {
     ) -> (TaskResult, bool) {
         let began = Instant::now();
         let (mut check, mut measure) = (began + CHECK_INTERVAL, began);
-        let (mut progress, mut reported) = ((0, 0), ((0, 0), began));
-        let mut client = None;
         let stop = loop {
             tokio::select! {
                 biased;
@@ -81,21 +77,10 @@ impl ProgramAttempt<'_> {
                     if let Some(stop) = self.check_limits(began, &mut measure, program.workspace()).await {
                         break stop;
                     }
-                    let every = if progress == reported.0 { PROGRESS_RESEND_INTERVAL } else { PROGRESS_EVERY };
-                    if reported.1.elapsed() >= every {
-                        let client = client.get_or_insert_with(|| self.clients.make());
-                        client.observe(self.granted.grant.token.index()).await;
-                        reported = (progress, Instant::now());
-                        match report_progress(client, &self.granted.grant, progress).await {
-                            Instruction::Continue => {}
-                            Instruction::Stop => break Stop::on_request(STOP_GRACE),
-                            Instruction::Preempt => break Stop::on_request(SAVE_MAX),
-                        }
-                    }
                     check = Instant::now() + CHECK_INTERVAL;
                 }
                 event = program.next(self.log) => match event {
-                    ProgramEvent::Progress(done, total) => progress = (done, total),
+                    ProgramEvent::Progress(done, total) => self.progress.set(done, total),
                     ProgramEvent::Ended(end) => return (self.result(end), false),
                 },
             }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use riftmesh_api::client::CallFailure;
 use riftmesh_statemachine::bounds::{LOG_TEXT_BYTES_MAX, RESULT_BYTES_MAX};
 use riftmesh_statemachine::command::{Body, Loss};
-use riftmesh_statemachine::job::{GrantedJob, TaskGrant};
+use riftmesh_statemachine::job::TaskGrant;
 use riftmesh_statemachine::roster::abilities::Abilities;
 use riftmesh_statemachine::task::{EndingLog, TaskEnding, TaskResult, TaskVerb, Uploader};
 use riftmesh_tasks::folder::FolderError;
@@ -24,11 +24,10 @@ use tokio::task::spawn_blocking;
 use self::attempt::ProgramAttempt;
 use self::inputs::InputCache;
 use self::pool::{PooledSlot, SlotPool};
-use super::devices::BoundDevice;
+use super::executor::StartedJob;
 use super::grant::GrantSignal;
 use crate::blobs::BlobAccess;
 use crate::client::NodeClient;
-use crate::client::factory::ClientFactory;
 use crate::job::fault::MachineFault;
 use crate::protocol::files::FilePolicy;
 
@@ -55,8 +54,6 @@ pub struct Programs {
     inputs: InputCache,
     blobs: Arc<BlobAccess>,
     logs: RunningLogs,
-    clients: ClientFactory,
-    /// The client for calls that do not wait for one another.
     client: NodeClient,
 }
 
@@ -66,7 +63,7 @@ impl Programs {
         config: ProgramConfig,
         blobs: Arc<BlobAccess>,
         logs: RunningLogs,
-        clients: ClientFactory,
+        client: NodeClient,
     ) -> Self {
         if let Some(what) = unenforced() {
             tracing::warn!("on this system a task can {what}");
@@ -76,8 +73,7 @@ impl Programs {
             pool: SlotPool::new(config),
             blobs,
             logs,
-            client: clients.make(),
-            clients,
+            client,
         }
     }
 
@@ -91,15 +87,10 @@ impl Programs {
     }
 
     /// Runs a grant, and returns the command that ends it. On return no process of a cold program is left.
-    pub(super) async fn run(
-        self: Arc<Self>,
-        granted: GrantedJob,
-        device: BoundDevice,
-        mut signal: watch::Receiver<GrantSignal>,
-    ) -> Body {
-        let (job, token) = (granted.grant.job, granted.grant.token);
+    pub(super) async fn run(self: Arc<Self>, mut started: StartedJob) -> Body {
+        let (job, token) = (started.granted.grant.job, started.granted.grant.token);
         let log = self.logs.open(job);
-        let ending = match self.attempt(&granted, &device, &log, &mut signal).await {
+        let ending = match self.attempt(&mut started, &log).await {
             Ok(ending) => ending,
             Err(error) => match MachineFault::of(&error) {
                 Some(fault) => {
@@ -110,7 +101,7 @@ impl Programs {
                 None => TaskResult::failed(format!("{error:#}"), false).into(),
             },
         };
-        match *signal.borrow() {
+        match *started.signal.borrow() {
             GrantSignal::Leaving(reason)
                 if reason != Loss::Left && ending.result == TaskResult::Cancelled =>
             {
@@ -120,15 +111,10 @@ impl Programs {
         }
     }
 
-    async fn attempt(
-        &self,
-        granted: &GrantedJob,
-        device: &BoundDevice,
-        log: &OpenLog,
-        signal: &mut watch::Receiver<GrantSignal>,
-    ) -> anyhow::Result<TaskEnding> {
+    async fn attempt(&self, job: &mut StartedJob, log: &OpenLog) -> anyhow::Result<TaskEnding> {
+        let (granted, signal) = (&job.granted, &mut job.signal);
         let grant = &granted.grant;
-        let mut slot = self.pool.take(&grant.spec, device.name()).await?;
+        let mut slot = self.pool.take(&grant.spec, job.device.name()).await?;
         let workspace = slot.program.workspace().clone();
         let prepared = tokio::select! {
             biased;
@@ -138,7 +124,7 @@ impl Programs {
         slot.program.begin(prepared.job).await?;
         let attempt = ProgramAttempt {
             granted,
-            clients: &self.clients,
+            progress: &job.progress,
             config: &self.pool.config,
             disk_limit: slot.disk_limit,
             log,

@@ -1,0 +1,110 @@
+//! Tests of progress and preemption on keep-alives, with real agents and voters.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use riftmesh_base::{JobId, Millis, NodeId};
+use riftmesh_statemachine::Body;
+use riftmesh_statemachine::job::JobKind;
+use riftmesh_statemachine::roster::abilities::Abilities;
+use riftmesh_statemachine::roster::{NodeRecord, Role};
+use riftmesh_transport::link::BoxFuture;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::exchanges::{Worker, at_level, client, ending, submit};
+use super::{ALL, Machines, SOON, address, no_blobs};
+use crate::protocol::Response;
+use crate::worker::executor::{JobExecutor, StartedJob};
+use crate::worker::{AgentConfig, WorkerAgent, WorkerDevices};
+
+/// Its jobs report a step each second, for a minute. The last one is beyond their total.
+struct Stepping;
+
+impl JobExecutor for Stepping {
+    fn offer(&self, _: &mut Abilities) {}
+
+    fn run(&self, job: StartedJob) -> BoxFuture<'static, Body> {
+        Box::pin(async move {
+            for done in 1..=60 {
+                sleep(Duration::from_secs(1)).await;
+                job.progress.set(done, 59);
+            }
+            ending(&job.granted)
+        })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_voter_shows_progress_and_from_level_9_the_log_has_only_the_last() {
+    for level in [8, 9] {
+        let (_folder, blobs) = no_blobs();
+        let machines = Machines::all(&blobs).await;
+        submit(&at_level(&machines, level).await, 1).await;
+        for (node, (voter, _)) in &machines.voters {
+            let copy = voter.answers.progress().clone();
+            tokio::spawn(copy.follow(voter.raft.clone(), client(&machines, 20 + node)));
+        }
+        let config = AgentConfig {
+            record: NodeRecord {
+                id: NodeId(9),
+                name: "w".to_owned(),
+                role: Role::Worker,
+                address: address(9).to_string(),
+            },
+            generation: 1,
+            slots: 1,
+            kinds: JobKind::ALL.to_vec(),
+            gpu_memory_mib: 0,
+            labels: [].into(),
+            cuda: false,
+            devices: Arc::new(WorkerDevices::new(&[])),
+            save_within: SOON,
+        };
+        let agent = WorkerAgent::new(config, client(&machines, 9), Stepping);
+        let agent = tokio::spawn(agent.run(CancellationToken::new()));
+        let shown = |node| {
+            let voter = &machines.voters[&node].0;
+            let job = voter
+                .raft
+                .read(|_, state| state.job_record(JobId(1)).cloned());
+            voter.answers.progress().of(&job.unwrap())
+        };
+        let applied = || machines.voters[&1].0.raft.read(|index, _| index);
+        sleep(Duration::from_secs(10)).await;
+        let before = applied();
+        sleep(Duration::from_secs(20)).await;
+        assert_eq!(applied() == before, level == 9);
+        assert!(
+            ALL.into_iter()
+                .all(|node| matches!(shown(node), (25..=30, 59))),
+            "level {level}: {:?}",
+            ALL.map(shown)
+        );
+        sleep(Duration::from_secs(40)).await;
+        assert_eq!(ALL.map(shown), [(60, 60); 3], "level {level}");
+        agent.abort();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_answer_says_which_jobs_stop_and_which_save() {
+    let (_folder, blobs) = no_blobs();
+    let machines = Machines::all(&blobs).await;
+    let user = at_level(&machines, 9).await;
+    submit(&user, 4).await;
+    let (mut worker, mut other) = (
+        Worker::open(&machines, 9).await,
+        Worker::open(&machines, 10).await,
+    );
+    let mut jobs = worker.exchange(Vec::new()).await.unwrap().jobs;
+    jobs.extend(other.exchange(Vec::new()).await.unwrap().jobs);
+    let (node, grace) = (NodeId(9), Some(Millis::from_secs(20)));
+    for order in [Body::cancel(JobId(2)), Body::DrainNode { node, grace }] {
+        user.propose(order, SOON).await.unwrap();
+    }
+    let held = Vec::from_iter(jobs.iter().map(|one| (one.grant.job, one.grant.token)));
+    let answer = worker.client.keep_alive(worker.session, &held, [].into());
+    let (stop, save) = (vec![JobId(2), JobId(4)], vec![JobId(1), JobId(3)]);
+    assert_eq!(answer.await, Ok(Response::KeptAlive { stop, save }));
+}
