@@ -4,15 +4,15 @@
 //! `cargo run --release -p riftmesh-tests --example mesh_simulation [EXPERIMENT]...`
 //!
 //! - `ends`, `pauses`, `idle` and `storm` are the default.
-//! - `lifeguard`, `large` and `day` take minutes.
+//! - `lifeguard`, `large`, `mass` and `day` take minutes.
 //! - `1h` to `24h` run the first hours of `day`.
 //! - A number measures idle traffic and the detection of a silent failure in an already formed mesh of that size.
 
 use std::error::Error;
 use std::io::{Write as _, stdout};
 
-use riftmesh_base::Millis;
-use riftmesh_membership::MembershipSettings;
+use riftmesh_base::{Millis, NodeId};
+use riftmesh_membership::{MembershipSettings, MeshEvent, NodeState};
 use riftmesh_tests::mesh::World;
 use riftmesh_tests::mesh::lifeguard::{Accuracy, Slowness, accuracy};
 use riftmesh_tests::mesh::plain::PlainWorld;
@@ -44,6 +44,7 @@ fn main() -> Outcome {
                 storm(&[1_000])?;
                 idle(&[1_000])?;
             }
+            "mass" => mass()?,
             "lifeguard" => lifeguard()?,
             "day" => day(24)?,
             other => match (hours(other), other.parse()) {
@@ -51,7 +52,7 @@ fn main() -> Outcome {
                 (_, Ok(nodes @ 10..=16_000)) => huge(nodes)?,
                 _ => {
                     return Err(format!(
-                        "`{other}` is not ends, pauses, idle, storm, lifeguard, large, day, 1h to 24h, or 10 to 16000 members"
+                        "`{other}` is not ends, pauses, idle, storm, lifeguard, large, mass, day, 1h to 24h, or 10 to 16000 members"
                     )
                     .into());
                 }
@@ -269,4 +270,38 @@ fn measure_idle_and_failure(world: &mut World, nodes: u64) -> Outcome {
         LIMIT,
     )];
     report_ends("silent", nodes, &seen)
+}
+
+/// Measures when one member, who stands for the leader, sees each of 400 silent hosts among 1,000 as down.
+fn mass() -> Outcome {
+    let mut world = trials::acquainted(1, 1_000);
+    (world.hosts_report_closed_ports, world.events) = (false, Vec::new());
+    let ended = world.now;
+    (601..=1_000).for_each(|node| world.kill(node));
+    world.run(LIMIT);
+    let (mut times, mut wrong) = (Vec::new(), 0);
+    for (at, _, event) in world
+        .events
+        .iter()
+        .filter(|(_, observer, _)| *observer == NodeId(1))
+    {
+        match event {
+            MeshEvent::Changed {
+                node,
+                state: NodeState::Down,
+                ..
+            } if node.0 > 600 => times.push(at.since(ended).0),
+            MeshEvent::Changed {
+                state: NodeState::Down,
+                ..
+            } => wrong += 1,
+            _ => {}
+        }
+    }
+    let (found, [p50, p95, worst]) = (times.len(), quantiles(times));
+    writeln!(
+        stdout(),
+        "{{\"experiment\":\"mass\",\"found\":{found},\"wrong\":{wrong},\"p50_ms\":{p50},\"p95_ms\":{p95},\"max_ms\":{worst}}}"
+    )?;
+    Ok(())
 }

@@ -12,39 +12,23 @@ use crate::shell;
 /// The results file, relative to the repository root.
 pub const HISTORY: &str = "bench/history.ndjson";
 
-/// A benchmark: an example program that prints one result per line, as JSON or as plain text.
-struct Program {
-    folder: &'static str,
-    example: &'static str,
-}
+/// The benchmark of the queue, which is a program of its own.
+const QUEUE: &str = "bench/queue";
 
-const PROGRAMS: &[Program] = &[
-    Program {
-        folder: "rules",
-        example: "playouts",
-    },
-    Program {
-        folder: "tests",
-        example: "mesh_simulation",
-    },
-    Program {
-        folder: "tests",
-        example: "mesh_live",
-    },
-    Program {
-        folder: "raft",
-        example: "voters",
-    },
-    Program {
-        folder: "transport",
-        example: "call_bench",
-    },
+/// The benchmarks; the others are named `folder/example`. Each prints one result per line, as JSON or as plain text.
+const PROGRAMS: &[&str] = &[
+    "rules/playouts",
+    "tests/mesh_simulation",
+    "tests/mesh_live",
+    "raft/voters",
+    "transport/call_bench",
+    QUEUE,
 ];
 
 /// The arguments of `cargo xtask bench`.
 #[derive(clap::Args)]
 pub struct BenchArguments {
-    /// Only programs whose `folder/example` contains this text, such as `rules`.
+    /// Only programs whose name contains this text, such as `rules` or `queue`.
     only: Option<String>,
     /// The day of the run, `YYYY-MM-DD`; today, in UTC, if not given.
     #[arg(long, value_parser = parse_date)]
@@ -66,26 +50,20 @@ pub fn run(root: &Path, arguments: &BenchArguments) -> anyhow::Result<()> {
     let labels = labels(root, &date)?;
     let only = arguments.only.as_deref().unwrap_or_default();
     let mut lines = String::new();
-    for program in PROGRAMS {
-        let name = format!("{}/{}", program.folder, program.example);
-        if !name.contains(only) {
-            continue;
-        }
-        let package = format!("riftmesh-{}", program.folder);
-        let mut cargo = vec![
-            "run",
-            "--locked",
-            "--release",
-            "--package",
-            &package,
-            "--example",
-            program.example,
-            "--",
-        ];
+    for name in PROGRAMS.iter().filter(|name| name.contains(only)) {
+        let target = if *name == QUEUE {
+            let voters = ["build", "--locked", "--release", "--bin", "riftmesh"];
+            shell::run(root, "cargo", &voters, &[], "")?;
+            "--bin riftmesh-bench".to_owned()
+        } else {
+            format!("--package riftmesh-{}", name.replace('/', " --example "))
+        };
+        let line = format!("run --locked --release {target} --");
+        let mut cargo = Vec::from_iter(line.split(' '));
         cargo.extend(arguments.options.iter().map(String::as_str));
         eprintln!("$ cargo {}", cargo.join(" "));
         let output = shell::capture(root, "cargo", &cargo)?;
-        lines.push_str(&label(&output, &name, &labels)?);
+        lines.push_str(&label(&output, name, &labels)?);
     }
     ensure!(!lines.is_empty(), "no benchmark is called `{only}`");
     append(&root.join(HISTORY), &lines)?;

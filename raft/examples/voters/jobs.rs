@@ -1,9 +1,8 @@
-//! Jobs: submitted in batches, claimed and completed one by one by workers.
+//! Jobs, as a load under which voters are killed and restarted.
 
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Instant;
 
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{BlobHash, ConfigurationName, Millis, NodeId, SessionId};
@@ -12,15 +11,10 @@ use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::{Body, Reply};
 
-use crate::Plan;
-use crate::figures::{Figures, number};
 use crate::group::{Clients, Group};
-use crate::load::{self, LoadStats};
 
 /// The number of concurrent submit commands.
 const SUBMITTERS: usize = 16;
-/// Workers, and the jobs that each claims at a time.
-const WORKERS: [(usize, u16); 3] = [(1, 1), (64, 1), (64, 16)];
 const SLOTS: u16 = 64;
 
 fn job(configuration: &ConfigurationName) -> JobSpec {
@@ -59,62 +53,6 @@ pub async fn fill(group: &Group, leader: usize, jobs: usize) -> Result<usize, Bo
         submitter.await??;
     }
     Ok(jobs.div_ceil(SUBMIT_JOBS_MAX) * SUBMIT_JOBS_MAX)
-}
-
-/// Batched submissions, then claims and completions.
-pub async fn measure(plan: &Plan, figures: &Figures, group: &Group) -> Result<(), Box<dyn Error>> {
-    let leader = group.settled().await?;
-    let began = Instant::now();
-    let jobs = fill(group, leader, plan.jobs).await?;
-    figures.print(
-        "jobs submitted in batches",
-        [
-            (
-                "per_second",
-                number(jobs as f64 / began.elapsed().as_secs_f64()),
-            ),
-            ("jobs", jobs.into()),
-            ("jobs_per_command", SUBMIT_JOBS_MAX.into()),
-        ],
-    )?;
-    let workers = WORKERS.iter().map(|(workers, _)| *workers).max();
-    let sessions = open(&group.clients, leader, workers.unwrap_or(1)).await?;
-    for (workers, at_a_time) in WORKERS {
-        let mut seen = LoadStats::default();
-        for _ in 0..plan.rounds {
-            let leader = group.settled().await?;
-            let (clients, sessions) = (Arc::clone(&group.clients), Arc::clone(&sessions));
-            let round = load::run(workers, plan.seconds, move |worker| {
-                let (clients, session) = (Arc::clone(&clients), sessions[worker]);
-                async move { cycle(&clients, leader, worker, session, at_a_time).await }
-            });
-            seen.add(round.await);
-            // Refill the queue, so that every round starts with about as many jobs.
-            fill(
-                group,
-                leader,
-                seen.count() * usize::from(at_a_time) / plan.rounds.max(1),
-            )
-            .await?;
-        }
-        figures.print(
-            "claim and complete",
-            [
-                ("workers", workers.into()),
-                ("jobs_per_claim", at_a_time.into()),
-                (
-                    "jobs_per_second",
-                    number(seen.per_second() * f64::from(at_a_time)),
-                ),
-                ("cycle_p50_ms", number(seen.at(0.5))),
-                ("cycle_p99_ms", number(seen.at(0.99))),
-                ("cycles", seen.count().into()),
-                ("failures", seen.failures.into()),
-                ("last_failure", seen.last_failure.clone().into()),
-            ],
-        )?;
-    }
-    Ok(())
 }
 
 fn node(worker: usize) -> NodeId {

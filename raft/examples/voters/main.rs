@@ -6,7 +6,7 @@
 //! same disk, alternating with the voters; see `etcd.rs` for how its client differs.
 //!
 //! `cargo run --release -p riftmesh-raft --example voters -- [--seconds S] [--rounds N] [--kills N] [--jobs N]
-//! [--commands N] [--only PART] [--engine sled|segments] [--note TEXT]`; parts are `commit`, `jobs`, `kill`, `restart`
+//! [--commands N] [--only PART] [--engine sled|segments] [--note TEXT]`; parts are `commit`, `kill`, `restart`
 //! and `disk`. `--engine` is the `--log-engine` of a node.
 
 mod etcd;
@@ -95,9 +95,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
         commits(&plan, &figures, directory.path()).await?;
     }
     let mut group = Group::start(&directory.path().join("work"), plan.engine).await?;
-    if plan.wants("jobs") {
-        jobs::measure(&plan, &figures, &group).await?;
-    }
     if plan.wants("kill") {
         parts::kill_leaders(&plan, &figures, &mut group).await?;
     }

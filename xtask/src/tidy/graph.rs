@@ -110,6 +110,10 @@ const EDGES: &[(&str, &[&str])] = &[
             "userio",
         ],
     ),
+    (
+        "bench",
+        &["api", "base", "httpd", "node", "statemachine", "transport"],
+    ),
     ("xtask", &[]),
 ];
 

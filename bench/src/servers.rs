@@ -1,0 +1,106 @@
+//! The server processes of one turn.
+
+use std::fs::File;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use anyhow::Context;
+use rustix::process::{Pid, Signal, kill_process_group};
+use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
+use tokio::time::{Instant, sleep, timeout_at};
+
+const START_MAX: Duration = Duration::from_secs(120);
+
+/// Processes that are killed with their children when this is dropped.
+#[derive(Default)]
+pub struct Servers(Vec<Child>);
+
+/// The resources that one server has taken.
+#[derive(Clone, Copy, Default)]
+pub struct ServerUsage {
+    pub processor_seconds: f64,
+    pub megabytes: f64,
+}
+
+impl Servers {
+    /// Starts a server in `folder`, which also gets its log.
+    pub fn start(&mut self, command: &mut Command, folder: &Path) -> anyhow::Result<()> {
+        let log = File::create(folder.join(format!("{}.log", self.0.len())))?;
+        command.current_dir(folder).process_group(0);
+        command
+            .stdin(Stdio::null())
+            .stdout(log.try_clone()?)
+            .stderr(log);
+        let child = command.spawn();
+        let name = command.get_program().display();
+        self.0.push(
+            child.with_context(|| {
+                format!("cannot start {name}; install it, or name other trials")
+            })?,
+        );
+        Ok(())
+    }
+
+    /// Returns each server's usage. Its children count, because a script may have started the real server.
+    pub fn usage(&self) -> anyhow::Result<Vec<ServerUsage>> {
+        let mut system = System::new()?;
+        let wanted = ProcessRefreshKind::nothing()
+            .with_cpu()
+            .with_memory()
+            .without_tasks();
+        system.refresh_processes_specifics(ProcessesToUpdate::All, true, wanted);
+        let usage = self.0.iter().map(|child| {
+            let (pid, mut usage) = (sysinfo::Pid::from_u32(child.id()), ServerUsage::default());
+            for process in system.processes().values() {
+                if process.pid() == pid || process.parent() == Some(pid) {
+                    usage.processor_seconds += process.accumulated_cpu_time() as f64 / 1e3;
+                    usage.megabytes += process.memory() as f64 / 1e6;
+                }
+            }
+            usage
+        });
+        Ok(usage.collect())
+    }
+}
+
+impl Drop for Servers {
+    fn drop(&mut self) {
+        for child in &mut self.0 {
+            kill_process_group(Pid::from_child(child), Signal::KILL).ok();
+            child.wait().ok();
+        }
+    }
+}
+
+/// Returns different ports that were free for TCP and UDP a moment ago. They lie below those that the system hands to
+/// clients, because a client may start before its server.
+pub fn free_ports(count: usize) -> Vec<u16> {
+    let is_free = |port: &u16| {
+        let address = (Ipv4Addr::LOCALHOST, *port);
+        TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
+    };
+    (rand::random_range(20_000..30_000)..u16::MAX)
+        .filter(is_free)
+        .take(count)
+        .collect()
+}
+
+/// Repeats `attempt` until it succeeds.
+pub async fn until<T>(
+    what: &str,
+    attempt: impl AsyncFn() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let end = Instant::now() + START_MAX;
+    loop {
+        let outcome = timeout_at(end, attempt())
+            .await
+            .unwrap_or_else(|late| Err(late.into()));
+        if outcome.is_ok() || Instant::now() >= end {
+            return outcome.with_context(|| format!("waiting for {what}"));
+        }
+        sleep(Duration::from_millis(200)).await;
+    }
+}
