@@ -232,6 +232,21 @@ fn a_long_array_lets_later_jobs_pass() {
 }
 
 #[test]
+fn claiming_ahead_does_not_begin_the_next_turn() {
+    let mut cluster = Cluster::new();
+    cluster.submit(array(100, None));
+    let first = cluster.claim(1, 0);
+    cluster.end(&first[0], done());
+    cluster.after(Millis::from_secs(2), Body::Tick);
+    assert_eq!(cluster.claim(1, 3).len(), 4, "its turn ends here");
+    cluster.after(Millis::from_secs(30), Body::Tick);
+    cluster.submit(task(TaskSetup::default()));
+    cluster.after(Millis(1), Body::Tick);
+    let is_member = |granted: &GrantedJob| granted.grant.spec.member().is_some();
+    assert_eq!(cluster.claim(2, 0).into_iter().filter(is_member).count(), 2);
+}
+
+#[test]
 fn a_failing_task_rests_on_its_node_alone() {
     let mut cluster = Cluster::new();
     cluster.submit(array(50, None));

@@ -208,7 +208,8 @@ impl State {
 
     /// Returns the trace of the request that submitted the job.
     pub fn trace(&self, job: JobId) -> Option<TraceId> {
-        self.queue.get(job)?.trace()
+        // Voters ask this for every effect, and a record is seldom in the cache.
+        (self.queue.index().traced > 0).then(|| self.queue.get(job)?.trace())?
     }
 
     /// Returns the maximum duration of an attempt at the job, if it has one.

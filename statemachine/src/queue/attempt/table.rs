@@ -103,6 +103,8 @@ impl Attempts {
         }
         self.index.error_bytes += error_bytes(&attempt);
         let known = Arc::make_mut(self.jobs.entry(job).or_default());
+        // Most jobs have only one.
+        known.reserve_exact(1);
         known.push(attempt);
         if known.len() > ATTEMPTS_KEPT {
             self.index.error_bytes -= error_bytes(&known.remove(0));

@@ -3,7 +3,6 @@
 use imbl::{OrdMap, OrdSet};
 use riftmesh_base::{JobId, Millis};
 
-use crate::bounds::UNPAGED_BYTES_MIN;
 use crate::queue::accounts::Account;
 use crate::queue::job::class::Class;
 use crate::queue::job::groups::JobGroups;
@@ -32,6 +31,8 @@ pub(crate) struct QueueIndex {
     pub(super) dependants: OrdMap<JobId, OrdSet<JobId>>,
     pub(super) counts: OrdMap<JobPhase, u64>,
     pub(super) groups: JobGroups,
+    /// The number of jobs with a trace.
+    pub traced: u64,
     pub(super) live_bytes: u64,
     pub(super) finished_bytes: u64,
     /// Users' tasks and arrays, finished or not.
@@ -51,9 +52,10 @@ pub(super) struct KeptTasks {
 }
 
 impl QueueIndex {
-    /// Returns the task that has ended first, of the tenant whose tasks take the most room.
-    pub fn first_to_go(&self) -> Option<JobId> {
-        let largest = self.kept_of.values().max_by_key(|own| own.bytes)?;
+    /// Returns the task that has ended first, of the tenant whose tasks and arrays take the most room.
+    pub fn first_to_go(&self, array_bytes: impl Fn(&str) -> u64) -> Option<JobId> {
+        let tenants = self.kept_of.iter();
+        let (_, largest) = tenants.max_by_key(|(tenant, own)| own.bytes + array_bytes(tenant))?;
         largest.jobs.get_min().map(|(_, job)| *job)
     }
 
@@ -77,6 +79,7 @@ impl QueueIndex {
         let phase = record.state.phase();
         *self.counts.entry(phase).or_default() += 1;
         self.groups.add(record);
+        self.traced += u64::from(record.trace().is_some());
         if record.is_kept() {
             self.tasks.insert(record.id);
         }
@@ -89,7 +92,7 @@ impl QueueIndex {
             self.kept_bytes += weight(record);
             let own = self.kept_of.entry(record.terms.tenant.clone()).or_default();
             own.jobs.insert((record.changed, record.id));
-            own.bytes += kept_weight(record);
+            own.bytes += weight(record);
             self.keys.extend(key_of(record).map(|key| (key, record.id)));
             return;
         }
@@ -130,6 +133,7 @@ impl QueueIndex {
         let phase = record.state.phase();
         drop_one(&mut self.counts, phase);
         self.groups.remove(record);
+        self.traced -= u64::from(record.trace().is_some());
         if record.is_kept() {
             self.tasks.remove(&record.id);
         }
@@ -142,7 +146,7 @@ impl QueueIndex {
             self.kept_bytes -= weight(record);
             if let Some(own) = self.kept_of.get_mut(&record.terms.tenant) {
                 own.jobs.remove(&(record.changed, record.id));
-                own.bytes -= kept_weight(record);
+                own.bytes -= weight(record);
                 if own.jobs.is_empty() {
                     self.kept_of.remove(&record.terms.tenant);
                 }
@@ -181,13 +185,6 @@ impl QueueIndex {
             JobState::Leased(_) | JobState::Done | JobState::Cancelled | JobState::Dead => {}
         }
     }
-}
-
-/// Estimates the size of a finished task, with the results that an array may keep beside its record.
-fn kept_weight(record: &StoredJob) -> u64 {
-    const RESULT_BYTES: u64 = 128;
-    let members = record.spec.array().map_or(0, |array| array.count);
-    weight(record) + (u64::from(members) * RESULT_BYTES).min(UNPAGED_BYTES_MIN)
 }
 
 fn kept_until(record: &StoredJob) -> Option<Millis> {

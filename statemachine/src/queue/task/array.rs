@@ -154,9 +154,10 @@ impl State {
     ) -> Option<T> {
         let tables = &mut *self.tasks;
         let run = tables.arrays.get_mut(&array)?;
-        tables.array_bytes -= run.bytes();
+        let tenant = &self.queue.get(array)?.terms.tenant;
+        tables.array_bytes.remove(tenant, run);
         let result = change(run);
-        tables.array_bytes += run.bytes();
+        tables.array_bytes.add(tenant, run);
         Some(result)
     }
 
@@ -164,7 +165,7 @@ impl State {
     /// nearly full. The last quarter of the queue stays free for submissions.
     pub fn is_held_back(&self, job: JobId) -> bool {
         let bounds = &self.head.bounds;
-        let unpaged_max = match self.tasks.array_bytes < KEPT_BYTES_MAX / 2 {
+        let unpaged_max = match self.tasks.array_bytes.pageable < KEPT_BYTES_MAX / 2 {
             true => UNPAGED_BYTES_MAX,
             false => UNPAGED_BYTES_MIN,
         };
@@ -198,7 +199,7 @@ impl State {
             (
                 index,
                 run.pending(spec.count) > 0,
-                run.take_turn(now, waited),
+                !ahead && run.take_turn(now, waited),
             )
         })?;
         member.id = JobId(array.0 + 1 + u64::from(index));

@@ -2,6 +2,7 @@
 
 use riftmesh_base::{BlobHash, FencingToken, JobId, Millis};
 
+use super::array_bytes::ArrayBytes;
 use super::ending::last_bytes;
 use super::{ArrayRun, TaskEnding, TaskResult};
 use crate::bounds::{ATTEMPT_ERROR_BYTES_MAX, KEPT_BYTES_MAX};
@@ -70,7 +71,7 @@ impl State {
         self.check_uploaded(&terms.tenant, job.files().into_iter())?;
         check_full(
             Capacity::KeptResults,
-            self.tasks.array_bytes,
+            self.tasks.array_bytes.total,
             KEPT_BYTES_MAX / 2 * 3,
         )
     }
@@ -205,7 +206,7 @@ impl State {
         let (tables, tenant) = (&mut *self.tasks, &record.terms.tenant);
         tables.uploads.release(tenant, record.files());
         if let Some(run) = tables.arrays.remove(&job) {
-            tables.array_bytes -= run.bytes();
+            tables.array_bytes.remove(tenant, &run);
             tables.uploads.release(tenant, run.files);
         }
     }
@@ -218,8 +219,11 @@ impl State {
         {
             self.forget_task(job);
         }
-        while self.queue.index().kept_bytes + self.tasks.array_bytes > KEPT_BYTES_MAX
-            && let Some(job) = self.queue.index().first_to_go()
+        while self.queue.index().kept_bytes + self.tasks.array_bytes.total > KEPT_BYTES_MAX
+            && let Some(job) = self
+                .queue
+                .index()
+                .first_to_go(|tenant| self.tasks.array_bytes.of(tenant))
         {
             self.forget_task(job);
         }
@@ -257,7 +261,11 @@ impl State {
         };
         arrays().map(|job| &job.id).eq(self.tasks.arrays.keys())
             && runs().all(is_counted)
-            && self.tasks.array_bytes == runs().map(|(_, run)| run.bytes()).sum::<u64>()
+            && self.tasks.array_bytes
+                == runs().fold(ArrayBytes::default(), |mut bytes, (job, run)| {
+                    bytes.add(&job.terms.tenant, run);
+                    bytes
+                })
             && self.tasks.uploads.is_sound(of_jobs.chain(of_arrays))
     }
 }

@@ -3,6 +3,7 @@
 //! A folder is named by the hash of its manifest. Everything here needs level 9.
 
 mod array;
+mod array_bytes;
 mod ending;
 mod label;
 mod lifecycle;
@@ -32,8 +33,7 @@ use crate::state::{ApplyContext, State};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TaskTables {
     pub arrays: OrdMap<JobId, ArrayRun>,
-    /// The sum of the arrays' sizes.
-    pub array_bytes: u64,
+    pub array_bytes: array_bytes::ArrayBytes,
     pub uploads: uploads::Uploads,
     pub rests: OrdMap<rests::RestKey, rests::Rest>,
     /// The latest deletions, oldest first.
