@@ -2,9 +2,12 @@
 //! limit is for one connection.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::error::Elapsed;
+use tokio::time::timeout;
 
 /// The chunks that all transfers share. They fill the window of one stream.
 const SHARED_CHUNKS: usize = 32;
@@ -71,6 +74,17 @@ impl TransferBudget {
         Arc::clone(&self.shared.chunks).acquire_owned().await
     }
 
+    /// Returns when no chunk has been acknowledged for `limit`. After its share has shrunk, a healthy transfer may wait
+    /// for room much longer than that.
+    pub async fn stall(&self, limit: Duration) -> Elapsed {
+        let mut held = self.held.subscribe();
+        loop {
+            if let Err(elapsed) = timeout(limit, held.changed()).await {
+                return elapsed;
+            }
+        }
+    }
+
     /// Waits for room, which the chunk then takes until it is dropped.
     pub async fn charge(&self, bytes: BytesMut) -> Bytes {
         let room = tokio::select! {
@@ -103,6 +117,18 @@ mod tests {
         assert!((&mut next).now_or_never().is_none());
         sent.pop();
         assert!(next.now_or_never().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_transfer_stalls_only_when_acknowledgements_end() {
+        let (transfer, step) = (SendBudget::new().transfer(), Duration::from_secs(20));
+        let sent = [(); 3].map(|()| transfer.charge(BytesMut::zeroed(1)).now_or_never());
+        let mut stall = Box::pin(transfer.stall(Duration::from_secs(30)));
+        for chunk in sent {
+            assert!(timeout(step, &mut stall).await.is_err());
+            drop(chunk);
+        }
+        assert!(timeout(2 * step, stall).await.is_ok());
     }
 
     #[test]

@@ -244,7 +244,8 @@ pub(super) async fn send_range(
         }
         let chunk = tokio::select! {
             biased;
-            chunk = timeout(WRITE_TIMEOUT, budget.charge(chunk)) => chunk.map_err(stalled)?,
+            chunk = budget.charge(chunk) => chunk,
+            elapsed = budget.stall(WRITE_TIMEOUT) => return Err(stalled(elapsed)),
             _ = send.stopped() => return Err(FrameError::Lost("the peer has left".to_owned())),
         };
         timeout(WRITE_TIMEOUT, send.write_chunk(chunk))
