@@ -5,13 +5,14 @@ import ipaddress
 import json
 import os
 import ssl
+import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import urlencode, urlsplit
 
-from .errors import Refused, Unavailable
+from .errors import Refused, RiftmeshError, Unavailable
 
 T = TypeVar("T")
 Query = Mapping[str, object]
@@ -79,6 +80,13 @@ class Transport:
         self._patience = patience
         self._turn = 0
         self._has_answered = False
+        self._thread = threading.local()
+        # True if no node will ever answer again.
+        self.is_gone: Callable[[], bool] = lambda: False
+
+    def never_wait(self) -> None:
+        """Makes this thread's requests give up after one round of the nodes."""
+        self._thread.patience = 0
 
     def get(self, path: str, query: Query | None = None, wait: float = 0) -> Any:
         """Returns the answer to a GET. The node holds it for up to `wait` seconds until there is news."""
@@ -120,9 +128,11 @@ class Transport:
             except (OSError, http.client.HTTPException) as error:
                 reasons[node.address] = str(error) or type(error).__name__
             self._turn, tries = turn + 1, tries + 1
-            deadline = deadline or time.monotonic() + self._patience
+            deadline = deadline or time.monotonic() + getattr(self._thread, "patience", self._patience)
             if tries % len(self.nodes) == 0:
-                if not self._has_answered or time.monotonic() > deadline:
+                if self.is_gone():
+                    raise RiftmeshError("the local node has ended, and its jobs with it")
+                if not self._has_answered or time.monotonic() >= deadline:
                     listed = "; ".join(f"{address}: {reason}" for address, reason in reasons.items())
                     raise Unavailable(f"no voter answers: {listed}")
                 time.sleep(PAUSE_SECONDS)

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from ._files import PathLike, download
-from ._http import Transport
+from ._http import PAUSE_SECONDS, Transport
 from .errors import Refused, RiftmeshError, TaskError, Unavailable
 from .worker import LARGE_RESULT
 
@@ -188,6 +188,7 @@ class Watcher:
                 threading.Thread(target=self._run, name="riftmesh-watcher", daemon=True).start()
 
     def _run(self) -> None:
+        self.transport.never_wait()
         while True:
             time.sleep(0.01)
             with self._lock:
@@ -203,6 +204,7 @@ class Watcher:
                     self._look(some, 0 if start else wait)
                 except Unavailable:
                     # The jobs outlast an outage, and so do their futures.
+                    time.sleep(PAUSE_SECONDS)
                     break
                 except Exception as error:
                     for job in some:

@@ -80,6 +80,7 @@ class LocalCluster(Cluster):
                 self.close()
                 raise RiftmeshError(f"the node does not start:\n{printed}")
             time.sleep(0.05)
+        self._transport.is_gone = lambda: process.poll() is not None
 
     def _offers_all(self, names: set[str]) -> bool:
         try:

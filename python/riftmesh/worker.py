@@ -143,6 +143,8 @@ def serve(function: Callable[..., Any]) -> None:
     folder, is_warm = Path.cwd(), os.environ.get("RIFTMESH_WARM") == "1"
     os.set_inheritable(CHANNEL, False)
     signal.signal(signal.SIGTERM, _stop)
+    # The child of a pool would take `Stopping` for its item's error, and go on with the next item.
+    os.register_at_fork(after_in_child=lambda: signal.signal(signal.SIGTERM, signal.SIG_DFL))
     with contextlib.suppress(Stopping), open(CHANNEL if is_warm else "job.json", "rb") as jobs:
         for line in jobs:
             description = json.loads(line.decode())

@@ -210,6 +210,30 @@ def test_the_child_of_a_shell_saves_its_state_when_it_is_preempted(cluster):
     assert "".join(job.logs()) == "whole\n"
 
 
+def test_a_save_that_fails_is_not_handed_on(cluster):
+    save = """save() { touch state/half; echo '{"error": "no"}' >&3; exit; }; trap save TERM"""
+    job = shell(cluster, f"{save}; echo found $(ls state); while :; do sleep 1; done", gives_way=True, slots=2)
+    next(text for text in job.logs(follow=True) if text)
+    cluster.submit("echo", priority=200).result(TIMEOUT_SECONDS)
+    wait_for("the next attempt", lambda: job.info()["state"] == "leased")
+    printed = wait_for("its line", lambda: "".join(job.logs()))
+    job.cancel()
+    assert printed == "found\n"
+
+
+def test_a_forked_child_can_be_terminated(cluster):
+    assert cluster.submit("pool", {"forks": True}).result(TIMEOUT_SECONDS) == signal.SIG_DFL
+
+
+def test_futures_end_with_their_local_node(monkeypatch):
+    monkeypatch.setenv("RIFTMESH_BINARY", str(BINARY))
+    with riftmesh.local() as local:
+        job = local.executor().submit(signal.pause)
+        _, _, (process, *_), _ = local._stop.peek()
+        process.kill()
+        assert "has ended" in str(job.exception(30))
+
+
 def test_a_tenant_sees_only_its_own(nodes, cluster):
     def client(tenant):
         key = nodes[0].run("key", "create", "--scope", "submit", "--tenant", tenant)

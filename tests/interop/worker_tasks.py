@@ -2,6 +2,7 @@
 
 import multiprocessing
 import os
+import signal
 import socket
 import time
 from pathlib import Path
@@ -59,6 +60,9 @@ def double(number):
 
 
 @riftmesh.task("pool")
-def pool():
+def pool(forks=False):
+    if forks:
+        with multiprocessing.get_context("fork").Pool(1) as processes:
+            return processes.apply(signal.getsignal, [signal.SIGTERM])
     with multiprocessing.get_context("spawn").Pool(1) as processes:
         return processes.map(double, [1, 2])

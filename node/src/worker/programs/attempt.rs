@@ -110,7 +110,8 @@ impl ProgramAttempt<'_> {
                 event = program.next(self.log) => match event {
                     ProgramEvent::Progress(..) => {}
                     ProgramEvent::Ended(ProgramEnd::Done(json)) if may_save => return (TaskResult::Done(json), false),
-                    // A program that crashed or had to be killed may have left its state half written.
+                    // A program that failed, crashed or had to be killed may have left its state half written.
+                    ProgramEvent::Ended(ProgramEnd::Failed { .. }) => return (stop.result, false),
                     ProgramEvent::Ended(_) => return (stop.result, may_save && !is_killed && !program.has_crashed()),
                 },
             }
