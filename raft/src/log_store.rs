@@ -20,7 +20,7 @@ use crate::mutants::{Mutant, is_planted};
 use crate::types::{Entry, LogId, TypeConfig, Vote};
 
 /// Bytes of recent entries kept in memory for replication.
-const CACHE_BYTES: usize = 32 << 20;
+const CACHE_BYTES: usize = 8 << 20;
 /// The size after which a read stops. Even with a maximum-size entry added, the result fits in one message.
 const READ_BYTES: usize = 1 << 20;
 

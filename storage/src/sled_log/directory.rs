@@ -13,8 +13,8 @@ use crate::segments;
 
 /// The size of a sled segment.
 const SEGMENT_BYTES: usize = 2 << 20;
-/// The size of sled's page cache.
-const CACHE_BYTES: u64 = 64 << 20;
+/// The size of sled's page cache. It is small, because Raft keeps the recent entries itself.
+const CACHE_BYTES: u64 = 8 << 20;
 /// The buffer size for rewriting sled's file in place.
 const PIECE_BYTES: usize = 1 << 20;
 /// The longest wait for the lock on sled's file.
