@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
+use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use riftmesh_base::JobId;
 use riftmesh_node::client::{NodeClient, deadlines};
@@ -86,9 +87,14 @@ pub async fn rate(
     let mut figures = load.measure(plan.length(), &cluster.servers).await?;
     if backlog > 0 {
         let begin = Instant::now();
-        let jobs = stream::iter(waiting).map(Ok);
-        jobs.try_for_each_concurrent(BATCH, |job| cancel(&user, job))
-            .await?;
+        let parts = waiting
+            .chunks(backlog.div_ceil(SUBMITTERS))
+            .map(async |part| {
+                let (user, jobs) = (cluster.user()?, stream::iter(part).map(Ok));
+                jobs.try_for_each_concurrent(BATCH, |job| cancel(&user, *job))
+                    .await
+            });
+        try_join_all(parts).await?;
         figures.insert("seconds_to_cancel", begin.elapsed().as_secs_f64());
     }
     load.finish().await?;
