@@ -1,5 +1,6 @@
 """Requests that go on through the death of a node."""
 
+import contextlib
 import http.client
 import ipaddress
 import json
@@ -7,7 +8,7 @@ import os
 import ssl
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import urlencode, urlsplit
@@ -84,9 +85,14 @@ class Transport:
         # True if no node will ever answer again.
         self.is_gone: Callable[[], bool] = lambda: False
 
-    def never_wait(self) -> None:
+    @contextlib.contextmanager
+    def without_patience(self) -> Iterator[None]:
         """Makes this thread's requests give up after one round of the nodes."""
         self._thread.patience = 0
+        try:
+            yield
+        finally:
+            del self._thread.patience
 
     def get(self, path: str, query: Query | None = None, wait: float = 0) -> Any:
         """Returns the answer to a GET. The node holds it for up to `wait` seconds until there is news."""

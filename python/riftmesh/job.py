@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from ._files import PathLike, download
-from ._http import PAUSE_SECONDS, Transport
+from ._http import Transport
 from .errors import Refused, RiftmeshError, TaskError, Unavailable
 from .worker import LARGE_RESULT
 
@@ -131,7 +131,7 @@ class Job(Remote, Future[Any]):
         self.result()
         return self._download(Path(out).expanduser(), lambda name: name != LARGE_RESULT)
 
-    def _settle(self, record: dict[str, Any]) -> None:
+    def _settle(self, record: dict[str, Any], may_wait: bool = True) -> None:
         if record["status"] not in ("completed", "error"):
             return
         if record["state"] == "cancelled":
@@ -142,7 +142,8 @@ class Job(Remote, Future[Any]):
         try:
             if record["status"] == "error":
                 raise TaskError(str(self), record["error"] or record["note"])
-            value = self._value(record["result"])
+            with contextlib.nullcontext() if may_wait else self._transport.without_patience():
+                value = self._value(record["result"])
         except Unavailable:
             # The result is still there, so the future stays open.
             raise
@@ -188,7 +189,6 @@ class Watcher:
                 threading.Thread(target=self._run, name="riftmesh-watcher", daemon=True).start()
 
     def _run(self) -> None:
-        self.transport.never_wait()
         while True:
             time.sleep(0.01)
             with self._lock:
@@ -204,7 +204,6 @@ class Watcher:
                     self._look(some, 0 if start else wait)
                 except Unavailable:
                     # The jobs outlast an outage, and so do their futures.
-                    time.sleep(PAUSE_SECONDS)
                     break
                 except Exception as error:
                     for job in some:
@@ -217,7 +216,8 @@ class Watcher:
         for job in jobs:
             if job.index is not None or job.id in ended:
                 try:
-                    job._settle(ended[job.id] if job.index is None else job.info(0 if ids else wait / len(jobs)))
+                    record = ended[job.id] if job.index is None else job.info(0 if ids else wait / len(jobs))
+                    job._settle(record, may_wait=False)
                 except Unavailable:
                     # Its result may be on stores that are down, and the other jobs must not wait for that.
                     job._rests_until = time.monotonic() + REST_SECONDS

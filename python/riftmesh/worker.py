@@ -133,6 +133,9 @@ def _answer(function: Callable[..., Any], job: RunningJob, description: dict[str
 
 
 def _stop(*_: object) -> NoReturn:
+    # A forked child of a ProcessPoolExecutor would take `Stopping` for its item's error, and begin the next item.
+    if any(frame.name == "_process_worker" for frame in traceback.extract_stack()):
+        os._exit(1)
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     raise Stopping
 
@@ -143,8 +146,6 @@ def serve(function: Callable[..., Any]) -> None:
     folder, is_warm = Path.cwd(), os.environ.get("RIFTMESH_WARM") == "1"
     os.set_inheritable(CHANNEL, False)
     signal.signal(signal.SIGTERM, _stop)
-    # The child of a pool would take `Stopping` for its item's error, and go on with the next item.
-    os.register_at_fork(after_in_child=lambda: signal.signal(signal.SIGTERM, signal.SIG_DFL))
     with contextlib.suppress(Stopping), open(CHANNEL if is_warm else "job.json", "rb") as jobs:
         for line in jobs:
             description = json.loads(line.decode())

@@ -221,8 +221,12 @@ def test_a_save_that_fails_is_not_handed_on(cluster):
     assert printed == "found\n"
 
 
-def test_a_forked_child_can_be_terminated(cluster):
-    assert cluster.submit("pool", {"forks": True}).result(TIMEOUT_SECONDS) == signal.SIG_DFL
+@pytest.mark.parametrize("within", ["executor", "pool"])
+def test_a_task_with_forked_children_saves_its_state(cluster, within):
+    job = cluster.submit("resume", {"within": within}, gives_way=True, slots=2)
+    next(text for text in job.logs(follow=True) if text)
+    cluster.submit("echo", priority=200).result(TIMEOUT_SECONDS)
+    assert job.result(TIMEOUT_SECONDS) == ["half", 1]
 
 
 def test_futures_end_with_their_local_node(monkeypatch):

@@ -2,9 +2,9 @@
 
 import multiprocessing
 import os
-import signal
 import socket
 import time
+from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 import riftmesh
@@ -25,15 +25,26 @@ def odd(number, unless):
     return number
 
 
+def work(_):
+    time.sleep(1)
+    print("working", flush=True)
+    time.sleep(600)
+
+
 @riftmesh.task("resume")
-def resume():
+def resume(within=None):
     job = riftmesh.current_job()
     if (job.state / "saved").exists():
         return (job.state / "saved").read_text(), job.attempt
     try:
         job.progress(40)
-        print("working")
-        time.sleep(600)
+        if within == "executor":
+            with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as processes:
+                list(processes.map(work, range(4)))
+        if within == "pool":
+            with multiprocessing.get_context("fork").Pool(3) as processes:
+                processes.map(work, [0])
+        work(0)
     except riftmesh.Stopping:
         (job.state / "saved").write_text("half")
         raise
@@ -60,9 +71,6 @@ def double(number):
 
 
 @riftmesh.task("pool")
-def pool(forks=False):
-    if forks:
-        with multiprocessing.get_context("fork").Pool(1) as processes:
-            return processes.apply(signal.getsignal, [signal.SIGTERM])
+def pool():
     with multiprocessing.get_context("spawn").Pool(1) as processes:
         return processes.map(double, [1, 2])
