@@ -17,7 +17,7 @@ pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
 pub const CALLS_PER_LANE_MAX: usize = 12_288;
 /// Maximum nodes in a cluster, and therefore maximum sessions. The state machine's replies depend on this value, so
 /// changing it needs a new level.
-pub const NODES_MAX: usize = 4_096;
+pub const NODES_MAX: usize = 5_120;
 /// Largest blob (segment or checkpoint).
 pub const BLOB_BYTES_MAX: u64 = 1 << 30;
 /// Largest Raft snapshot.

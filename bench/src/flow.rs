@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
+use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -83,6 +84,7 @@ impl Load {
             )
         };
         let (before, begin, mut megabytes) = (used()?, Instant::now(), 0.0);
+        let own_before = own_seconds();
         self.flow.room.add_permits(AHEAD);
         while begin.elapsed() < length || self.flow.run() == 0 {
             sleep(Duration::from_secs(1)).await;
@@ -102,6 +104,10 @@ impl Load {
             ("jobs", jobs),
             ("jobs_per_second", jobs / begin.elapsed().as_secs_f64()),
             ("servers_micros_per_job", (used()? - before) * 1e6 / jobs),
+            (
+                "load_micros_per_job",
+                (own_seconds() - own_before) * 1e6 / jobs,
+            ),
             ("largest_server_mb", megabytes),
         ]))
     }
@@ -124,4 +130,10 @@ impl Load {
         }
         Ok(())
     }
+}
+
+/// Returns the processor time of this program, which takes it from the servers.
+fn own_seconds() -> f64 {
+    let used = clock_gettime(ClockId::ProcessCPUTime);
+    used.tv_sec as f64 + used.tv_nsec as f64 / 1e9
 }

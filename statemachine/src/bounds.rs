@@ -121,7 +121,7 @@ pub const TOKENS_MAX: usize = 256;
 pub const TOKEN_USES_MAX: u32 = 1_000;
 /// The maximum lifetime of a join token.
 pub const TOKEN_LIFETIME_MAX: Millis = Millis::from_secs(30 * 24 * 3_600);
-/// The maximum number of recorded certificates.
+/// The maximum number of recorded certificates below level 9.
 pub const CERTIFICATES_MAX: usize = 4_096;
 /// The maximum number of forgotten nodes whose certificates are remembered in short.
 pub const FORGOTTEN_MAX: usize = 32_768;
@@ -199,6 +199,13 @@ pub struct Bounds {
     pub pairs_kept: usize,
     /// The number of match ids that are kept for deduplication.
     pub matches_kept: usize,
+}
+
+impl Bounds {
+    /// Returns the maximum number of recorded certificates. Those of revoked nodes stay until they expire.
+    pub(crate) fn certificates_max(&self) -> usize {
+        CERTIFICATES_MAX.max(self.nodes_max.saturating_mul(2))
+    }
 }
 
 impl Default for Bounds {

@@ -236,7 +236,7 @@ mod tests {
     use crate::cluster::roster::NodeRecord;
 
     #[test]
-    fn level_9_makes_room_for_4_096_nodes() {
+    fn level_9_makes_room_for_5_120_nodes() {
         let admit = |node| {
             let role = if node == 0 { Role::Voter } else { Role::Worker };
             Body::AdmitNode(NodeRecord {
@@ -259,6 +259,6 @@ mod tests {
             state.apply(LogIndex(1), &Batch::new(Millis(1), commands.collect()));
             State::restore(&state.snapshot()).unwrap().nodes().len()
         };
-        assert_eq!([8, 9].map(admitted), [1_024, 4_096]);
+        assert_eq!([8, 9].map(admitted), [1_024, 5_120]);
     }
 }

@@ -72,7 +72,7 @@ impl NodeClient {
         }
     }
 
-    async fn has_level_9(&self) -> Result<bool, CallFailure> {
+    pub(super) async fn has_level_9(&self) -> Result<bool, CallFailure> {
         if !self.knows_level_9()
             && let Response::Level { at: 9.., .. } =
                 self.ask_any(Request::Level, deadlines::COMMAND).await?

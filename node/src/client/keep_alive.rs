@@ -1,10 +1,11 @@
 //! The worker's side of a keep-alive.
 
-use futures::future::{join, join_all};
+use futures::future::{join_all, join3};
 use riftmesh_api::client::CallFailure;
 use riftmesh_base::{FencingToken, JobId, SessionId};
 use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::reply::Reply;
+use tokio::time::timeout;
 
 use super::{NodeClient, deadlines};
 use crate::protocol::{GrantProgress, Request, Response};
@@ -33,7 +34,9 @@ impl NodeClient {
             progress,
         };
         let answer = self.ask_leader(request, deadlines::KEEPALIVE);
-        let (mut answer, preempted) = join(answer, join_all(commands)).await;
+        // A worker without a free slot has no other occasion to learn of an upgrade.
+        let level = timeout(deadlines::KEEPALIVE, self.has_level_9());
+        let (mut answer, preempted, _) = join3(answer, join_all(commands), level).await;
         if let Ok(Response::KeptAlive { save, .. }) = &mut answer {
             save.extend(preempted.into_iter().flatten());
         }

@@ -6,8 +6,8 @@ use riftmesh_base::{FencingToken, LogIndex};
 
 use super::Violation;
 use crate::bounds::{
-    ARCHIVE_BATCH_JOBS, ARCHIVE_OUTBOX_MAX, CERTIFICATES_MAX, DATE_MARKS_MAX, FORGOTTEN_MAX,
-    LOCKS_MAX, REVOCATIONS_MAX, SETTING_CHANGES_KEPT, SETTINGS_MAX, TENANTS_MAX, TOKENS_MAX,
+    ARCHIVE_BATCH_JOBS, ARCHIVE_OUTBOX_MAX, DATE_MARKS_MAX, FORGOTTEN_MAX, LOCKS_MAX,
+    REVOCATIONS_MAX, SETTING_CHANGES_KEPT, SETTINGS_MAX, TENANTS_MAX, TOKENS_MAX,
 };
 use crate::cluster::setting::table::Settings;
 use crate::queue::archive::{ArchiveBatch, ArchiveLink};
@@ -175,7 +175,11 @@ impl State {
             ("dates", self.dates.len(), DATE_MARKS_MAX),
             ("open batch", self.archive.open().len(), ARCHIVE_BATCH_JOBS),
             ("join tokens", trust.tokens().len(), TOKENS_MAX),
-            ("certificates", trust.certificates().len(), CERTIFICATES_MAX),
+            (
+                "certificates",
+                trust.certificates().len(),
+                self.bounds().certificates_max(),
+            ),
             ("forgotten nodes", trust.forgotten_count(), FORGOTTEN_MAX),
             (
                 "departures",

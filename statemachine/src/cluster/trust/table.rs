@@ -6,7 +6,7 @@ use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::{BlobHash, JoinTokenId, Millis, NodeId, Role};
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::{CERTIFICATES_MAX, FORGOTTEN_MAX, REVOCATIONS_MAX, TOKENS_MAX};
+use crate::bounds::{FORGOTTEN_MAX, REVOCATIONS_MAX, TOKENS_MAX};
 use crate::cause::{Capacity, Cause, Quantity};
 use crate::cluster::trust::{
     CertificateRecord, JoinFault, JoinTokenView, NewToken, Revocation, Spend, TrustEvent, TrustVerb,
@@ -147,13 +147,12 @@ impl Trust {
         key: BlobHash,
         token: JoinTokenId,
         at: Millis,
+        max: usize,
     ) -> Result<(), Cause> {
         if !self.certificates.contains_key(&node) {
-            make_room(&mut self.certificates, CERTIFICATES_MAX, at, |known| {
-                known.expires
-            });
+            make_room(&mut self.certificates, max, at, |known| known.expires);
             let after = self.certificates.len() as u64 + 1;
-            check_full(Capacity::Certificates, after, CERTIFICATES_MAX as u64)?;
+            check_full(Capacity::Certificates, after, max as u64)?;
         }
         self.forgotten.remove(&node);
         let record = CertificateRecord {
@@ -284,7 +283,13 @@ impl State {
     fn spend_token(&mut self, context: &mut ApplyContext, spend: &Spend) -> Result<Reply, Cause> {
         self.check_join(spend).map_err(Cause::NotWelcome)?;
         let node = spend.node;
-        self.trust.certify(node, spend.key, spend.token, spend.at)?;
+        self.trust.certify(
+            node,
+            spend.key,
+            spend.token,
+            spend.at,
+            self.head.bounds.certificates_max(),
+        )?;
         if let Some(token) = self.trust.tokens.get_mut(&spend.token) {
             token.spent.insert(node, spend.key);
         }
@@ -318,7 +323,8 @@ impl State {
     ) -> Result<Reply, Cause> {
         self.check_renewal(node, key).map_err(Cause::NotWelcome)?;
         if let Some(token) = self.trust.token_of(node) {
-            self.trust.certify(node, key, token, at)?;
+            self.trust
+                .certify(node, key, token, at, self.head.bounds.certificates_max())?;
             self.forget_reports();
         }
         context.emit(Effect::Trust(TrustEvent::CertificateRenewed { node }));
