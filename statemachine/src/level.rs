@@ -253,7 +253,7 @@ mod tests {
             };
             let bodies = [admit(0)].into_iter().chain((2..=level).map(raise));
             let commands = bodies
-                .chain((1..5_000).map(admit))
+                .chain((1..6_000).map(admit))
                 .map(|body| Command { origin: None, body });
             let mut state = State::new();
             state.apply(LogIndex(1), &Batch::new(Millis(1), commands.collect()));

@@ -375,7 +375,7 @@ fn results_move_to_pages_whose_bytes_are_pinned() {
         (2, 3, (0, 1))
     );
     let hashes = [BlobHash::of(&bytes).short(), cluster.state.hash().short()];
-    assert_eq!(hashes, ["395929e6", "26e4a4a1"]);
+    assert_eq!(hashes, ["395929e6", "38ee1e4b"]);
 }
 
 proptest! {

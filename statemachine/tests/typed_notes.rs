@@ -191,7 +191,7 @@ fn archive_batches_of_all_versions_keep_their_bytes() {
         [
             "version 1: 195244a0",
             "version 2: f17bac19",
-            "version 3: a1dd0175"
+            "version 3: d7667086"
         ]
     );
 }

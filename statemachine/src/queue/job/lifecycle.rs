@@ -132,7 +132,7 @@ impl State {
         check_full(Capacity::Queue, jobs as u64, bounds.jobs_live_max as u64)?;
         check_full(Capacity::QueueMemory, bytes, bounds.jobs_live_bytes_max)?;
         check_workload(&fresh)?;
-        // From level 9 on, jobs that wait for the archive only keep their room, so that a burst of endings stops nobody.
+        // From level 9 on, jobs that wait for the archive only keep their room, so a burst of endings stops nobody.
         let (more_jobs, more_bytes) = self.queue.unarchived(bounds);
         let is_behind = match self.has_level_9() {
             true => {
