@@ -50,12 +50,12 @@ impl Flow {
 }
 
 /// The submitters and workers of one turn. An error of any of them, such as a refusal, fails the turn.
-pub struct Load {
+pub struct QueueLoad {
     pub flow: Arc<Flow>,
     pub tasks: JoinSet<anyhow::Result<()>>,
 }
 
-impl Load {
+impl QueueLoad {
     pub fn new() -> Self {
         let flow = Flow {
             room: Semaphore::new(0),

@@ -15,7 +15,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::flow::{BATCH, Flow, Load, PAYLOAD, SUBMITTERS};
+use crate::flow::{BATCH, Flow, PAYLOAD, QueueLoad, SUBMITTERS};
 use crate::servers::{Servers, free_ports, until};
 use crate::{Figures, Plan};
 
@@ -40,7 +40,7 @@ pub async fn rate(plan: &Plan, slots: u16, folder: &Path) -> anyhow::Result<Figu
     let config = json!({"durable_name": "workers", "ack_policy": "explicit", "max_ack_pending": -1, "max_waiting": 65_536});
     let consumer = json!({"stream_name": "jobs", "config": config});
     let consumer = create(ports[0], "CONSUMER.DURABLE.CREATE.jobs.workers", &consumer).await?;
-    let mut load = Load::new();
+    let mut load = QueueLoad::new();
     for _ in 0..plan.workers {
         load.tasks.spawn(
             Connection::open(consumer)

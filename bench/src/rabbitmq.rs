@@ -12,7 +12,7 @@ use anyhow::{Context, ensure};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use crate::flow::{BATCH, Flow, Load, PAYLOAD, SUBMITTERS};
+use crate::flow::{BATCH, Flow, PAYLOAD, QueueLoad, SUBMITTERS};
 use crate::servers::{Servers, free_ports, until};
 use crate::{Figures, Plan};
 
@@ -53,7 +53,7 @@ pub async fn rate(plan: &Plan, slots: u16, folder: &Path) -> anyhow::Result<Figu
         .await?
         .call(DECLARE, &[RESERVED, QUEUE, durable, &quorum])
         .await?;
-    let mut load = Load::new();
+    let mut load = QueueLoad::new();
     for _ in 0..plan.workers {
         load.tasks.spawn(
             Connection::open(port)

@@ -19,7 +19,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{BenchCluster, TASK};
-use crate::flow::{BATCH, Load, PAYLOAD, SUBMITTERS};
+use crate::flow::{BATCH, PAYLOAD, QueueLoad, SUBMITTERS};
 use crate::{Figures, Plan, quantile};
 
 const BACKLOG_CLASSES: usize = 1_000;
@@ -61,7 +61,7 @@ pub async fn rate(
     folder: &Path,
     backlog: usize,
 ) -> anyhow::Result<Figures> {
-    let (cluster, mut load) = (BenchCluster::start(plan, folder).await?, Load::new());
+    let (cluster, mut load) = (BenchCluster::start(plan, folder).await?, QueueLoad::new());
     let (flow, user) = (Arc::clone(&load.flow), cluster.user()?);
     let count = move |_| {
         flow.count_run();
