@@ -21,7 +21,8 @@ WAIT_SECONDS = 30.0
 # being submitted, and grow afterwards, to spare the key's rate limit.
 WATCH_SECONDS_MIN, WATCH_SECONDS_MAX = 0.1, 2.0
 WATCHED_MAX = 1000
-REST_SECONDS = 60.0
+REST_SECONDS_MIN = 0.5
+REST_SECONDS_MAX = 60.0
 
 
 class Remote:
@@ -90,7 +91,7 @@ class Job(Remote, Future[Any]):
         Future.__init__(self)
         self._watcher, self._decode = watcher, decode
         self._ending = threading.Lock()
-        self._is_awaited, self._rests_until = False, 0.0
+        self._is_awaited, self._rests_until, self._next_rest = False, 0.0, REST_SECONDS_MIN
         self._settle(record)
         if not self.done():
             watcher.add(self)
@@ -220,7 +221,8 @@ class Watcher:
                     job._settle(record, may_wait=False)
                 except Unavailable:
                     # Its result may be on stores that are down, and the other jobs must not wait for that.
-                    job._rests_until = time.monotonic() + REST_SECONDS
+                    job._rests_until = time.monotonic() + job._next_rest
+                    job._next_rest = min(2 * job._next_rest, REST_SECONDS_MAX)
                 except Refused as error:
                     job._fail(error)
             elif job.id in unknown:
