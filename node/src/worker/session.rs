@@ -164,7 +164,8 @@ impl Session {
         let (job, reason) = (ended.job, Loss::Process);
         let body = body.unwrap_or(Body::Release { job, token, reason });
         // The record keeps the last report, by which the planner and the health checks measure the work.
-        if let Some(progress) = ended.progress.get().filter(|_| !ended.is_short) {
+        let was_short = ended.is_short && ended.since.elapsed() < KEEPALIVE_EVERY.duration();
+        if let Some(progress) = ended.progress.get().filter(|_| !was_short) {
             let report = Body::progress(job, token, progress);
             self.endings.push(job, token, report);
         }
