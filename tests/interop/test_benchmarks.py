@@ -9,7 +9,7 @@ from harness import BINARY, program
 SHORT_RUNS = {
     "playouts": "0.1 hex8_2p",
     "mesh_simulation": "10",
-    "mesh_live": "4",
+    "mesh_live": "handshakes blob",
     "voters": "--seconds 0.2 --rounds 1 --kills 1 --jobs 500 --commands 1000",
     "call_bench": "",
 }
