@@ -107,7 +107,7 @@ fn moved_voter_is_shown_at_its_new_address() {
 /// By default, systemd stops the whole node when the kernel kills one job for lack of memory.
 #[test]
 fn systemd_unit_survives_an_oom_killed_job() {
-    let unit = include_str!("../../docs/systemd/riftmesh.service");
+    let unit = include_str!("../../deploy/systemd/riftmesh.service");
     let service = unit
         .split("\n[")
         .find(|section| section.starts_with("Service]"))

@@ -24,6 +24,7 @@ const ROOT: &[&str] = &[
     "bench",
     "clippy.toml",
     "deny.toml",
+    "deploy",
     "docs",
     "examples",
     "jepsen",
