@@ -92,6 +92,13 @@ async fn next(signal: &mut Option<Signal>) {
 
 /// True if this process was started with SIGHUP ignored.
 fn ignores_hangup() -> bool {
+    if !riftmesh_base::build::uses_linux() {
+        // A child inherits an ignored signal, and then survives it.
+        let child = std::process::Command::new("/bin/sh")
+            .args(["-c", "kill -HUP $$"])
+            .output();
+        return child.is_ok_and(|child| child.status.success());
+    }
     // SIGHUP is signal 1, and so the lowest bit of the mask.
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

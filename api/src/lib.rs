@@ -19,6 +19,7 @@ pub mod model_bundle;
 pub mod orders;
 pub mod payload;
 pub mod problem;
+pub mod restart;
 pub mod tasks;
 pub mod trace;
 

@@ -4,6 +4,7 @@
 //! system's clock.
 
 pub mod address;
+pub mod build;
 pub mod codec;
 pub mod consensus;
 pub mod duration;

@@ -17,4 +17,6 @@ mod peer_account;
 mod request_log;
 pub mod route;
 mod slow_clients;
+#[cfg(target_os = "linux")]
+mod socket_owner;
 pub mod tls;

@@ -9,8 +9,10 @@ mod bootstrap;
 pub mod client;
 pub mod compose;
 pub mod config;
+mod dial_back;
 pub mod disk;
 mod event_history;
+pub mod executable;
 pub mod gossip;
 pub mod hardware;
 pub mod health;
@@ -22,6 +24,7 @@ pub mod metrics;
 #[expect(missing_docs, reason = "most names explain themselves")]
 pub mod protocol;
 pub mod queries;
+pub mod restart;
 pub mod service;
 mod sessions;
 pub mod settings;
@@ -39,6 +42,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use futures::FutureExt;
 use rand::RngExt;
 use riftmesh_base::ClusterId;
 use riftmesh_base::time::wall_clock;
@@ -50,6 +54,7 @@ use zeroize::Zeroizing;
 
 use crate::config::NodeConfig;
 pub use crate::event_history::store::{EventSearch, EventStore, RecordedUpTo};
+use crate::restart::Handover;
 pub use crate::sessions::LiveProgress;
 pub use crate::worker::JOBS_PER_GPU;
 use crate::workload::Workload;
@@ -61,7 +66,7 @@ const RUNTIME_END: Duration = Duration::from_secs(2);
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(3);
 
 /// The reason why a node has stopped without an error.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NodeEnd {
     /// It was signalled or asked to leave.
     Asked,
@@ -69,6 +74,10 @@ pub enum NodeEnd {
     Idle,
     /// It failed while its disk was full. A new process waits for room.
     DiskFull,
+    /// It was asked to restart. A new process takes over.
+    Restart(Box<Handover>),
+    /// Its trial has shown that the build works.
+    Proven,
 }
 
 /// Runs a node until it is signalled, is asked to leave, or fails. With `lifeline`, it also stops when stdin closes.
@@ -93,12 +102,12 @@ pub fn run(
     let mut end_within = RUNTIME_END;
     let outcome = network.block_on(async {
         // Install signal handlers before slow work, because PID 1 in a container ignores unhandled signals.
-        let mut ending = pin!(asked_to_end(lifeline)?);
+        let mut ending = pin!(asked_to_end(lifeline)?.fuse());
         let runtimes = compose::Runtimes {
             consensus: consensus.handle().clone(),
             work: work.handle().clone(),
         };
-        let dir = config.dir.clone();
+        let (dir, is_trial) = (config.dir.clone(), config.is_trial);
         let starting = async {
             disk::ballast::wait_for_room(&dir).await;
             compose::start(config, workload, runtimes).await
@@ -126,7 +135,7 @@ pub fn run(
                 true => {
                     tracing::error!(reason, "stopping with a full disk");
                     node.halt().await;
-                    Ok(pause_for_disk(ending).await)
+                    Ok(pause_for_disk(&mut ending).await)
                 }
                 false => Err(anyhow::anyhow!(reason)),
             },
@@ -134,13 +143,25 @@ pub fn run(
                 tracing::info!("leaving after {idle} without a job");
                 Ok(NodeEnd::Idle)
             }
+            handover = node.restarts.prepared() => {
+                tracing::info!("stopping for a restart");
+                Ok(NodeEnd::Restart(Box::new(handover)))
+            }
+            () = node.ready(), if is_trial => {
+                tracing::info!("the trial of this build has passed");
+                Ok(NodeEnd::Proven)
+            }
             () = node.leave_requested() => {
                 tracing::info!("leaving on an HTTP request");
                 Ok(NodeEnd::Asked)
             }
         };
         node.stop().await;
-        reason
+        match reason {
+            // The next process would not know of a signal that came meanwhile.
+            Ok(NodeEnd::Restart(_)) if ending.now_or_never().is_some() => Ok(NodeEnd::Asked),
+            reason => reason,
+        }
     });
     for runtime in [work, consensus, network] {
         runtime.shutdown_timeout(end_within);

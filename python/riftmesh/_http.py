@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import urlencode, urlsplit
 
+from ._logins import resolve
 from .errors import Refused, RiftmeshError, Unavailable
 
 T = TypeVar("T")
 Query = Mapping[str, object]
 
-LOCAL_NODES = "127.0.0.1:7700,127.0.0.1:7701,127.0.0.1:7702,127.0.0.1:7703"
 # The time that a node has for an answer, beside the wait that was asked for.
 ANSWER_SECONDS = 20.0
 CONNECT_SECONDS = 5.0
@@ -70,14 +70,14 @@ class Transport:
     def __init__(
         self, url: str | Sequence[str] | None, key: str | None, ca: str | os.PathLike[str] | None, patience: float
     ) -> None:
-        url = url or os.environ.get("RIFTMESH_ADDR") or LOCAL_NODES
-        key = key or os.environ.get("RIFTMESH_KEY") or ""
+        addresses, login = resolve(url or os.environ.get("RIFTMESH_ADDR"))
+        key = key or os.environ.get("RIFTMESH_KEY") or login.get("key", "")
         self.key = (Path(key[1:]).expanduser().read_text("utf-8-sig") if key.startswith("@") else key).strip()
         self.ca = ca or os.environ.get("RIFTMESH_CA") or None
-        addresses = url.replace(",", " ").split() if isinstance(url, str) else url
+        authority = None if self.ca else login.get("authority")
         self.nodes = [_Node(address, bool(self.key)) for address in addresses]
         is_tls = any(node.is_tls for node in self.nodes)
-        self._tls = ssl.create_default_context(cafile=self.ca) if is_tls else None
+        self._tls = ssl.create_default_context(cafile=self.ca, cadata=authority) if is_tls else None
         self._patience = patience
         self._turn = 0
         self._has_answered = False

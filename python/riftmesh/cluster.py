@@ -53,9 +53,9 @@ def _listed(given: Any) -> list[Any]:
 class Cluster:
     """Submits jobs and reads their results. Threads may share it.
 
-    `url` names one or several voters, and defaults to RIFTMESH_ADDR or this machine. `key` is an API key or `@FILE`,
-    and `ca` the file of the cluster's authority; they default to RIFTMESH_KEY and RIFTMESH_CA. A request is repeated at
-    other nodes for `patience` seconds.
+    `url` names one or several voters, or a login as `@NAME`. `key` is an API key or `@FILE`, and `ca` the file of the
+    cluster's authority. They default to RIFTMESH_ADDR, RIFTMESH_KEY and RIFTMESH_CA, then to what `riftmesh login` has
+    saved, then to this machine. A request is repeated at other nodes for `patience` seconds.
     """
 
     def __init__(

@@ -34,6 +34,8 @@ pub enum Exit {
     NotKnown,
     /// A node has left, because it had no job.
     Idle,
+    /// A build has passed its trial.
+    Proven,
     /// The command line is invalid.
     Usage,
 }
@@ -54,6 +56,7 @@ impl From<Exit> for ExitCode {
             Exit::Unreachable => 3,
             Exit::NotKnown => 4,
             Exit::Idle => 5,
+            Exit::Proven => riftmesh_node::restart::PROVEN_EXIT_CODE,
             Exit::Usage => 64,
         })
     }

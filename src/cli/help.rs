@@ -32,7 +32,8 @@ const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Operating a cluster",
         &[
-            "cluster", "token", "key", "cert", "raft", "backup", "snapshot", "recover", "inspect",
+            "service", "rollout", "cluster", "token", "key", "cert", "raft", "backup", "snapshot",
+            "recover", "inspect",
         ],
     ),
     (
@@ -50,7 +51,10 @@ const GROUPS: [(&str, &[&str]); 7] = [
         ],
     ),
     ("Using a model", &["serve", "engine"]),
-    ("For your shell", &["completions"]),
+    (
+        "For your shell",
+        &["login", "logout", "completions", "manual"],
+    ),
 ];
 
 /// The layout of `riftmesh help`. Its list of commands is in [`overview`].

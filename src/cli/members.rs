@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 
 use crate::cli::Exit;
 use crate::cli::common::members::{
-    MemberFilter, devices, fetch_filtered_members, format_address, format_state, load,
+    MemberFilter, builds, devices, fetch_filtered_members, format_address, format_state, load,
 };
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
@@ -124,6 +124,11 @@ fn watch(
 }
 
 fn lines(members: &[MemberAnswer]) -> Vec<String> {
+    let version = if builds(members).len() > 1 {
+        Whole("VERSION")
+    } else {
+        Spare("VERSION", 5)
+    };
     table_lines(
         &[
             Whole("NAME"),
@@ -140,6 +145,7 @@ fn lines(members: &[MemberAnswer]) -> Vec<String> {
             Wide("JOBS"),
             Wide("LOAD"),
             Wide("DEVICES"),
+            version,
         ],
         members.iter().map(row),
     )
@@ -161,6 +167,7 @@ fn row(member: &MemberAnswer) -> Vec<String> {
         member.jobs.to_string(),
         or_dash(member.report.as_ref().map(load)),
         or_dash(member.report.as_ref().and_then(devices)),
+        or_dash(member.version.as_ref()),
     ]
 }
 

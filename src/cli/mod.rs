@@ -22,6 +22,8 @@ mod leader;
 mod learn;
 mod local;
 mod lock;
+mod login;
+mod manual;
 mod members;
 mod mesh;
 mod model;
@@ -33,8 +35,10 @@ mod raft;
 mod ratings;
 mod recover;
 mod report;
+mod rollout;
 mod rules;
 mod serve;
+mod service;
 mod silence;
 mod snapshot;
 mod status;
@@ -45,19 +49,27 @@ mod wide;
 use std::ffi::OsString;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use riftmesh_base::build::BuildFacts;
 use riftmesh_learning::gpu::catch_fault;
 use riftmesh_storage::panic_guard::is_panic_caught;
 
 use self::common::query::AskArgs;
+use self::common::remote::with_request_exit;
 use crate::output::eprint_line;
 
+pub(crate) use common::address::asks_this_machine;
 pub use exit::Exit;
+
+const BUILD: BuildFacts = BuildFacts {
+    version: env!("RIFTMESH_VERSION"),
+    is_portable: cfg!(feature = "portable"),
+};
 
 /// A self-play training cluster for RingRift in one binary.
 #[derive(Debug, Parser)]
 #[command(
     name = "riftmesh",
-    version,
+    version = BUILD.version,
     about,
     help_template = help::TEMPLATE,
     after_help = help::overview(),
@@ -80,6 +92,15 @@ enum Command {
     /// Create a cluster's credential, or upgrade a cluster
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// Run this machine's node as a systemd service
+    #[command(subcommand)]
+    Service(service::ServiceCommand),
+    /// Restart the nodes with a new build while the cluster works
+    Rollout(rollout::RolloutArgs),
+    /// Save a cluster's address and key, list clusters, or choose one
+    Login(login::LoginArgs),
+    /// Forget a saved login
+    Logout(login::LogoutArgs),
     /// Show the cluster's health, jobs and training progress
     #[command(after_help = status::STATUS_EXAMPLES)]
     Status(status::StatusArgs),
@@ -173,6 +194,8 @@ enum Command {
     Report(report::ReportArgs),
     /// Generate a shell completion script
     Completions(completions::CompletionsArgs),
+    /// Write the man pages
+    Manual(manual::ManualArgs),
     /// Explain a command, such as `riftmesh help job submit`
     Help {
         /// Command to explain; omit it to list all commands
@@ -182,8 +205,10 @@ enum Command {
 
 /// Parses the process's arguments and runs the command.
 pub fn main() -> Exit {
+    BUILD.declare();
     // The kernel names a process after the path that it was started by, which for our children is /proc/self/exe. The
     // name only helps people who look at `top`, so a failure is no reason to stop.
+    #[cfg(target_os = "linux")]
     rustix::thread::set_name(c"riftmesh").ok();
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -250,6 +275,13 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Up(args) => up::run(args),
         Command::Node(command) => node::run(command),
         Command::Cluster(command) => cluster::run(&command),
+        Command::Service(command) => {
+            service::run(&command).or_else(|error| Ok(help::explain(&error.downcast()?)))
+        }
+        Command::Rollout(args) => with_request_exit(rollout::run(&args)),
+        Command::Login(args) => login::run(&args),
+        Command::Logout(args) => login::logout(&args),
+        Command::Manual(args) => manual::run(&args, Cli::command()),
         Command::Status(args) => status::run(&args),
         Command::Silence(command) => silence::run(command),
         Command::Leader(args) => leader::run(&args),

@@ -7,8 +7,11 @@ use riftmesh_api::answers::{ClusterStatus, Envelope, Health};
 use riftmesh_api::client::{AskError, CallFailure};
 use riftmesh_base::Millis;
 use riftmesh_base::duration::parse_duration;
+use riftmesh_base::text::printable;
 
 use crate::cli::Exit;
+use crate::cli::common::cluster_name::cluster_name;
+use crate::cli::common::members::builds;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::output::problems::{problem_lines, problem_lines_within};
@@ -54,6 +57,35 @@ enum Awaited {
     Quorum,
 }
 
+/// The facts that other routes add to the text. It does without them if the cluster is in trouble.
+#[derive(Default)]
+struct Particulars {
+    name: Option<String>,
+    mixed_builds: Option<String>,
+}
+
+impl Particulars {
+    fn fetch(ask: &AskArgs, status: &ClusterStatus) -> Self {
+        if status.health == Health::NoQuorum {
+            return Self::default();
+        }
+        let asker = ask.asker().with_patience(None);
+        let members: Vec<_> = asker
+            .get("/v1/members?read=stale")
+            .map(|it| it.answer)
+            .unwrap_or_default();
+        let builds = builds(&members).into_iter();
+        let builds: Vec<_> = builds
+            .map(|(version, nodes)| format!("{} on {}", printable(version), count(nodes, "node")))
+            .collect();
+        Self {
+            name: cluster_name(&asker),
+            mixed_builds: (builds.len() > 1)
+                .then(|| format!("builds differ: {}", builds.join(", "))),
+        }
+    }
+}
+
 impl StatusArgs {
     fn accepts(&self, health: Health) -> bool {
         match self.wait {
@@ -72,7 +104,8 @@ pub fn run(args: &StatusArgs) -> anyhow::Result<Exit> {
     if args.ask.json {
         json(&envelope)?;
     } else {
-        print_line(&lines(&envelope, args.all, fitted_size()).join("\n"));
+        let more = Particulars::fetch(&args.ask, &envelope.answer);
+        print_line(&lines(&envelope, &more, args.all, fitted_size()).join("\n"));
     }
     let health = envelope.answer.health;
     Ok(if args.accepts(health) {
@@ -125,6 +158,7 @@ fn obstacle(status: &ClusterStatus) -> String {
 /// Formats the status. On a `screen`, the problems get the rows that the rest leaves, unless `all` is set.
 fn lines(
     envelope: &Envelope<ClusterStatus>,
+    more: &Particulars,
     all: bool,
     screen: Option<TerminalSize>,
 ) -> Vec<String> {
@@ -134,9 +168,10 @@ fn lines(
         Some(columns) => wrap(&line, "  ", columns),
         None => vec![line],
     };
-    let head = wrapped(headline(status));
+    let head = wrapped(headline(status, more.name.as_deref()));
     let mut tail: Vec<_> = cluster_lines(status)
         .into_iter()
+        .chain(more.mixed_builds.clone())
         .flat_map(wrapped)
         .collect();
     tail.extend(progress_table(&status.progress, room));
@@ -163,13 +198,15 @@ fn lines(
     [head, problems, tail].concat()
 }
 
-fn headline(status: &ClusterStatus) -> String {
+fn headline(status: &ClusterStatus, name: Option<&str>) -> String {
     let colour = match status.health {
         Health::Healthy => Colour::Green,
         Health::Degraded => Colour::Yellow,
         Health::NoQuorum => Colour::Red,
     };
-    let cluster = status.cluster.as_deref().unwrap_or("(not founded)");
+    let cluster = name
+        .or(status.cluster.as_deref())
+        .unwrap_or("(not founded)");
     let health = paint(colour, &status.health.to_string());
     format!("cluster {cluster}: {health}")
 }

@@ -243,8 +243,7 @@ fn hints(first: SocketAddr, columns: usize) -> Vec<String> {
         |_| "riftmesh".to_owned(),
         |exe| program::shell_command(&exe, std::env::var_os("PATH").as_deref()),
     );
-    // Omit `--addr` only if the default works: the port is the default and RIFTMESH_ADDR does not override it.
-    let is_usual = first.port() == 7_700 && std::env::var_os("RIFTMESH_ADDR").is_none();
+    let is_usual = first.port() == 7_700 && crate::cli::asks_this_machine();
     let addr = match is_usual {
         true => String::new(),
         false => format!(" --addr {first}"),

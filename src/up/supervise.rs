@@ -212,8 +212,7 @@ fn spawn(command: &NodeCommandLine) -> anyhow::Result<Child> {
         .append(true)
         .open(&command.log)
         .with_context(|| format!("cannot write the log {}", command.log.display()))?;
-    // /proc/self/exe works even if the binary has since been deleted or replaced.
-    Command::new("/proc/self/exe")
+    Command::new(riftmesh_node::executable::running())
         .arg0(&command.exe)
         .args(&command.args)
         .stdin(Stdio::piped())

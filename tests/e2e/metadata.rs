@@ -50,7 +50,7 @@ fn every_node_reports_metadata_of_all_members() {
     let expected = |member: &Value| {
         assert_eq!(member["zone"], "rack-7");
         assert_eq!(member["labels"][0], "big");
-        assert_eq!(member["version"], env!("CARGO_PKG_VERSION"));
+        assert_eq!(member["version"], env!("RIFTMESH_VERSION"));
         assert_eq!(
             member["protocols"],
             serde_json::json!({"oldest": 4, "newest": 5})

@@ -58,6 +58,7 @@ fn joining_node_exits_promptly_on_sigterm() {
         expires: Millis(u64::MAX >> 1),
         uses: 1,
         authority: BlobHash([1; 32]),
+        seeds: Vec::new(),
     };
     let mut machine = Machine::new(folder.path(), "w", port + 1);
     let seeds = silent.local_addr().unwrap().to_string();

@@ -3,18 +3,22 @@
 use std::fmt;
 use std::path::Path;
 
+use data_encoding::HEXLOWER;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PublicKeyData, date_time_ymd,
+    KeyUsagePurpose, PublicKeyData, SigningKey, date_time_ymd,
 };
-use riftmesh_base::{BlobHash, ClusterId, Millis, NodeId, Role};
+use riftmesh_base::{BlobHash, ClusterId, JoinTokenId, Millis, NodeId, Role};
+use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use rustls::pki_types::CertificateDer;
+use zeroize::Zeroizing;
 
 use crate::identity::{
     CredentialError, NodeCredential, NodeName, parse, read_certificates, read_key,
 };
 use crate::key::{KeyRequest, NodeKey};
 use crate::secret::{self, pem};
+use crate::token::TokenSecret;
 
 /// Certificates are backdated by this much to allow for clock skew.
 const CLOCK_SKEW: Millis = Millis::from_secs(3_600);
@@ -142,6 +146,29 @@ impl ClusterAuthority {
         Ok(certificate.der().to_vec())
     }
 
+    /// Returns the only secret with which the token `id` admits a voter. A voter is handed this authority's key, so
+    /// nobody may make such a token who does not have the key already.
+    pub fn voter_secret(&self, id: JoinTokenId) -> TokenSecret {
+        let mut hasher =
+            blake3::Hasher::new_derive_key("riftmesh 2026 secret of a voter's join token");
+        hasher
+            .update(self.key.serialized_der())
+            .update(&id.0.to_be_bytes());
+        TokenSecret(Zeroizing::new(hasher.finalize().into()))
+    }
+
+    /// Signs that nodes may begin to run the binary with this hash until `expires`. The signature is in hex.
+    ///
+    /// # Errors
+    /// [`CredentialError::Crypto`].
+    pub fn sign_build(&self, hash: BlobHash, expires: Millis) -> Result<String, CredentialError> {
+        let signature = self
+            .key
+            .sign(&build_statement(hash, expires))
+            .map_err(crypto)?;
+        Ok(HEXLOWER.encode(&signature))
+    }
+
     /// Returns the private key and certificate as PEM. The result must be kept secret.
     pub fn to_pem(&self) -> String {
         [
@@ -194,6 +221,28 @@ impl ClusterAuthority {
     pub fn read(path: &Path) -> Result<Self, CredentialError> {
         Self::from_pem(&secret::read(path)?)
     }
+}
+
+/// No certificate starts like this, so a signature of the one cannot pass for that of the other.
+fn build_statement(hash: BlobHash, expires: Millis) -> Vec<u8> {
+    format!("riftmesh build 1\n{hash}\n{}\n", expires.0).into_bytes()
+}
+
+/// True if `signature` comes from [`ClusterAuthority::sign_build`] of the authority with this DER certificate.
+pub fn has_signed_build(
+    authority: &[u8],
+    hash: BlobHash,
+    expires: Millis,
+    signature: &str,
+) -> bool {
+    let (Ok(authority), Ok(signature)) = (parse(authority), HEXLOWER.decode(signature.as_bytes()))
+    else {
+        return false;
+    };
+    let key = &authority.public_key().subject_public_key.data;
+    UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key)
+        .verify(&build_statement(hash, expires), &signature)
+        .is_ok()
 }
 
 /// Returns the cluster id in an authority's certificate.

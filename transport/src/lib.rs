@@ -6,10 +6,8 @@
 //! Nodes without a certificate use the join endpoint, where the voter authenticates first and the joining node then
 //! presents its join token.
 
-#[cfg(not(target_os = "linux"))]
-compile_error!(
-    "riftmesh runs on Linux only; on other systems, use a virtual machine or a container"
-);
+#[cfg(not(unix))]
+compile_error!("riftmesh runs on Linux and macOS; on Windows, use WSL or a container");
 
 mod address_book;
 pub mod authority;

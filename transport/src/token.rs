@@ -1,7 +1,7 @@
 //! Join tokens, which admit new nodes to a cluster.
 //!
 //! A token names the cluster and certificate authority to trust, and carries a secret whose hash the cluster stores.
-//! Its role, expiry and use count are only for display and early errors; the cluster's record is authoritative.
+//! Its expiry and use count are only for display and early errors; the cluster's record is authoritative.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,22 +9,27 @@ use std::str::FromStr;
 use data_encoding::BASE64URL_NOPAD;
 use rand::RngExt;
 use riftmesh_base::codec::{open, seal};
-use riftmesh_base::{BlobHash, ClusterId, DecodeError, JoinTokenId, Millis, Role, decode, encode};
+use riftmesh_base::{
+    BlobHash, ClusterId, DecodeError, HostAddress, JoinTokenId, Millis, Role, decode, encode,
+};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::Zeroizing;
 
 /// The prefix of every token, so that people and secret scanners can recognise it.
 const PREFIX: &str = "riftmesh-join-";
 const MAGIC: [u8; 4] = *b"RMjt";
-const VERSION: u16 = 1;
+/// The version of a token without seeds, which riftmesh 0.1.0 reads too.
+const PLAIN_VERSION: u16 = 1;
+/// The version that appends the seeds.
+const VERSION: u16 = 2;
 /// The maximum length of a token after its prefix.
-const TEXT_BYTES_MAX: usize = 512;
+const TEXT_BYTES_MAX: usize = 16 << 10;
 /// The domain separation string for hashing token secrets.
 const CONTEXT: &str = "riftmesh 2026 join token secret";
 
 /// The secret of a join token. It is zeroed on drop and omitted from `Debug` output.
 #[derive(Clone)]
-pub struct TokenSecret(Zeroizing<[u8; 32]>);
+pub struct TokenSecret(pub(crate) Zeroizing<[u8; 32]>);
 
 impl TokenSecret {
     /// Generates a random secret.
@@ -82,6 +87,9 @@ pub struct JoinToken {
     pub uses: u32,
     /// The hash of the certificate of the cluster's authority.
     pub authority: BlobHash,
+    /// The addresses of the voters.
+    #[serde(skip)]
+    pub seeds: Vec<HostAddress>,
 }
 
 /// An error from parsing a [`JoinToken`]. It never includes the input, which may contain a secret.
@@ -104,8 +112,12 @@ pub enum TokenError {
 impl JoinToken {
     /// Returns the text to give to a joining node. It contains the secret.
     pub fn to_text(&self) -> Zeroizing<String> {
-        let bytes = Zeroizing::new(encode(self));
-        let sealed = Zeroizing::new(seal(MAGIC, VERSION, &bytes));
+        let seeds: Vec<_> = self.seeds.iter().map(ToString::to_string).collect();
+        let (version, bytes) = match seeds.is_empty() {
+            true => (PLAIN_VERSION, encode(self)),
+            false => (VERSION, encode(&(self, seeds))),
+        };
+        let sealed = Zeroizing::new(seal(MAGIC, version, &Zeroizing::new(bytes)));
         Zeroizing::new(format!("{PREFIX}{}", BASE64URL_NOPAD.encode(&sealed)))
     }
 }
@@ -123,7 +135,15 @@ impl FromStr for JoinToken {
         let sealed = BASE64URL_NOPAD.decode(body.as_bytes());
         let sealed = sealed.map_err(|error| TokenError::Damaged(error.kind.to_string()))?;
         let sealed = Zeroizing::new(sealed);
-        let (payload, rest) = open(MAGIC, VERSION, &sealed).map_err(|error| match error {
+        let is_plain = matches!(
+            open(MAGIC, VERSION, &sealed),
+            Err(DecodeError::Version {
+                found: PLAIN_VERSION,
+                ..
+            })
+        );
+        let version = if is_plain { PLAIN_VERSION } else { VERSION };
+        let (payload, rest) = open(MAGIC, version, &sealed).map_err(|error| match error {
             DecodeError::Version { found, .. } => TokenError::Version { found },
             DecodeError::Magic { .. } => TokenError::NotAToken,
             other => TokenError::Damaged(other.to_string()),
@@ -131,6 +151,18 @@ impl FromStr for JoinToken {
         if !rest.is_empty() {
             return Err(TokenError::Damaged("trailing data".to_owned()));
         }
-        decode(payload).map_err(|error| TokenError::Damaged(error.to_string()))
+        if is_plain {
+            return decode(payload).map_err(damaged);
+        }
+        let (token, seeds): (Self, Vec<String>) = decode(payload).map_err(damaged)?;
+        let seeds = seeds.iter().map(|seed| seed.parse().map_err(damaged));
+        Ok(Self {
+            seeds: seeds.collect::<Result<_, _>>()?,
+            ..token
+        })
     }
+}
+
+fn damaged(error: impl fmt::Display) -> TokenError {
+    TokenError::Damaged(error.to_string())
 }

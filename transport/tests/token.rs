@@ -19,6 +19,7 @@ mod cases {
             expires: Millis(1_900_000_000_000),
             uses: 4,
             authority: BlobHash([5; 32]),
+            seeds: Vec::new(),
         }
     }
 
@@ -29,6 +30,17 @@ mod cases {
         assert_eq!(*token().to_text(), PINNED);
         assert_eq!(PINNED.parse::<JoinToken>().unwrap(), token());
         assert_eq!(token().secret.hash().short(), "8d855408");
+    }
+
+    #[test]
+    fn the_text_with_seeds_is_pinned() {
+        let pinned = "riftmesh-join-Uk1qdAIAcQAAAL2uXiYBAQEBAQEBAQEBAQEBAQEBAgMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAYDwzIamNwQFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQINMTAuMC4wLjE6NzcwMAhub2RlLWI6OQ";
+        let seeds = ["10.0.0.1", "node-b:9"]
+            .map(|seed| seed.parse().unwrap())
+            .into();
+        let token = JoinToken { seeds, ..token() };
+        assert_eq!(*token.to_text(), pinned);
+        assert_eq!(pinned.parse(), Ok(token));
     }
 
     /// Every truncation and changed character is rejected, and no error message includes the secret.
@@ -44,7 +56,7 @@ mod cases {
         });
         let cut = (0..PINNED.len()).map(|end| PINNED[..end].to_owned());
         let others = [
-            format!("{PREFIX}{}", "A".repeat(1_000)),
+            format!("{PREFIX}{}", "A".repeat(20_000)),
             format!("{PINNED}AAAA"),
             "Bearer 1234".to_owned(),
         ];
@@ -66,8 +78,8 @@ mod cases {
             .decode(body.as_bytes())
             .unwrap();
         let (payload, _) = open(*b"RMjt", 1, &sealed).unwrap();
-        let later = text(&seal(*b"RMjt", 2, payload)).parse::<JoinToken>();
-        assert_eq!(later.unwrap_err(), TokenError::Version { found: 2 });
+        let later = text(&seal(*b"RMjt", 3, payload)).parse::<JoinToken>();
+        assert_eq!(later.unwrap_err(), TokenError::Version { found: 3 });
         assert_eq!(text(&seal(*b"RMjt", 1, payload)), PINNED);
     }
 

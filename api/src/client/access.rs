@@ -25,20 +25,36 @@ impl TrustRoots {
     /// # Errors
     /// Fails if the file is unreadable or holds no certificate.
     pub fn read(path: &Path) -> Result<Self, String> {
+        Self::from_pem(&read_file(path)?, path.display())
+    }
+
+    /// Parses PEM certificates. Errors call the text `name`.
+    ///
+    /// # Errors
+    /// Fails if the text holds no certificate.
+    pub fn from_pem(text: &str, name: impl std::fmt::Display) -> Result<Self, String> {
         let mut certificates = Vec::new();
-        for item in parse_pem(read_file(path)?.as_bytes()) {
-            let item = item.map_err(|error| format!("{}: {error}", path.display()))?;
+        for item in parse_pem(text.as_bytes()) {
+            let item = item.map_err(|error| format!("{name}: {error}"))?;
             if let PemItem::Certificate(certificate) = item {
                 certificates.push(certificate.der().to_vec().into());
             }
         }
         if certificates.is_empty() {
             return Err(format!(
-                "{} holds no PEM certificate; `riftmesh cert authority` prints the cluster's",
-                path.display()
+                "{name} holds no PEM certificate; `riftmesh cert authority` prints the cluster's"
             ));
         }
         Ok(Self(certificates))
+    }
+
+    /// Returns the certificates as PEM, without anything else that their file held.
+    pub fn to_pem(&self) -> String {
+        let config = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
+        self.0
+            .iter()
+            .map(|der| pem::encode_config(&pem::Pem::new("CERTIFICATE", der.to_vec()), config))
+            .collect()
     }
 }
 

@@ -257,7 +257,11 @@ impl Asker {
         self.upload_within(path, bytes, FILE_DEADLINE)
     }
 
-    pub(super) fn upload_within<T: DeserializeOwned>(
+    /// Like [`Self::upload`], with another deadline.
+    ///
+    /// # Errors
+    /// See [`CallFailure`].
+    pub fn upload_within<T: DeserializeOwned>(
         &self,
         path: &str,
         bytes: &[u8],

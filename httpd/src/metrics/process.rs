@@ -1,5 +1,6 @@
 //! The build's version and the standard `process_*` metrics.
 
+use riftmesh_base::build::{RELEASE, revision};
 use riftmesh_statemachine::level::LEVEL;
 use rustix::process::{Resource, getrlimit};
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
@@ -9,10 +10,14 @@ use super::exposition::Exposition;
 /// Adds the metrics of this process to a scrape. Those that need `/proc` are left out if it is not mounted.
 pub fn write_process(out: &mut Exposition) {
     let level = LEVEL.to_string();
-    let build = [("version", env!("CARGO_PKG_VERSION")), ("level", &*level)];
+    let build = [
+        ("version", RELEASE),
+        ("revision", revision()),
+        ("level", &*level),
+    ];
     out.gauge(
         "riftmesh_build_info",
-        "The binary's version and highest feature level.",
+        "The binary's version, revision and highest feature level.",
     )
     .sample(&build, 1.0);
     let files_max = getrlimit(Resource::Nofile).current;

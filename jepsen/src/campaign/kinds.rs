@@ -101,6 +101,7 @@ const KINDS: &[RunKind] = &[
         false,
     ),
     kind(3, 2, &[Queue, Model], "upgrade", false),
+    kind(3, 2, &[Queue, Model], "rollout", false),
     kind(3, 0, &[Register, Lock, Repeat], "sync", false),
     kind(3, 0, &[Register, Lock, Repeat], "clock", false),
     kind(3, 0, &[Register, Lock, Repeat], "leader", false),

@@ -71,6 +71,9 @@ pub fn judge(history: &History, faults: &[Fault], workloads: &[WorkloadKind]) ->
     if faults.contains(&Fault::Upgrade) {
         findings.push(never(history, &[Fault::Upgrade], NOT_UPGRADED, "upgrades"));
     }
+    if faults.contains(&Fault::Rollout) {
+        findings.push(never(history, &[Fault::Rollout], NOT_UPGRADED, "rollouts"));
+    }
     for workload in workloads {
         match workload {
             WorkloadKind::Queue => findings.extend([

@@ -85,6 +85,8 @@ pub enum Fault {
     MixVersions,
     /// The cluster is founded by an older build, and upgraded node by node to the build under test.
     Upgrade,
+    /// `riftmesh rollout` restarts every node.
+    Rollout,
     /// A worker is drained with a deadline of up to two seconds, and later undrained.
     Drain,
     /// SIGSTOP of a job's process, which the worker must then kill.
@@ -349,6 +351,12 @@ pub const FAULTS: &[(Fault, &str, &str, &str)] = &[
         "upgrade",
         "release",
         "the cluster starts on an older build and is upgraded, once and first; needs --binary-old",
+    ),
+    (
+        Fault::Rollout,
+        "rollout",
+        "updates",
+        "`riftmesh rollout` restarts every node",
     ),
     (
         Fault::Drain,

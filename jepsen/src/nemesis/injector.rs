@@ -15,7 +15,7 @@ use super::network::{self, Links};
 use super::power::{BrokenDisk, break_disk};
 use super::replace::{VOTERS_MIN, may_lose_a_disk, replace};
 use super::revoke::{readmit, revoke};
-use super::upgrade::upgrade;
+use super::upgrade::{roll_out, upgrade};
 use super::{Fault, FaultOutcome, SURVIVED, missing};
 use crate::cluster::Cluster;
 use crate::launch_mode::LaunchMode;
@@ -86,6 +86,7 @@ enum Undo {
     Relaunch(usize, Option<WallClock>),
     /// Move every node to the build under test.
     Upgrade,
+    Rollout,
 }
 
 /// Injects one fault.
@@ -135,6 +136,7 @@ impl<'a> FaultInjector<'a> {
             }
             Fault::Expire | Fault::MixVersions => self.relaunch(fault),
             Fault::Upgrade => Ok(self.active(&[], "on the old build", Undo::Upgrade)),
+            Fault::Rollout => Ok(self.active(&[], "of all nodes", Undo::Rollout)),
             Fault::Revoke => self.revoke(),
             Fault::Copy => self.copy(fault),
             _ => self.break_wire(fault),
@@ -252,6 +254,7 @@ impl<'a> FaultInjector<'a> {
                     active.what, !lives
                 )))
             }
+            Undo::Rollout => roll_out(self.cluster),
             Undo::Upgrade => Ok(upgrade(self.cluster, self.admin)),
             Undo::Join(copied) => Ok(copied.end(self.cluster)),
             Undo::Readmit(number) => readmit(self.cluster, self.admin, number),

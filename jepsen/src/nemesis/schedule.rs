@@ -93,7 +93,7 @@ pub fn length(planned: &[Planned]) -> Duration {
         _ if fault.replaces() => Duration::from_secs(35),
         // Workers fetch revocations every 15 s.
         Fault::Revoke => Duration::from_secs(20),
-        Fault::Upgrade => Duration::from_secs(60),
+        Fault::Upgrade | Fault::Rollout => Duration::from_secs(60),
         Fault::SyncError
         | Fault::DiskFull
         | Fault::PowerCut

@@ -1,4 +1,4 @@
-//! The `upgrade` fault: moves a running cluster from the old build to the tested one, in the documented order.
+//! The faults `upgrade` and `rollout`: restart the nodes of a running cluster in the documented order.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -45,6 +45,23 @@ const READS: [&str; 16] = [
 pub fn upgrade(cluster: &Cluster, admin: &Process<'_>) -> FaultOutcome {
     let detail = take_steps(cluster, admin);
     FaultOutcome::Installed(detail.unwrap_or_else(|why| format!("{why:#}{NOT_UPGRADED}")))
+}
+
+/// Runs `riftmesh rollout` on the first voter's machine. If it misses a node, the outcome ends with [`NOT_UPGRADED`].
+pub fn roll_out(cluster: &Cluster) -> anyhow::Result<FaultOutcome> {
+    let voter = &cluster.nodes()[0];
+    let mut command = Command::new(&cluster.binaries().tested);
+    command
+        .args(["rollout", "--addr", &voter.http.to_string()])
+        .stdin(Stdio::null());
+    let output = voter.within(|| command.output())??;
+    let [nodes, said] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    Ok(FaultOutcome::Installed(
+        match output.status.success() && nodes.lines().count() == cluster.nodes().len() {
+            true => said.trim().to_owned(),
+            false => format!("{nodes}{said}{NOT_UPGRADED}"),
+        },
+    ))
 }
 
 fn take_steps(cluster: &Cluster, admin: &Process<'_>) -> anyhow::Result<String> {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use axum::Router;
+use riftmesh_base::Role;
 use tokio::net::TcpListener;
 
 use super::Parts;
@@ -34,7 +35,7 @@ pub(super) async fn bind(config: NodeConfig) -> anyhow::Result<Option<BoundApi>>
         return Ok(None);
     };
     ensure!(
-        config.credential.is_some() || names.is_empty(),
+        config.role == Role::Voter || config.credential.is_some() || names.is_empty(),
         "--api-name needs --credential: a worker is certified only for the address from which it reaches the voters; for other names give --api-cert"
     );
     let own = files.map(|(certificate, key)| ServerTls::from_files(&certificate, &key));

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use rand::RngExt;
+use riftmesh_api::answers::{Query, ReadWish};
 use riftmesh_base::{ClusterId, Millis, NodeId};
 use riftmesh_membership::{
     AdvertisedRole, GenerationFile, Membership, MembershipSettings, NodeMetadata, PeerFile, Seeds,
@@ -34,13 +35,13 @@ use self::router::{NodeHandler, NonVoterService};
 use super::blobs::BlobAccess;
 use super::client::LocalService;
 use super::gossip::{SharedMesh, address_watch, duplicates};
-use super::hardware;
 use super::http::HttpHandlers;
 use super::service::{CertificateService, QueryService};
 use super::trust::{
     self, AuthorityRing, CertificateKeeper, Issuer, poll_authorities, poll_revocations,
 };
 use super::worker::{AgentConfig, WorkerAgent, WorkerDevices};
+use super::{dial_back, executable, hardware};
 use crate::client::factory::ClientFactory;
 use crate::config::NodeConfig;
 use crate::config::reach::NodeAddresses;
@@ -57,6 +58,7 @@ use crate::metrics::node::NodeMetrics;
 use crate::protocol::files::FilePolicy;
 use crate::queries::forward::QueryForwarder;
 use crate::queries::inspector::{InspectedService, Inspector};
+use crate::restart::Restarts;
 use crate::sessions::LiveProgress;
 use crate::settings::SettingRegistry;
 use crate::tasks::Tasks;
@@ -73,6 +75,8 @@ pub(super) const PEERS_FILE: &str = "peers";
 
 /// The interval for checking whether the node has been idle for long enough to leave.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+const READY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A running node.
 pub struct Node {
@@ -81,6 +85,8 @@ pub struct Node {
     raft: Option<RaftNode>,
     tasks: Tasks,
     leaving: watch::Receiver<bool>,
+    pub(crate) restarts: Arc<Restarts>,
+    queries: Arc<dyn QueryService>,
     files: Arc<FileHandler>,
     devices: Arc<WorkerDevices>,
     stop_grace: Millis,
@@ -139,6 +145,14 @@ pub async fn start(
     let Runtimes { consensus, work } = runtimes;
     let reach = NodeAddresses::find(&config).await?;
     let mut data = DataDir::open(&config.dir, || NodeId(rand::rng().random()))?;
+    if !config.is_trial {
+        executable::keep_in(data.path()).context("cannot keep a copy of the running binary")?;
+    }
+    if config.found.is_some() {
+        config.seeds = vec![reach.address].into();
+        // A founder that has lost its log must not begin a second one beside the voters that it has met.
+        config.bootstrap_expect = (!data.path().join(PEERS_FILE).exists()).then_some(1);
+    }
     let gpus = gpus::start(
         config.clone(),
         workload.jobs().program(),
@@ -149,6 +163,7 @@ pub async fn start(
     let api = work.spawn(api::bind(config.clone())).await??;
     let identity = trust::obtain(&config, &mut data).await?;
     work.spawn(recent_log::keep_in(data.path()));
+    config.dial_out = dial_back::needs_relay(&config, &reach, &identity.credential).await?;
     let (node, authority) = (data.node(), identity.authority.clone());
     let settings = QuicSettings {
         upload_limit: config.files.upload_limit,
@@ -210,8 +225,14 @@ pub async fn start(
         devices: Arc::clone(&devices),
         http: HttpMetrics::default(),
     };
+    let restarts = Restarts::new(&config, Arc::clone(&keeper), Arc::clone(&blobs))?;
     let parts = Parts {
-        inspector: Arc::new(Inspector::new(config.clone(), workload.options(), metrics)),
+        inspector: Arc::new(Inspector::new(
+            config.clone(),
+            workload.options(),
+            metrics,
+            Arc::clone(&restarts),
+        )),
         config,
         reach,
         node,
@@ -290,9 +311,16 @@ pub async fn start(
         raft,
         tasks,
         leaving: parts.mesh_handler.leaving(),
+        restarts,
+        queries: services.handlers.queries,
         files,
         devices: parts.devices,
-        stop_grace: parts.config.stop_grace,
+        // A trial has no jobs to save and no new files.
+        stop_grace: if parts.config.is_trial {
+            Millis(0)
+        } else {
+            parts.config.stop_grace
+        },
         leave_when_idle: parts.config.leave_when_idle,
         _data: parts.data,
     })
@@ -462,7 +490,7 @@ impl Parts {
             zone: self.config.zone.clone(),
             labels: self.config.labels.iter().cloned().collect(),
             slots: self.config.slots,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: riftmesh_base::build::version().to_owned(),
             protocols: PROTOCOLS,
             http: self.config.http,
             report: None,
@@ -472,7 +500,7 @@ impl Parts {
 
     /// Starts the worker agent, if the node offers slots.
     fn start_agent(&self, clients: ClientFactory) -> anyhow::Result<()> {
-        if self.config.slots == 0 {
+        if self.config.slots == 0 || self.config.is_trial {
             return Ok(());
         }
         let view = self.membership.view();
@@ -515,6 +543,31 @@ impl Node {
     /// Waits until a component fails, and returns the reason.
     pub async fn failure(&self) -> String {
         self.tasks.failure().await
+    }
+
+    /// Waits until the node reaches a quorum. A member of Raft has then applied the whole log.
+    pub async fn ready(&self) {
+        while !self.reaches_quorum().await {
+            sleep(READY_CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn reaches_quorum(&self) -> bool {
+        let is_member = |raft: &&RaftNode| {
+            raft.status()
+                .members
+                .iter()
+                .any(|member| member.node == raft.node())
+        };
+        match self.raft.as_ref().filter(is_member) {
+            // Another voter would answer a query in its place.
+            Some(raft) => raft.linearizable(READ_TIMEOUT).await.is_ok(),
+            None => self
+                .queries
+                .answer(Query::OrderMark, ReadWish::Linearizable)
+                .await
+                .is_ok(),
+        }
     }
 
     /// Waits until the node is asked to leave.

@@ -46,6 +46,7 @@ impl Parts {
         routes.extend(http::files::routes(files));
         routes.extend(self.task_routes(services));
         routes.extend(http::monitoring::routes(&self.inspector));
+        routes.extend(http::restart::routes(&self.inspector));
         routes.extend(self.probes(handlers).await?);
         let (guard, key_routes) = self.guard(clients);
         routes.extend(key_routes);

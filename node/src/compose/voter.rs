@@ -14,14 +14,16 @@ use super::{Parts, Started};
 use crate::bootstrap::{self, Introductions};
 use crate::client::factory::ClientFactory;
 use crate::client::{NodeClient, deadlines};
+use crate::config::NAME_SETTING;
 use crate::health::{HealthDriver, HealthMonitor, Notifier};
 use crate::leader::scheduler::Scheduler;
 use crate::queries::QueryHandler;
 use crate::sessions::SessionKeeper;
-use crate::trust::{Issuer, watch_authorities, watch_revocations};
+use crate::settings::first_value;
+use crate::trust::{Issuer, founding_setting, watch_authorities, watch_revocations};
 use crate::view::VoterServices;
 use crate::voter::archive::ArchiveKeeper;
-use crate::voter::autopilot::Autopilot;
+use crate::voter::autopilot::{Autopilot, grow_to_three};
 use crate::voter::pager::ResultPager;
 use crate::voter::{Admission, VoterService};
 
@@ -145,7 +147,11 @@ impl Parts {
         };
         tasks.spawn(sessions.run());
         let (workload, planned) = (Arc::clone(&self.workload), voter.clone());
-        let scheduler = Scheduler::new(raft.clone(), self.cluster, clients.make());
+        let mut settings = vec![founding_setting()];
+        if let Some(name) = &self.config.found {
+            settings.extend([first_value(NAME_SETTING, name), grow_to_three()]);
+        }
+        let scheduler = Scheduler::new(raft.clone(), self.cluster, clients.make(), settings);
         tasks.spawn(scheduler.run(tasks.watchdog.clone(), move || workload.planner(&planned)));
         let VoterServices {
             raft,

@@ -19,6 +19,9 @@ use self::hosts::HostList;
 /// The environment variable that a join token may come in. Job processes do not inherit it.
 pub const JOIN_VARIABLE: &str = "RIFTMESH_JOIN";
 
+/// The setting that holds the cluster's name.
+pub const NAME_SETTING: &str = "cluster.name";
+
 /// A node's startup settings.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
@@ -48,6 +51,8 @@ pub struct NodeConfig {
     pub seeds: HostList,
     /// Form a cluster of exactly this many voters.
     pub bootstrap_expect: Option<u16>,
+    /// The name of the cluster that this node founds by itself at its first start.
+    pub found: Option<String>,
     /// The cluster's credential, on machines that are trusted with it.
     pub credential: Option<PathBuf>,
     /// A join token, for a first start without the credential.
@@ -78,6 +83,10 @@ pub struct NodeConfig {
     pub stop_grace: Millis,
     /// The time without a job after which the node leaves.
     pub leave_when_idle: Option<Millis>,
+    /// True if the node runs binaries that are sent to it, signed with the cluster's credential.
+    pub accept_updates: bool,
+    /// True if the node only shows that its build works: it runs no job, and stops once it is ready.
+    pub is_trial: bool,
 }
 
 /// A node's limits for files.

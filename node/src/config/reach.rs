@@ -133,6 +133,9 @@ async fn resolve_all(hosts: &HostList) -> anyhow::Result<Vec<SocketAddr>> {
 
 /// Returns the local address that routes to the seeds. Sends no packets to them.
 async fn source_address_for_seeds(seeds: &HostList) -> anyhow::Result<IpAddr> {
+    if seeds.hosts().is_empty() {
+        return main_address();
+    }
     let end = Instant::now() + RESOLVE_TIMEOUT;
     loop {
         let mut addresses = seeds.fresh(SHORT_TTL).await;
@@ -153,6 +156,21 @@ async fn source_address_for_seeds(seeds: &HostList) -> anyhow::Result<IpAddr> {
             missing.join("; ")
         );
         sleep(SHORT_TTL).await;
+    }
+}
+
+/// Returns the address of the default route, or else the machine's only IPv4 address. Sends no packets.
+fn main_address() -> anyhow::Result<IpAddr> {
+    // RFC 5737 keeps this address out of real networks, so only the default route leads to it.
+    if let Ok(address) = source_address((Ipv4Addr::new(198, 51, 100, 1), NODE_PORT).into()) {
+        return Ok(address);
+    }
+    let all = nix::ifaddrs::getifaddrs()?.filter_map(|it| Some(it.address?.as_sockaddr_in()?.ip()));
+    match all.filter(|ip| !ip.is_loopback()).collect::<Vec<_>>()[..] {
+        [only] => Ok(only.into()),
+        _ => bail!(
+            "this machine has no default route; give --listen with the address at which others reach it"
+        ),
     }
 }
 

@@ -42,6 +42,9 @@ impl CpuShare {
     /// Returns the fraction of `cores` that the cgroup has used since the last call. Returns `None` on the first call,
     /// or if the system does not report it.
     pub fn since_last(&mut self, cores: u16) -> Option<f64> {
+        if !riftmesh_base::build::uses_linux() {
+            return None;
+        }
         let own = fs::read_to_string("/proc/self/cgroup").ok()?;
         let now = (Instant::now(), cpu_time(Path::new(MOUNTED_AT), &own)?);
         let before = self.before.replace(now)?;

@@ -11,6 +11,7 @@ pub mod lists;
 pub(crate) mod mesh;
 pub mod monitoring;
 pub mod probes;
+pub(crate) mod restart;
 pub mod routes;
 mod submit;
 pub(crate) mod tasks;

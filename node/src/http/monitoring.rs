@@ -24,8 +24,8 @@ use riftmesh_httpd::route::{JSON, Route};
 /// The number of log lines if the request names none.
 const DEFAULT_LINES: u16 = 100;
 
-type Node = State<Arc<Inspector>>;
-type Answer = Result<([(HeaderName, &'static str); 1], String), AnswerError>;
+pub(super) type Node = State<Arc<Inspector>>;
+pub(super) type Answer = Result<([(HeaderName, &'static str); 1], String), AnswerError>;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -118,7 +118,7 @@ pub fn routes(inspector: &Arc<Inspector>) -> Vec<Route> {
     ]
 }
 
-fn typed(content_type: &'static str, body: Result<String, AnswerError>) -> Answer {
+pub(super) fn typed(content_type: &'static str, body: Result<String, AnswerError>) -> Answer {
     Ok(([(header::CONTENT_TYPE, content_type)], body?))
 }
 

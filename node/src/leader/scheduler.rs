@@ -95,16 +95,24 @@ pub(crate) struct Scheduler {
     raft: RaftNode,
     cluster: ClusterId,
     client: NodeClient,
+    /// The settings with which a new cluster begins.
+    first_settings: Vec<Body>,
     /// True if this voter founded the cluster and has yet to raise it to the voters' feature level.
     founding: bool,
 }
 
 impl Scheduler {
-    pub fn new(raft: RaftNode, cluster: ClusterId, client: NodeClient) -> Self {
+    pub fn new(
+        raft: RaftNode,
+        cluster: ClusterId,
+        client: NodeClient,
+        first_settings: Vec<Body>,
+    ) -> Self {
         Self {
             raft,
             cluster,
             client,
+            first_settings,
             founding: false,
         }
     }
@@ -182,7 +190,7 @@ impl Scheduler {
             let mut bodies = Vec::new();
             if state.cluster().is_none() {
                 let cluster = self.cluster;
-                bodies.push(crate::trust::founding_setting());
+                bodies.extend(self.first_settings.iter().cloned());
                 bodies.push(Body::FoundCluster { cluster });
                 self.founding = true;
             }

@@ -30,6 +30,7 @@ use crate::disk::DiskSpace;
 use riftmesh_api::answers::Query;
 use riftmesh_api::filter::JobListQuery;
 use riftmesh_api::keys::{ApiKey, KeyList};
+use riftmesh_api::restart::RestartOrder;
 use riftmesh_httpd::certificate_files::ChainValidity;
 
 /// The work done and the total work of each grant that has reported any.
@@ -124,6 +125,8 @@ pub enum Request {
     ApiCertificate,
     /// A question about files.
     Files(files::FileRequest),
+    /// Asks any voter to send `nonce` to `address`, so that a worker learns whether it can be dialled.
+    DialBack { address: SocketAddr, nonce: u64 },
 }
 
 impl Request {
@@ -137,7 +140,7 @@ impl Request {
 }
 
 /// The subject of a [`Request::Inspect`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Inspection {
     /// The node's metrics, in the Prometheus text format instead of JSON.
     Metrics,
@@ -147,6 +150,8 @@ pub enum Inspection {
     Diagnosis,
     /// The log of a running task from an offset on. The node waits a second for there to be something.
     TaskLog { job: JobId, from: u64 },
+    /// Its latest restart, after beginning the given one.
+    Restart(Option<RestartOrder>),
 }
 
 /// The [`Request`]s that can come with an API key. They are a type of their own so that decoding cannot recurse.
@@ -336,6 +341,8 @@ pub enum Response {
     ApiCertificate(Option<ChainValidity>),
     /// The answer to [`Request::Files`].
     Files(files::FileResponse),
+    /// The answer to [`Request::DialBack`].
+    DialledBack,
 }
 
 impl Vitals {
@@ -404,6 +411,11 @@ pub enum JoinReply {
     Rejected { reason: String },
     /// A temporary failure. Retry, possibly at another voter.
     RetryLater { reason: String },
+    /// The node was admitted as a voter.
+    Entrusted {
+        /// The cluster's credential, as `ClusterAuthority::to_pem` writes it.
+        credential: SecretText,
+    },
 }
 
 /// The location of a segment or of a model's weights.

@@ -1,4 +1,4 @@
-//! Answers requests about one node (metrics, log and diagnosis), and passes them to other nodes through the mesh.
+//! Answers requests about one node (metrics, log, diagnosis and restart), and passes them to other nodes through the mesh.
 //!
 //! This needs no leader, and reaches nodes behind NAT. Only voters may inspect another node.
 
@@ -35,6 +35,7 @@ use crate::metrics::node::NodeMetrics;
 use crate::protocol::call::EncodedCall;
 use crate::protocol::{Inspection, Request, Response};
 use crate::queries::to_response;
+use crate::restart::Restarts;
 use riftmesh_httpd::answer::{AnswerError, to_json};
 use riftmesh_httpd::metrics::exposition::Exposition;
 
@@ -44,6 +45,7 @@ const DEADLINE: Duration = Duration::from_secs(5);
 const CONCURRENCY: usize = 2;
 /// The number of log lines in a diagnosis.
 const DIAGNOSIS_LINES: u16 = 1_000;
+const BARRIER_WAIT: Duration = Duration::from_secs(1);
 const TASK_LOG_WAIT: Duration = Duration::from_secs(1);
 
 type Answer = Result<String, AnswerError>;
@@ -65,6 +67,7 @@ pub struct Inspector {
     link: SharedLink,
     pub mesh: SharedMesh,
     pub metrics: NodeMetrics,
+    pub(crate) restarts: Arc<Restarts>,
     /// The logs of the tasks that run here.
     pub task_logs: RunningLogs,
     /// Set when Raft has started.
@@ -80,6 +83,7 @@ impl Inspector {
         config: NodeConfig,
         workload_options: Vec<(&'static str, serde_json::Value)>,
         metrics: NodeMetrics,
+        restarts: Arc<Restarts>,
     ) -> Self {
         Self {
             config,
@@ -88,6 +92,7 @@ impl Inspector {
             link: Arc::clone(&metrics.link) as SharedLink,
             mesh: Arc::clone(&metrics.mesh),
             metrics,
+            restarts,
             task_logs: RunningLogs::default(),
             voter: OnceLock::new(),
             scrapes: Arc::new(Semaphore::new(CONCURRENCY)),
@@ -113,6 +118,19 @@ impl Inspector {
                 self.wrap(
                     part.map(|part| (String::from_utf8_lossy(&part.bytes).into_owned(), part.next)),
                 )
+            }
+            Inspection::Restart(order) => {
+                if let Some(order) = order {
+                    self.restarts
+                        .begin(order)
+                        .await
+                        .map_err(AnswerError::Refused)?;
+                }
+                let follows_log = match self.voter.get() {
+                    Some(voter) => voter.raft.linearizable(BARRIER_WAIT).await.is_ok(),
+                    None => false,
+                };
+                self.wrap(self.restarts.answer(follows_log))
             }
             Inspection::Logs { lines } => self.wrap(NodeLogs {
                 lines: recent_log::last(lines),
@@ -214,7 +232,7 @@ impl Inspector {
         }
         let json = self.wrap(NodeDiagnosis {
             state: DiagnosedState {
-                version: env!("CARGO_PKG_VERSION").to_owned(),
+                version: riftmesh_base::build::version().to_owned(),
                 date: rfc3339(wall_clock()),
                 raft: voter.map(|voter| voter.raft.status()),
                 mesh,
@@ -228,7 +246,7 @@ impl Inspector {
         Ok(redact(&json))
     }
 
-    fn wrap(&self, answer: impl Serialize) -> Answer {
+    pub(crate) fn wrap(&self, answer: impl Serialize) -> Answer {
         let name = &self.config.name;
         to_json(&Envelope::without_state(
             self.node,
@@ -259,6 +277,8 @@ fn options(config: &NodeConfig) -> serde_json::Value {
         "bootstrap_expect": config.bootstrap_expect,
         "credential": config.credential.as_ref().map(|path| path.to_string_lossy()),
         "join": config.join.as_ref().map(|_| REDACTED),
+        "found": config.found,
+        "accept_updates": config.accept_updates,
         "slots": config.slots,
         "kinds": config.kinds,
         "tasks": Vec::from_iter(config.tasks.tasks().keys()),

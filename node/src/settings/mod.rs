@@ -7,8 +7,8 @@ mod typed;
 
 use std::sync::{Arc, LazyLock};
 
-use riftmesh_statemachine::State;
-use riftmesh_statemachine::setting::SettingWrite;
+use riftmesh_statemachine::setting::{Expected, SettingWrite};
+use riftmesh_statemachine::{Body, State};
 use riftmesh_userio::spelling::nearest;
 
 pub(crate) use self::typed::{Declaration, Mebibytes, Setting, SettingValue, declare};
@@ -104,6 +104,17 @@ impl SettingSpec {
 /// True if a key is in one of the cluster's own families, which control other nodes, access or alerts.
 pub(crate) fn controls_the_cluster(key: &str) -> bool {
     OWN.iter().any(|spec| spec.is_in_family_of(key))
+}
+
+/// Returns the command that gives a setting of a new cluster its value.
+pub(crate) fn first_value(key: &str, value: &str) -> Body {
+    Body::WriteSetting(SettingWrite {
+        key: key.to_owned(),
+        value: Some(value.to_owned()),
+        expected: Expected::Absent,
+        author: "riftmesh".to_owned(),
+        guard: None,
+    })
 }
 
 /// The settings of a cluster and its workload.

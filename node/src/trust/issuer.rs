@@ -58,7 +58,7 @@ impl From<JoinFault> for NotIssued {
 }
 
 impl Issuer {
-    async fn admit(&self, request: &JoinRequest) -> Result<Certified, NotIssued> {
+    async fn admit(&self, request: &JoinRequest) -> Result<JoinReply, NotIssued> {
         if request.cluster != self.ring.present().cluster() {
             let reason = format!("this is cluster {}", self.ring.present().cluster());
             return Err(NotIssued::Rejected("wrong-cluster", reason));
@@ -73,8 +73,29 @@ impl Issuer {
             at,
         };
         self.judge(|state| state.check_join(&spend)).await?;
+        let is_voter = self
+            .raft
+            .read(|_, state| state.admits_voters(request.token));
+        let present = self.ring.present();
+        if is_voter && request.secret != present.voter_secret(request.token) {
+            let reason = "this voter's token was not made with the cluster's present credential; `riftmesh token create \
+                --role voter` makes a new one";
+            return Err(NotIssued::Rejected("refused", reason.to_owned()));
+        }
         self.commit(TrustVerb::SpendToken(spend)).await?;
-        self.certify(&key, request.node, Role::Worker, at)
+        if is_voter {
+            return Ok(JoinReply::Entrusted {
+                credential: present.to_pem().into(),
+            });
+        }
+        let Certified {
+            certificate,
+            authority,
+        } = self.certify(&key, request.node, Role::Worker, at)?;
+        Ok(JoinReply::Certified {
+            certificate,
+            authority,
+        })
     }
 
     /// Renews the certificate of a peer, which its current certificate has authenticated.
@@ -176,12 +197,9 @@ impl Issuer {
         };
         let (node, token) = (request.node, request.token);
         match self.admit(&request).await {
-            Ok(certified) => {
+            Ok(reply) => {
                 tracing::info!(%from, %node, %token, "admitted a node");
-                JoinReply::Certified {
-                    certificate: certified.certificate,
-                    authority: certified.authority,
-                }
+                reply
             }
             Err(NotIssued::Rejected(word, reason)) => {
                 self.refusals.note(word);

@@ -1,24 +1,18 @@
 //! Obtains a node's certificate at startup: issues it from the cluster credential, loads it from disk, or requests it
 //! with a join token.
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use bytes::Bytes;
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{BlobHash, NodeId, Role};
+use riftmesh_base::{BlobHash, ClusterId, NodeId, Role};
 use riftmesh_storage::DataDir;
-use riftmesh_transport::{
-    CallError, ClusterAuthority, CredentialError, JoinToken, NodeCredential, NodeKey, request_join,
-};
-use tokio::time::{Instant, sleep};
+use riftmesh_transport::{ClusterAuthority, CredentialError, JoinToken, NodeCredential, NodeKey};
 
+use super::join_call::ask;
 use super::ring::AuthorityRing;
 use crate::config::NodeConfig;
-use crate::config::hosts::{HostList, SHORT_TTL};
 use crate::protocol::{JoinReply, JoinRequest};
 
 /// The file in the data directory that holds the node's key until it is certified.
@@ -28,12 +22,8 @@ const CREDENTIAL_FILE: &str = "node.credential";
 /// The file in the data directory that holds the id of the token already used, so that it is not mistaken for a new
 /// one.
 const TOKEN_FILE: &str = "join.token";
-/// The timeout for a join request to one voter.
-const ASK_MAX: Duration = Duration::from_secs(12);
-/// The total timeout for joining. The node then exits, and its supervisor restarts it.
-const JOIN_MAX: Duration = Duration::from_secs(60);
-/// Time between two rounds over the seeds.
-const ROUND: Duration = Duration::from_secs(1);
+/// The file in the data directory that holds the cluster's credential, on a voter that founded or joined without one.
+pub const CLUSTER_CREDENTIAL_FILE: &str = "cluster.credential";
 
 /// The credentials with which a node authenticates.
 pub struct Identity {
@@ -54,10 +44,21 @@ pub async fn obtain(config: &NodeConfig, data: &mut DataDir) -> anyhow::Result<I
     if let Some(path) = &config.credential {
         return certify_itself(config.role, data, path, file);
     }
+    let own = data.path().join(CLUSTER_CREDENTIAL_FILE);
+    if config.role == Role::Voter {
+        match own.exists() {
+            true => check_same_cluster(
+                ClusterAuthority::read(&own)?.cluster(),
+                config.join.as_ref(),
+            )?,
+            false => first_credential(config, data).await?.write(&own)?,
+        }
+        remove_pending_key(data)?;
+        return certify_itself(Role::Voter, data, &own, file);
+    }
     ensure!(
-        config.role == Role::Worker,
-        "a voter needs the cluster's credential: copy the file from another voter's machine and give --credential; a join \
-         token admits only workers (--role worker)"
+        !own.exists(),
+        "this directory is a voter's: start it as before, or with --role voter"
     );
     let credential = match (saved(&file)?, &config.join) {
         (Saved::Valid(held), Some(token))
@@ -73,7 +74,7 @@ pub async fn obtain(config: &NodeConfig, data: &mut DataDir) -> anyhow::Result<I
             }
         }
         (Saved::Valid(credential), token) => {
-            check_same_cluster(&credential, token.as_ref())?;
+            check_same_cluster(credential.cluster(), token.as_ref())?;
             *credential
         }
         (Saved::Expired, None) => bail!(
@@ -97,6 +98,34 @@ pub async fn obtain(config: &NodeConfig, data: &mut DataDir) -> anyhow::Result<I
         authority: None,
         file,
     })
+}
+
+/// Makes the credential of a new cluster, or gets it for a voter's token.
+async fn first_credential(config: &NodeConfig, data: &DataDir) -> anyhow::Result<ClusterAuthority> {
+    let token = config
+        .join
+        .as_ref()
+        .filter(|token| token.role == Role::Voter);
+    ensure!(
+        token.is_some() || config.found.is_some(),
+        "a voter needs the cluster's credential: give --join with a token from `riftmesh token create --role voter`, or \
+         --credential with the file"
+    );
+    if let Some(cluster) = data.cluster() {
+        bail!(
+            "this directory is a node of cluster {cluster} already; start it as before, or use an empty directory"
+        );
+    }
+    let Some(token) = token else {
+        return Ok(ClusterAuthority::create(
+            ClusterId(rand::random()),
+            wall_clock(),
+        )?);
+    };
+    let (_, JoinReply::Entrusted { credential }) = spend(config, data, token).await? else {
+        bail!("the cluster knows this token as one for workers");
+    };
+    Ok(ClusterAuthority::from_pem(credential.as_str())?)
 }
 
 /// True if the token is for this cluster but pins an authority that the node does not trust, as happens after a
@@ -144,7 +173,8 @@ fn certify_itself(
 /// Fails if the certificate is missing or no longer valid.
 pub fn present(data: &mut DataDir, credential: Option<&Path>) -> anyhow::Result<NodeCredential> {
     let file = data.path().join(CREDENTIAL_FILE);
-    match credential {
+    let own = Some(data.path().join(CLUSTER_CREDENTIAL_FILE)).filter(|own| own.exists());
+    match credential.or(own.as_deref()) {
         Some(path) => Ok(certify_itself(Role::Worker, data, path, file)?.credential),
         None => NodeCredential::read(&file, wall_clock()).context("the certificate of the node"),
     }
@@ -178,28 +208,23 @@ fn saved(file: &std::path::Path) -> anyhow::Result<Saved> {
     }
 }
 
-fn check_same_cluster(
-    credential: &NodeCredential,
-    token: Option<&JoinToken>,
-) -> anyhow::Result<()> {
+fn check_same_cluster(cluster: ClusterId, token: Option<&JoinToken>) -> anyhow::Result<()> {
     let Some(token) = token else { return Ok(()) };
     ensure!(
-        token.cluster == credential.cluster(),
-        "this directory belongs to cluster {}, and the token to cluster {}; use an empty directory",
-        credential.cluster(),
+        token.cluster == cluster,
+        "this directory belongs to cluster {cluster}, and the token to cluster {}; use an empty directory",
         token.cluster
     );
     tracing::info!("this node has its certificate already; the join token is not used");
     Ok(())
 }
 
-/// Has the node's key certified with `token`, and stores the credential.
-async fn join(
+/// Spends one use of `token`. Returns the node's key, and the reply that admits it.
+async fn spend(
     config: &NodeConfig,
     data: &DataDir,
     token: &JoinToken,
-    file: &std::path::Path,
-) -> anyhow::Result<NodeCredential> {
+) -> anyhow::Result<(NodeKey, JoinReply)> {
     if let Some(own) = data.cluster() {
         ensure!(
             own == token.cluster,
@@ -212,7 +237,7 @@ async fn join(
         "the join token has expired; `riftmesh token create` on a voter makes a new one (or this machine's clock is wrong)"
     );
     let pending = data.path().join(KEY_FILE);
-    let key = pending_key(&pending, file)?;
+    let key = pending_key(&pending, &data.path().join(CREDENTIAL_FILE))?;
     let request = JoinRequest {
         cluster: token.cluster,
         token: token.id,
@@ -221,19 +246,44 @@ async fn join(
         request: key.request()?,
     };
     tracing::info!(node = %data.node(), cluster = %token.cluster, token = %token.id, "asking to join the cluster");
-    let (certificate, authority) = ask(&config.seeds, token, &request).await?;
+    Ok((key, ask(&config.seeds, token, &request).await?))
+}
+
+/// Has the node's key certified with `token`, and stores the credential.
+async fn join(
+    config: &NodeConfig,
+    data: &DataDir,
+    token: &JoinToken,
+    file: &Path,
+) -> anyhow::Result<NodeCredential> {
+    let (
+        key,
+        JoinReply::Certified {
+            certificate,
+            authority,
+        },
+    ) = spend(config, data, token).await?
+    else {
+        bail!("the cluster knows this token as one for voters");
+    };
     let credential = accept(&key, &certificate, &authority, token, data.node())?;
     credential.write(file)?;
     let used = data.path().join(TOKEN_FILE);
     std::fs::write(&used, token.id.to_string())
         .with_context(|| format!("cannot write {}", used.display()))?;
+    remove_pending_key(data)?;
+    let lasts = credential.expires().since(wall_clock());
+    tracing::info!(node = %data.node(), %lasts, "joined the cluster");
+    Ok(credential)
+}
+
+fn remove_pending_key(data: &DataDir) -> anyhow::Result<()> {
+    let pending = data.path().join(KEY_FILE);
     if pending.exists() {
         std::fs::remove_file(&pending)
             .with_context(|| format!("cannot remove {}", pending.display()))?;
     }
-    let lasts = credential.expires().since(wall_clock());
-    tracing::info!(node = %data.node(), %lasts, "joined the cluster");
-    Ok(credential)
+    Ok(())
 }
 
 /// Returns the key to certify: the old certificate's, a pending key, or a new one. A new key is stored before it is
@@ -270,101 +320,4 @@ fn accept(
         facts.role
     );
     Ok(credential)
-}
-
-/// The outcome of a join request to one seed.
-enum JoinOutcome {
-    Certified(Vec<u8>, Vec<u8>),
-    Rejected(String),
-    Retry(String),
-}
-
-async fn ask(
-    seeds: &HostList,
-    token: &JoinToken,
-    request: &JoinRequest,
-) -> anyhow::Result<(Vec<u8>, Vec<u8>)> {
-    let end = Instant::now() + JOIN_MAX;
-    let bytes = Bytes::from(request.to_bytes());
-    let mut logged = String::new();
-    loop {
-        let addresses = seeds.fresh(SHORT_TTL).await;
-        let missing = seeds.missing().into_iter();
-        let mut reasons: Vec<_> = missing.map(|reason| format!("  {reason}")).collect();
-        let (is_complete, mut untrusted) = (reasons.is_empty(), 0);
-        for seed in &addresses {
-            let answer = request_join(
-                *seed,
-                token.cluster,
-                token.authority,
-                bytes.clone(),
-                ASK_MAX,
-            )
-            .await;
-            untrusted += usize::from(matches!(answer, Err(CallError::Untrusted { .. })));
-            match join_outcome(*seed, answer) {
-                JoinOutcome::Certified(certificate, authority) => {
-                    return Ok((certificate, authority));
-                }
-                JoinOutcome::Rejected(reason) => {
-                    bail!("{seed} refuses to admit this node: {reason}")
-                }
-                JoinOutcome::Retry(reason) => reasons.push(format!("  {reason}")),
-            }
-        }
-        let reasons = reasons.join("\n");
-        if is_complete && untrusted == addresses.len() {
-            bail!(
-                "no seed belongs to the token's cluster {}:\n{reasons}",
-                token.cluster
-            );
-        }
-        if Instant::now() + ROUND >= end {
-            bail!("no voter admitted this node within {JOIN_MAX:?}:\n{reasons}");
-        }
-        if logged != reasons {
-            tracing::warn!("not admitted yet:\n{reasons}");
-            logged = reasons;
-        }
-        sleep(ROUND).await;
-    }
-}
-
-fn join_outcome(seed: SocketAddr, answer: Result<Bytes, CallError>) -> JoinOutcome {
-    let check = format!(
-        "check that a voter runs there, and that no firewall blocks UDP port {}",
-        seed.port()
-    );
-    let bytes = match answer {
-        Ok(bytes) => bytes,
-        // Whether the request arrived does not matter, because repeating it is safe.
-        Err(CallError::Unknown(_)) => {
-            return JoinOutcome::Retry(format!("{seed} does not answer; {check}"));
-        }
-        Err(error @ CallError::Unreachable { .. }) => {
-            return JoinOutcome::Retry(format!("{error}; {check}"));
-        }
-        Err(error) => return JoinOutcome::Retry(error.to_string()),
-    };
-    match riftmesh_base::decode(&bytes) {
-        Ok(JoinReply::Certified {
-            certificate,
-            authority,
-        }) => JoinOutcome::Certified(certificate, authority),
-        Ok(JoinReply::Rejected { reason }) => JoinOutcome::Rejected(reason),
-        Ok(JoinReply::RetryLater { reason }) => JoinOutcome::Retry(reason),
-        Err(error) => JoinOutcome::Retry(format!("a malformed answer: {error}")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_silent_seed_points_to_the_firewall() {
-        let silence = Err(CallError::Unknown("no answer".to_owned()));
-        let outcome = join_outcome(([127, 0, 0, 1], 7_701).into(), silence);
-        assert!(matches!(outcome, JoinOutcome::Retry(reason) if reason.ends_with("UDP port 7701")));
-    }
 }

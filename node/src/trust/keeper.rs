@@ -164,6 +164,11 @@ impl CertificateKeeper {
         Arc::clone(&self.refusals)
     }
 
+    /// Returns the DER certificates of the authorities that this node trusts.
+    pub async fn authorities(&self) -> Vec<Vec<u8>> {
+        self.credential.lock().await.authorities()
+    }
+
     /// Subscribes to the expiry times of the current certificate and its authority.
     pub fn expires(&self) -> watch::Receiver<Expiries> {
         self.expires.subscribe()

@@ -2,6 +2,7 @@
 
 mod issuer;
 mod join;
+mod join_call;
 mod keeper;
 mod key_source;
 mod permits;
@@ -22,3 +23,10 @@ pub(crate) use ring::AuthorityRing;
 pub use rotation::authority_state;
 pub(crate) use rotation::{poll_authorities, watch_authorities};
 pub(crate) use watch::{poll_revocations, watch_revocations};
+
+/// The files of a data directory that may hold the cluster's present credential.
+pub const CREDENTIAL_FILES: [&str; 3] = [
+    ring::PRESENT_FILE,
+    ring::NEXT_FILE,
+    join::CLUSTER_CREDENTIAL_FILE,
+];

@@ -40,6 +40,7 @@ pub fn permit(
         | Request::Query(_)
         | Request::JobPage(_)
         | Request::Introduce
+        | Request::DialBack { .. }
         | Request::Level
         | Request::Vitals
         | Request::ApiCertificate

@@ -5,7 +5,6 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::rotation::RotationVerb;
-use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use riftmesh_statemachine::submission::NewTask;
 use riftmesh_statemachine::task::{TaskVerb, Uploader};
 use riftmesh_statemachine::terms::{JobRequest, KeyScope};
@@ -13,7 +12,7 @@ use riftmesh_statemachine::trust::TrustVerb;
 use riftmesh_statemachine::trust::keys::KeyRecord;
 
 use crate::protocol::KeyedRequest;
-use crate::settings::{Mebibytes, Setting, declare};
+use crate::settings::{Mebibytes, Setting, declare, first_value};
 
 declare! {
     /// Lets workers that joined with a token give orders without a key, as they could in the first release. A new
@@ -56,13 +55,7 @@ pub fn keys_are_strict(state: &State) -> bool {
 
 /// Returns the command with which a new cluster takes the right to give orders from its workers.
 pub fn founding_setting() -> Body {
-    Body::WriteSetting(SettingWrite {
-        key: MAY_ORDER.key.to_owned(),
-        value: Some("false".to_owned()),
-        expected: Expected::Absent,
-        author: "riftmesh".to_owned(),
-        guard: None,
-    })
+    first_value(MAY_ORDER.key, "false")
 }
 
 /// Returns the job and fencing token of a worker's report.

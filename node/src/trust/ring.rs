@@ -9,9 +9,9 @@ use riftmesh_base::{BlobHash, ClusterId};
 use riftmesh_transport::{ClusterAuthority, CredentialError};
 
 /// The file in the data directory that holds the current authority after a rotation. Before that, `--credential` does.
-const PRESENT_FILE: &str = "authority.credential";
+pub const PRESENT_FILE: &str = "authority.credential";
 /// The file in the data directory that holds the next authority during a rotation.
-const NEXT_FILE: &str = "authority.next";
+pub const NEXT_FILE: &str = "authority.next";
 
 /// The file in the data directory that records the fingerprint of the `--credential` file that a rotation made
 /// obsolete.

@@ -9,13 +9,13 @@ use riftmesh_raft::{
     AutopilotPolicy, AutopilotReport, AutopilotStep, MemberOrder, MemberProgress, Presence,
     RaftNode, RaftRole, RaftStatus, SilenceTimers, VoterFact, next_step,
 };
-use riftmesh_statemachine::State;
 use riftmesh_statemachine::roster::Role;
+use riftmesh_statemachine::{Body, State};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::gossip::{MeshMember, MeshState, SharedMesh};
-use crate::settings::{Setting, SettingValue, declare};
+use crate::settings::{Setting, SettingValue, declare, first_value};
 
 /// The interval between checks.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -32,6 +32,11 @@ declare! {
     const REPLACE_AFTER: Setting<Millis> = Setting::new("autopilot.replace-after", Millis::from_secs(300));
     /// The time after which a voter that is gone is removed without a replacement, from groups of more than three.
     const REMOVE_AFTER: Setting<Millis> = Setting::new("autopilot.remove-after", Millis::from_secs(72 * 3_600));
+}
+
+/// Returns the command with which a lone founder asks for two more voters.
+pub fn grow_to_three() -> Body {
+    first_value(VOTERS.key, "3")
 }
 
 /// A target number of voters. It is limited, because each additional voter slows commits.

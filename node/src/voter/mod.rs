@@ -383,6 +383,9 @@ impl LocalService for VoterService {
                 },
                 // `VitalsService` answers these before they get here.
                 Request::Vitals | Request::ApiCertificate => self.not_leader(),
+                Request::DialBack { address, nonce } => {
+                    crate::dial_back::answer(address, nonce).await
+                }
                 Request::Introduce => Response::Introduction((self.introduction)()),
                 Request::Level => Response::Level {
                     node: self.raft.node(),

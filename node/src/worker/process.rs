@@ -39,10 +39,9 @@ pub struct JobProgram {
 }
 
 impl JobProgram {
-    /// Returns the running binary. `/proc/self/exe` still works after the file is deleted or replaced, so an in-place
-    /// upgrade does not start jobs with another build.
+    /// Returns the running binary.
     pub fn own() -> Self {
-        Self::new("/proc/self/exe", ["job", "exec"])
+        Self::new(crate::executable::running(), ["job", "exec"])
     }
 
     /// Returns another program, which must speak the protocol of `job exec`.

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::Context;
+use riftmesh_base::build::name_and_version;
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 use riftmesh_learning::net::checkpoint::Checkpoint;
 use riftmesh_learning::net::transfer::transfer;
@@ -14,7 +15,6 @@ use riftmesh_statemachine::job::{JobKind, ModelRecord};
 use riftmesh_statemachine::{Body, State};
 
 use super::round::{LoopInput, RoundInput};
-use crate::runner::run::REVISION;
 use riftmesh_node::blobs::BlobAccess;
 
 /// A champion is transferred only if it has this many times the training steps of every network of the receiver. The
@@ -129,7 +129,7 @@ impl DueTransfer {
         let adapting = tokio::task::spawn_blocking(move || {
             let read = |hash| store.read_whole(hash).map_err(anyhow::Error::msg);
             let parent = Checkpoint::from_bytes(&read(&source.manifest)?, &read(&source.hash)?)?;
-            let child = transfer(&parent, to, REVISION)?;
+            let child = transfer(&parent, to, &name_and_version())?;
             anyhow::Ok((child.manifest_bytes(), child.weights_bytes()))
         });
         let (manifest, weights) = adapting.await?.context("adapting the network")?;

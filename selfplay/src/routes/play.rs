@@ -242,7 +242,7 @@ impl ServeChild {
         // The node's environment may hold a join token or a key, which the child must not use.
         let log_settings = std::env::vars_os()
             .filter(|(name, _)| name.to_string_lossy().starts_with("RIFTMESH_LOG"));
-        let mut process = Command::new("/proc/self/exe")
+        let mut process = Command::new(riftmesh_node::executable::running())
             .arg0("riftmesh")
             .args(["serve", "champion", "--node-child", "--json", "--threads=1"])
             .args(["--listen=127.0.0.1:0", "--addr", &node.to_string()])

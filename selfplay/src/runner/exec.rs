@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context;
+use riftmesh_base::build::uses_linux;
 use riftmesh_learning::net::device::keep_kernels_in;
 use riftmesh_node::job::fault::MachineFault;
 use riftmesh_node::job::wire::{Addressed, ChildLine, SAVE_LINE, Saved};
@@ -71,7 +72,9 @@ pub fn run(warm: Option<&WarmSettings>) -> bool {
 /// Fails if the priority cannot be set.
 pub fn lower_priority() -> std::io::Result<()> {
     rustix::process::nice(NICE)?;
-    if let Err(error) = raise_oom_score() {
+    if uses_linux()
+        && let Err(error) = raise_oom_score()
+    {
         run::print_warning(&format!("cannot write {OOM_SCORE_FILE}: {error}"));
     }
     Ok(())
@@ -92,7 +95,10 @@ fn ignore_stop_signals() -> std::io::Result<()> {
 /// Handles events. Returns the runner's last line, or `None` if the node is gone.
 fn serve(warm: Option<&WarmSettings>, node: ToNode) -> anyhow::Result<Option<ChildLine>> {
     // In addition to watching stdin, have the kernel kill this process when its parent thread exits.
-    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
+    #[cfg(target_os = "linux")]
+    if uses_linux() {
+        rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
+    }
     lower_priority()?;
     ignore_stop_signals()?;
     let (sender, events) = sync_channel(EVENTS_MAX);

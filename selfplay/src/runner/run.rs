@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use riftmesh_base::build::name_and_version;
 use riftmesh_base::{BlobHash, Seed};
 use riftmesh_learning::games::selfplay::{SelfPlaySettings, opening_temperature};
 use riftmesh_learning::gpu::{DeviceFault, fault_of};
@@ -33,8 +34,6 @@ pub const CONCURRENT: usize = 32;
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval between heartbeats when there is no progress to report.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
-/// The program name and version recorded in model manifests.
-pub const REVISION: &str = concat!("riftmesh ", env!("CARGO_PKG_VERSION"));
 
 /// The error of a failed job.
 #[derive(Debug)]
@@ -327,7 +326,7 @@ impl JobContext<'_> {
             self.configuration,
             shape,
             run_seed.derive("untrained", draw),
-            REVISION,
+            &name_and_version(),
         )
     }
 

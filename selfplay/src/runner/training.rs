@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use riftmesh_base::BlobHash;
+use riftmesh_base::build::name_and_version;
 use riftmesh_learning::net::checkpoint::{Checkpoint, optimizer_from_bytes, write_atomically};
 use riftmesh_learning::net::evaluator::dims_of;
 use riftmesh_learning::net::weights::Layout;
@@ -15,7 +16,7 @@ use riftmesh_learning::train::{TrainError, TrainJob, TrainSettings, train_resuma
 
 use super::assignment::JobOutput;
 use super::run::{
-    JobContext, JobError, JobOutcome, Progress, REVISION, RemainingWork, ResumePoint, permanent,
+    JobContext, JobError, JobOutcome, Progress, RemainingWork, ResumePoint, permanent,
     print_warning,
 };
 use super::save::Saver;
@@ -86,7 +87,7 @@ impl JobContext<'_> {
             optimizer,
             seed: self.assignment.seed,
             settings: self.tuning.settings(order),
-            revision: REVISION.to_owned(),
+            revision: name_and_version(),
         };
         let pause = self.paused_training(&job);
         let mut earlier = pause.as_ref().map_or(0, TrainResumeState::steps);

@@ -8,6 +8,7 @@ use riftmesh_api::client::{Asker, CA_VARIABLE, KEY_VARIABLE, TrustRoots};
 use riftmesh_api::keys::{ApiKey, KEY_PREFIX};
 use riftmesh_userio::path::parse_path;
 
+use super::logins::{Login, Logins};
 use super::normalize::unless_empty;
 use super::remote::CommandPatience;
 use super::secret::{SecretOrFile, SecretParser};
@@ -28,9 +29,25 @@ pub struct AccessArgs {
 }
 
 impl AccessArgs {
-    /// Returns a client for these addresses.
+    /// Returns these options as a login to save.
+    pub fn login(&self, addresses: Vec<String>) -> Login {
+        Login {
+            addresses,
+            key: self.api_key.as_ref().map(ApiKey::to_text),
+            authority: self.ca.as_ref().map(TrustRoots::to_pem),
+        }
+    }
+
+    /// Returns a client for these addresses. Their saved login fills in for absent options.
     pub fn asker(&self, addresses: &[String]) -> Asker {
         let mut asker = Asker::new(addresses).with_patience(Some(self.patience.0.clone()));
+        // The parser of `--addr` has reported a damaged file, unless the addresses were typed.
+        let login = Logins::saved()
+            .ok()
+            .and_then(|logins| logins.covering(addresses));
+        asker = login
+            .and_then(|login| login.apply(asker.clone()).ok())
+            .unwrap_or(asker);
         if let Some(key) = &self.api_key {
             asker = asker.with_key(key.clone());
         }

@@ -8,8 +8,29 @@ use clap::parser::ValueSource;
 use clap::{Arg, Command, Error};
 use riftmesh_api::client::parse_addresses;
 
+use super::logins::{LOCAL, Logins};
+
 /// The default addresses: those of `riftmesh up`, and of a node that was started by hand.
 pub const LOCAL_NODES: &str = "127.0.0.1:7700,127.0.0.1:7701,127.0.0.1:7702,127.0.0.1:7703";
+
+/// Replaces `@NAME` by the addresses of that login, and nothing by those of the current one.
+fn expand(typed: Option<&str>) -> anyhow::Result<String> {
+    let name = match typed.map(|typed| typed.strip_prefix('@').ok_or(typed)) {
+        Some(Err(addresses)) => return Ok(addresses.to_owned()),
+        Some(Ok(name)) => name,
+        None => Logins::saved()?.current.as_deref().unwrap_or(LOCAL),
+    };
+    Ok(match name {
+        LOCAL => LOCAL_NODES.to_owned(),
+        _ => Logins::saved()?.named(name)?.addresses.join(","),
+    })
+}
+
+/// True if a command without `--addr` asks the nodes of this machine.
+pub fn asks_this_machine() -> bool {
+    std::env::var_os("RIFTMESH_ADDR").is_none()
+        && expand(None).is_ok_and(|asked| asked == LOCAL_NODES)
+}
 
 /// Parses a list of addresses, so that an invalid address is a usage error rather than an unreachable cluster.
 #[derive(Debug, Clone, Copy)]
@@ -36,12 +57,15 @@ impl TypedValueParser for AddressParser {
     ) -> Result<String, Error> {
         let text = value.to_string_lossy();
         let name = match source {
-            // An empty variable counts as unset.
-            ValueSource::EnvVariable if text.trim().is_empty() => return Ok(LOCAL_NODES.to_owned()),
             ValueSource::EnvVariable => "RIFTMESH_ADDR",
             _ => "--addr",
         };
-        match parse_addresses(&text) {
+        // An empty variable counts as unset.
+        let is_unset = source == ValueSource::DefaultValue
+            || (source == ValueSource::EnvVariable && text.trim().is_empty());
+        let text =
+            expand(Some(text.trim()).filter(|_| !is_unset)).map_err(|error| error.to_string());
+        match text.and_then(|text| parse_addresses(&text)) {
             Ok(addresses) => Ok(addresses.join(",")),
             Err(wrong) => {
                 let text = format!("{name}: {wrong}");
@@ -62,7 +86,11 @@ mod tests {
             let read = AddressParser.parse_ref_(&command, None, OsStr::new(text), source);
             read.map_err(|error| error.to_string())
         };
-        let usual = Ok(LOCAL_NODES.to_owned());
+        assert_eq!(
+            read("@local", ValueSource::CommandLine).unwrap(),
+            LOCAL_NODES
+        );
+        let usual = read(LOCAL_NODES, ValueSource::DefaultValue);
         assert_eq!(read("", ValueSource::EnvVariable), usual);
         assert_eq!(read(" \n", ValueSource::EnvVariable), usual);
         let typed = read("", ValueSource::CommandLine).unwrap_err();

@@ -1,5 +1,7 @@
 //! Filters and formats the members of the mesh.
 
+use std::collections::BTreeMap;
+
 use clap::{Args, ValueEnum};
 use riftmesh_api::answers::{Envelope, MemberAnswer, ReportAnswer};
 use riftmesh_api::client::{AskError, Asker};
@@ -28,6 +30,16 @@ pub struct MemberFilter {
     /// Only nodes that are draining (getting no new jobs)
     #[arg(long)]
     draining: bool,
+}
+
+/// Counts the members that are up by their version.
+pub fn builds(members: &[MemberAnswer]) -> BTreeMap<&str, usize> {
+    let mut counts = BTreeMap::new();
+    let up = members.iter().filter(|member| member.state == "up");
+    for version in up.filter_map(|member| member.version.as_deref()) {
+        *counts.entry(version).or_default() += 1;
+    }
+    counts
 }
 
 impl MemberFilter {

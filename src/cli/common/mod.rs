@@ -2,9 +2,12 @@
 
 pub mod access;
 pub mod address;
+pub mod cluster_name;
+pub mod credential;
 pub mod dates;
 pub mod files;
 pub mod journal;
+pub mod logins;
 pub mod members;
 pub mod model_files;
 pub mod model_set;

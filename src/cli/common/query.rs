@@ -15,7 +15,7 @@ use crate::output::{Colour, json, paint, print_freshness, print_line};
 /// Options shared by all commands that contact a node.
 #[derive(Debug, Clone, Args)]
 pub struct AskArgs {
-    /// HTTP addresses of nodes, tried in order; any node can answer
+    /// HTTP addresses of nodes, tried in order, or @NAME of a login; the current login replaces the default
     #[arg(long, env = "RIFTMESH_ADDR", hide_env_values = true)]
     #[arg(value_parser = AddressParser, default_value = LOCAL_NODES)]
     pub addr: Vec<String>,

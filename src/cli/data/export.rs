@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use riftmesh_base::ConfigurationName;
+use riftmesh_base::build::name_and_version;
 use riftmesh_learning::export::{ExportProgress, ExportSummary, export};
 use riftmesh_learning::games::replay::GameDefect;
 use riftmesh_rules::Configuration;
-use riftmesh_selfplay::runner::run::REVISION;
 
 use super::inspect::print_rejected;
 use crate::cli::Exit;
@@ -68,7 +68,14 @@ fn export_with_progress(
         bar.set_length(done.rows_planned);
         bar.set_position(done.rows);
     };
-    let summary = export(segments, configuration, out, REVISION, &mut progress, &stop);
+    let summary = export(
+        segments,
+        configuration,
+        out,
+        &name_and_version(),
+        &mut progress,
+        &stop,
+    );
     bar.finish_and_clear();
     Ok(summary?)
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::{Args, ValueEnum};
 use riftmesh_base::ConfigurationName;
+use riftmesh_base::build::name_and_version;
 use riftmesh_base::duration::parse_duration_or_zero;
 use riftmesh_learning::NetShape;
 use riftmesh_learning::measure::{NetBenchmark, SelfPlayRate, TrainingRate, matrix_product};
@@ -17,7 +18,6 @@ use riftmesh_learning::net::load::EvaluatorStats;
 use riftmesh_node::hardware;
 use riftmesh_rules::Configuration;
 use riftmesh_search::parse_budget;
-use riftmesh_selfplay::runner::run::REVISION;
 use riftmesh_userio::output::{Replace, check_output, write_file};
 use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
@@ -98,7 +98,7 @@ pub struct MeasureArgs {
 /// The output of `measure`.
 #[derive(Debug, Serialize)]
 struct Measured {
-    program: &'static str,
+    program: String,
     device: String,
     /// The device's model name, if its driver reports it.
     model: Option<String>,
@@ -224,7 +224,7 @@ impl Bench {
 
     fn measure(&self) -> anyhow::Result<Measured> {
         let mut measured = Measured {
-            program: REVISION,
+            program: name_and_version(),
             device: self.backend.to_string(),
             model: self.report().map(|device| device.model),
             threads: None,

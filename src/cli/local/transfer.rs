@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::Args;
+use riftmesh_base::build::name_and_version;
 use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_learning::net::transfer::transfer;
 use riftmesh_rules::Configuration;
-use riftmesh_selfplay::runner::run::REVISION;
 use riftmesh_userio::output::Replace;
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
@@ -59,7 +59,7 @@ struct Transferred {
 pub fn run(args: &TransferArgs) -> anyhow::Result<Exit> {
     let parent = ModelFiles::find(&args.model, None)?.read()?;
     let configuration = Configuration::try_from(&args.configuration)?;
-    let child = transfer(&parent, configuration, REVISION)?;
+    let child = transfer(&parent, configuration, &name_and_version())?;
     check_free(&args.out, args.replace)?;
     let context = || format!("cannot make {}", args.out.display());
     std::fs::create_dir_all(&args.out).with_context(context)?;

@@ -195,7 +195,7 @@ impl Options {
             .0
             .get_arguments()
             .filter(|option| !option.is_hide_set());
-        visible.filter(|option| option.get_id() != CONFIG)
+        visible.filter(|option| ![CONFIG, "check"].contains(&option.get_id().as_str()))
     }
 
     fn unknown(&self, key: &str) -> String {

@@ -7,14 +7,22 @@ use riftmesh_learning::net::device::GpuKind;
 use riftmesh_learning::{Backend, DeviceChoice};
 
 const SIMULATED: &str = "simulated";
+const NONE: &str = "none";
+
+/// True if this build can use a GPU of this machine.
+pub fn has_gpu() -> bool {
+    GpuKind::REAL
+        .iter()
+        .any(|kind| kind.hardware_devices() > Some(0))
+}
 
 /// Parses one value of `--gpu`.
 pub fn parse_gpu(text: &str) -> Result<String, String> {
     match (text, text.parse()) {
-        ("all" | "all:bf16" | SIMULATED, _) => Ok(text.to_owned()),
+        ("all" | "all:bf16" | SIMULATED | NONE, _) => Ok(text.to_owned()),
         (_, Ok(device @ DeviceChoice::Gpu(_))) => Ok(device.to_string()),
         (_, Ok(DeviceChoice::Auto | DeviceChoice::Cpu) | Err(_)) => Err(
-            "expected cuda:<number> or all, each with an optional :bf16, or wgpu:<number> or simulated; without --gpu \
+            "expected cuda:<number> or all, each with an optional :bf16, or wgpu:<number> or simulated; with none \
              jobs run on the CPU"
                 .to_owned(),
         ),
@@ -38,7 +46,7 @@ fn all_of(kinds: &[GpuKind], installed: impl Fn(GpuKind) -> Option<usize>) -> (G
 /// Gives every device a name of its own. `all` stands for the `installed` CUDA devices, or else those of wgpu.
 fn expand(given: &[String], installed: impl Fn(GpuKind) -> Option<usize>) -> Vec<String> {
     let mut names = Vec::new();
-    for name in given {
+    for name in given.iter().filter(|name| *name != NONE) {
         match name.strip_prefix("all") {
             Some(precision) => {
                 let (kind, count) = match precision {

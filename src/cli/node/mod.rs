@@ -19,7 +19,8 @@ use clap::Subcommand;
 use self::drain::{DRAIN_EXAMPLES, DrainArgs};
 use self::list::ListArgs;
 use self::retire::RetireArgs;
-use self::run::{RUN_EXAMPLES, RunArgs};
+use self::run::RUN_EXAMPLES;
+pub use self::run::{RunArgs, is_founded};
 use self::target::NamedNode;
 use crate::cli::Exit;
 

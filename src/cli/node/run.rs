@@ -2,17 +2,18 @@
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, value_parser};
+use riftmesh_api::client::Asker;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::{HostAddress, Millis, Role, Seed};
 use riftmesh_node::config::{JOIN_VARIABLE, NodeConfig};
+use riftmesh_node::restart::Handover;
+use riftmesh_node::trust::CREDENTIAL_FILES;
 use riftmesh_node::{JOBS_PER_GPU, NodeEnd};
 use riftmesh_selfplay::planner::settings::Preset;
 use riftmesh_selfplay::planner::start::{StartOptions, WeightedConfigurations};
@@ -22,31 +23,31 @@ use riftmesh_statemachine::bounds::{LABELS_MAX, SLOTS_MAX};
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_storage::LogKind;
 use riftmesh_tasks::settings::TaskOffers;
+use riftmesh_transport::{ClusterAuthority, JoinToken};
 use riftmesh_userio::size::parse_mebibytes;
 
 use super::api_args::ApiArgs;
 use super::file_args::FileArgs;
-use super::gpus::{find_devices, parse_gpu};
+use super::gpus::{find_devices, has_gpu, parse_gpu};
 use super::run_values::{
     LogEngineArg, parse_label, parse_name, parse_silence, parse_tolerance, parse_zone, read_token,
 };
 use crate::cli::Exit;
+use crate::cli::common::cluster_name::parse_cluster_name;
 use crate::cli::common::normalize::unless_empty;
 use crate::cli::common::secret::{SecretOrFile, SecretParser};
 use crate::cli::common::values::{RoleArg, check_job_folder};
 use crate::cli::job::KindArg;
+use crate::cli::token::invite;
 
 pub const RUN_EXAMPLES: &str = "\
-Three machines, by hand:
-  riftmesh cluster create --out cluster.credential     once; copy the file to each machine
-  riftmesh node run --dir data --name a --credential cluster.credential --listen 10.0.0.1:7700 \\
-      --seeds 10.0.0.1:7700,10.0.0.2:7700,10.0.0.3:7700 --bootstrap-expect 3 --slots 4
-and the same on the other two with their own --name and --listen.
-A worker, which never sees the credential:
-  riftmesh token create                                on a voter; prints a token
-  riftmesh node run --join TOKEN --seeds 10.0.0.1:7700,10.0.0.2:7700,10.0.0.3:7700
-Once it has joined, start it with the same command without --join. Behind NAT, add --dial-out.
-Seeds may be host names, which are resolved again until a node responds: --seeds node-a,node-b,node-c, or one name for all.
+A cluster, with one line on each machine:
+  riftmesh node run --found lab     the first; it prints the line for the others
+  riftmesh node run --join TOKEN    a voter or a worker, as the token says
+The same line starts the node again. `riftmesh service install` takes it too.
+Three voters at once, with copies of the file from `riftmesh cluster create`:
+  riftmesh node run --credential cluster.credential --bootstrap-expect 3 \\
+      --seeds node-a,node-b,node-c
 Your own programs on one machine, from the [task.NAME] tables of a file:
   riftmesh node run --alone --config node.toml
 With options from a file, and one overridden:
@@ -78,7 +79,7 @@ pub struct RunArgs {
     #[arg(long, value_delimiter = ',')]
     advertise: Vec<HostAddress>,
     /// Make outgoing connections only, for a machine behind NAT or a firewall; other nodes reach it through a relay.
-    /// Workers only
+    /// Workers only. Default: if the voters cannot dial it at its start, and there is no --advertise
     #[arg(long, conflicts_with = "advertise")]
     dial_out: bool,
     /// Time a machine may be unresponsive before its node is declared down and its jobs are requeued, 6s to 30s. Use
@@ -98,13 +99,17 @@ pub struct RunArgs {
     health: Option<SocketAddr>,
     #[command(flatten)]
     api: ApiArgs,
-    /// Role of the node. Default: voter with --credential, worker without
+    /// Role of the node. Default: voter with --found or --credential, else what the token says
     #[arg(long, value_enum)]
     role: Option<RoleArg>,
     /// Nodes to contact at startup, by host name or address, the same list on every node: `node-a:7700,10.0.0.2`. The
-    /// default port is 7700, and a name may resolve to several nodes
-    #[arg(long, value_delimiter = ',', required_unless_present_any = ["config", "alone"])]
+    /// default port is 7700, and a name may resolve to several nodes. Default: the voters that the token names
+    #[arg(long, value_delimiter = ',', required_unless_present_any = ["config", "alone", "found", "join"])]
     seeds: Vec<HostAddress>,
+    /// Found a cluster with this name, unless --dir has one. It grows to three voters when two more have joined
+    #[arg(long, value_name = "NAME", value_parser = parse_cluster_name)]
+    #[arg(conflicts_with_all = ["seeds", "bootstrap_expect", "credential", "join", "role", "alone"])]
+    found: Option<String>,
     /// Be a whole cluster of one node, which runs tasks and learns nothing. It keeps its own credential in --dir
     #[arg(long, conflicts_with_all = ["seeds", "bootstrap_expect", "credential", "join", "role", "configuration"])]
     alone: bool,
@@ -114,7 +119,7 @@ pub struct RunArgs {
     /// Credential file from `riftmesh cluster create`; only for trusted machines, mainly voters
     #[arg(long, conflicts_with = "join")]
     credential: Option<PathBuf>,
-    /// Join token from `riftmesh token create`, or @FILE to read it from a file; needed until the node has joined
+    /// Join token from `riftmesh token create`, or @FILE to read it from a file; it is used only once
     #[arg(long, env = unless_empty(JOIN_VARIABLE), hide_env_values = true)]
     #[arg(value_parser = SecretParser("--join"))]
     join: Option<SecretOrFile>,
@@ -129,7 +134,8 @@ pub struct RunArgs {
     #[arg(long)]
     tasks_on_voter: bool,
     /// GPUs to spread jobs over: `all`, `cuda:0`, `cuda:0,cuda:1` or `wgpu:0`; append `:bf16` for mixed precision with
-    /// CUDA. `simulated` is treated like a GPU but computes on the CPU. Default: jobs run on the CPU
+    /// CUDA. `simulated` is treated like a GPU but computes on the CPU. Default: `all` on a worker with --join, if this
+    /// build finds any; else `none`
     #[arg(long, visible_alias = "cuda", value_delimiter = ',', value_parser = parse_gpu)]
     gpu: Vec<String>,
     /// Memory per GPU that a job may ask for, in MiB or such as `20GiB`; 0 asks NVIDIA's driver for that of the
@@ -172,6 +178,16 @@ pub struct RunArgs {
     /// Random seed of the training run
     #[arg(long, default_value_t = 1)]
     seed: u64,
+    /// Run the binaries that `riftmesh rollout --binary` sends. The holder of the cluster's credential can then run any
+    /// code as this node's user
+    #[arg(long)]
+    accept_updates: bool,
+    /// Check the options and their files, and start nothing
+    #[arg(long)]
+    check: bool,
+    /// Run no job, and exit with code 6 on reaching a quorum, or else when stdin closes (used by `rollout`)
+    #[arg(long, hide = true)]
+    trial: bool,
     /// Exit when stdin closes (used by `up`)
     #[arg(long, hide = true)]
     lifeline: bool,
@@ -185,31 +201,42 @@ impl RunArgs {
     }
 
     /// Replaces `--alone` by the options that it stands for.
-    fn found_alone(&mut self) -> anyhow::Result<()> {
-        let credential = self.dir.join("cluster.credential");
-        if !credential.exists() {
-            std::fs::create_dir_all(&self.dir)
-                .with_context(|| format!("cannot make {}", self.dir.display()))?;
-            riftmesh_node::make_credential(&credential)?;
-        }
+    fn found_alone(&mut self) {
         let own = SocketAddr::from((Ipv4Addr::LOCALHOST, self.http.port()));
-        self.seeds = vec![self.listen.get_or_insert(HostAddress::Ip(own)).clone()];
-        (self.credential, self.bootstrap_expect) = (Some(credential), Some(1));
+        self.listen.get_or_insert(HostAddress::Ip(own));
+        self.found = Some("alone".to_owned());
         self.slots.get_or_insert_with(cores);
         self.configuration.clear();
-        self.dir.push("node");
-        Ok(())
     }
 
-    pub(super) fn check(mut self) -> anyhow::Result<(NodeConfig, Selfplay)> {
-        if self.alone {
-            self.found_alone()?;
-        }
-        let no_seeds = self.no_seeds();
-        let role = match (self.role, &self.credential) {
-            (Some(RoleArg::Voter), _) | (None, Some(_)) => Role::Voter,
-            (Some(RoleArg::Worker), _) | (None, None) => Role::Worker,
+    fn role(&self, token: Option<&JoinToken>) -> anyhow::Result<Role> {
+        let role = match self.role {
+            Some(RoleArg::Voter) => Role::Voter,
+            Some(RoleArg::Worker) => Role::Worker,
+            None if self.found.is_some() || self.credential.is_some() => Role::Voter,
+            None => token.map_or(Role::Worker, |token| token.role),
         };
+        anyhow::ensure!(
+            role == Role::Voter || token.is_none_or(|token| token.role == Role::Worker),
+            "--role worker: this token is for voters; `riftmesh token create` makes one for workers"
+        );
+        Ok(role)
+    }
+
+    /// Checks how the options go together.
+    pub fn check(mut self) -> anyhow::Result<(NodeConfig, Selfplay)> {
+        if self.alone {
+            self.found_alone();
+        }
+        let join = self.join.as_ref().map(read_token).transpose()?;
+        if let Some(token) = join.as_ref().filter(|_| self.seeds.is_empty()) {
+            self.seeds.clone_from(&token.seeds);
+        }
+        anyhow::ensure!(
+            !self.seeds.is_empty() || self.found.is_some(),
+            self.no_seeds()
+        );
+        let role = self.role(join.as_ref())?;
         let name = match self.name {
             Some(name) => name,
             None => {
@@ -219,16 +246,14 @@ impl RunArgs {
                 named.context("the name of this machine cannot be the node's: give --name")?
             }
         };
-        anyhow::ensure!(!self.seeds.is_empty(), no_seeds);
         anyhow::ensure!(
             self.http_open || self.http.ip().to_canonical().is_loopback(),
             "--http {} can be reached by other machines, and has no authentication: use --api for them, or add \
              --http-open if a firewall or a proxy guards it",
             self.http
         );
-        let join = self.join.as_ref().map(read_token).transpose()?;
         anyhow::ensure!(
-            role == Role::Voter || self.bootstrap_expect.is_none(),
+            (role == Role::Voter && join.is_none()) || self.bootstrap_expect.is_none(),
             "--bootstrap-expect is for voters: give --credential too; a worker joins the cluster that its seeds form"
         );
         anyhow::ensure!(
@@ -274,6 +299,7 @@ impl RunArgs {
             role,
             seeds: self.seeds.into_iter().collect(),
             bootstrap_expect: self.bootstrap_expect,
+            found: self.found,
             credential: self.credential,
             join,
             slots,
@@ -289,6 +315,8 @@ impl RunArgs {
             files: self.files.check()?,
             stop_grace: self.stop_grace.into(),
             leave_when_idle: self.leave_when_idle.map(Millis::from),
+            accept_updates: self.accept_updates,
+            is_trial: self.trial,
         };
         Ok((config, Selfplay { start: learning }))
     }
@@ -321,12 +349,33 @@ fn offered_tasks(
 
 /// Runs `node run`.
 pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
-    let lifeline = args.lifeline;
+    let (lifeline, only_checks, is_alone) = (args.lifeline || args.trial, args.check, args.alone);
     let has_default_slots = args.slots.is_none();
     let (file, tasks_on_voter) = (args.config.clone(), args.tasks_on_voter || args.alone);
     let (mut config, workload) = args.check()?;
     if let Some(file) = file {
         config.tasks = offered_tasks(&file, &config, tasks_on_voter)?;
+    }
+    if only_checks {
+        config
+            .credential
+            .as_deref()
+            .map(ClusterAuthority::read)
+            .transpose()
+            .context("--credential")?;
+        return Ok(Exit::Ok);
+    }
+    let handover = Handover::of_this_process()?;
+    if !handover.clone().choose_build(&config)? {
+        return Ok(Exit::Ok);
+    }
+    if config.gpus.is_empty()
+        && config.join.is_some()
+        && config.slots > 0
+        && config.role == Role::Worker
+        && has_gpu()
+    {
+        config.gpus.push("all".to_owned());
     }
     config.gpus = find_devices(&config.gpus)?;
     if has_default_slots && config.slots > 0 {
@@ -335,183 +384,34 @@ pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
             .slots
             .max(gpus.saturating_mul(JOBS_PER_GPU).min(SLOTS_MAX));
     }
-    // Found now, because the path of a binary that has been replaced is no longer reported.
-    let program = std::env::current_exe();
+    if config.found.is_some() && !is_alone && !is_founded(&config.dir) {
+        invite_in_background(&config)?;
+    }
     match riftmesh_node::run(config, Arc::new(workload), lifeline)? {
         NodeEnd::Asked => Ok(Exit::Ok),
         NodeEnd::Idle => Ok(Exit::Idle),
         // After a failed write only a new process can know what the disk holds.
-        NodeEnd::DiskFull => {
-            let mut arguments = std::env::args_os();
-            let error = Command::new(program?)
-                .arg0(arguments.next().unwrap_or_default())
-                .args(arguments)
-                .exec();
-            Err(error).context("the disk is full, and the node cannot start itself again")
-        }
+        NodeEnd::DiskFull => Err(handover.start_again().context("the disk is full")),
+        NodeEnd::Restart(next) => Err(next.start_again()),
+        NodeEnd::Proven => Ok(Exit::Proven),
     }
+}
+
+/// True if a data directory has a cluster's credential.
+pub fn is_founded(dir: &Path) -> bool {
+    CREDENTIAL_FILES.iter().any(|name| dir.join(name).exists())
+}
+
+fn invite_in_background(config: &NodeConfig) -> anyhow::Result<()> {
+    let (asker, dir) = (Asker::new(&[config.http.to_string()]), config.dir.clone());
+    std::thread::Builder::new().spawn(move || {
+        if let Err(error) = invite(&asker, &dir, "riftmesh node run") {
+            tracing::warn!("cannot make the first tokens; use `riftmesh token create`: {error:#}");
+        }
+    })?;
+    Ok(())
 }
 
 #[cfg(test)]
-mod tests {
-    use clap::Parser;
-    use riftmesh_node::config::reach::NodeAddresses;
-
-    use super::*;
-    use crate::cli::node::NodeCommand;
-    use crate::cli::{Cli, Command};
-
-    fn run(options: &str) -> anyhow::Result<NodeConfig> {
-        let line = format!("riftmesh node run --name n --seeds 127.0.0.1:7700 {options}");
-        match Cli::try_parse_from(line.split_whitespace())?.command {
-            Command::Node(NodeCommand::Run(args)) => Ok(args.check()?.0),
-            other => panic!("{other:?}"),
-        }
-    }
-
-    /// The HTTP API has no authentication, so exposing it requires `--http-open`.
-    #[test]
-    fn non_loopback_http_requires_http_open() {
-        for own in [
-            "127.0.0.1:80",
-            "127.9.9.9:80",
-            "[::1]:80",
-            "[::ffff:127.0.0.1]:80",
-        ] {
-            run(&format!("--http {own}")).unwrap();
-        }
-        for open in [
-            "0.0.0.0:80",
-            "10.0.0.1:80",
-            "[::]:80",
-            "[::ffff:10.0.0.1]:80",
-        ] {
-            let error = run(&format!("--http {open}")).unwrap_err().to_string();
-            assert!(error.contains("--http-open"), "{error}");
-            run(&format!("--http {open} --http-open")).unwrap();
-        }
-    }
-
-    /// The tolerance is bounded so that the timeouts derived from it stay valid.
-    #[test]
-    fn pause_tolerance_is_bounded() {
-        let default = run("").unwrap().pause_tolerance;
-        assert_eq!(default, Millis::from_secs(16));
-        let longer = run("--pause-tolerance 30s").unwrap().pause_tolerance;
-        assert_eq!(longer, Millis::from_secs(30));
-        for wrong in ["5s", "31s", "1h", "long"] {
-            assert!(run(&format!("--pause-tolerance {wrong}")).is_err());
-        }
-    }
-
-    /// Otherwise the node would claim jobs that it cannot run.
-    #[cfg(not(feature = "cuda"))]
-    #[test]
-    fn a_node_without_its_device_does_not_start() {
-        let refused = |options: &str| {
-            let config = run(options);
-            let found = config.and_then(|config| find_devices(&config.gpus));
-            format!("{:#}", found.unwrap_err())
-        };
-        let missing = refused("--cuda cuda:0,cuda:1");
-        assert!(
-            missing.starts_with("--gpu: cuda:0 was asked for, but"),
-            "{missing}"
-        );
-        assert!(missing.contains("--features cuda"), "{missing}");
-        for wrong in ["gpu", "cpu", "auto", "cuda:x"] {
-            let message = refused(&format!("--cuda {wrong}"));
-            assert!(message.contains("expected cuda:<number>"), "{message}");
-        }
-        assert!(find_devices(&[]).is_ok());
-    }
-
-    fn reach(options: &str) -> anyhow::Result<NodeAddresses> {
-        let config = run(options)?;
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
-        runtime.block_on(NodeAddresses::find(&config))
-    }
-
-    /// A node advertises its `--listen` and `--advertise` addresses, but never a wildcard address.
-    #[test]
-    fn advertised_addresses_follow_the_options() {
-        let cases = [
-            ("--listen 10.0.0.1:7700", "10.0.0.1:7700", &[][..]),
-            (
-                "--listen 10.0.0.1:7700 --advertise 203.0.113.7:7,[fd00::1]:7 --advertise 10.0.0.1:7700",
-                "10.0.0.1:7700",
-                &["203.0.113.7:7", "[fd00::1]:7"],
-            ),
-            (
-                "--listen 0.0.0.0:7700 --advertise 10.0.0.1:1,203.0.113.7:2",
-                "10.0.0.1:1",
-                &["203.0.113.7:2"],
-            ),
-            ("--listen 0.0.0.0:7701", "127.0.0.1:7701", &[]),
-            ("--listen localhost:7702", "127.0.0.1:7702", &[]),
-            (
-                "--listen 0.0.0.0 --advertise 10.0.0.1",
-                "10.0.0.1:7700",
-                &[],
-            ),
-            ("", "127.0.0.1:7700", &[]),
-        ];
-        for (options, address, advertised) in cases {
-            let reach = reach(options).unwrap();
-            assert_eq!(reach.address.to_string(), address, "{options}");
-            let further = reach.advertised.iter().map(ToString::to_string);
-            assert_eq!(Vec::from_iter(further), advertised, "{options}");
-        }
-        let refused = [
-            ("--listen 10.0.0.1:0", "10.0.0.1:0 cannot be advertised"),
-            (
-                "--advertise 0.0.0.0:7700",
-                "0.0.0.0:7700 cannot be advertised",
-            ),
-            (
-                "--listen 10.0.0.1:7 --advertise 10.0.0.2:7,10.0.0.3:7,10.0.0.4:7,10.0.0.5:7",
-                "--advertise takes 3 addresses at most",
-            ),
-            ("--dial-out --advertise 10.0.0.1:7", "cannot be used with"),
-        ];
-        for (options, reason) in refused {
-            let error = format!("{:#}", reach(options).unwrap_err());
-            assert!(error.contains(reason), "{options}: {error}");
-        }
-    }
-
-    /// With these values a node would appear up while its sessions are refused, or its name would break tables.
-    #[test]
-    fn invalid_labels_names_and_slots_are_refused() {
-        let refused = |option: &str, value: &str| {
-            let line = ["riftmesh", "node", "run", "--seeds", "a", option, value];
-            match Cli::try_parse_from(line).map(|cli| cli.command) {
-                Err(error) => error.to_string(),
-                Ok(Command::Node(NodeCommand::Run(args))) => args.check().unwrap_err().to_string(),
-                Ok(other) => panic!("{other:?}"),
-            }
-        };
-        let many: Vec<_> = (0..=LABELS_MAX).map(|n| format!("l{n}")).collect();
-        let cases = [
-            (
-                "--label",
-                "big memory",
-                "ASCII without spaces, such as `big-memory`",
-            ),
-            ("--label", "grün", "such as `big-memory`"),
-            ("--label", &"x".repeat(65), "at most 64"),
-            ("--label", &many.join(","), "17 labels"),
-            ("--name", "two\nlines", "such as `gpu-1`"),
-            ("--name", "\x1b[31mred", "such as `gpu-1`"),
-            ("--name", "  ", "such as `gpu-1`"),
-            ("--slots", "1025", "1025 is not in 0..=1024"),
-        ];
-        for (option, value, reason) in cases {
-            let message = refused(option, value);
-            assert!(message.contains(reason), "{option} {value:?}: {message}");
-        }
-        assert_eq!(parse_name(" 計算機 一号"), Ok("計算機 一号".to_owned()));
-    }
-}
+#[path = "run_tests.rs"]
+mod tests;

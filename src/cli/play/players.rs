@@ -3,6 +3,7 @@
 use anyhow::Context;
 use rand::Rng;
 use riftmesh_base::Seed;
+use riftmesh_base::build::name_and_version;
 use riftmesh_learning::NetShape;
 use riftmesh_learning::games::decision::Decision;
 use riftmesh_learning::matches::engine::{Play, Turn, without_noise};
@@ -11,7 +12,6 @@ use riftmesh_learning::net::evaluator::NetEvaluator;
 use riftmesh_learning::train::untrained;
 use riftmesh_rules::{Action, Configuration, Position};
 use riftmesh_search::{Search, heuristic_action, random_action, run};
-use riftmesh_selfplay::runner::run::REVISION;
 
 use crate::cli::common::model_files::ModelFiles;
 use crate::cli::common::player::{PlayerArg, PlayerIdentity};
@@ -56,7 +56,7 @@ impl Opponent {
                 engine.new_game(configuration, seed)?;
                 return Ok(Self::External(engine));
             }
-            PlayerIdentity::Untrained => untrained(configuration, shape, seed, REVISION),
+            PlayerIdentity::Untrained => untrained(configuration, shape, seed, &name_and_version()),
             PlayerIdentity::Model(path) => ModelFiles::find(path, None)?.read()?,
         };
         let backend = Backend::resolve(device)?.self_test()?;

@@ -4,33 +4,63 @@ use std::io::{IsTerminal, stderr, stdout};
 use std::time::Duration;
 
 use anyhow::ensure;
-use clap::ValueEnum;
-use riftmesh_api::answers::{CertificateAnswer, QuorumAnswer};
+use clap::Args;
+use riftmesh_api::answers::{CertificateAnswer, MemberAnswer, QuorumAnswer};
+use riftmesh_api::client::Asker;
 use riftmesh_api::orders::Order;
+use riftmesh_base::duration::parse_duration;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{JoinTokenId, Millis, Role};
+use riftmesh_base::{HostAddress, JoinTokenId, Millis, Role};
 use riftmesh_statemachine::trust::NewToken;
 use riftmesh_transport::{JoinToken, TokenSecret};
 use serde::Serialize;
 
 use crate::cli::Exit;
-use crate::cli::common::order::{report_failure, send_order};
+use crate::cli::common::credential::CredentialArgs;
+use crate::cli::common::order::order_client;
 use crate::cli::common::query::AskArgs;
-use crate::output::{eprint_line, json, print_line};
+use crate::cli::common::values::RoleArg;
+use crate::output::{count, eprint_line, json, print_line};
 
-pub const CREATE_EXAMPLE: &str = "\
+/// Nine voters with four addresses each.
+const SEEDS_MAX: usize = 36;
+
+/// Options of `token create`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
 Examples:
-  riftmesh token create                                for one machine, within the hour
+  riftmesh token create                      for one worker, within the hour
   riftmesh token create --uses 8 --expires 24h --json
-It prints the token, and on stderr the command for the machine that is to join:
-  riftmesh node run --join TOKEN --seeds 10.0.0.1:7700,10.0.0.2:7700,10.0.0.3:7700
-A token on a command line is visible to every user of that machine: --join @FILE reads it from a file.";
+  sudo riftmesh token create --role voter    needs the cluster's credential
+It prints the token, and on stderr the command for the machine that is to join.
+Every user of a machine sees command lines: --join @FILE reads a token's file.")]
+pub struct CreateTokenArgs {
+    #[command(flatten)]
+    terms: TokenTerms,
+    /// Addresses for the token to carry, such as a host name of all voters. Default: those that the voters advertise
+    #[arg(long, value_delimiter = ',')]
+    seeds: Vec<HostAddress>,
+    /// Carry no addresses, so that a worker of version 0.1.0 can read the token
+    #[arg(long, conflicts_with = "seeds")]
+    no_seeds: bool,
+    #[command(flatten)]
+    ask: AskArgs,
+}
 
-/// Roles a token can give.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum TokenRole {
-    /// Runs jobs. A voter needs the cluster's credential instead
-    Worker,
+/// Whom a token admits.
+#[derive(Debug, Args)]
+pub(super) struct TokenTerms {
+    /// Role of the nodes that join with the token. A voter is handed the cluster's credential
+    #[arg(long, value_enum, default_value_t = RoleArg::Worker)]
+    pub role: RoleArg,
+    /// Number of nodes that may join with the token
+    #[arg(long, default_value_t = 1)]
+    pub uses: u32,
+    /// Time until the token expires, such as 30m or 24h
+    #[arg(long = "expires", value_parser = parse_duration, default_value = "1h")]
+    pub life: Duration,
+    #[command(flatten)]
+    pub credential: CredentialArgs,
 }
 
 /// The output of `token create --json`.
@@ -41,76 +71,117 @@ struct Created<'a> {
     role: Role,
     uses: u32,
     expires: Millis,
-    /// The voters' addresses, for `--seeds`.
+    /// The voters' addresses.
     seeds: &'a [String],
+    /// The command that joins.
+    command: String,
 }
 
-/// Creates a token. The secret is generated here and only written to stdout or the terminal; the cluster receives its
-/// hash.
-pub fn run(uses: u32, life: Duration, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let known = match ask.asker().get::<CertificateAnswer>("/v1/certificate") {
-        Ok(envelope) => envelope.answer,
-        Err(error) => return Ok(report_failure(&error)),
-    };
-    ensure!(
-        known.role == Role::Voter,
-        "the node that answers is a worker; a voter makes tokens (--addr names another node)"
-    );
-    let seeds: Vec<_> = match ask.asker().get::<QuorumAnswer>("/v1/quorum") {
-        Ok(envelope) => envelope
-            .answer
-            .voters
-            .into_iter()
-            .map(|voter| voter.address)
-            .collect(),
-        Err(error) => return Ok(report_failure(&error)),
-    };
-    let at = wall_clock();
-    let token = JoinToken {
-        cluster: known.cluster,
-        id: JoinTokenId(rand::random()),
-        secret: TokenSecret::generate(),
-        role: Role::Worker,
-        expires: at + Millis::from(life),
-        uses,
-        authority: known.authority,
-    };
-    let new = NewToken {
-        id: token.id,
-        secret: token.secret.hash(),
-        role: token.role,
-        uses,
-        expires: token.expires,
-        at,
-    };
-    if let Err(error) = send_order(ask, Order::CreateToken(new)) {
-        return Ok(report_failure(&error));
-    }
-    let text = token.to_text();
-    if ask.json {
-        json(&Created {
-            id: token.id,
-            token: &text,
-            role: token.role,
+impl TokenTerms {
+    /// Creates a token. Its secret is made here, and the cluster receives only the hash.
+    pub fn create(&self, asker: &Asker) -> anyhow::Result<JoinToken> {
+        let known = asker.get::<CertificateAnswer>("/v1/certificate")?.answer;
+        ensure!(
+            known.role == Role::Voter,
+            "the node that answers is a worker; a voter makes tokens (--addr names another node)"
+        );
+        let (id, at, uses) = (JoinTokenId(rand::random()), wall_clock(), self.uses);
+        let (role, secret) = match self.role {
+            RoleArg::Worker => (Role::Worker, TokenSecret::generate()),
+            RoleArg::Voter => (
+                Role::Voter,
+                self.credential.read(known.authority)?.voter_secret(id),
+            ),
+        };
+        let (seeds, expires) = (voter_addresses(asker)?, at + Millis::from(self.life));
+        let order = Order::CreateToken(NewToken {
+            id,
+            secret: secret.hash(),
+            role,
             uses,
-            expires: token.expires,
-            seeds: &seeds,
-        })?;
-    } else {
-        print_line(&text);
-        eprint_line(&format!(
-            "token {} admits {uses} {}, for {}; keep it secret",
-            token.id,
-            if uses == 1 { "worker" } else { "workers" },
-            Millis::from(life)
-        ));
-        // Anything but a terminal may be a log.
-        let is_private = stdout().is_terminal() && stderr().is_terminal();
-        eprint_line(&format!(
-            "on a machine that reaches these addresses by UDP, run:\n  riftmesh node run --join {} --seeds {}",
-            if is_private { text.as_str() } else { "TOKEN" },
-            seeds.join(",")
-        ));
+            expires,
+            at,
+        });
+        asker.order(asker.new_id(&order), &order)?;
+        Ok(JoinToken {
+            cluster: known.cluster,
+            id,
+            secret,
+            role,
+            expires,
+            uses,
+            authority: known.authority,
+            seeds,
+        })
     }
+}
+
+fn voter_addresses(asker: &Asker) -> anyhow::Result<Vec<HostAddress>> {
+    let voters = asker.get::<QuorumAnswer>("/v1/quorum")?.answer.voters;
+    let members = asker.get::<Vec<MemberAnswer>>("/v1/members")?.answer;
+    let mut addresses = Vec::new();
+    for voter in &voters {
+        let further = members
+            .iter()
+            .filter(|it| it.node == voter.node)
+            .flat_map(|it| &it.advertised);
+        for address in [&voter.address].into_iter().chain(further) {
+            addresses.push(address.parse()?);
+        }
+    }
+    Ok(addresses)
+}
+
+/// Runs `token create`.
+pub fn run(args: &CreateTokenArgs) -> anyhow::Result<Exit> {
+    ensure!(
+        args.seeds.len() <= SEEDS_MAX,
+        "--seeds: a token carries at most {SEEDS_MAX}"
+    );
+    let mut token = args.terms.create(&order_client(&args.ask))?;
+    if !args.seeds.is_empty() {
+        token.seeds.clone_from(&args.seeds);
+    }
+    let seeds: Vec<_> = token.seeds.iter().map(ToString::to_string).collect();
+    let mut options = String::new();
+    if args.no_seeds {
+        token.seeds.clear();
+        options = format!(" --seeds {}", seeds.join(","));
+    }
+    let command = |token: &str| format!("riftmesh node run --join {token}{options}");
+    let (
+        text,
+        JoinToken {
+            id,
+            role,
+            uses,
+            expires,
+            ..
+        },
+    ) = (token.to_text(), token);
+    if args.ask.json {
+        json(&Created {
+            id,
+            token: &text,
+            role,
+            uses,
+            expires,
+            seeds: &seeds,
+            command: command(&text),
+        })?;
+        return Ok(Exit::Ok);
+    }
+    print_line(&text);
+    // Anything but a terminal may be a log.
+    let is_private = stdout().is_terminal() && stderr().is_terminal();
+    eprint_line(&format!(
+        "token {id} admits {}, for {}; keep it secret\n\
+         on a machine that reaches {} by UDP, run:\n  {}\n\
+         or the same with `sudo riftmesh service install`, to make it a service",
+        count(uses as usize, &role.to_string()),
+        Millis::from(args.terms.life),
+        seeds.join(", "),
+        command(if is_private { &text } else { "TOKEN" }),
+    ));
     Ok(Exit::Ok)
 }

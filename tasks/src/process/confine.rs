@@ -16,8 +16,8 @@ use super::Launch;
 /// The first version that controls truncation. Later ones add rights that GPUs need anyway.
 const FILES_ABI: ABI = ABI::V3;
 
-/// Says what a program can do to its node on this system, if there is anything.
-pub fn unenforced() -> Option<&'static str> {
+/// Says what this kernel cannot prevent.
+pub(super) fn unenforced() -> Option<&'static str> {
     let required = || Ruleset::default().set_compatibility(CompatLevel::HardRequirement);
     let files = required().handle_access(AccessFs::from_all(FILES_ABI));
     if files.and_then(Ruleset::create).is_err() {

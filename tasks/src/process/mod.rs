@@ -4,6 +4,7 @@
 //! The node and the reaper share three streams. The reaper's stdout carries orders and reports. Its stdin becomes the
 //! program's descriptor 3, and its stderr the program's stdout and stderr.
 
+#[cfg(target_os = "linux")]
 mod confine;
 pub mod reaper;
 mod slot;
@@ -14,9 +15,19 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::confine::unenforced;
 pub use self::slot::{ProgramEnd, ProgramEvent, ProgramSlot};
 pub use self::workspace::Workspace;
+
+/// Says what a program can do to its node on this system, if there is anything.
+pub fn unenforced() -> Option<&'static str> {
+    #[cfg(target_os = "linux")]
+    if riftmesh_base::build::uses_linux() {
+        return confine::unenforced();
+    }
+    Some(
+        "reach the node's key and its port without keys, and outlive its job by calling setsid; only Linux prevents that",
+    )
+}
 
 /// A program, and what it may not touch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,22 +6,22 @@ use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
+use riftmesh_base::build::uses_linux;
 use rustix::process::{
-    Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, kill_process_group,
-    set_child_subreaper, setsid, test_kill_process_group, wait,
+    Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, kill_process_group, setsid,
+    test_kill_process_group, wait,
 };
+use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::confine::confine;
 use super::{Launch, Order, Report, Workspace, line};
 
 /// The reaper's name among the processes. `pkill -9 riftmesh` must leave it to clean up.
 pub const NAME: &CStr = c"task-reaper";
-/// The places of two fields in a process's `stat`, counted from the one after its name.
+/// The place of the parent in a process's `stat`, counted from the field after its name.
 const PARENT: usize = 1;
-const SESSION: usize = 3;
 /// The descriptor on which a program finds its channel.
 const CHANNEL: i32 = 3;
 
@@ -32,14 +32,17 @@ const CHANNEL: i32 = 3;
 pub fn run() -> io::Result<()> {
     // Ctrl-C is for the node alone, and the session marks the program's processes if this one is killed.
     setsid()?;
-    rustix::thread::set_name(NAME)?;
+    #[cfg(target_os = "linux")]
+    if uses_linux() {
+        rustix::thread::set_name(NAME)?;
+        rustix::process::set_child_subreaper(Some(getpid()))?;
+    }
     // Descriptors that the node has inherited must not reach the program.
     for inherited in CHANNEL..1_024 {
         nix::unistd::close(inherited).ok();
     }
     let channel = rustix::io::dup(io::stdin())?;
     debug_assert_eq!(channel.as_raw_fd(), CHANNEL);
-    set_child_subreaper(Some(getpid()))?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
         .build()?;
@@ -63,7 +66,12 @@ async fn serve() -> io::Result<()> {
         return Ok(());
     };
     let launch: Launch = serde_json::from_str(&launch)?;
-    let confined = confine(&launch).map_err(|error| format!("cannot confine the program: {error}"));
+    let confined: Result<(), String> = match uses_linux() {
+        #[cfg(target_os = "linux")]
+        true => super::confine::confine(&launch)
+            .map_err(|error| format!("cannot confine the program: {error}")),
+        _ => Ok(()),
+    };
     let mut program: Option<Program> = None;
     loop {
         let report = tokio::select! {
@@ -163,9 +171,22 @@ fn reap(program: &mut Option<Program>) -> Option<Report> {
     program.end
 }
 
-/// Kills what a reaper has left behind by its own death, except processes that have called `setsid`.
+/// Kills what a reaper has started, except processes that have called `setsid`. The reaper may be dead.
 pub(super) fn kill_session(reaper: Pid) {
-    processes_with(SESSION, reaper).for_each(kill_with_group);
+    let Ok(mut system) = System::new() else {
+        return;
+    };
+    let ids_only = ProcessRefreshKind::nothing().without_tasks();
+    system.refresh_processes_specifics(ProcessesToUpdate::All, true, ids_only);
+    let pid = |id: sysinfo::Pid| Pid::from_raw(id.as_u32().cast_signed());
+    let members = system
+        .processes()
+        .values()
+        .filter(|process| process.session_id().and_then(pid) == Some(reaper));
+    let members = members.filter_map(|process| pid(process.pid()));
+    members
+        .filter(|process| *process != reaper)
+        .for_each(kill_with_group);
 }
 
 fn kill_with_group(process: Pid) {
@@ -173,25 +194,28 @@ fn kill_with_group(process: Pid) {
     kill_process(process, Signal::KILL).ok();
 }
 
-/// Kills the children until none is left. Each orphan becomes a child in its turn.
+/// Kills the children until none is left. On Linux each orphan becomes a child in its turn.
 fn kill_descendants() {
+    if !uses_linux() {
+        return kill_session(getpid());
+    }
     while let Ok(ended) = wait(WaitOptions::NOHANG) {
         if ended.is_none() {
-            processes_with(PARENT, getpid()).for_each(kill_with_group);
+            children().for_each(kill_with_group);
             wait(WaitOptions::empty()).ok();
         }
     }
 }
 
-fn processes_with(field: usize, value: Pid) -> impl Iterator<Item = Pid> {
-    let value = value.as_raw_nonzero().to_string();
+fn children() -> impl Iterator<Item = Pid> {
+    let own = getpid().as_raw_nonzero().to_string();
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(move |entry| {
         let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
         let stat = std::fs::read(entry.path().join("stat")).ok()?;
         // The fields follow the name, which may contain anything.
         let stat = String::from_utf8_lossy(&stat);
-        let found = stat.rsplit_once(')')?.1.split_whitespace().nth(field)?;
-        (found == value).then_some(pid)
+        let found = stat.rsplit_once(')')?.1.split_whitespace().nth(PARENT)?;
+        (found == own).then_some(pid)
     })
 }

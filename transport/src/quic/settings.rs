@@ -279,8 +279,16 @@ pub(super) fn socket(address: SocketAddr) -> io::Result<UdpSocket> {
         Type::DGRAM,
         Some(Protocol::UDP),
     )?;
-    socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES)?;
-    socket.set_send_buffer_size(SOCKET_BUFFER_BYTES)?;
+    // Linux cuts a size down to its limit, but macOS refuses it.
+    for bytes in (0..8).map(|halvings| SOCKET_BUFFER_BYTES >> halvings) {
+        if socket
+            .set_recv_buffer_size(bytes)
+            .and(socket.set_send_buffer_size(bytes))
+            .is_ok()
+        {
+            break;
+        }
+    }
     if address.is_ipv6() && address.ip().is_unspecified() {
         // Make `[::]` dual-stack regardless of the system default.
         socket.set_only_v6(false)?;

@@ -49,7 +49,11 @@ impl Udp {
     /// Wraps `socket` and records closed ports in `ports`.
     pub(super) fn new(socket: std::net::UdpSocket, ports: Arc<ClosedPorts>) -> io::Result<Self> {
         let state = UdpSocketState::new((&socket).into())?;
-        errors::enable(&socket)?;
+        // Elsewhere a closed port is as silent as a lost machine, and timeouts find both.
+        #[cfg(target_os = "linux")]
+        if riftmesh_base::build::uses_linux() {
+            errors::enable(&socket)?;
+        }
         let socket = Arc::new(UdpSocket::from_std(socket)?);
         let listening = tokio::spawn(listen(Arc::clone(&socket), Arc::clone(&ports)));
         Ok(Self {
@@ -193,7 +197,16 @@ impl UdpPoller for WritePoller {
     }
 }
 
+/// Other systems have no error queue.
+#[cfg(not(target_os = "linux"))]
+mod errors {
+    pub(super) fn refused<S>(_socket: &S) -> Vec<std::net::SocketAddr> {
+        Vec::new()
+    }
+}
+
 /// Access to the kernel's socket error queue (`MSG_ERRQUEUE`).
+#[cfg(target_os = "linux")]
 mod errors {
     use std::io::IoSliceMut;
     use std::net::{SocketAddr, UdpSocket};

@@ -29,6 +29,7 @@ const CRATES: &[Layers] = &[
     Layers {
         source: "node/src/",
         order: &[
+            "executable",
             "logging",
             "tasks",
             "settings",
@@ -39,9 +40,11 @@ const CRATES: &[Layers] = &[
             "disk",
             "config",
             "protocol",
+            "dial_back",
             "client",
             "blobs",
             "trust",
+            "restart",
             "bootstrap",
             "sessions",
             "leader",

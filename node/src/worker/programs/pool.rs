@@ -72,7 +72,7 @@ impl SlotPool {
                 return Ok(slot);
             }
         }
-        let mut reaper = Command::new("/proc/self/exe");
+        let mut reaper = Command::new(crate::executable::running());
         reaper
             .arg0(&*reaper::NAME.to_string_lossy())
             .args(["job", "reap"]);

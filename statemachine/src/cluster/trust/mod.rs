@@ -64,7 +64,7 @@ pub struct NewToken {
     pub id: JoinTokenId,
     /// The hash of the token's secret. The secret itself is never replicated.
     pub secret: BlobHash,
-    /// The role of admitted nodes. It must be worker, because voters need the certificate authority's key.
+    /// The role of admitted nodes. Below level 9 it must be worker.
     pub role: Role,
     /// The number of nodes that the token admits, from 1 to `TOKEN_USES_MAX`.
     pub uses: u32,

@@ -215,7 +215,7 @@ impl State {
     }
 
     fn create_token(&mut self, context: &mut ApplyContext, new: &NewToken) -> Result<Reply, Cause> {
-        check_token(new)?;
+        check_token(new, self.level())?;
         if let Some(known) = self.trust.tokens.get(&new.id) {
             if known.new == *new {
                 return Ok(Reply::Done);
@@ -274,22 +274,34 @@ impl State {
             return Err(JoinFault::NodeTaken);
         }
         let again = token.spent.get(&spend.node) == Some(&spend.key);
+        // A voter leaves no certificate on record, so only the token knows whose key its id has.
+        let is_known = has_key.is_some() || (!again && token.spent.contains_key(&spend.node));
+        if token.new.role == Role::Voter && is_known {
+            return Err(JoinFault::NodeTaken);
+        }
         if !again && token.used() >= u64::from(token.new.uses) {
             return Err(JoinFault::TokenUsedUp);
         }
         Ok(())
     }
 
+    /// True if there is such a token, and it is one for voters.
+    pub fn admits_voters(&self, token: JoinTokenId) -> bool {
+        self.trust
+            .tokens
+            .get(&token)
+            .is_some_and(|token| token.new.role == Role::Voter)
+    }
+
     fn spend_token(&mut self, context: &mut ApplyContext, spend: &Spend) -> Result<Reply, Cause> {
         self.check_join(spend).map_err(Cause::NotWelcome)?;
         let node = spend.node;
-        self.trust.certify(
-            node,
-            spend.key,
-            spend.token,
-            spend.at,
-            self.head.bounds.certificates_max(),
-        )?;
+        // A voter certifies itself, with the credential that it is handed.
+        if !self.admits_voters(spend.token) {
+            let max = self.head.bounds.certificates_max();
+            self.trust
+                .certify(node, spend.key, spend.token, spend.at, max)?;
+        }
         if let Some(token) = self.trust.tokens.get_mut(&spend.token) {
             token.spent.insert(node, spend.key);
         }
@@ -406,8 +418,8 @@ pub(super) fn same_secret(one: BlobHash, other: BlobHash) -> bool {
     blake3::Hash::from_bytes(one.0) == blake3::Hash::from_bytes(other.0)
 }
 
-fn check_token(new: &NewToken) -> Result<(), Cause> {
-    if new.role != Role::Worker {
+fn check_token(new: &NewToken, level: u32) -> Result<(), Cause> {
+    if new.role != Role::Worker && level < 9 {
         return Err(Cause::JoinTokenForVoter);
     }
     Quantity::JoinTokenUses.check(new.uses)?;

@@ -1,0 +1,155 @@
+//! Restarts a node with another build, under any supervisor or none (`docs/adr/0066-rollouts.md`).
+//!
+//! The node stops and executes its own binary again, which frees all ports and locks. That process runs the new build
+//! as a child until it reaches a quorum. It then executes the new build, or else the old one. The process id stays.
+
+mod handover;
+mod sent;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::Context;
+use riftmesh_api::restart::{
+    RestartAnswer, RestartOrder, RestartPhase, RestartReport, SignedBuild,
+};
+use riftmesh_base::time::wall_clock;
+use riftmesh_transport::authority::has_signed_build;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+
+use self::handover::Candidate;
+pub use self::handover::{Handover, PROVEN_EXIT_CODE};
+use self::sent::SentBuilds;
+use crate::blobs::BlobAccess;
+use crate::config::NodeConfig;
+use crate::trust::CertificateKeeper;
+
+/// Takes a running node's orders to restart.
+pub struct Restarts {
+    pub(crate) dir: PathBuf,
+    pub(crate) blobs: Arc<BlobAccess>,
+    keeper: Arc<CertificateKeeper>,
+    accepts_updates: bool,
+    handover: watch::Sender<Handover>,
+}
+
+impl Restarts {
+    pub(crate) fn new(
+        config: &NodeConfig,
+        keeper: Arc<CertificateKeeper>,
+        blobs: Arc<BlobAccess>,
+    ) -> anyhow::Result<Arc<Self>> {
+        let handover = Handover::of_this_process()?;
+        if let Some(error) = handover.latest.as_ref().and_then(|it| it.error.as_ref()) {
+            tracing::error!("this node has returned to its old build: {error}");
+        }
+        Ok(Arc::new(Self {
+            dir: config.dir.clone(),
+            blobs,
+            keeper,
+            accepts_updates: config.accept_updates,
+            handover: watch::Sender::new(handover),
+        }))
+    }
+
+    pub(crate) fn answer(&self, follows_log: bool) -> RestartAnswer {
+        let handover = self.handover.borrow();
+        RestartAnswer {
+            version: riftmesh_base::build::version().to_owned(),
+            sent: handover.sent,
+            follows_log,
+            accepts_updates: self.accepts_updates,
+            latest: handover.latest.clone(),
+        }
+    }
+
+    /// Checks that the holder of the cluster's credential has lately vouched for a binary.
+    pub(crate) async fn verify(&self, build: &SignedBuild) -> Result<(), String> {
+        let has_signed = |authority: &Vec<u8>| {
+            has_signed_build(authority, build.hash, build.expires, &build.signature)
+        };
+        if !self.keeper.authorities().await.iter().any(has_signed) {
+            return Err("the binary is not signed with the cluster's credential; `riftmesh rollout --binary` signs it".to_owned());
+        }
+        if build.expires < wall_clock() {
+            return Err("the signature of the binary has expired, or a clock is wrong".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Begins a restart in the background, unless it has begun already.
+    pub(crate) async fn begin(self: &Arc<Self>, order: RestartOrder) -> Result<(), String> {
+        if let Some(build) = &order.build {
+            if !self.accepts_updates {
+                return Err(
+                    "the node takes no binary, because it was started without --accept-updates"
+                        .to_owned(),
+                );
+            }
+            self.verify(build).await?;
+        }
+        let mut outcome = Ok(());
+        self.handover
+            .send_modify(|handover| match &handover.latest {
+                Some(latest) if latest.id == order.id => {}
+                Some(RestartReport {
+                    phase: RestartPhase::Preparing | RestartPhase::Trying,
+                    ..
+                }) => {
+                    outcome = Err("another restart of the node is under way".to_owned());
+                }
+                _ => {
+                    handover.latest = Some(RestartReport {
+                        id: order.id,
+                        phase: RestartPhase::Preparing,
+                        error: None,
+                    });
+                    tokio::spawn(Arc::clone(self).prepare(order));
+                }
+            });
+        outcome
+    }
+
+    async fn prepare(self: Arc<Self>, order: RestartOrder) {
+        let candidate = self.candidate(order).await;
+        self.handover.send_modify(|handover| match candidate {
+            Ok(candidate) => {
+                handover.note(RestartPhase::Trying, None);
+                handover.candidate = Some(candidate);
+            }
+            Err(error) => {
+                tracing::warn!("this node does not restart: {error:#}");
+                handover.note(RestartPhase::Failed, Some(error));
+            }
+        });
+    }
+
+    async fn candidate(&self, order: RestartOrder) -> anyhow::Result<Candidate> {
+        let sent = order.build.map(|build| build.hash);
+        if let Some(hash) = sent {
+            let download = self
+                .blobs
+                .borrow_blob(hash, &self.blobs.running_voters())
+                .await;
+            let download = download.context("cannot fetch the binary")?;
+            let builds = SentBuilds::of(&self.dir);
+            spawn_blocking(move || builds.store(hash, download.path())).await??;
+        }
+        handover::check_options().await?;
+        Ok(Candidate {
+            sent,
+            within: order.within,
+        })
+    }
+
+    /// Waits until the node should stop for a restart, and returns what the next process must know.
+    pub(crate) async fn prepared(&self) -> Handover {
+        self.handover
+            .subscribe()
+            .wait_for(|it| it.candidate.is_some())
+            .await
+            .ok();
+        self.handover.borrow().clone()
+    }
+}

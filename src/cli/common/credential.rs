@@ -1,0 +1,68 @@
+//! Finds the cluster's credential on this machine, for the commands that only its holder may give.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::bail;
+use clap::Args;
+use riftmesh_base::BlobHash;
+use riftmesh_node::trust::CREDENTIAL_FILES;
+use riftmesh_transport::ClusterAuthority;
+
+/// The data directory of the service.
+pub const SERVICE_DIR: &str = "/var/lib/riftmesh/node";
+const USUAL_FOLDERS: [&str; 5] = [
+    ".",
+    "riftmesh-node",
+    "riftmesh-data",
+    SERVICE_DIR,
+    "/etc/riftmesh",
+];
+
+/// `--credential`.
+#[derive(Debug, Clone, Args)]
+pub struct CredentialArgs {
+    /// The cluster's credential, or the data directory of a voter that has it. Default: those of the service, and of a
+    /// node in this folder
+    #[arg(long, value_name = "PATH")]
+    pub credential: Option<PathBuf>,
+}
+
+impl CredentialArgs {
+    /// Reads the credential of the authority with this fingerprint.
+    ///
+    /// # Errors
+    /// Says what was found instead.
+    pub fn read(&self, authority: BlobHash) -> anyhow::Result<ClusterAuthority> {
+        let within = |folder: &Path| {
+            CREDENTIAL_FILES
+                .map(|name| folder.join(name))
+                .into_iter()
+                .filter(|file| file.exists())
+        };
+        let files: Vec<_> = match &self.credential {
+            Some(folder) if folder.is_dir() => within(folder).collect(),
+            Some(file) => vec![file.clone()],
+            None => USUAL_FOLDERS
+                .map(Path::new)
+                .into_iter()
+                .flat_map(within)
+                .collect(),
+        };
+        let mut others = String::new();
+        for file in files {
+            match ClusterAuthority::read(&file) {
+                Ok(found) if found.fingerprint() == authority => return Ok(found),
+                Ok(_) => {
+                    others += &format!(
+                        "\n  {} is of another cluster, or older than a rotation",
+                        file.display()
+                    )
+                }
+                Err(error) => others += &format!("\n  {error}"),
+            }
+        }
+        bail!(
+            "this needs the cluster's credential: run it with sudo on a voter's machine, or give --credential{others}"
+        )
+    }
+}

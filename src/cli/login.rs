@@ -1,0 +1,175 @@
+//! `login` and `logout`: keep the way into each cluster, so that other commands need no options.
+
+use std::io::{IsTerminal, stderr, stdin};
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use riftmesh_api::answers::LeaderAnswer;
+use riftmesh_api::client::{Asker, parse_addresses};
+use serde::Serialize;
+
+use crate::cli::Exit;
+use crate::cli::common::access::AccessArgs;
+use crate::cli::common::cluster_name::{cluster_name, parse_cluster_name};
+use crate::cli::common::logins::{LOCAL, Login, Logins};
+use crate::cli::common::order::report_failure;
+use crate::output::{eprint_line, json, print_line, table};
+
+/// Options of `login`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  riftmesh login https://node-a:7443 --ca lab.pem    asks for the key
+  riftmesh login                                     list the logins
+  riftmesh login @lab                                ask that cluster from now
+  riftmesh login @local                              ask this machine again
+  riftmesh status --addr @lab                        ask it once
+On a voter's machine, `riftmesh key create` makes a key, and `riftmesh cert
+authority` prints the file for --ca.
+Exit codes: 0 done, 1 refused, 3 no node answered")]
+pub struct LoginArgs {
+    /// The --api addresses of a cluster's voters, separated by commas, or @NAME of a saved login
+    cluster: Option<String>,
+    /// Name of the login. Default: the cluster's own, which is its setting `cluster.name`
+    #[arg(long, value_parser = parse_cluster_name, requires = "cluster")]
+    name: Option<String>,
+    /// Print the logins as JSON, without their keys
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    access: AccessArgs,
+}
+
+/// Options of `logout`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Example:
+  riftmesh logout lab
+The key stays valid until `riftmesh key revoke`.")]
+pub struct LogoutArgs {
+    /// Name of the login. Default: the current one
+    name: Option<String>,
+}
+
+/// A row of `login --json`.
+#[derive(Serialize)]
+struct Listed<'a> {
+    name: &'a str,
+    current: bool,
+    addresses: &'a [String],
+}
+
+/// Runs `login`.
+pub fn run(args: &LoginArgs) -> anyhow::Result<Exit> {
+    let mut logins = Logins::saved()?.clone();
+    let Some(cluster) = &args.cluster else {
+        return list(&logins, args.json);
+    };
+    logins.current = match cluster.strip_prefix('@') {
+        Some(LOCAL) => None,
+        Some(name) => logins.named(name).map(|_| Some(name.to_owned()))?,
+        None => {
+            let login = with_key(
+                args.access
+                    .login(parse_addresses(cluster).map_err(anyhow::Error::msg)?),
+            )?;
+            let asker = login.apply(Asker::new(&login.addresses))?;
+            if let Err(error) = asker.get::<LeaderAnswer>("/v1/leader") {
+                return Ok(report_failure(&error));
+            }
+            let name = args.name.clone().or_else(|| cluster_name(&asker));
+            let name = name.context("the cluster has no name; give --name")?;
+            add(&mut logins, &name, login)?;
+            Some(name)
+        }
+    };
+    let path = logins.save()?;
+    let asked = logins.current.as_deref().unwrap_or("this machine");
+    eprint_line(&format!(
+        "commands now ask {asked}; saved in {}",
+        path.display()
+    ));
+    if std::env::var_os("RIFTMESH_ADDR").is_some_and(|value| !value.is_empty()) {
+        eprint_line("RIFTMESH_ADDR is set, and goes first");
+    }
+    if args.json {
+        list(&logins, true)
+    } else {
+        Ok(Exit::Ok)
+    }
+}
+
+/// Asks a person for the key, which then stays out of the shell's history.
+fn with_key(mut login: Login) -> anyhow::Result<Login> {
+    let needs_key =
+        login.key.is_none() && login.addresses.iter().any(|it| it.starts_with("https://"));
+    if needs_key && stdin().is_terminal() && stderr().is_terminal() {
+        let terminal = console::Term::stderr();
+        terminal.write_str("API key: ")?;
+        login.key = Some(terminal.read_secure_line()?.trim().to_owned());
+    }
+    Ok(login)
+}
+
+/// Keeps the addresses of all logins apart, because they choose the key.
+fn add(logins: &mut Logins, name: &str, login: Login) -> anyhow::Result<()> {
+    ensure!(
+        name != LOCAL,
+        "`{LOCAL}` stands for this machine; give another --name"
+    );
+    for (other, saved) in &logins.clusters {
+        let overlaps = saved
+            .addresses
+            .iter()
+            .any(|it| login.addresses.contains(it));
+        ensure!(
+            !overlaps || other == name,
+            "the login `{other}` has this address; give --name {other} to replace it"
+        );
+        ensure!(
+            overlaps || other != name,
+            "the login `{name}` has other addresses; give another --name, or `riftmesh logout {name}` first"
+        );
+    }
+    logins.clusters.insert(name.to_owned(), login);
+    Ok(())
+}
+
+fn list(logins: &Logins, as_json: bool) -> anyhow::Result<Exit> {
+    let rows = logins.clusters.iter().map(|(name, login)| Listed {
+        name,
+        current: logins.current.as_ref() == Some(name),
+        addresses: &login.addresses,
+    });
+    if as_json {
+        json(&Vec::from_iter(rows))?;
+    } else if logins.clusters.is_empty() {
+        print_line("no login yet; `riftmesh help login` shows how to make one");
+    } else {
+        let cells = |row: Listed| {
+            vec![
+                row.name.to_owned(),
+                if row.current { "yes" } else { "-" }.to_owned(),
+                row.addresses.join(","),
+            ]
+        };
+        table(&["NAME", "CURRENT", "ADDRESSES"], rows.map(cells));
+    }
+    Ok(Exit::Ok)
+}
+
+/// Runs `logout`.
+pub fn logout(args: &LogoutArgs) -> anyhow::Result<Exit> {
+    let mut logins = Logins::saved()?.clone();
+    let name = args.name.clone().or_else(|| logins.current.clone());
+    let name = name.context("no login is current; name one that `riftmesh login` lists")?;
+    let name = name.trim_start_matches('@');
+    logins.named(name)?;
+    logins.clusters.remove(name);
+    logins.current.take_if(|current| current == name);
+    logins.save()?;
+    eprint_line(&format!(
+        "forgot {name}; its key stays valid until `riftmesh key revoke`"
+    ));
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,162 @@
+//! Tests the options of `node run`.
+
+use clap::Parser;
+use riftmesh_node::config::reach::NodeAddresses;
+
+use super::*;
+use crate::cli::node::NodeCommand;
+use crate::cli::{Cli, Command};
+
+fn run(options: &str) -> anyhow::Result<NodeConfig> {
+    let line = format!("riftmesh node run --name n --seeds 127.0.0.1:7700 {options}");
+    match Cli::try_parse_from(line.split_whitespace())?.command {
+        Command::Node(NodeCommand::Run(args)) => Ok(args.check()?.0),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// The HTTP API has no authentication, so exposing it requires `--http-open`.
+#[test]
+fn non_loopback_http_requires_http_open() {
+    for own in [
+        "127.0.0.1:80",
+        "127.9.9.9:80",
+        "[::1]:80",
+        "[::ffff:127.0.0.1]:80",
+    ] {
+        run(&format!("--http {own}")).unwrap();
+    }
+    for open in [
+        "0.0.0.0:80",
+        "10.0.0.1:80",
+        "[::]:80",
+        "[::ffff:10.0.0.1]:80",
+    ] {
+        let error = run(&format!("--http {open}")).unwrap_err().to_string();
+        assert!(error.contains("--http-open"), "{error}");
+        run(&format!("--http {open} --http-open")).unwrap();
+    }
+}
+
+/// The tolerance is bounded so that the timeouts derived from it stay valid.
+#[test]
+fn pause_tolerance_is_bounded() {
+    let default = run("").unwrap().pause_tolerance;
+    assert_eq!(default, Millis::from_secs(16));
+    let longer = run("--pause-tolerance 30s").unwrap().pause_tolerance;
+    assert_eq!(longer, Millis::from_secs(30));
+    for wrong in ["5s", "31s", "1h", "long"] {
+        assert!(run(&format!("--pause-tolerance {wrong}")).is_err());
+    }
+}
+
+/// Otherwise the node would claim jobs that it cannot run.
+#[cfg(not(feature = "cuda"))]
+#[test]
+fn a_node_without_its_device_does_not_start() {
+    let refused = |options: &str| {
+        let config = run(options);
+        let found = config.and_then(|config| find_devices(&config.gpus));
+        format!("{:#}", found.unwrap_err())
+    };
+    let missing = refused("--cuda cuda:0,cuda:1");
+    assert!(
+        missing.starts_with("--gpu: cuda:0 was asked for, but"),
+        "{missing}"
+    );
+    assert!(missing.contains("--features cuda"), "{missing}");
+    for wrong in ["gpu", "cpu", "auto", "cuda:x"] {
+        let message = refused(&format!("--cuda {wrong}"));
+        assert!(message.contains("expected cuda:<number>"), "{message}");
+    }
+    assert!(find_devices(&[]).is_ok());
+}
+
+fn reach(options: &str) -> anyhow::Result<NodeAddresses> {
+    let config = run(options)?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    runtime.block_on(NodeAddresses::find(&config))
+}
+
+/// A node advertises its `--listen` and `--advertise` addresses, but never a wildcard address.
+#[test]
+fn advertised_addresses_follow_the_options() {
+    let cases = [
+        ("--listen 10.0.0.1:7700", "10.0.0.1:7700", &[][..]),
+        (
+            "--listen 10.0.0.1:7700 --advertise 203.0.113.7:7,[fd00::1]:7 --advertise 10.0.0.1:7700",
+            "10.0.0.1:7700",
+            &["203.0.113.7:7", "[fd00::1]:7"],
+        ),
+        (
+            "--listen 0.0.0.0:7700 --advertise 10.0.0.1:1,203.0.113.7:2",
+            "10.0.0.1:1",
+            &["203.0.113.7:2"],
+        ),
+        ("--listen 0.0.0.0:7701", "127.0.0.1:7701", &[]),
+        ("--listen localhost:7702", "127.0.0.1:7702", &[]),
+        (
+            "--listen 0.0.0.0 --advertise 10.0.0.1",
+            "10.0.0.1:7700",
+            &[],
+        ),
+        ("", "127.0.0.1:7700", &[]),
+    ];
+    for (options, address, advertised) in cases {
+        let reach = reach(options).unwrap();
+        assert_eq!(reach.address.to_string(), address, "{options}");
+        let further = reach.advertised.iter().map(ToString::to_string);
+        assert_eq!(Vec::from_iter(further), advertised, "{options}");
+    }
+    let refused = [
+        ("--listen 10.0.0.1:0", "10.0.0.1:0 cannot be advertised"),
+        (
+            "--advertise 0.0.0.0:7700",
+            "0.0.0.0:7700 cannot be advertised",
+        ),
+        (
+            "--listen 10.0.0.1:7 --advertise 10.0.0.2:7,10.0.0.3:7,10.0.0.4:7,10.0.0.5:7",
+            "--advertise takes 3 addresses at most",
+        ),
+        ("--dial-out --advertise 10.0.0.1:7", "cannot be used with"),
+    ];
+    for (options, reason) in refused {
+        let error = format!("{:#}", reach(options).unwrap_err());
+        assert!(error.contains(reason), "{options}: {error}");
+    }
+}
+
+/// With these values a node would appear up while its sessions are refused, or its name would break tables.
+#[test]
+fn invalid_labels_names_and_slots_are_refused() {
+    let refused = |option: &str, value: &str| {
+        let line = ["riftmesh", "node", "run", "--seeds", "a", option, value];
+        match Cli::try_parse_from(line).map(|cli| cli.command) {
+            Err(error) => error.to_string(),
+            Ok(Command::Node(NodeCommand::Run(args))) => args.check().unwrap_err().to_string(),
+            Ok(other) => panic!("{other:?}"),
+        }
+    };
+    let many: Vec<_> = (0..=LABELS_MAX).map(|n| format!("l{n}")).collect();
+    let cases = [
+        (
+            "--label",
+            "big memory",
+            "ASCII without spaces, such as `big-memory`",
+        ),
+        ("--label", "grün", "such as `big-memory`"),
+        ("--label", &"x".repeat(65), "at most 64"),
+        ("--label", &many.join(","), "17 labels"),
+        ("--name", "two\nlines", "such as `gpu-1`"),
+        ("--name", "\x1b[31mred", "such as `gpu-1`"),
+        ("--name", "  ", "such as `gpu-1`"),
+        ("--slots", "1025", "1025 is not in 0..=1024"),
+    ];
+    for (option, value, reason) in cases {
+        let message = refused(option, value);
+        assert!(message.contains(reason), "{option} {value:?}: {message}");
+    }
+    assert_eq!(parse_name(" 計算機 一号"), Ok("計算機 一号".to_owned()));
+}

@@ -1,0 +1,211 @@
+//! `rollout`: restarts the nodes in an order that keeps the cluster working.
+
+mod binary;
+mod plan;
+mod restart;
+
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use clap::{Args, value_parser};
+use riftmesh_api::answers::{LeaderAnswer, MemberAnswer};
+use riftmesh_base::duration::parse_duration;
+use riftmesh_base::{Millis, NodeId};
+use serde::Serialize;
+
+use self::binary::Binary;
+use self::plan::{RolloutPlan, Stage};
+use self::restart::Restarter;
+use crate::cli::Exit;
+use crate::cli::common::credential::CredentialArgs;
+use crate::cli::common::members::{MemberFilter, fetch_filtered_members};
+use crate::cli::common::query::AskArgs;
+use crate::cli::common::remote::progress_bar;
+use crate::interrupt::stop_flag;
+use crate::output::{count, eprint_line, print_line};
+
+/// Options of `rollout`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  riftmesh rollout                     after installing a package on each node
+  sudo riftmesh rollout --binary FILE  send it to nodes with --accept-updates
+  riftmesh rollout --label gpu --dry-run
+One worker goes first, then the voters singly with the leader last, then the
+other workers in batches. A node whose new build fails returns to its old one,
+and the rollout stops. The level stays until `riftmesh cluster upgrade`.
+Exit codes: 0 done, 1 stopped, 3 no node answered")]
+pub struct RolloutArgs {
+    /// Sign this binary and send it through the mesh. Default: each node runs the file from which it was started
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+    #[command(flatten)]
+    credential: CredentialArgs,
+    /// Workers that restart at once. Default: a quarter of them, at most 64
+    #[arg(long, value_parser = value_parser!(u16).range(1..))]
+    batch: Option<u16>,
+    /// Time in which a new build must reach the quorum
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "2m")]
+    within: Duration,
+    /// Time for which the first worker must keep working before the others follow
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "5s")]
+    watch: Duration,
+    /// Print the order, and restart nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    filter: MemberFilter,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
+/// A line of the output.
+#[derive(Serialize)]
+struct Outcome<'a> {
+    node: NodeId,
+    name: &'a str,
+    stage: &'static str,
+    from: Option<&'a str>,
+    to: Option<String>,
+    error: Option<String>,
+}
+
+impl<'a> Outcome<'a> {
+    fn planned(stage: Stage, member: &'a MemberAnswer) -> Self {
+        Self {
+            node: member.node,
+            name: &member.name,
+            stage: stage.name(),
+            from: member.version.as_deref(),
+            to: None,
+            error: None,
+        }
+    }
+
+    fn line(&self, as_json: bool, width: usize) -> anyhow::Result<String> {
+        let from = self.from.unwrap_or("-");
+        let what = match (&self.to, &self.error) {
+            _ if as_json => return Ok(serde_json::to_string(self)?),
+            (Some(to), _) => format!("{from} -> {to}"),
+            (_, Some(error)) => format!("failed: {error}"),
+            (None, None) => from.to_owned(),
+        };
+        let line = format!("{:6}  {:width$}  {what}", self.stage, self.name);
+        Ok(riftmesh_base::text::printable(&line).into_owned())
+    }
+}
+
+/// Runs `rollout`.
+pub fn run(args: &RolloutArgs) -> anyhow::Result<Exit> {
+    let asker = args.ask.asker();
+    let binary = args
+        .binary
+        .as_deref()
+        .map(|file| Binary::read(file, &args.credential, &asker))
+        .transpose()?;
+    let mut restarter = Restarter::new(asker, binary, args.within);
+    let members = choose(args, &restarter)?;
+    let (total, began) = (members.len(), Instant::now());
+    let width = members
+        .iter()
+        .map(|member| member.name.chars().count())
+        .max()
+        .unwrap_or_default();
+    let mut plan = RolloutPlan::new(members, args.batch);
+    if args.dry_run {
+        let leader = restarter
+            .asker
+            .get::<LeaderAnswer>("/v1/leader")?
+            .answer
+            .node;
+        while let Some((stage, batch)) = plan.next(leader) {
+            for member in &batch {
+                print_line(&Outcome::planned(stage, member).line(args.ask.json, width)?);
+            }
+        }
+        return Ok(Exit::Ok);
+    }
+    if total > 0 {
+        walk(args, &mut restarter, plan, width)?;
+    }
+    eprint_line(&format!(
+        "restarted {} in {}",
+        count(total, "node"),
+        Millis::from(began.elapsed())
+    ));
+    Ok(Exit::Ok)
+}
+
+/// Returns the nodes to restart, after checking that each of them can.
+fn choose(args: &RolloutArgs, restarter: &Restarter) -> anyhow::Result<Vec<MemberAnswer>> {
+    let mut members = fetch_filtered_members(&restarter.asker, &args.filter)?.answer;
+    let absent = members.extract_if(.., |member| member.state != "up");
+    for member in absent.filter(|member| member.state != "left") {
+        eprint_line(&format!(
+            "{} is {}, and is left out",
+            member.name, member.state
+        ));
+    }
+    ensure!(
+        !members.is_empty(),
+        "no node that is up matches; `riftmesh members` lists the nodes"
+    );
+    let mut chosen = Vec::new();
+    for member in members {
+        if restarter.is_due(&member).context("nothing was restarted")? {
+            chosen.push(member);
+        } else {
+            eprint_line(&format!("{} runs this binary already", member.name));
+        }
+    }
+    Ok(chosen)
+}
+
+fn walk(
+    args: &RolloutArgs,
+    restarter: &mut Restarter,
+    mut plan: RolloutPlan,
+    width: usize,
+) -> anyhow::Result<()> {
+    restarter.begin()?;
+    let is_stopped = stop_flag(|| eprint_line("stopping once these nodes are back"))?;
+    let bar = progress_bar(plan.remaining() as u64, "nodes")?;
+    bar.enable_steady_tick(Duration::from_secs(1));
+    while let Some((stage, batch)) = plan.next(Some(restarter.wait_for_voters()?)) {
+        let watch = if stage == Stage::Trial {
+            args.watch
+        } else {
+            Duration::ZERO
+        };
+        let mut has_failed = false;
+        for (member, result) in batch.iter().zip(restarter.restart(&batch, watch)?) {
+            has_failed |= result.is_err();
+            let outcome = Outcome {
+                error: result.clone().err(),
+                to: result.ok(),
+                ..Outcome::planned(stage, member)
+            };
+            let line = outcome.line(args.ask.json, width)?;
+            bar.suspend(|| print_line(&line));
+            bar.inc(1);
+        }
+        let stopped = format!(
+            "the rollout has stopped, and left {} alone",
+            count(plan.remaining(), "node")
+        );
+        let advice = match args.binary {
+            Some(_) => "`riftmesh node logs NAME` has the details",
+            None => {
+                "if the installed file is at fault, put the old one back before a machine restarts"
+            }
+        };
+        ensure!(!has_failed, "{stopped}\n{advice}");
+        ensure!(
+            plan.remaining() == 0 || !is_stopped.load(Ordering::Relaxed),
+            stopped
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,302 @@
+//! Restarts a batch of nodes and waits for them, under a lock that keeps other rollouts out.
+
+use std::thread::park_timeout;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use riftmesh_api::answers::{MemberAnswer, QuorumAnswer};
+use riftmesh_api::client::{AskError, Asker, CallFailure};
+use riftmesh_api::orders::Order;
+use riftmesh_api::restart::{RestartAnswer, RestartOrder, RestartPhase};
+use riftmesh_base::{FencingToken, Millis, NodeId};
+use riftmesh_statemachine::lock::LockVerb;
+use riftmesh_statemachine::reply::Reply;
+
+use super::binary::{Binary, TRANSFER_MAX};
+use crate::output::eprint_line;
+
+const LOCK: &str = "riftmesh-rollout";
+const LOCK_LIFE: Millis = Millis::from_secs(60);
+const RENEW_EVERY: Duration = Duration::from_secs(10);
+const POLL_EVERY: Duration = Duration::from_millis(250);
+/// A voter gives another node five seconds to answer.
+const CALL_MAX: Duration = Duration::from_secs(7);
+/// The time that a node gets for stopping, or for taking its order.
+const STOP_MAX: Duration = Duration::from_secs(40);
+
+/// The version with which a node is back, or the reason why it is not.
+type Verdict = Result<String, String>;
+
+/// A rollout's calls to the cluster.
+pub struct Restarter {
+    pub asker: Asker,
+    binary: Option<Binary>,
+    within: Duration,
+    /// The lock's token, and the time of its renewal.
+    lock: Option<(FencingToken, Instant)>,
+}
+
+/// One node on its way.
+struct Restarting<'a> {
+    before: &'a MemberAnswer,
+    is_ordered: bool,
+    deadline: Instant,
+    verdict: Option<Verdict>,
+}
+
+fn path(node: NodeId) -> String {
+    format!("/v1/nodes/{node}/restart")
+}
+
+impl Restarter {
+    pub(super) fn new(asker: Asker, binary: Option<Binary>, within: Duration) -> Self {
+        Self {
+            asker,
+            binary,
+            within,
+            lock: None,
+        }
+    }
+
+    fn ask(&self, node: NodeId) -> Result<RestartAnswer, AskError> {
+        Ok(self.asker.get_within(&path(node), CALL_MAX)?.answer)
+    }
+
+    /// False if the node runs the sent binary already.
+    ///
+    /// # Errors
+    /// Fails if the node cannot take part.
+    pub fn is_due(&self, member: &MemberAnswer) -> anyhow::Result<bool> {
+        let name = &member.name;
+        ensure!(
+            member.version.as_deref() != Some("0.1.0"),
+            "{name} runs version 0.1.0, which must be restarted by hand"
+        );
+        let answer = self.ask(member.node)?;
+        let Some(binary) = &self.binary else {
+            return Ok(true);
+        };
+        ensure!(
+            answer.accepts_updates,
+            "{name} was started without --accept-updates; leave it out, or install the file on each machine and omit --binary"
+        );
+        Ok(answer.sent != Some(binary.hash))
+    }
+
+    /// Sends the binary and takes the lock.
+    pub fn begin(&mut self) -> anyhow::Result<()> {
+        if let Some(binary) = &self.binary {
+            eprint_line("sending the binary to a voter");
+            binary.upload(&self.asker)?;
+        }
+        let owner = format!("rollout-{:08x}", rand::random::<u32>());
+        match self.order(LockVerb::Acquire {
+            name: LOCK.to_owned(),
+            owner,
+            ttl: LOCK_LIFE,
+        }) {
+            Ok(Reply::Locked { token, .. }) => self.lock = Some((token, Instant::now())),
+            Ok(other) => bail!("the lock {LOCK} was not granted: {other}"),
+            Err(CallFailure::Refused(why)) => bail!(
+                "{why}\nOnly one rollout runs at a time. The lock of a killed one ends within {LOCK_LIFE}."
+            ),
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+
+    fn order(&self, verb: LockVerb) -> Result<Reply, AskError> {
+        let order = Order::Lock(verb);
+        Ok(self
+            .asker
+            .order(self.asker.new_id(&order), &order)?
+            .answer
+            .reply)
+    }
+
+    fn keep_lock(&mut self) -> anyhow::Result<()> {
+        let Some((token, _)) = self
+            .lock
+            .filter(|(_, renewed)| renewed.elapsed() >= RENEW_EVERY)
+        else {
+            return Ok(());
+        };
+        match self.order(LockVerb::Renew {
+            name: LOCK.to_owned(),
+            token,
+            ttl: LOCK_LIFE,
+        }) {
+            Ok(_) => self.lock = Some((token, Instant::now())),
+            Err(CallFailure::Refused(why)) => {
+                bail!("the rollout has lost its lock, and stops: {why}")
+            }
+            // The voter that is asked may be the one that restarts.
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Waits until every voter follows the log, so that the next restart leaves a quorum. Returns the leader.
+    pub fn wait_for_voters(&mut self) -> anyhow::Result<NodeId> {
+        let began = Instant::now();
+        loop {
+            self.keep_lock()?;
+            match self.leader_of_all() {
+                Ok(leader) => return Ok(leader),
+                Err(why) => ensure!(
+                    began.elapsed() < self.within,
+                    "the rollout needs all voters, and has stopped: {why}; see `riftmesh quorum`"
+                ),
+            }
+            park_timeout(POLL_EVERY);
+        }
+    }
+
+    fn leader_of_all(&self) -> anyhow::Result<NodeId> {
+        let quorum = self.asker.get::<QuorumAnswer>("/v1/quorum")?.answer;
+        for voter in &quorum.voters {
+            ensure!(
+                self.ask(voter.node)?.follows_log,
+                "{} does not follow the log",
+                voter.name
+            );
+        }
+        let leader = quorum
+            .voters
+            .iter()
+            .find(|voter| voter.leader && quorum.confirmed);
+        Ok(leader.context("there is no quorum")?.node)
+    }
+
+    /// Restarts the nodes at once, and returns a verdict on each after all have been back for `watch`.
+    pub fn restart(
+        &mut self,
+        batch: &[MemberAnswer],
+        watch: Duration,
+    ) -> anyhow::Result<Vec<Verdict>> {
+        let build = self.binary.as_ref().map(Binary::sign).transpose()?;
+        let order = RestartOrder {
+            id: rand::random(),
+            build,
+            within: self.within.into(),
+        };
+        let deadline = Instant::now() + STOP_MAX;
+        let mut nodes: Vec<_> = batch
+            .iter()
+            .map(|before| Restarting {
+                before,
+                is_ordered: false,
+                deadline,
+                verdict: None,
+            })
+            .collect();
+        self.follow(&mut nodes, &order)?;
+        if !watch.is_zero() && nodes.iter().all(|node| matches!(node.verdict, Some(Ok(_)))) {
+            let began = Instant::now();
+            while began.elapsed() < watch {
+                self.keep_lock()?;
+                park_timeout(POLL_EVERY);
+            }
+            for node in &mut nodes {
+                (node.verdict, node.deadline) = (None, Instant::now() + CALL_MAX);
+            }
+            self.follow(&mut nodes, &order)?;
+        }
+        Ok(nodes.into_iter().filter_map(|node| node.verdict).collect())
+    }
+
+    /// Polls until each node has a verdict.
+    fn follow(&mut self, nodes: &mut [Restarting], order: &RestartOrder) -> anyhow::Result<()> {
+        let began = Instant::now();
+        while nodes.iter().any(|node| node.verdict.is_none()) {
+            park_timeout(POLL_EVERY);
+            let members = self
+                .asker
+                .get::<Vec<MemberAnswer>>("/v1/members")
+                .map(|it| it.answer)
+                .unwrap_or_default();
+            for node in nodes.iter_mut().filter(|node| node.verdict.is_none()) {
+                self.keep_lock()?;
+                let now = members
+                    .iter()
+                    .find(|member| member.node == node.before.node);
+                node.verdict = match self.look(node, now, order) {
+                    Ok(verdict) => Some(verdict),
+                    Err(why)
+                        if Instant::now() > node.deadline || began.elapsed() > TRANSFER_MAX =>
+                    {
+                        Some(Err(format!("it is not back: {why}")))
+                    }
+                    Err(_) => None,
+                };
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the verdict, or as an error what is still awaited.
+    fn look(
+        &self,
+        node: &mut Restarting,
+        now: Option<&MemberAnswer>,
+        order: &RestartOrder,
+    ) -> anyhow::Result<Verdict> {
+        let answer: RestartAnswer = match node.is_ordered {
+            true => self.ask(node.before.node)?,
+            false => {
+                self.asker
+                    .post_within(&path(node.before.node), order, CALL_MAX)?
+                    .answer
+            }
+        };
+        let Some(report) = answer.latest.filter(|report| report.id == order.id) else {
+            return Ok(Err(format!(
+                "it has crashed or was restarted meanwhile, and runs {}",
+                answer.version
+            )));
+        };
+        if !std::mem::replace(&mut node.is_ordered, true) || report.phase == RestartPhase::Preparing
+        {
+            // The node starts twice: on trial, and for good.
+            node.deadline = Instant::now() + STOP_MAX + 2 * self.within;
+        }
+        match report.phase {
+            RestartPhase::Preparing => bail!("it still prepares"),
+            RestartPhase::Trying => bail!("its new build is still on trial"),
+            RestartPhase::Failed => {
+                return Ok(Err(format!(
+                    "{}; it runs its old build",
+                    report.error.unwrap_or_default()
+                )));
+            }
+            RestartPhase::Done => {}
+        }
+        let now = now.filter(|now| now.state == "up" && now.generation > node.before.generation);
+        let now = now.context("the mesh does not list it as up")?;
+        let has_new_session = now.session.is_some() && now.session != node.before.session;
+        ensure!(
+            has_new_session || now.slots == 0 || now.draining,
+            "it has opened no session"
+        );
+        Ok(match (&node.before.resting, &now.resting) {
+            (None, Some(why)) => Err(format!(
+                "it runs {}, but takes no jobs: {why}",
+                answer.version
+            )),
+            _ => Ok(answer.version),
+        })
+    }
+}
+
+impl Drop for Restarter {
+    fn drop(&mut self) {
+        if let Some((token, _)) = self.lock {
+            // Otherwise the lock expires.
+            self.order(LockVerb::Release {
+                name: LOCK.to_owned(),
+                token,
+            })
+            .ok();
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! `service install`: writes the options, the units and the account of a service, and starts it.
+
+use std::ffi::OsString;
+use std::fs::{self, Permissions};
+use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use indicatif::{ProgressBar, ProgressFinish};
+use riftmesh_api::answers::{CertificateAnswer, LeaderAnswer};
+use riftmesh_api::client::Asker;
+use riftmesh_node::config::{JOIN_VARIABLE, NodeConfig};
+use riftmesh_userio::output::{OutputFile, Replace};
+use riftmesh_userio::text::read_text;
+
+use super::options::ServiceFiles;
+use super::{SETTINGS, UNIT_FOLDER, UNITS, require_systemd, system};
+use crate::cli::common::credential::SERVICE_DIR;
+use crate::cli::node::{config_file, is_founded};
+use crate::cli::token::invite;
+use crate::output::eprint_line;
+
+const OPTIONS_FILE: &str = "/etc/riftmesh/node.toml";
+/// The binary that the units name.
+const OWN_PROGRAM: &str = "/usr/local/bin/riftmesh";
+/// The binary of the Debian package, which brings its own units.
+const PACKAGED_PROGRAM: &str = "/usr/bin/riftmesh";
+const PACKAGED_UNIT: &str = "/lib/systemd/system/riftmesh.service";
+/// A node gives up joining after a minute, and says why.
+const READY_WITHIN: Duration = Duration::from_secs(90);
+
+/// Options of `service install`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  sudo riftmesh service install --found lab    prints the lines for the others
+  sudo riftmesh service install --join TOKEN --accept-updates
+  sudo riftmesh service install                keep /etc/riftmesh/node.toml
+The options replace those in /etc/riftmesh/node.toml, whose tasks stay. The data
+is in /var/lib/riftmesh, and `journalctl -u riftmesh` shows the log.
+Exit codes: 0 the node runs, 1 it does not")]
+pub struct InstallArgs {
+    /// Only write the files, below this folder, to look at them. Give it before the other options
+    #[arg(long, value_name = "DIR")]
+    root: Option<PathBuf>,
+    /// Options of `riftmesh node run`, except --dir and --config
+    #[arg(
+        allow_hyphen_values = true,
+        trailing_var_arg = true,
+        value_name = "NODE OPTIONS"
+    )]
+    options: Vec<OsString>,
+}
+
+/// Runs `service install`.
+pub fn run(args: &InstallArgs) -> anyhow::Result<()> {
+    let has_token = std::env::var_os(JOIN_VARIABLE).is_some_and(|token| !token.is_empty());
+    let files = (has_token || !args.options.is_empty())
+        .then(|| ServiceFiles::from_options(&args.options))
+        .transpose()?;
+    if let Some(root) = &args.root {
+        write_files(root, files)?;
+        eprint_line(&format!("wrote the files below {}", root.display()));
+        return Ok(());
+    }
+    require_systemd()?;
+    let secret = files
+        .as_ref()
+        .and_then(|files| Some(files.secret.as_ref()?.0.clone()));
+    write_files(Path::new("/"), files)?;
+    let config = config_file::node(Path::new(OPTIONS_FILE))?;
+    if system("id riftmesh").is_err() {
+        system(
+            "useradd --system --user-group --home-dir /var/lib/riftmesh --shell /usr/sbin/nologin riftmesh",
+        )?;
+    }
+    system(&format!("chgrp riftmesh {OPTIONS_FILE}"))?;
+    if let Some(secret) = secret {
+        system(&format!("chown riftmesh: {secret}"))?;
+    }
+    let is_new = !is_founded(Path::new(SERVICE_DIR));
+    for step in ["daemon-reload", "enable riftmesh", "stop riftmesh"] {
+        system(&format!("systemctl {step}"))?;
+    }
+    // Another node's answers would pass for those of the service.
+    let http = config.http;
+    std::net::TcpListener::bind(http).with_context(|| {
+        format!("the service cannot listen at {http}; stop what uses it, or give --http")
+    })?;
+    system("systemctl start riftmesh")?;
+    let asker = Asker::new(&[http.to_string()]);
+    wait_until_running(&asker, &config)?;
+    eprint_line(&format!(
+        "{} runs as a {}; `riftmesh status` shows its cluster",
+        config.name, config.role
+    ));
+    if config.found.is_some() && is_new {
+        invite(
+            &asker,
+            Path::new(SERVICE_DIR),
+            "sudo riftmesh service install",
+        )?;
+    }
+    Ok(())
+}
+
+fn write_files(root: &Path, files: Option<ServiceFiles>) -> anyhow::Result<()> {
+    let at = |path: &str| root.join(path.trim_start_matches('/'));
+    let file = at(OPTIONS_FILE);
+    ensure!(
+        files.is_some() || file.exists(),
+        "give --found NAME for a new cluster, or --join TOKEN; there is no {OPTIONS_FILE} yet"
+    );
+    if let Some(ServiceFiles {
+        mut options,
+        secret,
+    }) = files
+    {
+        if file.exists() {
+            let earlier = read_text(&file, 1 << 20)?.parse::<toml::Table>();
+            let mut earlier = earlier.ok().with_context(|| {
+                format!(
+                    "{} is not valid TOML; mend it, or move it away",
+                    file.display()
+                )
+            })?;
+            options.extend(earlier.remove_entry("task"));
+        }
+        if let Some((path, text)) = secret {
+            replace(&at(&path), text.as_bytes(), 0o600)?;
+        }
+        let text = format!("# The keys are the options of `riftmesh node run --help`.\n{options}");
+        replace(&file, text.as_bytes(), 0o640)?;
+        // Whatever the umask is, the service's account must get in.
+        fs::set_permissions(at(SETTINGS), Permissions::from_mode(0o755))?;
+    }
+    let own = std::env::current_exe().context("cannot find this program's own file")?;
+    let units = UNITS.map(|(name, text)| (at(UNIT_FOLDER).join(name), text));
+    if own == at(PACKAGED_PROGRAM) && at(PACKAGED_UNIT).exists() {
+        return units
+            .iter()
+            .try_for_each(|(overriding, _)| retire(overriding));
+    }
+    // The service cannot see home folders, where cargo and pip put the binary.
+    write_unless_same(&at(OWN_PROGRAM), &fs::read(own)?, 0o755)?;
+    units
+        .iter()
+        .try_for_each(|(path, text)| replace(path, text.as_bytes(), 0o644))
+}
+
+/// Renames a file that the operator may have edited, or that may be the only copy of a secret.
+pub(super) fn retire(path: &Path) -> anyhow::Result<()> {
+    let mut names = (1..u32::MAX).map(|number| path.with_added_extension(format!("old{number}")));
+    if let Some(free) = names.find(|name| !name.exists()).filter(|_| path.exists()) {
+        fs::rename(path, &free).with_context(|| format!("cannot rename {}", path.display()))?;
+        // Only root may read it, because the node no longer hides it from its tasks.
+        fs::set_permissions(&free, Permissions::from_mode(0o600))?;
+        std::os::unix::fs::chown(&free, Some(rustix::process::geteuid().as_raw()), None)?;
+        eprint_line(&format!("kept the earlier file as {}", free.display()));
+    }
+    Ok(())
+}
+
+fn replace(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
+    if fs::read(path).is_ok_and(|earlier| earlier != bytes) {
+        retire(path)?;
+    }
+    write_unless_same(path, bytes, mode)
+}
+
+fn write_unless_same(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
+    let write = || {
+        if !fs::read(path).is_ok_and(|earlier| earlier == bytes) {
+            fs::create_dir_all(path.with_file_name(""))?;
+            let mut file = OutputFile::create_private(path, Replace::AnyFile)?;
+            file.write_all(bytes)?;
+            file.finish()?;
+        }
+        fs::set_permissions(path, Permissions::from_mode(mode))
+    };
+    write().with_context(|| format!("cannot write {}", path.display()))
+}
+
+fn wait_until_running(asker: &Asker, config: &NodeConfig) -> anyhow::Result<()> {
+    let invocation = system("systemctl show --value --property=InvocationID riftmesh")?;
+    let spinner = ProgressBar::new_spinner()
+        .with_message("starting the node")
+        .with_finish(ProgressFinish::AndClear);
+    // Other voters may have yet to be installed.
+    let is_ready = || match config.role {
+        riftmesh_base::Role::Voter => asker.get::<CertificateAnswer>("/v1/certificate").is_ok(),
+        riftmesh_base::Role::Worker => asker
+            .get::<LeaderAnswer>("/v1/leader")
+            .is_ok_and(|it| it.answer.confirmed),
+    };
+    let began = Instant::now();
+    while !is_ready() {
+        if began.elapsed() > READY_WITHIN || system("systemctl is-active riftmesh").is_err() {
+            let log = system(&format!(
+                "journalctl --output=cat --lines=8 _SYSTEMD_INVOCATION_ID={invocation}"
+            ));
+            bail!(
+                "the service is installed, but its node is not up:\n{}\n\
+                 systemd keeps trying. Run this again with other options, or `riftmesh service uninstall`.",
+                log.unwrap_or_else(|error| error.to_string())
+            );
+        }
+        spinner.tick();
+        std::thread::park_timeout(Duration::from_millis(200));
+    }
+    Ok(())
+}
