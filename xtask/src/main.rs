@@ -1,10 +1,11 @@
-//! Development tasks: `cargo xtask ci | lint | tidy | bench | netns | gpu | gpu-check | plots | site | soak | mutants`.
+//! Development tasks, which `cargo xtask help` lists.
 //!
 //! No task edits the sources. `bench` appends to `bench/history.ndjson`, and `plots` writes to `docs/reference/mesh`
 //! and `docs/learning`.
 
 mod bench;
 mod ci;
+mod dist;
 mod features;
 mod gpu;
 mod netns;
@@ -40,6 +41,8 @@ enum Task {
     /// Tests nodes in network namespaces: NAT, partitions, loss, address changes, and the README's walkthrough. Needs
     /// root.
     Netns(netns::NetnsArguments),
+    /// Builds a tarball, a .deb and a wheel for x86-64 and for ARM, with checksums.
+    Dist(dist::DistArguments),
     /// Packs a build for CUDA with the script that measures a GPU machine.
     Gpu(gpu::pack::GpuArguments),
     /// Runs the GPU code without a GPU: on software Vulkan, behind a stand-in for NVIDIA's driver, and simulated.
@@ -62,6 +65,7 @@ fn main() -> ExitCode {
         Task::Tidy => tidy::run(&root),
         Task::Bench(arguments) => bench::run(&root, &arguments),
         Task::Netns(arguments) => netns::run(&root, &arguments),
+        Task::Dist(arguments) => dist::run(&root, &arguments),
         Task::Gpu(arguments) => gpu::pack::run(&root, &arguments),
         Task::GpuCheck(arguments) => gpu::check(&root, &arguments),
         Task::Plots => plots::run(&root),

@@ -1,0 +1,116 @@
+//! Packs the wheel: the Python package, and the binary as one of its scripts.
+
+use std::fs::{self, File};
+use std::io::Write;
+
+use anyhow::{Context, ensure};
+use data_encoding::BASE64URL_NOPAD;
+use flate2::Compression;
+use flate2::write::DeflateEncoder;
+use rawzip::{CompressionMethod, ZipArchiveWriter};
+use ring::digest::{SHA256, digest};
+
+use super::binary::LinuxBinary;
+use super::tree::{PackageTree, files_in};
+use super::{Release, VERSION};
+
+/// pip keeps the mode only of entries that say that they are regular files.
+const REGULAR_FILE: u32 = 0o100_000;
+
+/// Writes the wheel, and returns its name.
+pub(super) fn pack(release: &Release, binary: &LinuxBinary) -> anyhow::Result<String> {
+    let tag = format!(
+        "py3-none-manylinux_2_{}_{}",
+        binary.glibc_minor, binary.architecture.gnu
+    );
+    let (root, info) = (release.root, format!("riftmesh-{VERSION}.dist-info"));
+    let mut tree = PackageTree::default();
+    for (name, source) in files_in(&root.join("python/riftmesh"))? {
+        tree.add(&format!("riftmesh/{name}"), source);
+    }
+    for name in ["LICENSE-APACHE", "LICENSE-MIT"] {
+        tree.add(
+            &format!("{info}/licenses/{name}"),
+            fs::read(root.join(name))?,
+        );
+    }
+    tree.add_program(
+        &format!("riftmesh-{VERSION}.data/scripts/riftmesh"),
+        binary.bytes.clone(),
+    );
+    tree.add(
+        &format!("{info}/METADATA"),
+        metadata(&fs::read_to_string(root.join("python/pyproject.toml"))?)?,
+    );
+    tree.add(
+        &format!("{info}/WHEEL"),
+        format!(
+            "Wheel-Version: 1.0\nGenerator: riftmesh-xtask\nRoot-Is-Purelib: false\nTag: {tag}\n"
+        ),
+    );
+    let mut record = String::new();
+    for (path, (_, bytes)) in &tree.0 {
+        let sum = BASE64URL_NOPAD.encode(digest(&SHA256, bytes).as_ref());
+        record += &format!("{path},sha256={sum},{}\n", bytes.len());
+    }
+    tree.add(
+        &format!("{info}/RECORD"),
+        format!("{record}{info}/RECORD,,\n"),
+    );
+
+    let name = format!("riftmesh-{VERSION}-{tag}.whl");
+    let mut archive = ZipArchiveWriter::new(File::create(release.out.join(&name))?);
+    for (path, (mode, bytes)) in &tree.0 {
+        let builder = archive
+            .new_file(path.as_str())
+            .compression_method(CompressionMethod::DEFLATE);
+        let (mut entry, config) = builder.unix_permissions(REGULAR_FILE | mode).start()?;
+        let mut writer = config.wrap(DeflateEncoder::new(&mut entry, Compression::default()));
+        writer.write_all(bytes)?;
+        let (encoder, descriptor) = writer.finish()?;
+        encoder.finish()?;
+        entry.finish(descriptor)?;
+    }
+    archive.finish()?;
+    Ok(name)
+}
+
+fn metadata(pyproject: &str) -> anyhow::Result<String> {
+    let pyproject: toml::Table = pyproject.parse()?;
+    let project = pyproject
+        .get("project")
+        .context("pyproject.toml has no [project]")?;
+    let text = |key: &str| {
+        project
+            .get(key)
+            .and_then(toml::Value::as_str)
+            .with_context(|| format!("pyproject.toml has no {key}"))
+    };
+    ensure!(
+        text("version")? == VERSION,
+        "python/pyproject.toml must have the version {VERSION}"
+    );
+    let mut lines = format!(
+        "Metadata-Version: 2.4\nName: riftmesh\nVersion: {VERSION}\nSummary: {}\nRequires-Python: {}\nLicense-Expression: {}\n",
+        text("description")?,
+        text("requires-python")?,
+        text("license")?
+    );
+    for (extra, needs) in project
+        .get("optional-dependencies")
+        .and_then(toml::Value::as_table)
+        .into_iter()
+        .flatten()
+    {
+        lines += &format!("Provides-Extra: {extra}\n");
+        for need in needs
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(toml::Value::as_str)
+        {
+            lines += &format!("Requires-Dist: {need}; extra == \"{extra}\"\n");
+        }
+    }
+    Ok(lines)
+}
