@@ -13,7 +13,7 @@ pub const BUILD_BYTES_MAX: usize = 1 << 30;
 pub struct RestartOrder {
     /// A random number. Repeating the node's latest order changes nothing.
     pub id: u32,
-    /// A binary from `POST /v1/builds`. Without it, the node runs the file from which it was started.
+    /// A binary from `POST /v1/builds`. Without it, the node runs what a new start would.
     #[serde(default)]
     pub build: Option<SignedBuild>,
     /// The time in which the new build must reach a quorum.
@@ -41,6 +41,8 @@ pub struct RestartAnswer {
     pub sent: Option<BlobHash>,
     /// True if the node was started with `--accept-updates`.
     pub accepts_updates: bool,
+    /// The number of GPUs on which it runs jobs.
+    pub gpus: usize,
     /// True if the node keeps the log, and has applied all that is committed.
     pub follows_log: bool,
     /// The latest restart. A node that was started in another way since has none.
@@ -66,8 +68,17 @@ pub enum RestartPhase {
     Preparing,
     /// The node stops, or the new build is on trial.
     Trying,
+    /// The node runs the new build, but a crash would still bring back an earlier sent or installed one.
+    Probation,
     /// The node runs the new build.
     Done,
     /// The node runs its old build.
     Failed,
+}
+
+impl RestartPhase {
+    /// True if the restart is done or has failed.
+    pub fn is_over(self) -> bool {
+        matches!(self, Self::Done | Self::Failed)
+    }
 }

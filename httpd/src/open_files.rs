@@ -10,7 +10,9 @@ const MACOS_OPEN_MAX: u64 = 10_240;
 pub fn raise_limit() {
     let limit = getrlimit(Resource::Nofile);
     let highest = Rlimit {
-        current: limit.maximum.or(Some(MACOS_OPEN_MAX)),
+        current: limit
+            .maximum
+            .or(limit.current.map(|now| now.max(MACOS_OPEN_MAX))),
         ..limit
     };
     if let Err(error) = setrlimit(Resource::Nofile, highest) {

@@ -76,7 +76,14 @@ pub async fn needs_relay(
     }
     let file = config.dir.join(FINDING_FILE);
     let seeds = config.seeds.fresh(SHORT_TTL).await;
-    let found = is_reached(own, &seeds, credential).await;
+    // A relay has an IPv4 address.
+    if !seeds.iter().any(SocketAddr::is_ipv4) && !file.exists() {
+        return Ok(false);
+    }
+    let mut found = is_reached(own, &seeds, credential).await;
+    if found.is_none() {
+        found = is_reached(own, &seeds, credential).await;
+    }
     let stored = match found {
         Some(false) => std::fs::write(&file, ""),
         Some(true) if file.exists() => std::fs::remove_file(&file),

@@ -28,8 +28,10 @@ pub(crate) fn keep_in(dir: &Path) -> io::Result<()> {
     let folder = std::path::absolute(dir)?.join(BUILDS);
     let (part, kept) = (folder.join("riftmesh.part"), folder.join("riftmesh"));
     fs::create_dir_all(&folder)?;
-    fs::copy(running(), &part)?;
-    fs::rename(part, &kept)?;
+    if running() != kept {
+        fs::copy(running(), &part).inspect_err(|_| drop(fs::remove_file(&part)))?;
+        fs::rename(part, &kept)?;
+    }
     KEPT.get_or_init(|| kept);
     Ok(())
 }

@@ -100,9 +100,9 @@ pub fn run(
     let network = runtime("network", 2)?;
     let work = runtime("work", 2)?;
     let mut end_within = RUNTIME_END;
-    let outcome = network.block_on(async {
-        // Install signal handlers before slow work, because PID 1 in a container ignores unhandled signals.
-        let mut ending = pin!(asked_to_end(lifeline)?.fuse());
+    // Install signal handlers before slow work, because PID 1 in a container ignores unhandled signals.
+    let mut ending = pin!(network.block_on(async { asked_to_end(lifeline) })?.fuse());
+    let mut outcome = network.block_on(async {
         let runtimes = compose::Runtimes {
             consensus: consensus.handle().clone(),
             work: work.handle().clone(),
@@ -116,7 +116,7 @@ pub fn run(
             node = starting => match node {
                 Err(error) if disk::ballast::is_full(&dir) => {
                     tracing::error!("cannot start with a full disk: {error:#}");
-                    return Ok(pause_for_disk(ending).await);
+                    return Ok(pause_for_disk(&mut ending).await);
                 }
                 node => node?,
             },
@@ -157,15 +157,15 @@ pub fn run(
             }
         };
         node.stop().await;
-        match reason {
-            // The next process would not know of a signal that came meanwhile.
-            Ok(NodeEnd::Restart(_)) if ending.now_or_never().is_some() => Ok(NodeEnd::Asked),
-            reason => reason,
-        }
+        reason
     });
-    for runtime in [work, consensus, network] {
-        runtime.shutdown_timeout(end_within);
+    work.shutdown_timeout(end_within);
+    consensus.shutdown_timeout(end_within);
+    // The next process would not know of a signal that came meanwhile.
+    if matches!(outcome, Ok(NodeEnd::Restart(_))) && ending.now_or_never().is_some() {
+        outcome = Ok(NodeEnd::Asked);
     }
+    network.shutdown_timeout(end_within);
     logging::recent::save_at_exit(outcome.as_ref().err().map(|error| format!("{error:#}")));
     outcome
 }

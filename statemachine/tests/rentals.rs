@@ -197,3 +197,29 @@ fn a_late_command_of_a_forgotten_worker_is_not_applied_again() {
         "{reply:?}"
     );
 }
+
+#[test]
+fn a_voters_token_admits_each_id_with_one_key_and_records_no_certificate() {
+    let mut cluster = Cluster::after_one_visit(1);
+    let (id, expires) = (JoinTokenId(random("token", 1)), TODAY + Millis(60_000));
+    let token = NewToken {
+        id,
+        secret: SECRET,
+        role: Role::Voter,
+        uses: 2,
+        expires,
+        at: TODAY,
+    };
+    cluster.apply(Body::Trust(TrustVerb::CreateToken(token)));
+    let mut admits = |node, key| {
+        cluster.reply(
+            None,
+            Body::Trust(TrustVerb::SpendToken(spend(1, rental(node), key, TODAY))),
+        ) == Reply::Done
+    };
+    assert!(!admits(0, 1), "a worker");
+    assert!(admits(1, 1) && admits(1, 1));
+    assert!(!admits(1, 2), "another key");
+    assert!(admits(2, 1) && !admits(3, 1));
+    assert!(!cluster.0.joined_with_token(rental(1)));
+}

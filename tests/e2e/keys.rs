@@ -158,7 +158,10 @@ fn needed_scope(method: &str, path: &str) -> &'static str {
         ("POST", _) => "admin",
         (_, "/" | "/play") => "public",
         _ if path.starts_with("/assets/") => "public",
-        (_, "/v1/nodes/{node}/logs" | "/v1/nodes/{node}/diagnosis") => "admin",
+        (
+            _,
+            "/v1/nodes/{node}/logs" | "/v1/nodes/{node}/diagnosis" | "/v1/nodes/{node}/restart",
+        ) => "admin",
         (_, "/healthz" | "/readyz" | "/v1/openapi.json" | "/v1/whoami") => "public",
         (_, "/v1/keys" | "/v1/tokens" | "/v1/raft/snapshot" | "/v1/files/{hash}") => "admin",
         _ => "read",

@@ -202,7 +202,8 @@ def test_every_route_of_a_node_answers_as_described(cluster: list[Server]) -> No
     assert api.error("/v1/webhook/test", b"null") == (404, "not-found", False)
     Api(worker).call("post", "/v1/mesh/leave")
     called_above = {("post", "/v1/mesh/leave"), ("post", "/v1/webhook/test")}
-    assert api.uncalled == called_above, "every route needs a call in this test"
+    in_test_rollout = {("post", "/v1/builds"), ("post", "/v1/nodes/{node}/restart")}
+    assert api.uncalled == called_above | in_test_rollout, "every route needs a call in this test"
 
 
 def test_every_route_of_serve_answers_as_described(serve: Server) -> None:

@@ -34,7 +34,7 @@ mod cases {
 
     #[test]
     fn the_text_with_seeds_is_pinned() {
-        let pinned = "riftmesh-join-Uk1qdAIAcQAAAL2uXiYBAQEBAQEBAQEBAQEBAQEBAgMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAYDwzIamNwQFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQINMTAuMC4wLjE6NzcwMAhub2RlLWI6OQ";
+        let pinned = "riftmesh-join-Uk1qdAIAcQAAADF2HtsBAQEBAQEBAQEBAQEBAQEBAgMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAYDwzIamNwQFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQINMTAuMC4wLjE6NzcwMAhub2RlLWI6OQ";
         let seeds = ["10.0.0.1", "node-b:9"]
             .map(|seed| seed.parse().unwrap())
             .into();

@@ -292,6 +292,7 @@ pub async fn start(
         }
     });
     parts.start_agent(clients)?;
+    tasks.spawn(Arc::clone(&restarts).confirm());
     let addresses = parts.reach.to_watch();
     tasks.fail_on(async move {
         address_watch::lost(|| addresses.iter().copied().any(address_watch::is_local)).await;

@@ -31,7 +31,7 @@ const ERROR_CHARS_MAX: usize = 1_000;
 pub struct Handover {
     /// The file from which the operator started the node. It has its own variable, because it need not be UTF-8.
     #[serde(skip)]
-    installed: PathBuf,
+    pub(super) installed: PathBuf,
     /// The running binary, if it was sent.
     pub(super) sent: Option<BlobHash>,
     pub(super) latest: Option<RestartReport>,
@@ -130,19 +130,15 @@ impl Handover {
         let Some(verdict) = verdict? else {
             return Ok(());
         };
-        let error = match verdict.and_then(|()| builds.choose(candidate.sent, &self.installed)) {
+        let error = match verdict {
             Ok(()) => {
                 builds.keep_only(&[self.sent, candidate.sent]);
                 let mut next = Self {
                     sent: candidate.sent,
                     ..self.clone()
                 };
-                next.note(RestartPhase::Done, None);
-                let error = next.execute(&file);
-                builds
-                    .choose(self.sent, &self.installed)
-                    .err()
-                    .unwrap_or(error)
+                next.note(RestartPhase::Probation, None);
+                next.execute(&file)
             }
             Err(error) => error,
         };

@@ -8,6 +8,7 @@ mod sent;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context;
 use riftmesh_api::restart::{
@@ -25,12 +26,16 @@ use crate::blobs::BlobAccess;
 use crate::config::NodeConfig;
 use crate::trust::CertificateKeeper;
 
+/// Long enough for a worker to open its session and begin a job.
+const PROBATION: Duration = Duration::from_secs(3);
+
 /// Takes a running node's orders to restart.
 pub struct Restarts {
     pub(crate) dir: PathBuf,
     pub(crate) blobs: Arc<BlobAccess>,
     keeper: Arc<CertificateKeeper>,
     accepts_updates: bool,
+    gpus: usize,
     handover: watch::Sender<Handover>,
 }
 
@@ -42,13 +47,14 @@ impl Restarts {
     ) -> anyhow::Result<Arc<Self>> {
         let handover = Handover::of_this_process()?;
         if let Some(error) = handover.latest.as_ref().and_then(|it| it.error.as_ref()) {
-            tracing::error!("this node has returned to its old build: {error}");
+            tracing::error!("the last restart has failed: {error}");
         }
         Ok(Arc::new(Self {
             dir: config.dir.clone(),
             blobs,
             keeper,
             accepts_updates: config.accept_updates,
+            gpus: config.gpus.len(),
             handover: watch::Sender::new(handover),
         }))
     }
@@ -60,6 +66,7 @@ impl Restarts {
             sent: handover.sent,
             follows_log,
             accepts_updates: self.accepts_updates,
+            gpus: self.gpus,
             latest: handover.latest.clone(),
         }
     }
@@ -126,21 +133,46 @@ impl Restarts {
     }
 
     async fn candidate(&self, order: RestartOrder) -> anyhow::Result<Candidate> {
-        let sent = order.build.map(|build| build.hash);
+        let mut sent = order.build.map(|build| build.hash);
+        let (builds, voters) = (SentBuilds::of(&self.dir), self.blobs.running_voters().len());
         if let Some(hash) = sent {
             let download = self
                 .blobs
                 .borrow_blob(hash, &self.blobs.running_voters())
                 .await;
             let download = download.context("cannot fetch the binary")?;
-            let builds = SentBuilds::of(&self.dir);
             spawn_blocking(move || builds.store(hash, download.path())).await??;
+        } else if self.accepts_updates {
+            let installed = self.handover.borrow().installed.clone();
+            sent = spawn_blocking(move || builds.chosen(&installed)).await??;
         }
         handover::check_options().await?;
+        // A download can take long enough to outdate the rollout's look at the voters.
+        anyhow::ensure!(
+            self.blobs.running_voters().len() >= voters,
+            "a voter has gone meanwhile"
+        );
         Ok(Candidate {
             sent,
             within: order.within,
         })
+    }
+
+    /// Makes later starts run the new build too, once it has worked for a while. If it crashes before that, the node's
+    /// supervisor starts the earlier one.
+    pub(crate) async fn confirm(self: Arc<Self>) {
+        tokio::time::sleep(PROBATION).await;
+        let (handover, builds) = (self.handover.borrow().clone(), SentBuilds::of(&self.dir));
+        if handover
+            .latest
+            .is_some_and(|latest| latest.phase == RestartPhase::Probation)
+        {
+            let stored =
+                spawn_blocking(move || builds.choose(handover.sent, &handover.installed)).await;
+            let error = stored.unwrap_or_else(|error| Err(error.into())).err();
+            self.handover
+                .send_modify(|handover| handover.note(RestartPhase::Done, error));
+        }
     }
 
     /// Waits until the node should stop for a restart, and returns what the next process must know.

@@ -113,7 +113,8 @@ async fn first_credential(config: &NodeConfig, data: &DataDir) -> anyhow::Result
     );
     if let Some(cluster) = data.cluster() {
         bail!(
-            "this directory is a node of cluster {cluster} already; start it as before, or use an empty directory"
+            "this directory is a node of cluster {cluster} already; start it as before, or use an empty directory. \
+             After a restore, copy the cluster's credential into it as {CLUSTER_CREDENTIAL_FILE}"
         );
     }
     let Some(token) = token else {

@@ -65,8 +65,14 @@ impl AuthorityState {
 
 /// Applies authority changes from a voter's local state.
 pub async fn watch_authorities(keeper: Arc<CertificateKeeper>, raft: RaftNode, client: NodeClient) {
+    let mut asked = tokio::time::Instant::now();
     // Catch up first, because the state may be outdated after a restart.
     while raft.linearizable(CURRENT_MAX).await.is_err() {
+        // A spare voter has no log to learn from.
+        if !raft.status().initialised && asked.elapsed() >= POLL_INTERVAL {
+            ask_for_authorities(&keeper, &client).await;
+            asked = tokio::time::Instant::now();
+        }
         sleep(CHECK_INTERVAL).await;
     }
     loop {
@@ -79,19 +85,23 @@ pub async fn watch_authorities(keeper: Arc<CertificateKeeper>, raft: RaftNode, c
 /// Polls the voters for authority changes.
 pub async fn poll_authorities(keeper: Arc<CertificateKeeper>, client: NodeClient) {
     loop {
-        match client
-            .ask_any(Request::Authorities, deadlines::COMMAND)
-            .await
-        {
-            Ok(Response::Authorities { authority_state }) => {
-                keeper.reconcile(&authority_state, &client).await
-            }
-            Ok(other) => {
-                tracing::warn!(?other, "unexpected response to a request for authorities")
-            }
-            Err(error) => tracing::debug!(%error, "cannot fetch the trusted authorities"),
-        }
+        ask_for_authorities(&keeper, &client).await;
         sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn ask_for_authorities(keeper: &CertificateKeeper, client: &NodeClient) {
+    match client
+        .ask_any(Request::Authorities, deadlines::COMMAND)
+        .await
+    {
+        Ok(Response::Authorities { authority_state }) => {
+            keeper.reconcile(&authority_state, client).await
+        }
+        Ok(other) => {
+            tracing::warn!(?other, "unexpected response to a request for authorities")
+        }
+        Err(error) => tracing::debug!(%error, "cannot fetch the trusted authorities"),
     }
 }
 

@@ -12,6 +12,7 @@ use riftmesh_base::NodeId;
 
 use self::rotate_ca::{ROTATE_EXAMPLES, RotateArgs};
 use crate::cli::Exit;
+use crate::cli::common::address::ignoring_login;
 use crate::cli::common::order::OrderArgs;
 use crate::cli::common::query::AskArgs;
 
@@ -50,6 +51,7 @@ Exit codes: 0 shown, 3 no node answered")]
 Example:
   riftmesh cert renew                  on the node's machine; renewal is automatic at half the lifetime
 Exit codes: 0 renewed, 1 refused, 3 no node answered, 4 outcome unknown")]
+    #[command(mut_arg("addr", ignoring_login))]
     Renew {
         #[command(flatten)]
         ask: AskArgs,

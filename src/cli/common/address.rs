@@ -26,6 +26,13 @@ fn expand(typed: Option<&str>) -> anyhow::Result<String> {
     })
 }
 
+/// Makes `--addr` default to this machine, for a command that changes the one node which it asks.
+pub fn ignoring_login(option: Arg) -> Arg {
+    option
+        .default_value("@local")
+        .help("HTTP addresses of nodes, tried in order")
+}
+
 /// True if a command without `--addr` asks the nodes of this machine.
 pub fn asks_this_machine() -> bool {
     std::env::var_os("RIFTMESH_ADDR").is_none()
@@ -51,7 +58,7 @@ impl TypedValueParser for AddressParser {
     fn parse_ref_(
         &self,
         command: &Command,
-        _arg: Option<&Arg>,
+        arg: Option<&Arg>,
         value: &OsStr,
         source: ValueSource,
     ) -> Result<String, Error> {
@@ -63,8 +70,11 @@ impl TypedValueParser for AddressParser {
         // An empty variable counts as unset.
         let is_unset = source == ValueSource::DefaultValue
             || (source == ValueSource::EnvVariable && text.trim().is_empty());
-        let text =
-            expand(Some(text.trim()).filter(|_| !is_unset)).map_err(|error| error.to_string());
+        let default = arg
+            .and_then(|arg| arg.get_default_values().first()?.to_str())
+            .filter(|it| *it != LOCAL_NODES);
+        let text = expand(if is_unset { default } else { Some(text.trim()) })
+            .map_err(|error| error.to_string());
         match text.and_then(|text| parse_addresses(&text)) {
             Ok(addresses) => Ok(addresses.join(",")),
             Err(wrong) => {

@@ -11,6 +11,7 @@ use clap::Subcommand;
 use self::ping::PingArgs;
 use self::testify::TestifyArgs;
 use crate::cli::Exit;
+use crate::cli::common::address::ignoring_login;
 use crate::cli::common::query::AskArgs;
 
 /// The `mesh` family.
@@ -58,6 +59,7 @@ Example:
 The node's state becomes `left`. It keeps its identity if restarted with the same directory, as systemd does with
 Restart=always. Use `node retire` to remove a node permanently.
 Exit codes: 0 it leaves, 1 refused: the quorum needs this voter (see --force), 3 it does not answer")]
+    #[command(mut_arg("addr", ignoring_login))]
     Leave {
         /// Leave even if the remaining voters may not form a quorum
         #[arg(long)]

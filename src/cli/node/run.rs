@@ -134,8 +134,8 @@ pub struct RunArgs {
     #[arg(long)]
     tasks_on_voter: bool,
     /// GPUs to spread jobs over: `all`, `cuda:0`, `cuda:0,cuda:1` or `wgpu:0`; append `:bf16` for mixed precision with
-    /// CUDA. `simulated` is treated like a GPU but computes on the CPU. Default: `all` on a worker with --join, if this
-    /// build finds any; else `none`
+    /// CUDA. `simulated` is treated like a GPU but computes on the CPU. Default: `all` on a worker that joined with a token,
+    /// if this build finds any; else `none`
     #[arg(long, visible_alias = "cuda", value_delimiter = ',', value_parser = parse_gpu)]
     gpu: Vec<String>,
     /// Memory per GPU that a job may ask for, in MiB or such as `20GiB`; 0 asks NVIDIA's driver for that of the
@@ -363,18 +363,23 @@ pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
             .map(ClusterAuthority::read)
             .transpose()
             .context("--credential")?;
+        find_devices(&config.gpus)?;
+        for file in config
+            .api
+            .iter()
+            .flat_map(|api| &api.files)
+            .flat_map(|(chain, key)| [chain, key])
+        {
+            std::fs::File::open(file).with_context(|| format!("cannot read {}", file.display()))?;
+        }
         return Ok(Exit::Ok);
     }
     let handover = Handover::of_this_process()?;
     if !handover.clone().choose_build(&config)? {
         return Ok(Exit::Ok);
     }
-    if config.gpus.is_empty()
-        && config.join.is_some()
-        && config.slots > 0
-        && config.role == Role::Worker
-        && has_gpu()
-    {
+    let is_rental = config.role == Role::Worker && config.credential.is_none();
+    if is_rental && config.gpus.is_empty() && config.slots > 0 && has_gpu() {
         config.gpus.push("all".to_owned());
     }
     config.gpus = find_devices(&config.gpus)?;

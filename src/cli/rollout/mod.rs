@@ -38,7 +38,7 @@ other workers in batches. A node whose new build fails returns to its old one,
 and the rollout stops. The level stays until `riftmesh cluster upgrade`.
 Exit codes: 0 done, 1 stopped, 3 no node answered")]
 pub struct RolloutArgs {
-    /// Sign this binary and send it through the mesh. Default: each node runs the file from which it was started
+    /// Sign this binary and send it through the mesh. Default: each node runs what a new start would
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
     #[command(flatten)]
@@ -49,7 +49,7 @@ pub struct RolloutArgs {
     /// Time in which a new build must reach the quorum
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "2m")]
     within: Duration,
-    /// Time for which the first worker must keep working before the others follow
+    /// Time for which the first node must keep working before the others follow
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "5s")]
     watch: Duration,
     /// Print the order, and restart nothing
@@ -173,8 +173,25 @@ fn walk(
     let is_stopped = stop_flag(|| eprint_line("stopping once these nodes are back"))?;
     let bar = progress_bar(plan.remaining() as u64, "nodes")?;
     bar.enable_steady_tick(Duration::from_secs(1));
-    while let Some((stage, batch)) = plan.next(Some(restarter.wait_for_voters()?)) {
-        let watch = if stage == Stage::Trial {
+    let stopped = |plan: &RolloutPlan| {
+        format!(
+            "the rollout has stopped, and left {} alone",
+            count(plan.remaining(), "node")
+        )
+    };
+    let mut watched = Vec::new();
+    while plan.remaining() > 0 {
+        let leader = restarter.wait_for_voters()?;
+        for member in &watched {
+            restarter
+                .check_stayed_up(member)
+                .with_context(|| stopped(&plan))?;
+        }
+        ensure!(!is_stopped.load(Ordering::Relaxed), stopped(&plan));
+        let Some((stage, batch)) = plan.next(Some(leader)) else {
+            break;
+        };
+        let watch = if watched.is_empty() {
             args.watch
         } else {
             Duration::ZERO
@@ -191,21 +208,16 @@ fn walk(
             bar.suspend(|| print_line(&line));
             bar.inc(1);
         }
-        let stopped = format!(
-            "the rollout has stopped, and left {} alone",
-            count(plan.remaining(), "node")
-        );
         let advice = match args.binary {
             Some(_) => "`riftmesh node logs NAME` has the details",
             None => {
                 "if the installed file is at fault, put the old one back before a machine restarts"
             }
         };
-        ensure!(!has_failed, "{stopped}\n{advice}");
-        ensure!(
-            plan.remaining() == 0 || !is_stopped.load(Ordering::Relaxed),
-            stopped
-        );
+        ensure!(!has_failed, "{}\n{advice}", stopped(&plan));
+        if stage != Stage::Worker {
+            watched.extend(batch);
+        }
     }
     Ok(())
 }

@@ -39,7 +39,8 @@ pub struct Restarter {
 /// One node on its way.
 struct Restarting<'a> {
     before: &'a MemberAnswer,
-    is_ordered: bool,
+    /// Known once the node has taken its order.
+    gpus_before: Option<usize>,
     deadline: Instant,
     verdict: Option<Verdict>,
 }
@@ -81,6 +82,17 @@ impl Restarter {
             "{name} was started without --accept-updates; leave it out, or install the file on each machine and omit --binary"
         );
         Ok(answer.sent != Some(binary.hash))
+    }
+
+    /// Checks that a restarted node still runs the process that it came back with.
+    pub fn check_stayed_up(&self, member: &MemberAnswer) -> anyhow::Result<()> {
+        let answer = self.ask(member.node).or_else(|_| self.ask(member.node))?;
+        ensure!(
+            answer.latest.is_some(),
+            "{} has crashed or was restarted since",
+            member.name
+        );
+        Ok(())
     }
 
     /// Sends the binary and takes the lock.
@@ -155,11 +167,13 @@ impl Restarter {
     fn leader_of_all(&self) -> anyhow::Result<NodeId> {
         let quorum = self.asker.get::<QuorumAnswer>("/v1/quorum")?.answer;
         for voter in &quorum.voters {
+            let answer = self.ask(voter.node)?;
             ensure!(
-                self.ask(voter.node)?.follows_log,
-                "{} does not follow the log",
+                answer.latest.is_none_or(|it| it.phase.is_over()),
+                "{} is restarting",
                 voter.name
             );
+            ensure!(answer.follows_log, "{} does not follow the log", voter.name);
         }
         let leader = quorum
             .voters
@@ -185,7 +199,7 @@ impl Restarter {
             .iter()
             .map(|before| Restarting {
                 before,
-                is_ordered: false,
+                gpus_before: None,
                 deadline,
                 verdict: None,
             })
@@ -241,7 +255,7 @@ impl Restarter {
         now: Option<&MemberAnswer>,
         order: &RestartOrder,
     ) -> anyhow::Result<Verdict> {
-        let answer: RestartAnswer = match node.is_ordered {
+        let answer: RestartAnswer = match node.gpus_before.is_some() {
             true => self.ask(node.before.node)?,
             false => {
                 self.asker
@@ -255,11 +269,11 @@ impl Restarter {
                 answer.version
             )));
         };
-        if !std::mem::replace(&mut node.is_ordered, true) || report.phase == RestartPhase::Preparing
-        {
+        if node.gpus_before.is_none() || report.phase == RestartPhase::Preparing {
             // The node starts twice: on trial, and for good.
             node.deadline = Instant::now() + STOP_MAX + 2 * self.within;
         }
+        let gpus = *node.gpus_before.get_or_insert(answer.gpus);
         match report.phase {
             RestartPhase::Preparing => bail!("it still prepares"),
             RestartPhase::Trying => bail!("its new build is still on trial"),
@@ -269,7 +283,20 @@ impl Restarter {
                     report.error.unwrap_or_default()
                 )));
             }
+            RestartPhase::Probation => bail!("its new build is still on probation"),
             RestartPhase::Done => {}
+        }
+        if let Some(error) = report.error {
+            return Ok(Err(format!(
+                "it runs {} only until its next start: {error}",
+                answer.version
+            )));
+        }
+        if answer.gpus < gpus {
+            return Ok(Err(format!(
+                "{} uses {} of its {gpus} GPUs",
+                answer.version, answer.gpus
+            )));
         }
         let now = now.filter(|now| now.state == "up" && now.generation > node.before.generation);
         let now = now.context("the mesh does not list it as up")?;

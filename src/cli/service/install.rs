@@ -24,6 +24,7 @@ use crate::cli::token::invite;
 use crate::output::eprint_line;
 
 const OPTIONS_FILE: &str = "/etc/riftmesh/node.toml";
+const VARIABLES_FILE: &str = "/etc/riftmesh/node.env";
 /// The binary that the units name.
 const OWN_PROGRAM: &str = "/usr/local/bin/riftmesh";
 /// The binary of the Debian package, which brings its own units.
@@ -57,8 +58,7 @@ pub struct InstallArgs {
 
 /// Runs `service install`.
 pub fn run(args: &InstallArgs) -> anyhow::Result<()> {
-    let has_token = std::env::var_os(JOIN_VARIABLE).is_some_and(|token| !token.is_empty());
-    let files = (has_token || !args.options.is_empty())
+    let files = (!args.options.is_empty())
         .then(|| ServiceFiles::from_options(&args.options))
         .transpose()?;
     if let Some(root) = &args.root {
@@ -67,17 +67,34 @@ pub fn run(args: &InstallArgs) -> anyhow::Result<()> {
         return Ok(());
     }
     require_systemd()?;
+    let variables = fs::read_to_string(VARIABLES_FILE).unwrap_or_default();
+    ensure!(
+        files.is_none()
+            || !variables
+                .lines()
+                .any(|line| line.starts_with(JOIN_VARIABLE)),
+        "{JOIN_VARIABLE} in {VARIABLES_FILE} would override these options; remove it"
+    );
+    // A line that was pasted on the wrong machine must not take a working node down.
+    ensure!(
+        files.is_none() || !is_serving(),
+        "a node runs here already; edit {OPTIONS_FILE} and give no options, or `riftmesh service uninstall` first"
+    );
     let secret = files
         .as_ref()
         .and_then(|files| Some(files.secret.as_ref()?.0.clone()));
     write_files(Path::new("/"), files)?;
+    system(&format!(
+        "/proc/{}/exe node run --check --config {OPTIONS_FILE}",
+        std::process::id()
+    ))?;
     let config = config_file::node(Path::new(OPTIONS_FILE))?;
     if system("id riftmesh").is_err() {
         system(
             "useradd --system --user-group --home-dir /var/lib/riftmesh --shell /usr/sbin/nologin riftmesh",
         )?;
     }
-    system(&format!("chgrp riftmesh {OPTIONS_FILE}"))?;
+    system(&format!("chgrp riftmesh {SETTINGS} {OPTIONS_FILE}"))?;
     if let Some(secret) = secret {
         system(&format!("chown riftmesh: {secret}"))?;
     }
@@ -107,6 +124,16 @@ pub fn run(args: &InstallArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn is_serving() -> bool {
+    let answers = |config: NodeConfig| {
+        Asker::new(&[config.http.to_string()])
+            .get::<CertificateAnswer>("/v1/certificate")
+            .is_ok()
+    };
+    system("systemctl is-active riftmesh").is_ok()
+        && config_file::node(Path::new(OPTIONS_FILE)).is_ok_and(answers)
+}
+
 fn write_files(root: &Path, files: Option<ServiceFiles>) -> anyhow::Result<()> {
     let at = |path: &str| root.join(path.trim_start_matches('/'));
     let file = at(OPTIONS_FILE);
@@ -129,13 +156,21 @@ fn write_files(root: &Path, files: Option<ServiceFiles>) -> anyhow::Result<()> {
             })?;
             options.extend(earlier.remove_entry("task"));
         }
+        for earlier in ["join.token", "cluster.credential"] {
+            if secret
+                .as_ref()
+                .is_none_or(|(path, _)| !path.ends_with(earlier))
+            {
+                retire(&at(SETTINGS).join(earlier))?;
+            }
+        }
         if let Some((path, text)) = secret {
             replace(&at(&path), text.as_bytes(), 0o600)?;
         }
         let text = format!("# The keys are the options of `riftmesh node run --help`.\n{options}");
         replace(&file, text.as_bytes(), 0o640)?;
         // Whatever the umask is, the service's account must get in.
-        fs::set_permissions(at(SETTINGS), Permissions::from_mode(0o755))?;
+        fs::set_permissions(at(SETTINGS), Permissions::from_mode(0o750))?;
     }
     let own = std::env::current_exe().context("cannot find this program's own file")?;
     let units = UNITS.map(|(name, text)| (at(UNIT_FOLDER).join(name), text));

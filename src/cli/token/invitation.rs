@@ -24,6 +24,10 @@ const ASK_EVERY: Duration = Duration::from_millis(500);
 /// # Errors
 /// Fails if the cluster is not founded in time.
 pub fn invite(asker: &Asker, dir: &Path, command: &str) -> anyhow::Result<()> {
+    print_line(&format!(
+        "Copy {} off this machine, and keep it secret.\nBackups leave it out, and a restore needs it.",
+        dir.join("cluster.credential").display()
+    ));
     // Anything but a terminal may be a log.
     if !stdout().is_terminal() {
         print_line(

@@ -5,6 +5,7 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use riftmesh_base::build::uses_linux;
 use rustix::process::{
@@ -24,6 +25,7 @@ pub const NAME: &CStr = c"task-reaper";
 const PARENT: usize = 1;
 /// The descriptor on which a program finds its channel.
 const CHANNEL: i32 = 3;
+const STOP_POLL: Duration = Duration::from_millis(50);
 
 /// Serves the node until it closes this process's stdout. Call it before any thread or file is opened.
 ///
@@ -44,7 +46,7 @@ pub fn run() -> io::Result<()> {
     let channel = rustix::io::dup(io::stdin())?;
     debug_assert_eq!(channel.as_raw_fd(), CHANNEL);
     let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_io()
+        .enable_all()
         .build()?;
     let served = runtime.block_on(serve());
     kill_descendants();
@@ -74,7 +76,10 @@ async fn serve() -> io::Result<()> {
     };
     let mut program: Option<Program> = None;
     loop {
+        // Without a subreaper, the end of a shell's command sends no signal to this process.
+        let must_poll = !uses_linux() && program.as_ref().is_some_and(|it| it.is_stopping);
         let report = tokio::select! {
+            () = tokio::time::sleep(STOP_POLL), if must_poll => reap(&mut program),
             order = orders.next_line() => match order? {
                 None => return Ok(()),
                 Some(order) => match serde_json::from_str(&order)? {
