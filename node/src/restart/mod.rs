@@ -100,10 +100,7 @@ impl Restarts {
         self.handover
             .send_modify(|handover| match &handover.latest {
                 Some(latest) if latest.id == order.id => {}
-                Some(RestartReport {
-                    phase: RestartPhase::Preparing | RestartPhase::Trying,
-                    ..
-                }) => {
+                Some(latest) if !latest.phase.is_over() => {
                     outcome = Err("another restart of the node is under way".to_owned());
                 }
                 _ => {

@@ -18,6 +18,7 @@ use crate::output::eprint_line;
 const LOCK: &str = "riftmesh-rollout";
 const LOCK_LIFE: Millis = Millis::from_secs(60);
 const RENEW_EVERY: Duration = Duration::from_secs(10);
+const RELEASE_TRIES: usize = 5;
 const POLL_EVERY: Duration = Duration::from_millis(250);
 /// A voter gives another node five seconds to answer.
 const CALL_MAX: Duration = Duration::from_secs(7);
@@ -318,12 +319,16 @@ impl Restarter {
 impl Drop for Restarter {
     fn drop(&mut self) {
         if let Some((token, _)) = self.lock {
-            // Otherwise the lock expires.
-            self.order(LockVerb::Release {
-                name: LOCK.to_owned(),
-                token,
-            })
-            .ok();
+            // A lone voter may still be electing itself. After these tries the lock is left to expire.
+            for _ in 0..RELEASE_TRIES {
+                match self.order(LockVerb::Release {
+                    name: LOCK.to_owned(),
+                    token,
+                }) {
+                    Ok(_) | Err(CallFailure::Refused(_)) => return,
+                    Err(_) => park_timeout(POLL_EVERY),
+                }
+            }
         }
     }
 }
