@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Runs "Three machines" of docs/start/setup.md: three voters and a worker that joins with a token, each in its own network
-# namespace. Then cuts and restores the leader's link. Needs root, iproute2 and python3. Run by `cargo xtask netns`.
+# Runs the commands under "Four machines" in docs/start/setup.md, each in its own network namespace and the worker behind NAT.
+# There is no systemd here, so `node run` stands in for `service install`. Then cuts and restores the leader's link. Needs
+# root, iproute2, nftables and python3. Run by `cargo xtask netns`.
 #
 #     bench/three_machines.sh target/release/riftmesh
 set -u
@@ -10,9 +11,11 @@ if [ -z "${IN_ROOM:-}" ]; then
     IN_ROOM=1 exec unshare --mount --net --pid --fork --kill-child=SIGKILL --mount-proc -- bash "$0" "$binary"
 fi
 work=$(mktemp -d)
-seeds=10.0.0.1:7700,10.0.0.2:7700,10.0.0.3:7700
+mapfile -t lines < <(sed -n '/^## Four machines/,/^```$/s/^sudo riftmesh service install \([^#]*\).*/\1/p' "$(dirname "$0")/../docs/start/setup.md")
+[ "${#lines[@]}" = 4 ] || { echo "FAILED  the page does not have four commands"; exit 1; }
+export XDG_CONFIG_HOME="$work"
 # A running node would write into the folder while it is removed.
-trap 'kill -9 $(jobs -p) 2>/dev/null; wait 2>/dev/null; rm -rf "$work"' EXIT
+trap 'kill -9 $(for m in m1 m2 m3 m9; do ip netns pids $m; done) 2>/dev/null; wait 2>/dev/null; rm -rf "$work"' EXIT
 # Keep the names that `ip netns` creates out of the host's /run.
 mount -t tmpfs none /run || exit 1
 
@@ -27,14 +30,26 @@ machine() { # name, address
     mkdir "$work/$1"
 }
 
-voter() { # machine, name, address
-    cp "$work/cluster.credential" "$work/$1/"
-    (cd "$work/$1" && exec ip netns exec "$1" "$binary" node run --dir data --name "$2" \
-        --credential cluster.credential --listen "$3:7700" --seeds "$seeds" --bootstrap-expect 3 >node.log 2>&1) &
+behind_nat() { # name, the machine that is its router
+    ip netns add "$1"
+    ip -n "$2" link add inside type veth peer name home netns "$1"
+    ip -n "$2" addr add 192.168.1.1/24 dev inside
+    ip -n "$2" link set inside up
+    ip -n "$1" addr add 192.168.1.2/24 dev home
+    ip -n "$1" link set home up
+    ip -n "$1" link set lo up
+    ip -n "$1" route add default via 192.168.1.1
+    mkdir "$work/$1"
+    ip netns exec "$2" sh -c 'echo 1 >/proc/sys/net/ipv4/ip_forward'
+    ip netns exec "$2" nft 'table ip nat { chain out { type nat hook postrouting priority 100; masquerade; }; }'
 }
 
-worker() { # machine, token
-    (cd "$work/$1" && exec ip netns exec "$1" "$binary" node run --join "$2" --seeds "$seeds" >node.log 2>&1) &
+# Tokens are printed only to a terminal.
+start() { # machine, host name, options
+    (cd "$work/$1" && exec ip netns exec "$1" unshare --uts python3 -c '
+import pty, socket, sys
+socket.sethostname(sys.argv[1])
+pty.spawn([sys.argv[2], "node", "run", *sys.argv[3].split()])' "$2" "$binary" "$3" >node.log 2>&1) &
 }
 
 on() { ip netns exec "$1" timeout 15 "$binary" "${@:2}"; }
@@ -57,13 +72,16 @@ wait_for() { # what, seconds, command
 }
 
 ip link add riftbridge type bridge && ip link set riftbridge up || exit 1
-"$binary" cluster create --out "$work/cluster.credential" || exit 1
-machine m1 10.0.0.1; machine m2 10.0.0.2; machine m3 10.0.0.3; machine m9 10.0.0.9
-voter m1 a 10.0.0.1
-voter m2 b 10.0.0.2
-voter m3 c 10.0.0.3
-wait_for "a token is made" 90 'token=$(on m1 token create 2>/dev/null)'
-worker m9 "$token"
+machine m1 10.0.0.1; machine m2 10.0.0.2; machine m3 10.0.0.3; machine router 10.0.0.9
+behind_nat m9 router || exit 1
+start m1 a "${lines[0]}"
+wait_for "the founder prints two tokens" 90 'grep -qs "Both lines" "$work/m1/node.log"'
+mapfile -t tokens < <(grep -o 'riftmesh-join-[A-Za-z0-9_-]*' "$work/m1/node.log")
+start m2 b "${lines[1]/VOTER_TOKEN/${tokens[0]}}"
+start m3 c "${lines[2]/VOTER_TOKEN/${tokens[0]}}"
+start m9 w "${lines[3]/WORKER_TOKEN/${tokens[1]}}"
+wait_for "there are three voters" 90 'on m1 quorum | grep -q "2 of 3 voters"'
+wait_for "the worker has found a relay" 90 'on m1 members --name w | grep -q through'
 
 wait_for "the worker's machine names the leader" 90 '[ -n "$(leader)" ]'
 on m9 status; on m9 quorum; on m9 members

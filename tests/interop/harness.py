@@ -145,11 +145,11 @@ class Launcher:
         self.credential = directory / "cluster.credential"
         self.servers: list[Server] = []
 
-    def start(self, name: str, address: str, *args: str | Path) -> Server:
+    def start(self, name: str, address: str, *args: str | Path, program: Path = BINARY) -> Server:
         """Starts `riftmesh ARGS`, which is to listen at `address`, without waiting for it."""
         log = self.directory / f"{len(self.servers)}.log"
         with log.open("wb") as output:
-            process = subprocess.Popen([BINARY, *args], stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+            process = subprocess.Popen([program, *args], stdin=subprocess.DEVNULL, stdout=output, stderr=output)
         self.servers.append(Server(name, address, process, log))
         return self.servers[-1]
 

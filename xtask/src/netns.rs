@@ -50,7 +50,7 @@ pub fn run(root: &Path, arguments: &NetnsArguments) -> anyhow::Result<()> {
     // On failure, the directory is kept for its logs.
     shell::run(root, &harness, &eight, &[], "")?;
     std::fs::remove_dir_all(&store).with_context(|| format!("cannot remove {files}"))?;
-    eprintln!("== three machines by hand, as the README has it");
+    eprintln!("== four machines, as the setup page has it");
     shell::run(root, "bash", &["bench/three_machines.sh", &node], &[], "")
 }
 
@@ -59,6 +59,7 @@ fn missing(root: &Path) -> Option<String> {
     let tools = [
         ("unshare", "--version", "util-linux"),
         ("ip", "-V", "iproute2"),
+        ("nft", "--version", "nftables"),
         ("timeout", "--version", "coreutils"),
         ("python3", "--version", "python3"),
         ("bash", "--version", "bash"),
