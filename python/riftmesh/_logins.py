@@ -22,7 +22,13 @@ def _saved() -> dict[str, Any]:
 
 def resolve(url: str | Sequence[str] | None) -> tuple[Sequence[str], dict[str, Any]]:
     """Returns the addresses that `url` stands for, and the login that has them all, or an empty one."""
-    saved = _saved()
+    try:
+        saved = _saved()
+    except RiftmeshError:
+        # Addresses that were typed need no login.
+        if not url or url[0] == "@":
+            raise
+        saved = {}
     logins = saved.get("clusters", {})
     url = url or f"@{saved.get('current', 'local')}"
     if url == "@local":

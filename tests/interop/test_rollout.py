@@ -33,6 +33,14 @@ def restarts(cluster: list[Server]) -> list[dict]:
     return [server.ask(f"/v1/nodes/{server.name}/restart") for server in cluster]
 
 
+def settled(cluster: list[Server]) -> list[dict]:
+    """Waits until the first node reaches all others and lists them as up, and returns their restarts."""
+    wait_for("all nodes", lambda: [cluster[0].ask(f"/v1/nodes/{node.name}/restart") for node in cluster])
+    wait_for("both workers", lambda: cluster[0].ask("/v1/status")["sessions"] == 2)
+    wait_for("all members", lambda: all(member["state"] == "up" for member in cluster[0].ask("/v1/members")))
+    return restarts(cluster)
+
+
 def script(path: Path, line: str) -> Path:
     path.unlink(missing_ok=True)
     path.write_text(f"#!/bin/sh\n{line}\n")
@@ -75,17 +83,15 @@ def test_an_unsigned_binary_is_refused(cluster: list[Server]) -> None:
 
 @pytest.mark.parametrize(("line", "said"), [("echo broken >&2", "broken"), ("exec sleep 600", "reached no quorum")])
 def test_a_bad_build_is_undone_after_one_node(cluster: list[Server], module_launcher: Launcher, line, said) -> None:
-    folder, before = module_launcher.directory, restarts(cluster)
+    folder, before = module_launcher.directory, settled(cluster)
     bad = script(folder / "bad", line)
     done = attempt(cluster[0], "rollout", "--binary", bad, "--credential", folder / "a", "--within", "5s", "--json")
     assert done.returncode == 1
     assert "left 4 nodes alone" in done.stderr
     outcome = json.loads(done.stdout)
     assert said in outcome["error"]
-    after = zip(cluster, before, restarts(cluster), strict=True)
+    after = zip(cluster, before, settled(cluster), strict=True)
     assert [node.name for node, old, new in after if old["latest"] != new["latest"]] == [outcome["name"]]
-    wait_for("both workers", lambda: cluster[0].ask("/v1/status")["sessions"] == 2)
-    wait_for("all members", lambda: all(member["state"] == "up" for member in cluster[0].ask("/v1/members")))
 
 
 def test_a_sent_build_reaches_all_in_order_and_outlasts_a_crash(
@@ -94,11 +100,13 @@ def test_a_sent_build_reaches_all_in_order_and_outlasts_a_crash(
     folder = module_launcher.directory
     good = script(folder / "good", f'echo the new build >&2; exec "{BINARY}" "$@"')
     rollout = ("rollout", "--binary", good, "--credential", folder / "b", "--watch", "1s", "--json")
+    settled(cluster)
     done = attempt(cluster[0], *rollout)
     assert done.returncode == 0, done
     stages = [json.loads(line)["stage"] for line in done.stdout.splitlines()]
     assert stages[:3] + stages[4:] == ["trial", "voter", "voter", "worker"]
     assert all(server.process.poll() is None and "the new build" in server.log.read_text() for server in cluster)
+    settled(cluster)
     assert cluster[0].run(*rollout) == ""
 
     crashed = cluster[-1]

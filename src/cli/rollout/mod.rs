@@ -181,12 +181,12 @@ fn walk(
     };
     let mut watched = Vec::new();
     while plan.remaining() > 0 {
-        let leader = restarter.wait_for_voters()?;
         for member in &watched {
             restarter
                 .check_stayed_up(member)
                 .with_context(|| stopped(&plan))?;
         }
+        let leader = restarter.wait_for_voters()?;
         ensure!(!is_stopped.load(Ordering::Relaxed), stopped(&plan));
         let Some((stage, batch)) = plan.next(Some(leader)) else {
             break;

@@ -82,12 +82,20 @@ impl Restarter {
             answer.accepts_updates,
             "{name} was started without --accept-updates; leave it out, or install the file on each machine and omit --binary"
         );
-        Ok(answer.sent != Some(binary.hash))
+        Ok(answer.sent != Some(binary.hash) || answer.latest.is_some_and(|it| it.error.is_some()))
     }
 
     /// Checks that a restarted node still runs the process that it came back with.
-    pub fn check_stayed_up(&self, member: &MemberAnswer) -> anyhow::Result<()> {
-        let answer = self.ask(member.node).or_else(|_| self.ask(member.node))?;
+    pub fn check_stayed_up(&mut self, member: &MemberAnswer) -> anyhow::Result<()> {
+        let began = Instant::now();
+        let answer = loop {
+            self.keep_lock()?;
+            match self.ask(member.node) {
+                Ok(answer) => break answer,
+                Err(why) => ensure!(began.elapsed() < STOP_MAX, "{why}"),
+            }
+            park_timeout(POLL_EVERY);
+        };
         ensure!(
             answer.latest.is_some(),
             "{} has crashed or was restarted since",
@@ -157,7 +165,7 @@ impl Restarter {
             match self.leader_of_all() {
                 Ok(leader) => return Ok(leader),
                 Err(why) => ensure!(
-                    began.elapsed() < self.within,
+                    began.elapsed() < self.within.max(STOP_MAX),
                     "the rollout needs all voters, and has stopped: {why}; see `riftmesh quorum`"
                 ),
             }
@@ -213,7 +221,7 @@ impl Restarter {
                 park_timeout(POLL_EVERY);
             }
             for node in &mut nodes {
-                (node.verdict, node.deadline) = (None, Instant::now() + CALL_MAX);
+                (node.verdict, node.deadline) = (None, Instant::now() + STOP_MAX);
             }
             self.follow(&mut nodes, &order)?;
         }
