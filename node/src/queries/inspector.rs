@@ -1,4 +1,4 @@
-//! Answers requests about one node (metrics, log, diagnosis and restart), and passes them to other nodes through the mesh.
+//! Answers requests about one node (metrics, log, diagnosis and restart), and passes them on through the mesh.
 //!
 //! This needs no leader, and reaches nodes behind NAT. Only voters may inspect another node.
 

@@ -134,8 +134,8 @@ pub struct RunArgs {
     #[arg(long)]
     tasks_on_voter: bool,
     /// GPUs to spread jobs over: `all`, `cuda:0`, `cuda:0,cuda:1` or `wgpu:0`; append `:bf16` for mixed precision with
-    /// CUDA. `simulated` is treated like a GPU but computes on the CPU. Default: `all` on a worker that joined with a token,
-    /// if this build finds any; else `none`
+    /// CUDA. `simulated` is treated like a GPU but computes on the CPU. Default: `all` on a worker that joined
+    /// with a token, if this build finds any; else `none`
     #[arg(long, visible_alias = "cuda", value_delimiter = ',', value_parser = parse_gpu)]
     gpu: Vec<String>,
     /// Memory per GPU that a job may ask for, in MiB or such as `20GiB`; 0 asks NVIDIA's driver for that of the
