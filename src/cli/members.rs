@@ -395,6 +395,7 @@ mod tests {
             "0",
             "35% mem 50%",
             "2x NVIDIA H200, 1x NVIDIA L4",
+            "0.1.0",
         ];
         let device = |index, model: &str| DeviceReport {
             index,

@@ -86,8 +86,9 @@ fn an_old_certificate_lost_workers_and_a_deleted_directory_are_reported() {
     wait_for_metric(&voter, "riftmesh_api_certificate_expiry_timestamp_seconds");
 
     wait_for_metric(&voter, r#"code="no-workers",severity="warning"} 1"#);
-    let command = format!("riftmesh node run --join TOKEN --seeds {seeds}");
-    assert!(run(&voter, "token create").ends_with(&command));
+    let command =
+        format!("reaches {seeds} by UDP, run: riftmesh node run --join TOKEN or the same");
+    assert!(run(&voter, "token create").contains(&command));
     let mut workers = [(1, "3"), (2, "1"), (3, "1")].map(|(n, slots)| {
         let mut worker = Machine::new(folder.path(), &format!("w{n}"), port + n);
         // Nothing is ready to train, so the workers stay idle.
