@@ -22,7 +22,7 @@ const PORT: u16 = 7_700;
 pub struct SiteLayout {
     /// The number of voters, 1 to 9.
     pub voters: u16,
-    /// The number of workers, at most 8.
+    /// The number of workers, at most 16.
     pub workers: u16,
     /// The network isolation of the nodes.
     pub net: Isolation,
@@ -41,7 +41,7 @@ pub fn build(
     forgetful: bool,
 ) -> anyhow::Result<Site> {
     ensure!((1..=9).contains(&layout.voters), "--nodes takes 1 to 9");
-    ensure!(layout.workers <= 8, "--workers takes 0 to 8");
+    ensure!(layout.workers <= 16, "--workers takes 0 to 16");
     let voters = (1..=layout.voters).map(|n| (format!("v{n}"), true));
     let workers = (1..=layout.workers).map(|n| (format!("w{n}"), false));
     let names: Vec<_> = voters.chain(workers).collect();
