@@ -19,15 +19,20 @@ struct Shown {
 /// Checks that a linearizable read is at least as new as every earlier read, because all reads show committed state.
 /// Also checks that a node's local state never goes back while its process runs.
 ///
-/// Any fault may restart a node, so the per-node check resets at each fault. It is suspended during power cuts.
+/// Any fault may restart a node, so the per-node check resets at each fault. It is suspended during power cuts
+/// and rollouts, which restart nodes between two events.
 pub fn never_go_back(history: &History) -> Finding {
     const PROPERTY: &str = "reads never go back";
     let (mut shown, mut begun) = (Shown::default(), BTreeMap::new());
     let (mut forgetful, mut confirmed, mut own) = (false, 0, 0);
+    let mut is_rolling = false;
     for event in &history.events {
         if event.actor == Actor::Nemesis {
             let fault = Fault::parse_list(&event.f).unwrap_or_default();
             forgetful = event.f != HEAL && fault.iter().any(|fault| fault.cuts_power());
+            // The nodes restart while the fault is being healed.
+            let is_healed = event.f == HEAL && event.kind == Kind::Info;
+            is_rolling = !is_healed && (is_rolling || fault.contains(&Fault::Rollout));
             let known = begun.values_mut().chain([&mut shown]);
             known.for_each(|known: &mut Shown| known.by.clear());
             continue;
@@ -60,7 +65,7 @@ pub fn never_go_back(history: &History) -> Finding {
                 confirmed += usize::from(position.linearizable);
                 own += usize::from(!position.linearizable);
                 shown.latest = shown.latest.max(position.now);
-                if !forgetful {
+                if !forgetful && !is_rolling {
                     let last = shown.by.entry(position.by).or_insert(here);
                     *last = (last.0.max(here.0), last.1.max(here.1));
                 }
@@ -95,6 +100,8 @@ mod tests {
         assert_eq!(of(shown().looked("0a", false, 40)), Validity::Invalid);
         let restarted = shown().fault(Fault::KillAll).looked("0a", false, 40);
         assert_eq!(of(restarted), Validity::Valid);
+        let rolled = shown().fault(Fault::Rollout).looked("0a", false, 60);
+        assert_eq!(of(rolled.looked("0b", true, 55)), Validity::Invalid);
         let stale = HistoryBuilder::default().looked("0a", false, 50);
         assert_eq!(of(stale.looked("0b", true, 40)), Validity::Invalid);
     }
