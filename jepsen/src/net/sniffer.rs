@@ -11,6 +11,8 @@ const READABLE_MAX: usize = 32;
 const FOUND_MAX: usize = 20;
 /// The one-byte datagram with which nodes probe for a closed port.
 const PORT_PROBE: &[u8] = &[0];
+/// The size of the hash that a voter sends from a new port, to show a starting worker that it can be dialled.
+const DIAL_BACK_BYTES: usize = 32;
 /// QUIC version 1 (RFC 9000), as it appears in long headers.
 const QUIC_VERSION: [u8; 4] = [0, 0, 0, 1];
 
@@ -79,6 +81,10 @@ impl Sniffer {
         }
         if from.1 != self.port && to.1 != self.port {
             return ("other", complaint("UDP on another port"));
+        }
+        let has_word = || self.words.iter().any(|(_, word)| contains(payload, word));
+        if from.1 != self.port && payload.len() == DIAL_BACK_BYTES && !has_word() {
+            return ("dial-back probes", None);
         }
         // Only long headers can be checked. In short headers even the fixed bit is greased (RFC 9287).
         let is_long = payload.first().is_some_and(|first| first & 0x80 != 0);
