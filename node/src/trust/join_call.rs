@@ -91,7 +91,7 @@ fn join_outcome(seed: SocketAddr, answer: Result<Bytes, CallError>) -> JoinOutco
     );
     let bytes = match answer {
         Ok(bytes) => bytes,
-        // Whether the request arrived does not matter, because repeating it is safe.
+        // A join request is idempotent, so it is repeated even if it has arrived.
         Err(CallError::Unknown(_)) => {
             return JoinOutcome::Retry(format!("{seed} does not answer; {check}"));
         }
