@@ -359,7 +359,7 @@ impl<'a> Scenario<'a> {
             sniffer.quic()
         );
         (self.report)(&format!(
-            "ok      on the wire there was nothing but QUIC, and nothing readable: {sniffer}"
+            "ok      on the wire were only QUIC and probes, and nothing readable: {sniffer}"
         ));
         Ok(())
     }
