@@ -30,6 +30,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
 use self::router::{NodeHandler, NonVoterService};
 use super::blobs::BlobAccess;
@@ -84,6 +85,7 @@ pub struct Node {
     membership: Membership,
     raft: Option<RaftNode>,
     tasks: Tasks,
+    departure: CancellationToken,
     leaving: watch::Receiver<bool>,
     pub(crate) restarts: Arc<Restarts>,
     queries: Arc<dyn QueryService>,
@@ -305,8 +307,8 @@ pub async fn start(
         dir,
     ));
     tasks.fail_on(data_watch::deleted(&parts.data));
-    parts.serve_http(routes, listener, api);
     Ok(Node {
+        departure: parts.serve_http(routes, listener, api),
         link,
         membership,
         raft,
@@ -643,6 +645,7 @@ impl Node {
         if let Some(raft) = &self.raft {
             raft.shutdown().await;
         }
+        self.departure.cancel();
         self.membership.leave().await;
         self.link.close().await;
     }

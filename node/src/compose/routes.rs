@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use axum::middleware::from_fn_with_state;
 use riftmesh_base::Scope;
 use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
 
 use super::Parts;
 use super::api::BoundApi;
@@ -56,17 +58,20 @@ impl Parts {
     }
 
     /// Serves the routes on the `--http` listener, which needs no key, and on the `--api` listener if there is one.
+    /// Cancelling the returned token ends the unanswered requests.
     pub(super) fn serve_http(
         &self,
         routes: GuardedRoutes,
         listener: TcpListener,
         api: Option<BoundApi>,
-    ) {
+    ) -> CancellationToken {
+        let departure = CancellationToken::new();
+        let cut_off = from_fn_with_state(departure.clone(), http::departure::cut_off);
         let GuardedRoutes { routes, guard } = routes;
         let http_metrics = &self.inspector.metrics.http;
         let mount = |guard: &Guard| {
             route::router(routes.clone(), |spec, handler| {
-                http_metrics.measure(spec, guard.wrap(spec, handler))
+                http_metrics.measure(spec, guard.wrap(spec, handler).layer(cut_off.clone()))
             })
         };
         if let Some(api) = api {
@@ -80,6 +85,7 @@ impl Parts {
                 tasks.fail(format!("HTTP: {error}"));
             }
         });
+        departure
     }
 
     async fn probes(&self, handlers: &HttpHandlers) -> anyhow::Result<Vec<Route>> {

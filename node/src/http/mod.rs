@@ -3,6 +3,7 @@
 
 pub(crate) mod commands;
 pub mod consistency;
+pub(crate) mod departure;
 mod event_stream;
 pub mod events;
 pub mod files;
