@@ -54,7 +54,19 @@ pub async fn obtain(config: &NodeConfig, data: &mut DataDir) -> anyhow::Result<I
             false => first_credential(config, data).await?.write(&own)?,
         }
         remove_pending_key(data)?;
-        return certify_itself(Role::Voter, data, &own, file);
+        let identity = certify_itself(Role::Voter, data, &own, file)?;
+        if let Some(token) = &config.join
+            && wall_clock() < token.expires
+            && is_of_another_authority(&identity.credential, token)
+            && ClusterAuthority::read(&own)?.fingerprint() != token.authority
+        {
+            tracing::warn!(
+                "the join token is not used, because a voter joins only once; if it has missed `cert rotate-ca`, copy \
+                 authority.credential from another voter's data directory over {}, and start it again",
+                own.display()
+            );
+        }
+        return Ok(identity);
     }
     ensure!(
         !own.exists(),

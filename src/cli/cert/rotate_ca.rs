@@ -33,7 +33,7 @@ pub struct RotateArgs {
     /// Only show the progress
     #[arg(long, conflicts_with_all = ["force", "abort"])]
     status: bool,
-    /// End the current phase without the remaining nodes; they need a new token or the credential to rejoin
+    /// End the current phase without the remaining nodes; to rejoin, workers need a token and voters the credential
     #[arg(long, conflicts_with = "abort")]
     force: bool,
     /// Abort the rotation; not possible once nodes have certificates from the new authority
