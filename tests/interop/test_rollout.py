@@ -134,6 +134,21 @@ def test_a_node_survives_a_bad_installed_file_and_bad_options(launcher: Launcher
     assert "the new build" in node.log.read_text()
 
 
+def test_a_worker_that_leaves_does_not_stop_a_rollout(launcher: Launcher) -> None:
+    founder = found(launcher)
+    token = wait_for("a token", lambda: attempt(founder, "token", "create", "--uses", "2").stdout)
+    workers = [start(launcher, name, "--join", token, "--slots", "1", "--kinds", "evaluate") for name in ("w1", "w2")]
+    settled([founder, *workers])
+    command = [BINARY, "rollout", "--watch", "1s", "--addr", founder.address]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as rollout:
+        wait_for("the trial", lambda: restarts(workers)[0]["latest"])
+        workers[1].process.terminate()
+        said = rollout.communicate(timeout=600)[1]
+    assert rollout.returncode == 0, said
+    assert "w2 has left meanwhile" in said
+    assert "restarted 2 nodes" in said
+
+
 def test_a_login_serves_commands_and_python(launcher: Launcher, tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     api, authority = f"127.0.0.1:{free_port()}", tmp_path / "lab.pem"

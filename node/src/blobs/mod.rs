@@ -84,7 +84,7 @@ impl BlobAccess {
         self.pins.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn pin(&self, hash: BlobHash) -> BlobPin {
+    pub(crate) fn pin(&self, hash: BlobHash) -> BlobPin {
         let mut pins = self.pins();
         if let Some(known) = pins.get(&hash).and_then(Weak::upgrade) {
             return BlobPin(known);

@@ -96,6 +96,7 @@ async fn upload(State(node): Node, Query(build): Query<SignedBuild>, body: Body)
         ));
     }
     file.flush().await.map_err(not_stored)?;
+    restarts.offer(build.hash);
     restarts
         .blobs
         .keep(path.to_path_buf())

@@ -7,13 +7,14 @@ mod handover;
 mod sent;
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context;
 use riftmesh_api::restart::{
     RestartAnswer, RestartOrder, RestartPhase, RestartReport, SignedBuild,
 };
+use riftmesh_base::BlobHash;
 use riftmesh_base::time::wall_clock;
 use riftmesh_transport::authority::has_signed_build;
 use tokio::sync::watch;
@@ -22,7 +23,7 @@ use tokio::task::spawn_blocking;
 use self::handover::Candidate;
 pub use self::handover::{Handover, PROVEN_EXIT_CODE};
 use self::sent::SentBuilds;
-use crate::blobs::BlobAccess;
+use crate::blobs::{BlobAccess, BlobPin};
 use crate::config::NodeConfig;
 use crate::trust::CertificateKeeper;
 
@@ -35,6 +36,9 @@ pub struct Restarts {
     pub(crate) blobs: Arc<BlobAccess>,
     keeper: Arc<CertificateKeeper>,
     accepts_updates: bool,
+    is_trial: bool,
+    /// Keeps the latest binary from the collector, because the state does not name it.
+    offered: Mutex<Option<BlobPin>>,
     gpus: usize,
     handover: watch::Sender<Handover>,
 }
@@ -51,6 +55,8 @@ impl Restarts {
         }
         Ok(Arc::new(Self {
             dir: config.dir.clone(),
+            is_trial: config.is_trial,
+            offered: Mutex::new(handover.sent.map(|hash| blobs.pin(hash))),
             blobs,
             keeper,
             accepts_updates: config.accept_updates,
@@ -69,6 +75,11 @@ impl Restarts {
             gpus: self.gpus,
             latest: handover.latest.clone(),
         }
+    }
+
+    /// Keeps this binary for the other nodes, in place of the last one.
+    pub(crate) fn offer(&self, hash: BlobHash) {
+        *self.offered.lock().unwrap_or_else(PoisonError::into_inner) = Some(self.blobs.pin(hash));
     }
 
     /// Checks that the holder of the cluster's credential has lately vouched for a binary.
@@ -160,15 +171,23 @@ impl Restarts {
     pub(crate) async fn confirm(self: Arc<Self>) {
         tokio::time::sleep(PROBATION).await;
         let (handover, builds) = (self.handover.borrow().clone(), SentBuilds::of(&self.dir));
-        if handover
-            .latest
-            .is_some_and(|latest| latest.phase == RestartPhase::Probation)
-        {
+        let is_rollout = handover.latest.is_some();
+        let is_new = match handover.latest {
+            Some(latest) => latest.phase == RestartPhase::Probation,
+            // A sent binary that an installed one has replaced must not return if the earlier file is put back.
+            None => self.accepts_updates && !self.is_trial && handover.sent.is_none(),
+        };
+        if is_new {
             let stored =
                 spawn_blocking(move || builds.choose(handover.sent, &handover.installed)).await;
             let error = stored.unwrap_or_else(|error| Err(error.into())).err();
-            self.handover
-                .send_modify(|handover| handover.note(RestartPhase::Done, error));
+            match (is_rollout, error) {
+                (true, error) => self
+                    .handover
+                    .send_modify(|handover| handover.note(RestartPhase::Done, error)),
+                (false, Some(error)) => tracing::warn!("{error:#}"),
+                (false, None) => {}
+            }
         }
     }
 

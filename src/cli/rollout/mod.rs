@@ -107,7 +107,7 @@ pub fn run(args: &RolloutArgs) -> anyhow::Result<Exit> {
         .transpose()?;
     let mut restarter = Restarter::new(asker, binary, args.within);
     let members = choose(args, &restarter)?;
-    let (total, began) = (members.len(), Instant::now());
+    let began = Instant::now();
     let width = members
         .iter()
         .map(|member| member.name.chars().count())
@@ -127,12 +127,13 @@ pub fn run(args: &RolloutArgs) -> anyhow::Result<Exit> {
         }
         return Ok(Exit::Ok);
     }
-    if total > 0 {
-        walk(args, &mut restarter, plan, width)?;
-    }
+    let restarted = match plan.remaining() {
+        0 => 0,
+        _ => walk(args, &mut restarter, plan, width)?,
+    };
     eprint_line(&format!(
         "restarted {} in {}",
-        count(total, "node"),
+        count(restarted, "node"),
         Millis::from(began.elapsed())
     ));
     Ok(Exit::Ok)
@@ -163,12 +164,13 @@ fn choose(args: &RolloutArgs, restarter: &Restarter) -> anyhow::Result<Vec<Membe
     Ok(chosen)
 }
 
+/// Returns the number of nodes that it has restarted.
 fn walk(
     args: &RolloutArgs,
     restarter: &mut Restarter,
     mut plan: RolloutPlan,
     width: usize,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<usize> {
     restarter.begin()?;
     let is_stopped = stop_flag(|| eprint_line("stopping once these nodes are back"))?;
     let bar = progress_bar(plan.remaining() as u64, "nodes")?;
@@ -188,9 +190,15 @@ fn walk(
         }
         let leader = restarter.wait_for_voters()?;
         ensure!(!is_stopped.load(Ordering::Relaxed), stopped(&plan));
-        let Some((stage, batch)) = plan.next(Some(leader)) else {
+        let Some((stage, mut batch)) = plan.next(Some(leader)) else {
             break;
         };
+        if stage == Stage::Worker {
+            for member in restarter.remove_departed(&mut batch)? {
+                bar.suspend(|| eprint_line(&format!("{} has left meanwhile", member.name)));
+                bar.dec_length(1);
+            }
+        }
         let watch = if watched.is_empty() {
             args.watch
         } else {
@@ -219,5 +227,5 @@ fn walk(
             watched.extend(batch);
         }
     }
-    Ok(())
+    Ok(bar.position() as usize)
 }

@@ -110,6 +110,10 @@ impl Restarter {
             eprint_line("sending the binary to a voter");
             binary.upload(&self.asker)?;
         }
+        self.take_lock()
+    }
+
+    fn take_lock(&mut self) -> anyhow::Result<()> {
         let owner = format!("rollout-{:08x}", rand::random::<u32>());
         match self.order(LockVerb::Acquire {
             name: LOCK.to_owned(),
@@ -148,9 +152,10 @@ impl Restarter {
             ttl: LOCK_LIFE,
         }) {
             Ok(_) => self.lock = Some((token, Instant::now())),
-            Err(CallFailure::Refused(why)) => {
-                bail!("the rollout has lost its lock, and stops: {why}")
-            }
+            // The lock expires during a long trial of the only voter that is asked.
+            Err(CallFailure::Refused(_)) => self
+                .take_lock()
+                .context("the rollout has lost its lock, and stops")?,
             // The voter that is asked may be the one that restarts.
             Err(_) => {}
         }
@@ -189,6 +194,22 @@ impl Restarter {
             .iter()
             .find(|voter| voter.leader && quorum.confirmed);
         Ok(leader.context("there is no quorum")?.node)
+    }
+
+    /// Removes the nodes that have left since the rollout began, as rentals do, and returns them.
+    pub fn remove_departed(
+        &self,
+        batch: &mut Vec<MemberAnswer>,
+    ) -> anyhow::Result<Vec<MemberAnswer>> {
+        let members = self.asker.get::<Vec<MemberAnswer>>("/v1/members")?.answer;
+        let is_present = |node| {
+            members
+                .iter()
+                .any(|member| member.node == node && member.state != "left")
+        };
+        Ok(batch
+            .extract_if(.., |member| !is_present(member.node))
+            .collect())
     }
 
     /// Restarts the nodes at once, and returns a verdict on each after all have been back for `watch`.
