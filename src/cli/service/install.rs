@@ -84,11 +84,6 @@ pub fn run(args: &InstallArgs) -> anyhow::Result<()> {
         .as_ref()
         .and_then(|files| Some(files.secret.as_ref()?.0.clone()));
     write_files(Path::new("/"), files)?;
-    system(&format!(
-        "/proc/{}/exe node run --check --config {OPTIONS_FILE}",
-        std::process::id()
-    ))?;
-    let config = config_file::node(Path::new(OPTIONS_FILE))?;
     if system("id riftmesh").is_err() {
         system(
             "useradd --system --user-group --home-dir /var/lib/riftmesh --shell /usr/sbin/nologin riftmesh",
@@ -98,6 +93,12 @@ pub fn run(args: &InstallArgs) -> anyhow::Result<()> {
     if let Some(secret) = secret {
         system(&format!("chown riftmesh: {secret}"))?;
     }
+    // The files have their owners by now, so a run without options can go on after a failed check.
+    system(&format!(
+        "/proc/{}/exe node run --check --config {OPTIONS_FILE}",
+        std::process::id()
+    ))?;
+    let config = config_file::node(Path::new(OPTIONS_FILE))?;
     let is_new = !is_founded(Path::new(SERVICE_DIR));
     for step in ["daemon-reload", "enable riftmesh", "stop riftmesh"] {
         system(&format!("systemctl {step}"))?;
