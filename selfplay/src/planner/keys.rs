@@ -297,7 +297,7 @@ pub(crate) fn specs(start: &StartOptions) -> Vec<SettingSpec> {
         SettingSpec::new(
             SHARES,
             "text",
-            "The shares of time that release da96ae3 worked out. Nothing reads them.",
+            "The shares of time that version 0.1.0 worked out. Nothing reads them.",
             |_, _| Ok(()),
         ),
     ];
