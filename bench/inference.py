@@ -4,9 +4,10 @@
     cargo build --release --locked -p riftmesh-learning --examples
     python3 bench/inference.py target/release/examples/measured [--rounds 5] [--core 0] [--json FILE]
 
-Needs numpy, onnx and onnxruntime. PyTorch is measured too if it is installed. Each engine must first agree with ours
-to 1e-4 in every logit and value. For each network and batch size, the engines then take turns on one core with one
-thread. Rates are median evaluations per second of CPU time, which other load affects least. The ONNX model is built
+Needs numpy, onnx and onnxruntime. PyTorch is measured too if it is installed. Each engine must first agree with our
+`f32` in every logit and value: to 1e-4, or to 0.1 with 8 bits. The positions come from random games. For each network
+and batch size, the engines then take turns on one core with one thread. Rates are median evaluations per second of CPU
+time, which other load affects least. The ratio is that of our 8 bits to the best peer. The ONNX model is built
 here from the safetensors file, without masks if the board fills its square grid.
 """
 
@@ -21,6 +22,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import numpy
@@ -28,6 +30,7 @@ import onnx
 import onnxruntime
 from numpy.typing import NDArray
 from onnx import TensorProto, helper, numpy_helper
+from onnxruntime import quantization
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "docs" / "python"))
 
@@ -35,7 +38,7 @@ Array = NDArray[Any]
 # The board's geometry and actions, as `measured make` writes them to frame.json.
 Frame = dict[str, Any]
 
-TOLERANCE = 1e-4
+TOLERANCE, TOLERANCE_INT8 = 1e-4, 0.1
 BATCHES = [1, 8, 32, 128]
 PLANES, GLOBALS = 36, 66
 
@@ -145,10 +148,9 @@ class Graph:
 
 
 class Ours:
-    name = "ours"
-
-    def __init__(self, program: str, folder: str, inputs: str) -> None:
-        command = [program, "serve", folder, inputs]
+    def __init__(self, program: str, folder: str, precision: str) -> None:
+        self.name = f"ours-{precision}"
+        command = [program, "serve", folder, f"{folder}/inputs", precision]
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def ask(self, question: str) -> Any:
@@ -203,10 +205,9 @@ class Library(ABC):
 
 
 class OnnxRuntime(Library):
-    name = "onnxruntime"
-
-    def __init__(self, model: onnx.ModelProto, frame: Frame, planes: Array, globals_: Array) -> None:
+    def __init__(self, precision: str, model: onnx.ModelProto, frame: Frame, planes: Array, globals_: Array) -> None:
         super().__init__(frame)
+        self.name = f"onnxruntime-{precision}"
         options = onnxruntime.SessionOptions()
         options.intra_op_num_threads = options.inter_op_num_threads = 1
         options.graph_optimization_level = onnxruntime.GraphOptimizationLevel.ORT_ENABLE_ALL
@@ -237,36 +238,41 @@ class PyTorch(Library):
             return [part.numpy() for part in self.network.logits(self.planes[:batch], self.globals[:batch])]
 
 
-def positions(frame: Frame, count: int) -> tuple[Array, Array]:
-    """Returns random inputs with binary planes, because most real planes are binary."""
-    generator = numpy.random.default_rng(7)
-    side = frame["side"]
-    planes = numpy.zeros((count, PLANES, side * side), dtype="f4")
-    planes[:, :, frame["squares"]] = generator.random((count, PLANES, frame["cells"])) < 0.2
-    globals_ = generator.random((count, GLOBALS), dtype="f4")
-    return planes.reshape(count, PLANES, side, side), globals_
+def positions(frame: Frame, inputs: Path) -> tuple[Array, Array]:
+    rows = numpy.fromfile(inputs, dtype="<f4").reshape(max(BATCHES), -1)
+    return rows[:, :-GLOBALS].reshape(-1, PLANES, frame["side"], frame["side"]).copy(), rows[:, -GLOBALS:].copy()
+
+
+def quantized(model: onnx.ModelProto, planes: Array, globals_: Array, folder: str) -> onnx.ModelProto:
+    """Returns ONNX Runtime's static 8-bit model. Without VNNI, its sums saturate unless the range is reduced."""
+    source, target = Path(folder, "f32.onnx"), Path(folder, "int8.onnx")
+    onnx.save(model, source)
+    feeds = iter([{"planes": planes, "globals": globals_}])
+    reader = SimpleNamespace(get_next=lambda: next(feeds, None))
+    unsigned = quantization.QuantType.QUInt8
+    quantization.quantize_static(source, target, reader, activation_type=unsigned, per_channel=True, reduce_range=True)
+    return onnx.load(target)
 
 
 def measure(program: str, configuration: str, shape: str, rounds: int, seconds: float) -> Iterator[dict[str, Any]]:
     with tempfile.TemporaryDirectory() as folder:
         subprocess.run([program, "make", configuration, shape, folder], check=True)
         frame = json.loads(Path(folder, "frame.json").read_text())
-        planes, globals_ = positions(frame, max(BATCHES))
-        inputs = Path(folder, "inputs")
-        inputs.write_bytes(numpy.concatenate([planes.reshape(len(planes), -1), globals_], 1).astype("<f4").tobytes())
+        planes, globals_ = positions(frame, Path(folder, "inputs"))
         weights = read_weights(Path(folder, "weights"))
         blocks = sum(name.endswith(".conv1.weight") and name.startswith("block.") for name in weights)
         model = Graph(weights, frame).model(blocks)
-        ours = Ours(program, folder, str(inputs))
-        engines: list[Ours | Library] = [ours, OnnxRuntime(model, frame, planes, globals_)]
+        ours = [Ours(program, folder, precision) for precision in ("f32", "int8")]
+        models = {"f32": model, "int8": quantized(model, planes, globals_, folder)}
+        engines: list[Ours | Library] = [*ours, *(OnnxRuntime(*it, frame, planes, globals_) for it in models.items())]
         try:
             engines.append(PyTorch(Path(folder, "weights"), frame, planes, globals_))
         except ImportError as error:
             print(f"PyTorch is not measured: {error}", file=sys.stderr)
-        expected = ours.outputs(8)
+        expected = ours[0].outputs(8)
         for engine in engines[1:]:
             differ = max(float(numpy.abs(a - b).max()) for a, b in zip(engine.outputs(8), expected, strict=True))
-            if differ > TOLERANCE:
+            if differ > (TOLERANCE_INT8 if engine.name.endswith("int8") else TOLERANCE):
                 sys.exit(f"{configuration} {shape}: {engine.name} differs from ours by {differ}")
         for batch in BATCHES:
             rates: dict[str, list[float]] = {engine.name: [] for engine in engines}
@@ -274,15 +280,16 @@ def measure(program: str, configuration: str, shape: str, rounds: int, seconds: 
                 for engine in engines:
                     rates[engine.name].append(engine.rate(batch, seconds))
             medians = {name: statistics.median(values) for name, values in rates.items()}
-            best = max(rate for name, rate in medians.items() if name != "ours")
+            best = max(rate for name, rate in medians.items() if not name.startswith("ours"))
             yield {
                 "configuration": configuration,
                 "shape": shape,
                 "batch": batch,
                 **medians,
-                "ratio": medians["ours"] / best,
+                "ratio": medians["ours-int8"] / best,
             }
-        ours.close()
+        for server in ours:
+            server.close()
 
 
 def main() -> None:

@@ -1,10 +1,11 @@
 //! Serves the CPU evaluator to `bench/inference.py`: one request per line on stdin, one response per line on stdout.
 //!
-//! `measured make CONFIGURATION SHAPE FOLDER` writes an untrained model and a description of its board.
+//! `measured make CONFIGURATION SHAPE FOLDER` writes an untrained model, a description of its board, and `inputs` with
+//! positions of random games.
 //!
-//! `measured serve FOLDER INPUTS` reads positions (each `planes`, then `globals`, as little-endian `f32`). It answers
-//! `run BATCH SECONDS` with evaluations per second of CPU time and of wall-clock time, and `outputs BATCH` with the
-//! logits and values of the first positions.
+//! `measured serve FOLDER INPUTS f32|int8` reads positions (each `planes`, then `globals`, as little-endian `f32`). It
+//! answers `run BATCH SECONDS` with evaluations per second of CPU time and of wall-clock time, and `outputs BATCH` with
+//! the logits and values of the first positions.
 
 use std::error::Error;
 use std::fs;
@@ -13,12 +14,13 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use riftmesh_base::Seed;
-use riftmesh_learning::encode::{GLOBALS, PLANES, PackedSquare, squares_of};
+use riftmesh_learning::encode::{GLOBALS, PLANES, PackedSquare, planes_of, squares_of};
+use riftmesh_learning::measure::NetBenchmark;
 use riftmesh_learning::net::codec::Codec;
 use riftmesh_learning::net::frame::Frame;
 use riftmesh_learning::net::infer::{Inference, PositionInput};
 use riftmesh_learning::train::untrained;
-use riftmesh_learning::{Checkpoint, CpuNet, NetShape};
+use riftmesh_learning::{Backend, Checkpoint, CpuNet, CpuPrecision, NetShape};
 use riftmesh_rules::Configuration;
 use serde_json::{Value, json};
 
@@ -26,6 +28,8 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 
 /// The average number of legal actions in a decision.
 const ACTIONS: u32 = 40;
+/// The largest batch that is measured.
+const BATCH_MAX: usize = 128;
 
 fn main() -> Outcome<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -34,8 +38,13 @@ fn main() -> Outcome<()> {
         ["make", configuration, shape, folder] => {
             make(configuration.parse()?, shape.parse()?, Path::new(folder))
         }
-        ["serve", folder, inputs] => Server::load(Path::new(folder), Path::new(inputs))?.serve(),
-        _ => Err("measured make CONFIGURATION SHAPE FOLDER | serve FOLDER INPUTS".into()),
+        ["serve", folder, inputs, "f32"] => {
+            Server::load(folder.as_ref(), inputs.as_ref(), CpuPrecision::F32)?.serve()
+        }
+        ["serve", folder, inputs, "int8"] => {
+            Server::load(folder.as_ref(), inputs.as_ref(), CpuPrecision::Int8)?.serve()
+        }
+        _ => Err("measured make CONFIGURATION SHAPE FOLDER | serve FOLDER INPUTS f32|int8".into()),
     }
 }
 
@@ -50,6 +59,13 @@ fn make(configuration: Configuration, shape: NetShape, folder: &Path) -> Outcome
     let model = untrained(configuration, shape, Seed(1), "measured");
     model.write(&folder.join("manifest"), &folder.join("weights"))?;
     let frame = Frame::of(configuration.board());
+    let mut numbers = Vec::new();
+    for position in NetBenchmark::new(configuration, shape, Backend::Cpu).inputs(BATCH_MAX) {
+        numbers.extend(planes_of(position.squares));
+        numbers.extend(position.globals);
+    }
+    let bytes: Vec<_> = numbers.into_iter().flat_map(f32::to_le_bytes).collect();
+    fs::write(folder.join("inputs"), bytes)?;
     let description = json!({
         "configuration": configuration.to_string(),
         "players": configuration.players(),
@@ -78,7 +94,7 @@ struct Positions {
 }
 
 impl Server {
-    fn load(folder: &Path, inputs: &Path) -> Outcome<Self> {
+    fn load(folder: &Path, inputs: &Path, precision: CpuPrecision) -> Outcome<Self> {
         let model = Checkpoint::read(&folder.join("manifest"), &folder.join("weights"))?;
         let configuration: Configuration = model.manifest.configuration.as_str().parse()?;
         let frame = Frame::of(configuration.board());
@@ -89,7 +105,7 @@ impl Server {
         let encoded =
             |numbers: &[f32]| (squares_of(&numbers[..planes]), numbers[planes..].to_vec());
         Ok(Self {
-            net: CpuNet::new(&model.weights, frame),
+            net: CpuNet::with_precision(&model.weights, frame, precision),
             batch: Positions {
                 encoded: numbers
                     .chunks_exact(planes + GLOBALS)

@@ -17,7 +17,7 @@ pub mod reference;
 pub mod train;
 
 pub use crate::net::checkpoint::{Checkpoint, CheckpointError, Manifest};
-pub use crate::net::cpu::CpuNet;
+pub use crate::net::cpu::{CpuNet, CpuPrecision};
 pub use crate::net::device::{Backend, DeviceChoice};
 pub use crate::net::evaluator::NetEvaluator;
 pub use crate::net::weights::{NetShape, Weights};

@@ -49,7 +49,8 @@ pub const PLANES: usize = 36;
 /// The number of global (non-spatial) input features.
 pub const GLOBALS: usize = 66;
 
-const ON_BOARD: usize = 0;
+/// The only plane that an empty cell has.
+pub(crate) const ON_BOARD: usize = 0;
 const CONTROLLER: usize = 1;
 const MARKER: usize = 5;
 const TERRITORY: usize = 9;

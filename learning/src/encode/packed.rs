@@ -121,9 +121,22 @@ impl PackedSquare {
     pub fn expand(self, values: &mut [f32]) {
         let values = &mut values[..PLANES];
         values.fill(0.0);
+        self.for_each_value(|plane, value| values[plane] = value);
+    }
+
+    /// Returns the square with the opposite in a plane that is 0 or 1.
+    #[inline]
+    pub(crate) fn toggled(mut self, plane: usize) -> Self {
+        self.0[0] ^= Self::flag(plane).0[0];
+        self
+    }
+
+    /// Calls `visit` with each plane that is not zero, and its value.
+    #[inline(always)]
+    pub(crate) fn for_each_value(self, mut visit: impl FnMut(usize, f32)) {
         let [mut flags, heights, buried] = self.0;
         while flags != 0 {
-            values[FLAG_PLANES[flags.trailing_zeros() as usize]] = 1.0;
+            visit(FLAG_PLANES[flags.trailing_zeros() as usize], 1.0);
             flags &= flags - 1;
         }
         if heights | buried != 0 {
@@ -135,7 +148,10 @@ impl PackedSquare {
                 BURIED + 2,
                 BURIED + 3,
             ] {
-                values[plane] = self.value(plane);
+                let value = self.value(plane);
+                if value != 0.0 {
+                    visit(plane, value);
+                }
             }
         }
     }

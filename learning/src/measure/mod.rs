@@ -84,7 +84,8 @@ impl NetBenchmark {
         })
     }
 
-    fn inputs(&self, count: usize) -> Vec<PositionInput<'_>> {
+    /// Returns `count` sample positions, which repeat after 64.
+    pub fn inputs(&self, count: usize) -> Vec<PositionInput<'_>> {
         let positions = self.rows.iter().zip(&self.actions).cycle().take(count);
         positions
             .map(|(row, actions)| PositionInput {

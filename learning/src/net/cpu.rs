@@ -1,140 +1,166 @@
-//! Single-threaded CPU inference, specialised for this architecture. It is several times as fast as a general tensor
-//! library at self-play batch sizes. A position's result is bit-identical regardless of the rest of the batch.
-//!
-//! Tests check agreement with burn to 1e-4.
+//! Single-threaded CPU inference, specialised for this architecture. Positions are computed one by one, so a result
+//! does not depend on the rest of the batch.
 
-use pulp::{Scalar, Simd, WithSimd};
+use pulp::{Simd, WithSimd};
 
+use super::channels::{GROUP, Group, GroupedAffine, dot, grouped, larger, maxima, means, rectify};
 use super::frame::Frame;
 use super::grid::Grid;
 use super::infer::{Inference, NetEvaluation, PositionInput, softmax, softmax_present};
-use super::kernels::{
-    self, Finish, Lanes, PackedAffine, PackedConv, Plain, Rectified, Windows, dispatch, dot, padded,
-};
+use super::kernels::{self, Finish, Lanes, PackedConv, Plain, Rectified, dispatch};
+use super::quantized::{Operands, QuantizedConv};
 use super::sparse;
+use super::stem::SparseStem;
 use super::weights::{NetDims, SEATS, VALUE_HIDDEN, Weights};
 
-/// The number of positions per forward pass: enough to reuse weights, few enough to stay in the cache.
-const CHUNK: usize = 8;
-/// True if convolutions use [`sparse`].
+/// True if `f32` convolutions use [`sparse`].
 const SKIPS_ZEROS: bool = cfg!(target_family = "wasm");
 
+/// The numbers in which the CPU computes the convolutions after the stem. Everything else is `f32`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CpuPrecision {
+    /// Agrees with the reference to 1e-4.
+    F32,
+    /// Faster, and agrees to about two digits. Only `bench/inference.py` uses it; jobs do not.
+    Int8,
+}
+
+enum CpuConv {
+    F32(PackedConv),
+    Int8(QuantizedConv),
+}
+
 struct CpuBlock {
-    conv1: PackedConv,
-    conv2: PackedConv,
-    squeeze: PackedAffine,
-    excite: PackedAffine,
+    conv1: CpuConv,
+    conv2: CpuConv,
+    squeeze: GroupedAffine,
+    excite: GroupedAffine,
+}
+
+/// A 1x1 convolution of which only single outputs are needed.
+struct CellHead {
+    /// `[output][group]`.
+    weights: Vec<Group>,
+    bias: Vec<f32>,
 }
 
 /// A network with packed weights and scratch buffers for CPU inference.
 pub struct CpuNet {
     dims: NetDims,
     grid: Grid,
-    /// The channel count, padded to whole SIMD vectors.
-    width: usize,
-    stem: PackedConv,
-    stem_globals: PackedAffine,
+    /// The groups of channels per cell.
+    groups: usize,
+    stem: SparseStem,
     blocks: Vec<CpuBlock>,
-    policy_hidden: PackedConv,
-    policy_out: Vec<f32>,
-    policy_bias: Vec<f32>,
-    policy_special: PackedAffine,
-    value_hidden: PackedAffine,
-    value_out: PackedAffine,
-    /// `[class][channel]`.
-    owner_out: Vec<f32>,
-    owner_bias: Vec<f32>,
+    policy_hidden: CpuConv,
+    policy_out: CellHead,
+    policy_special: GroupedAffine,
+    value_hidden: GroupedAffine,
+    value_out: GroupedAffine,
+    owner_out: CellHead,
     buffers: Buffers,
 }
 
-/// Activations, channels-last on the padded grid. Border and squares off the board are never written and stay zero.
+/// The first four are `[cell of the padded grid][group]`. Cells off the board are never written and stay zero.
+#[derive(Default)]
 struct Buffers {
-    input: Vec<f32>,
-    trunk: Vec<f32>,
-    inner: Vec<f32>,
-    branch: Vec<f32>,
-    starts: Vec<f32>,
+    trunk: Vec<Group>,
+    inner: Vec<Group>,
+    branch: Vec<Group>,
+    bytes: Vec<[u8; GROUP]>,
+    pooled: Vec<f32>,
+    hidden: Vec<Group>,
+    outputs: Vec<Group>,
 }
 
 struct Packer<'a> {
     weights: &'a Weights,
-    lanes: usize,
-    taps: Vec<(usize, usize)>,
-    centre: [(usize, usize); 1],
+    grid: &'a Grid,
+    precision: CpuPrecision,
 }
 
 impl Packer<'_> {
-    fn conv(&self, name: &str, stride: usize) -> PackedConv {
-        let weight = format!("{name}.weight");
-        let layout = &self.weights.layout;
+    fn tensors(&self, name: &str) -> [&[f32]; 2] {
+        ["weight", "bias"].map(|part| self.weights.tensor(&format!("{name}.{part}")))
+    }
+
+    fn conv(&self, name: &str, taps: &[(usize, usize)]) -> CpuConv {
+        let spec = self.weights.layout.get(&format!("{name}.weight"));
         #[expect(
             clippy::expect_used,
             reason = "the layout lists every parameter of the architecture"
         )]
-        let spec = layout.get(&weight).expect("a parameter of the layout");
-        let taps = if spec.shape.len() == 2 {
-            &self.centre[..]
-        } else {
-            &self.taps
-        };
-        let bias = self.weights.tensor(&format!("{name}.bias"));
-        PackedConv::new(
-            spec,
-            self.weights.tensor(&weight),
-            bias,
-            taps,
-            stride,
-            self.lanes,
-        )
-    }
-
-    fn affine(&self, name: &str, groups: usize, width: usize) -> PackedAffine {
-        let weight = self.weights.tensor(&format!("{name}.weight"));
-        let bias = self.weights.tensor(&format!("{name}.bias"));
-        PackedAffine::new(weight, bias, groups, width)
-    }
-}
-
-impl CpuNet {
-    /// Packs `weights` for `frame` and this processor's SIMD width.
-    pub fn new(weights: &Weights, frame: &Frame) -> Self {
+        let spec = spec.expect("a parameter of the layout");
+        let [weight, bias] = self.tensors(name);
+        if self.precision == CpuPrecision::Int8 {
+            return CpuConv::Int8(QuantizedConv::new(spec, weight, bias, taps));
+        }
         let lanes = match SKIPS_ZEROS {
             true => sparse::packing_lanes(dispatch(Lanes)),
             false => dispatch(Lanes),
         };
-        let dims = weights.layout.dims;
-        let width = padded(dims.channels, lanes);
-        let grid = Grid::new(frame, CHUNK);
+        let width = bias.len().next_multiple_of(GROUP);
+        CpuConv::F32(PackedConv::new(spec, weight, bias, taps, width, lanes).widened(width))
+    }
+
+    fn affine(&self, name: &str, length: usize) -> GroupedAffine {
+        let [weight, bias] = self.tensors(name);
+        GroupedAffine::new(weight, bias, length)
+    }
+
+    fn head(&self, name: &str) -> CellHead {
+        let [weight, bias] = self.tensors(name);
+        CellHead {
+            weights: grouped(weight, self.weights.layout.dims.channels),
+            bias: bias.to_vec(),
+        }
+    }
+
+    fn block(&self, index: usize) -> CpuBlock {
+        let (dims, taps) = (self.weights.layout.dims, self.grid.taps());
+        CpuBlock {
+            conv1: self.conv(&format!("block.{index}.conv1"), &taps),
+            conv2: self.conv(&format!("block.{index}.conv2"), &taps),
+            squeeze: self.affine(&format!("block.{index}.squeeze"), dims.squeeze()),
+            excite: self.affine(&format!("block.{index}.excite"), dims.channels),
+        }
+    }
+}
+
+impl CpuNet {
+    /// Packs `weights` for `frame`, in `f32`.
+    pub fn new(weights: &Weights, frame: &Frame) -> Self {
+        Self::with_precision(weights, frame, CpuPrecision::F32)
+    }
+
+    /// Packs `weights` for `frame`.
+    pub fn with_precision(weights: &Weights, frame: &Frame, precision: CpuPrecision) -> Self {
+        let (dims, grid) = (weights.layout.dims, Grid::new(frame, 1));
+        let groups = dims.channels.div_ceil(GROUP);
         let packer = Packer {
             weights,
-            lanes,
-            taps: grid.taps(),
-            centre: grid.centre_tap(),
+            grid: &grid,
+            precision,
         };
-        let block = |index: usize| CpuBlock {
-            conv1: packer.conv(&format!("block.{index}.conv1"), width),
-            conv2: packer.conv(&format!("block.{index}.conv2"), width),
-            squeeze: packer.affine(&format!("block.{index}.squeeze"), 1, dims.squeeze()),
-            excite: packer.affine(&format!("block.{index}.excite"), 2, width),
-        };
-        let stem = packer.conv("stem.conv", dims.planes);
-        let globals = weights.tensor("stem.globals.weight");
-        let stem_bias = weights.tensor("stem.conv.bias");
+        let zeros = vec![[0.0; GROUP]; grid.area() * groups];
         Self {
             dims,
-            width,
-            stem_globals: PackedAffine::new(globals, stem_bias, 1, width),
-            stem,
-            blocks: (0..dims.blocks).map(block).collect(),
-            policy_hidden: packer.conv("policy.conv1", width),
-            policy_out: weights.tensor("policy.conv2.weight").to_vec(),
-            policy_bias: weights.tensor("policy.conv2.bias").to_vec(),
-            policy_special: packer.affine("policy.special", 1, dims.specials),
-            value_hidden: packer.affine("value.hidden", 1, VALUE_HIDDEN),
-            value_out: packer.affine("value.out", 1, SEATS),
-            owner_out: weights.tensor("aux.owner.weight").to_vec(),
-            owner_bias: weights.tensor("aux.owner.bias").to_vec(),
-            buffers: Buffers::new(dims.planes, width, grid.area()),
+            groups,
+            stem: SparseStem::new(weights, &grid),
+            blocks: (0..dims.blocks).map(|index| packer.block(index)).collect(),
+            policy_hidden: packer.conv("policy.conv1", &grid.centre_tap()),
+            policy_out: packer.head("policy.conv2"),
+            policy_special: packer.affine("policy.special", dims.specials),
+            value_hidden: packer.affine("value.hidden", VALUE_HIDDEN),
+            value_out: packer.affine("value.out", SEATS),
+            owner_out: packer.head("aux.owner"),
+            buffers: Buffers {
+                bytes: vec![[0; GROUP]; zeros.len()],
+                trunk: zeros.clone(),
+                inner: zeros.clone(),
+                branch: zeros,
+                ..Buffers::default()
+            },
             grid,
         }
     }
@@ -142,215 +168,157 @@ impl CpuNet {
     /// Returns for each cell the probability that each player, counted from the decider, owns it at the end of the
     /// game. The rest is nobody's.
     pub fn owners(&mut self, position: PositionInput<'_>) -> Vec<Vec<f32>> {
-        // This leaves the position's features in the first slot.
+        // This leaves the position's features in the trunk.
         self.infer(&[position]);
-        let channels = self.dims.channels;
-        let owners = |centre: &usize| {
-            let features = &self.buffers.trunk[centre * self.width..][..channels];
-            let classes = self.owner_out.chunks_exact(channels).zip(&self.owner_bias);
-            let mut shares: Vec<f32> = (classes.take(1 + position.players))
-                .map(|(weights, bias)| bias + dot(Scalar::new(), features, weights))
-                .collect();
+        let owners = |cell| {
+            let logit = |class| self.cell_output(&self.owner_out, class, &self.buffers.trunk, cell);
+            let mut shares: Vec<f32> = (0..=position.players).map(logit).collect();
             softmax(&mut shares);
             shares.split_off(1)
         };
-        self.grid.of(0).iter().map(owners).collect()
+        (0..self.grid.cells()).map(owners).collect()
     }
 
     #[inline(always)]
-    fn forward<S: Simd>(
-        &mut self,
-        simd: S,
-        batch: &[PositionInput<'_>],
-        results: &mut Vec<NetEvaluation>,
-    ) {
+    fn forward<S: Simd>(&mut self, simd: S, position: &PositionInput<'_>) -> NetEvaluation {
         let mut buffers = std::mem::take(&mut self.buffers);
-        self.fill(batch, &mut buffers);
-        let windows = self.grid.windows(batch.len());
-        convolve::<S, Rectified>(
-            simd,
-            &self.stem,
-            &windows,
-            &buffers.starts[..batch.len() * self.width],
-            &buffers.input,
-            &mut buffers.trunk,
-        );
+        self.stem.apply(&self.grid, position, &mut buffers.trunk);
         for block in &self.blocks {
-            self.residual(simd, block, &windows, &mut buffers);
+            let Buffers {
+                trunk,
+                inner,
+                branch,
+                bytes,
+                ..
+            } = &mut buffers;
+            self.convolve::<S, Rectified>(simd, &block.conv1, trunk, bytes, inner);
+            self.convolve::<S, Plain>(simd, &block.conv2, inner, bytes, branch);
+            self.add_gated_branch(block, &mut buffers);
         }
-        convolve::<S, Rectified>(
-            simd,
-            &self.policy_hidden,
-            &windows,
-            &self.policy_hidden.bias,
-            &buffers.trunk,
-            &mut buffers.inner,
-        );
-        for (slot, position) in batch.iter().enumerate() {
-            results.push(self.heads(simd, slot, position, &buffers));
-        }
-        self.buffers = buffers;
-    }
-
-    #[inline(always)]
-    fn fill(&self, batch: &[PositionInput<'_>], buffers: &mut Buffers) {
-        for (slot, position) in batch.iter().enumerate() {
-            let start = &mut buffers.starts[slot * self.width..][..self.width];
-            self.stem_globals.apply(position.globals.iter(), start);
-            let planes = self.dims.planes;
-            self.grid
-                .scatter(slot, position.squares, planes, &mut buffers.input);
-        }
-    }
-
-    #[inline(always)]
-    fn residual<S: Simd>(
-        &self,
-        simd: S,
-        block: &CpuBlock,
-        windows: &Windows<'_>,
-        buffers: &mut Buffers,
-    ) {
         let Buffers {
             trunk,
             inner,
-            branch,
+            bytes,
             ..
-        } = buffers;
-        convolve::<S, Rectified>(simd, &block.conv1, windows, &block.conv1.bias, trunk, inner);
-        convolve::<S, Plain>(
-            simd,
-            &block.conv2,
-            windows,
-            &block.conv2.bias,
-            inner,
-            branch,
-        );
-        for slot in 0..windows.centres.len() / windows.cells {
-            let gates = self.gates(block, self.grid.of(slot), branch);
-            let (gain, shift) = gates.split_at(self.width);
-            for &centre in self.grid.of(slot) {
-                let trunk = &mut trunk[centre * self.width..][..self.width];
-                let branch = &branch[centre * self.width..][..self.width];
-                let gates = gain.iter().zip(shift);
-                for ((trunk, branch), (gain, shift)) in trunk.iter_mut().zip(branch).zip(gates) {
-                    *trunk = larger(0.0, *trunk + branch * gain + shift);
+        } = &mut buffers;
+        self.convolve::<S, Rectified>(simd, &self.policy_hidden, trunk, bytes, inner);
+        let evaluation = self.heads(position, &mut buffers);
+        self.buffers = buffers;
+        evaluation
+    }
+
+    #[inline(always)]
+    fn convolve<S: Simd, F: Finish>(
+        &self,
+        simd: S,
+        conv: &CpuConv,
+        input: &[Group],
+        bytes: &mut [[u8; GROUP]],
+        output: &mut [Group],
+    ) {
+        let windows = &self.grid.windows(1);
+        match conv {
+            CpuConv::Int8(conv) => conv.apply(Operands {
+                windows,
+                input,
+                bytes,
+                output,
+                floor: F::FLOOR,
+            }),
+            CpuConv::F32(conv) => {
+                let (input, output) = (input.as_flattened(), output.as_flattened_mut());
+                match SKIPS_ZEROS {
+                    true => {
+                        sparse::convolve::<S, F>(simd, conv, windows, &conv.bias, input, output)
+                    }
+                    false => {
+                        kernels::convolve::<S, F>(simd, conv, windows, &conv.bias, input, output)
+                    }
                 }
             }
         }
     }
 
-    /// Computes the squeeze-excitation gain and shift of every channel.
+    /// Applies squeeze-excitation to the branch, and adds it to the trunk.
     #[inline(always)]
-    fn gates(&self, block: &CpuBlock, cells: &[usize], branch: &[f32]) -> Vec<f32> {
-        let means = self.means(cells, branch);
-        let mut squeezed = vec![0.0; block.squeeze.width()];
-        block
-            .squeeze
-            .apply(means[..self.dims.channels].iter(), &mut squeezed);
-        squeezed
-            .iter_mut()
-            .for_each(|value| *value = larger(0.0, *value));
-        let mut gates = vec![0.0; block.excite.width()];
-        block.excite.apply(squeezed.iter(), &mut gates);
-        for gain in &mut gates[..self.width] {
-            *gain = 1.0 / (1.0 + (-*gain).exp());
-        }
-        gates
-    }
-
-    #[inline(always)]
-    fn means(&self, cells: &[usize], features: &[f32]) -> Vec<f32> {
-        let mut means = vec![0.0; self.width];
-        for &centre in cells {
-            let row = &features[centre * self.width..][..self.width];
-            for (mean, value) in means.iter_mut().zip(row) {
-                *mean += value;
+    fn add_gated_branch(&self, block: &CpuBlock, buffers: &mut Buffers) {
+        let Buffers {
+            trunk,
+            branch,
+            pooled,
+            hidden,
+            outputs,
+            ..
+        } = buffers;
+        self.write_means(branch, pooled);
+        block.squeeze.apply(pooled, hidden);
+        rectify(hidden.as_flattened_mut());
+        block.excite.apply(hidden.as_flattened(), outputs);
+        for group in 0..self.groups {
+            let gains = outputs[group].map(|gain| 1.0 / (1.0 + (-gain).exp()));
+            let shifts = outputs[self.groups + group];
+            for cell in self.grid.of(0) {
+                let place = cell * self.groups + group;
+                let (mut values, branch) = (trunk[place], &branch[place]);
+                for (channel, value) in values.iter_mut().enumerate() {
+                    *value = larger(
+                        0.0,
+                        *value + branch[channel] * gains[channel] + shifts[channel],
+                    );
+                }
+                trunk[place] = values;
             }
         }
-        let share = 1.0 / cells.len() as f32;
-        means.iter_mut().for_each(|mean| *mean *= share);
-        means
     }
 
     #[inline(always)]
-    fn heads<S: Simd>(
-        &self,
-        simd: S,
-        slot: usize,
-        position: &PositionInput<'_>,
-        buffers: &Buffers,
-    ) -> NetEvaluation {
-        let pooled = self.pool(self.grid.of(slot), &buffers.trunk);
-        let pooled = || pooled.iter().chain(position.globals);
-        let mut special = vec![0.0; self.policy_special.width()];
-        self.policy_special.apply(pooled(), &mut special);
-        let mut hidden = vec![0.0; self.value_hidden.width()];
-        self.value_hidden.apply(pooled(), &mut hidden);
-        hidden
-            .iter_mut()
-            .for_each(|value| *value = larger(0.0, *value));
-        let mut value = vec![0.0; SEATS];
-        self.value_out.apply(hidden.iter(), &mut value);
-        let (cells, channels) = (self.grid.cells(), self.dims.channels);
-        let spatial = cells * self.dims.action_planes;
+    fn write_means(&self, features: &[Group], pooled: &mut Vec<f32>) {
+        pooled.clear();
+        for group in 0..self.groups {
+            pooled.extend_from_slice(&means(self.grid.of(0), &features[group..], self.groups));
+        }
+        pooled.truncate(self.dims.channels);
+    }
+
+    #[inline(always)]
+    fn heads(&self, position: &PositionInput<'_>, buffers: &mut Buffers) -> NetEvaluation {
+        let Buffers {
+            trunk,
+            inner,
+            pooled,
+            hidden,
+            outputs,
+            ..
+        } = buffers;
+        self.write_means(trunk, pooled);
+        for group in 0..self.groups {
+            pooled.extend_from_slice(&maxima(self.grid.of(0), &trunk[group..], self.groups));
+        }
+        pooled.truncate(2 * self.dims.channels);
+        pooled.extend_from_slice(position.globals);
+        self.value_hidden.apply(pooled, hidden);
+        rectify(hidden.as_flattened_mut());
+        self.value_out.apply(hidden.as_flattened(), outputs);
+        let values = softmax_present(outputs.as_flattened(), position.players);
+        self.policy_special.apply(pooled, outputs);
+        let cells = self.grid.cells();
         let mut logits = Vec::with_capacity(position.actions.len());
         // Use a loop, because a closure passed to `map` may not be inlined and would then lose the SIMD target
         // features.
         for action in position.actions.iter().map(|action| *action as usize) {
-            if action >= spatial {
-                logits.push(special[action - spatial]);
-                continue;
-            }
-            let (plane, cell) = (action / cells, action % cells);
-            let features = &buffers.inner[self.grid.of(slot)[cell] * self.width..][..channels];
-            let weights = &self.policy_out[plane * channels..][..channels];
-            logits.push(self.policy_bias[plane] + dot(simd, features, weights));
+            logits.push(match action.checked_sub(cells * self.dims.action_planes) {
+                Some(special) => outputs.as_flattened()[special],
+                None => self.cell_output(&self.policy_out, action / cells, inner, action % cells),
+            });
         }
-        NetEvaluation {
-            logits,
-            values: softmax_present(&value, position.players),
-        }
+        NetEvaluation { logits, values }
     }
 
-    /// Mean and maximum of each channel over the cells.
     #[inline(always)]
-    fn pool(&self, cells: &[usize], trunk: &[f32]) -> Vec<f32> {
-        let mut pooled = self.means(cells, trunk);
-        pooled.truncate(self.dims.channels);
-        // Activations are non-negative, so zero is a valid initial maximum.
-        let mut largest = vec![0.0_f32; self.dims.channels];
-        for &centre in cells {
-            let row = &trunk[centre * self.width..][..self.dims.channels];
-            for (largest, value) in largest.iter_mut().zip(row) {
-                *largest = larger(*largest, *value);
-            }
-        }
-        pooled.append(&mut largest);
-        pooled
+    fn cell_output(&self, head: &CellHead, output: usize, features: &[Group], cell: usize) -> f32 {
+        let weights = &head.weights[output * self.groups..][..self.groups];
+        head.bias[output] + dot(weights, &features[self.grid.of(0)[cell] * self.groups..])
     }
-}
-
-#[inline(always)]
-fn convolve<S: Simd, F: Finish>(
-    simd: S,
-    conv: &PackedConv,
-    windows: &Windows<'_>,
-    starts: &[f32],
-    input: &[f32],
-    output: &mut [f32],
-) {
-    if SKIPS_ZEROS {
-        sparse::convolve::<S, F>(simd, conv, windows, starts, input, output);
-    } else {
-        kernels::convolve::<S, F>(simd, conv, windows, starts, input, output);
-    }
-}
-
-/// Like `f32::max` if `known` is a number, but one instruction in WebAssembly, where `max` is a call.
-#[inline(always)]
-fn larger(known: f32, other: f32) -> f32 {
-    if known < other { other } else { known }
 }
 
 impl Inference for CpuNet {
@@ -365,31 +333,12 @@ impl Inference for CpuNet {
             #[inline(always)]
             fn with_simd<S: Simd>(self, simd: S) -> Vec<NetEvaluation> {
                 let mut results = Vec::with_capacity(self.batch.len());
-                for chunk in self.batch.chunks(CHUNK) {
-                    self.net.forward(simd, chunk, &mut results);
+                for position in self.batch {
+                    results.push(self.net.forward(simd, position));
                 }
                 results
             }
         }
         dispatch(Forward { net: self, batch })
-    }
-}
-
-impl Buffers {
-    fn new(planes: usize, width: usize, area: usize) -> Self {
-        let zeros = |stride: usize| vec![0.0; CHUNK * area * stride];
-        Self {
-            input: zeros(planes),
-            trunk: zeros(width),
-            inner: zeros(width),
-            branch: zeros(width),
-            starts: vec![0.0; CHUNK * width],
-        }
-    }
-}
-
-impl Default for Buffers {
-    fn default() -> Self {
-        Self::new(0, 0, 0)
     }
 }

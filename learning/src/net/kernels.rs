@@ -40,6 +40,9 @@ impl WithSimd for Lanes {
 
 /// The last operation on the sums of a convolution, before they are stored.
 pub(crate) trait Finish {
+    /// The least value that is stored.
+    const FLOOR: f32 = f32::NEG_INFINITY;
+
     /// Combines the new sum and the currently stored value into the value to store.
     fn finish<S: Simd>(simd: S, sum: S::f32s, stored: S::f32s) -> S::f32s;
 }
@@ -59,6 +62,8 @@ impl Finish for Plain {
 }
 
 impl Finish for Rectified {
+    const FLOOR: f32 = 0.0;
+
     #[inline(always)]
     fn finish<S: Simd>(simd: S, sum: S::f32s, _stored: S::f32s) -> S::f32s {
         simd.max_f32s(sum, simd.splat_f32s(0.0))
@@ -169,6 +174,14 @@ impl PackedConv {
             weights: packed,
             bias,
         }
+    }
+
+    /// Adds output channels that are zero, up to `width`, which is a number of whole blocks.
+    pub(crate) fn widened(mut self, width: usize) -> Self {
+        self.weights
+            .resize(width * self.offsets.len() * self.inputs, 0.0);
+        self.bias.resize(width, 0.0);
+        self
     }
 
     /// Returns the offset of each used tap from the window's corner, in grid cells.
@@ -284,49 +297,6 @@ fn tile<S: Simd>(
         }
     }
     sums
-}
-
-/// An affine layer whose rows are padded to whole vectors.
-pub(crate) struct PackedAffine {
-    /// `[input][width]`.
-    weights: Vec<f32>,
-    bias: Vec<f32>,
-}
-
-impl PackedAffine {
-    /// Packs a `[in, out]` weight whose outputs are `groups` runs of equal length, each padded to `width` numbers.
-    pub(crate) fn new(weight: &[f32], bias: &[f32], groups: usize, width: usize) -> Self {
-        let group = bias.len() / groups;
-        let spread = |row: &[f32]| {
-            let mut wide = vec![0.0; groups * width];
-            for (from, to) in row.chunks_exact(group).zip(wide.chunks_exact_mut(width)) {
-                to[..group].copy_from_slice(from);
-            }
-            wide
-        };
-        Self {
-            weights: weight.chunks_exact(bias.len()).flat_map(spread).collect(),
-            bias: spread(bias),
-        }
-    }
-
-    /// Returns the number of outputs, including padding.
-    pub(crate) fn width(&self) -> usize {
-        self.bias.len()
-    }
-
-    /// `output = bias + input * weights`; zeros in the input cost nothing.
-    #[inline(always)]
-    pub(crate) fn apply<'a>(&self, input: impl Iterator<Item = &'a f32>, output: &mut [f32]) {
-        output.copy_from_slice(&self.bias);
-        for (value, row) in input.zip(self.weights.chunks_exact(self.bias.len())) {
-            if *value != 0.0 {
-                for (output, weight) in output.iter_mut().zip(row) {
-                    *output += value * weight;
-                }
-            }
-        }
-    }
 }
 
 /// The dot product of two slices of equal length.

@@ -1,5 +1,6 @@
 //! A network: its weights and files, its policy indices, inference on the CPU, and its use as an evaluator.
 
+pub(crate) mod channels;
 pub mod checkpoint;
 pub mod codec;
 pub(crate) mod cpu;
@@ -13,6 +14,8 @@ pub mod infer;
 pub(crate) mod kernels;
 pub mod load;
 pub(crate) mod matmul;
+pub(crate) mod quantized;
 pub(crate) mod sparse;
+pub(crate) mod stem;
 pub mod transfer;
 pub mod weights;

@@ -1,4 +1,4 @@
-//! A convolution that skips inputs that are zero, as most input planes and about half of all activations are.
+//! A convolution that skips inputs that are zero, as about half of all activations are.
 //!
 //! It is for WebAssembly, whose four lanes without a fused multiply-add make [`convolve`](super::kernels::convolve)
 //! four times as slow as with AVX2. It adds the same products in the same order.

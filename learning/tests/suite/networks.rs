@@ -9,7 +9,7 @@ use riftmesh_learning::net::evaluator::dims_of;
 use riftmesh_learning::net::frame::Frame;
 use riftmesh_learning::net::infer::{Inference, NetEvaluation, PositionInput};
 use riftmesh_learning::reference::ReferenceNet;
-use riftmesh_learning::{CpuNet, NetShape, Weights};
+use riftmesh_learning::{CpuNet, CpuPrecision, NetShape, Weights};
 use riftmesh_rules::Board;
 
 use crate::common::configuration;
@@ -60,9 +60,15 @@ impl RandomInput {
     }
 }
 
-/// Returns weights with added noise, so that biases and near-zero layers also affect the result.
 fn noisy_weights(board: Board, shape: NetShape) -> Weights {
-    let mut weights = Weights::fresh(dims_of(shape, configuration(board, 2)), Seed(5));
+    with_noise(Weights::fresh(
+        dims_of(shape, configuration(board, 2)),
+        Seed(5),
+    ))
+}
+
+/// Adds noise, so that biases and near-zero layers also affect the result.
+fn with_noise(mut weights: Weights) -> Weights {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(6);
     for value in &mut weights.values {
         *value += rng.random_range(-0.03..0.03);
@@ -82,7 +88,7 @@ fn difference(a: &NetEvaluation, b: &NetEvaluation) -> f32 {
         .fold(0.0, f32::max)
 }
 
-/// Covers square and hexagonal frames, with and without the diagonal taps, and a partial chunk.
+/// Covers square and hexagonal frames, with and without the diagonal taps.
 #[test]
 fn cpu_network_agrees_with_the_others() {
     for board in Board::ALL {
@@ -135,10 +141,37 @@ fn a_position_evaluates_to_the_same_bits_in_every_batch() {
         .map(|seed| RandomInput::new(&weights, Board::Hex8, seed))
         .collect();
     let batch: Vec<_> = inputs.iter().map(RandomInput::input).collect();
-    let mut net = CpuNet::new(&weights, Frame::of(Board::Hex8));
-    let together = net.infer(&batch);
-    for (input, together) in batch.iter().zip(together).rev() {
-        assert_eq!(net.infer(std::slice::from_ref(input)), [together]);
+    for precision in [CpuPrecision::F32, CpuPrecision::Int8] {
+        let mut net = CpuNet::with_precision(&weights, Frame::of(Board::Hex8), precision);
+        let together = net.infer(&batch);
+        for (input, together) in batch.iter().zip(together).rev() {
+            assert_eq!(net.infer(std::slice::from_ref(input)), [together]);
+        }
+    }
+}
+
+/// Covers several groups of channels, and widths that are padded. The lower limit shows that 8 bits were used.
+#[test]
+fn both_precisions_agree_with_the_reference_at_any_width() {
+    for (board, channels) in [
+        (Board::Hex8, 96),
+        (Board::Square8, 45),
+        (Board::Square19, 13),
+        (Board::Hexagonal, 32),
+    ] {
+        let mut dims = dims_of(NetShape::Tiny, configuration(board, 2));
+        dims.channels = channels;
+        let (weights, frame) = (with_noise(Weights::fresh(dims, Seed(9))), Frame::of(board));
+        let input = RandomInput::new(&weights, board, 3);
+        let defined = ReferenceNet::new(&weights, frame).infer(&[input.input()]);
+        for (precision, expected) in [
+            (CpuPrecision::F32, 0.0..1e-4),
+            (CpuPrecision::Int8, 1e-4..0.05),
+        ] {
+            let ours = CpuNet::with_precision(&weights, frame, precision).infer(&[input.input()]);
+            let apart = difference(&ours[0], &defined[0]);
+            assert!(expected.contains(&apart), "{board} {precision:?}: {apart}");
+        }
     }
 }
 

@@ -1,0 +1,118 @@
+//! The innermost loop of 8-bit convolutions, for each instruction set.
+//!
+//! Vector kernels add all products of a matrix in 16 bits and widen once, which nearly halves their multiplications.
+//! [`ByteMatrix::finest_unit`] scales the weights so that no input can make such a sum overflow.
+
+use super::INPUT_MAX;
+use crate::net::channels::{GROUP, Group, larger};
+
+/// The cells that share each loaded weight.
+pub(super) const CELLS: usize = 2;
+/// The inputs that fill a 32-bit lane.
+const QUAD: usize = 4;
+
+type Inputs<'a> = [&'a [u8; GROUP]; CELLS];
+
+/// The sums of each cell, aligned because they do not fit the registers.
+#[derive(Default)]
+#[repr(align(64))]
+pub(super) struct Sums(pub [[i32; GROUP]; CELLS]);
+
+/// The weights from one group of channels to another: `[quad of inputs][output][input in the quad]`.
+#[derive(Clone, Default)]
+#[repr(align(64))]
+pub(super) struct ByteMatrix([[[i8; QUAD]; GROUP]; GROUP / QUAD]);
+
+impl ByteMatrix {
+    /// Returns the smallest unit in which one output's weights fit. A 16-bit lane sums one half of every quad.
+    pub(super) fn finest_unit(row: &Group) -> f32 {
+        // Rounding adds at most a half to each weight of a lane.
+        const SUM_MAX: f32 = (i16::MAX as i32 / INPUT_MAX) as f32 - 0.5 * (GROUP / 2) as f32;
+        let (mut sums, mut largest) = ([[0.0; 2]; 2], 0.0);
+        for (input, weight) in row.iter().enumerate() {
+            sums[input % QUAD / 2][usize::from(*weight < 0.0)] += weight.abs();
+            largest = larger(largest, weight.abs());
+        }
+        let units = sums.as_flattened().iter().map(|sum| sum / SUM_MAX);
+        units.fold(largest / f32::from(i8::MAX), larger)
+    }
+
+    pub(super) fn set(&mut self, output: usize, row: &[i8; GROUP]) {
+        for (outputs, quad) in self.0.iter_mut().zip(row.as_chunks().0) {
+            outputs[output] = *quad;
+        }
+    }
+}
+
+/// An instruction set.
+pub(super) trait ByteProducts: Copy {
+    /// Adds the product of `matrix` and each cell's inputs to its sums.
+    fn add(self, matrix: &ByteMatrix, inputs: Inputs<'_>, sums: &mut Sums);
+}
+
+/// Plain integers, which define the result.
+#[derive(Clone, Copy)]
+pub(super) struct Portable;
+
+impl ByteProducts for Portable {
+    #[inline(always)]
+    fn add(self, matrix: &ByteMatrix, inputs: Inputs<'_>, sums: &mut Sums) {
+        for (inputs, sums) in inputs.iter().zip(&mut sums.0) {
+            for (quad, outputs) in inputs.as_chunks::<QUAD>().0.iter().zip(&matrix.0) {
+                for (sum, weights) in sums.iter_mut().zip(outputs) {
+                    for (input, weight) in quad.iter().zip(weights) {
+                        *sum += i32::from(*input) * i32::from(*weight);
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[cfg(target_arch = "x86_64")]
+impl ByteProducts for pulp::x86::V3 {
+    #[inline(always)]
+    fn add(self, matrix: &ByteMatrix, inputs: Inputs<'_>, sums: &mut Sums) {
+        use pulp::cast;
+        let Self { avx, avx2, .. } = self;
+        let mut narrow = [[avx._mm256_setzero_si256(); GROUP / 8]; CELLS];
+        for (quad, outputs) in matrix.0.iter().enumerate() {
+            for (inputs, narrow) in inputs.iter().zip(&mut narrow) {
+                let inputs = avx._mm256_set1_epi32(i32::from_le_bytes(inputs.as_chunks().0[quad]));
+                for (sum, weights) in narrow.iter_mut().zip(outputs.as_chunks::<8>().0) {
+                    *sum = avx2
+                        ._mm256_add_epi16(*sum, avx2._mm256_maddubs_epi16(inputs, cast(*weights)));
+                }
+            }
+        }
+        for (narrow, sums) in narrow.iter().zip(&mut sums.0) {
+            for (narrow, sum) in narrow.iter().zip(sums.as_chunks_mut::<8>().0) {
+                let wide = avx2._mm256_madd_epi16(*narrow, avx._mm256_set1_epi16(1));
+                *sum = cast(avx2._mm256_add_epi32(cast(*sum), wide));
+            }
+        }
+    }
+}
+
+#[cfg(target_arch = "aarch64")]
+impl ByteProducts for pulp::aarch64::Neon {
+    #[inline(always)]
+    fn add(self, matrix: &ByteMatrix, inputs: Inputs<'_>, sums: &mut Sums) {
+        use pulp::cast;
+        let neon = self.neon;
+        for (inputs, sums) in inputs.iter().zip(&mut sums.0) {
+            let mut narrow = [[neon.vdupq_n_s16(0); 2]; GROUP / 4];
+            for (quad, outputs) in inputs.as_chunks::<QUAD>().0.iter().zip(&matrix.0) {
+                let inputs = cast(neon.vdupq_n_s32(i32::from_le_bytes(*quad)));
+                for ([low, high], weights) in narrow.iter_mut().zip(outputs.as_chunks::<4>().0) {
+                    let weights = cast(*weights);
+                    *low = neon.vmlal_s8(*low, neon.vget_low_s8(inputs), neon.vget_low_s8(weights));
+                    *high = neon.vmlal_high_s8(*high, inputs, weights);
+                }
+            }
+            for ([low, high], sum) in narrow.iter().zip(sums.as_chunks_mut::<4>().0) {
+                *sum = cast(neon.vpadalq_s16(cast(*sum), neon.vpaddq_s16(*low, *high)));
+            }
+        }
+    }
+}
