@@ -1,0 +1,119 @@
+#!/usr/bin/env python3
+"""Runs `riftmesh up` for a processor time, and places its networks among frozen players.
+
+    python3 bench/ladder.py target/release/riftmesh FROZEN... --minutes 5 10 --dir runs/ladder
+    python3 bench/ladder.py target/release/riftmesh --minutes 5 20 --dir runs/frozen    # only makes players
+
+The time of all processes counts. At each of the minutes, the newest network is exported to --dir. It then plays each
+frozen player at equal time per move. A frozen player searches 32 simulations, at the speed of the --baseline program.
+Prints a line of JSON for each match.
+"""
+
+import argparse
+import contextlib
+import json
+import os
+import resource
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+from typing import Any
+
+from learning_run import TICKS_PER_SECOND, children, running
+
+FROZEN_SIMULATIONS = 32
+CALIBRATION_ROUNDS = 3
+
+
+def processor_seconds(pid: int) -> float:
+    """Returns the time of a process and all its descendants. A process that has ended counts in its parent."""
+    with contextlib.suppress(OSError):
+        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        return sum(map(int, fields[11:15])) / TICKS_PER_SECOND + sum(map(processor_seconds, children(pid)))
+    return 0
+
+
+def ask(*words: object) -> Any:
+    done = subprocess.run([*map(str, words), "--json"], capture_output=True, text=True)
+    if done.returncode:
+        sys.exit(f"{' '.join(done.args)}: {done.stderr.strip()}")
+    return json.loads(done.stdout)
+
+
+def learn(options: argparse.Namespace) -> dict[float, Path]:
+    """Returns the network after each number of minutes."""
+    up = f"up --voters 1 --slots 1 --configuration {options.configuration} --port {options.port} --seed {options.seed}"
+    words = [options.binary, *up.split(), *options.up.split(), "--dir", str(options.dir / "data")]
+    networks = {minutes: options.dir / f"{options.configuration}-{minutes:g}" for minutes in sorted(options.minutes)}
+    with running(words, options.dir / "up.log") as pid:
+        for minutes, folder in networks.items():
+            while (used := processor_seconds(pid) / 60) < minutes:
+                if os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT):
+                    sys.exit(f"`up` has ended; see {options.dir / 'up.log'}")
+                if sys.stderr.isatty():
+                    print(f"{max(networks) - used:5.1f} processor minutes left", end="\r", file=sys.stderr)
+                time.sleep(0.5)
+            ask(options.binary, "model", "export", "latest", "--out", folder, "--addr", f"127.0.0.1:{options.port}")
+    return networks
+
+
+def move_seconds(options: argparse.Namespace, binary: str, network: Path, simulations: int) -> float:
+    """Returns the processor time of a move in self-play."""
+    games = f"--games {options.calibration_games} --full-percent 100 --device cpu --simulations {simulations}"
+    with tempfile.TemporaryDirectory() as folder:
+        before = resource.getrusage(resource.RUSAGE_CHILDREN)
+        played = ask(binary, "selfplay", options.configuration, "--model", network, *games.split(), "--out", folder)
+        after = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return (after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime) / int(played["rows"])
+
+
+def equal_time_budget(options: argparse.Namespace, network: Path, frozen: Path) -> int:
+    """Times both players in turns. Each round starts at the last estimate, because the cost is not quite linear."""
+    budgets = [FROZEN_SIMULATIONS]
+    for _ in range(CALIBRATION_ROUNDS):
+        allowed = move_seconds(options, options.baseline or options.binary, frozen, FROZEN_SIMULATIONS)
+        budgets.append(
+            max(1, round(budgets[-1] * allowed / move_seconds(options, options.binary, network, budgets[-1])))
+        )
+    return statistics.median_low(budgets[1:])
+
+
+def parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary")
+    parser.add_argument("frozen", nargs="*", type=Path, help="folders of networks")
+    parser.add_argument("--dir", type=Path, required=True, help="a new folder for the run")
+    parser.add_argument("--minutes", type=float, nargs="+", default=[10])
+    parser.add_argument("--configuration", default="hex8_2p")
+    parser.add_argument("--baseline", help="the program whose speed the frozen players have; default: the binary")
+    parser.add_argument("--games", type=int, default=200)
+    parser.add_argument("--calibration-games", type=int, default=8)
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--port", type=int, default=7900)
+    parser.add_argument("--up", default="", help="more options for `up`, such as --up='--budget 64'")
+    options = parser.parse_args()
+    if options.dir.exists():
+        parser.error(f"{options.dir} exists; `up` would resume its run")
+    return options
+
+
+def main() -> None:
+    options = parse()
+    for frozen in options.frozen:
+        # A wrong folder or program fails here, and not after the run.
+        move_seconds(options, options.baseline or options.binary, frozen, 2)
+    options.dir.mkdir(parents=True)
+    for minutes, network in learn(options).items():
+        for frozen in options.frozen:
+            budget = equal_time_budget(options, network, frozen)
+            players = f"{network}@{budget}", f"{frozen}@{FROZEN_SIMULATIONS}"
+            games = f"--games {options.games} --seed {options.seed} --device cpu".split()
+            score = ask(options.binary, "match", options.configuration, *players, *games)
+            print(json.dumps({"minutes": minutes, **score}), flush=True)
+
+
+if __name__ == "__main__":
+    main()
