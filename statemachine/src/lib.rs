@@ -43,7 +43,8 @@ pub use cluster::{lock, roster, rotation, setting, trust};
 pub use learning::{curves, data, models, retention};
 pub use legacy::level8::slicing;
 pub use queue::{
-    accounts, archive, attempt, job, order, preemption, purpose, submission, task, terms, waiting,
+    accounts, archive, attempt, expiry, job, order, preemption, purpose, submission, task, terms,
+    waiting,
 };
 
 pub use bounds::Bounds;

@@ -9,6 +9,7 @@ use futures::stream::{self, StreamExt};
 use riftmesh_base::limits::{SESSION_GRACE, SESSION_TTL};
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_membership::MembershipSettings;
+use riftmesh_statemachine::expiry::SILENCE_WITH_EVIDENCE;
 use riftmesh_transport::link::SharedLink;
 use riftmesh_transport::{CallError, Target};
 use serde::Serialize;
@@ -18,7 +19,6 @@ use tokio::time::Instant;
 use super::events::{Lines, as_line};
 use crate::gossip::SharedMesh;
 use crate::gossip::event_log::MeshLog;
-use crate::sessions::rule::SILENCE_WITH_EVIDENCE;
 use riftmesh_api::answers::{Envelope, MeshLine, PingAnswer, PingRequest, ReadMode, TimingAnswer};
 use riftmesh_httpd::answer::{AnswerError, to_json};
 

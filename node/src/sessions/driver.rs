@@ -8,11 +8,11 @@ use futures::future::join_all;
 use riftmesh_base::{Clock, NodeId, SessionId, Term};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::command::{Body, Command, Loss};
+use riftmesh_statemachine::expiry::{OpenSessionFact, SessionWatch};
 use riftmesh_statemachine::roster::SessionRecord;
 use riftmesh_transport::{Target, relayed};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::rule::{OpenSessionFact, SessionWatch};
 use crate::gossip::{MeshMember, SharedMesh};
 use crate::tasks::leadership::Leadership;
 use crate::tasks::watchdog::Watchdog;

@@ -13,16 +13,13 @@
 //!
 //! A leader that hears from few workers may itself be partitioned, so it rate-limits expiries that are based on gossip.
 //! If it hears from none, it waits five minutes, because no worker could take the jobs. Time during which the leader
-//! was paused does not count, and a new leader restarts all timers.
+//! was paused does not count, and a new leader restarts all timers. The rule is in [`riftmesh_statemachine::expiry`].
 //!
 //! [`SESSION_TTL`]: riftmesh_base::limits::SESSION_TTL
 //! [`SESSION_GRACE`]: riftmesh_base::limits::SESSION_GRACE
 
 mod driver;
 mod progress;
-pub mod rule;
-#[cfg(test)]
-mod tests;
 
 pub use driver::{KeepAlives, SessionKeeper};
 pub use progress::LiveProgress;

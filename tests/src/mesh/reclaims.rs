@@ -13,21 +13,16 @@ use riftmesh_base::{LogIndex, Millis, NodeId, SessionId};
 use riftmesh_membership::{MeshEvent, NodeState};
 use riftmesh_statemachine::command::{Batch, Command};
 use riftmesh_statemachine::effect::Effect;
+use riftmesh_statemachine::expiry::{OpenSessionFact, SessionWatch};
 use riftmesh_statemachine::job::{JobKind, JobSpec};
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::{Body, State};
 
-use self::rule::{OpenSessionFact, SessionWatch};
 use super::trials::{FailureMode, Pauses};
 use super::world::{World, address};
 use crate::jobs::configuration;
-
-/// The leader's session expiry rule. It is included by path, because depending on its crate would pull in the learning
-/// code.
-#[path = "../../../node/src/sessions/rule.rs"]
-pub mod rule;
 
 /// The members 1 to `VOTERS` are voters. The others are workers with one job each.
 const VOTERS: u64 = 3;

@@ -1,12 +1,13 @@
 //! The session expiry rule, based on keep-alives and gossip. It does no I/O and takes the time as an argument.
 //!
-//! The crate `riftmesh-tests` also compiles this file, for its mesh of a hundred simulated nodes.
+//! The leader keeps its timers in memory. Only the expiries are replicated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use riftmesh_base::limits::{KEEPALIVE_EVERY, SESSION_GRACE, SESSION_TTL};
 use riftmesh_base::{Millis, SessionId};
-use riftmesh_statemachine::command::Loss;
+
+use crate::command::Loss;
 
 /// The time without keep-alives after which gossip alone expires a session.
 pub const SILENCE_WITH_EVIDENCE: Millis = Millis(8_000);
@@ -124,3 +125,7 @@ impl SessionWatch {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "expiry_tests.rs"]
+mod tests;

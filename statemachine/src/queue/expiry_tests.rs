@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use riftmesh_base::limits::KEEPALIVE_EVERY;
 use riftmesh_base::{Millis, SessionId};
-use riftmesh_statemachine::command::Loss;
 
-use super::rule::{OpenSessionFact, SessionWatch};
+use super::{OpenSessionFact, SessionWatch};
+use crate::command::Loss;
 
 /// The check interval in milliseconds, as in a real node.
 const CHECK_INTERVAL: u64 = 250;
