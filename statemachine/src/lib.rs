@@ -10,7 +10,7 @@
 //! - The *ledger* lists training data, and the *registry* lists models.
 //! - A *file* has *owners* and *holders*. A *store* is a node that offers to hold files.
 //! - A *lock* also has a fencing token, which can guard writes to *settings*.
-//! - A *join token* is unrelated to fencing: it admits a worker to the cluster.
+//! - A *join token* is unrelated to fencing: it admits a node to the cluster.
 
 mod apply;
 pub mod bounds;

@@ -67,6 +67,8 @@ fn constants_keep_their_values() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let sources = sources(&root.join("src")).into_iter();
     let sources: Vec<String> = sources
+        // Only the leader runs this rule, outside the log.
+        .filter(|path| !path.ends_with("expiry.rs") && !path.ends_with("expiry_tests.rs"))
         .map(|path| fs::read_to_string(path).unwrap())
         .collect();
     let limits = fs::read_to_string(root.join("../base/src/limits.rs")).unwrap();
