@@ -145,7 +145,7 @@ def test_a_worker_that_leaves_does_not_stop_a_rollout(launcher: Launcher) -> Non
         workers[1].process.terminate()
         said = rollout.communicate(timeout=600)[1]
     assert rollout.returncode == 0, said
-    assert "w2 has left meanwhile" in said
+    assert "w2 is gone, and is left out" in said
     assert "restarted 2 nodes" in said
 
 

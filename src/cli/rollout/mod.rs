@@ -188,17 +188,15 @@ fn walk(
                 .check_stayed_up(member)
                 .with_context(|| stopped(&plan))?;
         }
-        let leader = restarter.wait_for_voters()?;
+        let (leader, members) = restarter.wait_for_voters()?;
         ensure!(!is_stopped.load(Ordering::Relaxed), stopped(&plan));
-        let Some((stage, mut batch)) = plan.next(Some(leader)) else {
+        for worker in plan.remove_departed(&members) {
+            bar.suspend(|| eprint_line(&format!("{} is gone, and is left out", worker.name)));
+            bar.dec_length(1);
+        }
+        let Some((stage, batch)) = plan.next(Some(leader)) else {
             break;
         };
-        if stage == Stage::Worker {
-            for member in restarter.remove_departed(&mut batch)? {
-                bar.suspend(|| eprint_line(&format!("{} has left meanwhile", member.name)));
-                bar.dec_length(1);
-            }
-        }
         let watch = if watched.is_empty() {
             args.watch
         } else {

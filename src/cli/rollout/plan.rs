@@ -1,5 +1,7 @@
 //! The order of a rollout.
 
+use std::collections::BTreeSet;
+
 use riftmesh_api::answers::MemberAnswer;
 use riftmesh_base::{NodeId, Role};
 
@@ -28,7 +30,7 @@ impl Stage {
 
 /// The nodes that have yet to restart.
 pub struct RolloutPlan {
-    trial: Option<MemberAnswer>,
+    needs_trial: bool,
     voters: Vec<MemberAnswer>,
     workers: Vec<MemberAnswer>,
     batch: usize,
@@ -43,12 +45,12 @@ impl RolloutPlan {
                 member.name.clone(),
             )
         });
-        let (mut workers, voters): (Vec<_>, _) = members
+        let (workers, voters): (Vec<_>, _) = members
             .into_iter()
             .partition(|member| member.role == Some(Role::Worker));
         let batch = batch.map_or(workers.len().div_ceil(4).min(USUAL_BATCH_MAX), usize::from);
         Self {
-            trial: (!workers.is_empty()).then(|| workers.remove(0)),
+            needs_trial: true,
             voters,
             workers,
             batch,
@@ -56,13 +58,27 @@ impl RolloutPlan {
     }
 
     pub fn remaining(&self) -> usize {
-        self.trial.iter().len() + self.voters.len() + self.workers.len()
+        self.voters.len() + self.workers.len()
+    }
+
+    /// If workers are next, removes and returns those that are gone according to `members`, as rentals often are.
+    pub fn remove_departed(&mut self, members: &[MemberAnswer]) -> Vec<MemberAnswer> {
+        if !self.needs_trial && !self.voters.is_empty() {
+            return Vec::new();
+        }
+        let present = members
+            .iter()
+            .filter(|member| !matches!(member.state.as_str(), "left" | "down"));
+        let present: BTreeSet<_> = present.map(|member| member.node).collect();
+        self.workers
+            .extract_if(.., |worker| !present.contains(&worker.node))
+            .collect()
     }
 
     /// Returns the nodes that restart next. The leader may change between two calls.
     pub(super) fn next(&mut self, leader: Option<NodeId>) -> Option<(Stage, Vec<MemberAnswer>)> {
-        if let Some(trial) = self.trial.take() {
-            return Some((Stage::Trial, vec![trial]));
+        if std::mem::take(&mut self.needs_trial) && !self.workers.is_empty() {
+            return Some((Stage::Trial, vec![self.workers.remove(0)]));
         }
         if let Some(follower) = self
             .voters
@@ -76,5 +92,33 @@ impl RolloutPlan {
         }
         let size = self.batch.min(self.workers.len());
         (size > 0).then(|| (Stage::Worker, self.workers.drain(..size).collect()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(number: u64, role: Role, state: &str) -> MemberAnswer {
+        let member = serde_json::json!({
+            "node": NodeId(number), "name": number.to_string(), "role": role, "state": state,
+            "address": "", "draining": false, "labels": [], "slots": 1, "jobs": 0,
+        });
+        serde_json::from_value(member).unwrap()
+    }
+
+    #[test]
+    fn the_first_worker_that_is_still_there_goes_on_trial() {
+        let workers = (1..=4).map(|number| member(number, Role::Worker, "up"));
+        let voter = member(5, Role::Voter, "up");
+        let mut plan = RolloutPlan::new(workers.chain([voter]).collect(), None);
+        let now = [(1, "left"), (2, "down"), (4, "suspect")]
+            .map(|(number, state)| member(number, Role::Worker, state));
+        assert_eq!(plan.remove_departed(&now).len(), 3);
+        let steps = std::iter::from_fn(|| plan.next(None));
+        let steps: Vec<_> = steps
+            .map(|(stage, batch)| (stage, batch[0].node.0))
+            .collect();
+        assert_eq!(steps, [(Stage::Trial, 4), (Stage::Voter, 5)]);
     }
 }

@@ -64,6 +64,10 @@ impl Restarter {
         Ok(self.asker.get_within(&path(node), CALL_MAX)?.answer)
     }
 
+    fn members(&self) -> Result<Vec<MemberAnswer>, AskError> {
+        Ok(self.asker.get("/v1/members")?.answer)
+    }
+
     /// False if the node runs the sent binary already.
     ///
     /// # Errors
@@ -104,13 +108,14 @@ impl Restarter {
         Ok(())
     }
 
-    /// Sends the binary and takes the lock.
+    /// Takes the lock and then sends the binary, which replaces that of an earlier rollout.
     pub fn begin(&mut self) -> anyhow::Result<()> {
+        self.take_lock()?;
         if let Some(binary) = &self.binary {
             eprint_line("sending the binary to a voter");
             binary.upload(&self.asker)?;
         }
-        self.take_lock()
+        Ok(())
     }
 
     fn take_lock(&mut self) -> anyhow::Result<()> {
@@ -152,7 +157,7 @@ impl Restarter {
             ttl: LOCK_LIFE,
         }) {
             Ok(_) => self.lock = Some((token, Instant::now())),
-            // The lock expires during a long trial of the only voter that is asked.
+            // The lock expires during a long upload, or a long trial of the only voter that is asked.
             Err(CallFailure::Refused(_)) => self
                 .take_lock()
                 .context("the rollout has lost its lock, and stops")?,
@@ -162,13 +167,17 @@ impl Restarter {
         Ok(())
     }
 
-    /// Waits until every voter follows the log, so that the next restart leaves a quorum. Returns the leader.
-    pub fn wait_for_voters(&mut self) -> anyhow::Result<NodeId> {
+    /// Waits until every voter follows the log, so that the next restart leaves a quorum. Returns the leader and the
+    /// members.
+    pub fn wait_for_voters(&mut self) -> anyhow::Result<(NodeId, Vec<MemberAnswer>)> {
         let began = Instant::now();
         loop {
             self.keep_lock()?;
-            match self.leader_of_all() {
-                Ok(leader) => return Ok(leader),
+            match self
+                .leader_of_all()
+                .and_then(|leader| Ok((leader, self.members()?)))
+            {
+                Ok(found) => return Ok(found),
                 Err(why) => ensure!(
                     began.elapsed() < self.within.max(STOP_MAX),
                     "the rollout needs all voters, and has stopped: {why}; see `riftmesh quorum`"
@@ -194,22 +203,6 @@ impl Restarter {
             .iter()
             .find(|voter| voter.leader && quorum.confirmed);
         Ok(leader.context("there is no quorum")?.node)
-    }
-
-    /// Removes the nodes that have left since the rollout began, as rentals do, and returns them.
-    pub fn remove_departed(
-        &self,
-        batch: &mut Vec<MemberAnswer>,
-    ) -> anyhow::Result<Vec<MemberAnswer>> {
-        let members = self.asker.get::<Vec<MemberAnswer>>("/v1/members")?.answer;
-        let is_present = |node| {
-            members
-                .iter()
-                .any(|member| member.node == node && member.state != "left")
-        };
-        Ok(batch
-            .extract_if(.., |member| !is_present(member.node))
-            .collect())
     }
 
     /// Restarts the nodes at once, and returns a verdict on each after all have been back for `watch`.
@@ -254,11 +247,7 @@ impl Restarter {
         let began = Instant::now();
         while nodes.iter().any(|node| node.verdict.is_none()) {
             park_timeout(POLL_EVERY);
-            let members = self
-                .asker
-                .get::<Vec<MemberAnswer>>("/v1/members")
-                .map(|it| it.answer)
-                .unwrap_or_default();
+            let members = self.members().unwrap_or_default();
             for node in nodes.iter_mut().filter(|node| node.verdict.is_none()) {
                 self.keep_lock()?;
                 let now = members
