@@ -396,7 +396,10 @@ pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
         NodeEnd::Asked => Ok(Exit::Ok),
         NodeEnd::Idle => Ok(Exit::Idle),
         // After a failed write only a new process can know what the disk holds.
-        NodeEnd::DiskFull => Err(handover.start_again().context("the disk is full")),
+        NodeEnd::DiskFull => Err(handover
+            .without_probation()
+            .start_again()
+            .context("the disk is full")),
         NodeEnd::Restart(next) => Err(next.start_again()),
         NodeEnd::Proven => Ok(Exit::Proven),
     }
