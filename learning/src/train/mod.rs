@@ -65,7 +65,7 @@ pub struct TrainSettings {
     pub validation_rows_max: usize,
     /// The number of steps between validations. The run also validates at its end.
     pub validate_every: u64,
-    /// The run stops early after this many consecutive validations without improvement.
+    /// The run stops early after this many consecutive validations that are clearly worse than the best.
     pub patience: u32,
 }
 
@@ -221,8 +221,7 @@ impl TrainObserver for CallbackObserver<'_> {
     fn save(&mut self, _pause: TrainResumeState) {}
 }
 
-/// Trains until the row reuse or step limit is reached, the validation loss stops improving, or `stop` is set. Writes
-/// no files.
+/// Trains until the row reuse or step limit is reached, the validation loss rises, or `stop` is set. Writes no files.
 ///
 /// # Errors
 /// [`TrainError`].

@@ -49,7 +49,7 @@ pub(crate) struct ResumeMetadata {
     pub steps: u64,
     /// The lowest validation losses so far.
     pub best: Option<HeadLosses>,
-    /// The number of validations since the last improvement.
+    /// The number of validations in a row that were clearly worse than the best.
     pub misses: u32,
     /// Losses of the steps since the last report.
     pub recent: Vec<HeadLosses>,

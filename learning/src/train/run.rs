@@ -193,15 +193,18 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Measures the validation loss. After `patience` measurements without improvement, restores the best weights and
-    /// returns true.
+    /// Measures the validation loss. After `patience` measurements in a row that are clearly worse than the best,
+    /// restores the best weights and returns true.
     fn check_early_stop(&mut self) -> Result<bool, DeviceFault> {
+        /// Once gains are small, the few validation rows make the loss wander by chance.
+        const CLEARLY_WORSE: f32 = 1.01;
         let Some(losses) = self.validate()? else {
             return Ok(false);
         };
         let total = |losses: &HeadLosses| losses.total(&self.job.settings.loss);
         match &self.notes.best {
-            Some(best) if total(&losses) >= total(best) => self.notes.misses += 1,
+            Some(best) if total(&losses) > CLEARLY_WORSE * total(best) => self.notes.misses += 1,
+            Some(best) if total(&losses) >= total(best) => self.notes.misses = 0,
             _ => {
                 self.notes.misses = 0;
                 self.notes.best = Some(losses);

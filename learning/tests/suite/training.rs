@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use riftmesh_base::Seed;
 use riftmesh_learning::gpu::DeviceFault;
 use riftmesh_learning::net::checkpoint::{Checkpoint, optimizer_from_bytes};
+use riftmesh_learning::train::loss::HeadLosses;
 use riftmesh_learning::train::optimizer::OptimizerSettings;
 use riftmesh_learning::train::resume::TrainResumeState;
 use riftmesh_learning::train::window::WindowSettings;
@@ -225,10 +226,27 @@ fn early_stopping_restores_best_weights() {
     };
     let stopped = run(&spec);
     assert!(stopped.steps < 400, "it never got worse");
-    spec.settings.steps_max = stopped.steps - 2 * 4;
     spec.settings.patience = u32::MAX;
-    let best = run(&spec);
-    assert_eq!(stopped.checkpoint.weights, best.checkpoint.weights);
+    let is_earlier = (1..stopped.steps / 4 - 1).rev().any(|checks| {
+        spec.settings.steps_max = 4 * checks;
+        let earlier = run(&spec);
+        let loss = |losses: Option<HeadLosses>| losses.unwrap().total(&spec.settings.loss);
+        assert!(loss(stopped.validation) <= loss(earlier.validation));
+        stopped.checkpoint.weights == earlier.checkpoint.weights
+    });
+    assert!(is_earlier);
+}
+
+#[test]
+fn a_flat_validation_loss_does_not_end_a_training() {
+    let folder = tempfile::tempdir().unwrap();
+    let segments = vec![segment(&job(hex8(), 6, 2, 6), folder.path(), "s")];
+    let mut spec = training(segments, 12);
+    spec.settings.batch = 8;
+    spec.settings.validation_share = 0.5;
+    (spec.settings.validate_every, spec.settings.patience) = (1, 2);
+    spec.settings.optimizer.rate = 0.0;
+    assert_eq!(run(&spec).steps, 12);
 }
 
 /// A trained parent gets a short warm-up even without its optimiser state. A parent of a different shape is rejected.
