@@ -21,7 +21,7 @@ pub struct EffortRules {
     pub target: Option<u32>,
     /// The consequence of reaching the target.
     pub at_target: AtTarget,
-    /// The number of candidates rejected since the champion at which the weight is halved.
+    /// The number of candidates rejected since the champion at which the weight is halved. Narrow leads do not count.
     pub stall_after: Option<u32>,
     /// The least share while the configuration learns, in percent.
     pub floor: Option<u32>,
@@ -79,10 +79,11 @@ impl Results {
             .map(|model| model.number);
         let rejected = state.models(name).filter(|model| {
             Some(model.number) > since
-                && matches!(
-                    model.rejected_for(),
-                    Some(RejectReason::FailedTest | RejectReason::Regressed)
-                )
+                && match model.rejected_for() {
+                    // The test often rejects a network that is only a little better.
+                    Some(RejectReason::FailedTest) => model.evidence.wins <= model.evidence.losses,
+                    other => other == Some(RejectReason::Regressed),
+                }
         });
         // Copying the pairs is the expensive part, and only a target needs them.
         let measured = champion.filter(|_| settings.effort.target.is_some());
@@ -245,6 +246,18 @@ mod tests {
         assert_eq!(after(script, "set learning.stall-after to off").0, 50.0);
         assert_eq!(after(script, "set learning.stall-after to 2").0, 33.0);
         assert_eq!(after(script, &judge(4, "80-20")).0, 50.0);
+    }
+
+    #[test]
+    fn slow_progress_is_no_stall() {
+        let script = &mut Script::new();
+        after(script, CHAMPION);
+        after(script, "set learning.stall-after to 1");
+        let close = "register hex8_2p c1 ; match hex8_2p 11 c1@16:207-193:b1@16 ; promote hex8_2p c1 over=b1";
+        assert_eq!(after(script, close).0, 50.0);
+        let name = "hex8_2p".parse().unwrap();
+        let mut models = script.state().models(&name);
+        assert!(models.any(|model| model.rejected_for() == Some(RejectReason::FailedTest)));
     }
 
     #[test]
