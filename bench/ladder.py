@@ -76,7 +76,7 @@ def equal_time_budget(options: argparse.Namespace, network: Path, frozen: Path) 
     for _ in range(CALIBRATION_ROUNDS):
         allowed = move_seconds(options, options.baseline or options.binary, frozen, FROZEN_SIMULATIONS)
         budgets.append(
-            max(1, round(budgets[-1] * allowed / move_seconds(options, options.binary, network, budgets[-1])))
+            max(2, round(budgets[-1] * allowed / move_seconds(options, options.binary, network, budgets[-1])))
         )
     return statistics.median_low(budgets[1:])
 

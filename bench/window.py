@@ -32,7 +32,7 @@ SEAL = 14
 TRAILER = 14
 BATCH = 64
 SMALL_ROWS = 20_000
-# The default preset trains after this many new rows.
+# The default preset trains after this many new rows in most configurations.
 STEP_ROWS = 12_000
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 

@@ -50,7 +50,7 @@ impl LoadedModel {
     /// Creates an evaluator for the calling thread.
     pub fn evaluator(&self, backend: Backend) -> Box<dyn CountingEvaluator> {
         match &self.weights {
-            Some(weights) => Box::new(NetEvaluator::new(
+            Some(weights) => Box::new(NetEvaluator::in_f32(
                 weights,
                 self.label.configuration,
                 backend,

@@ -64,7 +64,7 @@ pub enum ValueSource {
     All,
     /// The cluster was first started with it.
     StartOption,
-    /// It is the preset's value, adjusted to a large board.
+    /// It is the preset's value, adjusted to the board and the number of players.
     Board,
     /// It is the preset's value.
     Preset,

@@ -4,7 +4,7 @@ use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_rules::{Action, Position, RuleOptions};
 use riftmesh_search::temperature::{relative_entropy, sample};
-use riftmesh_search::{Search, SearchOutcome, Step, TemperatureContext};
+use riftmesh_search::{Algorithm, Search, SearchOutcome, Step, TemperatureContext};
 
 use super::decision::{Choice, Decision};
 use super::record::{DecisionRecord, FLAG_ROW, FLAG_SAMPLED, GameRecord};
@@ -106,6 +106,9 @@ impl RunningGame {
                 return true;
             }
         };
+        if let Algorithm::Gumbel(gumbel) = &mut search.algorithm {
+            gumbel.transform.scale *= settings.value_weight;
+        }
         self.full = search.simulations > 0
             && (settings.full_share >= 1.0 || self.rng.random::<f64>() < settings.full_share);
         if !self.full && search.simulations > 0 {

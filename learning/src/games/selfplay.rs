@@ -9,7 +9,7 @@ use std::iter::{from_fn, once};
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use riftmesh_base::{BlobHash, Engine, JobId, Seed};
+use riftmesh_base::{BlobHash, Engine, JobId, NetShape, Seed};
 use riftmesh_rules::{Board, Configuration};
 use riftmesh_search::{Algorithm, SearchSettings, TemperatureSchedule};
 use serde::{Deserialize, Serialize};
@@ -21,6 +21,7 @@ use super::segment::SegmentError;
 use crate::encode::ENCODER_VERSION;
 use crate::gpu::networks::BatchSizes;
 use crate::matches::engine::Play;
+use crate::net::checkpoint::Manifest;
 use crate::net::codec::CODEC_VERSION;
 use crate::net::evaluator::{BatchAnswers, CountingEvaluator, EvaluatorCounts};
 use crate::net::frame::Frame;
@@ -38,6 +39,8 @@ pub struct SelfPlaySettings {
     /// Share of decisions that get a full search and become training rows; the others get a quarter of the simulations
     /// and no row. 1 searches every decision fully.
     pub full_share: f64,
+    /// Multiplies the weight of values against the policy in Gumbel search; see [`value_weight`].
+    pub value_weight: f64,
     /// Temperature with which moves of the opening are sampled.
     pub temperature: TemperatureSchedule,
     /// Progress of the training run, 0 to 1, for schedules that depend on it.
@@ -53,6 +56,7 @@ impl Default for SelfPlaySettings {
             concurrent: 32,
             play: SearchSettings::gumbel(16).into(),
             full_share: 1.0,
+            value_weight: 1.0,
             temperature: TemperatureSchedule::default(),
             progress: 0.0,
             swap: false,
@@ -67,6 +71,20 @@ pub fn opening_temperature(board: Board) -> TemperatureSchedule {
         Board::Square19 | Board::Hexagonal => 40,
     };
     TemperatureSchedule::Step { value: 1.0, until }
+}
+
+/// True for two players on a small board, the only games whose self-play has been tuned in whole runs.
+pub fn is_small_duel(configuration: Configuration) -> bool {
+    configuration.players() == 2 && matches!(configuration.board(), Board::Hex8 | Board::Square8)
+}
+
+/// Returns [`SelfPlaySettings::value_weight`] for a network. A tiny network's values differ so little between moves
+/// that the root's noise would drown them. An untrained network's values are noise themselves.
+pub fn value_weight(configuration: Configuration, network: &Manifest) -> f64 {
+    match is_small_duel(configuration) && network.shape == NetShape::Tiny && network.steps > 0 {
+        true => 3.0,
+        false => 1.0,
+    }
 }
 
 /// Chooses the threads and the games on each that keep a GPU busy, with the use of `cores` cores, or all if that is

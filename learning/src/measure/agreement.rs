@@ -5,7 +5,6 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::Seed;
 
 use super::NetBenchmark;
-use crate::CpuNet;
 use crate::gpu::DeviceFault;
 use crate::net::device::Backend;
 use crate::net::infer::Inference;
@@ -15,6 +14,7 @@ use crate::train::loss::LossWeights;
 use crate::train::optimizer::OptimizerSettings;
 use crate::train::rows::TrainingRow;
 use crate::train::trainer::{TrainerState, first_gradient, trainer};
+use crate::{CpuNet, CpuPrecision};
 
 /// The most positions that are compared. The reference is about 100 times slower than the CPU's network.
 const POSITIONS_MAX: usize = 16;
@@ -65,7 +65,7 @@ impl NetBenchmark {
         let others = &inputs[expected.len()..batch.min(self.rows.len())];
         expected.extend(CpuNet::new(&self.weights, self.frame).infer(others));
         let (mut logits, mut values, mut largest) = (0.0, 0.0, f32::MIN_POSITIVE);
-        for (found, expected) in self.network()?(&inputs)?
+        for (found, expected) in self.network(CpuPrecision::F32)?(&inputs)?
             .iter()
             .zip(expected.iter().cycle())
         {

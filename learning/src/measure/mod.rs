@@ -13,7 +13,6 @@ use riftmesh_rules::Configuration;
 
 pub use self::agreement::Disagreement;
 pub use self::jobs::{SelfPlayRate, TrainingRate};
-use crate::CpuNet;
 use crate::gpu::DeviceFault;
 use crate::net::device::Backend;
 use crate::net::evaluator::dims_of;
@@ -22,6 +21,7 @@ use crate::net::infer::{Inference, NetEvaluation, PositionInput};
 use crate::net::matmul;
 use crate::net::weights::{Layout, NetShape, Weights};
 use crate::train::rows::TrainingRow;
+use crate::{CpuNet, CpuPrecision};
 
 /// The number of different positions in a batch.
 const POSITIONS: usize = 64;
@@ -67,14 +67,14 @@ impl NetBenchmark {
     /// # Errors
     /// The device fails.
     pub fn evaluations(&self, batch: usize, time: Duration) -> Result<f64, DeviceFault> {
-        let (inputs, mut evaluate) = (self.inputs(batch), self.network()?);
+        let (inputs, mut evaluate) = (self.inputs(batch), self.network(CpuPrecision::Int8)?);
         Ok(batch as f64 * per_second(time, || evaluate(&inputs).map(drop))?)
     }
 
-    fn network(&self) -> Result<Evaluate, DeviceFault> {
+    fn network(&self, on_cpu: CpuPrecision) -> Result<Evaluate, DeviceFault> {
         Ok(match self.backend {
             Backend::Cpu => {
-                let mut net = CpuNet::new(&self.weights, self.frame);
+                let mut net = CpuNet::with_precision(&self.weights, self.frame, on_cpu);
                 Box::new(move |batch| Ok(net.infer(batch)))
             }
             Backend::Gpu(gpu) => {

@@ -21,7 +21,7 @@ const SKIPS_ZEROS: bool = cfg!(target_family = "wasm");
 pub enum CpuPrecision {
     /// Agrees with the reference to 1e-4.
     F32,
-    /// Faster, and agrees to about two digits. Only `bench/inference.py` uses it; jobs do not.
+    /// Faster, and agrees to about two digits.
     Int8,
 }
 

@@ -9,10 +9,11 @@ use riftmesh_search::{Evaluation, Evaluator, Game, Leaf, SEATS_MAX, SeatValues};
 
 use super::checkpoint::{Checkpoint, CheckpointError};
 use super::codec::{CODEC_VERSION, Codec, SPECIALS};
+use super::cpu::CpuPrecision;
 use super::device::Backend;
 use super::evaluation_cache::EvaluationCache;
 use super::frame::Frame;
-use super::infer::{Inference, NetEvaluation, PositionInput, load};
+use super::infer::{Inference, NetEvaluation, PositionInput, load, load_with};
 use super::weights::{NetDims, NetShape, SEATS, Weights};
 use crate::encode::{ENCODER_VERSION, Encoder, GLOBALS, PLANES, PackedSquare};
 use crate::games::decision::Decision;
@@ -97,6 +98,15 @@ impl NetEvaluator {
     pub fn new(weights: &Weights, configuration: Configuration, backend: Backend) -> Self {
         Self::with_inference(
             load(weights, Frame::of(configuration.board()), backend),
+            configuration,
+        )
+    }
+
+    /// Like [`Self::new`], but the CPU computes in `f32`, for figures that people compare with another runtime's.
+    pub fn in_f32(weights: &Weights, configuration: Configuration, backend: Backend) -> Self {
+        let frame = Frame::of(configuration.board());
+        Self::with_inference(
+            load_with(weights, frame, backend, CpuPrecision::F32),
             configuration,
         )
     }

@@ -1,6 +1,6 @@
 //! Batched network inference. Only the logits of legal actions are returned.
 
-use super::cpu::CpuNet;
+use super::cpu::{CpuNet, CpuPrecision};
 use super::device::Backend;
 use super::frame::Frame;
 use super::weights::{SEATS, Weights};
@@ -34,11 +34,22 @@ pub trait Inference {
     fn infer(&mut self, batch: &[PositionInput<'_>]) -> Vec<NetEvaluation>;
 }
 
-/// Loads `weights` on `backend` for inference. On a GPU, all handles of a process to the same weights share one network
-/// and its batches, and they unwind if the device fails; see [`catch_fault`](crate::gpu::catch_fault).
+/// Loads `weights` on `backend` for playing games, which the CPU does in 8 bits. On a GPU, all handles of a process to
+/// the same weights share one network and its batches, and they unwind if the device fails; see
+/// [`catch_fault`](crate::gpu::catch_fault).
 pub fn load(weights: &Weights, frame: &Frame, backend: Backend) -> Box<dyn Inference> {
+    load_with(weights, frame, backend, CpuPrecision::Int8)
+}
+
+/// Like [`load`], with a choice of the CPU's precision.
+pub(super) fn load_with(
+    weights: &Weights,
+    frame: &Frame,
+    backend: Backend,
+    precision: CpuPrecision,
+) -> Box<dyn Inference> {
     match backend {
-        Backend::Cpu => Box::new(CpuNet::new(weights, frame)),
+        Backend::Cpu => Box::new(CpuNet::with_precision(weights, frame, precision)),
         Backend::Gpu(gpu) => Box::new(crate::gpu::batcher::handle(gpu, weights, frame)),
     }
 }

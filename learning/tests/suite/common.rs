@@ -9,7 +9,7 @@ use riftmesh_learning::games::record::GameRecord;
 use riftmesh_learning::games::replay::outline;
 use riftmesh_learning::games::segment::SegmentWriter;
 use riftmesh_learning::games::selfplay::{SelfPlayJob, SelfPlaySettings, play};
-use riftmesh_learning::net::evaluator::dims_of;
+use riftmesh_learning::net::evaluator::{CountingEvaluator, dims_of};
 use riftmesh_learning::train::window::WindowGame;
 use riftmesh_learning::{Backend, NetEvaluator, NetShape, Weights};
 use riftmesh_rules::{Board, Configuration, RuleOptions};
@@ -46,12 +46,15 @@ pub fn job(configuration: Configuration, games: u64, simulations: u32, seed: u64
 
 /// Games of the untrained network.
 pub fn games(job: &SelfPlayJob) -> Vec<GameRecord> {
+    games_of(job, evaluator(job.configuration, 1))
+}
+
+pub fn games_of(job: &SelfPlayJob, mut evaluator: impl CountingEvaluator) -> Vec<GameRecord> {
     let mut games = Vec::new();
     let mut finished = |game| {
         games.push(game);
         Ok(())
     };
-    let mut evaluator = evaluator(job.configuration, 1);
     play(
         job,
         &mut evaluator,

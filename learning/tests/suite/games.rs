@@ -18,13 +18,14 @@ use riftmesh_learning::matches::engine::Play;
 use riftmesh_learning::net::device::{Gpu, GpuKind};
 use riftmesh_learning::net::evaluator::dims_of;
 use riftmesh_learning::net::frame::Frame;
+use riftmesh_learning::net::heuristic_evaluator::HeuristicEvaluator;
 use riftmesh_learning::net::infer;
 use riftmesh_learning::net::load::LoadMeter;
 use riftmesh_learning::{Backend, NetEvaluator, NetShape, Weights};
 use riftmesh_rules::{Board, RuleOptions};
 use riftmesh_search::SearchSettings;
 
-use crate::common::{configuration, evaluator, games, hex8, job, segment};
+use crate::common::{configuration, evaluator, games, games_of, hex8, job, segment};
 
 /// The same seed gives the same file, and a game does not depend on how many others run beside it.
 #[test]
@@ -60,7 +61,9 @@ fn threaded_self_play_matches_single_thread() {
     let weights = Weights::fresh(dims_of(NetShape::Tiny, hex8()), Seed(1));
     let backend = Backend::Gpu(simulated(1));
     let load = || infer::load(&weights, Frame::of(Board::Hex8), backend);
-    let earlier = games(&spec).split_off(6);
+    // The simulated GPU computes in `f32`.
+    let mut alone = games_of(&spec, NetEvaluator::in_f32(&weights, hex8(), Backend::Cpu));
+    let earlier = alone[6..].to_vec();
     let (mut played, mut last) = (Vec::new(), SelfPlayProgress::default());
     let (meter, other_job) = (LoadMeter::start(backend), LoadMeter::start(backend));
     let done = play_on_threads(
@@ -77,7 +80,6 @@ fn threaded_self_play_matches_single_thread() {
     )
     .unwrap();
     played.sort_by_key(|game| game.number);
-    let mut alone = games(&spec);
     alone.sort_by_key(|game| game.number);
     assert_eq!(played, alone);
     assert_eq!((done, done.games), (last, 7));
@@ -92,22 +94,44 @@ fn threaded_self_play_matches_single_thread() {
 /// A match on the threads of a GPU has the result that it has on one thread of the CPU.
 #[test]
 fn threaded_match_matches_single_thread() {
-    let entrants = [1, 2].map(|seed| MatchEntrant::Network {
-        weights: Weights::fresh(dims_of(NetShape::Tiny, hex8()), Seed(seed)),
-        play: SearchSettings::gumbel(2).into(),
-    });
+    let weights = [1, 2].map(|seed| Weights::fresh(dims_of(NetShape::Tiny, hex8()), Seed(seed)));
+    let play = SearchSettings::gumbel(2).into();
+    let mut evaluators = weights
+        .each_ref()
+        .map(|weights| NetEvaluator::in_f32(weights, hex8(), Backend::Cpu));
+    let [first, second] = evaluators
+        .each_mut()
+        .map(|evaluator| MatchPlayer::Network { evaluator, play });
+    let entrants = weights.map(|weights| MatchEntrant::Network { weights, play });
     let settings = MatchSettings {
         games: 8,
         concurrent: 3,
         ..MatchSettings::default()
     };
     let stop = AtomicBool::new(false);
-    let play =
-        |backend| play_match_on(backend, 1, hex8(), &entrants, &settings, &mut |_| {}, &stop);
-    let result = play(Backend::Gpu(simulated(2)));
-    assert_eq!(result, play(Backend::Cpu));
+    let gpu = Backend::Gpu(simulated(2));
+    let result = play_match_on(gpu, 1, hex8(), &entrants, &settings, &mut |_| {}, &stop);
+    assert_eq!(
+        result,
+        play_match(hex8(), first, second, &settings, &mut |_| {}, &stop)
+    );
     assert_eq!((result.complete, result.score.games()), (true, 8));
     assert!(load_of(simulated(2)).positions > result.decisions);
+}
+
+#[test]
+fn heavier_values_sharpen_the_policy_target() {
+    let largest_share = |value_weight| {
+        let mut spec = job(hex8(), 1, 16, 5);
+        spec.settings.value_weight = value_weight;
+        let game = games_of(&spec, HeuristicEvaluator::default()).remove(0);
+        game.decisions[0]
+            .policy
+            .iter()
+            .map(|entry| entry.1)
+            .fold(0.0, f32::max)
+    };
+    assert!(largest_share(3.0) > largest_share(1.0));
 }
 
 /// Every engine plays complete, valid games. Decisions without a search produce no rows.

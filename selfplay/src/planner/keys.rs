@@ -75,7 +75,7 @@ pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "budget",
         takes: "a number from 2, throughput, standard, quality or ultimate",
-        help: "The simulations per decision.",
+        help: "The simulations per decision. The default depends on the configuration, and may be lower in matches.",
         read: |of| of.selfplay_simulations.to_string(),
         write: |to, text| {
             let budget = simulations(text)?;
@@ -106,7 +106,7 @@ pub const KEYS: &[LearningKey] = &[
         name: "window",
         takes: "100 to 1000000000",
         help: "The rows above which the window grows more slowly than the data. \
-               Large boards have five times the default.",
+               The default depends on the configuration.",
         read: |of| of.window_floor.to_string(),
         write: |to, text| store(&mut to.window_floor, within(text, 100..=ROWS_MAX)),
     },
@@ -153,7 +153,7 @@ pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "training-rows",
         takes: "1 to 1000000000",
-        help: "The new rows between trainings.",
+        help: "The new rows between trainings. The default depends on the configuration.",
         read: |of| of.rows_step.to_string(),
         write: |to, text| {
             let rows = within(text, 1..=ROWS_MAX)?;
@@ -223,7 +223,7 @@ pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "stall-after",
         takes: "1 to 100, or off",
-        help: "The rejections in a row that halve the weight.",
+        help: "The rejections in a row that halve the weight. Narrow leads do not count.",
         read: |of| or_word(of.effort.stall_after, OFF),
         write: |to, text| {
             store(
@@ -305,7 +305,8 @@ pub(crate) fn specs(start: &StartOptions) -> Vec<SettingSpec> {
     specs
 }
 
-/// Describes [`KEYS`] for one configuration, or for all. Those for all have the defaults of a small board.
+/// Describes [`KEYS`] for one configuration, or for all. Those for all have the defaults of two players on a small
+/// board.
 fn parameter_specs(
     configuration: Option<&ConfigurationName>,
     start: &StartOptions,

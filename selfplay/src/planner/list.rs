@@ -107,7 +107,7 @@ impl LearningList {
             settings: LoopSettings::preset(start.preset, name.clone(), start.seed),
             values: Vec::new(),
         };
-        let usual = LoopSettings::for_small_boards(start.preset, name.clone(), start.seed);
+        let usual = LoopSettings::for_any_board(start.preset, name.clone(), start.seed);
         let mut flags: BTreeMap<_, _> = start.tuning.options().into_iter().collect();
         flags.extend(
             start

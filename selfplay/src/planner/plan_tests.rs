@@ -10,7 +10,7 @@ use crate::planner::settings::Preset;
 use crate::promotion::gate::{PromotionGate, gate};
 
 fn settings() -> LoopSettings {
-    LoopSettings::preset(Preset::Tiny, "hex8_2p".parse().unwrap(), Seed(7))
+    LoopSettings::for_any_board(Preset::Tiny, "hex8_2p".parse().unwrap(), Seed(7))
 }
 
 fn hash(n: u8) -> BlobHash {

@@ -309,7 +309,7 @@ fn verdicts_on_a_large_board_are_further_apart() {
         .learning()
         .map(|input| input.sizing(&round.fleet).verdict_rows())
         .collect();
-    assert_eq!(rows[0], 48_000);
+    assert!(rows[0].abs_diff(34_000) <= 1, "{rows:?}");
     assert!(rows[1].abs_diff(168_000) <= 1, "{rows:?}");
 }
 
@@ -348,6 +348,7 @@ fn a_window_of_many_files_is_named_as_a_list_or_sampled_at_level_7() {
     for level in [7, 8] {
         let mut cluster = VirtualCluster::at_level("hex8_2p", level).cpu(1, 1.0);
         cluster.set("games", "3");
+        cluster.set("training-rows", "14000");
         cluster.run(60);
         let payload = &cluster.of_kind(JobKind::Train)[0].grant.spec.payload;
         let Ok(Payload::Train(order)) = Payload::from_json(payload) else {

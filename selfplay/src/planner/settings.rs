@@ -1,6 +1,7 @@
 //! The parameters of the learning loop, and their presets.
 
 use riftmesh_base::{ConfigurationName, EngineMix, Millis, NetShape, Seed};
+use riftmesh_learning::games::selfplay::is_small_duel;
 use riftmesh_learning::train::window::WindowSettings;
 use riftmesh_rules::{Board, Configuration};
 use riftmesh_search::TemperatureSchedule;
@@ -113,9 +114,19 @@ pub enum Preset {
 impl LoopSettings {
     /// Returns the parameters of `preset`, adjusted to the board.
     pub fn preset(preset: Preset, configuration: ConfigurationName, seed: Seed) -> Self {
-        let board = Configuration::try_from(&configuration).map(Configuration::board);
-        let mut settings = Self::for_small_boards(preset, configuration, seed);
-        if matches!(board, Ok(Board::Square19 | Board::Hexagonal)) && preset != Preset::Smoke {
+        let known = Configuration::try_from(&configuration).ok();
+        let mut settings = Self::for_any_board(preset, configuration, seed);
+        if known.is_some_and(is_small_duel) && matches!(preset, Preset::Tiny | Preset::Scratch) {
+            // ADR 0068 has the trials behind these.
+            settings.selfplay_simulations = 32;
+            settings.full_percent = 15;
+            settings.rows_first = 4_000;
+            settings.rows_step = 4_000;
+            settings.rows_judged = 24_000;
+            settings.window_floor = 40_000;
+        }
+        let board = known.map(Configuration::board);
+        if matches!(board, Some(Board::Square19 | Board::Hexagonal)) && preset != Preset::Smoke {
             // A game takes about 50 times as long here and has five times the rows, which all share one outcome.
             settings.first_games = 1;
             settings.first_games_gpu /= 16;
@@ -138,7 +149,7 @@ impl LoopSettings {
         }
     }
 
-    pub(super) fn for_small_boards(
+    pub(super) fn for_any_board(
         preset: Preset,
         configuration: ConfigurationName,
         seed: Seed,

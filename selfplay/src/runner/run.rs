@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use riftmesh_base::build::name_and_version;
 use riftmesh_base::{BlobHash, Seed};
-use riftmesh_learning::games::selfplay::{SelfPlaySettings, opening_temperature};
+use riftmesh_learning::games::selfplay::{SelfPlaySettings, opening_temperature, value_weight};
 use riftmesh_learning::gpu::{DeviceFault, fault_of};
 use riftmesh_learning::matches::engine::Play;
 use riftmesh_learning::net::checkpoint::Checkpoint;
@@ -293,6 +293,9 @@ fn run_on(
                     simulations: *simulations,
                 },
                 full_share: f64::from(*full_percent) / 100.0,
+                value_weight: player.as_ref().map_or(1.0, |network| {
+                    value_weight(configuration, &network.manifest)
+                }),
                 temperature: temperature
                     .unwrap_or_else(|| opening_temperature(configuration.board())),
                 progress: f64::from((*progress_percent).min(100)) / 100.0,
