@@ -222,7 +222,7 @@ fn answer(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-/// Python reads the games with only its standard library, and detects a corrupted byte.
+/// Python reads the games with only its standard library, and detects corrupted bytes.
 #[test]
 fn python_reads_games_without_packages() {
     if !has("zipfile, zlib") {
@@ -254,7 +254,8 @@ fn python_reads_games_without_packages() {
 
     let mut bytes = fs::read(&path).unwrap();
     let third = bytes.len() / 3;
-    bytes[third] ^= 4;
+    // A single flipped bit can leave the inflated data as they were.
+    bytes[third..][..16].iter_mut().for_each(|byte| *byte ^= 4);
     fs::write(&path, bytes).unwrap();
     assert!(!read().status.success(), "a damaged archive was read");
 }

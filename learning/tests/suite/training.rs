@@ -214,13 +214,15 @@ fn a_device_fault_is_the_source_of_its_error() {
 #[test]
 fn early_stopping_restores_best_weights() {
     let folder = tempfile::tempdir().unwrap();
-    let segments = vec![segment(&job(hex8(), 6, 2, 6), folder.path(), "s")];
+    let segments = vec![segment(&job(hex8(), 12, 2, 6), folder.path(), "s")];
     let mut spec = training(segments, 400);
+    // The network soon knows the winners of so few games by heart.
+    spec.settings.search_share = 0.0;
     spec.settings.batch = 8;
     spec.settings.validation_share = 0.5;
     (spec.settings.validate_every, spec.settings.patience) = (4, 2);
     spec.settings.optimizer = OptimizerSettings {
-        rate: 2e-2,
+        rate: 5e-3,
         warmup_steps: 1,
         ..OptimizerSettings::default()
     };
@@ -246,7 +248,8 @@ fn a_flat_validation_loss_does_not_end_a_training() {
     spec.settings.validation_share = 0.5;
     (spec.settings.validate_every, spec.settings.patience) = (1, 2);
     spec.settings.optimizer.rate = 0.0;
-    assert_eq!(run(&spec).steps, 12);
+    let outcome = run(&spec);
+    assert_eq!((outcome.steps, outcome.validation.is_some()), (12, true));
 }
 
 /// A trained parent gets a short warm-up even without its optimiser state. A parent of a different shape is rejected.
