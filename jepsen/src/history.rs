@@ -262,7 +262,8 @@ impl Recorder {
             value,
             error,
         };
-        writeln!(log.file, "{event}")?;
+        // Written piece by piece, a long list would hold up all clients, and that would look like an outage.
+        log.file.write_all(format!("{event}\n").as_bytes())?;
         log.file.flush()?;
         log.history.events.push(event);
         Ok(())
@@ -309,6 +310,25 @@ mod tests {
         assert_eq!(history, recorder.history());
         let kinds: Vec<_> = history.operations().iter().map(Operation::kind).collect();
         assert_eq!(kinds, [Kind::Ok, Kind::Info]);
+    }
+
+    #[test]
+    fn an_event_is_one_write() {
+        struct WholeLines;
+        impl Write for WholeLines {
+            fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+                assert!(bytes.ends_with(b"}\n"));
+                Ok(bytes.len())
+            }
+
+            fn flush(&mut self) -> std::io::Result<()> {
+                Ok(())
+            }
+        }
+        let recorder = Recorder::new(Box::new(WholeLines));
+        recorder
+            .record(Actor::Client(0), Kind::Ok, "read", Edn::from("text"), None)
+            .unwrap();
     }
 
     /// The public histories use both tabs and spaces as separators.
