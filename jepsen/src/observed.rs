@@ -8,6 +8,7 @@ use anyhow::{Context, bail};
 use serde_json::Value;
 
 use crate::edn::Edn;
+use crate::workload::JOBS_LISTED;
 
 pub use change::{ObservedChange, ObservedEffect};
 pub use model::ObservedModel;
@@ -163,6 +164,11 @@ impl ObservedMembership {
 }
 
 impl ObservedQueue {
+    /// False if the last page was full, so that older jobs may be missing.
+    pub fn is_whole(&self) -> bool {
+        self.jobs.is_empty() || !self.jobs.len().is_multiple_of(JOBS_LISTED)
+    }
+
     /// Parses a response of `/v1/jobs`.
     ///
     /// # Errors

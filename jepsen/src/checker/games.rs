@@ -5,7 +5,6 @@ use crate::edn::Edn;
 use crate::history::History;
 use crate::observed::ObservedQueue;
 use crate::verdict::Finding;
-use crate::workload::JOBS_LISTED;
 
 /// Checks that the game count lies between the totals of finished self-play jobs listed before and after it was read.
 pub fn counted_once(history: &History) -> Finding {
@@ -13,7 +12,7 @@ pub fn counted_once(history: &History) -> Finding {
     let operations = history.operations();
     let queues: Vec<_> = reads(&operations, "final-jobs")
         .into_iter()
-        .filter(|(_, queue)| queue.linearizable && queue.jobs.len() < JOBS_LISTED)
+        .filter(|(_, queue)| queue.linearizable && queue.is_whole())
         .collect();
     let mut checked = Vec::new();
     for count in operations

@@ -10,7 +10,6 @@ use crate::edn::Edn;
 use crate::history::{History, Operation};
 use crate::observed::{ObservedEffect, ObservedModel};
 use crate::verdict::Finding;
-use crate::workload::JOBS_LISTED;
 
 /// The champion history of all configurations, built from watch events.
 #[derive(Debug, Default)]
@@ -128,9 +127,7 @@ pub fn promotions_have_evidence(history: &History) -> Finding {
         .collect();
     let finals = reads(&operations, "final-jobs");
     // A list that reached the size limit may omit the oldest matches.
-    let is_whole = finals
-        .iter()
-        .all(|(_, queue)| queue.jobs.len() < JOBS_LISTED);
+    let is_whole = finals.iter().all(|(_, queue)| queue.is_whole());
     let played = played(&operations);
     let mut earned = 0;
     for (model, previous) in &all.promoted {

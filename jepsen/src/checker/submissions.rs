@@ -7,7 +7,7 @@ use crate::edn::Edn;
 use crate::history::{History, Kind, Operation};
 use crate::observed::ObservedJob;
 use crate::verdict::Finding;
-use crate::workload::{JOBS_LISTED, KEY_PREFIX};
+use crate::workload::KEY_PREFIX;
 
 /// Checks that every acknowledged job is in the final queue, is neither dead nor cancelled, and belongs to one
 /// submission. The run itself waits for the jobs and checks that they finish.
@@ -30,7 +30,7 @@ pub fn acknowledged_jobs_exist(history: &History) -> Finding {
     };
     let jobs: BTreeMap<i64, &ObservedJob> = last.jobs.iter().map(|job| (job.id, job)).collect();
     // A list that reached the size limit may omit old jobs, so ids below its oldest are not checked.
-    let oldest = if last.jobs.len() < JOBS_LISTED {
+    let oldest = if last.is_whole() {
         0
     } else {
         jobs.keys().next().copied().unwrap_or(i64::MAX)

@@ -12,8 +12,10 @@ use crate::edn::Edn;
 use crate::observed::{ObservedJob, ObservedQueue, is_linearizable};
 use crate::phase::RunPhase;
 
-/// The limit of a job list, which is the API's maximum. Runs normally create fewer jobs.
+/// The jobs of one page, which is the API's maximum.
 pub const JOBS_LISTED: usize = 1_000;
+/// The most pages of a final list. They end well before the jobs that only the archive has.
+const FINAL_PAGES: usize = 5;
 /// The games per match; one pair keeps matches short.
 const MATCH_GAMES: i64 = 2;
 
@@ -43,7 +45,7 @@ impl Process<'_> {
     pub fn read_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         while phase.wait(Duration::from_millis(self.rng.random_range(300..900))) {
             let voter = self.any_voter();
-            self.read_jobs("jobs", &voter)?;
+            self.read_jobs("jobs", &voter, 1)?;
         }
         Ok(())
     }
@@ -54,11 +56,11 @@ impl Process<'_> {
     /// Fails if the history cannot be written.
     pub fn read_queue_finally(&mut self) -> anyhow::Result<()> {
         for voter in self.voters() {
-            self.read_jobs("final-jobs", &voter)?;
+            self.read_jobs("final-jobs", &voter, FINAL_PAGES)?;
             self.count_games(&voter)?;
         }
         for voter in self.voters() {
-            self.read_jobs("final-jobs", &voter)?;
+            self.read_jobs("final-jobs", &voter, FINAL_PAGES)?;
         }
         Ok(())
     }
@@ -108,14 +110,25 @@ impl Process<'_> {
         Ok(())
     }
 
-    fn read_jobs(&mut self, f: &str, voter: &NodePlan) -> anyhow::Result<()> {
+    fn read_jobs(&mut self, f: &str, voter: &NodePlan, pages: usize) -> anyhow::Result<()> {
         self.operation(
             f,
             Edn::map([("node", Edn::from(voter.name.as_str()))]),
             |api| {
-                let answer = api.get(voter, &format!("/v1/jobs?limit={JOBS_LISTED}"))?;
-                let queue = ObservedQueue::from_json(&answer)
-                    .map_err(|error| RequestFailure::Refused(format!("{error:#}")))?;
+                let read = |rest: &str| {
+                    let answer = api.get(voter, &format!("/v1/jobs?limit={JOBS_LISTED}{rest}"))?;
+                    ObservedQueue::from_json(&answer)
+                        .map_err(|error| RequestFailure::Refused(format!("{error:#}")))
+                };
+                let mut queue = read("")?;
+                for page in 1..pages {
+                    let Some(last) = queue.jobs.get(page * JOBS_LISTED - 1) else {
+                        break;
+                    };
+                    let older = read(&format!("&before=j{}", last.id))?;
+                    queue.linearizable &= older.linearizable;
+                    queue.jobs.extend(older.jobs);
+                }
                 Ok(queue.to_edn(&voter.name))
             },
         )?;
