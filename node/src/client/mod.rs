@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use futures::{Stream, StreamExt};
 use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, NodeId};
 use riftmesh_statemachine::command::{Body, Command, Sequence};
 use riftmesh_statemachine::job::GrantedJob;
@@ -215,7 +215,8 @@ impl NodeClient {
     /// Returns the feature levels supported by the voters that respond in time.
     pub async fn levels(&self) -> Levels {
         let mut levels = Levels::default();
-        for answer in self.ask_each(&Request::Level, LEVELS_WAIT).await {
+        let mut answers = self.ask_each(&Request::Level, LEVELS_WAIT).await;
+        while let Some(answer) = answers.next().await {
             if let Response::Level { node, known, at } = answer {
                 levels.at = levels.at.max(at);
                 levels.known.push((node, known));
@@ -224,14 +225,17 @@ impl NodeClient {
         levels
     }
 
-    /// Sends a request to all voters concurrently and returns the responses that arrive in time.
-    pub async fn ask_each(&self, request: &Request, deadline: Duration) -> Vec<Response> {
-        let targets = self.targets().await;
-        let calls = targets
-            .into_iter()
-            .map(|target| self.ask_one(target, request, deadline));
-        let answers = futures::future::join_all(calls).await;
-        answers.into_iter().flatten().collect()
+    /// Sends a request to all voters concurrently, and yields each response that arrives in time at once.
+    pub async fn ask_each(
+        &self,
+        request: &Request,
+        deadline: Duration,
+    ) -> impl Stream<Item = Response> + Unpin {
+        let targets = self.targets().await.into_iter();
+        let calls = targets.map(|target| self.ask_one(target, request, deadline));
+        calls
+            .collect::<FuturesUnordered<_>>()
+            .filter_map(std::future::ready)
     }
 
     /// Asks one voter, once.

@@ -146,6 +146,15 @@ async fn refusal_after_a_lost_attempt_has_an_unknown_outcome() {
     assert!(refused, "{outcome:?}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_silent_voter_does_not_delay_the_responses_of_the_others() {
+    let world = World::new([|_| None, |_| done(10), |_| done(20)]);
+    let mut responses = world.client.ask_each(&Request::Level, ORDER).await;
+    assert!(responses.next().await.is_some());
+    assert!(world.begin.elapsed() < ORDER / 2);
+    assert_eq!(responses.count().await, 1);
+}
+
 /// A crashed leader costs only part of the deadline, and the new leader receives the identical command.
 #[tokio::test(start_paused = true)]
 async fn a_silent_leader_is_not_waited_for() {

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use futures::StreamExt;
 use riftmesh_api::filter::JobListQuery;
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_raft::AutopilotReport;
@@ -205,7 +206,11 @@ impl QueryHandler {
     async fn ask_voters(&self, query: &Query) -> Option<String> {
         let request = Request::Query(query.clone());
         let answers = self.client.get()?.ask_each(&request, FORWARD_TIMEOUT).await;
-        answers.into_iter().find_map(confirmed)
+        answers
+            .map(confirmed)
+            .filter_map(std::future::ready)
+            .next()
+            .await
     }
 
     /// The confirmed answer of the leader, if another voter leads.
