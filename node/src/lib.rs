@@ -73,7 +73,7 @@ pub enum NodeEnd {
     /// It had no job for the time that it was given.
     Idle,
     /// It failed while its disk was full. A new process waits for room.
-    DiskFull,
+    DiskFull(Box<Handover>),
     /// It was asked to restart. A new process takes over.
     Restart(Box<Handover>),
     /// Its trial has shown that the build works.
@@ -116,7 +116,7 @@ pub fn run(
             node = starting => match node {
                 Err(error) if disk::ballast::is_full(&dir) => {
                     tracing::error!("cannot start with a full disk: {error:#}");
-                    return Ok(pause_for_disk(&mut ending).await);
+                    return Ok(pause_for_disk(&mut ending, Handover::of_this_process()?).await);
                 }
                 node => node?,
             },
@@ -135,7 +135,7 @@ pub fn run(
                 true => {
                     tracing::error!(reason, "stopping with a full disk");
                     node.halt().await;
-                    Ok(pause_for_disk(&mut ending).await)
+                    Ok(pause_for_disk(&mut ending, node.restarts.after_full_disk()).await)
                 }
                 false => Err(anyhow::anyhow!(reason)),
             },
@@ -170,10 +170,10 @@ pub fn run(
     outcome
 }
 
-async fn pause_for_disk(ending: impl Future) -> NodeEnd {
+async fn pause_for_disk(ending: impl Future, next: Handover) -> NodeEnd {
     match tokio::time::timeout(FULL_DISK_PAUSE, ending).await {
         Ok(_) => NodeEnd::Asked,
-        Err(_) => NodeEnd::DiskFull,
+        Err(_) => NodeEnd::DiskFull(Box::new(next)),
     }
 }
 

@@ -47,15 +47,6 @@ pub(super) struct Candidate {
 }
 
 impl Handover {
-    /// Forgets the probation with which this process began. A second one would choose the build again, and so hide a
-    /// file that was installed since.
-    #[must_use]
-    pub fn without_probation(mut self) -> Self {
-        self.latest
-            .take_if(|latest| latest.phase == RestartPhase::Probation);
-        self
-    }
-
     /// Returns what the previous process has left, or the state of a first one.
     ///
     /// # Errors

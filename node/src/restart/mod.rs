@@ -191,6 +191,19 @@ impl Restarts {
         }
     }
 
+    /// Returns what the next process must know after a full disk, which ends a restart that is under way.
+    pub(crate) fn after_full_disk(&self) -> Handover {
+        let mut handover = self.handover.borrow().clone();
+        let phase = handover.latest.as_ref().map(|latest| latest.phase);
+        if handover.candidate.take().is_some() || phase == Some(RestartPhase::Preparing) {
+            handover.note(
+                RestartPhase::Failed,
+                Some(anyhow::anyhow!("the disk is full")),
+            );
+        }
+        handover
+    }
+
     /// Waits until the node should stop for a restart, and returns what the next process must know.
     pub(crate) async fn prepared(&self) -> Handover {
         self.handover

@@ -374,8 +374,7 @@ pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
         }
         return Ok(Exit::Ok);
     }
-    let handover = Handover::of_this_process()?;
-    if !handover.clone().choose_build(&config)? {
+    if !Handover::of_this_process()?.choose_build(&config)? {
         return Ok(Exit::Ok);
     }
     let is_rental = config.role == Role::Worker && config.credential.is_none();
@@ -396,10 +395,7 @@ pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
         NodeEnd::Asked => Ok(Exit::Ok),
         NodeEnd::Idle => Ok(Exit::Idle),
         // After a failed write only a new process can know what the disk holds.
-        NodeEnd::DiskFull => Err(handover
-            .without_probation()
-            .start_again()
-            .context("the disk is full")),
+        NodeEnd::DiskFull(next) => Err(next.start_again().context("the disk is full")),
         NodeEnd::Restart(next) => Err(next.start_again()),
         NodeEnd::Proven => Ok(Exit::Proven),
     }
