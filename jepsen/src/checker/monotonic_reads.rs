@@ -100,6 +100,10 @@ mod tests {
         assert_eq!(of(shown().looked("0a", false, 40)), Validity::Invalid);
         let restarted = shown().fault(Fault::KillAll).looked("0a", false, 40);
         assert_eq!(of(restarted), Validity::Valid);
+        let rolling = shown()
+            .event(Actor::Nemesis, Kind::Info, "rollout", crate::edn::Edn::Nil)
+            .looked("0a", false, 60);
+        assert_eq!(of(rolling.looked("0a", false, 55)), Validity::Valid);
         let rolled = shown().fault(Fault::Rollout).looked("0a", false, 60);
         assert_eq!(of(rolled.looked("0b", true, 55)), Validity::Invalid);
         let stale = HistoryBuilder::default().looked("0a", false, 50);
