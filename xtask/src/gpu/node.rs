@@ -7,6 +7,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
@@ -213,11 +214,17 @@ impl Drop for CheckedNode {
     }
 }
 
-/// Returns a loopback address that is free for TCP and UDP.
+/// Returns the first of as many loopback addresses in a row as `up` needs, all free for TCP and UDP.
 fn free_address() -> anyhow::Result<SocketAddr> {
-    let free = (0..100).find_map(|_| {
-        let address = TcpListener::bind("127.0.0.1:0").ok()?.local_addr().ok()?;
-        UdpSocket::bind(address).ok().map(|_| address)
-    });
+    const NODES: u16 = 4;
+    let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+    let is_free =
+        |port| TcpListener::bind(address(port)).is_ok() && UdpSocket::bind(address(port)).is_ok();
+    // The kernel takes the ports of outgoing connections from above this range.
+    static NEXT: AtomicU16 = AtomicU16::new(21_000);
+    let mut firsts = (0..100).map(|_| NEXT.fetch_add(NODES, Ordering::Relaxed));
+    let free = firsts
+        .find(|&first| (first..first + NODES).all(is_free))
+        .map(address);
     free.context("no loopback port is free")
 }
