@@ -162,7 +162,9 @@ pub fn run(
     work.shutdown_timeout(end_within);
     consensus.shutdown_timeout(end_within);
     // The next process would not know of a signal that came meanwhile.
-    if matches!(outcome, Ok(NodeEnd::Restart(_))) && ending.now_or_never().is_some() {
+    if matches!(outcome, Ok(NodeEnd::Restart(_) | NodeEnd::DiskFull(_)))
+        && ending.now_or_never().is_some()
+    {
         outcome = Ok(NodeEnd::Asked);
     }
     network.shutdown_timeout(end_within);
