@@ -27,7 +27,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         validation_rows_max: 8_192,
         ..TrainSettings::default()
     };
-    settings.optimizer.decay = argument(4, "0.0001").parse()?;
+    settings.optimizer.decay = argument(4, "0.01").parse()?;
     settings.optimizer.rate = argument(6, "2e-3").parse()?;
     settings.patience = u32::MAX;
     let job = TrainJob {

@@ -55,7 +55,8 @@ impl Default for OptimizerSettings {
             warmup_steps: 100,
             // More than any measured run took.
             hold_steps: 20_000,
-            decay: 1e-4,
+            // Times the rate, this must stay well above the precision of `f32`.
+            decay: 1e-2,
             clip: 1.0,
             average: 0.999,
         }
@@ -264,6 +265,14 @@ mod tests {
         assert!(rates.is_sorted_by(|a, b| a >= b), "{rates:?}");
         let tiny = OptimizerSettings::of(NetShape::Tiny);
         assert_eq!(tiny, OptimizerSettings::default());
+    }
+
+    #[test]
+    fn the_default_decay_survives_rounding_late_in_a_run() {
+        for shape in NetShape::ALL {
+            let step = 10_000_000;
+            assert!(1.0 - OptimizerSettings::of(shape).at(step).factors(step).decay < 1.0);
+        }
     }
 
     /// With a zero gradient, only weight decay changes the parameters.
