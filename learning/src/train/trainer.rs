@@ -31,7 +31,7 @@ impl TrainerState {
     }
 }
 
-/// Owns a [`TrainerState`] and changes it. On a GPU only the methods that return numbers wait for the device.
+/// Owns a [`TrainerState`] and changes it. On a GPU only the methods that return numbers wait for the newest step.
 ///
 /// Every method that returns a [`DeviceFault`] does so if the device is out of memory, is lost, or cannot compile a
 /// kernel.

@@ -383,7 +383,7 @@ fn self_play_limit(rate: &SelfPlayRate, backend: Backend, cores: usize) -> &'sta
         Backend::Cpu if busy > 0.5 => "the network, on its one core",
         Backend::Cpu => "the search, on its one core",
         Backend::Gpu(_) if busy * batch_fill >= SATURATED * SATURATED => {
-            "the device, as it should be"
+            "the device, or the launches of its kernels"
         }
         Backend::Gpu(_) if rate.cores_used >= SATURATED * cores as f64 => {
             "the processor; more cores would help"
