@@ -28,6 +28,7 @@
 //! each); last-standing candidate by slot (4) and its rounds / 3, opener of the round by slot (4), the decider's
 //! absolute seat (4), acted, recovered, swap open.
 
+pub(crate) mod globals;
 mod packed;
 
 use std::sync::LazyLock;
@@ -66,6 +67,9 @@ const ACTOR: usize = 32;
 const PREFIX: usize = 33;
 const REGIONS: usize = 34;
 const LINES: usize = 35;
+
+/// The first plane of each group that has one for every slot.
+pub(crate) const SLOT_PLANES: [usize; 5] = [CONTROLLER, MARKER, TERRITORY, BURIED, UNDER_CAP];
 
 /// The number of phases in which a player can have a decision.
 const PHASES: usize = 7;
@@ -275,6 +279,11 @@ impl GlobalRow<'_> {
         self.next += classes;
     }
 
+    fn push_player(&mut self, player: Option<usize>) {
+        debug_assert!(globals::SLOT_FLAGS.contains(&self.next));
+        self.push_one_of(PLAYERS_MAX, player);
+    }
+
     fn write_turn(&mut self, decision: &Decision) {
         let position = decision.position();
         let configuration = position.configuration();
@@ -283,9 +292,11 @@ impl GlobalRow<'_> {
         self.push_flag(flags.line_due);
         self.push_flag(flags.territory_due);
         self.push_flag(decision.prefix().is_some());
+        debug_assert_eq!(self.next, globals::PLAYERS);
         self.push_one_of(PLAYERS_MAX - 1, Some(configuration.players() - 2));
         self.push_one_of(Board::ALL.len(), Some(configuration.board() as usize));
         self.push_flag(configuration.line_length() == 3);
+        debug_assert_eq!(self.next, globals::SLOTS);
     }
 
     fn write_players(&mut self, view: View<'_>) {
@@ -314,14 +325,13 @@ impl GlobalRow<'_> {
             self.push_flag(had_action == Some(true));
             self.push_flag(had_action == Some(false));
         }
-        const NUMBERS_PER_SLOT: usize = 8;
-        self.next += (PLAYERS_MAX - view.players) * NUMBERS_PER_SLOT;
+        self.next += (PLAYERS_MAX - view.players) * globals::PER_SLOT;
     }
 
     fn write_rounds(&mut self, view: View<'_>) {
         let tracker = view.position.tracker();
         let flags = view.position.flags();
-        self.push_one_of(PLAYERS_MAX, tracker.exclusive.map(|seat| view.slot(seat)));
+        self.push_player(tracker.exclusive.map(|seat| view.slot(seat)));
         // Networks learn with the standard rule. Under another, they see the count that leaves as many rounds to go.
         let rounds = match tracker.rounds {
             0 => 0,
@@ -330,8 +340,8 @@ impl GlobalRow<'_> {
                 .saturating_sub(view.position.last_standing_rounds()),
         };
         self.push_share(usize::from(rounds), usize::from(LAST_STANDING_ROUNDS));
-        self.push_one_of(PLAYERS_MAX, tracker.first.map(|seat| view.slot(seat)));
-        self.push_one_of(PLAYERS_MAX, Some(view.decider.index()));
+        self.push_player(tracker.first.map(|seat| view.slot(seat)));
+        self.push_player(Some(view.decider.index()));
         self.push_flag(flags.acted);
         self.push_flag(flags.recovered);
         self.push_flag(view.position.swap_open());

@@ -16,7 +16,7 @@
 
 use std::sync::LazyLock;
 
-use riftmesh_rules::{Action, Board, Cell, Geometry, Seat};
+use riftmesh_rules::{Action, Board, Cell, Configuration, Geometry, Seat};
 
 use crate::games::decision::{Choice, Decision};
 
@@ -89,6 +89,18 @@ impl Codec {
     /// Number of indices: `planes * cells + SPECIALS`.
     pub fn size(&self) -> usize {
         self.planes * self.cells + SPECIALS
+    }
+
+    /// Returns for each plane the most similar one that occurs in `other`, whose board has the same directions.
+    pub(crate) fn closest_planes(&self, other: Configuration) -> Vec<usize> {
+        let known = Self::of(other.board());
+        let rays = (0..self.line_plane - PLACE_PLANES).map(|ray| {
+            let (direction, distance) = (ray / self.distances, ray % self.distances);
+            PLACE_PLANES + direction * known.distances + distance.min(known.distances - 1)
+        });
+        let last_wall = known.territory_plane + other.players();
+        let rest = (known.line_plane..known.planes).map(|plane| plane.min(last_wall));
+        (0..PLACE_PLANES).chain(rays).chain(rest).collect()
     }
 
     /// Returns the index of one of the decision's choices.

@@ -1,17 +1,28 @@
-//! Transfers a network to a different number of players, so that three- and four-player training can start from a
-//! two-player network.
+//! Adapts a network to another number of players, or to the other board with the same kind of cells.
 //!
-//! All seats share one network, so its weights are copied. Only the outputs for previously empty seats are untrained.
-//! They are set to the mean of the trained outputs, so that the network starts without a bias against any player.
+//! Convolutions fit any board, so most weights are copied. The parent has never used the inputs and outputs of further
+//! seats, longer moves or another board. Their weights are still random, and are replaced by the closest trained ones.
 
 use std::collections::BTreeMap;
 
 use riftmesh_base::BlobHash;
-use riftmesh_rules::{Configuration, UnknownConfiguration};
+use riftmesh_rules::{Board, Configuration, Geometry, UnknownConfiguration};
 
 use super::checkpoint::{Checkpoint, CheckpointError, DataRange, Manifest};
+use super::codec::Codec;
 use super::evaluator::{check_compatible, dims_of};
-use super::weights::{OWNER_CLASSES, SCORES_PER_SEAT, SEATS, Weights};
+use super::weights::{Layout, SCORES_PER_SEAT, SEATS, Weights};
+use crate::encode::{GLOBALS, SLOT_PLANES, globals};
+
+/// The layers with an output for each plane of the codec.
+const POLICY_LAYERS: [&str; 2] = ["policy.conv2", "aux.soft"];
+/// The linear layers whose last inputs are the globals.
+const GLOBALS_LAYERS: [&str; 4] = [
+    "stem.globals",
+    "value.hidden",
+    "policy.special",
+    "aux.soft_special",
+];
 
 /// The reason that a transfer failed.
 #[derive(Debug, thiserror::Error)]
@@ -22,8 +33,8 @@ pub enum TransferError {
     /// The network was made for another codec or encoder.
     #[error("{0}")]
     Checkpoint(#[from] CheckpointError),
-    /// The boards differ, so actions and inputs are incompatible.
-    #[error("a network for {from} cannot play {to}: only the number of players may change")]
+    /// One board has square cells and the other has hexagons.
+    #[error("a network for {from} cannot play {to}: both boards must be square, or both hexagonal")]
     OtherBoard {
         /// The configuration that the network plays.
         from: Configuration,
@@ -32,34 +43,48 @@ pub enum TransferError {
     },
 }
 
-/// Adapts `parent` to the number of players of `configuration`, without training. The result inherits the parent's step
-/// and row counts, and has an empty data range and no metrics.
+/// Returns the simpler configuration to transfer from: two players on the same board, or else on the small one.
+pub fn teacher(configuration: Configuration) -> Option<Configuration> {
+    let board = match (configuration.board(), configuration.players()) {
+        (Board::Square8 | Board::Hex8, 2) => return None,
+        (Board::Square19, 2) => Board::Square8,
+        (Board::Hexagonal, 2) => Board::Hex8,
+        (board, _) => board,
+    };
+    Configuration::new(board, 2)
+}
+
+/// Adapts `parent` to the configuration `to`, without training. The result inherits the parent's step and row counts,
+/// and has an empty data range and no metrics. A network that already plays `to` is returned as it is.
 ///
 /// # Errors
 /// [`TransferError`].
 pub fn transfer(
     parent: &Checkpoint,
-    configuration: Configuration,
+    to: Configuration,
     revision: &str,
 ) -> Result<Checkpoint, TransferError> {
     let from: Configuration = parent.manifest.configuration.as_str().parse()?;
     check_compatible(parent, from)?;
-    if from.board() != configuration.board() {
-        return Err(TransferError::OtherBoard {
-            from,
-            to: configuration,
-        });
+    if from == to {
+        return Ok(parent.clone());
     }
-    debug_assert_eq!(
-        parent.manifest.dims,
-        dims_of(parent.manifest.shape, configuration),
-        "sizes depend on the board alone"
-    );
-    let mut weights = parent.weights.clone();
-    introduce_seats(&mut weights, from.players(), configuration.players());
+    if Geometry::of(from.board()).directions() != Geometry::of(to.board()).directions() {
+        return Err(TransferError::OtherBoard { from, to });
+    }
+    let dims = dims_of(parent.manifest.shape, to);
+    let planes = Codec::of(to.board()).closest_planes(from);
+    let mut weights = with_policy_planes(&parent.weights, Layout::new(dims), &planes);
+    for slot in from.players()..to.players() {
+        add_opponent(&mut weights, slot);
+    }
+    for layer in GLOBALS_LAYERS {
+        adapt_globals(&mut weights, layer, from, to);
+    }
     let mut child = Checkpoint {
         manifest: Manifest {
-            configuration: configuration.into(),
+            configuration: to.into(),
+            dims,
             parent: Some(parent.manifest.weights),
             data: DataRange::default(),
             metrics: BTreeMap::new(),
@@ -72,74 +97,95 @@ pub fn transfer(
     Ok(child)
 }
 
-/// Initialises the outputs of slots `known..players` from slots `0..known`.
-fn introduce_seats(weights: &mut Weights, known: usize, players: usize) {
-    let new = known..players.max(known);
-    // Value and scores: one group of outputs per slot.
-    for (name, group) in [("value.out", 1), ("aux.scores", SCORES_PER_SEAT)] {
-        fill(weights, name, SEATS * group, |output| {
-            let (slot, part) = (output / group, output % group);
-            new.contains(&slot)
-                .then(|| (0..known).map(|known| known * group + part).collect())
-        });
+/// Copies `parent` into `layout`, whose policy consists of these `planes` of the parent's.
+fn with_policy_planes(parent: &Weights, layout: Layout, planes: &[usize]) -> Weights {
+    let mut values = Vec::with_capacity(layout.len());
+    for tensor in layout.tensors() {
+        let known = parent.tensor(&tensor.name);
+        if POLICY_LAYERS.contains(&layer_of(&tensor.name)) {
+            let width = tensor.range.len() / planes.len();
+            values.extend(
+                planes
+                    .iter()
+                    .flat_map(|plane| &known[plane * width..][..width]),
+            );
+        } else {
+            values.extend(known);
+        }
     }
-    // Owner classes are "unowned", then the slots. This layer is a 1x1 convolution, so each output is a row.
-    fill(weights, "aux.owner", OWNER_CLASSES, |class| {
-        new.contains(&class.wrapping_sub(1))
-            .then(|| (1..=known).collect())
-    });
-    // Rank outputs are a slot-by-rank matrix that gains both slots and ranks.
-    fill(weights, "aux.rank", SEATS * SEATS, |output| {
-        let (slot, rank) = (output / SEATS, output % SEATS);
-        let slots = if new.contains(&slot) {
-            0..known
-        } else {
-            slot..slot + 1
-        };
-        let ranks = if new.contains(&rank) {
-            0..known
-        } else {
-            rank..rank + 1
-        };
-        (new.contains(&slot) || new.contains(&rank)).then(|| {
-            slots
-                .flat_map(|slot| ranks.clone().map(move |rank| slot * SEATS + rank))
-                .collect()
-        })
-    });
+    Weights { layout, values }
 }
 
-/// Sets each output of `layer` to the mean of the outputs that `sources` returns for it, if any. The means use the
-/// original weights.
-fn fill(
-    weights: &mut Weights,
-    layer: &str,
-    outputs: usize,
-    sources: impl Fn(usize) -> Option<Vec<usize>>,
-) {
-    for (part, by_rows) in [("weight", layer == "aux.owner"), ("bias", true)] {
-        let Some(spec) = weights.layout.get(&format!("{layer}.{part}")) else {
-            continue;
-        };
-        let values = &mut weights.values[spec.range.clone()];
-        let before = values.to_vec();
-        let inputs = values.len() / outputs;
-        let at = |output: usize, input: usize| {
-            if by_rows {
-                output * inputs + input
-            } else {
-                input * outputs + output
+fn layer_of(tensor: &str) -> &str {
+    tensor.rsplit_once('.').map_or(tensor, |(layer, _)| layer)
+}
+
+/// Makes the planes and outputs of `slot` like those of the slot before it.
+fn add_opponent(weights: &mut Weights, slot: usize) {
+    for tensor in weights.layout.tensors() {
+        let values = &mut weights.values[tensor.range.clone()];
+        let length = values.len();
+        let mut repeat = |period: usize, width: usize, index: usize| {
+            for part in values.chunks_mut(period) {
+                repeat_previous(part, width, index);
             }
         };
-        for (output, sources) in (0..outputs).filter_map(|output| Some((output, sources(output)?)))
-        {
-            for input in 0..inputs {
-                let sum: f32 = sources
-                    .iter()
-                    .map(|&source| before[at(source, input)])
-                    .sum();
-                values[at(output, input)] = sum / sources.len() as f32;
+        match (layer_of(&tensor.name), &tensor.shape[..]) {
+            ("stem.conv", &[channels, _, rows, columns]) => {
+                for first in SLOT_PLANES {
+                    repeat(length / channels, rows * columns, first + slot);
+                }
             }
+            ("value.out", _) => repeat(SEATS, 1, slot),
+            ("aux.scores", _) => repeat(SEATS * SCORES_PER_SEAT, SCORES_PER_SEAT, slot),
+            // The first class is "unowned".
+            ("aux.owner", &[classes, ..]) => repeat(length, length / classes, 1 + slot),
+            // The matrix of slots by ranks gains one of each.
+            ("aux.rank", _) => {
+                repeat(SEATS, 1, slot);
+                repeat(SEATS * SEATS, SEATS, slot);
+            }
+            _ => {}
         }
+    }
+}
+
+/// Overwrites the group of `width` values at `index` with the group before it.
+fn repeat_previous(values: &mut [f32], width: usize, index: usize) {
+    values.copy_within((index - 1) * width..index * width, index * width);
+}
+
+/// Makes `layer` respond to the globals of `to` as it did to those of `from`.
+fn adapt_globals(weights: &mut Weights, layer: &str, from: Configuration, to: Configuration) {
+    let Some(tensor) = weights.layout.get(&format!("{layer}.weight")) else {
+        return;
+    };
+    let (width, end) = (tensor.shape[1], tensor.range.end);
+    let rows = &mut weights.values[end - GLOBALS * width..end];
+    // These flags never change within a configuration, so they have been trained as a bias. Their sum must stay.
+    let ([players, board], [new_players, new_board]) =
+        (globals::flags_of(from), globals::flags_of(to));
+    let short_lines = |of: Configuration| f32::from(of.line_length() == 3);
+    for output in 0..width {
+        let at = |global: usize| global * width + output;
+        let lost = (short_lines(from) - short_lines(to)) * rows[at(globals::SHORT_LINES)];
+        rows[at(new_players)] = rows[at(players)];
+        rows[at(new_board)] = rows[at(board)] + lost;
+    }
+    for slot in from.players()..to.players() {
+        repeat_previous(
+            &mut rows[globals::SLOTS * width..],
+            globals::PER_SLOT * width,
+            slot,
+        );
+        for first in globals::SLOT_FLAGS {
+            repeat_previous(&mut rows[first * width..], width, slot);
+        }
+    }
+    // All opponents together weigh as much as before.
+    let scale = (from.players() - 1) as f32 / (to.players() - 1) as f32;
+    let start = |slot: usize| (globals::SLOTS + slot * globals::PER_SLOT) * width;
+    for weight in &mut rows[start(1)..start(to.players())] {
+        *weight *= scale;
     }
 }

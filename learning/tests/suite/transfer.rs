@@ -1,4 +1,4 @@
-//! Tests transferring networks to a different number of players.
+//! Tests transferring networks to another board or number of players.
 
 use std::sync::atomic::AtomicBool;
 
@@ -8,7 +8,7 @@ use riftmesh_learning::net::evaluator::check_compatible;
 use riftmesh_learning::net::transfer::{TransferError, transfer};
 use riftmesh_learning::train::{TrainJob, TrainSettings, train, untrained};
 use riftmesh_learning::{Backend, Checkpoint, NetEvaluator, NetShape};
-use riftmesh_rules::{Board, RuleOptions};
+use riftmesh_rules::{Board, Configuration, RuleOptions};
 use riftmesh_search::{Evaluation, Evaluator, Leaf};
 
 use crate::common::{configuration, hex8, job, segment};
@@ -22,79 +22,69 @@ fn parent() -> Checkpoint {
     parent
 }
 
-/// The outputs for new slots are the mean of the existing slots. All other weights are copied.
+/// Evaluates the first decisions of a game.
+fn evaluations(checkpoint: &Checkpoint, configuration: Configuration) -> Vec<Evaluation> {
+    check_compatible(checkpoint, configuration).unwrap();
+    let mut evaluator = NetEvaluator::in_f32(&checkpoint.weights, configuration, Backend::Cpu);
+    let mut game = Decision::start(configuration, RuleOptions::default());
+    let mut all = Vec::new();
+    for turn in 0..12 {
+        let actions = game.choices().to_vec();
+        all.extend(evaluator.evaluate(&[Leaf {
+            game: &game,
+            actions: &actions,
+        }]));
+        game.choose(actions[37 * turn % actions.len()], &mut |_| {});
+    }
+    all
+}
+
+/// The places are spelled out as the encoder's documentation has them, to check the constants of the transfer.
 #[test]
-fn new_slots_start_from_the_mean() {
-    let parent = parent();
-    for players in [3, 4] {
-        let to = configuration(Board::Hex8, players);
-        let child = transfer(&parent, to, "test").unwrap();
-        assert!(check_compatible(&child, to).is_ok());
-        assert_eq!(child.manifest.parent, Some(parent.manifest.weights));
-        let bias = child.weights.tensor("value.out.bias");
-        assert_eq!(&bias[..2], &[0.5, -0.5], "known slots keep theirs");
-        assert_eq!(bias[2], 0.0, "the mean of 0.5 and -0.5");
-        assert_eq!(bias[3], if players == 4 { 0.0 } else { -7.0 });
-        let (before, after) = (
-            parent.weights.tensor("value.out.weight"),
-            child.weights.tensor("value.out.weight"),
-        );
-        for (before, after) in before.chunks(4).zip(after.chunks(4)) {
-            assert_eq!(after[..2], before[..2]);
-            assert_eq!(after[2], (before[0] + before[1]) / 2.0);
+fn weights_that_the_parent_never_used_have_no_effect() {
+    let mut other = parent();
+    let weights = &mut other.weights;
+    let range = |name: &str| weights.layout.get(name).unwrap().range.clone();
+    for channel in weights.values[range("stem.conv.weight")].chunks_mut(36 * 9) {
+        for third_slot in [3, 7, 11, 26, 30] {
+            channel[9 * third_slot..][..18].fill(3.0);
         }
-        let (before, after) = (
-            parent.weights.tensor("aux.owner.weight"),
-            child.weights.tensor("aux.owner.weight"),
-        );
-        let row = |rows: &[f32], class: usize, channel: usize| rows[class * 32 + channel];
-        for channel in 0..32 {
-            let mean = (row(before, 1, channel) + row(before, 2, channel)) / 2.0;
-            assert_eq!(row(after, 3, channel), mean);
-            assert_eq!(
-                row(after, 0, channel),
-                row(before, 0, channel),
-                "the unowned class is unchanged"
-            );
+    }
+    for (layer, width) in [
+        ("stem.globals", 32),
+        ("value.hidden", 64),
+        ("policy.special", 6),
+    ] {
+        let first = range(&format!("{layer}.weight")).end - 66 * width;
+        for global in [11, 12, 13, 14, 16, 17, 52, 53, 57, 58, 61, 62]
+            .into_iter()
+            .chain(34..50)
+        {
+            weights.values[first + global * width..][..width].fill(3.0);
         }
-        let changed: Vec<&str> = child
-            .weights
-            .layout
-            .tensors()
-            .iter()
-            .map(|tensor| tensor.name.as_str())
-            .filter(|name| child.weights.tensor(name) != parent.weights.tensor(name))
-            .collect();
-        let heads = ["value.out", "aux.owner", "aux.rank", "aux.scores"];
-        assert!(!changed.is_empty());
-        let in_heads = |name: &&str| heads.iter().any(|head| name.starts_with(head));
-        assert!(changed.iter().all(in_heads), "{changed:?}");
+    }
+    for (board, players) in [
+        (Board::Hex8, 2),
+        (Board::Hex8, 3),
+        (Board::Hexagonal, 2),
+        (Board::Hexagonal, 4),
+    ] {
+        let to = configuration(board, players);
+        let [first, second] = [&parent(), &other].map(|parent| {
+            let all = evaluations(&transfer(parent, to, "test").unwrap(), to).into_iter();
+            all.flat_map(|one| one.logits.into_iter().chain([one.values[0]]))
+        });
+        assert!(first.zip(second).all(|(a, b)| (a - b).abs() < 1e-3), "{to}");
     }
 }
 
-/// Evaluates the three-player starting position.
-fn values(checkpoint: &Checkpoint) -> Evaluation {
-    let configuration = configuration(Board::Hex8, 3);
-    let mut evaluator =
-        NetEvaluator::from_checkpoint(checkpoint, configuration, Backend::Cpu).unwrap();
-    let start = Decision::start(configuration, RuleOptions::default());
-    let actions = start.choices().to_vec();
-    let leaf = Leaf {
-        game: &start,
-        actions: &actions,
-    };
-    evaluator.evaluate(&[leaf]).remove(0)
-}
-
-/// The third player's value starts between the values of the first two, regardless of the previously unused output. The
-/// network can then be trained.
 #[test]
-fn a_transferred_network_plays_and_trains() {
+fn a_transferred_network_rates_all_opponents_alike_and_trains() {
     let three = configuration(Board::Hex8, 3);
     let child = transfer(&parent(), three, "test").unwrap();
-    let values = values(&child).values;
-    let [first, second, third] = [values[0], values[1], values[2]];
-    assert!(first > third && third > second, "{first} {third} {second}");
+    let values = evaluations(&child, three)[0].values;
+    assert!(values[0] > values[1]);
+    assert_eq!(values[1], values[2]);
 
     let folder = tempfile::tempdir().unwrap();
     let job = TrainJob {
@@ -119,16 +109,19 @@ fn a_transferred_network_plays_and_trains() {
     );
 }
 
-/// Transferring to fewer players keeps the weights. Transferring to another board fails.
 #[test]
-fn only_the_number_of_players_changes() {
-    let four = transfer(&parent(), configuration(Board::Hex8, 4), "test").unwrap();
-    let back = transfer(&four, hex8(), "test").unwrap();
-    assert_eq!(back.weights, four.weights);
+fn a_network_returns_unchanged_from_the_large_board() {
+    let large = transfer(&parent(), configuration(Board::Hexagonal, 2), "test").unwrap();
+    let back = transfer(&large, hex8(), "test").unwrap();
+    assert_eq!(evaluations(&back, hex8()), evaluations(&parent(), hex8()));
+}
+
+#[test]
+fn hexagons_do_not_become_squares() {
     let error = transfer(&parent(), configuration(Board::Square8, 2), "test").unwrap_err();
     assert!(matches!(error, TransferError::OtherBoard { .. }));
     assert_eq!(
         error.to_string(),
-        "a network for hex8_2p cannot play square8_2p: only the number of players may change"
+        "a network for hex8_2p cannot play square8_2p: both boards must be square, or both hexagonal"
     );
 }
