@@ -4,6 +4,7 @@
 //!
 //! Programs that talk to a cluster use [`client`], and can depend on `riftmesh-api` alone.
 
+mod builtin;
 pub mod cli;
 #[doc(hidden)]
 pub mod fuzz;

@@ -20,8 +20,8 @@ Examples:
   printf 'newgame hex8_2p\\ngo movetime 500\\n' | riftmesh engine runs/net
   riftmesh match hex8_2p 'engine:riftmesh engine runs/net -o level=3' random"))]
 pub struct EngineArgs {
-    /// Models' folders, one per configuration, or `heuristic` for all others
-    #[arg(value_name = "MODEL", default_value = "heuristic")]
+    /// Models' folders, one per configuration, or `builtin` or `heuristic` for all others
+    #[arg(value_name = "MODEL", default_value = "builtin")]
     models: Vec<PathBuf>,
     /// Set an option, such as `level=5`
     #[arg(short, long = "option", value_name = "NAME=VALUE", value_parser = parse_option)]

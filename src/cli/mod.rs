@@ -58,6 +58,7 @@ use self::common::remote::with_request_exit;
 use crate::output::eprint_line;
 
 pub(crate) use common::address::asks_this_machine;
+pub(crate) use common::model_files::read_model;
 pub use exit::Exit;
 
 const BUILD: BuildFacts = BuildFacts {
@@ -183,7 +184,7 @@ enum Command {
     Match(local::matches::MatchArgs),
     /// Play a round robin and compute Elo ratings
     Tournament(local::tournament::TournamentArgs),
-    /// Adapt a trained network to another number of players
+    /// Adapt a trained network to another board or number of players
     Transfer(local::transfer::TransferArgs),
     /// Benchmark a CPU or GPU and check its results
     Measure(local::measure::MeasureArgs),

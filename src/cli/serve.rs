@@ -25,8 +25,10 @@ use rustix::process::{Signal, getpid, kill_process};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
+use crate::builtin;
 use crate::cli::Exit;
-use crate::cli::common::model_set::load_models;
+use crate::cli::common::address::LOCAL_NODES;
+use crate::cli::common::model_set::{fill_with_builtin, load_models};
 use crate::cli::common::query::AskArgs;
 use crate::interrupt::interrupts;
 use crate::output::print_line;
@@ -47,14 +49,15 @@ const FAULT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
+  riftmesh serve
   riftmesh serve champion --addr 127.0.0.1:7700
-  riftmesh serve runs/hex runs/square heuristic
+  riftmesh serve runs/hex runs/square builtin
   curl 127.0.0.1:8001/v1/move --json '{\"configuration\":\"hex8_2p\",\"level\":5}'
 RingRift's game server uses it with AI_SERVICE_URL=http://127.0.0.1:8001")]
 pub struct ServeArgs {
-    /// Models' folders, one per configuration; for all other configurations `champion`, which follows a cluster, or
-    /// `heuristic`
-    #[arg(value_name = "MODEL", default_value = "champion")]
+    /// Models' folders, one per configuration; for all other configurations `champion`, which follows a cluster,
+    /// `builtin` or `heuristic` [default: champion; with the default --addr also builtin]
+    #[arg(value_name = "MODEL")]
     models: Vec<PathBuf>,
     /// Address for HTTP without keys; port 0 picks a free port
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8001")]
@@ -95,7 +98,13 @@ pub struct ServeArgs {
 
 impl ServeArgs {
     fn follows_cluster(&self) -> bool {
-        self.models.iter().any(|path| path.as_os_str() == CHAMPION)
+        self.models.is_empty() || self.models.iter().any(|path| path.as_os_str() == CHAMPION)
+    }
+
+    /// A server for a named cluster must not be ready before it has that cluster's champions, unless asked to.
+    fn uses_builtin(&self) -> bool {
+        let names_nothing = self.models.is_empty() && self.ask.addr == [LOCAL_NODES];
+        names_nothing || self.models.iter().any(|path| builtin::is_named(path))
     }
 }
 
@@ -182,7 +191,7 @@ fn start(args: &ServeArgs, threads: usize) -> anyhow::Result<Arc<ServeState>> {
     let paths: Vec<_> = args
         .models
         .iter()
-        .filter(|path| path.as_os_str() != CHAMPION)
+        .filter(|path| path.as_os_str() != CHAMPION && !builtin::is_named(path))
         .cloned()
         .collect();
     let models = load_models(&paths)?;
@@ -201,10 +210,15 @@ fn start(args: &ServeArgs, threads: usize) -> anyhow::Result<Arc<ServeState>> {
         calls: 0.into(),
         notices: GameNotices::default(),
     });
+    let mut first = models.clone();
+    if args.uses_builtin() {
+        fill_with_builtin(&mut first)?;
+    }
+    if args.uses_builtin() || !args.follows_cluster() {
+        state.models.send_replace(Some(Arc::new(first)));
+    }
     if args.follows_cluster() {
         ChampionFollower::new(args.ask.asker(), models, Arc::clone(&state)).start()?;
-    } else {
-        state.models.send_replace(Some(Arc::new(models)));
     }
     Ok(state)
 }

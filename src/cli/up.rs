@@ -23,6 +23,7 @@ Examples:
   riftmesh up --once                           until the first verdict on a trained network
   riftmesh up --configuration square8_2p --dir ./square8 --port 7800
   riftmesh up --configuration hex8_2p,square8_2p=2
+  riftmesh up --configuration square19_2p --from builtin
   riftmesh up --shape small --budget throughput
   riftmesh up --preset gpu --device cuda:0     with a build for CUDA
 Ports --port, --port + 1, ... are used, one per node, both UDP (between nodes) and TCP (HTTP), on loopback.")]
@@ -40,6 +41,10 @@ pub struct UpArgs {
     /// Boards and numbers of players to train, with optional weights, or `all` [default: hex8_2p]
     #[arg(long)]
     configuration: Option<WeightedConfigurations>,
+    /// Start from `builtin` or a model's folder, adapted to each configuration that has no network yet [default: learn
+    /// from nothing]
+    #[arg(long, value_name = "MODEL", conflicts_with = "once")]
+    from: Option<PathBuf>,
     /// Preset for the training settings [default: tiny]
     #[arg(long, value_enum)]
     preset: Option<Preset>,
@@ -80,6 +85,7 @@ pub fn run(args: UpArgs) -> anyhow::Result<Exit> {
         workers: args.workers,
         slots: args.slots,
         configuration: args.configuration,
+        from: args.from,
         preset: args.preset,
         tuning: args.tuning,
         device: args.device,

@@ -15,6 +15,7 @@ use riftmesh_selfplay::planner::tuning::Tuning;
 use riftmesh_storage::format::is_user_file;
 use serde::{Deserialize, Serialize};
 
+use super::first_networks::FirstNetworks;
 use super::{UpOptions, ports};
 
 /// The free disk space required to start.
@@ -111,6 +112,8 @@ pub struct Prepared {
     pub device: Backend,
     /// The cluster's credential.
     pub credential: PathBuf,
+    /// The networks of `--from`.
+    pub first_networks: FirstNetworks,
     // Released when the process ends, however it ends.
     _lock: File,
 }
@@ -140,6 +143,10 @@ pub fn prepare(options: &UpOptions) -> anyhow::Result<Prepared> {
             Backend::Cpu => {}
         }
     }
+    let first_networks = match &options.from {
+        Some(model) => FirstNetworks::read(model, &layout.start()).context("--from")?,
+        None => FirstNetworks::default(),
+    };
     let nodes = places(&layout, &dir);
     ports::check(&nodes, saved.is_some())?;
     if saved.as_ref() != Some(&layout) {
@@ -151,6 +158,7 @@ pub fn prepare(options: &UpOptions) -> anyhow::Result<Prepared> {
         device,
         credential: dir.join("cluster.credential"),
         layout,
+        first_networks,
         _lock: lock,
     })
 }

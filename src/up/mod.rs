@@ -3,6 +3,7 @@
 //! `up` holds no cluster state and makes no cluster decisions. It talks to the nodes over HTTP like any other client.
 
 mod block;
+mod first_networks;
 mod layout;
 mod logs;
 mod matches;
@@ -47,6 +48,7 @@ pub struct UpOptions {
     pub workers: Option<u16>,
     pub slots: Option<u16>,
     pub configuration: Option<WeightedConfigurations>,
+    pub from: Option<PathBuf>,
     pub preset: Option<Preset>,
     pub tuning: Tuning,
     pub device: Option<DeviceChoice>,
@@ -64,6 +66,7 @@ impl UpOptions {
             workers: None,
             slots: None,
             configuration: None,
+            from: None,
             preset: None,
             tuning: Tuning::default(),
             device: None,
@@ -154,6 +157,14 @@ fn start(
             &mut workers
         }
         .push(started);
+        if place.voter && voters.len() == seeds.len() {
+            // This comes before the workers, which would train a network from nothing.
+            let start = prepared.layout.start();
+            prepared
+                .first_networks
+                .import(&seeds, &start)
+                .context("--from")?;
+        }
     }
     Ok((voters, workers))
 }

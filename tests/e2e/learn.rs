@@ -179,3 +179,19 @@ fn up_once_ends_with_the_first_verdict_of_any_configuration() {
     let printed = cluster.printed();
     assert!(printed.contains("\n  #1 "), "{printed}");
 }
+
+#[test]
+fn up_starts_from_a_network_only_once() {
+    let mut cluster = Cluster::new();
+    cluster.start_with(&["--from", "builtin"]);
+    cluster.wait(2 * MINUTE, "a descendant of the built-in network", || {
+        let lineage = cluster.ask("/v1/models/latest/lineage")?;
+        let steps = lineage[1]["entry"]["record"]["steps"].as_u64()?;
+        (steps > 4_000).then_some(())
+    });
+    assert!(cluster.stop());
+    cluster.start_with(&["--from", "builtin"]);
+    cluster.wait(MINUTE, "the notice", || {
+        cluster.printed().contains("ignores --from").then_some(())
+    });
+}

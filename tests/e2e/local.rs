@@ -385,3 +385,19 @@ fn invalid_arguments_are_named_in_the_error() {
     says("model inspect noise", "is not a manifest");
     assert!(!Path::new(&work_dir.path("runs")).exists());
 }
+
+#[test]
+fn builtin_is_a_trained_player_unless_a_model_has_that_name() {
+    let work_dir = WorkDir::new();
+    let played = work_dir.json("match square8_2p builtin@8 heuristic --games 20");
+    assert!(played["wins"].as_u64() >= Some(15), "{played}");
+    let refusal = work_dir.refusal("model inspect builtin");
+    assert!(refusal.contains("riftmesh transfer builtin"), "{refusal}");
+
+    work_dir.json("transfer builtin hex8_2p --out builtin");
+    let refusal = work_dir.refusal("up --from builtin --configuration square8_2p");
+    assert!(
+        refusal.contains("--from: a network for hex8_2p"),
+        "{refusal}"
+    );
+}

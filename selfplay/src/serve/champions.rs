@@ -42,23 +42,27 @@ pub struct ChampionFollower {
     /// The configurations that have a network from the command line.
     pinned: Vec<Configuration>,
     models: ModelSet,
+    /// True once all champions have been fetched.
+    has_champions: bool,
     state: Arc<ServeState>,
 }
 
 impl ChampionFollower {
-    /// Creates a follower for the configurations that have no network in `models`. The heuristic plays them until they
-    /// have a champion.
-    pub fn new(cluster: Asker, mut models: ModelSet, state: Arc<ServeState>) -> Self {
+    /// Creates a follower for the configurations that have no network in `models`. Until they have a champion, the
+    /// models that `state` already serves play them, or else the heuristic.
+    pub fn new(cluster: Asker, models: ModelSet, state: Arc<ServeState>) -> Self {
         let pinned = models
             .labels()
             .filter(|model| model.hash.is_some())
             .map(|model| model.configuration)
             .collect();
+        let mut models = state.models.borrow().as_deref().cloned().unwrap_or(models);
         models.fill_with_heuristic();
         Self {
             cluster,
             pinned,
             models,
+            has_champions: false,
             state,
         }
     }
@@ -95,10 +99,9 @@ impl ChampionFollower {
     }
 
     fn refresh(&mut self) -> anyhow::Result<()> {
-        let is_ready = self.state.models.borrow().is_some();
         let listed = match self.cluster.get::<Vec<Listed>>("/v1/models") {
             // A stale read lets the server start without a leader. Later it could bring back an old champion.
-            Err(_) if !is_ready => self.cluster.get("/v1/models?read=stale"),
+            Err(_) if !self.has_champions => self.cluster.get("/v1/models?read=stale"),
             listed => listed,
         }?;
         let mut outcome = Ok(());
@@ -109,7 +112,8 @@ impl ChampionFollower {
             outcome = outcome.and(updated);
         }
         // The heuristic must not stand in for a champion whose first download failed.
-        if is_ready || outcome.is_ok() {
+        self.has_champions |= outcome.is_ok();
+        if self.has_champions {
             self.state
                 .models
                 .send_replace(Some(Arc::new(self.models.clone())));

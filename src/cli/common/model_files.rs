@@ -6,7 +6,10 @@ use anyhow::Context;
 use riftmesh_learning::net::checkpoint::{
     Checkpoint, CheckpointError, Manifest, read_manifest_bytes,
 };
+use riftmesh_rules::Configuration;
 use riftmesh_userio::json;
+
+use crate::builtin;
 
 /// The files of a model.
 #[derive(Debug)]
@@ -34,6 +37,11 @@ impl ModelFiles {
             return Ok(Self { manifest, weights });
         }
         anyhow::ensure!(
+            !builtin::is_named(path),
+            "`builtin` has a network for each configuration: write one to a folder, as with \
+             `riftmesh transfer builtin hex8_2p --out net`, and name that"
+        );
+        anyhow::ensure!(
             manifest.is_file(),
             "there is no model at {}: name a folder that `riftmesh train` wrote, or a manifest",
             path.display()
@@ -60,6 +68,17 @@ impl ModelFiles {
     pub fn read(&self) -> anyhow::Result<Checkpoint> {
         Checkpoint::read(&self.manifest, &self.weights)
             .with_context(|| self.manifest.display().to_string())
+    }
+}
+
+/// Reads the model at `path`, or the built-in network of `configuration` if `path` names that.
+///
+/// # Errors
+/// Fails if the model is missing or damaged.
+pub fn read_model(path: &Path, configuration: Configuration) -> anyhow::Result<Checkpoint> {
+    match builtin::is_named(path) {
+        true => builtin::network(configuration),
+        false => ModelFiles::find(path, None)?.read(),
     }
 }
 

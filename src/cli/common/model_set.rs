@@ -3,17 +3,19 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
+use riftmesh_rules::Configuration;
 
 use super::model_files::ModelFiles;
+use crate::builtin;
 use riftmesh_selfplay::engine::models::{LoadedModel, ModelSet};
 
-/// Loads the models at `paths`. The word `heuristic` stands for all configurations that have no network.
+/// Loads the models at `paths`. The word `builtin` or `heuristic` stands for all configurations that have no network.
 ///
 /// # Errors
 /// Fails if a model is missing or damaged, or if two play the same configuration.
 pub fn load_models(paths: &[PathBuf]) -> anyhow::Result<ModelSet> {
     let mut models = ModelSet::default();
-    for path in paths {
+    for path in paths.iter().filter(|path| !builtin::is_named(path)) {
         if path.as_os_str() == "heuristic" {
             models.fill_with_heuristic();
         } else if let Some(other) = models.insert(load(path)?)
@@ -26,7 +28,27 @@ pub fn load_models(paths: &[PathBuf]) -> anyhow::Result<ModelSet> {
             );
         }
     }
+    if paths.iter().any(|path| builtin::is_named(path)) {
+        fill_with_builtin(&mut models)?;
+    }
     Ok(models)
+}
+
+/// Lets the built-in networks play the configurations that have no network.
+///
+/// # Errors
+/// Fails if the binary is damaged.
+pub fn fill_with_builtin(models: &mut ModelSet) -> anyhow::Result<()> {
+    for configuration in Configuration::ALL {
+        if !models
+            .get(configuration)
+            .is_ok_and(|model| model.label.hash.is_some())
+        {
+            let network = builtin::network(configuration)?;
+            models.insert(LoadedModel::network(builtin::NAME.to_owned(), network)?);
+        }
+    }
+    Ok(())
 }
 
 fn load(path: &Path) -> anyhow::Result<LoadedModel> {

@@ -13,6 +13,8 @@ use riftmesh_search::parse_budget;
 use riftmesh_statemachine::job::Player;
 use riftmesh_userio::path::parse_path;
 
+use crate::builtin;
+
 /// The number of simulations if a searching player specifies none.
 const SIMULATIONS_DEFAULT: u32 = 32;
 
@@ -33,7 +35,7 @@ pub enum PlayerIdentity {
     Heuristic,
     /// A fresh network.
     Untrained,
-    /// The network at this folder or manifest path.
+    /// The network at this folder or manifest path, or `builtin`.
     Model(PathBuf),
     /// A program that speaks the engine protocol.
     External {
@@ -117,7 +119,7 @@ impl PlayerArg {
         let identity = match &*name.to_string_lossy() {
             "" => {
                 return Err(
-                    "expected a player: random, heuristic, untrained, or a model's folder"
+                    "expected a player: random, heuristic, untrained, builtin, or a model's folder"
                         .to_owned(),
                 );
             }
@@ -170,8 +172,8 @@ impl PlayerArg {
     pub fn identity(&self) -> anyhow::Result<&PlayerIdentity> {
         if let PlayerIdentity::Model(path) = &self.identity {
             anyhow::ensure!(
-                path.exists(),
-                "no player is called `{}`: expected random, heuristic, untrained, or a folder that `riftmesh train` wrote",
+                path.exists() || builtin::is_named(path),
+                "no player is called `{}`: expected random, heuristic, untrained, builtin, or a folder that `riftmesh train` wrote",
                 path.display()
             );
         }

@@ -18,7 +18,8 @@ use riftmesh_statemachine::job::{JobKind, JobPhase, JobSpec, Output, Player};
 use riftmesh_statemachine::query::QueueView;
 use riftmesh_statemachine::terms::{JobRequest, Terms};
 
-use crate::cli::common::model_files::ModelFiles;
+use crate::builtin;
+use crate::cli::common::model_files::read_model;
 use crate::cli::common::player::PlayerArg;
 use crate::cli::common::query::percent_encode;
 use crate::cli::common::remote::progress_bar;
@@ -105,10 +106,13 @@ impl ClusterMatches {
     /// Finds a model in the registry by its name there, or by the hash of a local folder's weights.
     fn registered(&self, model: &Path) -> anyhow::Result<BlobHash> {
         let (configuration, text) = (&self.settings.configuration, model.display().to_string());
-        let name = match model.exists() {
+        let is_local = model.exists() || builtin::is_named(model);
+        let name = match is_local {
             true => format!(
                 "{}:{configuration}",
-                ModelFiles::find(model, None)?.read()?.manifest.weights
+                read_model(model, configuration.try_into()?)?
+                    .manifest
+                    .weights
             ),
             false if text.contains(':') => text.clone(),
             false => format!("{text}:{configuration}"),
@@ -117,7 +121,7 @@ impl ClusterMatches {
             .asker
             .get::<ModelAnswer>(&format!("/v1/models/{}", percent_encode(&name)))
         {
-            Err(AskError::Refused(_)) if model.exists() => {
+            Err(AskError::Refused(_)) if is_local => {
                 bail!(
                     "the cluster has no such model of {configuration}: run `riftmesh model import {text}` first"
                 )

@@ -13,8 +13,9 @@ use crate::output::{json, print_text};
 /// Options of `match`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A player is `random`, `heuristic`, `untrained` or a model's folder or manifest. Append `@64` to set
-its simulations per decision: a number, throughput, standard, quality or ultimate; 0 means no search.
+A player is `random`, `heuristic`, `untrained`, `builtin` or a model's folder or manifest.
+Append `@64` to set its simulations per decision: a number, throughput, standard, quality or
+ultimate; 0 means no search.
 `untrained` uses a new network every ten games. The search is Gumbel AlphaZero unless an engine
 follows the number: mcts, nnue-guided, nn-descent, mixed, or a weighted list.
 `engine:PROGRAM ARGUMENTS` is any program that speaks the protocol of `riftmesh engine`.

@@ -19,7 +19,8 @@ use riftmesh_selfplay::runner::training::TrainTuning;
 use super::LocalArgs;
 use super::bar::Bar;
 use super::output_dir::TrainingOutputDir;
-use crate::cli::common::model_files::{ModelFiles, read_manifest};
+use crate::builtin;
+use crate::cli::common::model_files::{ModelFiles, read_manifest, read_model};
 use crate::interrupt::stop_flag;
 use crate::output::eprint_line;
 
@@ -37,6 +38,8 @@ pub struct LocalRunner<'a> {
     configuration: ConfigurationName,
     inputs: BTreeMap<BlobHash, PathBuf>,
     manifests: BTreeMap<BlobHash, PathBuf>,
+    /// Copies of the built-in network, because jobs read files.
+    unpacked: Vec<tempfile::TempDir>,
     stop: Arc<AtomicBool>,
 }
 
@@ -55,6 +58,7 @@ impl<'a> LocalRunner<'a> {
             configuration: configuration.clone(),
             inputs: BTreeMap::new(),
             manifests: BTreeMap::new(),
+            unpacked: Vec::new(),
             stop: stop_flag(|| {
                 eprint_line("stopping; finished work is kept (Ctrl-C again to exit immediately)")
             })?,
@@ -66,11 +70,22 @@ impl<'a> LocalRunner<'a> {
     /// # Errors
     /// Fails if the manifest or the weights are missing.
     pub fn add_model(&mut self, path: &Path) -> anyhow::Result<BlobHash> {
-        let files = ModelFiles::find(path, None)?;
+        let files = match builtin::is_named(path) {
+            true => self.unpack_builtin()?,
+            false => ModelFiles::find(path, None)?,
+        };
         let hash = read_manifest(&files.manifest)?.weights;
         self.manifests.insert(hash, files.manifest);
         self.inputs.insert(hash, files.weights);
         Ok(hash)
+    }
+
+    fn unpack_builtin(&mut self) -> anyhow::Result<ModelFiles> {
+        let folder = tempfile::tempdir().context("cannot unpack the built-in network")?;
+        let [manifest, weights] = ["manifest", "weights"].map(|name| folder.path().join(name));
+        builtin::network((&self.configuration).try_into()?)?.write(&manifest, &weights)?;
+        self.unpacked.push(folder);
+        Ok(ModelFiles { manifest, weights })
     }
 
     /// Reads the manifest of the model at `path`.
@@ -78,7 +93,7 @@ impl<'a> LocalRunner<'a> {
     /// # Errors
     /// Fails if there is no readable model.
     pub fn manifest(&self, path: &Path) -> anyhow::Result<Manifest> {
-        read_manifest(&ModelFiles::find(path, None)?.manifest)
+        Ok(read_model(path, (&self.configuration).try_into()?)?.manifest)
     }
 
     /// Adds the file at `path` as an input and returns its hash.
@@ -300,6 +315,7 @@ mod tests {
             configuration: "hex8_2p".parse().unwrap(),
             inputs: BTreeMap::new(),
             manifests: BTreeMap::new(),
+            unpacked: Vec::new(),
             stop: Arc::default(),
         }
     }

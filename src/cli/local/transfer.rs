@@ -1,4 +1,4 @@
-//! `transfer`: adapts a trained network to another number of players.
+//! `transfer`: adapts a trained network to another board or number of players.
 
 use std::path::PathBuf;
 
@@ -14,20 +14,21 @@ use serde::Serialize;
 
 use super::output_dir::{check_free, write_network};
 use crate::cli::Exit;
-use crate::cli::common::model_files::ModelFiles;
+use crate::cli::common::model_files::read_model;
 use crate::cli::common::values::parse_configuration;
 use crate::output::{json, print_line};
 
 /// Options of `transfer`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Example:
+Examples:
+  riftmesh transfer runs/hex8 hexagonal_2p --out runs/hexagonal
   riftmesh transfer runs/net-2p hex8_3p --out runs/net-3p-start
   riftmesh train runs/games-3p --parent runs/net-3p-start --out runs/net-3p")]
 pub struct TransferArgs {
-    /// Folder or manifest of the trained model
+    /// Folder or manifest of the trained model, or `builtin`
     model: PathBuf,
-    /// Board and players of the new network; the board must stay the same
+    /// Board and players of the new network; the board must stay square or hexagonal
     #[arg(value_parser = parse_configuration)]
     configuration: ConfigurationName,
     /// Folder for the new network
@@ -57,8 +58,8 @@ struct Transferred {
 
 /// Runs `transfer`.
 pub fn run(args: &TransferArgs) -> anyhow::Result<Exit> {
-    let parent = ModelFiles::find(&args.model, None)?.read()?;
     let configuration = Configuration::try_from(&args.configuration)?;
+    let parent = read_model(&args.model, configuration)?;
     let child = transfer(&parent, configuration, &name_and_version())?;
     check_free(&args.out, args.replace)?;
     let context = || format!("cannot make {}", args.out.display());
@@ -78,6 +79,13 @@ pub fn run(args: &TransferArgs) -> anyhow::Result<Exit> {
     };
     if args.json {
         json(&done)?;
+    } else if done.from == done.to {
+        print_line(&format!(
+            "{} of {} is in {}",
+            done.model.short(),
+            done.to,
+            done.folder.display()
+        ));
     } else {
         print_line(&format!(
             "{} of {} became {} of {} in {}",

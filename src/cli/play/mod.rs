@@ -42,9 +42,9 @@ At the prompt, `help` lists what can be typed.")]
 pub struct PlayArgs {
     /// Board and players, such as `hex8_2p`
     configuration: Configuration,
-    /// Opponent in the other seats: random, heuristic, a model such as `runs/net@64` (see `riftmesh match --help`), or
-    /// `nobody` to play every seat yourself
-    #[arg(long, value_name = "PLAYER", default_value = "heuristic")]
+    /// Opponent in the other seats: random, heuristic, builtin, a model such as `runs/net@64` (see
+    /// `riftmesh match --help`), or `nobody` to play every seat yourself
+    #[arg(long, value_name = "PLAYER", default_value = "builtin")]
     #[arg(value_parser = OsStringValueParser::new().try_map(Against::parse))]
     against: Against,
     /// Your seat, starting at 1

@@ -13,7 +13,7 @@ use riftmesh_learning::train::untrained;
 use riftmesh_rules::{Action, Configuration, Position};
 use riftmesh_search::{Search, heuristic_action, random_action, run};
 
-use crate::cli::common::model_files::ModelFiles;
+use crate::cli::common::model_files::read_model;
 use crate::cli::common::player::{PlayerArg, PlayerIdentity};
 use riftmesh_selfplay::engine::external::ExternalEngine;
 
@@ -57,7 +57,7 @@ impl Opponent {
                 return Ok(Self::External(engine));
             }
             PlayerIdentity::Untrained => untrained(configuration, shape, seed, &name_and_version()),
-            PlayerIdentity::Model(path) => ModelFiles::find(path, None)?.read()?,
+            PlayerIdentity::Model(path) => read_model(path, configuration)?,
         };
         let backend = Backend::resolve(device)?.self_test()?;
         let evaluator = NetEvaluator::from_checkpoint(&checkpoint, configuration, backend)

@@ -141,3 +141,26 @@ fn a_node_searches_in_a_child_that_ends_with_it() {
         (!child.is_running()).then_some(())
     });
 }
+
+#[test]
+fn the_built_in_networks_play_until_there_is_a_champion() {
+    let (runtime, champion) = (Runtime::new().unwrap(), Arc::new(AtomicU64::new(0)));
+    let address = registry(&runtime, Arc::clone(&champion));
+    let server = ServeProcess::start(&["champion", "builtin", "--addr", &address]);
+    let player = |configuration: &str| {
+        let request = json!({ "configuration": configuration, "level": 2 });
+        server.post("/v1/move", request).json(200)["model"]["name"].clone()
+    };
+    assert_eq!(player("hex8_2p"), "builtin");
+    assert_eq!(
+        ServeProcess::start(&["--addr", &address])
+            .get("/readyz")
+            .status,
+        503
+    );
+    champion.store(1, Ordering::Relaxed);
+    wait("the champion", &[], || {
+        (player("hex8_2p") == "champion #1").then_some(())
+    });
+    assert_eq!(player("square19_4p"), "builtin");
+}
