@@ -6,7 +6,7 @@
 
 The time of all processes counts. At each of the minutes, the newest network is exported to --dir. It then plays each
 frozen player at equal time per move. A frozen player searches 32 simulations, at the speed of the --baseline program.
-Prints a line of JSON for each match.
+Prints a line of JSON for each match, and then a chart of the win rates to standard error.
 """
 
 import argparse
@@ -14,6 +14,7 @@ import contextlib
 import json
 import os
 import resource
+import shlex
 import statistics
 import subprocess
 import sys
@@ -26,6 +27,7 @@ from learning_run import TICKS_PER_SECOND, children, running
 
 FROZEN_SIMULATIONS = 32
 CALIBRATION_ROUNDS = 3
+CHART_COLUMNS = 40
 
 
 def processor_seconds(pid: int) -> float:
@@ -46,7 +48,7 @@ def ask(*words: object) -> Any:
 def learn(options: argparse.Namespace) -> dict[float, Path]:
     """Returns the network after each number of minutes."""
     up = f"up --voters 1 --slots 1 --configuration {options.configuration} --port {options.port} --seed {options.seed}"
-    words = [options.binary, *up.split(), *options.up.split(), "--dir", str(options.dir / "data")]
+    words = [options.binary, *up.split(), *shlex.split(options.up), "--dir", str(options.dir / "data")]
     networks = {minutes: options.dir / f"{options.configuration}-{minutes:g}" for minutes in sorted(options.minutes)}
     with running(words, options.dir / "up.log") as pid:
         for minutes, folder in networks.items():
@@ -81,10 +83,24 @@ def equal_time_budget(options: argparse.Namespace, network: Path, frozen: Path) 
     return statistics.median_low(budgets[1:])
 
 
+def chart(scores: list[dict[str, Any]]) -> str:
+    """Draws the win rate and its 95 % interval over time for each opponent, from 0 to 100 %. The colon is chance."""
+    lines = []
+    for opponent in dict.fromkeys(score["opponent"] for score in scores):
+        lines.append(f"against {opponent}")
+        for score in (score for score in scores if score["opponent"] == opponent):
+            shares = *score["interval"], score["chance"], score["rate"]
+            low, high, chance, rate = (round(CHART_COLUMNS * share) for share in shares)
+            marks = dict.fromkeys(range(low, high + 1), "-") | {chance: ":", rate: "o"}
+            row = "".join(marks.get(column, " ") for column in range(CHART_COLUMNS + 1))
+            lines.append(f"{score['minutes']:6g} min |{row}| {100 * score['rate']:3.0f} %")
+    return "\n".join(lines)
+
+
 def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary")
-    parser.add_argument("frozen", nargs="*", type=Path, help="folders of networks")
+    parser.add_argument("frozen", nargs="*", type=Path, help="folders of networks, or builtin")
     parser.add_argument("--dir", type=Path, required=True, help="a new folder for the run")
     parser.add_argument("--minutes", type=float, nargs="+", default=[10])
     parser.add_argument("--configuration", default="hex8_2p")
@@ -106,13 +122,17 @@ def main() -> None:
         # A wrong folder or program fails here, and not after the run.
         move_seconds(options, options.baseline or options.binary, frozen, 2)
     options.dir.mkdir(parents=True)
+    scores = []
     for minutes, network in learn(options).items():
         for frozen in options.frozen:
             budget = equal_time_budget(options, network, frozen)
             players = f"{network}@{budget}", f"{frozen}@{FROZEN_SIMULATIONS}"
             games = f"--games {options.games} --seed {options.seed} --device cpu".split()
             score = ask(options.binary, "match", options.configuration, *players, *games)
-            print(json.dumps({"minutes": minutes, **score}), flush=True)
+            scores.append({"minutes": minutes, **score})
+            print(json.dumps(scores[-1]), flush=True)
+    if scores:
+        print(chart(scores), file=sys.stderr)
 
 
 if __name__ == "__main__":

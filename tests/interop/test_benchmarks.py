@@ -1,10 +1,11 @@
-"""Runs each program of `cargo xtask bench` for a moment, so that none breaks unseen. No figure is judged."""
+"""Runs the benchmarks for a moment, so that none breaks unseen. No figure is judged."""
 
 import json
 import subprocess
+import sys
 
 import pytest
-from harness import BINARY, program
+from harness import BINARY, ROOT, free_port, program
 
 SHORT_RUNS = {
     "playouts": "0.1 hex8_2p",
@@ -31,3 +32,13 @@ def test_a_peer_of_the_queue_runs_jobs(peer, tmp_path):
     program(f"{peer}-server")
     [turn] = figures(BINARY.with_name("riftmesh-bench"), f"{peer} --seconds 1 --rounds 1 --slots 16", tmp_path)
     assert turn["jobs"] > 0
+
+
+def test_the_ladder_places_a_run_among_frozen_players(tmp_path):
+    options = f"builtin --minutes 0.05 --games 4 --calibration-games 1 --dir run --port {free_port(2)}".split()
+    command = [sys.executable, ROOT / "bench/ladder.py", BINARY, *options, "--up=--preset smoke --from builtin"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=600)
+    assert done.returncode == 0, done.stderr
+    score = json.loads(done.stdout)
+    assert score["wins"] + score["losses"] == 4
+    assert "against builtin@32\n  0.05 min |" in done.stderr
