@@ -73,15 +73,10 @@ pub fn opening_temperature(board: Board) -> TemperatureSchedule {
     TemperatureSchedule::Step { value: 1.0, until }
 }
 
-/// True for two players on a small board, the only games whose self-play has been tuned in whole runs.
-pub fn is_small_duel(configuration: Configuration) -> bool {
-    configuration.players() == 2 && matches!(configuration.board(), Board::Hex8 | Board::Square8)
-}
-
 /// Returns [`SelfPlaySettings::value_weight`] for a network. A tiny network's values differ so little between moves
 /// that the root's noise would drown them. An untrained network's values are noise themselves.
-pub fn value_weight(configuration: Configuration, network: &Manifest) -> f64 {
-    match is_small_duel(configuration) && network.shape == NetShape::Tiny && network.steps > 0 {
+pub fn value_weight(network: &Manifest) -> f64 {
+    match network.shape == NetShape::Tiny && network.steps > 0 {
         true => 3.0,
         false => 1.0,
     }

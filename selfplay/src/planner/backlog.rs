@@ -37,7 +37,12 @@ pub fn refill(input: &LoopInput, fleet: &Fleet, device: DeviceNeed) -> Vec<Plann
     let is_long = sizing.job_cost(JobKind::Selfplay, device) >= PREEMPTIBLE_FROM.0 as f64;
     let jobs = (unfinished..wanted).map(|number| {
         let serial = format!("{}.{number}{suffix}", copy.serial);
-        let mut job = selfplay_job(settings, sizing.selfplay_games(device), &serial);
+        let mut job = selfplay_job(
+            settings,
+            sizing.selfplay_games(device),
+            sizing.budget(),
+            &serial,
+        );
         job.spec.needs.device = device;
         job.spec.not_before = backoff_until(&copy.deaths, copy.now, JobKind::Selfplay);
         let label = fleet.selfplay_label(settings.selfplay_device, device);

@@ -75,11 +75,13 @@ pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "budget",
         takes: "a number from 2, throughput, standard, quality or ultimate",
-        help: "The simulations per decision. The default depends on the configuration, and may be lower in matches.",
+        help: "The simulations per decision. Unless it is set, it may be lower in matches, \
+               and rises when games are played faster than they can be trained on.",
         read: |of| of.selfplay_simulations.to_string(),
         write: |to, text| {
             let budget = simulations(text)?;
             (to.selfplay_simulations, to.match_simulations) = (budget, budget);
+            to.raises_budget = false;
             Ok(())
         },
     },
@@ -153,7 +155,7 @@ pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "training-rows",
         takes: "1 to 1000000000",
-        help: "The new rows between trainings. The default depends on the configuration.",
+        help: "The new rows between trainings.",
         read: |of| of.rows_step.to_string(),
         write: |to, text| {
             let rows = within(text, 1..=ROWS_MAX)?;
@@ -197,7 +199,7 @@ pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "transfer",
         takes: "on or off",
-        help: "Tries the two-player champion of the board.",
+        help: "Tries the champion of two players, or of the small board.",
         read: |of| on_or_off(of.transfer),
         write: |to, text| store(&mut to.transfer, switch(text)),
     },

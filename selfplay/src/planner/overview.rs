@@ -58,6 +58,12 @@ fn chosen(value: &LearningValue, sizing: &Sizing<'_>) -> Option<String> {
     };
     match (value.key.as_str(), value.value.as_str()) {
         ("window", _) => Some(settings.window(sizing.ledger.rows).to_string()),
+        ("budget", _) => (sizing.trainer_load().filter(|load| *load > 1.0)).map(|load| {
+            format!(
+                "{}; play is {load:.1} times training's pace",
+                sizing.budget()
+            )
+        }),
         ("rate", AUTO) => Some(OptimizerSettings::of(settings.shape).rate.to_string()),
         ("games", AUTO) => per_device(&|device| sizing.selfplay_games(device).to_string()),
         ("job-time", AUTO) => per_device(&|device| sizing.job_time(device).to_string()),

@@ -151,14 +151,19 @@ pub fn backoff_until(deaths: &BTreeMap<JobKind, u32>, now: Millis, kind: JobKind
 }
 
 /// Returns a self-play job. `serial` makes its key unique.
-pub fn selfplay_job(settings: &LoopSettings, games: u32, serial: &str) -> PlannedJob {
+pub fn selfplay_job(
+    settings: &LoopSettings,
+    games: u32,
+    simulations: u32,
+    serial: &str,
+) -> PlannedJob {
     let has_two_players =
         Configuration::try_from(&settings.configuration).is_ok_and(|known| known.players() == 2);
     let payload = Payload::Selfplay {
         beginner: settings.beginner,
         seed: settings.seed,
         games,
-        simulations: settings.selfplay_simulations,
+        simulations,
         full_percent: settings.full_percent,
         shape: settings.shape,
         engine: settings.engines,
@@ -251,12 +256,16 @@ fn of_shape(facts: &LoopFacts, shape: NetShape) -> impl DoubleEndedIterator<Item
 }
 
 /// Returns the model to continue training from: the latest available model of this shape whose ancestry is not
-/// rejected. A transferred model would replace all training so far, so it must have won its match first. `None` starts
-/// from random weights.
+/// rejected. A transferred model must have won its match before it replaces any training. `None` starts from random
+/// weights.
 fn parent(facts: &LoopFacts, shape: NetShape) -> Option<&ModelFact> {
-    of_shape(facts, shape)
-        .filter(|model| model.was_promoted || !model.is_transferred)
-        .rfind(|model| !model.is_lost && model.lineage.ancestry != Ancestry::Rejected)
+    let usable = || {
+        of_shape(facts, shape)
+            .filter(|model| !model.is_lost && model.lineage.ancestry != Ancestry::Rejected)
+    };
+    usable()
+        .rfind(|model| model.was_promoted || !model.is_transferred)
+        .or_else(|| usable().rfind(|model| model.is_candidate))
 }
 
 fn champion(facts: &LoopFacts) -> Option<&ModelFact> {

@@ -103,34 +103,31 @@ fn a_plan_that_was_submitted_is_not_made_again() {
 
 #[test]
 fn enough_new_rows_trigger_training_with_bounded_steps() {
-    assert!(!kinds(&plan(&facts(13_999), &settings())).contains(&JobKind::Train));
-    let jobs = plan(&facts(14_000), &settings());
+    assert!(!kinds(&plan(&facts(3_999), &settings())).contains(&JobKind::Train));
+    let jobs = plan(&facts(4_000), &settings());
     let order = order(&jobs);
-    assert_eq!((order.steps, order.parent, order.rows), (656, None, 14_000));
+    assert_eq!((order.steps, order.parent, order.rows), (187, None, 4_000));
 }
 
 /// Lost segments do not count towards the next training job.
 #[test]
 fn lost_rows_do_not_trigger_training() {
-    let mut facts = facts(26_000);
+    let mut facts = facts(18_000);
     facts.models = vec![ModelFact {
         rows: 14_000,
         ..model(1, false)
     }];
     let is_due = |facts: &LoopFacts| kinds(&plan(facts, &settings())).contains(&JobKind::Train);
     assert!(is_due(&facts));
-    facts.segments.remove(40);
-    assert!(
-        !is_due(&facts),
-        "11,500 rows are left of the 12,000 new ones"
-    );
+    facts.segments.remove(30);
+    assert!(!is_due(&facts), "3,500 rows are left of the 4,000 new ones");
     facts.segments.push(SegmentFact {
         rows: 500,
-        end: 26_500,
+        end: 18_500,
     });
-    facts.rows = 26_500;
+    facts.rows = 18_500;
     let order = order(&plan(&facts, &settings()));
-    assert_eq!((order.rows, order.steps), (26_500, 562));
+    assert_eq!((order.rows, order.steps), (18_500, 187));
 }
 
 /// A verdict takes hundreds of games: training does not wait for it.
@@ -299,8 +296,8 @@ fn gpu_preset_trains_on_cuda() {
 
 #[test]
 fn steps_grow_with_the_window() {
-    // The window for a million rows is 309,000 rows.
-    assert_eq!(order(&plan(&facts(1_000_000), &settings())).steps / 100, 48);
+    // The window for a million rows is 381,000 rows.
+    assert_eq!(order(&plan(&facts(1_000_000), &settings())).steps / 100, 59);
     assert_eq!(steps_max(&settings(), 100_000_000), 20_491, "2 GB of rows");
 }
 

@@ -220,5 +220,9 @@ fn place(mut job: PlannedJob, settings: &LoopSettings, fleet: &mut Fleet) -> Pla
 mod tests;
 
 #[cfg(test)]
+#[path = "budget_tests.rs"]
+mod budget_tests;
+
+#[cfg(test)]
 #[path = "share_tests.rs"]
 mod share_tests;

@@ -97,7 +97,7 @@ fn an_invalid_or_failing_configuration_leaves_its_time_to_the_others() {
 #[test]
 fn a_queued_guest_of_the_last_release_is_planned_anew() {
     let mut cluster = VirtualCluster::at_level("hex8_2p", 8).cpu(1, 1.0);
-    let mut guest = selfplay_job(cluster.input().loops[0].settings(), 4, "guest");
+    let mut guest = selfplay_job(cluster.input().loops[0].settings(), 4, 32, "guest");
     guest.spec.needs.slots = 0;
     guest.labels.push(node_label(NodeId(2)));
     cluster.apply(submissions(&[guest], 0).remove(0));
@@ -316,7 +316,6 @@ fn verdicts_on_a_large_board_are_further_apart() {
 #[test]
 fn the_two_player_champion_is_offered_once_and_training_continues_from_it() {
     let mut cluster = VirtualCluster::new("hex8_2p=50,hex8_3p,hex8_4p,square8_3p").cpu(1, 1.0);
-    cluster.set("transfer", "on");
     cluster.set("hex8_4p.transfer", "off");
     assert!(due_transfers(&cluster.input()).is_empty());
     cluster.run(120);
@@ -375,4 +374,12 @@ fn different_device_policies_starve_nobody() {
             .count()
             > 3
     );
+}
+
+#[test]
+fn a_small_board_teaches_the_large_one_by_default() {
+    let mut cluster = VirtualCluster::new("hex8_2p=50,hexagonal_2p,square19_2p").cpu(1, 1.0);
+    cluster.run(120);
+    let [due] = <[_; 1]>::try_from(due_transfers(&cluster.input())).unwrap();
+    assert_eq!(due.to.as_str(), "hexagonal_2p");
 }

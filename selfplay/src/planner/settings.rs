@@ -1,7 +1,6 @@
 //! The parameters of the learning loop, and their presets.
 
 use riftmesh_base::{ConfigurationName, EngineMix, Millis, NetShape, Seed};
-use riftmesh_learning::games::selfplay::is_small_duel;
 use riftmesh_learning::train::window::WindowSettings;
 use riftmesh_rules::{Board, Configuration};
 use riftmesh_search::TemperatureSchedule;
@@ -29,7 +28,7 @@ pub struct LoopSettings {
     pub train_device: DevicePolicy,
     /// The devices that play matches.
     pub match_device: DevicePolicy,
-    /// True if the two-player champion of the board is entered as a candidate.
+    /// True if the champion of two players, or of the small board, is entered as a candidate.
     pub transfer: bool,
     /// The engines that choose moves in self-play.
     pub engines: EngineMix,
@@ -51,6 +50,8 @@ pub struct LoopSettings {
     pub first_games_gpu: u32,
     /// Simulations per decision in self-play.
     pub selfplay_simulations: u32,
+    /// True if self-play searches deeper while the trainer cannot keep up with it.
+    pub raises_budget: bool,
     /// Simulations per decision in the matches that decide promotion.
     pub match_simulations: u32,
     /// The most games of an evaluation job, and the fewest that settle a baseline. Must be even.
@@ -116,21 +117,15 @@ impl LoopSettings {
     pub fn preset(preset: Preset, configuration: ConfigurationName, seed: Seed) -> Self {
         let known = Configuration::try_from(&configuration).ok();
         let mut settings = Self::for_any_board(preset, configuration, seed);
-        if known.is_some_and(is_small_duel) && matches!(preset, Preset::Tiny | Preset::Scratch) {
-            // ADR 0068 has the trials behind these.
-            settings.selfplay_simulations = 32;
-            settings.full_percent = 15;
-            settings.rows_first = 4_000;
-            settings.rows_step = 4_000;
-            settings.rows_judged = 24_000;
-            settings.window_floor = 40_000;
-        }
         let board = known.map(Configuration::board);
         if matches!(board, Some(Board::Square19 | Board::Hexagonal)) && preset != Preset::Smoke {
             // A game takes about 50 times as long here and has five times the rows, which all share one outcome.
             settings.first_games = 1;
             settings.first_games_gpu /= 16;
-            settings.window_floor *= 5;
+            settings.window_floor = match preset {
+                Preset::Gpu => 1_250_000,
+                _ => 100_000,
+            };
         }
         settings
     }
@@ -158,6 +153,7 @@ impl LoopSettings {
         let known = configuration.as_str().parse().ok();
         let baselines =
             known.map(|known: Configuration| BaselineRequirement::defaults(known.players()));
+        // ADRs 0068 and 0069 have the trials behind these.
         let tiny = Self {
             configuration,
             seed,
@@ -166,7 +162,7 @@ impl LoopSettings {
             selfplay_device: DevicePolicy::Auto,
             train_device: DevicePolicy::Auto,
             match_device: DevicePolicy::Auto,
-            transfer: false,
+            transfer: preset == Preset::Tiny,
             keep_games_mib: 32 << 10,
             keep_networks_mib: 4 << 10,
             engines: EngineMix::default(),
@@ -178,18 +174,19 @@ impl LoopSettings {
             job_time: None,
             first_games: 32,
             first_games_gpu: 1_024,
-            selfplay_simulations: 16,
+            selfplay_simulations: 32,
+            raises_budget: true,
             match_simulations: 16,
             games_per_match: 40,
-            rows_first: 14_000,
-            rows_step: 12_000,
-            rows_judged: 48_000,
+            rows_first: 4_000,
+            rows_step: 4_000,
+            rows_judged: 24_000,
             spaces_verdicts: true,
-            full_percent: 25,
+            full_percent: 15,
             reuse_percent: 300,
             steps_max: 3_000,
             batch: 64,
-            window_floor: 20_000,
+            window_floor: 40_000,
             bare_games: 40,
             baselines: baselines.unwrap_or_default(),
         };
@@ -217,6 +214,7 @@ impl LoopSettings {
                 rows_first: 140_000,
                 rows_step: 140_000,
                 rows_judged: 560_000,
+                full_percent: 25,
                 reuse_percent: 200,
                 steps_max: 1_000,
                 batch: 1_024,
@@ -228,6 +226,7 @@ impl LoopSettings {
                 beginner: InitialPlayer::Untrained,
                 games_per_job: Some(2),
                 selfplay_simulations: 4,
+                raises_budget: false,
                 match_simulations: 2,
                 games_per_match: 10,
                 rows_first: 60,

@@ -1,4 +1,4 @@
-//! Sizes jobs and spaces verdicts by measured speed.
+//! Sizes jobs and searches, and spaces verdicts by measured speed.
 
 use riftmesh_base::Millis;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind};
@@ -21,6 +21,10 @@ const SEGMENT_BYTES_MAX: f64 = 64e6;
 const MATCH_GAME_COST: f64 = 2.5;
 /// Self-play between two verdicts takes at least this many times as long as the longest promotion match.
 const PLAY_PER_VERDICT: f64 = 2.0;
+/// The budget rises by this factor at most, so that a stuck trainer does not make single games take hours.
+const BUDGET_FACTOR_MAX: u32 = 64;
+/// The part of [`JOB_TIME`] for which a CPU plays while one training follows another. It keeps its network that long.
+const BUSY_TRAINER_PART: f64 = 1.0 / 3.0;
 
 /// The inputs for sizing the jobs of one configuration.
 pub struct Sizing<'a> {
@@ -33,10 +37,57 @@ pub struct Sizing<'a> {
 }
 
 impl Sizing<'_> {
+    /// Returns the rows that self-play would make at its usual budget for each row that training can take in.
+    /// Returns `None` if a GPU takes part: its jobs cannot shrink as the budget grows, and its short trainings say
+    /// little about its speed.
+    pub fn trainer_load(&self) -> Option<f64> {
+        let (settings, cpu) = (self.settings, DeviceNeed::Any);
+        if self.fleet.device(JobKind::Train, settings.train_device) != cpu
+            || self.slots(DeviceNeed::Cuda) > 0
+        {
+            return None;
+        }
+        // One slot trains.
+        let players = (self.share * f64::from(self.slots(cpu)) - 1.0).max(0.0);
+        let rows_per_ms = players * self.per_game(self.ledger.rows) / self.usual_game_cost(cpu)?;
+        let steps_per_row = settings.reuse_percent as f64 / 100.0 / f64::from(settings.batch);
+        Some(rows_per_ms * steps_per_row * self.usage.unit_cost(JobKind::Train, cpu)?)
+    }
+
+    /// Returns the simulations of the next self-play job. Time that would make rows that nobody reads goes into
+    /// deeper searches.
+    pub fn budget(&self) -> u32 {
+        self.settings.selfplay_simulations * self.budget_factor()
+    }
+
+    fn budget_factor(&self) -> u32 {
+        // With a fixed number of games, jobs would take ever more time and memory.
+        let is_free = self.settings.raises_budget && self.settings.games_per_job.is_none();
+        let load = self.trainer_load().filter(|_| is_free);
+        load.map_or(1, |load| {
+            (load.ceil() as u32)
+                .clamp(1, BUDGET_FACTOR_MAX)
+                .next_power_of_two()
+        })
+    }
+
+    /// Returns the milliseconds of a self-play game at the budget of the settings.
+    fn usual_game_cost(&self, device: DeviceNeed) -> Option<f64> {
+        Some(
+            self.usage.unit_cost(JobKind::Selfplay, device)?
+                * f64::from(self.settings.selfplay_simulations),
+        )
+    }
+
+    fn game_cost(&self, device: DeviceNeed) -> Option<f64> {
+        Some(self.usual_game_cost(device)? * f64::from(self.budget_factor()))
+    }
+
     /// Returns the time for which a job should run. It is shorter if the configuration gets only part of a CPU slot.
     /// A GPU needs many games at once, so its jobs are always long.
     pub fn job_time(&self, device: DeviceNeed) -> Millis {
         let part = match device {
+            DeviceNeed::Any if self.budget_factor() > 1 => BUSY_TRAINER_PART,
             DeviceNeed::Any => (self.share * f64::from(self.slots(device).max(1))).min(1.0),
             DeviceNeed::Cuda => 1.0,
         };
@@ -62,10 +113,10 @@ impl Sizing<'_> {
     pub fn selfplay_games(&self, device: DeviceNeed) -> u32 {
         let settings = self.settings;
         let first = match device {
-            DeviceNeed::Any => settings.first_games,
+            DeviceNeed::Any => settings.first_games.div_ceil(self.budget_factor()),
             DeviceNeed::Cuda => settings.first_games_gpu,
         };
-        let measured = self.usage.unit_cost(JobKind::Selfplay, device).map(|cost| {
+        let measured = self.game_cost(device).map(|cost| {
             let by_time = self.job_time(device).0 as f64 / cost;
             let by_rows = self.job_rows_max(device) / self.per_game(self.ledger.rows);
             let by_size = SEGMENT_BYTES_MAX / self.per_game(self.ledger.bytes);
@@ -101,20 +152,19 @@ impl Sizing<'_> {
         // A GPU plays the games of a match at once, so fewer would end no sooner.
         let is_sized = (self.settings.games_per_job.is_none() && device == DeviceNeed::Any)
             || self.settings.job_time.is_some();
-        self.match_game_cost(device)
-            .filter(|_| is_sized)
-            .map_or(most, |cost| {
-                let games = (self.job_time(device).0 as f64 / cost) as u32;
-                games.clamp(1, most).next_multiple_of(2)
-            })
+        let games = match (is_sized, self.match_game_cost(device), device) {
+            (true, Some(cost), _) => (self.job_time(device).0 as f64 / cost) as u32,
+            // On a large board, a whole match would take minutes.
+            (true, None, DeviceNeed::Any) => 2 * self.settings.first_games,
+            _ => most,
+        };
+        games.clamp(1, most).next_multiple_of(2)
     }
 
     /// Returns the new rows between two verdicts.
     pub fn verdict_rows(&self) -> u64 {
         let device = self.match_device();
-        let costs = self
-            .match_game_cost(device)
-            .zip(self.usage.unit_cost(JobKind::Selfplay, device));
+        let costs = self.match_game_cost(device).zip(self.game_cost(device));
         let ratio = costs.map_or(MATCH_GAME_COST, |(judging, playing)| judging / playing);
         let games = PLAY_PER_VERDICT * f64::from(EVIDENCE_GAMES_MAX) * ratio;
         let rows = (games * self.per_game(self.ledger.rows)) as u64;
@@ -130,7 +180,7 @@ impl Sizing<'_> {
     }
 
     fn match_game_cost(&self, device: DeviceNeed) -> Option<f64> {
-        let estimate = || Some(MATCH_GAME_COST * self.usage.unit_cost(JobKind::Selfplay, device)?);
+        let estimate = || Some(MATCH_GAME_COST * self.usual_game_cost(device)?);
         self.usage
             .unit_cost(JobKind::Evaluate, device)
             .or_else(estimate)

@@ -1,4 +1,4 @@
-//! Enters the two-player champion of a board as a candidate for three and four players.
+//! Enters a two-player champion as a candidate for more players, and that of a small board for the large one.
 //!
 //! The usual promotion match then measures whether it is better than what the configuration has.
 
@@ -9,7 +9,7 @@ use anyhow::Context;
 use riftmesh_base::build::name_and_version;
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 use riftmesh_learning::net::checkpoint::Checkpoint;
-use riftmesh_learning::net::transfer::transfer;
+use riftmesh_learning::net::transfer::{teacher, transfer};
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::job::{JobKind, ModelRecord};
 use riftmesh_statemachine::{Body, State};
@@ -30,12 +30,8 @@ pub struct DueTransfer {
     rows: u64,
 }
 
-/// Returns the two-player configuration of the same board, unless that is `name` itself.
 fn source_name(name: &ConfigurationName) -> Option<ConfigurationName> {
-    let own = Configuration::try_from(name)
-        .ok()
-        .filter(|own| own.players() > 2)?;
-    Some(Configuration::new(own.board(), 2)?.into())
+    teacher(name.try_into().ok()?).map(Into::into)
 }
 
 fn source_of<'a>(round: &'a RoundInput, input: &LoopInput) -> Option<&'a LoopInput> {
@@ -209,6 +205,11 @@ mod tests {
         assert_eq!(after("190-210"), (Some(0xb1), None));
         assert_eq!(after("200-200"), (Some(0xb1), None));
         assert_eq!(after("70-24"), (Some(0xc1), None));
+    }
+
+    #[test]
+    fn a_transferred_candidate_is_a_better_start_than_random_weights() {
+        assert_eq!(parent_and_candidate(&[TRANSFER]), (Some(0xc1), Some(0xc1)));
     }
 
     #[test]

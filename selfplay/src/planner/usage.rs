@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use riftmesh_api::payload::Payload;
 use riftmesh_base::{ConfigurationName, Millis, NodeId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, Output, StoredJob};
@@ -24,7 +25,7 @@ const SPEED_KEYS: [&str; 4] = ["shape", "budget", "batch", "engines"];
 struct Sample {
     node: NodeId,
     millis: f64,
-    /// Games or training steps.
+    /// Training steps, games of a match, or games of self-play times their budget.
     units: f64,
 }
 
@@ -61,7 +62,8 @@ impl LoopUsage {
         usage
     }
 
-    /// Returns the milliseconds per game or training step, if they are known.
+    /// Returns the milliseconds per training step or match game, if they are known. For self-play they are per game and
+    /// simulation of the budget.
     pub fn unit_cost(&self, kind: JobKind, device: DeviceNeed) -> Option<f64> {
         self.recent(kind, device).map(unit_cost)
     }
@@ -90,14 +92,19 @@ fn sample(state: &State, job: &StoredJob) -> Option<Sample> {
 
 /// Returns the work of a finished job, unless its players cost much less or more than those of the next jobs.
 fn comparable_units(state: &State, job: &StoredJob) -> Option<u64> {
-    match job.outputs.first()? {
-        Output::Segment(segment) => {
+    match (
+        job.outputs.first()?,
+        Payload::from_json(&job.spec.payload).ok()?,
+    ) {
+        (Output::Segment(segment), Payload::Selfplay { simulations, .. }) => {
             let has_champion = state.champion(job.spec.configuration()?).is_some();
-            (segment.model.is_some() == has_champion).then_some(segment.games.into())
+            (segment.model.is_some() == has_champion)
+                .then_some(u64::from(segment.games) * u64::from(simulations))
         }
-        Output::Match(played) => (played.opponent.simulations() > 0)
+        (Output::Match(played), _) => (played.opponent.simulations() > 0)
             .then(|| u64::from(played.wins) + u64::from(played.losses)),
-        Output::Model(_) => Some(job.progress.1),
+        (Output::Model(_), Payload::Train(order)) => Some(order.steps),
+        _ => None,
     }
 }
 

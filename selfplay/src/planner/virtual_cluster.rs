@@ -240,7 +240,10 @@ impl VirtualCluster {
         };
         let hash = BlobHash::of(&grant.job.0.to_le_bytes());
         match Payload::from_json(&grant.spec.payload).unwrap() {
-            Payload::Selfplay { games, .. } => {
+            Payload::Selfplay {
+                games, simulations, ..
+            } => {
+                let game = game * f64::from(simulations) / 32.0;
                 let segment = SegmentRecord {
                     hash,
                     bytes: 5_000 * u64::from(games),

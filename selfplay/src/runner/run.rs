@@ -293,9 +293,9 @@ fn run_on(
                     simulations: *simulations,
                 },
                 full_share: f64::from(*full_percent) / 100.0,
-                value_weight: player.as_ref().map_or(1.0, |network| {
-                    value_weight(configuration, &network.manifest)
-                }),
+                value_weight: player
+                    .as_ref()
+                    .map_or(1.0, |network| value_weight(&network.manifest)),
                 temperature: temperature
                     .unwrap_or_else(|| opening_temperature(configuration.board())),
                 progress: f64::from((*progress_percent).min(100)) / 100.0,

@@ -1,0 +1,54 @@
+//! Tests in the virtual cluster that self-play makes no more rows than training can take in.
+
+use riftmesh_api::payload::Payload;
+use riftmesh_base::Millis;
+use riftmesh_statemachine::job::JobKind;
+
+use crate::planner::virtual_cluster::VirtualCluster;
+
+fn budget(cluster: &VirtualCluster) -> u32 {
+    let round = cluster.input();
+    round.loops[0].sizing(&round.fleet).budget()
+}
+
+/// Returns how often each row that is played in the next `seconds` is drawn for training, on average.
+fn draws_per_row(cluster: &mut VirtualCluster, seconds: u64) -> f64 {
+    let rows = |cluster: &VirtualCluster| cluster.input().loops[0].copy.ledger.rows;
+    let (before, runs) = (rows(cluster), cluster.runs.len());
+    cluster.run(seconds);
+    let drawn = cluster.runs[runs..].iter().map(|run| {
+        match Payload::from_json(&run.grant.spec.payload).unwrap() {
+            Payload::Train(order) => order.steps * u64::from(order.batch),
+            _ => 0,
+        }
+    });
+    drawn.sum::<u64>() as f64 / (rows(cluster) - before) as f64
+}
+
+#[test]
+fn a_hundred_players_search_deeper_until_they_leave_or_a_budget_is_set() {
+    let mut cluster = VirtualCluster::new("hex8_2p").cpu(2, 1.0);
+    cluster.run(120);
+    assert_eq!(budget(&cluster), 32);
+
+    let mut cluster = cluster.cpu(49, 1.0).cpu(49, 1.0);
+    cluster.run(60);
+    let draws = draws_per_row(&mut cluster, 180);
+    let jobs = cluster.of_kind(JobKind::Selfplay);
+    let longest = jobs.iter().map(|run| run.length).max().unwrap();
+    println!(
+        "budget {}, {draws:.2} draws per row, longest job {longest}",
+        budget(&cluster)
+    );
+    // Random draws then miss less than a tenth of the rows.
+    assert!(draws > 10f64.ln());
+    assert!(longest < Millis::from_secs(30));
+
+    cluster.lose(riftmesh_base::NodeId(3));
+    assert_eq!(budget(&cluster), 512);
+    cluster.set("budget", "100");
+    cluster.run(90);
+    let round = cluster.input();
+    assert!(round.loops[0].sizing(&round.fleet).trainer_load() > Some(2.0));
+    assert_eq!(budget(&cluster), 100);
+}
