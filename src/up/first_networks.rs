@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use riftmesh_api::answers::{ModelAnswer, ModelEnteredAnswer};
@@ -45,7 +46,12 @@ impl FirstNetworks {
     }
 
     /// Imports the networks as candidates, as soon as the `voters` have a leader.
-    pub fn import(&self, voters: &[SocketAddr], start: &StartOptions) -> Result<(), AskError> {
+    pub fn import(
+        &self,
+        voters: &[SocketAddr],
+        start: &StartOptions,
+        interrupts: &Receiver<()>,
+    ) -> anyhow::Result<()> {
         let asker = Asker::new(&voters.iter().map(ToString::to_string).collect::<Vec<_>>());
         for network in &self.0 {
             let begin = Instant::now();
@@ -53,9 +59,12 @@ impl FirstNetworks {
                 update_start(&asker, start).and_then(|()| import_one(&asker, network))
             {
                 if matches!(error, AskError::Refused(_)) || begin.elapsed() > LEADER_WITHIN {
-                    return Err(error);
+                    return Err(error.into());
                 }
-                std::thread::park_timeout(RETRY_PAUSE);
+                anyhow::ensure!(
+                    interrupts.recv_timeout(RETRY_PAUSE).is_err(),
+                    "interrupted while waiting for a leader"
+                );
             }
         }
         Ok(())

@@ -101,7 +101,7 @@ pub fn run(options: &UpOptions, until: Until) -> anyhow::Result<bool> {
     let interrupts = interrupts_or_stdout_closed()?;
     let (notices, noticed) = sync_channel(NOTICES_MAX);
     logs::start_rotation(prepared.nodes.iter().map(NodeLayout::log).collect())?;
-    let nodes = start(&prepared, &notices)?;
+    let nodes = start(&prepared, &notices, &interrupts)?;
     welcome(&prepared);
     let is_complete = watch(&prepared, until, &interrupts, &noticed);
     eprint_line("stopping the nodes");
@@ -131,6 +131,7 @@ fn stop_all(nodes: Vec<Supervised>) -> bool {
 fn start(
     prepared: &Prepared,
     notices: &SyncSender<Notice>,
+    interrupts: &Receiver<()>,
 ) -> anyhow::Result<(Vec<Supervised>, Vec<Supervised>)> {
     let exe = std::env::current_exe().context("cannot find this program's own file")?;
     let (mut voters, mut workers) = (Vec::new(), Vec::new());
@@ -162,7 +163,7 @@ fn start(
             let start = prepared.layout.start();
             prepared
                 .first_networks
-                .import(&seeds, &start)
+                .import(&seeds, &start, interrupts)
                 .context("--from")?;
         }
     }
