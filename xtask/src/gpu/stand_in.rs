@@ -251,7 +251,10 @@ pub fn faults(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> 
                 .then_some(jobs)
         })?;
         ensure!(
-            !jobs.is_empty() && jobs.iter().all(|job| job["failures"] == 0),
+            !jobs.is_empty()
+                && jobs
+                    .iter()
+                    .all(|job| job["failures"] == 0 && job["losses"] == 0),
             "a job lost an attempt"
         );
     }

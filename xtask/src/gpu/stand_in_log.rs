@@ -40,7 +40,7 @@ impl fmt::Display for StreamWork {
 /// The calls of one or more processes.
 #[derive(Debug, Default)]
 pub struct DriverCalls {
-    /// The names of the kernels that NVIDIA's compiler has compiled.
+    /// The hash of the source and the name of each kernel that NVIDIA's compiler has compiled.
     pub compiled: Vec<String>,
     /// The number of kernels that it refused.
     pub failed: u64,
@@ -61,11 +61,12 @@ impl DriverCalls {
         for line in log.lines() {
             let words: Vec<&str> = line.split(' ').collect();
             match words[..] {
-                ["compile", "0"] => calls.compiled.push(String::new()),
-                ["compile", _] => calls.failed += 1,
+                ["compile", "0", hash] => calls.compiled.push(format!("{hash} ")),
+                ["compile", ..] => calls.failed += 1,
                 // A kernel is loaded right after it has been compiled.
                 ["load", name] => {
-                    if let Some(last) = calls.compiled.last_mut().filter(|last| last.is_empty()) {
+                    if let Some(last) = calls.compiled.last_mut().filter(|last| last.ends_with(' '))
+                    {
                         last.push_str(name);
                     }
                 }
@@ -114,11 +115,11 @@ mod tests {
     #[test]
     fn interleaved_streams_are_distinguished() {
         let calls = DriverCalls::parse(
-            "load cached\ncompile 0\nload new\nload cached\ncompile 6\nallocate 9\nfree 9\nallocate 4\n\
+            "load cached\ncompile 0 ab\nload new\nload cached\ncompile 6 cd\nallocate 9\nfree 9\nallocate 4\n\
              upload 1 100\nupload 2 7\nwait 1\nlaunch 1 1 matmul\nlaunch 2 0 direct_conv2d\n\
              upload 1 20\nread 1 16\nread 2 8\nwait 2\nwait 1\nlaunch 1 0 relu\n",
         );
-        assert_eq!(calls.compiled, ["new"]);
+        assert_eq!(calls.compiled, ["ab new"]);
         assert_eq!((calls.failed, calls.results.len()), (1, 2));
         assert_eq!((calls.allocated, calls.allocated_max), (4, 9));
         let first =
