@@ -16,8 +16,8 @@ if [[ "${devices[0]}" == cuda* ]]; then
     compiler="$(first 'libnvrtc.so*')"
     header="$(first cuda_runtime.h)"
     if [[ -z "$compiler" || -z "$header" ]]; then
-        echo "error: this machine has no libnvrtc or no cuda_runtime.h: install the CUDA toolkit, or \`pip install" \
-            "nvidia-cuda-nvrtc nvidia-cuda-runtime nvidia-cuda-crt nvidia-cuda-cccl\`" >&2
+        echo "error: this machine has no libnvrtc or no cuda_runtime.h: install the CUDA 13.0 toolkit, or run" \
+            "\`pip install nvidia-cuda-{nvrtc,runtime,crt,cccl}'==13.0.*'\`" >&2
         exit 2
     fi
     export LD_LIBRARY_PATH="$(dirname "$compiler")${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}"
