@@ -149,7 +149,7 @@ impl Server {
 
     fn outputs(&mut self, batch: usize) -> Outcome<Value> {
         let results = self.net.infer(&self.batch.inputs(batch)?);
-        let logits: Vec<_> = results.iter().map(|result| &result.logits).collect();
+        let logits: Vec<_> = results.iter().map(|result| result.logits).collect();
         let values: Vec<_> = results.iter().map(|result| result.values).collect();
         Ok(json!({ "logits": logits, "values": values }))
     }

@@ -11,11 +11,12 @@ use riftmesh_base::Seed;
 use riftmesh_learning::burn::{BurnNet, BurnTrainer, Device};
 use riftmesh_learning::encode::{PLANES, PackedSquare, squares_of};
 use riftmesh_learning::gpu::{DeviceFault, GpuNet};
+use riftmesh_learning::net::batch::NetEvaluations;
 use riftmesh_learning::net::codec::Codec;
 use riftmesh_learning::net::device::Precision;
 use riftmesh_learning::net::evaluator::dims_of;
 use riftmesh_learning::net::frame::Frame;
-use riftmesh_learning::net::infer::{Inference, NetEvaluation, PositionInput};
+use riftmesh_learning::net::infer::{Inference, PositionInput};
 use riftmesh_learning::train::loss::LossWeights;
 use riftmesh_learning::train::optimizer::OptimizerSettings;
 use riftmesh_learning::train::rows::{ABSENT, TrainingRow};
@@ -55,9 +56,9 @@ fn training_rates(
         let weights = Weights::fresh(dims_of(shape, configuration), Seed(1));
         let rows = vec![training_row(&weights, configuration); BATCH];
         let fresh = || TrainerState::fresh(&weights);
-        let burn = BurnTrainer::new(fresh(), frame, &Device::flex(), Precision::F32)?;
+        let burn = BurnTrainer::new(fresh(), frame, BATCH, &Device::flex(), Precision::F32)?;
         let mut engines = [
-            ("cpu", trainer(Backend::Cpu, fresh(), frame)?),
+            ("cpu", trainer(Backend::Cpu, fresh(), frame, BATCH)?),
             ("burn", Box::new(burn)),
         ];
         for _ in 0..ROUNDS {
@@ -138,8 +139,7 @@ fn training_row(weights: &Weights, configuration: Configuration) -> TrainingRow 
     }
 }
 
-type Evaluate<'a> =
-    &'a mut dyn FnMut(&[PositionInput<'_>]) -> Result<Vec<NetEvaluation>, DeviceFault>;
+type Evaluate<'a> = &'a mut dyn FnMut(&[PositionInput<'_>]) -> Result<NetEvaluations, DeviceFault>;
 
 fn inference_rates(name: &str, configuration: Configuration) -> Result<(), Box<dyn Error>> {
     let frame = Frame::of(configuration.board());

@@ -16,7 +16,8 @@ use riftmesh_base::{JobId, Seed};
 use riftmesh_learning::NetEvaluator;
 use riftmesh_learning::games::replay::outline;
 use riftmesh_learning::games::selfplay::{SelfPlayJob, SelfPlaySettings, play};
-use riftmesh_learning::net::infer::{Inference, NetEvaluation, PositionInput};
+use riftmesh_learning::net::batch::NetEvaluations;
+use riftmesh_learning::net::infer::{Inference, PositionInput};
 use riftmesh_learning::train::window::WindowGame;
 use riftmesh_learning::train::{RowStream, RowStreamSettings};
 use riftmesh_rules::{Configuration, RuleOptions};
@@ -98,7 +99,7 @@ fn window(configuration: Configuration, games: u64) -> Fallible<Arc<[WindowGame]
         },
     };
     let noise = Noise(Xoshiro256PlusPlus::seed_from_u64(1));
-    let mut evaluator = NetEvaluator::with_inference(Box::new(noise), configuration);
+    let mut evaluator = NetEvaluator::with_inference(Box::new(noise));
     let mut records = Vec::new();
     let mut finished = |record| {
         records.push(record);
@@ -122,14 +123,14 @@ fn window(configuration: Configuration, games: u64) -> Fallible<Arc<[WindowGame]
 struct Noise(Xoshiro256PlusPlus);
 
 impl Inference for Noise {
-    fn infer(&mut self, batch: &[PositionInput<'_>]) -> Vec<NetEvaluation> {
+    fn infer(&mut self, batch: &[PositionInput<'_>]) -> NetEvaluations {
         let evaluate = |position: &PositionInput<'_>| {
             let value = self.0.random_range(0.375..0.625);
             let logit = |_| self.0.random_range(-1.0..1.0);
-            NetEvaluation {
-                logits: position.actions.iter().map(logit).collect(),
-                values: [value, 1.0 - value, 0.0, 0.0],
-            }
+            (
+                position.actions.iter().map(logit).collect(),
+                [value, 1.0 - value, 0.0, 0.0],
+            )
         };
         batch.iter().map(evaluate).collect()
     }

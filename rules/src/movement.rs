@@ -258,10 +258,8 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
 #[inline]
 fn push_placements(to: Cell, most: u16, actions: &mut Vec<Action>) {
     let all = [1, 2, 3].map(|count| Action::Place { to, count });
-    if most == 3 {
-        // A fixed-length copy compiles to a few stores; a variable-length copy calls `memcpy`.
-        actions.extend_from_slice(&all);
-    } else {
-        actions.extend_from_slice(&all[..usize::from(most)]);
-    }
+    // A fixed-length copy compiles to a few stores; a variable-length copy calls `memcpy`.
+    let end = actions.len() + usize::from(most);
+    actions.extend_from_slice(&all);
+    actions.truncate(end);
 }

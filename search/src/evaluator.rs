@@ -22,7 +22,7 @@ impl<G: Game> Clone for Leaf<'_, G> {
 impl<G: Game> Copy for Leaf<'_, G> {}
 
 /// The priors and values of a position.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Evaluation {
     /// One finite logit per legal move, in the order of [`Leaf::actions`].
     pub logits: Vec<f64>,

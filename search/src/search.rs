@@ -1,5 +1,7 @@
 //! The search as a state machine.
 
+use std::cell::Cell;
+
 use rand::Rng;
 
 use crate::evaluator::{Evaluation, Leaf};
@@ -12,6 +14,11 @@ use crate::shortlist::Shortlist;
 use crate::transform::{TreeNodeView, ValueTransform, argmax, highest, puct_scores, softmax};
 use crate::tree::{EdgeStatistics, NodeIndex, ROOT, Tree};
 use crate::values::SeatValues;
+
+thread_local! {
+    /// All searches of a thread share this memory, so it stays in the processor's cache.
+    static SHORTLIST: Cell<Shortlist> = Cell::default();
+}
 
 /// The result of [`Search::step`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -164,11 +171,11 @@ impl<G: Game> Search<G> {
         let mut room = EdgeStatistics::default();
         let expansion = match self.algorithm {
             Algorithm::Gumbel(settings) => {
-                let mut list = Shortlist::new();
+                let mut list = SHORTLIST.take();
                 for edge in self.gumbel_root_edges(&settings, &mut list) {
                     self.simulate(edge, |tree, at| {
                         tree.shortlist(at, &mut list);
-                        list.interior_choice(&settings.transform, tree.logits(at))
+                        list.interior_choice(&settings.transform)
                             .unwrap_or_else(|| {
                                 argmax(
                                     &settings.transform.interior_scores(tree.view(at, &mut room)),
@@ -176,6 +183,7 @@ impl<G: Game> Search<G> {
                             })
                     });
                 }
+                SHORTLIST.set(list);
                 return true;
             }
             Algorithm::Puct(settings) => {
@@ -220,18 +228,26 @@ impl<G: Game> Search<G> {
     /// Panics if the number of evaluations or logits is wrong or a value is not finite, because a broken evaluator
     /// would corrupt the search.
     pub fn resume(&mut self, evaluations: impl IntoIterator<Item = Evaluation>) {
-        let mut pending = std::mem::take(&mut self.pending);
         let mut evaluations = evaluations.into_iter();
+        self.resume_with(&mut Evaluation::default(), |room| {
+            match evaluations.next() {
+                Some(evaluation) => *room = evaluation,
+                None => panic!("fewer evaluations than leaves"),
+            }
+        });
+        assert!(evaluations.next().is_none(), "more evaluations than leaves");
+    }
+
+    /// Like [`resume`](Self::resume), but `next` writes each evaluation to `room`, which saves allocations.
+    pub fn resume_with(&mut self, room: &mut Evaluation, mut next: impl FnMut(&mut Evaluation)) {
+        let mut pending = std::mem::take(&mut self.pending);
         for index in pending.drain(..) {
-            let Some(evaluation) = evaluations.next() else {
-                panic!("fewer evaluations than leaves")
-            };
-            self.check_evaluation(index, &evaluation);
-            self.tree.set_evaluation(index, &evaluation);
+            next(room);
+            self.check_evaluation(index, room);
+            self.tree.set_evaluation(index, room);
             self.back_up(index);
         }
         self.pending = pending;
-        assert!(evaluations.next().is_none(), "more evaluations than leaves");
     }
 
     /// The result so far; final after [`Step::Done`].

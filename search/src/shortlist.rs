@@ -15,7 +15,7 @@ const MAGNITUDE_MAX: f64 = 1e5;
 const ROUGH_EXP_ERRORS: [f64; 2] = [0.999, 1.063];
 
 /// The visited moves of a node in their order, and then its likeliest unvisited move, if there is one.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Shortlist {
     /// The index of each visited move among all moves.
     edges: Vec<usize>,
@@ -24,22 +24,11 @@ pub(crate) struct Shortlist {
     q: Vec<f64>,
     raw: f64,
     scores: Vec<f64>,
+    /// The logits of all moves, with minus infinity for the visited ones.
+    unvisited: Vec<f64>,
 }
 
 impl Shortlist {
-    /// Creates an empty list with room for the moves that a search usually considers.
-    pub fn new() -> Self {
-        const MOVES: usize = 24;
-        Self {
-            edges: Vec::with_capacity(MOVES),
-            logits: Vec::with_capacity(MOVES),
-            visits: Vec::with_capacity(MOVES),
-            q: Vec::with_capacity(MOVES),
-            raw: 0.0,
-            scores: Vec::with_capacity(MOVES),
-        }
-    }
-
     /// Lists the moves of a node with these `logits` and this `raw` value. `visited` gives the index, the visits and
     /// the value of its visited moves, in their order.
     pub fn fill(
@@ -53,13 +42,14 @@ impl Shortlist {
         self.visits.clear();
         self.q.clear();
         self.raw = raw;
+        logits.clone_into(&mut self.unvisited);
         for (edge, visits, q) in visited {
             self.edges.push(edge);
+            self.unvisited[edge] = f64::NEG_INFINITY;
             self.push(logits[edge], visits, q);
         }
         if self.edges.len() < logits.len() {
-            let maxima = self.unvisited(logits).map(|(_, run)| maximum(run));
-            self.push(maxima.fold(f64::NEG_INFINITY, f64::max), 0, 0.0);
+            self.push(maximum(&self.unvisited), 0, 0.0);
         }
     }
 
@@ -67,19 +57,6 @@ impl Shortlist {
         self.logits.push(logit);
         self.visits.push(visits);
         self.q.push(q);
-    }
-
-    /// Returns the runs of unvisited moves: the index of the first, and the logits.
-    fn unvisited<'a>(&'a self, logits: &'a [f64]) -> impl Iterator<Item = (usize, &'a [f64])> {
-        let mut next = 0;
-        self.edges
-            .iter()
-            .copied()
-            .chain([logits.len()])
-            .map(move |end| {
-                let start = std::mem::replace(&mut next, end + 1);
-                (start, &logits[start..end])
-            })
     }
 
     /// The indices of the visited moves among all moves.
@@ -97,27 +74,28 @@ impl Shortlist {
         }
     }
 
-    /// Returns the move with the greatest of the [`ValueTransform::interior_scores`] of the node with these `logits`,
-    /// or `None` if it is too close to call.
-    pub fn interior_choice(&mut self, transform: &ValueTransform, logits: &[f64]) -> Option<usize> {
+    /// Returns the move with the greatest of the [`ValueTransform::interior_scores`] of the node, or `None` if it is
+    /// too close to call.
+    pub fn interior_choice(&mut self, transform: &ValueTransform) -> Option<usize> {
         let mut scores = std::mem::take(&mut self.scores);
         transform.write_improved_logits(self.view(), &mut scores);
         let last = scores[scores.len() - 1];
-        let best = self.best_listed(&mut scores, logits);
+        let best = self.best_listed(&mut scores);
         self.scores = scores;
         if let Some(&edge) = self.edges.get(best?) {
             return Some(edge);
         }
         // The first move wins a tie, and rounding can tie moves that are almost equally likely.
         let lead = self.logits[self.edges.len()];
-        let first = self.unvisited(logits).find_map(|(start, run)| {
-            Some(start + run.iter().position(|logit| *logit >= lead - CLEAR_LEAD)?)
-        })?;
-        (logits[first] == lead && last.abs() < MAGNITUDE_MAX).then_some(first)
+        let first = self
+            .unvisited
+            .iter()
+            .position(|logit| *logit >= lead - CLEAR_LEAD)?;
+        (self.unvisited[first] == lead && last.abs() < MAGNITUDE_MAX).then_some(first)
     }
 
     /// Returns the place in this list of the best move, given the list's improved logits in `weights`.
-    fn best_listed(&self, weights: &mut [f64], logits: &[f64]) -> Option<usize> {
+    fn best_listed(&self, weights: &mut [f64]) -> Option<usize> {
         let (visited, top) = (self.edges.len(), maximum(weights));
         // Visits only lower a score, so the likeliest move wins if it has none.
         if weights.get(visited) == Some(&top) {
@@ -131,11 +109,7 @@ impl Shortlist {
             .for_each(|weight| *weight = (*weight - top).exp());
         let known: f64 = weights[..visited].iter().sum();
         let rest = weights.get(visited).map_or(0.0, |weight| {
-            let runs = self.unvisited(logits);
-            weight
-                * runs
-                    .map(|(_, run)| rough_sum(run, self.logits[visited]))
-                    .sum::<f64>()
+            weight * rough_sum(&self.unvisited, self.logits[visited])
         });
         // Scores are linear in the inverse of the sum, so a move that wins at both bounds also wins between them.
         let [one, other] =
@@ -215,11 +189,11 @@ mod tests {
             let q: Vec<f64> = moves.iter().map(|edge| edge.2).collect();
             let all = TreeNodeView { logits: &logits, visits: &visits, q: &q, raw };
             let transform = ValueTransform { scale, rescale, mix, ..ValueTransform::default() };
-            let mut list = Shortlist::new();
+            let mut list = Shortlist::default();
             let visited = (0..moves.len()).filter(|i| visits[*i] > 0);
             list.fill(&logits, raw, visited.map(|i| (i, visits[i], q[i])));
 
-            if let Some(choice) = list.interior_choice(&transform, &logits) {
+            if let Some(choice) = list.interior_choice(&transform) {
                 prop_assert_eq!(choice, argmax(&transform.interior_scores(all)));
             }
             let noise = vec![0.0; moves.len()];
@@ -235,9 +209,9 @@ mod tests {
     fn ordinary_choices_are_made() {
         let logits = [0.3, 1.0, -0.5, 0.7, 0.7];
         let choice = |visits, q| {
-            let mut list = Shortlist::new();
+            let mut list = Shortlist::default();
             list.fill(&logits, 0.5, [(1, visits, q)].into_iter());
-            list.interior_choice(&ValueTransform::default(), &logits)
+            list.interior_choice(&ValueTransform::default())
         };
         assert_eq!(
             [choice(1, 0.9), choice(1, 0.1), choice(9, 0.5)],

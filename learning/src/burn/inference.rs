@@ -11,6 +11,7 @@ use super::network::{Net, NetFrame};
 use super::parameters::DeviceLayout;
 use super::transfer::{confirm, fault, floats, guarded, integers, read};
 use crate::gpu::{ComputedBatch, DeviceFault, GpuNet};
+use crate::net::batch::NetEvaluations;
 use crate::net::device::Precision;
 use crate::net::frame::Frame;
 use crate::net::infer::{NetEvaluation, PositionInput, softmax_present};
@@ -100,18 +101,18 @@ impl GpuNet for BurnNet {
             Ok((read(outputs)?, block_on(time.resolve())))
         })?;
         let call = begin..Instant::now();
-        let mut rest = &outputs[..];
-        let evaluation = |position: &PositionInput<'_>| {
+        let (mut rest, mut evaluations) = (&outputs[..], NetEvaluations::with_room_for(batch));
+        for position in batch {
             let own;
             (own, rest) = rest.split_at(SEATS + position.actions.len());
-            NetEvaluation {
-                logits: own[SEATS..].to_vec(),
+            evaluations.push(NetEvaluation {
+                logits: &own[SEATS..],
                 values: softmax_present(own, position.players),
-            }
-        };
+            });
+        }
         Ok(ComputedBatch {
             busy: busy_period(call, ticks),
-            evaluations: batch.iter().map(evaluation).collect(),
+            evaluations,
         })
     }
 }

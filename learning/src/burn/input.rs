@@ -5,6 +5,7 @@ use burn::tensor::{Device, FloatDType, Int, Tensor};
 use super::parameters::padded;
 use super::transfer::{floats, integers};
 use crate::encode::{GLOBALS, PLANE_FIELDS, PLANES, PackedSquare, PlaneField, WORDS};
+use crate::gpu::staging::StagedInput;
 
 /// The number of input planes on a device.
 const PADDED_PLANES: usize = padded(PLANES);
@@ -84,19 +85,9 @@ impl Unpacker {
         positions: impl Iterator<Item = (&'a [PackedSquare], &'a [f32])>,
         size: usize,
     ) -> PackedInput {
-        let words_len = size * self.side * self.side * WORDS;
-        let mut words = Vec::with_capacity(words_len);
-        let mut globals = Vec::with_capacity(size * GLOBALS);
-        for (squares, numbers) in positions {
-            words.extend(
-                squares
-                    .iter()
-                    .flat_map(|square| square.0.map(u32::cast_signed)),
-            );
-            globals.extend_from_slice(numbers);
-        }
-        words.resize(words_len, 0);
-        globals.resize(size * GLOBALS, 0.0);
+        let StagedInput { words, globals } =
+            StagedInput::new(positions, self.side * self.side, size);
+        let words_len = words.len();
         PackedInput {
             words: integers(words, [words_len], &self.device),
             globals: floats(globals, [size, GLOBALS], &self.device),

@@ -96,8 +96,9 @@ impl GpuRuntime for BurnGpus {
         gpu: Gpu,
         state: TrainerState,
         frame: &Frame,
+        batch: usize,
     ) -> Result<Box<dyn Trainer>, DeviceFault> {
-        let trainer = BurnTrainer::new(state, frame, &self.open(gpu)?, gpu.precision)?;
+        let trainer = BurnTrainer::new(state, frame, batch, &self.open(gpu)?, gpu.precision)?;
         Ok(Box::new(trainer))
     }
 }

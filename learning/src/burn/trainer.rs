@@ -33,7 +33,7 @@ pub struct BurnTrainer {
     average: Tensor<1>,
     best: Tensor<1>,
     steps: u64,
-    /// The largest batch so far. Smaller ones are padded to it, so that they need no kernels of their own.
+    /// The rows of a step. Smaller batches are padded to it, so that they need no kernels of their own.
     size: usize,
     /// The losses of each step that have not been read.
     losses: Vec<Tensor<1>>,
@@ -57,13 +57,14 @@ impl Drop for MemoryCleanup {
 }
 
 impl BurnTrainer {
-    /// Moves `state` to `device`.
+    /// Moves `state` to `device`, for batches of at most `batch` rows.
     ///
     /// # Errors
     /// The device cannot take it.
     pub fn new(
         state: TrainerState,
         frame: &Frame,
+        batch: usize,
         device: &Device,
         precision: Precision,
     ) -> Result<Self, DeviceFault> {
@@ -84,7 +85,7 @@ impl BurnTrainer {
                 average: arranged(&state.average.values),
                 best: arranged(&state.best),
                 steps: state.optimizer.steps,
-                size: 0,
+                size: batch,
                 losses: Vec::new(),
                 checkpoint_layout: state.average.layout,
                 layout,
@@ -95,8 +96,8 @@ impl BurnTrainer {
         })
     }
 
-    fn upload(&mut self, rows: &[TrainingRow], autodiff: bool) -> (NetInput, Targets) {
-        self.size = self.size.max(rows.len());
+    fn upload(&self, rows: &[TrainingRow], autodiff: bool) -> (NetInput, Targets) {
+        assert!(rows.len() <= self.size, "the rows fit the trainer's batch");
         let positions = rows.iter().map(|row| (&row.squares[..], &row.globals[..]));
         let input = (self.unpacker).expand(self.unpacker.upload(positions, self.size));
         let targets = Targets::upload(rows, self.size, &self.frame, &self.device, autodiff);

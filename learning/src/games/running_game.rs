@@ -4,7 +4,7 @@ use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_rules::{Action, Position, RuleOptions};
 use riftmesh_search::temperature::{relative_entropy, sample};
-use riftmesh_search::{Algorithm, Search, SearchOutcome, Step, TemperatureContext};
+use riftmesh_search::{Algorithm, Evaluation, Search, SearchOutcome, Step, TemperatureContext};
 
 use super::decision::{Choice, Decision};
 use super::record::{DecisionRecord, FLAG_ROW, FLAG_SAMPLED, GameRecord};
@@ -24,11 +24,10 @@ pub(crate) fn play_batch(
     answers: &mut BatchAnswers,
     evaluator: &mut dyn CountingEvaluator,
 ) -> u64 {
-    let mut decisions = 0;
+    let (mut decisions, mut room) = (0, Evaluation::default());
     for game in running {
         if let Some(search) = &mut game.search {
-            let count = search.leaves().len();
-            search.resume(answers.take(count));
+            search.resume_with(&mut room, &mut *answers);
         }
         decisions += game.advance(job);
         if let Some(search) = &game.search {

@@ -250,7 +250,7 @@ fn play_numbers(
     stop: &AtomicBool,
 ) {
     let mut running: Vec<RunningGame> = Vec::new();
-    let mut answers: BatchAnswers = Box::new(std::iter::empty());
+    let mut answers: BatchAnswers = Box::new(|_| {});
     while !stop.load(Ordering::Relaxed) {
         let free = job.settings.concurrent.max(1) - running.len();
         running.extend(

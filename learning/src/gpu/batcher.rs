@@ -10,12 +10,12 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
 
 use super::networks::{BatchSizes, BatchedNetwork, KeptNetworks};
-use super::positions::OwnedPositions;
 use super::queue::{BatchQueue, TakenBatch};
 use super::{ComputedBatch, DeviceFault, GpuNet};
+use crate::net::batch::{NetEvaluations, PositionBatch};
 use crate::net::device::{Gpu, panic_text};
 use crate::net::frame::Frame;
-use crate::net::infer::{Inference, NetEvaluation, PositionInput};
+use crate::net::infer::{Inference, PositionInput};
 use crate::net::load::{BusyPeriods, DeviceLoad};
 use crate::net::weights::Weights;
 
@@ -160,7 +160,7 @@ impl Batcher {
             state.load += DeviceLoad { busy, ..batch.load };
             let last_used = &batch.network.last_used;
             last_used.store(state.load.batches, Ordering::Relaxed);
-            state.queue.answer(&batch, computed.evaluations);
+            state.queue.answer(batch, computed.evaluations);
         }
         Ok(())
     }
@@ -226,12 +226,16 @@ pub(crate) struct BatcherHandle {
 }
 
 impl Inference for BatcherHandle {
+    fn infer(&mut self, batch: &[PositionInput<'_>]) -> NetEvaluations {
+        self.infer_shared(&Arc::new(PositionBatch::copy(batch)))
+    }
+
     /// If the device has failed, this unwinds with the [`DeviceFault`] and prints nothing; see [`catch_fault`].
-    fn infer(&mut self, batch: &[PositionInput<'_>]) -> Vec<NetEvaluation> {
-        if batch.is_empty() {
-            return Vec::new();
+    fn infer_shared(&mut self, batch: &Arc<PositionBatch>) -> NetEvaluations {
+        if batch.len() == 0 {
+            return NetEvaluations::default();
         }
-        let (network, positions) = (Arc::clone(&self.network), OwnedPositions::copy(batch));
+        let (network, positions) = (Arc::clone(&self.network), Arc::clone(batch));
         let (answer, answered) = sync_channel(1);
         let mut state = lock(&self.batcher.state);
         match state.fault {
@@ -246,5 +250,6 @@ impl Inference for BatcherHandle {
                 Some(fault) => resume_unwind(Box::new(fault)),
                 None => unreachable!("only a fault drops a request"),
             })
+            .join()
     }
 }

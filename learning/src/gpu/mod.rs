@@ -2,9 +2,9 @@
 
 pub(crate) mod batcher;
 pub(crate) mod networks;
-mod positions;
 mod queue;
 pub(crate) mod simulated;
+pub(crate) mod staging;
 #[cfg(test)]
 mod tests;
 
@@ -13,9 +13,10 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Instant;
 
+use crate::net::batch::NetEvaluations;
 use crate::net::device::Gpu;
 use crate::net::frame::Frame;
-use crate::net::infer::{NetEvaluation, PositionInput};
+use crate::net::infer::PositionInput;
 use crate::net::weights::Weights;
 use crate::train::trainer::{Trainer, TrainerState};
 
@@ -36,7 +37,7 @@ pub struct DeviceFault {
 #[derive(Debug, Clone)]
 pub struct ComputedBatch {
     /// One evaluation per position, in order.
-    pub evaluations: Vec<NetEvaluation>,
+    pub evaluations: NetEvaluations,
     /// The period from the batch's first kernel to its last, by the device's clock. The periods of two threads may
     /// overlap.
     pub busy: Range<Instant>,
@@ -91,5 +92,6 @@ pub(crate) trait GpuRuntime: Sync {
         gpu: Gpu,
         state: TrainerState,
         frame: &Frame,
+        batch: usize,
     ) -> Result<Box<dyn Trainer>, DeviceFault>;
 }

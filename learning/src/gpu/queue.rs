@@ -6,8 +6,8 @@ use std::sync::mpsc::SyncSender;
 use std::time::Instant;
 
 use super::networks::BatchedNetwork;
-use super::positions::OwnedPositions;
-use crate::net::infer::{NetEvaluation, PositionInput};
+use crate::net::batch::{NetEvaluations, PositionBatch};
+use crate::net::infer::PositionInput;
 use crate::net::load::DeviceLoad;
 
 /// A network that cannot fill a batch lets this many full batches of other networks go first.
@@ -25,15 +25,31 @@ pub(super) struct BatchQueue {
 struct PendingRequest {
     id: u64,
     network: Arc<BatchedNetwork>,
-    positions: Arc<OwnedPositions>,
+    positions: Arc<PositionBatch>,
     made: Instant,
     /// The number of positions that are in batches, or were.
     taken: usize,
     /// The number of full batches since the request was made or its network had a batch.
     passed_over: u32,
-    /// The evaluations so far, each part with the index of its first position. Batches can overtake each other.
-    parts: Vec<(usize, Vec<NetEvaluation>)>,
-    answer: SyncSender<Vec<NetEvaluation>>,
+    parts: AnswerParts,
+    answer: SyncSender<AnswerParts>,
+}
+
+/// The evaluations of one request. Each part has the index of its first position, a batch, and its range in that batch.
+#[derive(Default)]
+pub(super) struct AnswerParts(Vec<(usize, Arc<NetEvaluations>, Range<usize>)>);
+
+impl AnswerParts {
+    /// The requesting thread copies the parts, so that the lanes are free for the device.
+    pub(super) fn join(mut self) -> NetEvaluations {
+        // Batches can overtake each other.
+        self.0.sort_unstable_by_key(|(start, ..)| *start);
+        let mut all = NetEvaluations::default();
+        for (_, batch, own) in self.0 {
+            all.extend_from(&batch, own);
+        }
+        all
+    }
 }
 
 impl PendingRequest {
@@ -49,14 +65,14 @@ pub(super) struct TakenBatch {
     pub(super) size: usize,
     /// The batch's share of the device's counters, without the busy time.
     pub(super) load: DeviceLoad,
-    parts: Vec<(u64, Arc<OwnedPositions>, Range<usize>)>,
+    parts: Vec<(u64, Arc<PositionBatch>, Range<usize>)>,
 }
 
 impl TakenBatch {
     pub(super) fn inputs(&self) -> Vec<PositionInput<'_>> {
         let mut inputs = Vec::with_capacity(self.size);
         for (_, positions, range) in &self.parts {
-            inputs.extend(range.clone().map(|index| positions.get(index)));
+            inputs.extend(positions.inputs(range.clone()));
         }
         inputs
     }
@@ -67,19 +83,19 @@ impl BatchQueue {
     pub(super) fn push(
         &mut self,
         network: Arc<BatchedNetwork>,
-        positions: OwnedPositions,
+        positions: Arc<PositionBatch>,
         made: Instant,
-        answer: SyncSender<Vec<NetEvaluation>>,
+        answer: SyncSender<AnswerParts>,
     ) {
         self.next_id += 1;
         self.requests.push(PendingRequest {
             id: self.next_id,
             network,
-            positions: Arc::new(positions),
+            positions,
             made,
             taken: 0,
             passed_over: 0,
-            parts: Vec::new(),
+            parts: AnswerParts::default(),
             answer,
         });
     }
@@ -136,24 +152,23 @@ impl BatchQueue {
     }
 
     /// Hands out the `evaluations` of `batch`, and answers the requests that they complete.
-    pub(super) fn answer(&mut self, batch: &TakenBatch, evaluations: Vec<NetEvaluation>) {
+    pub(super) fn answer(&mut self, batch: TakenBatch, evaluations: NetEvaluations) {
         self.running -= 1;
-        let mut evaluations = evaluations.into_iter();
-        for (id, positions, range) in &batch.parts {
-            let part = evaluations.by_ref().take(range.len()).collect();
-            let Some(index) = self.requests.iter().position(|request| request.id == *id) else {
+        let (evaluations, mut end) = (Arc::new(evaluations), 0);
+        for (id, positions, range) in batch.parts {
+            // A thread can reuse the memory of its positions if nobody else holds them when it wakes.
+            drop(positions);
+            let own = end..end + range.len();
+            end = own.end;
+            let Some(index) = self.requests.iter().position(|request| request.id == id) else {
                 continue;
             };
-            let parts = &mut self.requests[index].parts;
-            parts.push((range.start, part));
-            if parts.iter().map(|(_, part)| part.len()).sum::<usize>() == positions.len() {
-                let mut request = self.requests.remove(index);
-                request.parts.sort_unstable_by_key(|(start, _)| *start);
-                let mut all = Vec::with_capacity(positions.len());
-                for (_, part) in request.parts {
-                    all.extend(part);
-                }
-                drop(request.answer.try_send(all));
+            let request = &mut self.requests[index];
+            let parts = &mut request.parts.0;
+            parts.push((range.start, Arc::clone(&evaluations), own));
+            if parts.iter().map(|(.., own)| own.len()).sum::<usize>() == request.positions.len() {
+                let PendingRequest { parts, answer, .. } = self.requests.remove(index);
+                drop(answer.try_send(parts));
             }
         }
     }

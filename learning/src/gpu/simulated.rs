@@ -3,6 +3,7 @@
 //! It computes on the CPU, unless [`BATCH_TIME`] turns it into a model of a device's timing. [`FAULT`] makes it fail.
 
 use std::collections::BTreeMap;
+use std::hint::black_box;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,8 +13,12 @@ use std::time::{Duration, Instant};
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::SplitMix64;
 use riftmesh_base::duration::parse_duration;
+use riftmesh_rules::Board;
 
+use super::staging::StagedInput;
 use super::{ComputedBatch, DeviceFault, GpuNet, GpuRuntime, Products};
+use crate::net::batch::NetEvaluations;
+use crate::net::codec::Codec;
 use crate::net::cpu::CpuNet;
 use crate::net::device::Gpu;
 use crate::net::frame::Frame;
@@ -78,6 +83,7 @@ impl GpuRuntime for SimulatedGpus {
         _gpu: Gpu,
         state: TrainerState,
         frame: &Frame,
+        _batch: usize,
     ) -> Result<Box<dyn Trainer>, DeviceFault> {
         Ok(Box::new(SimulatedTrainer {
             simulation: SIMULATION.clone()?,
@@ -189,28 +195,46 @@ impl GpuNet for TimedNet {
     fn compute(
         &mut self,
         batch: &[PositionInput<'_>],
-        _size: usize,
+        size: usize,
     ) -> Result<ComputedBatch, DeviceFault> {
         self.simulation.count_call()?;
         let busy = (self.simulation).reserve(self.device, Instant::now(), self.time);
-        let evaluations = batch.iter().map(pseudo_random).collect();
+        let evaluations = pseudo_random(batch, size);
         std::thread::sleep(busy.end.saturating_duration_since(Instant::now()));
         Ok(ComputedBatch { evaluations, busy })
     }
 }
 
-/// Returns an evaluation that depends only on `position`.
-fn pseudo_random(position: &PositionInput<'_>) -> NetEvaluation {
-    let squares = position.squares.iter();
-    let words = squares.map(|square| square.0.iter().fold(0, |all, word| all ^ word));
-    let words = words.chain(position.globals.iter().map(|global| global.to_bits()));
-    let seed = words.fold(0_u64, |seed, word| seed.rotate_left(5) ^ u64::from(word));
-    let mut rng = SplitMix64::seed_from_u64(seed);
-    let values: [f32; SEATS] = std::array::from_fn(|_| rng.random());
-    NetEvaluation {
-        logits: position.actions.iter().map(|_| rng.random()).collect(),
-        values: softmax_present(&values, position.players),
+/// Copies `batch` as for a real device. Returns evaluations that depend only on their positions, in next to no time.
+fn pseudo_random(batch: &[PositionInput<'_>], size: usize) -> NetEvaluations {
+    const STARTS: u32 = 4_093;
+    static NOISE: LazyLock<Vec<f32>> = LazyLock::new(|| {
+        let actions = Board::ALL.map(|board| Codec::of(board).size());
+        let length = STARTS as usize + SEATS + actions.into_iter().fold(0, usize::max);
+        SplitMix64::seed_from_u64(1)
+            .random_iter()
+            .take(length)
+            .collect()
+    });
+    let area = batch.first().map_or(1, |position| position.squares.len());
+    black_box(StagedInput::new(
+        batch.iter().map(|one| (one.squares, one.globals)),
+        area,
+        size,
+    ));
+    let mut evaluations = NetEvaluations::with_room_for(batch);
+    for position in batch {
+        let globals = position.globals.iter().map(|global| global.to_bits());
+        let hash = globals
+            .chain(position.actions.iter().copied())
+            .fold(0, u32::wrapping_add);
+        let noise = &NOISE[(hash % STARTS) as usize..];
+        evaluations.push(NetEvaluation {
+            logits: &noise[SEATS..][..position.actions.len()],
+            values: softmax_present(noise, position.players),
+        });
     }
+    evaluations
 }
 
 struct SimulatedTrainer {

@@ -10,11 +10,11 @@ use riftmesh_rules::Board;
 
 use super::batcher::{Batcher, BatcherHandle, LANES};
 use super::networks::{BatchSizes, KeptNetworks, NETWORKS_KEPT};
-use super::positions::OwnedPositions;
-use super::queue::{BatchQueue, TakenBatch};
+use super::queue::{AnswerParts, BatchQueue, TakenBatch};
 use super::*;
 use crate::encode::PackedSquare;
 use crate::games::selfplay::{SelfPlayJob, SelfPlaySettings, play_on_threads};
+use crate::net::batch::{NetEvaluations, PositionBatch};
 use crate::net::evaluator::{NetEvaluator, dims_of};
 use crate::net::infer::Inference;
 use crate::net::weights::NetShape;
@@ -58,15 +58,17 @@ fn with_positions<T>(tag: u32, count: u32, work: impl FnOnce(&[PositionInput<'_>
     work(&positions.collect::<Vec<_>>())
 }
 
-fn echo(name: u8, batch: &[PositionInput<'_>]) -> Vec<NetEvaluation> {
-    let evaluation = |position: &PositionInput<'_>| NetEvaluation {
-        logits: position.actions.iter().map(|id| *id as f32).collect(),
-        values: [
-            position.squares[0].0[0] as f32,
-            position.globals[0],
-            position.players as f32,
-            name.into(),
-        ],
+fn echo(name: u8, batch: &[PositionInput<'_>]) -> NetEvaluations {
+    let evaluation = |position: &PositionInput<'_>| {
+        (
+            position.actions.iter().map(|id| *id as f32).collect(),
+            [
+                position.squares[0].0[0] as f32,
+                position.globals[0],
+                position.players as f32,
+                name.into(),
+            ],
+        )
     };
     batch.iter().map(evaluation).collect()
 }
@@ -78,11 +80,12 @@ struct QueueRig {
 }
 
 impl QueueRig {
-    fn ask(&mut self, name: u8, tag: u32, count: u32) -> Receiver<Vec<NetEvaluation>> {
+    fn ask(&mut self, name: u8, tag: u32, count: u32) -> Receiver<AnswerParts> {
         let network = self.networks.get(&weights(name), frame(), SIZES);
-        let positions = with_positions(tag, count, OwnedPositions::copy);
+        let positions = with_positions(tag, count, PositionBatch::copy);
         let (answer, answered) = sync_channel(1);
-        self.queue.push(network, positions, Instant::now(), answer);
+        self.queue
+            .push(network, positions.into(), Instant::now(), answer);
         answered
     }
 
@@ -90,7 +93,7 @@ impl QueueRig {
         self.queue.take(Instant::now())
     }
 
-    fn answer(&mut self, batch: &TakenBatch) {
+    fn answer(&mut self, batch: TakenBatch) {
         let evaluations = echo(name_of(&batch.network.weights), &batch.inputs());
         self.queue.answer(batch, evaluations);
     }
@@ -104,19 +107,19 @@ fn requests_are_split_and_joined_into_full_batches() {
     let (first, second) = (rig.take().unwrap(), rig.take().unwrap());
     assert_eq!((first.load.positions, second.load.positions), (8, 8));
     // The rest waits for company while the device has work. The second batch overtakes the first.
-    rig.answer(&second);
+    rig.answer(second);
     assert!(rig.take().is_none());
-    rig.answer(&first);
+    rig.answer(first);
     assert!(answers[1].2.try_recv().is_err());
     let rest = rig.take().unwrap();
     assert_eq!(
         (rest.load.positions, rest.size, rest.load.requests),
         (2, 2, 2)
     );
-    rig.answer(&rest);
+    rig.answer(rest);
     for (tag, count, answer) in answers {
         let expected = with_positions(tag, count, |batch| echo(0, batch));
-        assert_eq!(answer.try_recv().unwrap(), expected);
+        assert_eq!(answer.try_recv().unwrap().join(), expected);
     }
     assert!(rig.take().is_none());
 }
@@ -133,7 +136,7 @@ fn no_network_starves() {
     for _ in 0..12 {
         let batch = rig.take().unwrap();
         let name = name_of(&batch.network.weights);
-        rig.answer(&batch);
+        rig.answer(batch);
         if name != 0 {
             rig.ask(name, 0, 3);
         }
@@ -301,8 +304,7 @@ fn a_network_that_cannot_be_loaded_unwinds_self_play() {
         model: None,
         settings: SelfPlaySettings::default(),
     };
-    let evaluator =
-        || NetEvaluator::with_inference(Box::new(handle(&batcher, 0)), job.configuration);
+    let evaluator = || NetEvaluator::with_inference(Box::new(handle(&batcher, 0)));
     let stop = AtomicBool::new(false);
     let play = || {
         play_on_threads(

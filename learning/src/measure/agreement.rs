@@ -59,24 +59,29 @@ impl NetBenchmark {
             false => (positions, 1),
         };
         let inputs = self.inputs(batch);
-        let mut expected =
+        let defined =
             ReferenceNet::new(&self.weights, self.frame).infer(&inputs[..positions.min(batch)]);
         // The reference is too slow for a whole batch, so the CPU's network answers for the other positions.
-        let others = &inputs[expected.len()..batch.min(self.rows.len())];
-        expected.extend(CpuNet::new(&self.weights, self.frame).infer(others));
+        let others = &inputs[defined.len()..batch.min(self.rows.len())];
+        let others = CpuNet::new(&self.weights, self.frame).infer(others);
         let (mut logits, mut values, mut largest) = (0.0, 0.0, f32::MIN_POSITIVE);
         for (found, expected) in self.network(CpuPrecision::F32)?(&inputs)?
             .iter()
-            .zip(expected.iter().cycle())
+            .zip(defined.iter().chain(others.iter()).cycle())
         {
-            logits = max_difference(&found.logits, &expected.logits).max(logits);
+            logits = max_difference(found.logits, expected.logits).max(logits);
             largest =
-                max_difference(&expected.logits, &vec![0.0; expected.logits.len()]).max(largest);
+                max_difference(expected.logits, &vec![0.0; expected.logits.len()]).max(largest);
             values = max_difference(&found.values, &expected.values).max(values);
         }
         let (rows, loss) = (&self.rows[..positions], LossWeights::default());
         let repeated = vec![rows; repeats].concat();
-        let mut device = trainer(self.backend, TrainerState::fresh(&self.weights), self.frame)?;
+        let mut device = trainer(
+            self.backend,
+            TrainerState::fresh(&self.weights),
+            self.frame,
+            repeated.len(),
+        )?;
         let (_, gradient) = first_gradient(device.as_mut(), &repeated, &loss)?;
         let steps = is_gpu.then(|| self.steps_difference(rows, &repeated, &loss));
         Ok(Disagreement {
@@ -103,7 +108,12 @@ impl NetBenchmark {
             ..OptimizerSettings::default()
         };
         let train = |backend, rows: &[TrainingRow]| -> Result<(Weights, f64), DeviceFault> {
-            let mut trainer = trainer(backend, TrainerState::fresh(&self.weights), self.frame)?;
+            let mut trainer = trainer(
+                backend,
+                TrainerState::fresh(&self.weights),
+                self.frame,
+                rows.len(),
+            )?;
             (0..STEPS).try_for_each(|_| trainer.step(rows, loss, &settings))?;
             let own = trainer.validate(rows, loss)?.total(loss);
             Ok((trainer.state()?.average, own.into()))

@@ -86,7 +86,7 @@ impl NetBenchmark {
                 &job,
                 Vec::new(),
                 threads,
-                || NetEvaluator::with_inference(meter.on(net()), self.configuration),
+                || NetEvaluator::with_inference(meter.on(net())),
                 &mut |game| {
                     (ended, lengths) = (ended + 1, lengths + game.decisions.len() as u64);
                     Ok(())

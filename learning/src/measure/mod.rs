@@ -14,10 +14,11 @@ use riftmesh_rules::Configuration;
 pub use self::agreement::Disagreement;
 pub use self::jobs::{SelfPlayRate, TrainingRate};
 use crate::gpu::DeviceFault;
+use crate::net::batch::NetEvaluations;
 use crate::net::device::Backend;
 use crate::net::evaluator::dims_of;
 use crate::net::frame::Frame;
-use crate::net::infer::{Inference, NetEvaluation, PositionInput};
+use crate::net::infer::{Inference, PositionInput};
 use crate::net::matmul;
 use crate::net::weights::{Layout, NetShape, Weights};
 use crate::train::rows::TrainingRow;
@@ -39,7 +40,7 @@ pub struct NetBenchmark {
 }
 
 /// Evaluates one batch as it is, without the batcher.
-type Evaluate = Box<dyn FnMut(&[PositionInput<'_>]) -> Result<Vec<NetEvaluation>, DeviceFault>>;
+type Evaluate = Box<dyn FnMut(&[PositionInput<'_>]) -> Result<NetEvaluations, DeviceFault>>;
 
 impl NetBenchmark {
     /// Creates an untrained network and samples positions from random games.

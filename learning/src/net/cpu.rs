@@ -3,6 +3,7 @@
 
 use pulp::{Simd, WithSimd};
 
+use super::batch::NetEvaluations;
 use super::channels::{GROUP, Group, GroupedAffine, dot, grouped, larger, maxima, means, rectify};
 use super::frame::Frame;
 use super::grid::Grid;
@@ -71,6 +72,7 @@ struct Buffers {
     pooled: Vec<f32>,
     hidden: Vec<Group>,
     outputs: Vec<Group>,
+    logits: Vec<f32>,
 }
 
 struct Packer<'a> {
@@ -180,7 +182,7 @@ impl CpuNet {
     }
 
     #[inline(always)]
-    fn forward<S: Simd>(&mut self, simd: S, position: &PositionInput<'_>) -> NetEvaluation {
+    fn forward<S: Simd>(&mut self, simd: S, position: &PositionInput<'_>) -> NetEvaluation<'_> {
         let mut buffers = std::mem::take(&mut self.buffers);
         self.stem.apply(&self.grid, position, &mut buffers.trunk);
         for block in &self.blocks {
@@ -202,9 +204,10 @@ impl CpuNet {
             ..
         } = &mut buffers;
         self.convolve::<S, Rectified>(simd, &self.policy_hidden, trunk, bytes, inner);
-        let evaluation = self.heads(position, &mut buffers);
+        let values = self.heads(position, &mut buffers);
         self.buffers = buffers;
-        evaluation
+        let logits = &self.buffers.logits;
+        NetEvaluation { logits, values }
     }
 
     #[inline(always)]
@@ -280,9 +283,11 @@ impl CpuNet {
         pooled.truncate(self.dims.channels);
     }
 
+    /// Writes the logits to `buffers`, and returns the values.
     #[inline(always)]
-    fn heads(&self, position: &PositionInput<'_>, buffers: &mut Buffers) -> NetEvaluation {
+    fn heads(&self, position: &PositionInput<'_>, buffers: &mut Buffers) -> [f32; SEATS] {
         let Buffers {
+            logits,
             trunk,
             inner,
             pooled,
@@ -302,7 +307,7 @@ impl CpuNet {
         let values = softmax_present(outputs.as_flattened(), position.players);
         self.policy_special.apply(pooled, outputs);
         let cells = self.grid.cells();
-        let mut logits = Vec::with_capacity(position.actions.len());
+        logits.clear();
         // Use a loop, because a closure passed to `map` may not be inlined and would then lose the SIMD target
         // features.
         for action in position.actions.iter().map(|action| *action as usize) {
@@ -311,7 +316,7 @@ impl CpuNet {
                 None => self.cell_output(&self.policy_out, action / cells, inner, action % cells),
             });
         }
-        NetEvaluation { logits, values }
+        values
     }
 
     #[inline(always)]
@@ -322,17 +327,17 @@ impl CpuNet {
 }
 
 impl Inference for CpuNet {
-    fn infer(&mut self, batch: &[PositionInput<'_>]) -> Vec<NetEvaluation> {
+    fn infer(&mut self, batch: &[PositionInput<'_>]) -> NetEvaluations {
         struct Forward<'n, 'b, 'p> {
             net: &'n mut CpuNet,
             batch: &'b [PositionInput<'p>],
         }
         impl WithSimd for Forward<'_, '_, '_> {
-            type Output = Vec<NetEvaluation>;
+            type Output = NetEvaluations;
 
             #[inline(always)]
-            fn with_simd<S: Simd>(self, simd: S) -> Vec<NetEvaluation> {
-                let mut results = Vec::with_capacity(self.batch.len());
+            fn with_simd<S: Simd>(self, simd: S) -> NetEvaluations {
+                let mut results = NetEvaluations::with_room_for(self.batch);
                 for position in self.batch {
                     results.push(self.net.forward(simd, position));
                 }

@@ -2,20 +2,21 @@
 
 use std::fmt::Display;
 use std::iter::Sum;
-use std::ops::Range;
+use std::sync::Arc;
 
 use riftmesh_rules::Configuration;
 use riftmesh_search::{Evaluation, Evaluator, Game, Leaf, SEATS_MAX, SeatValues};
 
+use super::batch::{NetEvaluations, PositionBatch};
 use super::checkpoint::{Checkpoint, CheckpointError};
 use super::codec::{CODEC_VERSION, Codec, SPECIALS};
 use super::cpu::CpuPrecision;
 use super::device::Backend;
 use super::evaluation_cache::EvaluationCache;
 use super::frame::Frame;
-use super::infer::{Inference, NetEvaluation, PositionInput, load, load_with};
+use super::infer::{Inference, NetEvaluation, load, load_with};
 use super::weights::{NetDims, NetShape, SEATS, Weights};
-use crate::encode::{ENCODER_VERSION, Encoder, GLOBALS, PLANES, PackedSquare};
+use crate::encode::{ENCODER_VERSION, GLOBALS, PLANES};
 use crate::games::decision::Decision;
 
 /// Returns the dimensions of a network of `shape` for `configuration`.
@@ -51,8 +52,8 @@ impl Sum for EvaluatorCounts {
     }
 }
 
-/// The evaluations of a batch, in the order in which its leaves were queued.
-pub type BatchAnswers = Box<dyn Iterator<Item = Evaluation>>;
+/// Each call overwrites its argument with the evaluation of the next leaf of a batch.
+pub type BatchAnswers = Box<dyn FnMut(&mut Evaluation)>;
 
 /// The evaluator of self-play: it counts its work, and takes a batch leaf by leaf.
 ///
@@ -69,61 +70,52 @@ pub trait CountingEvaluator: Evaluator<Decision> {
     fn counts(&self) -> EvaluatorCounts;
 }
 
-/// A queued leaf that the cache could not answer.
-struct CacheMiss {
-    /// Its index in [`NetEvaluator::answers`].
-    leaf: usize,
-    key: u64,
-    /// Its part of [`NetEvaluator::actions`].
-    actions: Range<usize>,
+/// The leaves of the next batch.
+#[derive(Default)]
+struct QueuedLeaves {
+    /// Each leaf's decider, and where its evaluation will be.
+    leaves: Vec<(DeciderSeat, AnswerPlace)>,
+    /// The answers of the cache, which may forget them before they are taken.
+    cached: NetEvaluations,
+    /// The keys of the other leaves.
+    keys: Vec<u64>,
+}
+
+enum AnswerPlace {
+    Cached(usize),
+    Computed(usize),
 }
 
 /// A network that plays one configuration.
 pub struct NetEvaluator {
     inference: Box<dyn Inference>,
-    encoder: &'static Encoder,
-    codec: &'static Codec,
     counts: EvaluatorCounts,
     cache: EvaluationCache,
-    /// One per queued leaf. Those of `misses` are still empty.
-    answers: Vec<(DeciderSeat, NetEvaluation)>,
-    misses: Vec<CacheMiss>,
-    squares: Vec<PackedSquare>,
-    globals: Vec<f32>,
-    actions: Vec<u32>,
+    queued: QueuedLeaves,
+    /// The position of each of the queued keys.
+    positions: PositionBatch,
 }
 
 impl NetEvaluator {
     /// Loads `weights` for `configuration`.
     pub fn new(weights: &Weights, configuration: Configuration, backend: Backend) -> Self {
-        Self::with_inference(
-            load(weights, Frame::of(configuration.board()), backend),
-            configuration,
-        )
+        Self::with_inference(load(weights, Frame::of(configuration.board()), backend))
     }
 
     /// Like [`Self::new`], but the CPU computes in `f32`, for figures that people compare with another runtime's.
     pub fn in_f32(weights: &Weights, configuration: Configuration, backend: Backend) -> Self {
         let frame = Frame::of(configuration.board());
-        Self::with_inference(
-            load_with(weights, frame, backend, CpuPrecision::F32),
-            configuration,
-        )
+        Self::with_inference(load_with(weights, frame, backend, CpuPrecision::F32))
     }
 
     /// Creates an evaluator from any [`Inference`] implementation.
-    pub fn with_inference(inference: Box<dyn Inference>, configuration: Configuration) -> Self {
+    pub fn with_inference(inference: Box<dyn Inference>) -> Self {
         Self {
             inference,
-            encoder: Encoder::of(configuration.board()),
-            codec: Codec::of(configuration.board()),
             counts: EvaluatorCounts::default(),
             cache: EvaluationCache::default(),
-            answers: Vec::new(),
-            misses: Vec::new(),
-            squares: Vec::new(),
-            globals: Vec::new(),
-            actions: Vec::new(),
+            queued: QueuedLeaves::default(),
+            positions: PositionBatch::default(),
         }
     }
 
@@ -140,86 +132,77 @@ impl NetEvaluator {
         Ok(Self::new(&checkpoint.weights, configuration, backend))
     }
 
-    /// Encodes a leaf as the next position of the batch, and returns its part of `actions`.
-    fn encode(&mut self, leaf: Leaf<'_, Decision>) -> Range<usize> {
-        let (slot, area) = (self.misses.len(), self.encoder.area());
-        if self.globals.len() == slot * GLOBALS {
-            self.squares
-                .resize((slot + 1) * area, PackedSquare::default());
-            self.globals.resize((slot + 1) * GLOBALS, 0.0);
+    /// Evaluates the queued positions with the network, and caches the results under their `keys`.
+    fn compute(&mut self, keys: &[u64]) -> NetEvaluations {
+        if keys.is_empty() {
+            return NetEvaluations::default();
         }
-        self.encoder.encode_into(
-            leaf.game,
-            &mut self.squares[slot * area..][..area],
-            &mut self.globals[slot * GLOBALS..][..GLOBALS],
-        );
-        let start = self.misses.last().map_or(0, |miss| miss.actions.end);
-        self.actions.truncate(start);
-        self.codec
-            .append(leaf.game, leaf.actions, &mut self.actions);
-        start..self.actions.len()
-    }
-
-    /// Evaluates `misses` with the network, and fills in their `answers`.
-    fn compute(&mut self, misses: &[CacheMiss], answers: &mut [(DeciderSeat, NetEvaluation)]) {
-        let area = self.encoder.area();
-        let input = |(slot, miss): (usize, &CacheMiss)| PositionInput {
-            squares: &self.squares[slot * area..][..area],
-            globals: &self.globals[slot * GLOBALS..][..GLOBALS],
-            actions: &self.actions[miss.actions.clone()],
-            players: answers[miss.leaf].0.players,
-        };
-        let inputs: Vec<_> = misses.iter().enumerate().map(input).collect();
-        self.counts.evaluations += inputs.len() as u64;
+        self.counts.evaluations += keys.len() as u64;
         self.counts.batches += 1;
-        let results = self.inference.infer(&inputs);
+        let positions = Arc::new(std::mem::take(&mut self.positions));
+        let results = self.inference.infer_shared(&positions);
+        self.positions = Arc::into_inner(positions).unwrap_or_default();
+        self.positions.clear();
         assert_eq!(
             results.len(),
-            inputs.len(),
+            keys.len(),
             "a network answers every position"
         );
-        for (miss, result) in misses.iter().zip(results) {
-            self.cache.insert(miss.key, &result);
-            answers[miss.leaf].1 = result;
+        for (key, result) in keys.iter().zip(results.iter()) {
+            self.cache.insert(*key, result);
         }
+        results
     }
 }
 
 impl Evaluator<Decision> for NetEvaluator {
     fn evaluate(&mut self, leaves: &[Leaf<'_, Decision>]) -> Vec<Evaluation> {
-        leaves.iter().for_each(|leaf| self.queue(*leaf));
-        self.flush().collect()
+        evaluate_at_once(self, leaves)
     }
+}
+
+/// Evaluates `leaves` as one batch.
+pub(super) fn evaluate_at_once(
+    evaluator: &mut impl CountingEvaluator,
+    leaves: &[Leaf<'_, Decision>],
+) -> Vec<Evaluation> {
+    leaves.iter().for_each(|leaf| evaluator.queue(*leaf));
+    let mut evaluations = vec![Evaluation::default(); leaves.len()];
+    evaluations.iter_mut().for_each(evaluator.flush());
+    evaluations
 }
 
 impl CountingEvaluator for NetEvaluator {
     fn queue(&mut self, leaf: Leaf<'_, Decision>) {
-        let key = leaf.game.key();
-        let cached = self.cache.get(key);
-        self.counts.cache_hits += u64::from(cached.is_some());
-        let answer = cached.unwrap_or_else(|| {
-            let (actions, leaf) = (self.encode(leaf), self.answers.len());
-            self.misses.push(CacheMiss { leaf, key, actions });
-            NetEvaluation {
-                logits: Vec::new(),
-                values: [0.0; SEATS],
+        let (key, queued) = (leaf.game.key(), &mut self.queued);
+        let place = match self.cache.get(key) {
+            Some(cached) => {
+                self.counts.cache_hits += 1;
+                queued.cached.push(cached);
+                AnswerPlace::Cached(queued.cached.len() - 1)
             }
-        });
-        self.answers.push((DeciderSeat::of(leaf.game), answer));
+            None => {
+                self.positions.encode(leaf.game, leaf.actions);
+                queued.keys.push(key);
+                AnswerPlace::Computed(queued.keys.len() - 1)
+            }
+        };
+        queued.leaves.push((DeciderSeat::of(leaf.game), place));
     }
 
     fn flush(&mut self) -> BatchAnswers {
-        // Taking both first leaves an empty queue behind if the network unwinds.
-        let misses = std::mem::take(&mut self.misses);
-        let mut answers = std::mem::take(&mut self.answers);
-        if !misses.is_empty() {
-            self.compute(&misses, &mut answers);
-        }
-        Box::new(
-            answers
-                .into_iter()
-                .map(|(seat, answer)| seat.by_seat(&answer)),
-        )
+        // Taking the leaves first leaves an empty queue behind if the network unwinds.
+        let queued = std::mem::take(&mut self.queued);
+        let (computed, mut next) = (self.compute(&queued.keys), 0);
+        Box::new(move |evaluation| {
+            let (seat, place) = &queued.leaves[next];
+            let answer = match *place {
+                AnswerPlace::Cached(index) => queued.cached.at(index),
+                AnswerPlace::Computed(index) => computed.at(index),
+            };
+            seat.by_seat(answer, evaluation);
+            next += 1;
+        })
     }
 
     fn counts(&self) -> EvaluatorCounts {
@@ -270,16 +253,15 @@ impl DeciderSeat {
     }
 
     /// Turns a network's answer, whose values are relative to the decider, into an evaluation with values by seat.
-    fn by_seat(self, answer: &NetEvaluation) -> Evaluation {
+    fn by_seat(self, answer: NetEvaluation<'_>, evaluation: &mut Evaluation) {
         const { assert!(SEATS == SEATS_MAX) };
         let mut values = SeatValues::default();
         let seats = (self.decider..self.players).chain(0..self.decider);
         for (seat, value) in seats.zip(answer.values) {
             values[seat] = f64::from(value);
         }
-        Evaluation {
-            logits: answer.logits.iter().copied().map(f64::from).collect(),
-            values,
-        }
+        evaluation.values = values;
+        evaluation.logits.clear();
+        (evaluation.logits).extend(answer.logits.iter().copied().map(f64::from));
     }
 }

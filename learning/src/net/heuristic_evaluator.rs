@@ -7,7 +7,7 @@
 use riftmesh_rules::{Action, Seat};
 use riftmesh_search::{Evaluation, Evaluator, Leaf, heuristic_values};
 
-use super::evaluator::{BatchAnswers, CountingEvaluator, EvaluatorCounts};
+use super::evaluator::{BatchAnswers, CountingEvaluator, EvaluatorCounts, evaluate_at_once};
 use crate::games::decision::{Choice, Decision};
 
 /// The softmax temperature that converts heuristic scores to win probabilities.
@@ -27,8 +27,7 @@ pub struct HeuristicEvaluator {
 
 impl Evaluator<Decision> for HeuristicEvaluator {
     fn evaluate(&mut self, leaves: &[Leaf<'_, Decision>]) -> Vec<Evaluation> {
-        leaves.iter().for_each(|leaf| self.queue(*leaf));
-        self.flush().collect()
+        evaluate_at_once(self, leaves)
     }
 }
 
@@ -40,7 +39,11 @@ impl CountingEvaluator for HeuristicEvaluator {
     fn flush(&mut self) -> BatchAnswers {
         self.counts.batches += u64::from(!self.answers.is_empty());
         self.counts.evaluations += self.answers.len() as u64;
-        Box::new(std::mem::take(&mut self.answers).into_iter())
+        let (mut answers, mut next) = (std::mem::take(&mut self.answers), 0);
+        Box::new(move |evaluation| {
+            std::mem::swap(evaluation, &mut answers[next]);
+            next += 1;
+        })
     }
 
     fn counts(&self) -> EvaluatorCounts {

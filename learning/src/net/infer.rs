@@ -1,5 +1,8 @@
 //! Batched network inference. Only the logits of legal actions are returned.
 
+use std::sync::Arc;
+
+use super::batch::{NetEvaluations, PositionBatch};
 use super::cpu::{CpuNet, CpuPrecision};
 use super::device::Backend;
 use super::frame::Frame;
@@ -20,10 +23,10 @@ pub struct PositionInput<'a> {
 }
 
 /// A network's evaluation of a position.
-#[derive(Debug, Clone, PartialEq)]
-pub struct NetEvaluation {
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct NetEvaluation<'a> {
     /// One logit per legal action, in their order.
-    pub logits: Vec<f32>,
+    pub logits: &'a [f32],
     /// Each player's win probability, relative to the decider. Sums to 1 and is zero for empty seats.
     pub values: [f32; SEATS],
 }
@@ -31,7 +34,12 @@ pub struct NetEvaluation {
 /// A network that evaluates positions.
 pub trait Inference {
     /// One evaluation per position, in order.
-    fn infer(&mut self, batch: &[PositionInput<'_>]) -> Vec<NetEvaluation>;
+    fn infer(&mut self, batch: &[PositionInput<'_>]) -> NetEvaluations;
+
+    /// Like [`infer`](Self::infer), but a network that computes on other threads need not copy the positions.
+    fn infer_shared(&mut self, batch: &Arc<PositionBatch>) -> NetEvaluations {
+        self.infer(&batch.inputs(0..batch.len()).collect::<Vec<_>>())
+    }
 }
 
 /// Loads `weights` on `backend` for playing games, which the CPU does in 8 bits. On a GPU, all handles of a process to

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+use super::batch::{NetEvaluations, PositionBatch};
 use super::device::Backend;
-use super::infer::{Inference, NetEvaluation, PositionInput};
+use super::infer::{Inference, PositionInput};
 use crate::gpu::load_of;
 
 /// Counters of a device's work.
@@ -197,9 +198,13 @@ struct MeteredNet {
 }
 
 impl Inference for MeteredNet {
-    fn infer(&mut self, batch: &[PositionInput<'_>]) -> Vec<NetEvaluation> {
+    fn infer(&mut self, batch: &[PositionInput<'_>]) -> NetEvaluations {
+        self.infer_shared(&Arc::new(PositionBatch::copy(batch)))
+    }
+
+    fn infer_shared(&mut self, batch: &Arc<PositionBatch>) -> NetEvaluations {
         let begin = Instant::now();
-        let results = self.net.infer(batch);
+        let results = self.net.infer_shared(batch);
         *self.load.lock().unwrap_or_else(PoisonError::into_inner) += DeviceLoad {
             batches: 1,
             requests: 1,

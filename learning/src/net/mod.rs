@@ -1,5 +1,6 @@
 //! A network: its weights and files, its policy indices, inference on the CPU, and its use as an evaluator.
 
+pub mod batch;
 pub(crate) mod channels;
 pub mod checkpoint;
 pub mod codec;

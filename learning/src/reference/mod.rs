@@ -12,8 +12,9 @@ use self::number::{
     Dual, Number, class, cross_entropy, largest, log_softmax, mean, relu, relu_all, sigmoid, sum,
 };
 use crate::encode::{PLANES, PackedSquare};
+use crate::net::batch::NetEvaluations;
 use crate::net::frame::{Frame, TAPS};
-use crate::net::infer::{Inference, NetEvaluation, PositionInput};
+use crate::net::infer::{Inference, PositionInput};
 use crate::net::weights::{Layout, SCORES_PER_SEAT, SEATS, Weights};
 use crate::train::loss::{LossWeights, softened};
 use crate::train::rows::TrainingRow;
@@ -78,7 +79,7 @@ impl ReferenceNet {
 }
 
 impl Inference for ReferenceNet {
-    fn infer(&mut self, batch: &[PositionInput<'_>]) -> Vec<NetEvaluation> {
+    fn infer(&mut self, batch: &[PositionInput<'_>]) -> NetEvaluations {
         let values: Vec<f64> = self.weights.values.iter().map(|v| (*v).into()).collect();
         let net = GenericNet::new(&self.weights.layout, values, &self.frame);
         let evaluate = |position: &PositionInput<'_>| {
@@ -89,14 +90,14 @@ impl Inference for ReferenceNet {
                 *value = log.exp() as f32;
             }
             let logits = position.actions.iter();
-            NetEvaluation {
-                logits: logits
+            (
+                logits
                     .map(|action| heads.policy.of(*action) as f32)
                     .collect(),
                 values,
-            }
+            )
         };
-        batch.par_iter().map(evaluate).collect()
+        NetEvaluations::from_iter(batch.par_iter().map(evaluate).collect::<Vec<_>>())
     }
 }
 

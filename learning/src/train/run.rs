@@ -70,12 +70,12 @@ impl<'a> Run<'a> {
             // Later losses can only be compared with one that is measured like them.
             let mut best = state.clone();
             best.average.values.clone_from(&state.best);
-            let mut trainer = trainer(backend, best, frame)?;
+            let mut trainer = trainer(backend, best, frame, job.settings.batch)?;
             notes.best = validate(trainer.as_mut(), &validation, &job.settings)?;
         }
         Ok(Self {
             job,
-            trainer: trainer(backend, state, frame)?,
+            trainer: trainer(backend, state, frame, job.settings.batch)?,
             stream,
             validation,
             notes,

@@ -64,7 +64,7 @@ pub trait Trainer {
     fn state(&mut self) -> Result<TrainerState, DeviceFault>;
 }
 
-/// Creates the trainer for `backend`.
+/// Creates the trainer for `backend`, which takes at most `batch` rows at a time.
 ///
 /// # Errors
 /// The device cannot take the state.
@@ -72,10 +72,11 @@ pub fn trainer(
     backend: Backend,
     state: TrainerState,
     frame: &Frame,
+    batch: usize,
 ) -> Result<Box<dyn Trainer>, DeviceFault> {
     match backend {
         Backend::Cpu => Ok(Box::new(CpuTrainer::new(state, frame))),
-        Backend::Gpu(gpu) => gpu.runtime().trainer(gpu, state, frame),
+        Backend::Gpu(gpu) => gpu.runtime().trainer(gpu, state, frame, batch),
     }
 }
 

@@ -374,7 +374,7 @@ fn expect(
     let results = net.infer(&inputs);
     let logits: Vec<f32> = results
         .iter()
-        .flat_map(|result| result.logits.clone())
+        .flat_map(|result| result.logits.to_vec())
         .collect();
     let values: Vec<f32> = results.iter().flat_map(|result| result.values).collect();
     let mut file = NpzWriter::new(OutputFile::create(out, Replace::AnyFile).unwrap());

@@ -70,7 +70,7 @@ fn threaded_self_play_matches_single_thread() {
         &spec,
         earlier,
         3,
-        || NetEvaluator::with_inference(meter.on(load()), hex8()),
+        || NetEvaluator::with_inference(meter.on(load())),
         &mut |game| {
             played.push(game);
             Ok(())

@@ -108,10 +108,16 @@ mod with_burn {
     use super::*;
 
     /// Returns a trainer on burn's CPU device.
-    fn with_burn(weights: &Weights, frame: &Frame, precision: Precision) -> BurnTrainer {
+    fn with_burn(
+        weights: &Weights,
+        frame: &Frame,
+        batch: usize,
+        precision: Precision,
+    ) -> BurnTrainer {
         BurnTrainer::new(
             TrainerState::fresh(weights),
             frame,
+            batch,
             &Device::flex(),
             precision,
         )
@@ -131,7 +137,7 @@ mod with_burn {
         let frame = Frame::of(configuration.board());
         let loss = LossWeights::default();
         let mut ours = CpuGradient::new(frame);
-        let mut theirs = with_burn(weights, frame, Precision::F32);
+        let mut theirs = with_burn(weights, frame, rows.len(), Precision::F32);
         let (our_losses, our_gradient) = ours.gradient(weights, rows, &loss);
         let (their_losses, their_gradient) = first_gradient(&mut theirs, rows, &loss).unwrap();
         for ((head, ours), (_, theirs)) in our_losses.named().into_iter().zip(their_losses.named())
@@ -183,7 +189,12 @@ mod with_burn {
             Frame::of(Board::Hex8),
         );
         let gradient = |precision| {
-            first_gradient(&mut with_burn(&weights, frame, precision), &rows, &loss).unwrap()
+            first_gradient(
+                &mut with_burn(&weights, frame, rows.len(), precision),
+                &rows,
+                &loss,
+            )
+            .unwrap()
         };
         let (full_losses, full) = gradient(Precision::F32);
         let (half_losses, half) = gradient(Precision::Bf16);
@@ -253,9 +264,9 @@ mod with_burn {
             losses.push(trainer.validate(&rows[5..7], &loss).unwrap());
             (losses, trainer.state().unwrap())
         };
-        let mut cpu = trainer(Backend::Cpu, TrainerState::fresh(&weights), frame).unwrap();
+        let mut cpu = trainer(Backend::Cpu, TrainerState::fresh(&weights), frame, 4).unwrap();
         let (our_losses, ours) = run(cpu.as_mut());
-        let (their_losses, theirs) = run(&mut with_burn(&weights, frame, Precision::F32));
+        let (their_losses, theirs) = run(&mut with_burn(&weights, frame, 4, Precision::F32));
         assert_eq!((their_losses.len(), theirs.optimizer.steps), (5, 4));
         for (ours, theirs) in our_losses.iter().zip(&their_losses) {
             assert!(

@@ -4,6 +4,7 @@ use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::Seed;
 use riftmesh_learning::encode::{PLANE_FIELDS, PackedSquare};
+use riftmesh_learning::net::batch::NetEvaluations;
 use riftmesh_learning::net::codec::Codec;
 use riftmesh_learning::net::evaluator::dims_of;
 use riftmesh_learning::net::frame::Frame;
@@ -76,12 +77,12 @@ fn with_noise(mut weights: Weights) -> Weights {
     weights
 }
 
-fn difference(a: &NetEvaluation, b: &NetEvaluation) -> f32 {
+fn difference(a: NetEvaluation<'_>, b: NetEvaluation<'_>) -> f32 {
     assert_eq!(a.logits.len(), b.logits.len());
     let pairs = a
         .logits
         .iter()
-        .zip(&b.logits)
+        .zip(b.logits)
         .chain(a.values.iter().zip(&b.values));
     pairs
         .map(|(a, b)| (a - b).abs() / (1.0 + a.abs()))
@@ -100,15 +101,15 @@ fn cpu_network_agrees_with_the_others() {
         let ours = CpuNet::new(&weights, Frame::of(board)).infer(&batch);
         #[cfg(feature = "burn-cpu")]
         with_burn::assert_agreement(&weights, board, &batch, &ours);
-        for ours in &ours {
+        for ours in ours.iter() {
             assert!((ours.values.iter().sum::<f32>() - 1.0).abs() < 1e-5);
         }
         let defined = ReferenceNet::new(&weights, Frame::of(board)).infer(&batch[..3]);
-        for (ours, defined) in ours.iter().zip(&defined) {
+        for (ours, defined) in ours.iter().zip(defined.iter()) {
             let apart = difference(ours, defined);
             assert!(apart < 1e-4, "{board}: {ours:?} {defined:?}");
         }
-        for (input, ours) in inputs.iter().zip(&ours) {
+        for (input, ours) in inputs.iter().zip(ours.iter()) {
             assert!(
                 ours.values[input.players..]
                     .iter()
@@ -144,8 +145,11 @@ fn a_position_evaluates_to_the_same_bits_in_every_batch() {
     for precision in [CpuPrecision::F32, CpuPrecision::Int8] {
         let mut net = CpuNet::with_precision(&weights, Frame::of(Board::Hex8), precision);
         let together = net.infer(&batch);
-        for (input, together) in batch.iter().zip(together).rev() {
-            assert_eq!(net.infer(std::slice::from_ref(input)), [together]);
+        for (index, input) in batch.iter().enumerate().rev() {
+            assert_eq!(
+                net.infer(std::slice::from_ref(input)).at(0),
+                together.at(index)
+            );
         }
     }
 }
@@ -169,7 +173,7 @@ fn both_precisions_agree_with_the_reference_at_any_width() {
             (CpuPrecision::Int8, 1e-4..0.05),
         ] {
             let ours = CpuNet::with_precision(&weights, frame, precision).infer(&[input.input()]);
-            let apart = difference(&ours[0], &defined[0]);
+            let apart = difference(ours.at(0), defined.at(0));
             assert!(expected.contains(&apart), "{board} {precision:?}: {apart}");
         }
     }
@@ -189,7 +193,7 @@ mod with_burn {
         board: Board,
         precision: Precision,
         batch: &[PositionInput<'_>],
-    ) -> Vec<NetEvaluation> {
+    ) -> NetEvaluations {
         let mut net = BurnNet::new(weights, Frame::of(board), &Device::flex(), precision).unwrap();
         net.compute(batch, batch.len() + 1).unwrap().evaluations
     }
@@ -220,7 +224,7 @@ mod with_burn {
             let (full, half) = (infer(Precision::F32), infer(Precision::Bf16));
             let apart = full
                 .iter()
-                .zip(&half)
+                .zip(half.iter())
                 .map(|(full, half)| difference(full, half));
             let worst = apart.fold(0.0, f32::max);
             assert!(worst > 1e-5 && worst < 0.01, "{board}: {worst}");
@@ -231,10 +235,10 @@ mod with_burn {
         weights: &Weights,
         board: Board,
         batch: &[PositionInput<'_>],
-        ours: &[NetEvaluation],
+        ours: &NetEvaluations,
     ) {
         let theirs = with_burn(weights, board, Precision::F32, batch);
-        for (ours, theirs) in ours.iter().zip(&theirs) {
+        for (ours, theirs) in ours.iter().zip(theirs.iter()) {
             assert!(
                 difference(ours, theirs) < 1e-4,
                 "{board}: {ours:?} {theirs:?}"

@@ -110,7 +110,7 @@ impl JobContext<'_> {
         let (configuration, backend) = (self.configuration, self.backend);
         let evaluator = || {
             let net = infer::load(&player.weights, Frame::of(configuration.board()), backend);
-            NetEvaluator::with_inference(meter.on(net), configuration)
+            NetEvaluator::with_inference(meter.on(net))
         };
         match backend {
             Backend::Cpu => games.play(job, &mut evaluator()),

@@ -1,0 +1,160 @@
+//! The positions and the evaluations of a batch. Each is a few vectors, so nothing is allocated per position.
+
+use std::ops::Range;
+
+use super::codec::Codec;
+use super::infer::{NetEvaluation, PositionInput};
+use super::weights::SEATS;
+use crate::encode::{Encoder, GLOBALS, PackedSquare};
+use crate::games::decision::{Choice, Decision};
+
+/// Encoded positions, concatenated.
+#[derive(Debug, Clone, Default)]
+pub struct PositionBatch {
+    /// This and `globals` may be longer than the positions need.
+    squares: Vec<PackedSquare>,
+    globals: Vec<f32>,
+    actions: Vec<u32>,
+    /// Where each position ends in the three vectors.
+    ends: Vec<[usize; 3]>,
+    players: Vec<usize>,
+}
+
+impl PositionBatch {
+    pub(crate) fn copy(positions: &[PositionInput<'_>]) -> Self {
+        let mut all = Self::default();
+        for position in positions {
+            all.squares.extend_from_slice(position.squares);
+            all.globals.extend_from_slice(position.globals);
+            all.actions.extend_from_slice(position.actions);
+            let ends = [all.squares.len(), all.globals.len(), all.actions.len()];
+            all.ends.push(ends);
+            all.players.push(position.players);
+        }
+        all
+    }
+
+    /// Appends `decision`, and asks for the logits of `choices`.
+    pub(super) fn encode(&mut self, decision: &Decision, choices: &[Choice]) {
+        let configuration = decision.position().configuration();
+        let encoder = Encoder::of(configuration.board());
+        let [squares, globals, _] = self.start(self.len());
+        let (squares, globals) = (
+            squares..squares + encoder.area(),
+            globals..globals + GLOBALS,
+        );
+        if self.squares.len() < squares.end || self.globals.len() < globals.end {
+            self.squares.resize(squares.end, PackedSquare::default());
+            self.globals.resize(globals.end, 0.0);
+        }
+        Codec::of(configuration.board()).append(decision, choices, &mut self.actions);
+        self.ends
+            .push([squares.end, globals.end, self.actions.len()]);
+        self.players.push(configuration.players());
+        encoder.encode_into(
+            decision,
+            &mut self.squares[squares],
+            &mut self.globals[globals],
+        );
+    }
+
+    /// Removes the positions and keeps their memory.
+    pub(super) fn clear(&mut self) {
+        self.actions.clear();
+        self.ends.clear();
+        self.players.clear();
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.ends.len()
+    }
+
+    fn start(&self, index: usize) -> [usize; 3] {
+        self.ends[..index].last().copied().unwrap_or_default()
+    }
+
+    pub(crate) fn inputs(&self, range: Range<usize>) -> impl Iterator<Item = PositionInput<'_>> {
+        range.map(|index| {
+            let (start, end) = (self.start(index), self.ends[index]);
+            PositionInput {
+                squares: &self.squares[start[0]..end[0]],
+                globals: &self.globals[start[1]..end[1]],
+                actions: &self.actions[start[2]..end[2]],
+                players: self.players[index],
+            }
+        })
+    }
+}
+
+/// The evaluations of several positions, in order.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct NetEvaluations {
+    logits: Vec<f32>,
+    /// For each position, the end of its logits, and its values.
+    entries: Vec<(usize, [f32; SEATS])>,
+}
+
+impl NetEvaluations {
+    /// Creates an empty list with room for the evaluations of `batch`.
+    pub fn with_room_for(batch: &[PositionInput<'_>]) -> Self {
+        Self {
+            logits: Vec::with_capacity(batch.iter().map(|one| one.actions.len()).sum()),
+            entries: Vec::with_capacity(batch.len()),
+        }
+    }
+
+    /// Appends an evaluation.
+    #[inline]
+    pub fn push(&mut self, NetEvaluation { logits, values }: NetEvaluation<'_>) {
+        self.logits.extend_from_slice(logits);
+        self.entries.push((self.logits.len(), values));
+    }
+
+    /// Appends a part of `other`.
+    pub(crate) fn extend_from(&mut self, other: &Self, range: Range<usize>) {
+        let (before, start) = (self.logits.len(), other.start(range.start));
+        (self.logits).extend_from_slice(&other.logits[start..other.start(range.end)]);
+        let entries = other.entries[range].iter();
+        (self.entries).extend(entries.map(|&(end, values)| (end - start + before, values)));
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.logits.clear();
+        self.entries.clear();
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    fn start(&self, index: usize) -> usize {
+        self.entries[..index].last().map_or(0, |entry| entry.0)
+    }
+
+    /// Returns the evaluation of a position.
+    ///
+    /// # Panics
+    /// Panics if there is no such position.
+    #[inline]
+    pub fn at(&self, index: usize) -> NetEvaluation<'_> {
+        let (end, values) = self.entries[index];
+        let logits = &self.logits[self.start(index)..end];
+        NetEvaluation { logits, values }
+    }
+
+    /// Returns all evaluations.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = NetEvaluation<'_>> + Clone {
+        (0..self.len()).map(|index| self.at(index))
+    }
+}
+
+impl FromIterator<(Vec<f32>, [f32; SEATS])> for NetEvaluations {
+    /// Collects the logits and the values of each position.
+    fn from_iter<I: IntoIterator<Item = (Vec<f32>, [f32; SEATS])>>(evaluations: I) -> Self {
+        let mut all = Self::default();
+        for (ref logits, values) in evaluations {
+            all.push(NetEvaluation { logits, values });
+        }
+        all
+    }
+}
