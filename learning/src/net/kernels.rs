@@ -282,15 +282,11 @@ fn tile<S: Simd>(
         for (row, corner) in rows.iter_mut().zip(corners) {
             *row = &input[(corner + offset) * conv.stride..][..inputs];
         }
-        let [a, b, c, d, e, f] = rows;
-        let first = a.iter().zip(b).zip(c);
-        let second = d.iter().zip(e).zip(f);
-        let weights = &packed[tap * inputs * 2..][..inputs * 2];
-        // Zipping avoids bounds checks in the loop and keeps all six rows in registers.
-        let columns = weights.as_chunks::<2>().0.iter().zip(first.zip(second));
-        for (pair, (((a, b), c), ((d, e), f))) in columns {
-            for (value, sum) in [a, b, c, d, e, f].into_iter().zip(&mut sums) {
-                let value = simd.splat_f32s(*value);
+        let weights = &packed.as_chunks::<2>().0[tap * inputs..][..inputs];
+        // All slices have one length, so no index is checked. A zip of them all is too large to be inlined reliably.
+        for (input, pair) in weights.iter().enumerate() {
+            for cell in 0..TILE {
+                let (value, sum) = (simd.splat_f32s(rows[cell][input]), &mut sums[cell]);
                 sum[0] = simd.mul_add_e_f32s(value, pair[0], sum[0]);
                 sum[1] = simd.mul_add_e_f32s(value, pair[1], sum[1]);
             }
