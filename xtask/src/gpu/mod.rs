@@ -55,7 +55,7 @@ pub struct GpuCheckArguments {
 /// Builds the binary with both kinds of GPU and runs the parts.
 ///
 /// # Errors
-/// Names the part that failed. Its files stay in `target/gpu-check/runs`.
+/// Names the parts that failed. Their files stay in `target/gpu-check/runs`.
 pub fn check(root: &Path, arguments: &GpuCheckArguments) -> anyhow::Result<()> {
     let binary = match &arguments.binary {
         Some(binary) => std::path::absolute(binary)?,
@@ -76,10 +76,11 @@ pub fn check(root: &Path, arguments: &GpuCheckArguments) -> anyhow::Result<()> {
         [] => GpuCheckPart::value_variants(),
         parts => parts,
     };
+    let mut failed = Vec::new();
     for part in parts {
         eprintln!("\n== {part:?}");
         let (begin, time) = (Instant::now(), Duration::from_secs(60 * arguments.minutes));
-        match part {
+        let outcome = match part {
             GpuCheckPart::Agreement => vulkan::agreement(&binary, &scratch),
             GpuCheckPart::Learning => vulkan::learning(&binary, &scratch),
             GpuCheckPart::Sm89 => stand_in::kernels(root, &binary, &scratch, 89, "cuda:0"),
@@ -87,10 +88,16 @@ pub fn check(root: &Path, arguments: &GpuCheckArguments) -> anyhow::Result<()> {
             GpuCheckPart::Faults => stand_in::faults(root, &binary, &scratch),
             GpuCheckPart::HostCost => host_cost(&binary, &scratch),
             GpuCheckPart::Simulation => simulation::run(&binary, &scratch, time),
+        };
+        match outcome {
+            Ok(()) => eprintln!("{part:?} passed in {} s", begin.elapsed().as_secs()),
+            Err(error) => {
+                eprintln!("{part:?} failed: {error:#}");
+                failed.push(part);
+            }
         }
-        .with_context(|| format!("{part:?}"))?;
-        eprintln!("{part:?} passed in {} s", begin.elapsed().as_secs());
     }
+    ensure!(failed.is_empty(), "these parts failed: {failed:?}");
     Ok(())
 }
 

@@ -163,11 +163,6 @@ fn training(program: &Riftmesh, device: &str) -> anyhow::Result<()> {
     };
     ensure!(!train("first")?.compiled.is_empty(), "nothing was compiled");
     let second = train("second")?;
-    ensure!(
-        second.compiled.is_empty(),
-        "the second process compiled {:?}",
-        second.compiled
-    );
     let (left, most) = (second.allocated >> 20, second.allocated_max >> 20);
     eprintln!("training took {most} MiB of the device, and left {left}");
     ensure!(most > 0, "the stand-in logged no allocation");
@@ -187,6 +182,11 @@ fn training(program: &Riftmesh, device: &str) -> anyhow::Result<()> {
         steps.plain_products == 0
             && steps.tensor_core_products >= 2 * CONVOLUTIONS * STEPS_PER_READ,
         "a convolution or a matrix product does not use tensor cores"
+    );
+    ensure!(
+        second.compiled.is_empty(),
+        "the second process compiled {:?}",
+        second.compiled
     );
     Ok(())
 }
