@@ -79,12 +79,6 @@ impl Finish for Added {
 
 /// Runs `operation` with the widest vectors this processor has.
 pub(crate) fn dispatch<Op: WithSimd>(operation: Op) -> Op::Output {
-    // Select AVX2 explicitly, because `pulp::Arch` detects it only with a Cargo feature that would also change burn's
-    // kernels.
-    #[cfg(target_arch = "x86_64")]
-    if let Some(simd) = pulp::x86::V3::try_new() {
-        return Simd::vectorize(simd, operation);
-    }
     pulp::Arch::new().dispatch(operation)
 }
 

@@ -5,7 +5,7 @@
 
 mod products;
 
-use self::products::{ByteMatrix, ByteProducts, CELLS, Portable, Sums};
+use self::products::{ByteMatrix, ByteProducts, Portable, Sums};
 use super::channels::{GROUP, Group, larger, maxima};
 use super::kernels::Windows;
 use super::weights::TensorSpec;
@@ -92,6 +92,13 @@ impl QuantizedConv {
     /// Convolves one position with the best instructions of this processor.
     pub(crate) fn apply(&self, operands: Operands<'_>) {
         #[cfg(target_arch = "x86_64")]
+        if let Some(simd) = pulp::x86::V4::try_new() {
+            return simd.vectorize(
+                #[inline(always)]
+                || self.apply_with(simd, operands),
+            );
+        }
+        #[cfg(target_arch = "x86_64")]
         if let Some(simd) = pulp::x86::V3::try_new() {
             return simd.vectorize(
                 #[inline(always)]
@@ -106,8 +113,13 @@ impl QuantizedConv {
     }
 
     #[inline(always)]
-    fn apply_with(&self, products: impl ByteProducts, mut operands: Operands<'_>) {
+    fn apply_with<const CELLS: usize>(
+        &self,
+        products: impl ByteProducts<CELLS>,
+        mut operands: Operands<'_>,
+    ) {
         let groups = self.bias.len();
+        let reach = 1 + self.offsets.iter().copied().fold(0, usize::max);
         let input_unit = operands.round_input(groups);
         let Operands {
             windows,
@@ -122,15 +134,20 @@ impl QuantizedConv {
                 *unit *= input_unit;
             }
             for cells in windows.centres.chunks(CELLS) {
-                // An odd last cell is computed twice.
-                let cells = [cells[0], cells[cells.len() - 1]];
-                let first = &bytes[(cells[0] - windows.corner) * groups..];
-                let second = &bytes[(cells[1] - windows.corner) * groups..];
-                let mut sums = Sums::default();
-                // This keeps them in memory. The compiler would spill the busier 16-bit sums instead.
-                let sums = std::hint::black_box(&mut sums);
+                // A short last tile computes its last cell again.
+                let mut corners = [&bytes[..0]; CELLS];
+                for (index, corner) in corners.iter_mut().enumerate() {
+                    let first = (cells[index.min(cells.len() - 1)] - windows.corner) * groups;
+                    *corner = &bytes[first..][..reach];
+                }
+                let mut sums = Sums([[0; GROUP]; CELLS]);
+                let sums = products.place(&mut sums);
                 for (matrix, &offset) in matrices.iter().zip(&self.offsets) {
-                    products.add(matrix, [&first[offset], &second[offset]], sums);
+                    let mut inputs = [&[0; GROUP]; CELLS];
+                    for (input, corner) in inputs.iter_mut().zip(corners) {
+                        *input = &corner[offset];
+                    }
+                    products.add(matrix, inputs, sums);
                 }
                 for (cell, sums) in cells.iter().zip(&sums.0) {
                     let mut values = bias;
@@ -212,6 +229,10 @@ mod tests {
                 let output = run(&|operands| conv.apply(operands));
                 assert!(output.as_flattened().iter().all(|value| value.is_finite()));
                 assert!(output == run(&|operands| conv.apply_with(Portable, operands)));
+                #[cfg(target_arch = "x86_64")]
+                if let Some(avx2) = pulp::x86::V3::try_new() {
+                    assert!(output == run(&|operands| conv.apply_with(avx2, operands)));
+                }
             }
         }
     }

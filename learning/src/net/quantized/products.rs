@@ -6,17 +6,14 @@
 use super::INPUT_MAX;
 use crate::net::channels::{GROUP, Group, larger};
 
-/// The cells that share each loaded weight.
-pub(super) const CELLS: usize = 2;
 /// The inputs that fill a 32-bit lane.
 const QUAD: usize = 4;
 
-type Inputs<'a> = [&'a [u8; GROUP]; CELLS];
+type Inputs<'a, const CELLS: usize> = [&'a [u8; GROUP]; CELLS];
 
-/// The sums of each cell, aligned because they do not fit the registers.
-#[derive(Default)]
+/// The sums of each cell, aligned because they may not fit the registers.
 #[repr(align(64))]
-pub(super) struct Sums(pub [[i32; GROUP]; CELLS]);
+pub(super) struct Sums<const CELLS: usize>(pub [[i32; GROUP]; CELLS]);
 
 /// The weights from one group of channels to another: `[quad of inputs][output][input in the quad]`.
 #[derive(Clone, Default)]
@@ -44,19 +41,25 @@ impl ByteMatrix {
     }
 }
 
-/// An instruction set.
-pub(super) trait ByteProducts: Copy {
+/// An instruction set, with which `CELLS` cells share each loaded weight.
+pub(super) trait ByteProducts<const CELLS: usize>: Copy {
+    /// Keeps the sums in memory. With few registers, the compiler would spill the busier 16-bit sums instead.
+    #[inline(always)]
+    fn place(self, sums: &mut Sums<CELLS>) -> &mut Sums<CELLS> {
+        std::hint::black_box(sums)
+    }
+
     /// Adds the product of `matrix` and each cell's inputs to its sums.
-    fn add(self, matrix: &ByteMatrix, inputs: Inputs<'_>, sums: &mut Sums);
+    fn add(self, matrix: &ByteMatrix, inputs: Inputs<'_, CELLS>, sums: &mut Sums<CELLS>);
 }
 
 /// Plain integers, which define the result.
 #[derive(Clone, Copy)]
 pub(super) struct Portable;
 
-impl ByteProducts for Portable {
+impl ByteProducts<2> for Portable {
     #[inline(always)]
-    fn add(self, matrix: &ByteMatrix, inputs: Inputs<'_>, sums: &mut Sums) {
+    fn add(self, matrix: &ByteMatrix, inputs: Inputs<'_, 2>, sums: &mut Sums<2>) {
         for (inputs, sums) in inputs.iter().zip(&mut sums.0) {
             for (quad, outputs) in inputs.as_chunks::<QUAD>().0.iter().zip(&matrix.0) {
                 for (sum, weights) in sums.iter_mut().zip(outputs) {
@@ -70,12 +73,12 @@ impl ByteProducts for Portable {
 }
 
 #[cfg(target_arch = "x86_64")]
-impl ByteProducts for pulp::x86::V3 {
+impl ByteProducts<2> for pulp::x86::V3 {
     #[inline(always)]
-    fn add(self, matrix: &ByteMatrix, inputs: Inputs<'_>, sums: &mut Sums) {
+    fn add(self, matrix: &ByteMatrix, inputs: Inputs<'_, 2>, sums: &mut Sums<2>) {
         use pulp::cast;
         let Self { avx, avx2, .. } = self;
-        let mut narrow = [[avx._mm256_setzero_si256(); GROUP / 8]; CELLS];
+        let mut narrow = [[avx._mm256_setzero_si256(); GROUP / 8]; 2];
         for (quad, outputs) in matrix.0.iter().enumerate() {
             for (inputs, narrow) in inputs.iter().zip(&mut narrow) {
                 let inputs = avx._mm256_set1_epi32(i32::from_le_bytes(inputs.as_chunks().0[quad]));
@@ -94,10 +97,45 @@ impl ByteProducts for pulp::x86::V3 {
     }
 }
 
-#[cfg(target_arch = "aarch64")]
-impl ByteProducts for pulp::aarch64::Neon {
+#[cfg(target_arch = "x86_64")]
+impl ByteProducts<4> for pulp::x86::V4 {
     #[inline(always)]
-    fn add(self, matrix: &ByteMatrix, inputs: Inputs<'_>, sums: &mut Sums) {
+    fn place(self, sums: &mut Sums<4>) -> &mut Sums<4> {
+        sums
+    }
+
+    #[inline(always)]
+    fn add(self, matrix: &ByteMatrix, inputs: Inputs<'_, 4>, sums: &mut Sums<4>) {
+        use pulp::cast;
+        let Self {
+            avx512f, avx512bw, ..
+        } = self;
+        let mut narrow = [[avx512f._mm512_setzero_si512(); GROUP / 16]; 4];
+        for (quad, outputs) in matrix.0.iter().enumerate() {
+            for (inputs, narrow) in inputs.iter().zip(&mut narrow) {
+                let inputs =
+                    avx512f._mm512_set1_epi32(i32::from_le_bytes(inputs.as_chunks().0[quad]));
+                for (sum, weights) in narrow.iter_mut().zip(outputs.as_chunks::<16>().0) {
+                    *sum = avx512bw._mm512_add_epi16(
+                        *sum,
+                        avx512bw._mm512_maddubs_epi16(inputs, cast(*weights)),
+                    );
+                }
+            }
+        }
+        for (narrow, sums) in narrow.iter().zip(&mut sums.0) {
+            for (narrow, sum) in narrow.iter().zip(sums.as_chunks_mut::<16>().0) {
+                let wide = avx512bw._mm512_madd_epi16(*narrow, avx512f._mm512_set1_epi16(1));
+                *sum = cast(avx512f._mm512_add_epi32(cast(*sum), wide));
+            }
+        }
+    }
+}
+
+#[cfg(target_arch = "aarch64")]
+impl ByteProducts<2> for pulp::aarch64::Neon {
+    #[inline(always)]
+    fn add(self, matrix: &ByteMatrix, inputs: Inputs<'_, 2>, sums: &mut Sums<2>) {
         use pulp::cast;
         let neon = self.neon;
         for (inputs, sums) in inputs.iter().zip(&mut sums.0) {
