@@ -50,8 +50,7 @@ fn sampled_share(job: &TrainJob, window_rows: u64) -> f64 {
     (needed.max(SAMPLE_ROWS_MIN) / window_rows as f64).min(1.0)
 }
 
-/// Indexes the segments that fit the job's configuration. Damaged ones should not take up room in the window, but only
-/// a run that reads all games looks for them first. A sample relies on the checksum of each game that it reads.
+/// Indexes the intact segments that fit the job's configuration. Damaged ones must not take up room in the window.
 fn index(job: &TrainJob, gate: &mut GameValidator) -> Result<Vec<SegmentIndex>, SegmentError> {
     let mut segments = Vec::new();
     for path in &job.segments {
@@ -60,9 +59,7 @@ fn index(job: &TrainJob, gate: &mut GameValidator) -> Result<Vec<SegmentIndex>, 
                 .unwrap_or_default(),
         );
     }
-    let is_sampled = sampled_share(job, segments.iter().map(|segment| segment.rows).sum()) < 1.0;
-    let verify = |segment: &SegmentIndex| if is_sampled { Ok(()) } else { segment.verify() };
-    let checks: Vec<_> = segments.par_iter().map(verify).collect();
+    let checks: Vec<_> = segments.par_iter().map(SegmentIndex::verify).collect();
     let mut intact = Vec::new();
     for (segment, check) in segments.into_iter().zip(checks) {
         if gate.unless_damaged(check)?.is_some()

@@ -140,18 +140,4 @@ fn a_short_run_reads_only_a_sample_of_a_large_window() {
         "{}",
         outcome.gate
     );
-
-    // Damage outside the sample goes unseen. The first segment has so much that the sample meets it.
-    for (path, length) in window.iter().zip([500_000, 1, 1]) {
-        let mut bytes = fs::read(path).unwrap();
-        bytes[10_000..][..length]
-            .iter_mut()
-            .for_each(|byte| *byte ^= 1);
-        fs::write(path, bytes).unwrap();
-    }
-    let gate = trained(window.to_vec()).gate;
-    assert!(
-        (copies / 5..copies * 4 / 5).contains(&gate.accepted),
-        "{gate}"
-    );
 }
