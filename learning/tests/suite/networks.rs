@@ -4,7 +4,6 @@ use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::Seed;
 use riftmesh_learning::encode::{PLANE_FIELDS, PackedSquare};
-use riftmesh_learning::net::batch::NetEvaluations;
 use riftmesh_learning::net::codec::Codec;
 use riftmesh_learning::net::evaluator::dims_of;
 use riftmesh_learning::net::frame::Frame;
@@ -183,6 +182,7 @@ fn both_precisions_agree_with_the_reference_at_any_width() {
 mod with_burn {
     use riftmesh_learning::burn::{BurnNet, Device};
     use riftmesh_learning::gpu::GpuNet;
+    use riftmesh_learning::net::batch::NetEvaluations;
     use riftmesh_learning::net::device::Precision;
 
     use super::*;
