@@ -24,6 +24,9 @@ const CONVOLUTIONS: u64 = 13;
 const LAUNCHES_PER_BATCH_MAX: u64 = 110;
 /// Training reads its losses after this many steps.
 const STEPS_PER_READ: u64 = 20;
+/// A fused elementwise kernel works in place only if cubecl's server thread has already released its input. So a second
+/// training may need a variant that the first one never compiled.
+const NEW_VARIANTS_MAX: usize = 4;
 /// The size of the 96x6 network's weights, at least.
 const WEIGHT_BYTES: u64 = 4_000_000;
 
@@ -161,7 +164,8 @@ fn training(program: &Riftmesh, device: &str) -> anyhow::Result<()> {
             format!("--device {device} --shape parity --batch 1024 --steps {steps} --out {out}");
         calls_of(program, &format!("train games {options}"))
     };
-    ensure!(!train("first")?.compiled.is_empty(), "nothing was compiled");
+    let first = train("first")?;
+    ensure!(!first.compiled.is_empty(), "nothing was compiled");
     let second = train("second")?;
     let (left, most) = (second.allocated >> 20, second.allocated_max >> 20);
     eprintln!("training took {most} MiB of the device, and left {left}");
@@ -183,8 +187,10 @@ fn training(program: &Riftmesh, device: &str) -> anyhow::Result<()> {
             && steps.tensor_core_products >= 2 * CONVOLUTIONS * STEPS_PER_READ,
         "a convolution or a matrix product does not use tensor cores"
     );
+    let is_new_variant =
+        |kernel: &String| kernel.contains(" elemwise_fuse") && !first.compiled.contains(kernel);
     ensure!(
-        second.compiled.is_empty(),
+        second.compiled.len() <= NEW_VARIANTS_MAX && second.compiled.iter().all(is_new_variant),
         "the second process compiled {:?}",
         second.compiled
     );
