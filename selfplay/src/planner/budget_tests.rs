@@ -11,6 +11,10 @@ fn budget(cluster: &VirtualCluster) -> u32 {
     round.loops[0].sizing(&round.fleet).budget()
 }
 
+fn trained(cluster: &VirtualCluster) -> Option<f64> {
+    cluster.input().loops[0].usage.trained_share()
+}
+
 /// Returns how often each row that is played in the next `seconds` is drawn for training, on average.
 fn draws_per_row(cluster: &mut VirtualCluster, seconds: u64) -> f64 {
     let rows = |cluster: &VirtualCluster| cluster.input().loops[0].copy.ledger.rows;
@@ -28,6 +32,7 @@ fn draws_per_row(cluster: &mut VirtualCluster, seconds: u64) -> f64 {
 #[test]
 fn a_hundred_players_search_deeper_until_they_leave_or_a_budget_is_set() {
     let mut cluster = VirtualCluster::new("hex8_2p").cpu(2, 1.0);
+    assert_eq!(trained(&cluster), None);
     cluster.run(120);
     assert_eq!(budget(&cluster), 32);
 
@@ -42,6 +47,7 @@ fn a_hundred_players_search_deeper_until_they_leave_or_a_budget_is_set() {
     );
     // Random draws then miss less than a tenth of the rows.
     assert!(draws > 10f64.ln());
+    assert!(trained(&cluster) > Some(0.9));
     assert!(longest < Millis::from_secs(30));
 
     cluster.lose(riftmesh_base::NodeId(3));
@@ -51,4 +57,13 @@ fn a_hundred_players_search_deeper_until_they_leave_or_a_budget_is_set() {
     let round = cluster.input();
     assert!(round.loops[0].sizing(&round.fleet).trainer_load() > Some(2.0));
     assert_eq!(budget(&cluster), 100);
+}
+
+#[test]
+fn rows_go_unread_if_many_play_with_a_fixed_budget() {
+    let mut cluster = VirtualCluster::new("hex8_2p").cpu(40, 1.0);
+    cluster.set("budget", "32");
+    cluster.run(400);
+    let share = trained(&cluster).unwrap();
+    assert!((0.1..0.8).contains(&share), "{share}");
 }

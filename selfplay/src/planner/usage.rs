@@ -34,6 +34,8 @@ struct Sample {
 pub struct LoopUsage {
     /// Newest first.
     samples: BTreeMap<(JobKind, DeviceNeed), Vec<Sample>>,
+    /// The rows that each recent training drew, by the number of rows that existed when it was planned.
+    draws: BTreeMap<u64, u64>,
 }
 
 impl LoopUsage {
@@ -55,7 +57,11 @@ impl LoopUsage {
                     .take(JOBS_MAX + FOREIGN_JOBS_MAX)
                     .take_while(|job| job.submitted >= since)
                     .filter(|job| job.is_planned());
-                let samples = own.take(JOBS_MAX).filter_map(|job| sample(state, job));
+                let own: Vec<_> = own.take(JOBS_MAX).collect();
+                usage
+                    .draws
+                    .extend(own.iter().filter_map(|job| draws(state, job)));
+                let samples = own.iter().filter_map(|job| sample(state, job));
                 usage.samples.insert((kind, device), samples.collect());
             }
         }
@@ -74,9 +80,32 @@ impl LoopUsage {
         Some(recent.iter().map(|sample| sample.millis).sum::<f64>() / recent.len() as f64)
     }
 
+    /// Estimates the share of recent rows that are trained on. Rows are drawn at random, so with `d` draws for each new
+    /// row, a row is missed with probability `exp(-d)`.
+    pub fn trained_share(&self) -> Option<f64> {
+        let recent: Vec<_> = self.draws.iter().rev().take(SAMPLES + 1).collect();
+        let ((begin, _), later) = recent.split_last()?;
+        let played = later.first()?.0 - *begin;
+        let drawn: u64 = later.iter().map(|(_, drawn)| **drawn).sum();
+        Some(1.0 - (-(drawn as f64) / played as f64).exp())
+    }
+
     fn recent(&self, kind: JobKind, device: DeviceNeed) -> Option<&[Sample]> {
         self.samples.get(&(kind, device))?.chunks(SAMPLES).next()
     }
+}
+
+/// Returns the entry of [`LoopUsage::draws`] for a training. It may have stopped before its planned steps.
+fn draws(state: &State, job: &StoredJob) -> Option<(u64, u64)> {
+    let Output::Model(model) = job.outputs.first()? else {
+        return None;
+    };
+    let Payload::Train(order) = Payload::from_json(&job.spec.payload).ok()? else {
+        return None;
+    };
+    let parent = (model.parent).and_then(|hash| state.model(job.spec.configuration()?, hash));
+    let steps = (model.steps).saturating_sub(parent.map_or(0, |parent| parent.record.steps));
+    Some((order.rows, steps.min(order.steps) * u64::from(order.batch)))
 }
 
 fn sample(state: &State, job: &StoredJob) -> Option<Sample> {

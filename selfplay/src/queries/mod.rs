@@ -7,7 +7,7 @@ mod progress;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use riftmesh_api::answers::{LearningState, ModelAnswer, ProgressAnswer, Query};
+use riftmesh_api::answers::{LearningState, ModelAnswer, ProgressAnswer, ProgressDetails, Query};
 use riftmesh_api::files::ConfigurationLoss;
 use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_raft::RaftNode;
@@ -62,7 +62,7 @@ impl LearningView {
         }
     }
 
-    fn all_progress(&self) -> Vec<ProgressAnswer> {
+    fn all_progress(&self) -> Vec<ProgressDetails> {
         let facts = StateFacts::gather(&self.raft, &self.progress, &self.ratings);
         progress::with_learning(progress::all(&facts, &self.blobs), &self.raft)
     }
@@ -143,7 +143,8 @@ impl WorkloadView for LearningView {
 
     /// Leaves out the long lists of values.
     fn progress(&self) -> Vec<ProgressAnswer> {
-        let mut answers = self.all_progress();
+        let details = self.all_progress().into_iter();
+        let mut answers: Vec<_> = details.map(|details| details.progress).collect();
         let learning = answers
             .iter_mut()
             .filter_map(|answer| answer.learning.as_mut());
@@ -167,7 +168,7 @@ impl WorkloadView for LearningView {
     }
 
     fn write_metrics(&self, out: &mut Exposition) {
-        let progress = self.all_progress();
+        let progress = self.progress();
         metrics::write_learning(out, &progress);
         metrics::write_champions(out, &progress);
     }

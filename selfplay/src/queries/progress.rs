@@ -13,7 +13,9 @@ use riftmesh_statemachine::query::{ConfigurationView, ModelView};
 use super::facts::StateFacts;
 use crate::planner::overview::overview;
 use crate::planner::round::RoundInput;
-use riftmesh_api::answers::{ChampionAnswer, ProgressAnswer, RunningAnswer, VerdictAnswer};
+use riftmesh_api::answers::{
+    ChampionAnswer, ProgressAnswer, ProgressDetails, RunningAnswer, VerdictAnswer,
+};
 use riftmesh_node::blobs::BlobAccess;
 
 /// The prefix of the manifest metrics to show: each head's mean loss over the last training steps.
@@ -29,7 +31,7 @@ pub fn all(facts: &StateFacts, blobs: &BlobAccess) -> Vec<ProgressAnswer> {
 }
 
 /// Adds the scheduler's view to `answers`, and an answer for each listed configuration that has had no job yet.
-pub fn with_learning(mut answers: Vec<ProgressAnswer>, raft: &RaftNode) -> Vec<ProgressAnswer> {
+pub fn with_learning(mut answers: Vec<ProgressAnswer>, raft: &RaftNode) -> Vec<ProgressDetails> {
     let (round, now) = raft.read(|_, state| (RoundInput::of(state, &BTreeSet::new()), state.now()));
     for (name, learning) in overview(&round) {
         let learning = Some(learning);
@@ -45,7 +47,13 @@ pub fn with_learning(mut answers: Vec<ProgressAnswer>, raft: &RaftNode) -> Vec<P
         }
     }
     answers.sort_by(|a, b| a.configuration.cmp(&b.configuration));
-    answers
+    let detailed = |answer: ProgressAnswer| {
+        let input = (round.loops.iter()).find(|input| input.effort.name == answer.configuration);
+        let mut details = ProgressDetails::from(answer);
+        details.trained = input.and_then(|input| input.usage.trained_share());
+        details
+    };
+    answers.into_iter().map(detailed).collect()
 }
 
 fn not_started(configuration: ConfigurationName, now_ms: u64) -> ProgressAnswer {

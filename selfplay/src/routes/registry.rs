@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, header};
 use axum::response::Response;
 use bytes::Bytes;
 use riftmesh_api::answers::{
-    Envelope, MatchRequest, ModelAnswer, ModelEnteredAnswer, ProgressAnswer, Query,
+    Envelope, MatchRequest, ModelAnswer, ModelEnteredAnswer, ProgressDetails, Query,
 };
 use riftmesh_api::filter::meets;
 use riftmesh_api::model_bundle::BUNDLE_BYTES_MAX;
@@ -29,7 +29,7 @@ use riftmesh_node::http::routes::query_route;
 /// Returns the routes of this module.
 pub fn routes(node: &HttpHandlers, models: &Arc<ModelHandler>) -> Vec<Route> {
     vec![
-        query_route::<Vec<ProgressAnswer>>(
+        query_route::<Vec<ProgressDetails>>(
             node,
             "/v1/progress",
             Read,

@@ -1,6 +1,6 @@
 //! `learn list`: the configurations and their shares.
 
-use riftmesh_api::answers::{Envelope, LearningAnswer, LearningState, ProgressAnswer};
+use riftmesh_api::answers::{Envelope, LearningAnswer, LearningState, ProgressDetails};
 use riftmesh_api::client::AskError;
 
 use crate::cli::Exit;
@@ -11,27 +11,27 @@ use crate::output::status::percent;
 use crate::output::{json, or_dash, print_freshness, print_line, table_lines};
 
 /// Fetches the progress of the configurations on the list.
-pub fn listed(ask: &AskArgs) -> Result<Envelope<Vec<ProgressAnswer>>, AskError> {
-    let mut envelope: Envelope<Vec<ProgressAnswer>> = ask.asker().get("/v1/progress")?;
+pub fn listed(ask: &AskArgs) -> Result<Envelope<Vec<ProgressDetails>>, AskError> {
+    let mut envelope: Envelope<Vec<ProgressDetails>> = ask.asker().get("/v1/progress")?;
     let is_listed = |learning: &LearningAnswer| learning.state != LearningState::Removed;
     envelope
         .answer
-        .retain(|progress| progress.learning.as_ref().is_some_and(is_listed));
+        .retain(|details| details.progress.learning.as_ref().is_some_and(is_listed));
     Ok(envelope)
 }
 
 /// Prints the answer as JSON, or as the lines that `lines` makes of the configurations.
 pub fn print(
     ask: &AskArgs,
-    envelope: &Envelope<Vec<ProgressAnswer>>,
-    lines: fn(&[(&ProgressAnswer, &LearningAnswer)]) -> Vec<String>,
+    envelope: &Envelope<Vec<ProgressDetails>>,
+    lines: fn(&[(&ProgressDetails, &LearningAnswer)]) -> Vec<String>,
 ) -> anyhow::Result<Exit> {
     if ask.json {
         return json(envelope).map(|()| Exit::Ok);
     }
     let all = envelope.answer.iter();
     let all: Vec<_> = all
-        .filter_map(|progress| Some((progress, progress.learning.as_ref()?)))
+        .filter_map(|details| Some((details, details.progress.learning.as_ref()?)))
         .collect();
     if all.is_empty() {
         print_line("no configuration is on the list; add one with `riftmesh learn add hex8_2p`");
@@ -50,7 +50,7 @@ pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
     }
 }
 
-fn table(all: &[(&ProgressAnswer, &LearningAnswer)]) -> Vec<String> {
+fn table(all: &[(&ProgressDetails, &LearningAnswer)]) -> Vec<String> {
     let header = [
         Whole("CONFIGURATION"),
         Whole("SHARE"),
@@ -59,9 +59,11 @@ fn table(all: &[(&ProgressAnswer, &LearningAnswer)]) -> Vec<String> {
         Wide("CHAMPION"),
         Wide("TRANSFERRED FROM"),
         Whole("ROWS DUE"),
+        Whole("TRAINED"),
         Cut("REASON"),
     ];
-    let rows = all.iter().map(|(progress, learning)| {
+    let rows = all.iter().map(|(details, learning)| {
+        let progress = &details.progress;
         let champion = progress.champion.as_ref();
         vec![
             progress.configuration.to_string(),
@@ -71,6 +73,7 @@ fn table(all: &[(&ProgressAnswer, &LearningAnswer)]) -> Vec<String> {
             or_dash(champion.map(|champion| format!("#{}", champion.number))),
             or_dash(learning.transferred_from.map(|model| model.short())),
             or_dash(learning.rows_to_training),
+            or_dash(details.trained.map(percent)),
             learning.reason.clone(),
         ]
     });

@@ -20,6 +20,7 @@ pub enum LearnCommand {
     #[command(after_help = "\
 SHARE is the part of the time that a configuration should get, and USED what it
 got. ROWS DUE are the rows that self-play has to add before the next training.
+TRAINED estimates the share of recent rows that training reads.
 
 Examples:
   riftmesh learn list

@@ -21,7 +21,7 @@ pub fn run(only: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::Result<Ex
     if let Some(name) = only {
         envelope
             .answer
-            .retain(|progress| progress.configuration == *name);
+            .retain(|details| details.progress.configuration == *name);
         ensure!(
             !envelope.answer.is_empty(),
             "this cluster does not learn {name}; `riftmesh learn add {name}` starts it"
@@ -30,7 +30,7 @@ pub fn run(only: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::Result<Ex
     print(ask, &envelope, |all| {
         let each = all
             .iter()
-            .map(|(progress, learning)| lines(progress, learning));
+            .map(|(details, learning)| lines(&details.progress, learning));
         each.flatten().collect()
     })
 }
