@@ -96,14 +96,7 @@ impl TrainNet<'_> {
         let positions = windows.centres.len() / windows.cells;
         for (slot, gates) in kept.gates.iter().enumerate().take(positions) {
             let total = self.relu_back(slot, &trunks[index + 1], &mut grads.trunk);
-            self.gates_back(
-                simd,
-                block,
-                (slot, gates, &kept.branch),
-                &total,
-                grads,
-                sums,
-            );
+            self.gates_back(block, (slot, gates, &kept.branch), &total, grads, sums);
         }
         let input = &trunks[index];
         block
@@ -128,9 +121,8 @@ impl TrainNet<'_> {
     /// `total` is the gradient of `after` summed over the cells. The gradient of `before` equals the gradient of
     /// `after`.
     #[inline(always)]
-    fn gates_back<S: Simd>(
+    fn gates_back(
         &self,
-        simd: S,
         block: &BlockLayers,
         (slot, gates, branch): (usize, &Gates, &[f32]),
         total: &[f32],
@@ -155,12 +147,12 @@ impl TrainNet<'_> {
         let mut squeezed = vec![0.0; gates.squeezed.len()];
         block
             .excite
-            .back(simd, &gates.squeezed, &excited, sums, &mut squeezed);
+            .back(&gates.squeezed, &excited, sums, &mut squeezed);
         relu_mask(&gates.squeezed, &mut squeezed);
         let mut mean = vec![0.0; width];
         block
             .squeeze
-            .back(simd, &gates.means[..channels], &squeezed, sums, &mut mean);
+            .back(&gates.means[..channels], &squeezed, sums, &mut mean);
         // Summed over the cells, the branch's gradient is `gain * total + mean`, so the bias needs no separate pass.
         let bias: Vec<f32> = (0..width)
             .map(|channel| gates.gain[channel] * total[channel] + mean[channel])

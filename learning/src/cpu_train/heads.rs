@@ -1,12 +1,10 @@
 //! The forward and backward passes of the heads, for one position.
 
-use pulp::Simd;
-
 use super::backward::relu_mask;
 use super::layers::{MatrixLayer, add_scaled};
 use super::losses::{cross_entropy, losses};
 use super::network::{TrainNet, Workspace};
-use crate::net::kernels::dot;
+use crate::net::channels::dot;
 use crate::net::weights::OWNER_CLASSES;
 use crate::train::loss::{HeadLosses, LossWeights};
 use crate::train::rows::{ABSENT, TrainingRow};
@@ -44,21 +42,20 @@ impl TrainNet<'_> {
     /// the heads' weight gradients to it, and stores the gradients of the trunk, the policy's hidden layer and the
     /// owner logits in `work`.
     #[inline(always)]
-    pub(super) fn heads<S: Simd>(
+    pub(super) fn heads(
         &self,
-        simd: S,
         (slot, row): (usize, &TrainingRow),
         objective: Objective<'_>,
         work: &mut Workspace,
         sums: Option<&mut [f32]>,
     ) -> HeadLosses {
         let pooled = self.pool(slot, row, &work.trunks[self.blocks.len()]);
-        let mut outputs = self.outputs(simd, slot, row, &pooled, &work.hidden);
+        let mut outputs = self.outputs(slot, row, &pooled, &work.hidden);
         let mut found = losses(&mut outputs, row, objective.weights, objective.share);
         found.owner = self.owner_loss(slot, row, objective, &mut work.owner);
         if let Some(sums) = sums {
             self.actions_back(slot, row, &outputs, work, sums);
-            self.pooled_back(simd, (slot, row), &pooled, &outputs, work, sums);
+            self.pooled_back((slot, row), &pooled, &outputs, work, sums);
         }
         found
     }
@@ -92,9 +89,8 @@ impl TrainNet<'_> {
     }
 
     #[inline(always)]
-    fn outputs<S: Simd>(
+    fn outputs(
         &self,
-        simd: S,
         slot: usize,
         row: &TrainingRow,
         pooled: &Pooled,
@@ -108,7 +104,7 @@ impl TrainNet<'_> {
                 ActionPlace::Spatial { plane, centre } => {
                     let features = &hidden[centre * self.width..][..channels];
                     let weights = &spatial.values[plane * channels..][..channels];
-                    spatial.bias[plane] + dot(simd, features, weights)
+                    spatial.bias[plane] + dot(weights, features)
                 }
             };
             row.policy.iter().map(logit).collect()
@@ -196,9 +192,8 @@ impl TrainNet<'_> {
     /// Backpropagates from the pooled heads' outputs to their weights and to the trunk. Overwrites the trunk's
     /// gradients.
     #[inline(always)]
-    fn pooled_back<S: Simd>(
+    fn pooled_back(
         &self,
-        simd: S,
         (slot, row): (usize, &TrainingRow),
         pooled: &Pooled,
         outputs: &HeadOutputs,
@@ -212,7 +207,7 @@ impl TrainNet<'_> {
             (&self.scores, &outputs.scores),
         ];
         for (layer, grads) in heads {
-            layer.back(simd, &pooled.hidden, grads, sums, &mut hidden);
+            layer.back(&pooled.hidden, grads, sums, &mut hidden);
         }
         relu_mask(&pooled.hidden, &mut hidden);
         let mut values = vec![0.0; pooled.values.len()];
@@ -224,7 +219,7 @@ impl TrainNet<'_> {
             (&self.soft_special, &soft),
         ];
         for (layer, grads) in heads {
-            layer.back(simd, &pooled.values, grads, sums, &mut values);
+            layer.back(&pooled.values, grads, sums, &mut values);
         }
         let (means, largest) = values.split_at_mut(self.dims.channels);
         let share = 1.0 / self.grid.cells() as f32;

@@ -9,8 +9,9 @@ use std::ops::Range;
 use pulp::Simd;
 
 use super::weight_gradient::add_weight_gradient;
+use crate::net::channels::dot;
 use crate::net::grid::Grid;
-use crate::net::kernels::{Added, PackedConv, Windows, convolve, dot, padded};
+use crate::net::kernels::{Added, PackedConv, Windows, convolve, padded};
 use crate::net::weights::{TensorSpec, Weights};
 
 /// Maps one tensor's range in `sums` to its range in the final gradient.
@@ -142,19 +143,12 @@ impl MatrixLayer {
 
     /// Adds the weight and bias gradients to `sums`, and the input gradient to `back`.
     #[inline(always)]
-    pub(super) fn back<S: Simd>(
-        &self,
-        simd: S,
-        input: &[f32],
-        grad: &[f32],
-        sums: &mut [f32],
-        back: &mut [f32],
-    ) {
+    pub(super) fn back(&self, input: &[f32], grad: &[f32], sums: &mut [f32], back: &mut [f32]) {
         add(grad, &mut sums[self.bias_sums.clone()]);
         let sums = sums[self.weight_sums.clone()].chunks_exact_mut(grad.len());
         let rows = self.values.chunks_exact(grad.len()).zip(sums);
         for ((value, back), (row, sums)) in input.iter().zip(back).zip(rows) {
-            *back += dot(simd, row, grad);
+            *back += dot(row, grad);
             if *value != 0.0 {
                 add_scaled(*value, grad, sums);
             }

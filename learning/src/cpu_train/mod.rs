@@ -86,7 +86,7 @@ impl WithSimd for Pass<'_, '_> {
         let mut mean = HeadLosses::default();
         for row in self.rows.iter().enumerate() {
             let sums = self.sums.as_deref_mut();
-            let losses = self.net.heads(simd, row, self.objective, self.work, sums);
+            let losses = self.net.heads(row, self.objective, self.work, sums);
             mean.add(&losses, self.objective.share);
         }
         if let Some(sums) = self.sums {

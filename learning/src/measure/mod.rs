@@ -4,7 +4,7 @@
 
 mod agreement;
 mod jobs;
-mod sample;
+pub(crate) mod sample;
 
 use std::time::{Duration, Instant};
 

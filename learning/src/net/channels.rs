@@ -55,23 +55,22 @@ pub(crate) fn maxima(cells: &[usize], features: &[Group], stride: usize) -> Grou
     maxima
 }
 
-/// Returns the dot product of `weights` and the first groups of `features`.
+/// Returns the dot product of `weights` and the first numbers of `features`. The number of partial sums is fixed, so
+/// that the width of the processor's vectors changes no bit.
 #[inline(always)]
-pub(crate) fn dot(weights: &[Group], features: &[Group]) -> f32 {
+pub(crate) fn dot(weights: &[f32], features: &[f32]) -> f32 {
+    let (features, last_features) = features[..weights.len()].as_chunks::<8>();
+    let (weights, last_weights) = weights.as_chunks::<8>();
     let mut sums = [0.0; 8];
     for (weights, features) in weights.iter().zip(features) {
-        for (weights, features) in weights
-            .as_chunks::<8>()
-            .0
-            .iter()
-            .zip(features.as_chunks::<8>().0)
-        {
-            for ((sum, weight), feature) in sums.iter_mut().zip(weights).zip(features) {
-                *sum += weight * feature;
-            }
+        for ((sum, weight), feature) in sums.iter_mut().zip(weights).zip(features) {
+            *sum += weight * feature;
         }
     }
-    sums.iter().sum()
+    let last = last_weights.iter().zip(last_features);
+    last.fold(sums.iter().sum(), |sum, (weight, feature)| {
+        sum + weight * feature
+    })
 }
 
 /// Pads each run of `length` values to whole groups.

@@ -322,7 +322,8 @@ impl CpuNet {
     #[inline(always)]
     fn cell_output(&self, head: &CellHead, output: usize, features: &[Group], cell: usize) -> f32 {
         let weights = &head.weights[output * self.groups..][..self.groups];
-        head.bias[output] + dot(weights, &features[self.grid.of(0)[cell] * self.groups..])
+        let features = &features[self.grid.of(0)[cell] * self.groups..];
+        head.bias[output] + dot(weights.as_flattened(), features.as_flattened())
     }
 }
 

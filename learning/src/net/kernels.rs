@@ -79,6 +79,10 @@ impl Finish for Added {
 
 /// Runs `operation` with the widest vectors this processor has.
 pub(crate) fn dispatch<Op: WithSimd>(operation: Op) -> Op::Output {
+    #[cfg(all(test, target_arch = "x86_64"))]
+    if let Some(simd) = tests::NARROWER.get() {
+        return Simd::vectorize(simd, operation);
+    }
     pulp::Arch::new().dispatch(operation)
 }
 
@@ -289,15 +293,61 @@ fn tile<S: Simd>(
     sums
 }
 
-/// The dot product of two slices of equal length.
-#[inline(always)]
-pub(crate) fn dot<S: Simd>(simd: S, a: &[f32], b: &[f32]) -> f32 {
-    let (a_vectors, a_rest) = S::as_simd_f32s(a);
-    let (b_vectors, b_rest) = S::as_simd_f32s(b);
-    let mut sum = simd.splat_f32s(0.0);
-    for (a, b) in a_vectors.iter().zip(b_vectors) {
-        sum = simd.mul_add_e_f32s(*a, *b, sum);
+#[cfg(all(test, target_arch = "x86_64"))]
+mod tests {
+    use std::cell::Cell;
+
+    use riftmesh_base::Seed;
+
+    use crate::cpu_train::CpuGradient;
+    use crate::measure::{NetBenchmark, sample};
+    use crate::net::frame::Frame;
+    use crate::net::infer::Inference;
+    use crate::train::loss::LossWeights;
+    use crate::train::untrained;
+    use crate::{Backend, CpuNet, CpuPrecision, NetShape};
+
+    thread_local! {
+        /// Replaces the widest vectors on this thread.
+        pub(super) static NARROWER: Cell<Option<pulp::x86::V3>> = const { Cell::new(None) };
     }
-    let rest: f32 = a_rest.iter().zip(b_rest).map(|(a, b)| a * b).sum();
-    simd.reduce_sum_f32s(sum) + rest
+
+    /// Other workers replay games and resume trainings.
+    #[test]
+    fn avx2_and_avx512_compute_the_same_bits() {
+        if pulp::x86::V4::try_new().is_none() {
+            std::io::Write::write_all(
+                &mut std::io::stderr(),
+                b"SKIPPED: this processor has no AVX-512\n",
+            )
+            .unwrap();
+            return;
+        }
+        let hex8 = "hex8_2p".parse().unwrap();
+        let mut weights = untrained(hex8, NetShape::Tiny, Seed(1), "test").weights;
+        for (place, value) in weights.values.iter_mut().enumerate() {
+            *value += 0.02 * (place as f32).sin();
+        }
+        let (frame, rows) = (Frame::of(hex8.board()), sample::rows(hex8, 12));
+        let positions = NetBenchmark::new(hex8, NetShape::Tiny, Backend::Cpu);
+        let compute = |narrower| {
+            NARROWER.set(narrower);
+            let evaluate = |precision| {
+                CpuNet::with_precision(&weights, frame, precision).infer(&positions.inputs(8))
+            };
+            let gradient =
+                CpuGradient::new(frame).gradient(&weights, &rows, &LossWeights::default());
+            (
+                [CpuPrecision::F32, CpuPrecision::Int8].map(evaluate),
+                gradient,
+            )
+        };
+        let pool = rayon::ThreadPoolBuilder::new()
+            .num_threads(1)
+            .build()
+            .unwrap();
+        let [wide, narrow] = pool.install(|| [None, pulp::x86::V3::try_new()].map(compute));
+        assert!(wide.0 == narrow.0, "the evaluations differ");
+        assert!(wide.1 == narrow.1, "the gradients differ");
+    }
 }

@@ -101,7 +101,7 @@ mod tests {
 
     const POSITIONS: usize = 2;
     /// More than one block on every processor.
-    const CHANNELS: usize = 128;
+    const CHANNELS: usize = 256;
 
     /// Returns the outputs of both kernels.
     struct Both(Grid);
