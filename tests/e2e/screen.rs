@@ -73,6 +73,7 @@ fn large_status(small: &Value) -> Value {
     let progress = configurations().map(|name| {
         let changes = json!({
             "configuration": name, "phase": "self-play + train + evaluate", "games": 123_456_789, "learning": learning,
+            "trained": 0.37,
         });
         with(&small["progress"][0], changes)
     });
@@ -181,6 +182,7 @@ fn tables_fit_the_terminal_and_a_pipe_gets_everything() {
         ("config list", "cannot read", LONG),
         ("config get", "cannot read", LONG),
         ("config history", "cannot read", LONG),
+        ("learn list", "37", "raised to the floor"),
         ("learn list", "stalled", "raised to the floor"),
     ] {
         let text = on_terminal(&address, line);

@@ -135,7 +135,7 @@ pub struct ProgressDetails {
     #[serde(flatten)]
     pub progress: ProgressAnswer,
     /// The share of recent rows that training draws at least once, from 0 to 1. It is estimated from the steps of the
-    /// latest trainings, and `None` until two have ended with the present settings.
+    /// latest trainings, and `None` until two have ended since the last change of shape, budget, batch or engines.
     #[serde(default)]
     pub trained: Option<f64>,
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{ConfigurationName, Millis, NodeId};
+use riftmesh_learning::train::TrainSettings;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, Output, StoredJob};
 
@@ -81,13 +82,14 @@ impl LoopUsage {
     }
 
     /// Estimates the share of recent rows that are trained on. Rows are drawn at random, so with `d` draws for each new
-    /// row, a row is missed with probability `exp(-d)`.
+    /// row, a row is missed with probability `exp(-d)`. Validation rows are never drawn.
     pub fn trained_share(&self) -> Option<f64> {
         let recent: Vec<_> = self.draws.iter().rev().take(SAMPLES + 1).collect();
         let ((begin, _), later) = recent.split_last()?;
         let played = later.first()?.0 - *begin;
         let drawn: u64 = later.iter().map(|(_, drawn)| **drawn).sum();
-        Some(1.0 - (-(drawn as f64) / played as f64).exp())
+        let eligible = 1.0 - TrainSettings::default().validation_share;
+        Some(eligible * (1.0 - (-(drawn as f64) / (eligible * played as f64)).exp()))
     }
 
     fn recent(&self, kind: JobKind, device: DeviceNeed) -> Option<&[Sample]> {
