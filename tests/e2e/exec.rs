@@ -164,8 +164,8 @@ fn training_resumes_from_checkpoint() {
 }
 
 /// A missing device is the machine's fault, so the job must remain retryable.
-#[cfg(not(feature = "cuda"))]
 #[test]
+#[cfg_attr(feature = "cuda", ignore = "needs a build without CUDA")]
 fn a_missing_device_is_not_the_jobs_fault() {
     let work_dir = tempfile::tempdir().unwrap();
     let mut order = assignment(work_dir.path(), "games", &self_play(1), None);

@@ -360,11 +360,12 @@ fn invalid_arguments_are_named_in_the_error() {
     says("train nothing --out runs", "there is no file nothing");
     says("train nothing --out runs --rate 3", "above 0 and up to 0.1");
     says("train nothing --out runs --window 0", "0 is not in 1..");
-    #[cfg(not(feature = "cuda"))]
-    says(
-        "selfplay hex8_2p --out runs --device cuda",
-        "--device: cuda:0 was asked for",
-    );
+    if !cfg!(feature = "cuda") {
+        says(
+            "selfplay hex8_2p --out runs --device cuda",
+            "--device: cuda:0 was asked for",
+        );
+    }
     says("match hex8_2p random@5 heuristic", "random does not search");
     says(
         "match hex8_2p nobody random",

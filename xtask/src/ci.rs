@@ -4,6 +4,9 @@ use std::path::Path;
 
 use crate::{features, shell, site, tidy};
 
+/// These features only add code, so one pass of the linter with all of them covers the CPU build too.
+const BURN_FEATURES: &str = "riftmesh/cuda,riftmesh/wgpu,riftmesh-learning/burn-cpu";
+
 /// Runs every check in order of cost and stops at the first that fails.
 ///
 /// # Errors
@@ -26,53 +29,43 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
     step("WebAssembly");
     site::check(root)?;
 
-    lint(root)?;
+    lint(root, BURN_FEATURES)?;
 
-    check_gpu_code(root)
-}
-
-/// Lints the code for GPUs and tests its networks on the CPU. `cargo test` leaves both out, because burn is slow to
-/// build.
-fn check_gpu_code(root: &Path) -> anyhow::Result<()> {
-    let cargo = |line: &str| shell::run(root, "cargo", &Vec::from_iter(line.split(' ')), &[], "");
-    step("GPU builds");
-    let features = "riftmesh/cuda,riftmesh/wgpu,riftmesh-learning/burn-cpu";
-    cargo(&format!(
-        "clippy --locked --workspace --all-targets --features {features} -- -D warnings"
-    ))?;
-
+    // `cargo test` leaves these out, because burn is slow to build.
     step("burn on the CPU");
-    cargo(
-        "test --locked -p riftmesh-learning --features burn-cpu --lib --test suite -- burn networks",
-    )
+    let test = "test --locked -p riftmesh-learning --features burn-cpu --lib --test suite -- burn networks";
+    shell::run(root, "cargo", &words(test), &[], "")
 }
 
-/// Runs clippy and rustdoc with warnings denied.
+/// Runs clippy and rustdoc with the comma-separated `features`, and with warnings denied.
 ///
 /// # Errors
 /// Names the missing tool or the failed check.
-pub fn lint(root: &Path) -> anyhow::Result<()> {
+pub fn lint(root: &Path, features: &str) -> anyhow::Result<()> {
     step("clippy");
     let setup = "install it with `rustup component add clippy`";
     if !shell::succeeds("cargo", &["clippy", "--version"]) {
         anyhow::bail!("clippy is not installed: {setup}");
     }
-    let clippy = [
-        "clippy",
-        "--locked",
-        "--workspace",
-        "--all-targets",
-        "--",
-        "-D",
-        "warnings",
-    ];
-    shell::run(root, "cargo", &clippy, &[], setup)?;
+    let packages = format!("--locked --workspace --features={features}");
+    let clippy = format!("clippy {packages} --all-targets -- -D warnings");
+    shell::run(root, "cargo", &words(&clippy), &[], setup)?;
 
-    // Shares the metadata of the dependencies with clippy, so that only this workspace is compiled.
+    // With the examples, cargo resolves the same features as for clippy, and does not check the dependencies again.
     step("docs");
-    let docs = ["doc", "--locked", "--workspace", "--no-deps"];
-    shell::run(root, "cargo", &docs, &[("RUSTDOCFLAGS", "-D warnings")], "")?;
-    Ok(())
+    let targets = "--lib --examples --bin riftmesh-bench --bin riftmesh-xtask";
+    let docs = format!("doc {packages} {targets} --no-deps");
+    shell::run(
+        root,
+        "cargo",
+        &words(&docs),
+        &[("RUSTDOCFLAGS", "-D warnings")],
+        "",
+    )
+}
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
 }
 
 /// Checks licences, bans and sources with `cargo-deny`. Skipped if it is not installed, because it is not part of the

@@ -32,7 +32,7 @@ struct Arguments {
 enum Task {
     /// Runs all pre-merge checks except the tests: format, tidy, features, deny, WebAssembly, lint.
     Ci,
-    /// Runs clippy and rustdoc with warnings denied.
+    /// Runs clippy and rustdoc with warnings denied, without the code for GPUs.
     Lint,
     /// Checks this repository's own rules: crate graph, file lengths, comment width, banned names, links.
     Tidy,
@@ -61,7 +61,7 @@ fn main() -> ExitCode {
     let root = repository_root();
     let outcome = match Arguments::parse().task {
         Task::Ci => ci::run(&root),
-        Task::Lint => ci::lint(&root),
+        Task::Lint => ci::lint(&root, ""),
         Task::Tidy => tidy::run(&root),
         Task::Bench(arguments) => bench::run(&root, &arguments),
         Task::Netns(arguments) => netns::run(&root, &arguments),

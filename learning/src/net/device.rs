@@ -342,8 +342,8 @@ mod tests {
     }
 
     /// An explicitly requested GPU never falls back to the CPU.
-    #[cfg(not(feature = "gpu"))]
     #[test]
+    #[cfg_attr(feature = "gpu", ignore = "needs a build without GPUs")]
     fn no_silent_fallback() {
         for gpu in GpuKind::REAL.map(Gpu::first) {
             let error = Backend::resolve(DeviceChoice::Gpu(gpu)).unwrap_err();

@@ -51,8 +51,8 @@ fn pause_tolerance_is_bounded() {
 }
 
 /// Otherwise the node would claim jobs that it cannot run.
-#[cfg(not(feature = "cuda"))]
 #[test]
+#[cfg_attr(feature = "cuda", ignore = "needs a build without CUDA")]
 fn a_node_without_its_device_does_not_start() {
     let refused = |options: &str| {
         let config = run(options);
