@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use openraft::errors::{InitializeError, RaftError};
 use riftmesh_base::histogram::DurationHistogram;
 use riftmesh_base::{Clock, LogIndex, Millis, NodeId};
@@ -87,7 +88,16 @@ impl RaftNode {
     ///
     /// # Errors
     /// [`OpenError`]; nothing is started.
-    pub async fn open(
+    pub fn open(
+        settings: RaftSettings,
+        link: SharedLink,
+        clock: Arc<dyn Clock>,
+    ) -> BoxFuture<'static, Result<Self, OpenError>> {
+        // Without the box, every crate that awaits this would compile all of openraft's core again.
+        Box::pin(Self::start(settings, link, clock))
+    }
+
+    async fn start(
         settings: RaftSettings,
         link: SharedLink,
         clock: Arc<dyn Clock>,

@@ -38,60 +38,43 @@ fn a_reader_does_not_hold_up_the_log() {
     assert_eq!(applier.read(|_, state| state.now()), Millis(5));
 }
 
-struct InMemory;
+/// Opens a store in a new folder. All engines share this type, so that openraft's large suite is compiled once.
+struct InFolder(fn(&Path) -> RaftStore);
 
-impl StoreBuilder<TypeConfig, LogStore, Applier> for InMemory {
-    async fn build(&self) -> Result<((), LogStore, Applier), StorageError<TypeConfig>> {
-        let (log, applier) = stores(RaftStore::in_memory());
-        Ok(((), log, applier))
-    }
-}
-
-struct OnDisk;
-
-impl StoreBuilder<TypeConfig, LogStore, Applier, tempfile::TempDir> for OnDisk {
+impl StoreBuilder<TypeConfig, LogStore, Applier, tempfile::TempDir> for InFolder {
     async fn build(
         &self,
     ) -> Result<(tempfile::TempDir, LogStore, Applier), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
-        let (log, applier) = stores(RaftStore::on_disk(dir.path(), None).unwrap());
+        let (log, applier) = stores(self.0(dir.path()));
         Ok((dir, log, applier))
     }
 }
 
-struct InSegments;
-
-impl StoreBuilder<TypeConfig, LogStore, Applier, tempfile::TempDir> for InSegments {
-    async fn build(
-        &self,
-    ) -> Result<(tempfile::TempDir, LogStore, Applier), StorageError<TypeConfig>> {
-        let dir = tempfile::tempdir().unwrap();
-        let store = RaftStore {
-            log: Arc::new(SegmentLog::open(&dir.path().join("log")).unwrap()),
-            ..RaftStore::in_memory()
-        };
-        let (log, applier) = stores(store);
-        Ok((dir, log, applier))
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn openraft_accepts_the_store_in_memory() {
-    Suite::<TypeConfig, LogStore, Applier, InMemory, ()>::test_all(InMemory)
+async fn run_suite(open: fn(&Path) -> RaftStore) {
+    type StoreSuite = Suite<TypeConfig, LogStore, Applier, InFolder, tempfile::TempDir>;
+    Box::pin(StoreSuite::test_all(InFolder(open)))
         .await
         .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn openraft_accepts_the_store_in_memory() {
+    run_suite(|_| RaftStore::in_memory()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn openraft_accepts_the_store_on_disk() {
-    type OnDiskSuite = Suite<TypeConfig, LogStore, Applier, OnDisk, tempfile::TempDir>;
-    OnDiskSuite::test_all(OnDisk).await.unwrap();
+    run_suite(|dir| RaftStore::on_disk(dir, None).unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn openraft_accepts_the_store_in_segments() {
-    type InSegmentsSuite = Suite<TypeConfig, LogStore, Applier, InSegments, tempfile::TempDir>;
-    InSegmentsSuite::test_all(InSegments).await.unwrap();
+    run_suite(|dir| RaftStore {
+        log: Arc::new(SegmentLog::open(&dir.join("log")).unwrap()),
+        ..RaftStore::in_memory()
+    })
+    .await;
 }
 
 type Opener = fn(&Path) -> Arc<dyn LogEngine>;
