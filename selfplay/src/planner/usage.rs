@@ -4,11 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_api::payload::Payload;
 use riftmesh_base::{ConfigurationName, Millis, NodeId};
 use riftmesh_learning::train::TrainSettings;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, Output, StoredJob};
+use serde::Deserialize;
 
 use super::keys::{START, setting_key};
 
@@ -20,6 +20,17 @@ const FOREIGN_JOBS_MAX: usize = 256;
 const SAMPLES: usize = 8;
 /// The keys whose change makes earlier speeds useless.
 const SPEED_KEYS: [&str; 4] = ["shape", "budget", "batch", "engines"];
+
+/// The fields of a job's payload that give its amount of work; those of other kinds of job are zero. Every round reads
+/// them, and parsing the trainings' lists of segments too would take more than half of its time.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct PlannedWork {
+    simulations: u64,
+    steps: u64,
+    batch: u64,
+    rows: u64,
+}
 
 /// A job that was done in one attempt.
 #[derive(Debug, Clone, Copy)]
@@ -58,12 +69,14 @@ impl LoopUsage {
                     .take(JOBS_MAX + FOREIGN_JOBS_MAX)
                     .take_while(|job| job.submitted >= since)
                     .filter(|job| job.is_planned());
-                let own: Vec<_> = own.take(JOBS_MAX).collect();
-                usage
-                    .draws
-                    .extend(own.iter().filter_map(|job| draws(state, job)));
-                let samples = own.iter().filter_map(|job| sample(state, job));
-                usage.samples.insert((kind, device), samples.collect());
+                let samples = usage.samples.entry((kind, device)).or_default();
+                for job in own.take(JOBS_MAX) {
+                    let Ok(work) = serde_json::from_str(&job.spec.payload) else {
+                        continue;
+                    };
+                    usage.draws.extend(draws(state, job, &work));
+                    samples.extend(sample(state, job, &work));
+                }
             }
         }
         usage
@@ -98,44 +111,37 @@ impl LoopUsage {
 }
 
 /// Returns the entry of [`LoopUsage::draws`] for a training. It may have stopped before its planned steps.
-fn draws(state: &State, job: &StoredJob) -> Option<(u64, u64)> {
+fn draws(state: &State, job: &StoredJob, work: &PlannedWork) -> Option<(u64, u64)> {
     let Output::Model(model) = job.outputs.first()? else {
-        return None;
-    };
-    let Payload::Train(order) = Payload::from_json(&job.spec.payload).ok()? else {
         return None;
     };
     let parent = (model.parent).and_then(|hash| state.model(job.spec.configuration()?, hash));
     let steps = (model.steps).saturating_sub(parent.map_or(0, |parent| parent.record.steps));
-    Some((order.rows, steps.min(order.steps) * u64::from(order.batch)))
+    Some((work.rows, steps.min(work.steps) * work.batch))
 }
 
-fn sample(state: &State, job: &StoredJob) -> Option<Sample> {
+fn sample(state: &State, job: &StoredJob, work: &PlannedWork) -> Option<Sample> {
     let [attempt] = state.attempts(job.id) else {
         return None;
     };
     Some(Sample {
         node: attempt.node,
         millis: attempt.ended.since(attempt.began).0.max(1) as f64,
-        units: comparable_units(state, job).filter(|units| *units > 0)? as f64,
+        units: comparable_units(state, job, work).filter(|units| *units > 0)? as f64,
     })
 }
 
 /// Returns the work of a finished job, unless its players cost much less or more than those of the next jobs.
-fn comparable_units(state: &State, job: &StoredJob) -> Option<u64> {
-    match (
-        job.outputs.first()?,
-        Payload::from_json(&job.spec.payload).ok()?,
-    ) {
-        (Output::Segment(segment), Payload::Selfplay { simulations, .. }) => {
+fn comparable_units(state: &State, job: &StoredJob, work: &PlannedWork) -> Option<u64> {
+    match job.outputs.first()? {
+        Output::Segment(segment) => {
             let has_champion = state.champion(job.spec.configuration()?).is_some();
             (segment.model.is_some() == has_champion)
-                .then_some(u64::from(segment.games) * u64::from(simulations))
+                .then_some(u64::from(segment.games) * work.simulations)
         }
-        (Output::Match(played), _) => (played.opponent.simulations() > 0)
+        Output::Match(played) => (played.opponent.simulations() > 0)
             .then(|| u64::from(played.wins) + u64::from(played.losses)),
-        (Output::Model(_), Payload::Train(order)) => Some(order.steps),
-        _ => None,
+        Output::Model(_) => Some(work.steps),
     }
 }
 
