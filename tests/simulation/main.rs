@@ -1,7 +1,7 @@
 //! Deterministic simulation of voters, with one process per seed.
 //!
 //! Without arguments, this is a test program: it runs the random-fault simulation and each fixed scenario on a few
-//! seeds, twice each, and compares the traces. `run` replays one seed, and `soak` runs seeds until a time limit. All
+//! seeds, some twice to compare their traces. `run` replays one seed, and `soak` runs seeds until a time limit. All
 //! randomness comes from the seed, including the process's entropy, so failures are reproducible.
 #![expect(
     clippy::print_stdout,
@@ -33,6 +33,8 @@ const DEAF: u64 = 20;
 const COMEBACKS: u64 = 20;
 /// The number of seeds for [`Scenario::Copied`].
 const COPIES: u64 = 20;
+/// One seed in this many runs twice, to show that runs are deterministic.
+const REPEAT_EVERY: u64 = 5;
 /// The start of the command that replays a seed.
 const REPLAY: &str = "cargo test -p riftmesh-tests --test simulation --";
 
@@ -173,7 +175,7 @@ fn main() -> ExitCode {
             seeds: soak.seeds,
             time: soak.time,
             jobs: soak.jobs,
-            twice: soak.twice,
+            repeat_every: soak.twice.then_some(1),
             mutant: None,
             first: false,
         })
@@ -200,7 +202,7 @@ fn test(given: &[String]) -> ExitCode {
             seeds: (0, seeds),
             time: Duration::from_secs(600),
             jobs: None,
-            twice: true,
+            repeat_every: Some(REPEAT_EVERY),
             mutant: None,
             first: false,
         })

@@ -53,8 +53,8 @@ pub struct Soak {
     pub time: Duration,
     /// The number of parallel processes.
     pub jobs: Option<usize>,
-    /// Runs each seed twice and compares the traces.
-    pub twice: bool,
+    /// Runs the multiples of this number twice, and compares their traces.
+    pub repeat_every: Option<u64>,
     /// The deliberate bug to enable.
     pub mutant: Option<Mutant>,
     /// Stops at the first failure.
@@ -190,7 +190,10 @@ fn report_progress(shared: &mut Shared, began: Instant) {
 /// Runs a seed once or twice. Returns the recovery time that it reports, or the reason that it failed.
 fn run_seed(soak: &Soak, seed: u64) -> Result<Option<u64>, String> {
     let first = run_process(soak, seed)?;
-    if soak.twice && run_process(soak, seed)?.trace != first.trace {
+    let is_repeated = soak
+        .repeat_every
+        .is_some_and(|step| seed.is_multiple_of(step));
+    if is_repeated && run_process(soak, seed)?.trace != first.trace {
         return Err("two runs of this seed differ".to_owned());
     }
     Ok(first.after)

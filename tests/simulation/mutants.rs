@@ -41,7 +41,7 @@ fn is_detected(mutant: Mutant) -> bool {
         seeds: (0, seeds),
         time: Duration::from_secs(1_800),
         jobs: None,
-        twice: false,
+        repeat_every: None,
         mutant: Some(mutant),
         first: true,
     });
