@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::{features, shell, site, tidy};
 
-/// These features only add code, so one pass of the linter with all of them covers the CPU build too.
+/// One pass of the linter has all of these. The few lines that they replace are linted for WebAssembly.
 const BURN_FEATURES: &str = "riftmesh/cuda,riftmesh/wgpu,riftmesh-learning/burn-cpu";
 
 /// Runs every check in order of cost and stops at the first that fails.
