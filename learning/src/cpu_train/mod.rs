@@ -30,7 +30,7 @@ use crate::train::rows::TrainingRow;
 
 /// The number of rows per chunk: enough to reuse the weights, few enough that the activations fit the L2 cache.
 const ROWS: usize = 8;
-/// The maximum number of chunk gradients held at once. This limits both memory and parallelism.
+/// The number of chunk gradients held at once, unless there are more threads. This limits the memory.
 const CHUNKS: usize = 16;
 /// The number of gradient elements that one task sums across chunks.
 const PART: usize = 8_192;
@@ -155,7 +155,7 @@ impl CpuGradient {
         let (workspaces, sums) = (&self.workspaces, &mut self.sums);
         let mut losses = Vec::new();
         let mut all = vec![0.0; net.sums_len];
-        for wave in rows.chunks(ROWS * CHUNKS) {
+        for wave in rows.chunks(ROWS * CHUNKS.max(rayon::current_num_threads())) {
             let chunks = wave.len().div_ceil(ROWS);
             let missing = chunks.saturating_sub(sums.len());
             sums.extend((0..missing).map(|_| vec![0.0; net.sums_len]));

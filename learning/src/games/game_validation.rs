@@ -88,6 +88,21 @@ pub struct GameValidationReport {
 }
 
 impl GameValidationReport {
+    /// Adds the results for more games.
+    pub(crate) fn add(&mut self, later: Self) {
+        self.accepted += later.accepted;
+        for (defect, count) in later.rejected {
+            *self.rejected.entry(defect).or_default() += count;
+        }
+        for (defect, sample) in later.samples {
+            self.samples.entry(defect).or_insert(sample);
+        }
+        for (flag, count) in later.flagged {
+            *self.flagged.entry(flag).or_default() += count;
+        }
+        self.favoured_seat = self.favoured_seat.or(later.favoured_seat);
+    }
+
     /// True if nothing was rejected and no seat wins too often. Flagged games do not count.
     pub fn is_clean(&self) -> bool {
         self.rejected.is_empty() && self.favoured_seat.is_none()

@@ -14,17 +14,105 @@ use crate::games::replay::{GameDefect, GameOutline, outline};
 use crate::games::segment::{SegmentError, SegmentIndex};
 use crate::net::checkpoint::DataRange;
 
-use super::{TrainError, TrainJob};
+use super::{TrainError, TrainJob, TrainSettings};
 
-/// Windows up to this size are always read whole, so that even a short run has enough validation games.
+/// Windows up to this size are read whole if they fit, so that even a short run has enough validation games.
 const SAMPLE_ROWS_MIN: f64 = 50_000.0;
 
-/// The games of the window, split into training and validation sets.
+/// The key of a manifest's metric: the share of the window's rows that come from games with the pie rule.
+pub const PIE_RULE_SHARE: &str = "pie_rule_share";
+
+/// The window, and its first sample.
 pub(super) struct Data {
-    pub training: Arc<[WindowGame]>,
-    pub validation: Arc<[WindowGame]>,
+    pub window: SampledWindow,
+    pub first: GameSample,
     pub range: DataRange,
     pub gate: GameValidationReport,
+}
+
+/// Validated games, split into training and validation sets.
+pub(super) struct GameSample {
+    pub training: Arc<[WindowGame]>,
+    pub validation: Arc<[WindowGame]>,
+}
+
+/// The segments that a run draws from. A run visits games in random order, so random samples train on the same
+/// distribution, at a cost that does not grow with the window.
+pub(super) struct SampledWindow {
+    segments: Vec<SegmentIndex>,
+    rows: u64,
+    /// The share of the games in a sample.
+    share: f64,
+    /// The steps after which a sample is replaced.
+    pub sample_steps: u64,
+}
+
+impl SampledWindow {
+    fn new(segments: Vec<SegmentIndex>, settings: &TrainSettings) -> Self {
+        let rows: u64 = segments.iter().map(|segment| segment.rows).sum();
+        let rows_per_step = settings.batch as f64 / (1.0 - settings.validation_share);
+        let needed = ((settings.steps_max as f64 * rows_per_step).max(SAMPLE_ROWS_MIN)
+            / rows as f64)
+            .min(1.0);
+        let fitting = settings.sample_bytes_max as f64 / bytes(&segments) as f64;
+        Self {
+            segments,
+            rows,
+            share: needed.min(fitting),
+            sample_steps: match fitting < needed {
+                true => ((fitting * rows as f64 / rows_per_step) as u64).max(1),
+                false => u64::MAX,
+            },
+        }
+    }
+
+    /// Returns the value of [`PIE_RULE_SHARE`], unless it is zero.
+    pub fn pie_rule_share(&self) -> Option<f64> {
+        let segments = self.segments.iter().filter(|segment| segment.header.swap);
+        let rows: u64 = segments.map(|segment| segment.rows).sum();
+        (rows > 0).then(|| rows as f64 / self.rows as f64)
+    }
+
+    /// Reads and validates the sample with this `number`, on all cores. The result does not depend on them.
+    pub fn sample(
+        &self,
+        job: &TrainJob,
+        number: u64,
+        gate: &mut GameValidator,
+    ) -> Result<GameSample, TrainError> {
+        let first = number * self.segments.len() as u64;
+        let segments = self.segments.par_iter().enumerate();
+        let samples: Vec<_> = segments
+            .map(|(place, segment)| sample_segment(job, first + place as u64, segment, self.share))
+            .collect();
+        let (mut training, mut validation) = (Vec::new(), Vec::new());
+        for (segment, sample) in self.segments.iter().zip(samples) {
+            let sample = gate.unless_damaged(sample).map_err(TrainError::Segment)?;
+            for (record, checked) in sample.unwrap_or_default() {
+                if let Ok(outline) = gate.admit_replayed(&segment.header, &record, checked) {
+                    let game = WindowGame::new(&segment.header, record, outline);
+                    match game.is_held_out(job.settings.validation_share) {
+                        true => validation.push(game),
+                        false => training.push(game),
+                    }
+                }
+            }
+        }
+        if training.iter().all(|game| game.rows() == 0) {
+            return Err(TrainError::NoRows {
+                segments: job.segments.len(),
+                rejected: gate.rejected.clone(),
+            });
+        }
+        Ok(GameSample {
+            training: training.into(),
+            validation: validation.into(),
+        })
+    }
+}
+
+fn bytes(segments: &[SegmentIndex]) -> u64 {
+    segments.iter().map(SegmentIndex::bytes).sum()
 }
 
 /// Returns the number of steps that the row reuse limit allows. Without a parent, all rows count as new.
@@ -41,16 +129,7 @@ pub(super) fn planned_steps(job: &TrainJob, data: &Data) -> u64 {
     (budget.ceil() as u64).clamp(1, job.settings.steps_max)
 }
 
-/// Returns the share of a window's games that the run can use. A run visits games in random order, so reading a random
-/// sample of that size trains on the same distribution, at a cost that does not grow with the window.
-fn sampled_share(job: &TrainJob, window_rows: u64) -> f64 {
-    let settings = &job.settings;
-    let drawn = settings.steps_max as f64 * settings.batch as f64;
-    let needed = drawn / (1.0 - settings.validation_share);
-    (needed.max(SAMPLE_ROWS_MIN) / window_rows as f64).min(1.0)
-}
-
-/// Indexes the intact segments that fit the job's configuration. Damaged ones must not take up room in the window.
+/// Indexes the segments that fit the job's configuration. Those found damaged take up no room in the window.
 fn index(job: &TrainJob, gate: &mut GameValidator) -> Result<Vec<SegmentIndex>, SegmentError> {
     let mut segments = Vec::new();
     for path in &job.segments {
@@ -59,7 +138,10 @@ fn index(job: &TrainJob, gate: &mut GameValidator) -> Result<Vec<SegmentIndex>, 
                 .unwrap_or_default(),
         );
     }
-    let checks: Vec<_> = segments.par_iter().map(SegmentIndex::verify).collect();
+    // Hashing a large window would take longer than the training. Each game that is read has a checksum of its own.
+    let is_small = bytes(&segments) <= job.settings.sample_bytes_max;
+    let verify = |segment: &SegmentIndex| if is_small { segment.verify() } else { Ok(()) };
+    let checks: Vec<_> = segments.par_iter().map(verify).collect();
     let mut intact = Vec::new();
     for (segment, check) in segments.into_iter().zip(checks) {
         if gate.unless_damaged(check)?.is_some()
@@ -73,38 +155,16 @@ fn index(job: &TrainJob, gate: &mut GameValidator) -> Result<Vec<SegmentIndex>, 
     Ok(intact)
 }
 
-/// Reads and validates a random `share` of the window's games, on all cores. The result does not depend on them.
-fn read_sample(
-    job: &TrainJob,
-    window: &[SegmentIndex],
-    share: f64,
-    gate: &mut GameValidator,
-) -> Result<Vec<WindowGame>, SegmentError> {
-    let segments = window.par_iter().enumerate();
-    let samples: Vec<_> = segments
-        .map(|(place, segment)| sample_segment(job, place, segment, share))
-        .collect();
-    let mut games = Vec::new();
-    for (segment, sample) in window.iter().zip(samples) {
-        for (record, checked) in gate.unless_damaged(sample)?.unwrap_or_default() {
-            if let Ok(outline) = gate.admit_replayed(&segment.header, &record, checked) {
-                games.push(WindowGame::new(&segment.header, record, outline));
-            }
-        }
-    }
-    Ok(games)
-}
-
 /// A game with the result of replaying it.
 type CheckedGame = (GameRecord, Result<GameOutline, GameDefect>);
 
 fn sample_segment(
     job: &TrainJob,
-    place: usize,
+    draw: u64,
     segment: &SegmentIndex,
     share: f64,
 ) -> Result<Vec<CheckedGame>, SegmentError> {
-    let mut rng = Xoshiro256PlusPlus::seed_from_u64(job.seed.derive("sample", place as u64).0);
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(job.seed.derive("sample", draw).0);
     let options = RuleOptions {
         swap: segment.header.swap,
     };
@@ -119,39 +179,33 @@ fn sample_segment(
 
 pub(super) fn load_data(job: &TrainJob) -> Result<Data, TrainError> {
     let mut gate = GameValidator::new();
-    let segments = index(job, &mut gate).map_err(TrainError::Segment)?;
+    let mut segments = index(job, &mut gate).map_err(TrainError::Segment)?;
     let sizes: Vec<u64> = segments.iter().map(|segment| segment.rows).collect();
     let used = match &job.settings.window {
         Some(window) => window.segments(&sizes),
         None => segments.len(),
     };
-    let window = &segments[segments.len() - used..];
-    let window_rows = window.iter().map(|segment| segment.rows).sum();
-    let sampled = sampled_share(job, window_rows);
-    let games = read_sample(job, window, sampled, &mut gate).map_err(TrainError::Segment)?;
+    let window = SampledWindow::new(segments.split_off(sizes.len() - used), &job.settings);
+    let first = window.sample(job, 0, &mut gate)?;
+    let games = || first.training.iter().chain(&*first.validation);
     let mut range = DataRange {
         segments: used as u64,
-        games: games.len() as u64,
-        rows: games.iter().map(|game| game.rows() as u64).sum(),
+        games: games().count() as u64,
+        rows: games().map(|game| game.rows() as u64).sum(),
         rows_available: sizes.iter().sum(),
     };
-    if sampled < 1.0 {
+    if window.share < 1.0 {
         // The manifest describes the window. The validation report counts the games that were read.
-        range.games = window.iter().map(|segment| segment.games() as u64).sum();
-        range.rows = window_rows;
-    }
-    let share = job.settings.validation_share;
-    let (validation, training): (Vec<_>, Vec<_>) =
-        games.into_iter().partition(|game| game.is_held_out(share));
-    if training.iter().all(|game| game.rows() == 0) {
-        return Err(TrainError::NoRows {
-            segments: job.segments.len(),
-            rejected: gate.rejected,
-        });
+        range.games = window
+            .segments
+            .iter()
+            .map(|segment| segment.games() as u64)
+            .sum();
+        range.rows = window.rows;
     }
     Ok(Data {
-        training: training.into(),
-        validation: validation.into(),
+        window,
+        first,
         range,
         gate: gate.report(job.configuration.players()),
     })

@@ -35,6 +35,7 @@ use crate::net::codec::CODEC_VERSION;
 use crate::net::device::Backend;
 use crate::net::evaluator::{check_compatible, dims_of};
 use crate::net::weights::{NetShape, Weights};
+pub use data::PIE_RULE_SHARE;
 use data::{load_data, planned_steps};
 use run::Run;
 pub use stream::{RowStream, RowStreamSettings};
@@ -59,6 +60,9 @@ pub struct TrainSettings {
     pub search_share: f32,
     /// The window size, or `None` to use all given segments.
     pub window: Option<WindowSettings>,
+    /// The stored size of the games that are in memory at once, where they take up to five times as much. A run that
+    /// needs more reads one random sample of the window after another.
+    pub sample_bytes_max: u64,
     /// The fraction of games held out for validation.
     pub validation_share: f64,
     /// The maximum number of validation rows.
@@ -79,6 +83,7 @@ impl Default for TrainSettings {
             loss: LossWeights::default(),
             search_share: 0.5,
             window: Some(WindowSettings::default()),
+            sample_bytes_max: 100 << 20,
             validation_share: 0.05,
             validation_rows_max: 512,
             validate_every: 50,
@@ -132,7 +137,7 @@ pub struct TrainOutcome {
     pub validation: Option<HeadLosses>,
     /// Losses over the last steps of training.
     pub training: HeadLosses,
-    /// The results of checking the input games.
+    /// The results of checking the input games. A game counts once for each sample that has it.
     pub gate: GameValidationReport,
     /// The time for which the steps of this attempt waited for their rows.
     pub waited_for_rows: Duration,
@@ -255,10 +260,10 @@ pub fn train_resumable(
         }
     }
     let data = load_data(job)?;
-    let run = Run::new(job, &data, backend, pause)?;
     let steps = planned_steps(job, &data);
+    let run = Run::new(job, data, backend, pause)?;
     tracing::info!(%backend, steps, from = run.taken(), "training starts");
-    run.finish(steps, data.gate, observer)
+    run.finish(steps, observer)
 }
 
 /// Returns the checkpoint of a randomly initialised network.

@@ -12,7 +12,7 @@ use super::rows::TrainingRow;
 use super::trainer::{Trainer, TrainerState, trainer};
 use super::window::WindowGame;
 use crate::encode::ENCODER_VERSION;
-use crate::games::game_validation::GameValidationReport;
+use crate::games::game_validation::{GameValidationReport, GameValidator};
 use crate::gpu::DeviceFault;
 use crate::net::checkpoint::{Checkpoint, DataRange, MANIFEST_VERSION, Manifest};
 use crate::net::codec::CODEC_VERSION;
@@ -21,7 +21,7 @@ use crate::net::evaluator::dims_of;
 use crate::net::frame::Frame;
 use crate::net::weights::Weights;
 
-use super::data::Data;
+use super::data::{Data, GameSample, PIE_RULE_SHARE, SampledWindow};
 use super::stream::{RowStream, RowStreamSettings};
 use super::{
     TrainControl, TrainError, TrainJob, TrainObserver, TrainOutcome, TrainProgress, TrainSettings,
@@ -36,7 +36,10 @@ const REPORT_EVERY: u64 = 20;
 pub(super) struct Run<'a> {
     job: &'a TrainJob,
     trainer: Box<dyn Trainer>,
-    stream: RowStream,
+    window: SampledWindow,
+    gate: GameValidationReport,
+    /// The rows of the current sample, or `None` if the next step has to read one.
+    stream: Option<RowStream>,
     validation: Vec<TrainingRow>,
     /// The counters and losses. The recent losses lack those that the trainer still holds.
     notes: ResumeMetadata,
@@ -47,7 +50,7 @@ impl<'a> Run<'a> {
     /// Starts a run, or continues from the `pause` of an earlier attempt of this job.
     pub fn new(
         job: &'a TrainJob,
-        data: &Data,
+        data: Data,
         backend: Backend,
         pause: Option<TrainResumeState>,
     ) -> Result<Self, TrainError> {
@@ -55,15 +58,10 @@ impl<'a> Run<'a> {
             Some(pause) => resumed(job, data.range, pause)?,
             None => fresh(job, data.range),
         };
-        let validation = validation_rows(job, data)?;
-        // The row order depends on the optimiser's step count at the start. Use the saved count, because only one of
-        // two attempts may have had the parent's optimiser state.
-        let drawing = RowStreamSettings {
-            search_share: job.settings.search_share,
-            start: (notes.steps - notes.first_step).saturating_mul(notes.batch),
-            ..RowStreamSettings::new(job.seed.derive("train", notes.first_step))
-        };
-        let stream = RowStream::new(data.training.clone(), drawing)?;
+        let validation = validation_rows(job, &data.first)?;
+        let stream = (notes.steps - notes.first_step < data.window.sample_steps)
+            .then(|| row_stream(job, &notes, &data.window, data.first))
+            .transpose()?;
         let frame = Frame::of(job.configuration.board());
         if notes.best.is_some() {
             // The save may come from a build that drew other validation rows, or from a device with another precision.
@@ -76,6 +74,8 @@ impl<'a> Run<'a> {
         Ok(Self {
             job,
             trainer: trainer(backend, state, frame, job.settings.batch)?,
+            window: data.window,
+            gate: data.gate,
             stream,
             validation,
             notes,
@@ -92,7 +92,6 @@ impl<'a> Run<'a> {
     pub fn finish(
         mut self,
         steps: u64,
-        gate: GameValidationReport,
         observer: &mut dyn TrainObserver,
     ) -> Result<TrainOutcome, TrainError> {
         let stopped = self.take_steps(steps, observer)?;
@@ -109,7 +108,7 @@ impl<'a> Run<'a> {
             steps: self.taken(),
             validation,
             training,
-            gate,
+            gate: self.gate,
             waited_for_rows: self.waited_for_rows,
         })
     }
@@ -120,6 +119,9 @@ impl<'a> Run<'a> {
         steps: u64,
         observer: &mut dyn TrainObserver,
     ) -> Result<bool, TrainError> {
+        let (interval, patience) = (self.job.settings.validate_every, self.job.settings.patience);
+        // Most trainings of the loop end before their patience could.
+        let may_stop_early = steps / interval > u64::from(patience);
         for step in self.taken() + 1..=steps {
             match observer.control() {
                 TrainControl::Continue => {}
@@ -140,14 +142,14 @@ impl<'a> Run<'a> {
                     losses: self.notes.last,
                 });
             }
-            if step % self.job.settings.validate_every == 0 && self.check_early_stop()? {
+            if may_stop_early && step % interval == 0 && self.check_early_stop()? {
                 break;
             }
         }
         Ok(false)
     }
 
-    fn step(&mut self) -> Result<(), DeviceFault> {
+    fn step(&mut self) -> Result<(), TrainError> {
         let settings = &self.job.settings;
         let parent = self.job.parent.as_ref();
         let before = parent.map_or(0, |parent| parent.manifest.steps);
@@ -158,11 +160,23 @@ impl<'a> Run<'a> {
             schedule.warmup_steps = schedule.warmup_steps.min(PARENT_WARMUP_STEPS);
         }
         let asked = Instant::now();
-        let rows = self.stream.draw(settings.batch);
+        let mut stream = self.stream.take().map_or_else(|| self.read_sample(), Ok)?;
+        let rows = stream.draw(settings.batch);
         self.waited_for_rows += asked.elapsed();
         self.trainer.step(rows, &settings.loss, &schedule)?;
         self.notes.steps += 1;
+        // A spent sample is freed before the next is read.
+        self.stream = (!self.taken().is_multiple_of(self.window.sample_steps)).then_some(stream);
         Ok(())
+    }
+
+    fn read_sample(&mut self) -> Result<RowStream, TrainError> {
+        let number = self.taken() / self.window.sample_steps;
+        // The validator of an earlier sample would refuse the games that are in both.
+        let mut gate = GameValidator::new();
+        let sample = self.window.sample(self.job, number, &mut gate)?;
+        self.gate.add(gate.report(self.job.configuration.players()));
+        row_stream(self.job, &self.notes, &self.window, sample)
     }
 
     /// Fetches the losses of the newest steps. This waits for a GPU, so it is not done at every step.
@@ -235,6 +249,11 @@ impl<'a> Run<'a> {
         if let Some(validation) = validation {
             metrics.extend(metrics_of("validation", validation));
         }
+        metrics.extend(
+            self.window
+                .pie_rule_share()
+                .map(|share| (PIE_RULE_SHARE.to_owned(), share)),
+        );
         let mut checkpoint = Checkpoint {
             manifest: Manifest {
                 version: MANIFEST_VERSION,
@@ -259,11 +278,29 @@ impl<'a> Run<'a> {
     }
 }
 
+/// Starts to draw the rows of `sample` that are due at the step in `notes`.
+fn row_stream(
+    job: &TrainJob,
+    notes: &ResumeMetadata,
+    window: &SampledWindow,
+    sample: GameSample,
+) -> Result<RowStream, TrainError> {
+    let taken = (notes.steps - notes.first_step) % window.sample_steps;
+    // The row order depends on the optimiser's step count at the sample's start. Use the saved count, because only one
+    // of two attempts may have had the parent's optimiser state.
+    let drawing = RowStreamSettings {
+        search_share: job.settings.search_share,
+        start: taken.saturating_mul(notes.batch),
+        ..RowStreamSettings::new(job.seed.derive("train", notes.steps - taken))
+    };
+    RowStream::new(sample.training, drawing)
+}
+
 /// Draws the rows on which every validation of the run is measured.
-fn validation_rows(job: &TrainJob, data: &Data) -> Result<Vec<TrainingRow>, TrainError> {
-    let available: usize = data.validation.iter().map(WindowGame::rows).sum();
+fn validation_rows(job: &TrainJob, sample: &GameSample) -> Result<Vec<TrainingRow>, TrainError> {
+    let available: usize = sample.validation.iter().map(WindowGame::rows).sum();
     let drawing = RowStreamSettings::new(job.seed.derive("validation", 0));
-    let mut stream = RowStream::new(data.validation.clone(), drawing)?;
+    let mut stream = RowStream::new(sample.validation.clone(), drawing)?;
     let count = available.min(job.settings.validation_rows_max);
     Ok(stream.draw(count).to_vec())
 }

@@ -11,8 +11,8 @@ use riftmesh_learning::train::optimizer::OptimizerSettings;
 use riftmesh_learning::train::resume::TrainResumeState;
 use riftmesh_learning::train::window::WindowSettings;
 use riftmesh_learning::train::{
-    TrainControl, TrainError, TrainJob, TrainObserver, TrainOutcome, TrainProgress, TrainSettings,
-    train, train_resumable, untrained,
+    PIE_RULE_SHARE, TrainControl, TrainError, TrainJob, TrainObserver, TrainOutcome, TrainProgress,
+    TrainSettings, train, train_resumable, untrained,
 };
 use riftmesh_learning::{Backend, NetShape};
 
@@ -132,7 +132,7 @@ fn resumed_run_matches_uninterrupted_run() {
     let mut spec = training(segments, 24);
     spec.settings.batch = 8;
     spec.settings.validation_share = 0.5;
-    spec.settings.validate_every = 7;
+    (spec.settings.validate_every, spec.settings.patience) = (7, 2);
     let whole = run(&spec);
     assert!(!whole.waited_for_rows.is_zero());
 
@@ -176,15 +176,63 @@ fn resumed_run_matches_uninterrupted_run() {
     assert!(TrainResumeState::from_bytes(&bytes, parameters + 1).is_err());
 }
 
+#[test]
+fn a_window_beyond_the_memory_is_read_in_samples_and_resumes_in_any() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = segment(&job(hex8(), 24, 2, 4), folder.path(), "s");
+    let mut spec = training(vec![path.clone()], 9);
+    spec.settings.batch = 128;
+    spec.settings.sample_bytes_max = std::fs::metadata(&path).unwrap().len() / 4;
+    let whole = run(&spec);
+    assert_eq!((whole.steps, whole.checkpoint.manifest.data.games), (9, 24));
+    assert!(whole.gate.is_clean(), "{}", whole.gate);
+    for after in 2..=5 {
+        let mut saving = SaveOnce {
+            after,
+            asked: 0,
+            saved: None,
+        };
+        train_resumable(&spec, None, Backend::Cpu, &mut saving).unwrap();
+        let rest = train_resumable(&spec, saving.saved.clone(), Backend::Cpu, &mut saving).unwrap();
+        assert_eq!(rest.checkpoint, whole.checkpoint, "after {after} steps");
+    }
+
+    spec.settings.steps_max = 1;
+    let in_first = run(&spec).gate.accepted;
+    assert!(in_first < 12 && in_first < whole.gate.accepted);
+
+    // Only a run that reads again can miss the file.
+    spec.settings.steps_max = 30;
+    let mut remove = |_| drop(std::fs::remove_file(&path));
+    let cut = train(&spec, Backend::Cpu, &mut remove, &AtomicBool::new(false));
+    assert!(matches!(cut, Err(TrainError::Segment(_))));
+}
+
+#[test]
+fn the_manifest_tells_of_games_with_the_pie_rule() {
+    let share = |swap| {
+        let (folder, mut games) = (tempfile::tempdir().unwrap(), job(hex8(), 1, 2, 4));
+        games.settings.swap = swap;
+        let outcome = run(&training(vec![segment(&games, folder.path(), "s")], 1));
+        outcome
+            .checkpoint
+            .manifest
+            .metrics
+            .get(PIE_RULE_SHARE)
+            .copied()
+    };
+    assert_eq!([share(false), share(true)], [None, Some(1.0)]);
+}
+
 /// A save from a build that drew other validation rows holds a best loss that later losses cannot be compared with.
 #[test]
 fn resuming_measures_the_best_weights_again() {
     let folder = tempfile::tempdir().unwrap();
     let segments = vec![segment(&job(hex8(), 6, 2, 4), folder.path(), "s")];
-    let mut spec = training(segments, 5);
+    let mut spec = training(segments, 6);
     spec.settings.batch = 8;
     spec.settings.validation_share = 0.5;
-    spec.settings.validate_every = 3;
+    (spec.settings.validate_every, spec.settings.patience) = (3, 1);
     let saved = |rows, pause: Option<TrainResumeState>| {
         let mut spec = spec.clone();
         spec.settings.validation_rows_max = rows;

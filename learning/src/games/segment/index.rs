@@ -98,6 +98,11 @@ impl SegmentIndex {
         self.bounds.len() - 1
     }
 
+    /// Returns the stored size of the header and the games.
+    pub fn bytes(&self) -> u64 {
+        self.bounds[self.games()]
+    }
+
     /// Checks all games against the footer's hash.
     ///
     /// # Errors
@@ -106,7 +111,7 @@ impl SegmentIndex {
         let Some(expected) = self.hash else {
             return Ok(());
         };
-        let length = self.bounds[self.games()];
+        let length = self.bytes();
         if Source::open(&self.path)?.hash(self.start, length)? == expected {
             return Ok(());
         }
