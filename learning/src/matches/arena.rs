@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::{Engine, Seed};
-use riftmesh_rules::{Configuration, RuleOptions};
+use riftmesh_rules::{Action, Configuration, RuleOptions};
 use riftmesh_search::{Evaluation, Evaluator, Game, Leaf, Search, Step};
 use serde::{Deserialize, Serialize};
 
@@ -113,6 +113,8 @@ pub struct MatchSettings {
     pub opening_max: u32,
     /// The assignment of seats to candidate and opponent.
     pub seating: Seating,
+    /// True if the second player may swap seats (pie rule). The random opening is then the first turn.
+    pub swap: bool,
     /// Seed of openings and random players.
     pub seed: Seed,
 }
@@ -125,6 +127,7 @@ impl Default for MatchSettings {
             opening_min: 2,
             opening_max: 6,
             seating: Seating::Balanced,
+            swap: false,
             seed: Seed(0),
         }
     }
@@ -351,14 +354,18 @@ impl MatchGame {
         let mut game = Self {
             group,
             seats,
-            decision: Decision::start(configuration, RuleOptions::default()),
+            decision: Decision::start(
+                configuration,
+                RuleOptions {
+                    swap: settings.swap,
+                },
+            ),
             search: None,
             rng: Xoshiro256PlusPlus::seed_from_u64(stream.0),
         };
         for _ in 0..length {
-            // Not expected: games are longer than openings on every board.
             let choices = game.decision.choices();
-            if choices.is_empty() {
+            if choices.is_empty() || choices.contains(&Choice::Act(Action::Swap)) {
                 break;
             }
             let choice = choices[opening.random_range(0..choices.len())];
@@ -490,6 +497,26 @@ impl Results {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_opening_leaves_the_swap_to_the_second_player() {
+        for (swap, group) in [false, true].into_iter().cycle().zip(0..40) {
+            let settings = MatchSettings {
+                swap,
+                ..MatchSettings::default()
+            };
+            let game = MatchGame::new(
+                "hex8_2p".parse().unwrap(),
+                &settings,
+                group,
+                vec![true, false],
+            );
+            assert_eq!(
+                game.decision.choices().contains(&Choice::Act(Action::Swap)),
+                swap
+            );
+        }
+    }
 
     /// The candidate gets every seat equally often, at a rate equal to its chance win rate.
     #[test]

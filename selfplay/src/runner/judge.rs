@@ -11,6 +11,7 @@ use riftmesh_learning::matches::arena::{
 use riftmesh_learning::matches::engine::Play;
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_learning::net::evaluator::check_compatible;
+use riftmesh_learning::train::PIE_RULE_SHARE;
 use riftmesh_rules::Configuration;
 use riftmesh_search::SearchSettings;
 use riftmesh_statemachine::job::Player;
@@ -89,6 +90,8 @@ impl JobContext<'_> {
             true => DRAW_GAMES,
             false => games,
         };
+        let swap =
+            self.knows_pie_rule(pairing.candidate)? && self.knows_pie_rule(pairing.opponent)?;
         let stop = progress.stop;
         let mut played = MatchScore::default();
         for round in 0.. {
@@ -109,6 +112,7 @@ impl JobContext<'_> {
                 games: min(left, round_games),
                 concurrent: CONCURRENT.min(min(left, round_games) as usize),
                 seating,
+                swap,
                 seed,
                 ..MatchSettings::default()
             };
@@ -125,6 +129,18 @@ impl JobContext<'_> {
             false => RemainingWork::Nothing,
         };
         Ok(JobOutcome { made, left })
+    }
+
+    /// True if the player's network has learned mostly from games with the pie rule. The job cannot say so, because a
+    /// new field of its payload would break programs that build one.
+    fn knows_pie_rule(&self, player: &Player) -> Result<bool, JobError> {
+        let Some(model) = player.model() else {
+            return Ok(false);
+        };
+        let metrics = self.checkpoint(&model)?.manifest.metrics;
+        Ok(metrics
+            .get(PIE_RULE_SHARE)
+            .is_some_and(|share| *share > 0.5))
     }
 
     fn play_round(
@@ -191,20 +207,20 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use riftmesh_base::JobId;
+    use riftmesh_learning::train::untrained;
 
     use super::*;
     use crate::runner::assignment::Assignment;
     use crate::runner::run::run;
     use riftmesh_api::payload::Payload;
 
-    /// Returns the reported (games, wins) of a match. The last pair is the result.
-    fn scores(
+    fn assignment(
         configuration: &str,
         candidate: Player,
         opponent: Player,
         games: u32,
-    ) -> Vec<(u64, f64)> {
-        let assignment = Assignment {
+    ) -> Assignment {
+        Assignment {
             job: JobId(1),
             configuration: configuration.parse().unwrap(),
             payload: Payload::Evaluate {
@@ -225,7 +241,17 @@ mod tests {
             device: "cpu".to_owned(),
             cores: 0,
             save_every: None,
-        };
+        }
+    }
+
+    /// Returns the reported (games, wins) of a match. The last pair is the result.
+    fn scores(
+        configuration: &str,
+        candidate: Player,
+        opponent: Player,
+        games: u32,
+    ) -> Vec<(u64, f64)> {
+        let assignment = assignment(configuration, candidate, opponent, games);
         let mut reports = Vec::new();
         let mut print_warning = |advance: crate::runner::run::ProgressReport| {
             assert!(advance.done <= advance.total, "{advance:?}");
@@ -252,6 +278,38 @@ mod tests {
             sizes("hex8_2p", Seating::Single, 100_000, u64::MAX).len(),
             SUBMIT_JOBS_MAX
         );
+    }
+
+    #[test]
+    fn only_two_networks_that_know_the_pie_rule_play_with_it() {
+        let wins = |shares: [f64; 2]| {
+            let folder = tempfile::tempdir().unwrap();
+            let networks = [0, 1]
+                .map(|seed| untrained("hex8_2p".parse().unwrap(), NetShape::Tiny, Seed(seed), ""));
+            let player = |side: usize| Player::Model {
+                model: networks[side].manifest.weights,
+                simulations: 0,
+            };
+            let mut assignment = assignment("hex8_2p", player(0), player(1), 100);
+            for (mut network, share) in networks.into_iter().zip(shares) {
+                let hash = network.manifest.weights;
+                let [manifest, weights] =
+                    ["m", "w"].map(|kind| folder.path().join(format!("{kind}{hash}")));
+                network
+                    .manifest
+                    .metrics
+                    .insert(PIE_RULE_SHARE.to_owned(), share);
+                network.write(&manifest, &weights).unwrap();
+                assignment.manifests.insert(hash, manifest);
+                assignment.inputs.insert(hash, weights);
+            }
+            run(&assignment, &mut |_| {}, &AtomicBool::new(false))
+                .unwrap()
+                .made
+        };
+        let without = wins([0.0, 0.0]);
+        assert_eq!(wins([1.0, 0.4]), without);
+        assert_ne!(wins([1.0, 0.6]), without);
     }
 
     /// A match against untrained networks sums all rounds and is deterministic.
