@@ -116,6 +116,16 @@ fn self_play_resumes_from_checkpoint() {
 }
 
 #[test]
+fn a_job_reports_its_processor_time_and_cache_hits() {
+    let (work_dir, mut payload) = (tempfile::tempdir().unwrap(), self_play(2));
+    payload["beginner"] = json!("untrained");
+    let done = exec(&assignment(work_dir.path(), "games", &payload, None), false);
+    for figure in ["processor_ms", "cache_hits"] {
+        assert!(done["made"][figure].as_u64() > Some(0), "{done}");
+    }
+}
+
+#[test]
 fn training_resumes_from_checkpoint() {
     let work_dir = tempfile::tempdir().unwrap();
     let folder = work_dir.path();

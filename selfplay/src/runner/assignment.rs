@@ -48,6 +48,17 @@ pub struct Assignment {
     pub save_every: Option<Millis>,
 }
 
+/// A runner's report of a finished job.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct FinishedJob {
+    /// The job's output.
+    #[serde(flatten)]
+    pub output: JobOutput,
+    /// The processor time of all its threads, or `None` on a GPU, whose jobs share a process.
+    #[serde(default)]
+    pub processor_ms: Option<u64>,
+}
+
 /// A job's output. Paths are inside [`Assignment::out`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "made")]
@@ -66,6 +77,9 @@ pub enum JobOutput {
         /// Device utilization, or `None` if no network was evaluated.
         #[serde(default)]
         evaluator: Option<EvaluatorStats>,
+        /// The positions that the cache answered instead of the network.
+        #[serde(default)]
+        cache_hits: u64,
         /// The result of the determinism check.
         #[serde(default)]
         again: ReplayCheck,

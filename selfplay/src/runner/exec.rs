@@ -14,9 +14,10 @@ use riftmesh_base::build::uses_linux;
 use riftmesh_learning::net::device::keep_kernels_in;
 use riftmesh_node::job::fault::MachineFault;
 use riftmesh_node::job::wire::{Addressed, ChildLine, SAVE_LINE, Saved};
+use rustix::time::{ClockId, clock_gettime};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::assignment::{Assignment, JobOutput};
+use super::assignment::{Assignment, FinishedJob, JobOutput};
 use super::run;
 use super::run::{RemainingWork, ResumePoint};
 use super::save::{CHECKPOINT_FILE, write_checkpoint};
@@ -181,10 +182,14 @@ fn raise_oom_score() -> std::io::Result<()> {
 }
 
 /// Returns the final message to the node. Writes a checkpoint only if training was interrupted.
-fn last_line(outcome: run::JobOutcome, out: &Path) -> anyhow::Result<ChildLine> {
+fn last_line(outcome: run::JobOutcome, out: &Path, is_warm: bool) -> anyhow::Result<ChildLine> {
     let saved = match (outcome.left, &outcome.made) {
         (RemainingWork::Nothing, _) => {
-            let made = serde_json::to_value(outcome.made)?;
+            let used = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime))?;
+            let made = serde_json::to_value(FinishedJob {
+                output: outcome.made,
+                processor_ms: (!is_warm).then_some(used.as_millis() as u64),
+            })?;
             return Ok(ChildLine::Done { made });
         }
         (RemainingWork::Rest(ResumePoint::Games(done)), JobOutput::Segment { file, .. }) => {
@@ -241,7 +246,7 @@ fn spawn(
 /// Runs a job and returns its last line.
 fn work(assignment: &Assignment, mut node: ToNode, stop: &AtomicBool) -> ChildLine {
     run::run(assignment, &mut node, stop)
-        .and_then(|outcome| Ok(last_line(outcome, &assignment.out)?))
+        .and_then(|outcome| Ok(last_line(outcome, &assignment.out, node.is_warm)?))
         .unwrap_or_else(|error| failed(&error))
 }
 

@@ -73,7 +73,8 @@ impl JobContext<'_> {
             report: &mut |done| report_progress(progress, done, figures()),
             stop,
         };
-        self.play(player, &job, &meter, games)
+        let played = self
+            .play(player, &job, &meter, games)
             .context("self-play")?;
         // There are no evaluations if an earlier attempt finished all games.
         let evaluator = figures().filter(|device| device.evaluations > 0);
@@ -90,6 +91,7 @@ impl JobContext<'_> {
             rows,
             earlier: summary.games.min(u32::try_from(before).unwrap_or(u32::MAX)),
             evaluator,
+            cache_hits: played.evaluator.cache_hits,
             again: self.play_sample(player, &job, &sample, progress),
         };
         Ok(JobOutcome { made, left })

@@ -12,7 +12,7 @@ use riftmesh_statemachine::terms::JobRequest;
 use riftmesh_transport::link::BoxFuture;
 use serde_json::Value;
 
-use super::assignment::{Assignment, JobOutput};
+use super::assignment::{Assignment, FinishedJob, JobOutput};
 use crate::data::fetch::resolve_list;
 use riftmesh_node::client::deadlines;
 use riftmesh_node::protocol::{Request, Response};
@@ -51,8 +51,10 @@ impl JobHandler for LearningJobs {
         made: Value,
     ) -> BoxFuture<'a, anyhow::Result<Vec<Output>>> {
         Box::pin(async move {
-            let made = serde_json::from_value(made).context("the runner's result is malformed")?;
-            log_output(job.grant, &made);
+            let finished: FinishedJob =
+                serde_json::from_value(made).context("the runner's result is malformed")?;
+            log_output(job.grant, &finished);
+            let made = finished.output;
             if let JobOutput::Segment { again, .. } = &made
                 && let Some(error) = again.error()
             {
@@ -229,30 +231,37 @@ async fn store(
     }
 }
 
-/// Logs a finished job's device utilization and check results.
-fn log_output(grant: &TaskGrant, made: &JobOutput) {
-    let job = grant.job;
-    match made {
-        JobOutput::Segment { evaluator, .. } => {
-            if let Some(device) = evaluator {
-                tracing::info!(
-                    %job,
-                    evaluations = device.evaluations,
-                    evaluations_per_second = device.evaluations_per_second.round(),
-                    batch = device.batch,
-                    batch_fill = device.batch_fill,
-                    queue_wait_ms = device.queue_wait_ms,
-                    busy = device.busy,
-                    "device utilization"
-                );
-            }
+/// Logs a finished job's processor time, device utilization and check results.
+fn log_output(grant: &TaskGrant, finished: &FinishedJob) {
+    let (job, processor_ms) = (grant.job, finished.processor_ms);
+    match &finished.output {
+        JobOutput::Segment {
+            evaluator: Some(device),
+            cache_hits,
+            ..
+        } => {
+            tracing::info!(
+                %job,
+                processor_ms,
+                evaluations = device.evaluations,
+                cache_hits,
+                evaluations_per_second = device.evaluations_per_second.round(),
+                batch = device.batch,
+                batch_fill = device.batch_fill,
+                queue_wait_ms = device.queue_wait_ms,
+                busy = device.busy,
+                "device utilization"
+            );
         }
+        JobOutput::Segment { games, .. } => tracing::info!(%job, processor_ms, games, "played"),
         JobOutput::Model { gate, missing, .. } if !gate.is_clean() => {
-            tracing::warn!(%job, %gate, missing_segments = missing, "the training data failed validation checks");
+            tracing::warn!(%job, processor_ms, %gate, missing_segments = missing, "the training data failed validation checks");
         }
         JobOutput::Model { gate, missing, .. } => {
-            tracing::info!(%job, %gate, missing_segments = missing, "trained");
+            tracing::info!(%job, processor_ms, %gate, missing_segments = missing, "trained");
         }
-        JobOutput::Match { .. } => {}
+        JobOutput::Match { wins, losses } => {
+            tracing::info!(%job, processor_ms, wins, losses, "played a match")
+        }
     }
 }

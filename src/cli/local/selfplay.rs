@@ -147,6 +147,7 @@ pub fn run(args: &SelfplayArgs) -> anyhow::Result<Exit> {
             earlier,
             evaluator,
             again,
+            ..
         } = made
         {
             played.games += u64::from(games);
