@@ -172,7 +172,7 @@ impl Loop {
         };
         let mut network =
             NetEvaluator::from_checkpoint(&self.model, self.configuration, Backend::Cpu)?;
-        let mut teacher = HeuristicEvaluator::default();
+        let mut teacher = HeuristicEvaluator::material();
         let evaluator: &mut dyn CountingEvaluator =
             if taught { &mut teacher } else { &mut network };
         let mut writer = SegmentWriter::create(path, &job.header())?;

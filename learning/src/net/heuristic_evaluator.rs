@@ -1,8 +1,4 @@
-//! A search evaluator that uses the heuristic instead of a network. It plays the first games of a run.
-//!
-//! An untrained network's values are noise, and a network trained on a few hundred of its games learns that noise: in
-//! measurements it still lost 10 or more of 40 games to the untrained network. Games guided by the heuristic are
-//! meaningful from the start, so the first trained network already learns the value of rings and territory (ADR 0008).
+//! A search evaluator that follows fixed rules instead of a network.
 
 use riftmesh_rules::{Action, Seat};
 use riftmesh_search::{Evaluation, Evaluator, Leaf, heuristic_values};
@@ -17,12 +13,34 @@ const PRIOR_SCALE: f64 = 2.0;
 /// The limit on log-odds, which would be infinite for a finished game.
 const LOG_ODDS_MAX: f64 = 6.0;
 
-/// Computes values with the heuristic, and priors from a one-ply lookahead.
-#[derive(Debug, Clone, Default)]
+/// Computes values by fixed rules, and priors from a one-ply lookahead. The default has the heuristic player's rules.
+#[derive(Debug, Clone)]
 pub struct HeuristicEvaluator {
+    evaluate: fn(&Leaf<'_, Decision>) -> Evaluation,
     counts: EvaluatorCounts,
     /// The evaluations of the queued leaves.
     answers: Vec<Evaluation>,
+}
+
+impl Default for HeuristicEvaluator {
+    fn default() -> Self {
+        Self {
+            evaluate: evaluate_leaf,
+            counts: EvaluatorCounts::default(),
+            answers: Vec::new(),
+        }
+    }
+}
+
+impl HeuristicEvaluator {
+    /// Returns the evaluator that only counts material. It plays the first games of a run, because a network that is
+    /// trained on the games of an untrained one learns their noise (ADR 0008).
+    pub fn material() -> Self {
+        Self {
+            evaluate: super::material::evaluate,
+            ..Self::default()
+        }
+    }
 }
 
 impl Evaluator<Decision> for HeuristicEvaluator {
@@ -33,7 +51,7 @@ impl Evaluator<Decision> for HeuristicEvaluator {
 
 impl CountingEvaluator for HeuristicEvaluator {
     fn queue(&mut self, leaf: Leaf<'_, Decision>) {
-        self.answers.push(evaluate_leaf(&leaf));
+        self.answers.push((self.evaluate)(&leaf));
     }
 
     fn flush(&mut self) -> BatchAnswers {

@@ -14,6 +14,7 @@ pub mod heuristic_evaluator;
 pub mod infer;
 pub(crate) mod kernels;
 pub mod load;
+mod material;
 pub(crate) mod matmul;
 pub(crate) mod quantized;
 pub(crate) mod sparse;

@@ -107,7 +107,7 @@ impl JobContext<'_> {
         games: Games<'_>,
     ) -> Result<SelfPlayProgress, SegmentError> {
         let Some(player) = player else {
-            return games.play(job, &mut HeuristicEvaluator::default());
+            return games.play(job, &mut HeuristicEvaluator::material());
         };
         let (configuration, backend) = (self.configuration, self.backend);
         let evaluator = || {
@@ -139,7 +139,7 @@ impl JobContext<'_> {
     ) -> ReplayCheck {
         let evaluator = || -> Box<dyn CountingEvaluator> {
             match player {
-                None => Box::new(HeuristicEvaluator::default()),
+                None => Box::new(HeuristicEvaluator::material()),
                 Some(player) => Box::new(NetEvaluator::new(
                     &player.weights,
                     self.configuration,

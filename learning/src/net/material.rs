@@ -1,0 +1,115 @@
+//! Judges a position by counting eliminated rings, territory and rings in hand.
+//!
+//! A ring in hand is almost a point, because its owner can place it and eliminate it on a marker in one turn. Networks
+//! that begin with games of the heuristic seldom find that out (ADR 0071).
+
+use rand::{RngExt, SeedableRng};
+use rand_xoshiro::Xoshiro256PlusPlus;
+use riftmesh_rules::{Action, Position, Seat};
+use riftmesh_search::transform::softmax;
+use riftmesh_search::{Evaluation, Leaf, SeatValues};
+
+use crate::games::decision::{Choice, Decision};
+
+/// The worth of a ring in hand, in eliminated rings. A ring on the board counts nothing.
+const HAND: f64 = 0.8;
+/// The log-odds of winning for a lead of the square root of the rings that win, because luck grows with that root.
+const VALUE_SCALE: f64 = 1.6;
+/// The prior logit for gaining one ring.
+const PRIOR_SCALE: f64 = 0.75;
+/// A search without noise would otherwise try only the first cells among hundreds of equal placements.
+const TIE_BREAK: f64 = 0.01;
+
+/// Returns values from the material, and priors from its change by each choice.
+pub(super) fn evaluate(leaf: &Leaf<'_, Decision>) -> Evaluation {
+    let position = leaf.game.position();
+    let configuration = position.configuration();
+    let scale = VALUE_SCALE / (configuration.elimination_threshold() as f64).sqrt();
+    let scores: Vec<_> = configuration
+        .seats()
+        .map(|seat| scale * material(position, seat))
+        .collect();
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(leaf.game.key());
+    let logit =
+        |choice: &Choice| PRIOR_SCALE * gain(leaf.game, *choice) + TIE_BREAK * rng.random::<f64>();
+    Evaluation {
+        logits: leaf.actions.iter().map(logit).collect(),
+        values: SeatValues::new(&softmax(&scores)),
+    }
+}
+
+/// Returns the rings by which `choice` raises the decider's lead.
+fn gain(decision: &Decision, choice: Choice) -> f64 {
+    let Some(decider) = decision.decider() else {
+        return 0.0;
+    };
+    let before = || lead(decision.position(), decider);
+    match choice {
+        // Most choices are placements, and playing them all would take most of the time.
+        Choice::Act(Action::Place { count, .. }) => -HAND * f64::from(count),
+        Choice::Act(Action::Swap) => -2.0 * before(),
+        _ => {
+            let mut after = decision.clone();
+            after.choose(choice, &mut |_| {});
+            lead(after.position(), decider) - before()
+        }
+    }
+}
+
+/// Returns the material of `seat` minus that of its strongest rival. A win counts as all the rings that it needs.
+fn lead(position: &Position, seat: Seat) -> f64 {
+    let configuration = position.configuration();
+    if let Some(outcome) = position.outcome() {
+        let sign = if outcome.winner == seat { 1.0 } else { -1.0 };
+        return sign * configuration.elimination_threshold() as f64;
+    }
+    let rivals = configuration.seats().filter(|rival| *rival != seat);
+    material(position, seat)
+        - rivals
+            .map(|rival| material(position, rival))
+            .fold(0.0, f64::max)
+}
+
+/// Returns what `seat` has, in eliminated rings.
+fn material(position: &Position, seat: Seat) -> f64 {
+    let (configuration, score) = (position.configuration(), position.score(seat));
+    let cell =
+        configuration.elimination_threshold() as f64 / configuration.territory_threshold() as f64;
+    f64::from(score.eliminated) + cell * f64::from(score.territory) + HAND * f64::from(score.hand)
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_rules::RuleOptions;
+    use riftmesh_search::{Search, SearchSettings};
+
+    use super::*;
+    use crate::net::heuristic_evaluator::HeuristicEvaluator;
+
+    /// Returns the mean number of rings per placement in a few games.
+    fn rings_per_placement(mut evaluator: HeuristicEvaluator) -> f64 {
+        let (mut counts, rng) = (Vec::new(), &mut Xoshiro256PlusPlus::seed_from_u64(1));
+        for name in ["hex8_2p", "square8_2p", "hex8_4p"] {
+            let mut decision = Decision::start(name.parse().unwrap(), RuleOptions::default());
+            while decision.decider().is_some() {
+                let mut search = Search::new(decision.clone(), SearchSettings::gumbel(8), rng);
+                let choice = riftmesh_search::run(&mut search, &mut evaluator).action();
+                if let Choice::Act(Action::Place { count, .. }) = choice {
+                    counts.push(f64::from(count));
+                }
+                decision.choose(choice, &mut |_| {});
+            }
+        }
+        counts.iter().sum::<f64>() / counts.len() as f64
+    }
+
+    #[test]
+    fn counting_material_spares_the_rings_in_hand() {
+        let [own, heuristic] = [
+            HeuristicEvaluator::material(),
+            HeuristicEvaluator::default(),
+        ]
+        .map(rings_per_placement);
+        assert!(own < 1.2 && heuristic > 1.2, "{own} and {heuristic}");
+    }
+}
