@@ -7,6 +7,7 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::Player;
 use riftmesh_statemachine::models::RejectReason;
 
+use super::growth::grow;
 use super::keys::ListState;
 use super::list::{LearningList, ListEntry};
 use super::settings::LoopSettings;
@@ -108,9 +109,10 @@ pub fn efforts(state: &State) -> Vec<Effort> {
 }
 
 fn efforts_of(state: &State, entries: Vec<ListEntry>) -> Vec<Effort> {
-    let weighed = entries
-        .into_iter()
-        .map(|entry| weigh(Results::of(state, &entry.settings), entry));
+    let weighed = entries.into_iter().map(|mut entry| {
+        grow(&mut entry, state);
+        weigh(Results::of(state, &entry.settings), entry)
+    });
     divide(weighed.collect())
 }
 

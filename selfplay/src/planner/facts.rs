@@ -176,6 +176,7 @@ pub fn of(copy: &LoopSnapshot, sizing: &Sizing<'_>) -> LoopFacts {
         slots: judges.max(u32::from(!fleet.is_empty())),
         match_games: sizing.match_games(),
         verdict_rows: sizing.verdict_rows(),
+        draws_in_time: sizing.draws_in_time(),
         live: copy
             .own_jobs
             .iter()

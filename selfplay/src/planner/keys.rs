@@ -68,7 +68,7 @@ pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "shape",
         takes: "tiny, small, parity, medium or large",
-        help: "The size of the network.",
+        help: "The size of the network. Unless it is set, it may grow when learning stalls.",
         read: |of| of.shape.to_string(),
         write: |to, text| store(&mut to.shape, parsed(text)),
     },
@@ -76,7 +76,7 @@ pub const KEYS: &[LearningKey] = &[
         name: "budget",
         takes: "a number from 2, throughput, standard, quality or ultimate",
         help: "The simulations per decision. Unless it is set, it may be lower in matches, \
-               and rises when games are played faster than they can be trained on.",
+               and may rise with the number of games and when training cannot keep up.",
         read: |of| of.selfplay_simulations.to_string(),
         write: |to, text| {
             let budget = simulations(text)?;
@@ -88,7 +88,7 @@ pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "batch",
         takes: "16 to 8192",
-        help: "The rows per training step.",
+        help: "The rows per training step. Unless it is set, it may rise with the number of games.",
         read: |of| of.batch.to_string(),
         write: |to, text| store(&mut to.batch, rows(text)),
     },
@@ -155,7 +155,7 @@ pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "training-rows",
         takes: "1 to 1000000000",
-        help: "The new rows between trainings.",
+        help: "The new rows between trainings. Unless it is set, it may rise with the number of games.",
         read: |of| of.rows_step.to_string(),
         write: |to, text| {
             let rows = within(text, 1..=ROWS_MAX)?;

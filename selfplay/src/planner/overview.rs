@@ -22,7 +22,7 @@ pub fn overview(round: &RoundInput) -> BTreeMap<ConfigurationName, LearningAnswe
         let (effort, sizing) = (&input.effort, input.sizing(&round.fleet));
         let is_learning = effort.state == LearningState::Learning;
         let values = effort.entry.values.iter().map(|value| LearningValue {
-            chosen: chosen(value, &sizing),
+            chosen: chosen(value, &sizing).or_else(|| value.chosen.clone()),
             ..value.clone()
         });
         let answer = LearningAnswer {

@@ -25,10 +25,12 @@ const PRIORITY_BASELINE: u8 = 120;
 /// Self-play fills whatever is left.
 const PRIORITY_SELFPLAY: u8 = 100;
 
-/// The memory for the rows that one training draws, which it keeps until it ends.
+/// The memory for the rows that one training draws. A worker of version 0.1.0 keeps them all until it ends.
 const TRAINING_BYTES_MAX: u64 = 2_000_000_000;
 /// A row takes about 1.5 kB on the 61 cells of hex8.
 const ROW_BYTES_PER_CELL: u64 = 25;
+/// A training may always take this many times its usual steps, because games arrive in whole jobs.
+const LATE_TRAINING_FACTOR: u64 = 2;
 /// The number of games after which the promotion rule always reaches a verdict.
 pub const EVIDENCE_GAMES_MAX: u32 = 400;
 
@@ -46,6 +48,8 @@ pub struct LoopFacts {
     pub match_games: u32,
     /// New rows between two verdicts.
     pub verdict_rows: u64,
+    /// The rows that a training can draw in the time of one job, once its speed is known.
+    pub draws_in_time: Option<u64>,
     /// The purposes of this configuration's unfinished jobs.
     pub live: Vec<JobPurpose>,
     /// Rows accepted so far.
@@ -203,7 +207,7 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
         segments: facts.window.segments.clone(),
         list: facts.window.list,
         steps: (unseen * settings.reuse_percent / 100 / u64::from(settings.batch))
-            .clamp(1, steps_max(settings, facts.rows)),
+            .clamp(1, steps_max(facts, settings, parent.is_some())),
         batch: settings.batch,
         rows: facts.rows,
         rate: settings.rate,
@@ -222,14 +226,19 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
     })
 }
 
-/// Returns the most steps of a training. The limit grows with the window as far as memory allows, or most of what many
-/// workers play would never be read.
-fn steps_max(settings: &LoopSettings, rows: u64) -> u64 {
-    let (window, batch) = (settings.window(rows), u64::from(settings.batch));
+/// Returns the most steps of a training. A trainer that is behind still ends each job in time, so that self-play gets
+/// its networks. Nobody waits for the first network of a shape, which may read the whole window.
+fn steps_max(facts: &LoopFacts, settings: &LoopSettings, has_parent: bool) -> u64 {
+    let (window, batch) = (settings.window(facts.rows), u64::from(settings.batch));
     let rows_max = TRAINING_BYTES_MAX / row_bytes(&settings.configuration);
-    match window > rows_max {
+    let by_window = match window > rows_max {
         true => rows_max / batch,
         false => settings.steps_max.max(window / batch),
+    };
+    let least = LATE_TRAINING_FACTOR * settings.rows_step * settings.reuse_percent / 100;
+    match facts.draws_in_time.filter(|_| has_parent) {
+        Some(draws) => by_window.min(draws.max(least).div_ceil(batch)),
+        None => by_window,
     }
 }
 

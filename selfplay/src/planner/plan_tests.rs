@@ -103,10 +103,10 @@ fn a_plan_that_was_submitted_is_not_made_again() {
 
 #[test]
 fn enough_new_rows_trigger_training_with_bounded_steps() {
-    assert!(!kinds(&plan(&facts(3_999), &settings())).contains(&JobKind::Train));
-    let jobs = plan(&facts(4_000), &settings());
+    assert!(!kinds(&plan(&facts(7_999), &settings())).contains(&JobKind::Train));
+    let jobs = plan(&facts(8_000), &settings());
     let order = order(&jobs);
-    assert_eq!((order.steps, order.parent, order.rows), (187, None, 4_000));
+    assert_eq!((order.steps, order.parent, order.rows), (375, None, 8_000));
 }
 
 /// Lost segments do not count towards the next training job.
@@ -298,7 +298,26 @@ fn gpu_preset_trains_on_cuda() {
 fn steps_grow_with_the_window() {
     // The window for a million rows is 381,000 rows.
     assert_eq!(order(&plan(&facts(1_000_000), &settings())).steps / 100, 59);
-    assert_eq!(steps_max(&settings(), 100_000_000), 20_491, "2 GB of rows");
+    assert_eq!(
+        steps_max(&facts(100_000_000), &settings(), false),
+        20_491,
+        "2 GB of rows"
+    );
+}
+
+#[test]
+fn a_trainer_that_is_behind_publishes_in_time() {
+    let draws = |in_time, models| {
+        let facts = LoopFacts {
+            draws_in_time: Some(in_time),
+            models,
+            ..facts(1_000_000)
+        };
+        order(&plan(&facts, &settings())).steps * 64
+    };
+    assert_eq!(draws(64_000, vec![model(1, false)]), 64_000);
+    assert_eq!(draws(0, vec![model(1, false)]), 24_000, "twice the usual");
+    assert!(draws(64_000, Vec::new()) > 380_000, "the first of a shape");
 }
 
 /// A kind of job that always dies (a configuration that workers do not know, a damaged window) does not flood the

@@ -20,6 +20,8 @@ pub struct LoopSettings {
     pub seed: Seed,
     /// The network architecture. A new shape starts its own lineage from random weights and the existing games.
     pub shape: NetShape,
+    /// True if the planner raises budget, batch and shape as the run matures.
+    pub grows: bool,
     /// The weight, and the rules that adjust it.
     pub effort: EffortRules,
     /// The devices that play self-play games.
@@ -158,6 +160,7 @@ impl LoopSettings {
             configuration,
             seed,
             shape: NetShape::Tiny,
+            grows: matches!(preset, Preset::Tiny | Preset::Scratch),
             effort: EffortRules::default(),
             selfplay_device: DevicePolicy::Auto,
             train_device: DevicePolicy::Auto,
@@ -178,7 +181,7 @@ impl LoopSettings {
             raises_budget: true,
             match_simulations: 16,
             games_per_match: 40,
-            rows_first: 4_000,
+            rows_first: 8_000,
             rows_step: 4_000,
             rows_judged: 24_000,
             spaces_verdicts: true,

@@ -21,8 +21,12 @@ const SEGMENT_BYTES_MAX: f64 = 64e6;
 const MATCH_GAME_COST: f64 = 2.5;
 /// Self-play between two verdicts takes at least this many times as long as the longest promotion match.
 const PLAY_PER_VERDICT: f64 = 2.0;
-/// The budget rises by this factor at most, so that a stuck trainer does not make single games take hours.
-const BUDGET_FACTOR_MAX: u32 = 64;
+/// Strength grows with the logarithm of the rows, so a verdict also waits for one part in this many of all rows.
+const PARTS_PER_VERDICT: u64 = 8;
+/// That wait spans at most this many trainings, because a lineage that has gone bad is undone one network at a time.
+const TRAININGS_PER_VERDICT_MAX: u64 = 24;
+/// The budget rises to this at most, so that a stuck trainer does not make single games take hours.
+const BUDGET_MAX: u32 = 2_048;
 /// The part of [`JOB_TIME`] for which a CPU plays while one training follows another. It keeps its network that long.
 const BUSY_TRAINER_PART: f64 = 1.0 / 3.0;
 
@@ -50,8 +54,8 @@ impl Sizing<'_> {
         // One slot trains.
         let players = (self.share * f64::from(self.slots(cpu)) - 1.0).max(0.0);
         let rows_per_ms = players * self.per_game(self.ledger.rows) / self.usual_game_cost(cpu)?;
-        let steps_per_row = settings.reuse_percent as f64 / 100.0 / f64::from(settings.batch);
-        Some(rows_per_ms * steps_per_row * self.usage.unit_cost(JobKind::Train, cpu)?)
+        let draws_per_row = settings.reuse_percent as f64 / 100.0;
+        Some(rows_per_ms * draws_per_row * self.usage.unit_cost(JobKind::Train, cpu)?)
     }
 
     /// Returns the simulations of the next self-play job. Time that would make rows that nobody reads goes into
@@ -66,7 +70,7 @@ impl Sizing<'_> {
         let load = self.trainer_load().filter(|_| is_free);
         load.map_or(1, |load| {
             (load.ceil() as u32)
-                .clamp(1, BUDGET_FACTOR_MAX)
+                .clamp(1, (BUDGET_MAX / self.settings.selfplay_simulations).max(1))
                 .next_power_of_two()
         })
     }
@@ -161,6 +165,15 @@ impl Sizing<'_> {
         games.clamp(1, most).next_multiple_of(2)
     }
 
+    /// Returns the rows that a training can draw before its network is due, once its speed is known.
+    pub fn draws_in_time(&self) -> Option<u64> {
+        let device = self
+            .fleet
+            .device(JobKind::Train, self.settings.train_device);
+        let time = self.settings.job_time.unwrap_or(JOB_TIME);
+        Some((time.0 as f64 / self.usage.unit_cost(JobKind::Train, device)?) as u64)
+    }
+
     /// Returns the new rows between two verdicts.
     pub fn verdict_rows(&self) -> u64 {
         let device = self.match_device();
@@ -168,8 +181,10 @@ impl Sizing<'_> {
         let ratio = costs.map_or(MATCH_GAME_COST, |(judging, playing)| judging / playing);
         let games = PLAY_PER_VERDICT * f64::from(EVIDENCE_GAMES_MAX) * ratio;
         let rows = (games * self.per_game(self.ledger.rows)) as u64;
+        let by_age = (self.ledger.rows / PARTS_PER_VERDICT)
+            .min(TRAININGS_PER_VERDICT_MAX * self.settings.rows_step);
         match self.settings.spaces_verdicts {
-            true => rows.max(self.settings.rows_judged),
+            true => rows.max(by_age).max(self.settings.rows_judged),
             false => self.settings.rows_judged,
         }
     }

@@ -7,13 +7,14 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use riftmesh_base::build::name_and_version;
-use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
+use riftmesh_base::{BlobHash, ConfigurationName, NetShape, NodeId};
 use riftmesh_learning::net::checkpoint::Checkpoint;
 use riftmesh_learning::net::transfer::{teacher, transfer};
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::job::{JobKind, ModelRecord};
 use riftmesh_statemachine::{Body, State};
 
+use super::growth::is_free;
 use super::round::{LoopInput, RoundInput};
 use riftmesh_node::blobs::BlobAccess;
 
@@ -85,12 +86,16 @@ pub fn due_transfers(round: &RoundInput) -> Vec<DueTransfer> {
             .own_jobs
             .iter()
             .any(|job| job.kind == JobKind::Train);
+        let shape: NetShape = source.shape.parse().ok()?;
+        let is_growth = shape > settings.shape && is_free(&input.effort.entry, "shape");
         let is_due =
-            settings.transfer && source.shape == settings.shape.name() && is_ahead && !is_training;
+            settings.transfer && (shape == settings.shape || is_growth) && is_ahead && !is_training;
+        let mut records = input.copy.models.iter().map(|model| &model.record);
+        let trained = records.rfind(|own| own.shape == settings.shape.name());
         is_due.then(|| DueTransfer {
             source: source.clone(),
             to: input.effort.name.clone(),
-            rows: own().next_back().map_or(0, |own| own.rows),
+            rows: trained.map_or(0, |own| own.rows),
         })
     });
     due.collect()

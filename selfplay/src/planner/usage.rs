@@ -37,7 +37,7 @@ struct PlannedWork {
 struct Sample {
     node: NodeId,
     millis: f64,
-    /// Training steps, games of a match, or games of self-play times their budget.
+    /// Rows trained on, games of a match, or games of self-play times their budget.
     units: f64,
 }
 
@@ -82,7 +82,7 @@ impl LoopUsage {
         usage
     }
 
-    /// Returns the milliseconds per training step or match game, if they are known. For self-play they are per game and
+    /// Returns the milliseconds per training row or match game, if they are known. For self-play they are per game and
     /// simulation of the budget.
     pub fn unit_cost(&self, kind: JobKind, device: DeviceNeed) -> Option<f64> {
         self.recent(kind, device).map(unit_cost)
@@ -141,7 +141,7 @@ fn comparable_units(state: &State, job: &StoredJob, work: &PlannedWork) -> Optio
         }
         Output::Match(played) => (played.opponent.simulations() > 0)
             .then(|| u64::from(played.wins) + u64::from(played.losses)),
-        Output::Model(_) => Some(work.steps),
+        Output::Model(_) => draws(state, job, work).map(|(_, drawn)| drawn),
     }
 }
 

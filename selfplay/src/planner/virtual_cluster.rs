@@ -269,7 +269,10 @@ impl VirtualCluster {
                     steps,
                     holder,
                 };
-                (step * order.steps as f64, Output::Model(model))
+                (
+                    step * order.steps as f64 * f64::from(order.batch) / 64.0,
+                    Output::Model(model),
+                )
             }
             Payload::Evaluate {
                 candidate,

@@ -1,0 +1,164 @@
+//! Tests that a loop raises its own values, and leaves those that a person has set.
+
+use riftmesh_api::payload::Payload;
+use riftmesh_base::{BlobHash, NetShape, NodeId};
+use riftmesh_statemachine::Body;
+use riftmesh_statemachine::job::{
+    JobKind, MatchRecord, ModelRecord, Output, Player, SegmentRecord,
+};
+
+use crate::planner::overview::overview;
+use crate::planner::transfer::due_transfers;
+use crate::planner::virtual_cluster::VirtualCluster;
+
+/// Returns a cluster whose first job has played this many games of ten rows.
+fn after(games: u32) -> VirtualCluster {
+    let mut cluster = VirtualCluster::new("hex8_2p").cpu(1, 0.1);
+    cluster.run(1);
+    let (job, token) = (cluster.runs[0].grant.job, cluster.runs[0].grant.token);
+    let outputs = vec![Output::Segment(SegmentRecord {
+        hash: BlobHash::of(b"games"),
+        bytes: 1_000_000,
+        games,
+        rows: 10 * games,
+        model: None,
+        holder: NodeId(1),
+    })];
+    cluster.apply(Body::Complete {
+        job,
+        token,
+        outputs,
+    });
+    cluster
+}
+
+/// Registers a network, and judges it after this many wins of 400.
+fn judge(cluster: &mut VirtualCluster, shape: &str, rows: u64, wins: u32) {
+    let name = || "hex8_2p".parse().unwrap();
+    let (hash, champion) = (
+        BlobHash::of(&rows.to_le_bytes()),
+        cluster.state.champion(&name()),
+    );
+    let model = ModelRecord {
+        hash,
+        bytes: 1,
+        manifest: hash,
+        parent: None,
+        shape: shape.to_owned(),
+        rows,
+        steps: 1,
+        holder: NodeId(1),
+    };
+    let simulations = 16;
+    let player = |model| Player::Model { model, simulations };
+    let result = MatchRecord {
+        candidate: player(hash),
+        opponent: champion.map_or(Player::Untrained { simulations }, player),
+        wins,
+        losses: 400 - wins,
+    };
+    cluster.apply(Body::RegisterModel {
+        configuration: name(),
+        model,
+    });
+    cluster.apply(Body::ReportMatch {
+        id: hash,
+        configuration: name(),
+        result,
+    });
+    cluster.apply(Body::Promote {
+        configuration: name(),
+        model: hash,
+        expected: champion,
+    });
+}
+
+/// Returns what `learn show` says that the planner has chosen.
+fn chosen(cluster: &VirtualCluster, key: &str) -> Option<String> {
+    let (_, answer) = overview(&cluster.input()).pop_first().unwrap();
+    answer
+        .values
+        .into_iter()
+        .find(|value| value.key == key)
+        .unwrap()
+        .chosen
+}
+
+fn sizes(cluster: &VirtualCluster) -> (u32, u32, u64) {
+    let settings = cluster.input().loops[0].settings().clone();
+    (
+        settings.selfplay_simulations,
+        settings.batch,
+        settings.rows_step,
+    )
+}
+
+#[test]
+fn budget_and_batch_rise_with_the_games_unless_they_are_set() {
+    assert_eq!(sizes(&after(39_999)), (32, 64, 4_000));
+    assert_eq!(sizes(&after(9_000_000)), (256, 512, 32_000));
+    let mut cluster = after(40_000);
+    assert_eq!(sizes(&cluster), (64, 128, 8_000));
+    assert_eq!(chosen(&cluster, "budget").unwrap(), "64; over 40000 games");
+    cluster.set("budget", "32");
+    assert_eq!(sizes(&cluster), (32, 128, 8_000));
+    assert_eq!(chosen(&cluster, "budget"), None);
+}
+
+#[test]
+fn verdicts_get_rarer_as_a_run_ages() {
+    let rows = |games| chosen(&after(games), "verdict-rows").unwrap();
+    assert_eq!(
+        [1_000, 32_000, 9_000_000].map(rows),
+        ["24000", "40000", "768000"]
+    );
+}
+
+#[test]
+fn the_next_shape_is_trained_when_twice_the_rows_bring_no_champion() {
+    let mut cluster = after(150_000);
+    judge(&mut cluster, "tiny", 700_000, 300);
+    judge(&mut cluster, "tiny", 1_300_000, 200);
+    judge(&mut cluster, "tiny", 1_400_000, 207);
+    assert_eq!(chosen(&cluster, "shape"), None);
+    judge(&mut cluster, "tiny", 1_450_000, 200);
+    assert_eq!(
+        chosen(&cluster, "shape").unwrap(),
+        "small; tiny has stalled"
+    );
+
+    cluster.run(30);
+    let payload = Payload::from_json(&cluster.of_kind(JobKind::Train)[0].grant.spec.payload);
+    assert!(
+        matches!(payload, Ok(Payload::Train(order)) if order.shape == NetShape::Small && order.parent.is_none())
+    );
+    judge(&mut cluster, "small", 1_500_000, 300);
+    assert_eq!(chosen(&cluster, "shape").unwrap(), "small; the champion's");
+    cluster.set("shape", "tiny");
+    assert_eq!(cluster.input().loops[0].settings().shape, NetShape::Tiny);
+}
+
+#[test]
+fn an_early_stall_keeps_the_shape() {
+    let mut cluster = after(150_000);
+    judge(&mut cluster, "tiny", 10_000, 300);
+    judge(&mut cluster, "tiny", 300_000, 200);
+    assert_eq!(chosen(&cluster, "shape"), None);
+}
+
+#[test]
+fn jobs_that_cannot_shrink_keep_their_budget() {
+    assert_eq!(sizes(&after(40_000).worker(1, 1.0, 1, &JobKind::ALL)).0, 32);
+    let mut cluster = after(40_000);
+    cluster.set("games", "10");
+    assert_eq!(sizes(&cluster).0, 32);
+}
+
+#[test]
+fn a_grown_champion_still_teaches_unless_the_shape_is_set() {
+    let mut cluster = VirtualCluster::new("hex8_2p,hex8_3p");
+    judge(&mut cluster, "small", 1_500_000, 300);
+    assert_eq!(due_transfers(&cluster.input()).len(), 1);
+    cluster.set("hex8_3p.shape", "tiny");
+    assert!(due_transfers(&cluster.input()).is_empty());
+}
