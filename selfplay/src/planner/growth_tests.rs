@@ -162,3 +162,24 @@ fn a_grown_champion_still_teaches_unless_the_shape_is_set() {
     cluster.set("hex8_3p.shape", "tiny");
     assert!(due_transfers(&cluster.input()).is_empty());
 }
+
+#[test]
+fn a_transferred_network_of_the_next_shape_is_no_stall() {
+    let mut cluster = after(150_000);
+    judge(&mut cluster, "tiny", 700_000, 300);
+    let configuration = "hex8_2p".parse().unwrap();
+    let champion = cluster.state.models(&configuration).last().unwrap();
+    let model = ModelRecord {
+        hash: BlobHash::of(b"transferred"),
+        parent: Some(BlobHash::of(b"teacher")),
+        shape: "small".to_owned(),
+        rows: 1_450_000,
+        ..champion.record.clone()
+    };
+    cluster.apply(Body::RegisterModel {
+        configuration: configuration.clone(),
+        model,
+    });
+    assert_eq!(cluster.state.models(&configuration).count(), 2);
+    assert_eq!(chosen(&cluster, "shape"), None);
+}
