@@ -7,7 +7,15 @@ use crate::{features, shell, site, tidy};
 /// One pass of the linter has all of these. The few lines that they replace are linted for WebAssembly.
 const BURN_FEATURES: &str = "riftmesh/cuda,riftmesh/wgpu,riftmesh-learning/burn-cpu";
 
-/// Runs every check in order of cost and stops at the first that fails.
+/// The first two turn `cargo check` into `cargo clippy -- -Dwarnings`. With them, `cargo doc` reuses clippy's output
+/// instead of checking every crate of the workspace again.
+const LINT_VARIABLES: &[(&str, &str)] = &[
+    ("RUSTC_WORKSPACE_WRAPPER", "clippy-driver"),
+    ("CLIPPY_ARGS", "-Dwarnings"),
+    ("RUSTDOCFLAGS", "-Dwarnings"),
+];
+
+/// Runs every check and stops at the first that fails.
 ///
 /// # Errors
 /// Names the check that failed, or the tool that is missing and how to install it.
@@ -33,7 +41,8 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
 
     // `cargo test` leaves these out, because burn is slow to build.
     step("burn on the CPU");
-    let test = "test --locked -p riftmesh-learning --features burn-cpu --lib --test suite -- burn networks";
+    let test = "test --locked --profile burn-check -p riftmesh-learning --features burn-cpu --lib --test suite \
+        -- burn cpu_network_agrees_with_the_others";
     shell::run(root, "cargo", &words(test), &[], "")
 }
 
@@ -48,20 +57,14 @@ pub fn lint(root: &Path, features: &str) -> anyhow::Result<()> {
         anyhow::bail!("clippy is not installed: {setup}");
     }
     let packages = format!("--locked --workspace --features={features}");
-    let clippy = format!("clippy {packages} --all-targets -- -D warnings");
-    shell::run(root, "cargo", &words(&clippy), &[], setup)?;
+    let clippy = format!("check {packages} --all-targets");
+    shell::run(root, "cargo", &words(&clippy), LINT_VARIABLES, setup)?;
 
     // With the examples, cargo resolves the same features as for clippy, and does not check the dependencies again.
     step("docs");
     let targets = "--lib --examples --bin riftmesh-bench --bin riftmesh-xtask";
     let docs = format!("doc {packages} {targets} --no-deps");
-    shell::run(
-        root,
-        "cargo",
-        &words(&docs),
-        &[("RUSTDOCFLAGS", "-D warnings")],
-        "",
-    )
+    shell::run(root, "cargo", &words(&docs), LINT_VARIABLES, "")
 }
 
 fn words(line: &str) -> Vec<&str> {

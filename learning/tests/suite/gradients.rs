@@ -5,6 +5,7 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::Seed;
 use riftmesh_learning::net::evaluator::dims_of;
 use riftmesh_learning::net::frame::Frame;
+use riftmesh_learning::net::heuristic_evaluator::HeuristicEvaluator;
 use riftmesh_learning::reference::ReferenceNet;
 use riftmesh_learning::train::loss::LossWeights;
 use riftmesh_learning::train::rows::TrainingRow;
@@ -12,12 +13,14 @@ use riftmesh_learning::train::{RowStream, RowStreamSettings};
 use riftmesh_learning::{CpuGradient, NetShape, Weights};
 use riftmesh_rules::{Board, Configuration};
 
-use crate::common::{configuration, games, hex8, job, window};
+use crate::common::{configuration, games_of, hex8, job, window};
 
 /// Rows of self-played games: all kinds of decisions, empty boards and full ones.
 fn rows(configuration: Configuration, count: usize) -> Vec<TrainingRow> {
     let job = job(configuration, 1, 2, 31);
-    let stream = RowStream::new(window(&job, games(&job)), RowStreamSettings::new(Seed(3)));
+    // A network would play for a minute in the unoptimised build that compares with burn.
+    let games = games_of(&job, HeuristicEvaluator::default());
+    let stream = RowStream::new(window(&job, games), RowStreamSettings::new(Seed(3)));
     stream.unwrap().draw(count).to_vec()
 }
 
