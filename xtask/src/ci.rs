@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use anyhow::Context;
+
 use crate::{features, shell, site, tidy};
 
 /// One pass of the linter has all of these. The few lines that they replace are linted for WebAssembly.
@@ -41,8 +43,7 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
 
     // `cargo test` leaves these out, because burn is slow to build.
     step("burn on the CPU");
-    let test = "test --locked --profile burn-check -p riftmesh-learning --features burn-cpu --lib --test suite \
-        -- burn cpu_network_agrees_with_the_others";
+    let test = "test --locked --profile burn-check -p riftmesh-learning --features burn-cpu --lib --test suite -- burn";
     shell::run(root, "cargo", &words(test), &[], "")
 }
 
@@ -58,7 +59,8 @@ pub fn lint(root: &Path, features: &str) -> anyhow::Result<()> {
     }
     let packages = format!("--locked --workspace --features={features}");
     let clippy = format!("check {packages} --all-targets");
-    shell::run(root, "cargo", &words(&clippy), LINT_VARIABLES, setup)?;
+    shell::run(root, "cargo", &words(&clippy), LINT_VARIABLES, setup)
+        .context("clippy failed; `cargo xtask lint` repeats it without the GPU features")?;
 
     // With the examples, cargo resolves the same features as for clippy, and does not check the dependencies again.
     step("docs");

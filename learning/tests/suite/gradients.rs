@@ -15,7 +15,7 @@ use riftmesh_rules::{Board, Configuration};
 
 use crate::common::{configuration, games_of, hex8, job, window};
 
-/// Rows of self-played games: all kinds of decisions, empty boards and full ones.
+/// Rows from all stages of self-played games.
 fn rows(configuration: Configuration, count: usize) -> Vec<TrainingRow> {
     let job = job(configuration, 1, 2, 31);
     // A network would play for a minute in the unoptimised build that compares with burn.

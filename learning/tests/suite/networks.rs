@@ -90,7 +90,7 @@ fn difference(a: NetEvaluation<'_>, b: NetEvaluation<'_>) -> f32 {
 
 /// Covers square and hexagonal frames, with and without the diagonal taps.
 #[test]
-fn cpu_network_agrees_with_the_others() {
+fn cpu_network_agrees_with_the_reference_and_burn() {
     for board in Board::ALL {
         let weights = noisy_weights(board, NetShape::Tiny);
         let inputs: Vec<_> = (0..11)
