@@ -4,6 +4,7 @@ use std::fs;
 
 use burn::tensor::{Device, DeviceType};
 use cubecl::cuda::install::cuda_path;
+use cubecl::device::CudaDevice;
 use cudarc::nvrtc::{CompileError, CompileOptions, compile_ptx_with_opts};
 
 use super::runtime::{BurnGpus, kernel_folder};
@@ -14,7 +15,7 @@ use crate::gpu::DeviceFault;
 pub(crate) static CUDA: BurnGpus = BurnGpus {
     devices,
     hardware_devices: devices,
-    open: |number| Ok(Device::cuda(number)),
+    open: |number| Ok(CudaDevice::new(number).into()),
     check_compiler,
 };
 

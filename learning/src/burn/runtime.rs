@@ -6,6 +6,7 @@ use std::sync::Once;
 use burn::tensor::Device;
 use cubecl::config::cache::CacheConfig;
 use cubecl::config::{CubeClRuntimeConfig, RuntimeConfig};
+use cubecl::environment;
 
 use super::transfer::guarded;
 use super::{BurnNet, BurnTrainer, products};
@@ -22,7 +23,7 @@ pub(crate) struct BurnGpus {
     /// Counts the real GPUs among them.
     pub(super) hardware_devices: fn() -> usize,
     /// Opens the device with a number below that count.
-    pub(super) open: fn(usize) -> Result<Device, DeviceFault>,
+    pub(super) open: fn(usize) -> Result<cubecl::Device, DeviceFault>,
     /// Checks that this machine can compile all kernels.
     pub(super) check_compiler: fn() -> Result<(), DeviceFault>,
 }
@@ -30,7 +31,24 @@ pub(crate) struct BurnGpus {
 impl BurnGpus {
     fn open(&self, gpu: Gpu) -> Result<Device, DeviceFault> {
         configure(usize::from(gpu.number) < self.hardware_devices());
-        guarded(|| (self.open)(gpu.number.into()))
+        guarded(|| {
+            let device = (self.open)(gpu.number.into())?;
+            select_kernel_cache(&device);
+            Ok(Device::new(device))
+        })
+    }
+}
+
+/// Selects the cache for this model of GPU and the features of its driver. cubecl files its tuning under a device's
+/// number, so another card or driver would inherit kernels that it cannot run.
+fn select_kernel_cache(device: &cubecl::Device) {
+    let client = device.client();
+    let properties = client.properties();
+    let target = &properties.identity.fingerprint;
+    let name = format!("{target}-{:016x}", properties.checksum());
+    // Activating drops the loaded kernels, even if the name stays the same.
+    if *environment::active() != name {
+        environment::activate(name);
     }
 }
 

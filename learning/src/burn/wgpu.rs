@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use burn::tensor::Device;
+use cubecl::Device;
 use cubecl::device::WgpuDeviceKind;
 use cubecl::wgpu::{RuntimeOptions, WgpuSetup, try_init_device, wgpu};
 use futures::executor::block_on;
@@ -35,8 +35,8 @@ enum Rank {
 }
 
 fn ranked() -> Vec<(Rank, Device)> {
-    let rank = |device: cubecl::Device| {
-        let cubecl::Device::Wgpu(adapter) = &device else {
+    let rank = |device: Device| {
+        let Device::Wgpu(adapter) = &device else {
             return None;
         };
         let rank = match adapter.kind {
@@ -45,9 +45,9 @@ fn ranked() -> Vec<(Rank, Device)> {
             WgpuDeviceKind::Cpu => Rank::Software,
             _ => Rank::Other,
         };
-        Some((rank, Device::new(device)))
+        Some((rank, device))
     };
-    let all = cubecl::Device::enumerate_all().into_iter();
+    let all = Device::enumerate_all().into_iter();
     let mut ranked: Vec<_> = all.filter_map(rank).collect();
     ranked.sort_by_key(|(rank, _)| *rank);
     ranked
@@ -81,5 +81,5 @@ fn open_software() -> Result<Device, DeviceFault> {
         queue,
     };
     let device = try_init_device(setup, RuntimeOptions::default()).map_err(fault)?;
-    Ok(Device::new(device))
+    Ok(device.into())
 }

@@ -31,6 +31,8 @@ enum GpuCheckPart {
     Sm89,
     /// NVIDIA's compiler for compute capability 9.0, with bfloat16
     Sm90,
+    /// A cache of kernels that comes from another card
+    ChangedCard,
     /// A broken toolkit, a lack of memory and a lost device
     Faults,
     /// The utilisation of a simulated GPU in a cluster; needs quiet cores
@@ -85,6 +87,7 @@ pub fn check(root: &Path, arguments: &GpuCheckArguments) -> anyhow::Result<()> {
             GpuCheckPart::Learning => vulkan::learning(&binary, &scratch),
             GpuCheckPart::Sm89 => stand_in::kernels(root, &binary, &scratch, 89, "cuda:0"),
             GpuCheckPart::Sm90 => stand_in::kernels(root, &binary, &scratch, 90, "cuda:0:bf16"),
+            GpuCheckPart::ChangedCard => stand_in::changed_card(root, &binary, &scratch),
             GpuCheckPart::Faults => stand_in::faults(root, &binary, &scratch),
             GpuCheckPart::HostCost => host_cost(&binary, &scratch),
             GpuCheckPart::Simulation => simulation::run(&binary, &scratch, time),

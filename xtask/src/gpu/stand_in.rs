@@ -197,6 +197,22 @@ fn training(program: &Riftmesh, device: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Checks that a card is tuned anew when the cache of kernels comes from another one.
+pub fn changed_card(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> {
+    let multiply = "measure --device cuda:0 --only product --seconds 1";
+    let fresh = behind_stand_in(root, binary, scratch, "first-card", 89)?;
+    let expected = calls_of(&fresh, multiply)?.compiled.len();
+    ensure!(expected > 0, "nothing was compiled");
+    let moved = behind_stand_in(root, binary, scratch, "changed-card", 90)?;
+    calls_of(&moved, multiply)?;
+    let moved = moved.with("STAND_IN_CAPABILITY", "89");
+    ensure!(
+        calls_of(&moved, multiply)?.compiled.len() == expected,
+        "the card has inherited the other's tuning"
+    );
+    Ok(())
+}
+
 /// Checks that a toolkit without the tensor cores' headers keeps a node from starting, and that a lack of memory and a
 /// lost device rest the device and cost no job an attempt.
 pub fn faults(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> {
