@@ -19,8 +19,9 @@ pub(crate) struct BatchSizes {
 }
 
 impl BatchSizes {
-    /// The sizes for a driver that computes on the CPU, where padding costs as much as a position.
-    pub(super) const SOFTWARE: Self = Self { full: 32, small: 8 };
+    /// The sizes for a driver that computes on the CPU, where padding costs as much as a position and larger batches
+    /// are hardly faster.
+    pub(super) const SOFTWARE: Self = Self { full: 8, small: 4 };
 
     /// The sizes for a real GPU. A full batch has about the same number of squares on every board, and a small one
     /// holds at least the 16 leaves of one search.
