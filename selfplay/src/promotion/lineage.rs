@@ -12,6 +12,9 @@ use riftmesh_statemachine::models::{ModelState, RejectReason, StoredModel};
 /// An unjudged network is abandoned after this many rejected children. A single rejection may be bad luck.
 const REJECTED_CHILDREN_MAX: u32 = 2;
 
+/// With fewer optimiser steps, a network's initial weights decide its match against untrained ones.
+const TRAINED_STEPS_MIN: u64 = 300;
+
 /// The most recent verdict among a network and its ancestors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ancestry {
@@ -130,13 +133,20 @@ impl LineageBuilder<'_> {
             wins: evidence.wins,
             losses: evidence.losses,
         };
-        let opponent = evidence.opponent.and_then(|hash| self.shapes.get(&hash));
-        let is_like = opponent.is_none_or(|shape| *shape == model.record.shape);
         if score.wilson().1 < 0.5 {
-            // A network of another shape starts from random weights, so losing does not mean that its lineage is bad.
-            return is_like.then_some(Ancestry::Rejected);
+            return (!self.is_catching_up(model)).then_some(Ancestry::Rejected);
         }
         (evidence.opponent.is_some() && score.wins >= score.losses).then_some(Ancestry::Promoted)
+    }
+
+    /// True if a loss says nothing about the model's lineage, because that has only just started from random weights:
+    /// it has another shape than the champion, or there is no champion and it is hardly trained.
+    fn is_catching_up(&self, model: &StoredModel) -> bool {
+        let Some(champion) = model.evidence.opponent else {
+            return model.record.steps < TRAINED_STEPS_MIN;
+        };
+        let shape = self.shapes.get(&champion);
+        shape.is_some_and(|shape| *shape != model.record.shape)
     }
 
     /// Counts a rejected child against `parent`, and propagates upwards if that rejects the parent. Otherwise training
@@ -314,6 +324,22 @@ mod tests {
         assert_eq!(ancestries(&script)[&0xb1], Ancestry::Unjudged);
         script[4] = "register hex8_2p b1";
         assert_eq!(ancestries(&script)[&0xb1], Ancestry::Rejected);
+    }
+
+    #[test]
+    fn loss_against_untrained_networks_ends_only_a_trained_lineage() {
+        let mut script = Script::new();
+        let lost = "register hex8_2p a2:a1 ; match hex8_2p 01 a1@16:20-60:untrained@16";
+        for line in [FOUNDED[0], FOUNDED[1], lost, FOUNDED[3]] {
+            script.line(line).unwrap();
+        }
+        let name = "hex8_2p".parse().unwrap();
+        let mut models: Vec<_> = script.state().models(&name).cloned().collect();
+        for (steps, ancestry) in [(8, Ancestry::Unjudged), (375, Ancestry::Rejected)] {
+            models[0].record.steps = steps;
+            let child = lineages(&models)[&models[1].record.hash];
+            assert_eq!(child.ancestry, ancestry, "after {steps} steps");
+        }
     }
 
     /// An operator's rejection counts regardless of the score.
