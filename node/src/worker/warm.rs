@@ -31,13 +31,14 @@ struct WarmState {
 }
 
 impl WarmRunner {
-    /// Prepares a runner for the GPU `name`, which keeps its kernels in the folder `kernels`.
+    /// Prepares a runner for the GPU `name`, which keeps its kernels below `kernels`. Each GPU has its own folder there,
+    /// because a new kernel counts as a sign of its runner's life.
     pub fn new(program: &JobProgram, name: &str, kernels: &Path) -> Arc<Self> {
         let arguments = [
             "--gpu".into(),
             name.into(),
             "--kernels".into(),
-            kernels.into(),
+            kernels.join(name.replace(':', "-")).into(),
         ];
         Arc::new(Self {
             name: name.to_owned(),

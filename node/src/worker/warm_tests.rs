@@ -46,6 +46,17 @@ async fn wins(job: &mut RunningJob) -> u64 {
     }
 }
 
+#[tokio::test]
+async fn each_gpu_has_its_own_folder_of_kernels() {
+    // The script answers with the value of `--kernels`.
+    let script = r#"echo '{"say":"ready","pci_address":"'$3'"}'; read never"#;
+    let shell = JobProgram::new("/bin/sh", ["-c", script]);
+    for (gpu, folder) in [("cuda:0", "kernels/cuda-0"), ("cuda:1", "kernels/cuda-1")] {
+        let runner = WarmRunner::new(&shell, gpu, "kernels".as_ref());
+        assert_eq!(runner.test(PATIENT).await.unwrap().unwrap(), folder);
+    }
+}
+
 /// The first job's supervisor reads nothing until the second job is done.
 #[tokio::test]
 async fn each_job_gets_its_own_result_despite_noise_and_a_slow_neighbour() {
