@@ -57,11 +57,7 @@ pub(crate) fn handle(gpu: Gpu, weights: &Weights, frame: &Frame) -> BatcherHandl
         batcher
     });
     drop(batchers);
-    let sizes = match usize::from(gpu.number) < runtime.hardware_devices() {
-        true => BatchSizes::of(frame),
-        false => BatchSizes::SOFTWARE,
-    };
-    batcher.handle(weights, frame, sizes)
+    batcher.handle(weights, frame, BatchSizes::on(gpu, frame))
 }
 
 fn find(batchers: &[(Gpu, Arc<Batcher>)], gpu: Gpu) -> Option<Arc<Batcher>> {

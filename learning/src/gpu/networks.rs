@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::net::device::Gpu;
 use crate::net::frame::Frame;
 use crate::net::weights::Weights;
 
@@ -21,7 +22,15 @@ pub(crate) struct BatchSizes {
 impl BatchSizes {
     /// The sizes for a driver that computes on the CPU, where padding costs as much as a position and larger batches
     /// are hardly faster.
-    pub(super) const SOFTWARE: Self = Self { full: 8, small: 4 };
+    const SOFTWARE: Self = Self { full: 8, small: 4 };
+
+    /// The sizes that `gpu` computes.
+    pub(crate) fn on(gpu: Gpu, frame: &Frame) -> Self {
+        match usize::from(gpu.number) < gpu.runtime().hardware_devices() {
+            true => Self::of(frame),
+            false => Self::SOFTWARE,
+        }
+    }
 
     /// The sizes for a real GPU. A full batch has about the same number of squares on every board, and a small one
     /// holds at least the 16 leaves of one search.

@@ -6,6 +6,7 @@ use riftmesh_base::Seed;
 
 use super::NetBenchmark;
 use crate::gpu::DeviceFault;
+use crate::gpu::networks::BatchSizes;
 use crate::net::device::Backend;
 use crate::net::infer::Inference;
 use crate::net::weights::Weights;
@@ -40,7 +41,7 @@ pub struct Disagreement {
 
 impl NetBenchmark {
     /// Compares the device with the reference. A GPU picks its kernels by size, so it gets the positions among others
-    /// in a batch of `batch`, and repeated to fill `training_batch`.
+    /// in a batch of `batch` and in those that jobs use, and repeated to fill `training_batch`.
     ///
     /// # Errors
     /// The device fails.
@@ -54,26 +55,14 @@ impl NetBenchmark {
         // Repeating every row equally often leaves the mean loss as it is.
         let fits = |count: &usize| !is_gpu || training_batch.is_multiple_of(*count);
         let positions = (1..=most).rfind(fits).unwrap_or(1);
-        let (batch, repeats) = match is_gpu {
-            true => (batch, training_batch / positions),
-            false => (positions, 1),
+        let (batches, repeats) = match self.backend {
+            Backend::Cpu => (vec![positions], 1),
+            Backend::Gpu(gpu) => {
+                let BatchSizes { full, small } = BatchSizes::on(gpu, self.frame);
+                (vec![batch, full, small], training_batch / positions)
+            }
         };
-        let inputs = self.inputs(batch);
-        let defined =
-            ReferenceNet::new(&self.weights, self.frame).infer(&inputs[..positions.min(batch)]);
-        // The reference is too slow for a whole batch, so the CPU's network answers for the other positions.
-        let others = &inputs[defined.len()..batch.min(self.rows.len())];
-        let others = CpuNet::new(&self.weights, self.frame).infer(others);
-        let (mut logits, mut values, mut largest) = (0.0, 0.0, f32::MIN_POSITIVE);
-        for (found, expected) in self.network(CpuPrecision::F32)?(&inputs)?
-            .iter()
-            .zip(defined.iter().chain(others.iter()).cycle())
-        {
-            logits = max_difference(found.logits, expected.logits).max(logits);
-            largest =
-                max_difference(expected.logits, &vec![0.0; expected.logits.len()]).max(largest);
-            values = max_difference(&found.values, &expected.values).max(values);
-        }
+        let (logits, values) = self.forward_difference(positions, &batches)?;
         let (rows, loss) = (&self.rows[..positions], LossWeights::default());
         let repeated = vec![rows; repeats].concat();
         let mut device = trainer(
@@ -86,11 +75,36 @@ impl NetBenchmark {
         let steps = is_gpu.then(|| self.steps_difference(rows, &repeated, &loss));
         Ok(Disagreement {
             positions,
-            logits: (logits / largest).into(),
+            logits: logits.into(),
             values: values.into(),
             gradient: self.estimate_gradient_error(&gradient, rows, &loss) / norm(gradient),
             steps: steps.transpose()?,
         })
+    }
+
+    /// Returns [`Disagreement::logits`] and [`Disagreement::values`] over one batch of each size in `batches`.
+    fn forward_difference(
+        &self,
+        positions: usize,
+        batches: &[usize],
+    ) -> Result<(f32, f32), DeviceFault> {
+        let inputs = self.inputs(batches.iter().copied().fold(positions, usize::max));
+        let defined = ReferenceNet::new(&self.weights, self.frame).infer(&inputs[..positions]);
+        // The reference is too slow for a whole batch, so the CPU's network answers for the other positions.
+        let others = &inputs[positions..inputs.len().min(self.rows.len())];
+        let others = CpuNet::new(&self.weights, self.frame).infer(others);
+        let mut evaluate = self.network(CpuPrecision::F32)?;
+        let (mut logits, mut values, mut largest) = (0.0, 0.0, f32::MIN_POSITIVE);
+        for batch in batches {
+            let expected = defined.iter().chain(others.iter()).cycle();
+            for (found, expected) in evaluate(&inputs[..*batch])?.iter().zip(expected) {
+                let zeros = vec![0.0; expected.logits.len()];
+                logits = max_difference(found.logits, expected.logits).max(logits);
+                largest = max_difference(expected.logits, &zeros).max(largest);
+                values = max_difference(&found.values, &expected.values).max(values);
+            }
+        }
+        Ok((logits / largest, values))
     }
 
     /// Trains on the CPU and on the device, and lets the reference judge both results. The device's own measurement of

@@ -71,8 +71,8 @@ impl NetBenchmark {
         let net = || load(&self.weights, self.frame, self.backend);
         let (job, threads) = match self.backend {
             Backend::Cpu => (job, 1),
-            Backend::Gpu(_) => {
-                for size in [1, BatchSizes::of(self.frame).full] {
+            Backend::Gpu(gpu) => {
+                for size in [1, BatchSizes::on(gpu, self.frame).full] {
                     catch_fault(|| net().infer(&self.inputs(size)))?;
                 }
                 spread_for_gpu(job, 0)

@@ -33,7 +33,7 @@ pub fn agreement(binary: &Path, scratch: &Path) -> anyhow::Result<()> {
     let program = Riftmesh::new(binary, scratch.join("agreement"))?;
     install(&program.folder)?;
     for configuration in ["square8_2p", "hex8_2p"] {
-        let sizes = "--shapes tiny --batches 4 --training-batch 4";
+        let sizes = "--shapes tiny --batches 4 --training-batch 32";
         let apart = program.measure(&format!(
             "--device wgpu:0 --only difference {sizes} --configurations {configuration}"
         ))?;
