@@ -2,6 +2,7 @@
  * $STAND_IN_LOG, invents times in which tensor cores win, and answers every read with the self-test's result.
  *
  * $STAND_IN_CAPABILITY  the compute capability, such as 89
+ * $STAND_IN_SMALL       if set, the card has half as many multiprocessors
  * $STAND_IN_FAULT       a file; once it exists and starts with `m`, allocations fail, and with `l`, the device is lost
  *
  * Name it libcuda.so. NVIDIA's compiler would load a libcuda.so.1 and crash on it. */
@@ -91,7 +92,7 @@ int cuDeviceGetAttribute(int *value, int attribute) {
     case 5: *value = INT32_MAX; break;                            /* blocks in a grid */
     case 6: case 7: *value = 65535; break;
     case 10: *value = 32; break;                                  /* threads in a warp */
-    case 16: *value = 128; break;                                 /* multiprocessors */
+    case 16: *value = getenv("STAND_IN_SMALL") ? 64 : 128; break; /* multiprocessors */
     case 75: *value = capability() / 10; break;
     case 76: *value = capability() % 10; break;
     case 97: *value = capability() < 90 ? 101376 : 232448; break; /* shared memory of a block */

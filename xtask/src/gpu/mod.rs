@@ -1,6 +1,7 @@
 //! The tasks about GPUs. `gpu-check` runs the GPU code on a machine without one, and `gpu` packs it for a machine with
 //! one.
 
+mod costs;
 mod node;
 pub mod pack;
 mod simulation;
@@ -11,14 +12,10 @@ mod vulkan;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use clap::ValueEnum;
 
-use self::node::Riftmesh;
 use crate::shell;
-
-/// The most processor time per evaluation, in microseconds.
-const HOST_COST_MAX: [(&str, f64); 2] = [("hex8_2p", 8.0), ("square19_2p", 25.0)];
 
 /// A part of `gpu-check`.
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -39,6 +36,8 @@ enum GpuCheckPart {
     Simulation,
     /// Processor time per evaluation; needs quiet cores
     HostCost,
+    /// Processor time per training row; needs quiet cores
+    RowCost,
 }
 
 /// The arguments of `cargo xtask gpu-check`.
@@ -89,7 +88,8 @@ pub fn check(root: &Path, arguments: &GpuCheckArguments) -> anyhow::Result<()> {
             GpuCheckPart::Sm90 => stand_in::kernels(root, &binary, &scratch, 90, "cuda:0:bf16"),
             GpuCheckPart::ChangedCard => stand_in::changed_card(root, &binary, &scratch),
             GpuCheckPart::Faults => stand_in::faults(root, &binary, &scratch),
-            GpuCheckPart::HostCost => host_cost(&binary, &scratch),
+            GpuCheckPart::HostCost => costs::host_cost(&binary, &scratch),
+            GpuCheckPart::RowCost => costs::row_cost(root),
             GpuCheckPart::Simulation => simulation::run(&binary, &scratch, time),
         };
         match outcome {
@@ -101,23 +101,5 @@ pub fn check(root: &Path, arguments: &GpuCheckArguments) -> anyhow::Result<()> {
         }
     }
     ensure!(failed.is_empty(), "these parts failed: {failed:?}");
-    Ok(())
-}
-
-/// Plays through the batcher on a simulated device that takes next to no time, so all processor time is the host's.
-fn host_cost(binary: &Path, scratch: &Path) -> anyhow::Result<()> {
-    let program = Riftmesh::new(binary, scratch.join("host-cost"))?
-        .with("RIFTMESH_SIMULATED_BATCH_TIME", "1ms");
-    let mut is_cheap = true;
-    for (configuration, most) in HOST_COST_MAX {
-        let options = format!(
-            "--device simulated --only self-play --seconds 4 --configurations {configuration}"
-        );
-        let cost = program.measure(&options)?["processor_us_each"].as_f64();
-        let cost = cost.context("`measure` reported no processor time")?;
-        eprintln!("{configuration}: {cost:.1} µs per evaluation, limit {most}");
-        is_cheap &= cost <= most;
-    }
-    ensure!(is_cheap, "an evaluation costs more than its limit");
     Ok(())
 }

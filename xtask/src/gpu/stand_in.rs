@@ -197,17 +197,19 @@ fn training(program: &Riftmesh, device: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks that a card is tuned anew when the cache of kernels comes from another one.
+/// Checks that a card is tuned anew when the cache of kernels comes from another one of the same compute capability.
 pub fn changed_card(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> {
-    let multiply = "measure --device cuda:0 --only product --seconds 1";
+    let compiled = |program: &Riftmesh| {
+        let multiply = "measure --device cuda:0 --only product --seconds 1";
+        calls_of(program, multiply).map(|calls| calls.compiled.len())
+    };
+    let small = |program: Riftmesh| program.with("STAND_IN_SMALL", "1");
     let fresh = behind_stand_in(root, binary, scratch, "first-card", 89)?;
-    let expected = calls_of(&fresh, multiply)?.compiled.len();
-    ensure!(expected > 0, "nothing was compiled");
-    let moved = behind_stand_in(root, binary, scratch, "changed-card", 90)?;
-    calls_of(&moved, multiply)?;
-    let moved = moved.with("STAND_IN_CAPABILITY", "89");
+    let expected = compiled(&small(fresh))?;
+    let moved = behind_stand_in(root, binary, scratch, "changed-card", 89)?;
+    ensure!(expected.min(compiled(&moved)?) > 0, "nothing was compiled");
     ensure!(
-        calls_of(&moved, multiply)?.compiled.len() == expected,
+        compiled(&small(moved))? == expected,
         "the card has inherited the other's tuning"
     );
     Ok(())
