@@ -1,6 +1,6 @@
 //! Positions to measure with.
 
-use rand::{RngExt, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::Seed;
 use riftmesh_rules::{Configuration, RuleOptions};
@@ -9,12 +9,12 @@ use crate::encode::{Encoder, GLOBALS, PackedSquare};
 use crate::games::decision::Decision;
 use crate::net::codec::Codec;
 use crate::net::frame::Frame;
-use crate::net::weights::SEATS;
 use crate::train::rows::{ABSENT, TrainingRow};
 
-/// Samples rows from random games, with dummy targets.
+/// Samples rows from random games, with random targets. Equal targets would hide a device that confuses them.
 pub fn rows(configuration: Configuration, count: usize) -> Vec<TrainingRow> {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(Seed(1).derive("measure", 0).0);
+    let mut targets = Xoshiro256PlusPlus::seed_from_u64(Seed(1).derive("targets", 0).0);
     let start = Decision::start(configuration, RuleOptions::default());
     let mut decision = start.clone();
     let mut rows = Vec::with_capacity(count);
@@ -24,7 +24,7 @@ pub fn rows(configuration: Configuration, count: usize) -> Vec<TrainingRow> {
         }
         // Take only some positions of each game, so that the rows cover many games.
         if rng.random_ratio(1, 8) {
-            rows.push(row(&decision));
+            rows.push(row(&decision, &mut targets));
         }
         let choice = decision.choices()[rng.random_range(0..decision.choices().len())];
         decision.choose(choice, &mut |_| {});
@@ -32,7 +32,7 @@ pub fn rows(configuration: Configuration, count: usize) -> Vec<TrainingRow> {
     rows
 }
 
-fn row(decision: &Decision) -> TrainingRow {
+fn row(decision: &Decision, rng: &mut impl Rng) -> TrainingRow {
     let configuration = decision.position().configuration();
     let (players, board) = (configuration.players(), configuration.board());
     let encoder = Encoder::of(board);
@@ -41,17 +41,26 @@ fn row(decision: &Decision) -> TrainingRow {
     encoder.encode_into(decision, &mut squares, &mut globals);
     let mut legal = Vec::new();
     Codec::of(board).encode_all(decision, &mut legal);
-    let share = 1.0 / legal.len() as f32;
-    let owner = |mask: f32| if mask > 0.0 { 0 } else { ABSENT };
-    let rank = |slot: usize| if slot < players { slot as u8 } else { ABSENT };
+    let weights: Vec<f32> = legal.iter().map(|_| rng.random_range(0.01..1.0)).collect();
+    let total: f32 = weights.iter().sum();
+    let shares = weights.iter().map(|weight| weight / total);
+    let winner = rng.random_range(0..players);
+    let rank = |slot: usize| match slot < players {
+        true => ((slot + players - winner) % players) as u8,
+        false => ABSENT,
+    };
+    let owner = |mask: f32| match mask > 0.0 {
+        true => rng.random_range(0..=players as u8),
+        false => ABSENT,
+    };
     TrainingRow {
         squares,
         globals,
-        policy: legal.into_iter().map(|action| (action, share)).collect(),
-        value: [1.0, 0.0, 0.0, 0.0],
+        policy: legal.into_iter().zip(shares).collect(),
+        value: std::array::from_fn(|slot| f32::from(slot == winner)),
         owner: Frame::of(board).mask().into_iter().map(owner).collect(),
-        rank: std::array::from_fn::<_, SEATS, _>(rank),
-        scores: [[0.5; 2]; SEATS],
+        rank: std::array::from_fn(rank),
+        scores: rng.random(),
         players,
     }
 }
