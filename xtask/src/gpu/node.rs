@@ -14,7 +14,8 @@ use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
 /// Long enough for software Vulkan to earn a champion on a busy machine.
-const START_TIMEOUT: Duration = Duration::from_secs(4 * 3_600);
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(4 * 3_600);
+const NODE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two looks at a node.
 pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -94,6 +95,8 @@ pub struct DeviceReading {
 pub struct CheckedNode {
     process: RefCell<Child>,
     log: PathBuf,
+    /// The longest wait for one result.
+    timeout: Duration,
     pub address: SocketAddr,
 }
 
@@ -121,6 +124,7 @@ impl CheckedNode {
         Ok(Self {
             process: process.into(),
             log,
+            timeout: NODE_TIMEOUT,
             address,
         })
     }
@@ -138,6 +142,7 @@ impl CheckedNode {
         Ok(Self {
             process: process.into(),
             log,
+            timeout: CLUSTER_TIMEOUT,
             address,
         })
     }
@@ -157,8 +162,9 @@ impl CheckedNode {
                 );
             }
             ensure!(
-                begin.elapsed() < START_TIMEOUT,
-                "waited {START_TIMEOUT:?} in vain for {what}"
+                begin.elapsed() < self.timeout,
+                "waited {:?} in vain for {what}",
+                self.timeout
             );
             std::thread::park_timeout(POLL_INTERVAL);
         }
