@@ -31,8 +31,8 @@ struct WarmState {
 }
 
 impl WarmRunner {
-    /// Prepares a runner for the GPU `name`, which keeps its kernels below `kernels`. Each GPU has its own folder there,
-    /// because a new kernel counts as a sign of its runner's life.
+    /// Prepares a runner for the GPU `name`, which keeps its kernels below `kernels`. Each GPU has its own folder
+    /// there, because a new kernel counts as a sign of its runner's life.
     pub fn new(program: &JobProgram, name: &str, kernels: &Path) -> Arc<Self> {
         let arguments = [
             "--gpu".into(),
