@@ -92,6 +92,13 @@ impl QuantizedConv {
     /// Convolves one position with the best instructions of this processor.
     pub(crate) fn apply(&self, operands: Operands<'_>) {
         #[cfg(target_arch = "x86_64")]
+        if let Some(simd) = products::Vnni::try_new() {
+            return simd.vectorize(
+                #[inline(always)]
+                || self.apply_with(simd, operands),
+            );
+        }
+        #[cfg(target_arch = "x86_64")]
         if let Some(simd) = pulp::x86::V4::try_new() {
             return simd.vectorize(
                 #[inline(always)]
@@ -232,6 +239,10 @@ mod tests {
                 #[cfg(target_arch = "x86_64")]
                 if let Some(avx2) = pulp::x86::V3::try_new() {
                     assert!(output == run(&|operands| conv.apply_with(avx2, operands)));
+                }
+                #[cfg(target_arch = "x86_64")]
+                if let Some(avx512) = pulp::x86::V4::try_new() {
+                    assert!(output == run(&|operands| conv.apply_with(avx512, operands)));
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! The innermost loop of 8-bit convolutions, for each instruction set.
 //!
-//! Vector kernels add all products of a matrix in 16 bits and widen once, which nearly halves their multiplications.
-//! [`ByteMatrix::finest_unit`] scales the weights so that no input can make such a sum overflow.
+//! Without VNNI, vector kernels add all products of a matrix in 16 bits and widen once, which nearly halves their
+//! multiplications. [`ByteMatrix::finest_unit`] scales the weights so that no input can make such a sum overflow.
 
 use super::INPUT_MAX;
 use crate::net::channels::{GROUP, Group, larger};
@@ -127,6 +127,45 @@ impl ByteProducts<4> for pulp::x86::V4 {
             for (narrow, sum) in narrow.iter().zip(sums.as_chunks_mut::<16>().0) {
                 let wide = avx512bw._mm512_madd_epi16(*narrow, avx512f._mm512_set1_epi16(1));
                 *sum = cast(avx512f._mm512_add_epi32(cast(*sum), wide));
+            }
+        }
+    }
+}
+
+#[cfg(target_arch = "x86_64")]
+pulp::simd_type!({
+    /// Proof that the processor has AVX-512 with VNNI, which multiplies bytes into 32-bit sums in one instruction.
+    pub(super) struct Vnni {
+        avx512f: f!("avx512f"),
+        avx512bw: f!("avx512bw"),
+        avx512dq: f!("avx512dq"),
+        avx512vl: f!("avx512vl"),
+        avx512vnni: f!("avx512vnni"),
+    }
+});
+
+#[cfg(target_arch = "x86_64")]
+impl ByteProducts<8> for Vnni {
+    #[inline(always)]
+    fn place(self, sums: &mut Sums<8>) -> &mut Sums<8> {
+        sums
+    }
+
+    #[inline(always)]
+    #[expect(unsafe_code, reason = "pulp has no wrapper for this instruction")]
+    fn add(self, matrix: &ByteMatrix, inputs: Inputs<'_, 8>, sums: &mut Sums<8>) {
+        use std::arch::x86_64::_mm512_dpbusd_epi32;
+
+        use pulp::cast;
+        for (quad, outputs) in matrix.0.iter().enumerate() {
+            for (inputs, sums) in inputs.iter().zip(&mut sums.0) {
+                let inputs = i32::from_le_bytes(inputs.as_chunks().0[quad]);
+                let inputs = self.avx512f._mm512_set1_epi32(inputs);
+                let sums = sums.as_chunks_mut::<16>().0;
+                for (sum, weights) in sums.iter_mut().zip(outputs.as_chunks::<16>().0) {
+                    // SAFETY: `self` exists only on a processor that has the instruction.
+                    *sum = cast(unsafe { _mm512_dpbusd_epi32(cast(*sum), inputs, cast(*weights)) });
+                }
             }
         }
     }
