@@ -17,9 +17,6 @@ use crate::net::frame::Frame;
 use crate::net::infer::{NetEvaluation, PositionInput, softmax_present};
 use crate::net::weights::{SEATS, Weights};
 
-/// The list of wanted outputs is padded to a multiple of this, so that one vectorised kernel serves every length.
-const WANTED_ALIGNMENT: usize = 256;
-
 /// A network on any burn device.
 pub struct BurnNet {
     net: Net,
@@ -58,18 +55,10 @@ impl BurnNet {
         })
     }
 
-    /// Uploads the positions, and the places of the outputs that are wanted: each position's value logits, followed by
-    /// those of its legal actions.
+    /// Uploads the positions, and the places of the outputs that are wanted.
     fn upload(&self, batch: &[PositionInput<'_>], size: usize) -> (PackedInput, Tensor<1, Int>) {
-        let (logits, width) = (self.frame.logits as i32, self.frame.logits + SEATS);
-        let mut wanted = Vec::new();
-        for (start, position) in (0..).step_by(width).zip(batch) {
-            wanted.extend((0..SEATS as i32).map(|seat| start + logits + seat));
-            let actions = position.actions.iter();
-            wanted.extend(actions.map(|action| start + self.frame.logit_place(*action)));
-        }
-        let length = wanted.len().next_multiple_of(WANTED_ALIGNMENT);
-        wanted.resize(length, 0);
+        let wanted = self.frame.places.wanted(batch);
+        let length = wanted.len();
         let wanted = integers(wanted, [length], &self.device);
         let positions = batch.iter().map(|one| (one.squares, one.globals));
         (self.unpacker.upload(positions, size), wanted)

@@ -2,10 +2,9 @@
 
 use burn::tensor::{Device, FloatDType, Int, Tensor};
 
-use super::parameters::padded;
 use super::transfer::{floats, integers};
 use crate::encode::{GLOBALS, PLANE_FIELDS, PLANES, PackedSquare, PlaneField, WORDS};
-use crate::gpu::staging::StagedInput;
+use crate::gpu::staging::{StagedInput, padded};
 
 /// The number of input planes on a device.
 const PADDED_PLANES: usize = padded(PLANES);

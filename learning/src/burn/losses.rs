@@ -54,7 +54,7 @@ impl Targets {
         let width = most.next_power_of_two().max(ACTIONS_MIN);
         let batch = Padded { rows, size, device };
         let places = batch.table(width, 0, |row| {
-            row.policy.iter().map(|entry| frame.logit_place(entry.0))
+            row.policy.iter().map(|entry| frame.places.of(entry.0))
         });
         let policy = batch.floats(width, -1.0, |row| row.policy.iter().map(|entry| entry.1));
         let is_legal = policy.clone().greater_equal_elem(0.0).float();

@@ -13,8 +13,9 @@ use burn::tensor::ops::ConvOptions;
 use burn::tensor::{Device, FloatDType, Tensor};
 
 use super::input::NetInput;
-use super::parameters::{Parameters, padded};
+use super::parameters::Parameters;
 use super::transfer::floats;
+use crate::gpu::staging::LogitPlaces;
 use crate::net::device::Precision;
 use crate::net::frame::Frame;
 use crate::net::weights::{NetDims, OWNER_CLASSES, SEATS};
@@ -22,7 +23,7 @@ use crate::net::weights::{NetDims, OWNER_CLASSES, SEATS};
 /// The outputs that self-play and matches need.
 #[derive(Debug, Clone)]
 pub struct PlayOutput {
-    /// Logits `[batch, side * side * padded(action_planes) + specials]`; see [`NetFrame::logit_place`].
+    /// Logits `[batch, side * side * padded(action_planes) + specials]`; see `LogitPlaces`.
     pub policy: Tensor<2>,
     /// Logits `[batch, SEATS]`, players relative to the decider.
     pub value: Tensor<2>,
@@ -53,37 +54,22 @@ pub struct NetFrame {
     /// `[1, side, side, 1]`: 1 on the board. `None` if the board fills the frame.
     mask: Option<Tensor<4>>,
     cells: usize,
-    /// For each action's dense index, the place of its logit in a row of [`PlayOutput::policy`].
-    places: Vec<i32>,
-    /// The length of such a row.
-    pub logits: usize,
+    /// The order of a row of [`PlayOutput::policy`].
+    pub(super) places: LogitPlaces,
 }
 
 impl NetFrame {
     /// Prepares networks of `dims` on `frame`.
     pub fn new(dims: NetDims, frame: &Frame, device: &Device, precision: Precision) -> Self {
-        let (wide, side, planes) = (float_type(precision), frame.side(), dims.action_planes);
+        let (wide, side) = (float_type(precision), frame.side());
         let mask = || floats(frame.mask(), [1, side, side, 1], device).cast(wide);
-        let of_plane = |plane| {
-            let squares = frame.squares().iter();
-            squares.map(move |square| usize::from(*square) * padded(planes) + plane)
-        };
-        let spatial = frame.area() * padded(planes);
-        let places = (0..planes).flat_map(of_plane);
-        let places = places.chain(spatial..spatial + dims.specials);
         Self {
             dims,
             wide,
             mask: (frame.cells() < frame.area()).then(mask),
             cells: frame.cells(),
-            places: places.map(|place| place as i32).collect(),
-            logits: spatial + dims.specials,
+            places: LogitPlaces::new(dims, frame),
         }
-    }
-
-    /// Returns the place of an action's logit in a row of [`PlayOutput::policy`].
-    pub fn logit_place(&self, action: u32) -> i32 {
-        self.places[action as usize]
     }
 }
 

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use burn::tensor::Tensor;
 
+use crate::gpu::staging::padded;
 use crate::net::frame::{Frame, TAPS};
 use crate::net::weights::{Layout, TensorSpec};
 
@@ -14,19 +15,13 @@ pub const ALIGNMENT: usize = 128;
 /// The 1x1 convolutions that end a head.
 const LAST_CONVOLUTIONS: [&str; 3] = ["policy.conv2.", "aux.soft.", "aux.owner."];
 
-/// Returns the number of channels that a device has for `channels`. The fastest kernels need rows of a multiple of 16
-/// bytes.
-pub const fn padded(channels: usize) -> usize {
-    channels.next_multiple_of(8)
-}
-
 /// The tensors of a network by name, each as a flat list of values with its shape.
 pub type Parameters = BTreeMap<String, (Tensor<1>, Vec<usize>)>;
 
 /// The order of all parameters in one flat tensor on a device.
 ///
 /// 3x3 convolutions are `[outputs, 3, 3, inputs]` (channels last), 1x1 convolutions are matrices `[inputs, outputs]`,
-/// and the stem's inputs and the outputs of [`LAST_CONVOLUTIONS`] are [`padded`].
+/// and the stem's inputs and the outputs of [`LAST_CONVOLUTIONS`] are padded to 16 bytes.
 pub struct DeviceLayout {
     parts: Vec<Part>,
     /// For each place, the index in the checkpoint's [`Layout`], or `None` for padding.

@@ -15,7 +15,7 @@ use rand_xoshiro::SplitMix64;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_rules::Board;
 
-use super::staging::StagedInput;
+use super::staging::{LogitPlaces, StagedInput};
 use super::{ComputedBatch, DeviceFault, GpuNet, GpuRuntime, Products};
 use crate::net::batch::NetEvaluations;
 use crate::net::codec::Codec;
@@ -130,6 +130,7 @@ impl GpuSimulation {
                 simulation: self,
                 device,
                 time,
+                places: LogitPlaces::new(weights.layout.dims, frame),
             }),
             None => Box::new(ComputingNet {
                 simulation: self,
@@ -185,6 +186,7 @@ struct TimedNet {
     simulation: Arc<GpuSimulation>,
     device: u16,
     time: Duration,
+    places: LogitPlaces,
 }
 
 impl GpuNet for TimedNet {
@@ -199,6 +201,7 @@ impl GpuNet for TimedNet {
     ) -> Result<ComputedBatch, DeviceFault> {
         self.simulation.count_call()?;
         let busy = (self.simulation).reserve(self.device, Instant::now(), self.time);
+        black_box(self.places.wanted(batch));
         let evaluations = pseudo_random(batch, size);
         std::thread::sleep(busy.end.saturating_duration_since(Instant::now()));
         Ok(ComputedBatch { evaluations, busy })
