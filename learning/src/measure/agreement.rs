@@ -56,10 +56,11 @@ impl NetBenchmark {
         let fits = |count: &usize| !is_gpu || training_batch.is_multiple_of(*count);
         let positions = (1..=most).rfind(fits).unwrap_or(1);
         let (batches, repeats) = match self.backend {
-            Backend::Cpu => (vec![positions], 1),
+            Backend::Cpu => (vec![(positions, positions)], 1),
             Backend::Gpu(gpu) => {
                 let BatchSizes { full, small } = BatchSizes::on(gpu, self.frame);
-                (vec![batch, full, small], training_batch / positions)
+                let batches = vec![(batch, batch), (full, full), (small - 1, small)];
+                (batches, training_batch / positions)
             }
         };
         let (logits, values) = self.forward_difference(positions, &batches)?;
@@ -82,22 +83,28 @@ impl NetBenchmark {
         })
     }
 
-    /// Returns [`Disagreement::logits`] and [`Disagreement::values`] over one batch of each size in `batches`.
+    /// Returns [`Disagreement::logits`] and [`Disagreement::values`] over `batches`. Each is a number of positions,
+    /// and the size to which they are padded.
     fn forward_difference(
         &self,
         positions: usize,
-        batches: &[usize],
+        batches: &[(usize, usize)],
     ) -> Result<(f32, f32), DeviceFault> {
-        let inputs = self.inputs(batches.iter().copied().fold(positions, usize::max));
+        let inputs = self.inputs(
+            batches
+                .iter()
+                .map(|batch| batch.0)
+                .fold(positions, usize::max),
+        );
         let defined = ReferenceNet::new(&self.weights, self.frame).infer(&inputs[..positions]);
         // The reference is too slow for a whole batch, so the CPU's network answers for the other positions.
         let others = &inputs[positions..inputs.len().min(self.rows.len())];
         let others = CpuNet::new(&self.weights, self.frame).infer(others);
         let mut evaluate = self.network(CpuPrecision::F32)?;
         let (mut logits, mut values, mut largest) = (0.0, 0.0, f32::MIN_POSITIVE);
-        for batch in batches {
+        for &(count, size) in batches {
             let expected = defined.iter().chain(others.iter()).cycle();
-            for (found, expected) in evaluate(&inputs[..*batch])?.iter().zip(expected) {
+            for (found, expected) in evaluate(&inputs[..count], size)?.iter().zip(expected) {
                 let zeros = vec![0.0; expected.logits.len()];
                 logits = max_difference(found.logits, expected.logits).max(logits);
                 largest = max_difference(expected.logits, &zeros).max(largest);
@@ -190,6 +197,26 @@ fn norm(values: impl IntoIterator<Item = f32>) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::NetShape;
+
+    #[test]
+    fn a_device_that_drops_any_bias_would_disagree() {
+        let subject = NetBenchmark::new("hex8_2p".parse().unwrap(), NetShape::Tiny, Backend::Cpu);
+        let infer = |weights| CpuNet::new(weights, subject.frame).infer(&subject.inputs(8));
+        let tensors = subject.weights.layout.tensors().iter();
+        let biases = tensors.filter(|tensor| !tensor.decays && !tensor.name.starts_with("aux."));
+        let dropped: Vec<_> = biases
+            .map(|bias| {
+                let mut weights = subject.weights.clone();
+                weights.values[bias.range.clone()].fill(0.0);
+                (&bias.name, weights)
+            })
+            .collect();
+        assert!(!dropped.is_empty());
+        for (name, weights) in &dropped {
+            assert!(infer(weights) != infer(&subject.weights), "{name}");
+        }
+    }
 
     #[test]
     fn nan_is_an_infinite_difference() {

@@ -8,7 +8,6 @@ pub(crate) mod sample;
 
 use std::time::{Duration, Instant};
 
-use riftmesh_base::Seed;
 use riftmesh_rules::Configuration;
 
 pub use self::agreement::Disagreement;
@@ -16,7 +15,6 @@ pub use self::jobs::{SelfPlayRate, TrainingRate};
 use crate::gpu::DeviceFault;
 use crate::net::batch::NetEvaluations;
 use crate::net::device::Backend;
-use crate::net::evaluator::dims_of;
 use crate::net::frame::Frame;
 use crate::net::infer::{Inference, PositionInput};
 use crate::net::matmul;
@@ -39,8 +37,8 @@ pub struct NetBenchmark {
     actions: Vec<Vec<u32>>,
 }
 
-/// Evaluates one batch as it is, without the batcher.
-type Evaluate = Box<dyn FnMut(&[PositionInput<'_>]) -> Result<NetEvaluations, DeviceFault>>;
+/// Evaluates one batch without the batcher. A GPU pads it to the given size.
+type Evaluate = Box<dyn FnMut(&[PositionInput<'_>], usize) -> Result<NetEvaluations, DeviceFault>>;
 
 impl NetBenchmark {
     /// Creates an untrained network and samples positions from random games.
@@ -51,7 +49,7 @@ impl NetBenchmark {
             configuration,
             shape,
             frame: Frame::of(configuration.board()),
-            weights: Weights::fresh(dims_of(shape, configuration), Seed(1)),
+            weights: sample::weights(configuration, shape),
             backend,
             actions: rows.iter().map(legal).collect(),
             rows,
@@ -69,18 +67,18 @@ impl NetBenchmark {
     /// The device fails.
     pub fn evaluations(&self, batch: usize, time: Duration) -> Result<f64, DeviceFault> {
         let (inputs, mut evaluate) = (self.inputs(batch), self.network(CpuPrecision::Int8)?);
-        Ok(batch as f64 * per_second(time, || evaluate(&inputs).map(drop))?)
+        Ok(batch as f64 * per_second(time, || evaluate(&inputs, batch).map(drop))?)
     }
 
     fn network(&self, on_cpu: CpuPrecision) -> Result<Evaluate, DeviceFault> {
         Ok(match self.backend {
             Backend::Cpu => {
                 let mut net = CpuNet::with_precision(&self.weights, self.frame, on_cpu);
-                Box::new(move |batch| Ok(net.infer(batch)))
+                Box::new(move |batch, _| Ok(net.infer(batch)))
             }
             Backend::Gpu(gpu) => {
                 let mut net = gpu.runtime().network(gpu, &self.weights, self.frame)?;
-                Box::new(move |batch| Ok(net.compute(batch, batch.len())?.evaluations))
+                Box::new(move |batch, size| Ok(net.compute(batch, size)?.evaluations))
             }
         })
     }
@@ -148,6 +146,7 @@ fn operations(layout: &Layout, frame: &Frame) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::net::evaluator::dims_of;
 
     /// The operation counts, in millions, are within 10 % of the nominal values.
     #[test]

@@ -1,4 +1,4 @@
-//! Positions to measure with.
+//! A network and positions to measure with.
 
 use rand::{Rng, RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
@@ -8,8 +8,22 @@ use riftmesh_rules::{Configuration, RuleOptions};
 use crate::encode::{Encoder, GLOBALS, PackedSquare};
 use crate::games::decision::Decision;
 use crate::net::codec::Codec;
+use crate::net::evaluator::dims_of;
 use crate::net::frame::Frame;
+use crate::net::weights::{NetShape, Weights};
 use crate::train::rows::{ABSENT, TrainingRow};
+
+/// Returns an untrained network with random biases. Fresh ones are zero, which would hide a device that drops them.
+pub fn weights(configuration: Configuration, shape: NetShape) -> Weights {
+    let mut weights = Weights::fresh(dims_of(shape, configuration), Seed(1));
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(Seed(1).derive("biases", 0).0);
+    for tensor in weights.layout.tensors() {
+        if tensor.name.ends_with(".bias") {
+            weights.values[tensor.range.clone()].fill_with(|| rng.random_range(-0.25..0.25));
+        }
+    }
+    weights
+}
 
 /// Samples rows from random games, with random targets. Equal targets would hide a device that confuses them.
 pub fn rows(configuration: Configuration, count: usize) -> Vec<TrainingRow> {
