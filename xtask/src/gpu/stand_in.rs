@@ -33,6 +33,23 @@ const WEIGHT_BYTES: u64 = 4_000_000;
 /// The options of a node that is a whole cluster.
 const GPU_NODE: &str = "--bootstrap-expect 1 --slots 6 --gpu cuda:0";
 
+/// A fault that the stand-in can inject.
+#[derive(Clone, Copy)]
+struct DriverFault {
+    name: &'static str,
+    /// The node must report one of these.
+    messages: [&'static str; 2],
+}
+
+const NO_MEMORY: DriverFault = DriverFault {
+    name: "memory",
+    messages: ["memory", "status 2"],
+};
+const LOST: DriverFault = DriverFault {
+    name: "lost",
+    messages: ["launch", "status 719"],
+};
+
 /// Installs NVIDIA's packages below `scratch`, and returns the toolkit's folder.
 fn toolkit(scratch: &Path) -> anyhow::Result<PathBuf> {
     let toolkit = scratch.join("packages/nvidia/cu13");
@@ -129,12 +146,17 @@ pub fn kernels(
 }
 
 fn inference(program: &Riftmesh, device: &str) -> anyhow::Result<()> {
-    let evaluate = format!("measure --device {device} --only evaluation --batches 512 --seconds 3");
+    let evaluate =
+        format!("measure --device {device} --only evaluation --batches 64,512 --seconds 3");
     ensure!(
         !calls_of(program, &evaluate)?.compiled.is_empty(),
         "nothing was compiled"
     );
     let second = calls_of(program, &evaluate)?;
+    eprintln!(
+        "inference holds {} MiB of the device",
+        second.allocated >> 20
+    );
     ensure!(
         second.compiled.is_empty(),
         "the second process compiled {:?}",
@@ -216,7 +238,7 @@ pub fn changed_card(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Resul
 }
 
 /// Checks that a toolkit without the tensor cores' headers keeps a node from starting, and that a lack of memory and a
-/// lost device rest the device and cost no job an attempt.
+/// lost device rest the device and cost no job an attempt, in self-play and in training.
 pub fn faults(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> {
     let program = behind_stand_in(root, binary, scratch, "headers", 89)?;
     let headers = program.folder.join("include");
@@ -241,46 +263,57 @@ pub fn faults(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> 
         "the node did not give the compiler's message"
     );
 
-    // Memory is allocated as a job begins, and the device is lost in the middle of one.
-    for (fault, batches, messages) in [
-        ("memory", 0.0, ["memory", "status 2"]),
-        ("lost", 3.0, ["launch", "status 719"]),
-    ] {
-        let program = behind_stand_in(root, binary, scratch, fault, 89)?;
-        program.run("cluster create --out credential")?;
-        let node = CheckedNode::start(&program, "gpu", None, GPU_NODE)?;
-        node.wait_for("the time for the fault", || {
-            node.totals()
-                .ok()
-                .filter(|totals| totals.batches >= batches)
-        })?;
-        fs::write(program.folder.join("fault"), fault)?;
-        let show = format!("node show gpu --json --addr {}", node.address);
-        let reason = node.wait_for("a cooldown", || {
-            let shown = String::from_utf8(program.command(&show).output().ok()?.stdout).ok()?;
-            let (_, reason) = shown.split_once("the device is unavailable: ")?;
-            reason.lines().next().map(str::to_owned)
-        })?;
-        eprintln!("{fault}: {reason}");
-        ensure!(
-            messages
+    let after = |batches: f64| {
+        move |node: &CheckedNode| node.totals().is_ok_and(|totals| totals.batches >= batches)
+    };
+    let in_training = |node: &CheckedNode| {
+        let trainings = node.list("/v1/jobs?kind=train&state=leased");
+        trainings.is_ok_and(|jobs| !jobs.is_empty())
+    };
+    let program = |name| behind_stand_in(root, binary, scratch, name, 89);
+    rests_and_recovers(&program("memory")?, NO_MEMORY, after(0.0))?;
+    rests_and_recovers(&program("lost")?, LOST, after(3.0))?;
+    rests_and_recovers(&program("training")?, NO_MEMORY, in_training)
+}
+
+/// Injects `fault` into a node when it `is_due`, and takes it away again after the node has returned its jobs.
+fn rests_and_recovers(
+    program: &Riftmesh,
+    fault: DriverFault,
+    is_due: impl Fn(&CheckedNode) -> bool,
+) -> anyhow::Result<()> {
+    program.run("cluster create --out credential")?;
+    let node = CheckedNode::start(program, "gpu", None, GPU_NODE)?;
+    node.wait_for("the time for the fault", || is_due(&node).then_some(()))?;
+    let trigger = program.folder.join("fault");
+    fs::write(&trigger, fault.name)?;
+    let show = format!("node show gpu --json --addr {}", node.address);
+    let reason = node.wait_for("a cooldown", || {
+        let shown = String::from_utf8(program.command(&show).output().ok()?.stdout).ok()?;
+        let (_, reason) = shown.split_once("the device is unavailable: ")?;
+        reason.lines().next().map(str::to_lowercase)
+    })?;
+    eprintln!("{}: {reason}", fault.name);
+    ensure!(
+        fault.messages.iter().any(|words| reason.contains(words)),
+        "that is not the driver's message"
+    );
+    let jobs = node.wait_for("the jobs' return", || {
+        let jobs = node.list("/v1/jobs?limit=1000").ok()?;
+        jobs.iter()
+            .all(|job| job["state"] != "leased")
+            .then_some(jobs)
+    })?;
+    ensure!(
+        !jobs.is_empty()
+            && jobs
                 .iter()
-                .any(|message| reason.to_lowercase().contains(message)),
-            "that is not the driver's message"
-        );
-        let jobs = node.wait_for("the jobs' return", || {
-            let jobs = node.list("/v1/jobs?limit=1000").ok()?;
-            jobs.iter()
-                .all(|job| job["state"] != "leased")
-                .then_some(jobs)
-        })?;
-        ensure!(
-            !jobs.is_empty()
-                && jobs
-                    .iter()
-                    .all(|job| job["failures"] == 0 && job["losses"] == 0),
-            "a job lost an attempt"
-        );
-    }
-    Ok(())
+                .all(|job| job["failures"] == 0 && job["losses"] == 0),
+        "a job lost an attempt"
+    );
+    let before = node.totals()?.batches;
+    fs::remove_file(trigger)?;
+    node.wait_for("a batch after the cooldown", || {
+        (node.totals().ok()?.batches > before).then_some(())
+    })
 }
