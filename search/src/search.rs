@@ -1,6 +1,7 @@
 //! The search as a state machine.
 
 use std::cell::Cell;
+use std::hint::black_box;
 
 use rand::Rng;
 
@@ -240,6 +241,9 @@ impl<G: Game> Search<G> {
 
     /// Like [`resume`](Self::resume), but `next` writes each evaluation to `room`, which saves allocations.
     pub fn resume_with(&mut self, room: &mut Evaluation, mut next: impl FnMut(&mut Evaluation)) {
+        let next_visits = self.schedule.get(self.leaves.len());
+        black_box((self.pending.first().copied(), next_visits.copied()));
+        self.tree.preload();
         let mut pending = std::mem::take(&mut self.pending);
         for index in pending.drain(..) {
             next(room);

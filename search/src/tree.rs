@@ -3,6 +3,7 @@
 //! Self-play keeps so many trees that they do not fit the processor's caches. So what a descent reads of each child is
 //! stored apart from the rest, and children form a list, because few of up to thousands of moves are ever visited.
 
+use std::hint::black_box;
 use std::ops::Range;
 
 use crate::evaluator::Evaluation;
@@ -18,6 +19,9 @@ pub(crate) const ROOT: NodeIndex = 0;
 
 /// The root is never a child, so its index can mark the end of a list of children.
 const NO_CHILD: NodeIndex = ROOT;
+
+/// Descents pass the oldest nodes most often. Without a limit, a search would take quadratic time.
+const PRELOADED_NODES: usize = 64;
 
 /// A position that was reached.
 #[derive(Debug, Clone)]
@@ -102,6 +106,16 @@ impl<G: Game> Tree<G> {
         match self.games.first_mut() {
             Some(first) => *first = root,
             None => self.games.push(root),
+        }
+    }
+
+    /// Reads a little of the oldest nodes. After a wait for the evaluator they have left the processor's caches, and
+    /// these reads overlap, whereas a descent would wait for one node after the other.
+    pub fn preload(&self) {
+        let nodes = self.nodes.iter().zip(&self.branches).zip(&self.games);
+        for ((node, branch), game) in nodes.take(PRELOADED_NODES) {
+            black_box((node.raw[0], node.sum[0], node.moves, node.parent));
+            black_box((branch.visits, game.actions().len()));
         }
     }
 
