@@ -33,15 +33,17 @@ impl StagedInput {
         area: usize,
         size: usize,
     ) -> Self {
-        let mut words = Vec::with_capacity(size * area);
+        let mut all = Vec::with_capacity(size * area);
         let mut globals = Vec::with_capacity(size * GLOBALS);
         for (squares, numbers) in positions {
-            words.extend(squares.iter().map(|square| square.0.map(u32::cast_signed)));
+            // The squares lie in another core's cache, from which wide loads fetch them faster.
+            all.extend_from_slice(squares);
             globals.extend_from_slice(numbers);
         }
-        words.resize(size * area, [0; WORDS]);
+        all.resize(size * area, PackedSquare::default());
         globals.resize(size * GLOBALS, 0.0);
-        let words = words.into_flattened();
+        let signed = all.into_iter().map(|square| square.0.map(u32::cast_signed));
+        let words = signed.collect::<Vec<[i32; WORDS]>>().into_flattened();
         Self { words, globals }
     }
 }

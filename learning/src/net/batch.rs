@@ -11,13 +11,14 @@ use crate::games::decision::{Choice, Decision};
 /// Encoded positions, concatenated.
 #[derive(Debug, Clone, Default)]
 pub struct PositionBatch {
-    /// This and `globals` may be longer than the positions need.
     squares: Vec<PackedSquare>,
     globals: Vec<f32>,
     actions: Vec<u32>,
     /// Where each position ends in the three vectors.
     ends: Vec<[usize; 3]>,
     players: Vec<usize>,
+    /// The encoder changes squares one by one, which is faster here than in memory that a GPU's thread has read.
+    latest: Vec<PackedSquare>,
 }
 
 impl PositionBatch {
@@ -27,9 +28,7 @@ impl PositionBatch {
             all.squares.extend_from_slice(position.squares);
             all.globals.extend_from_slice(position.globals);
             all.actions.extend_from_slice(position.actions);
-            let ends = [all.squares.len(), all.globals.len(), all.actions.len()];
-            all.ends.push(ends);
-            all.players.push(position.players);
+            all.end_position(position.players);
         }
         all
     }
@@ -38,28 +37,25 @@ impl PositionBatch {
     pub(super) fn encode(&mut self, decision: &Decision, choices: &[Choice]) {
         let configuration = decision.position().configuration();
         let encoder = Encoder::of(configuration.board());
-        let [squares, globals, _] = self.start(self.len());
-        let (squares, globals) = (
-            squares..squares + encoder.area(),
-            globals..globals + GLOBALS,
-        );
-        if self.squares.len() < squares.end || self.globals.len() < globals.end {
-            self.squares.resize(squares.end, PackedSquare::default());
-            self.globals.resize(globals.end, 0.0);
-        }
+        let mut globals = [0.0; GLOBALS];
+        self.latest.resize(encoder.area(), PackedSquare::default());
+        encoder.encode_into(decision, &mut self.latest, &mut globals);
         Codec::of(configuration.board()).append(decision, choices, &mut self.actions);
-        self.ends
-            .push([squares.end, globals.end, self.actions.len()]);
-        self.players.push(configuration.players());
-        encoder.encode_into(
-            decision,
-            &mut self.squares[squares],
-            &mut self.globals[globals],
-        );
+        self.squares.extend_from_slice(&self.latest);
+        self.globals.extend_from_slice(&globals);
+        self.end_position(configuration.players());
+    }
+
+    fn end_position(&mut self, players: usize) {
+        let ends = [self.squares.len(), self.globals.len(), self.actions.len()];
+        self.ends.push(ends);
+        self.players.push(players);
     }
 
     /// Removes the positions and keeps their memory.
     pub(super) fn clear(&mut self) {
+        self.squares.clear();
+        self.globals.clear();
         self.actions.clear();
         self.ends.clear();
         self.players.clear();
