@@ -223,7 +223,9 @@ fn training(program: &Riftmesh, device: &str) -> anyhow::Result<()> {
 pub fn changed_card(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> {
     let compiled = |program: &Riftmesh| {
         let multiply = "measure --device cuda:0 --only product --seconds 1";
-        calls_of(program, multiply).map(|calls| calls.compiled.len())
+        // The probe of the toolkit is never loaded, so it has no name. It is compiled once for all cards.
+        let has_name = |kernel: &&String| !kernel.ends_with(' ');
+        calls_of(program, multiply).map(|calls| calls.compiled.iter().filter(has_name).count())
     };
     let small = |program: Riftmesh| program.with("STAND_IN_SMALL", "1");
     let fresh = behind_stand_in(root, binary, scratch, "first-card", 89)?;
