@@ -241,6 +241,7 @@ impl<G: Game> Search<G> {
 
     /// Like [`resume`](Self::resume), but `next` writes each evaluation to `room`, which saves allocations.
     pub fn resume_with(&mut self, room: &mut Evaluation, mut next: impl FnMut(&mut Evaluation)) {
+        // These reads overlap with those of `Tree::preload`.
         let next_visits = self.schedule.get(self.leaves.len());
         black_box((self.pending.first().copied(), next_visits.copied()));
         self.tree.preload();

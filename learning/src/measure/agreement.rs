@@ -200,7 +200,7 @@ mod tests {
     use crate::NetShape;
 
     #[test]
-    fn a_device_that_drops_any_bias_would_disagree() {
+    fn every_bias_of_inference_affects_the_compared_outputs() {
         let subject = NetBenchmark::new("hex8_2p".parse().unwrap(), NetShape::Tiny, Backend::Cpu);
         let infer = |weights| CpuNet::new(weights, subject.frame).infer(&subject.inputs(8));
         let tensors = subject.weights.layout.tensors().iter();

@@ -17,7 +17,8 @@ pub struct PositionBatch {
     /// Where each position ends in the three vectors.
     ends: Vec<[usize; 3]>,
     players: Vec<usize>,
-    /// The encoder changes squares one by one, which is faster here than in memory that a GPU's thread has read.
+    /// Room for the position being encoded. The encoder changes squares one by one, which is slow in memory that a
+    /// GPU's thread has read.
     latest: Vec<PackedSquare>,
 }
 

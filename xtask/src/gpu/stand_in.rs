@@ -240,7 +240,7 @@ pub fn changed_card(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Resul
 }
 
 /// Checks that a toolkit without the tensor cores' headers keeps a node from starting, and that a lack of memory and a
-/// lost device rest the device and cost no job an attempt, in self-play and in training.
+/// lost device rest the device and cost no job an attempt, also while a training runs.
 pub fn faults(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> {
     let program = behind_stand_in(root, binary, scratch, "headers", 89)?;
     let headers = program.folder.join("include");
