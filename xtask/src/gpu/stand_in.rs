@@ -153,10 +153,6 @@ fn inference(program: &Riftmesh, device: &str) -> anyhow::Result<()> {
         "nothing was compiled"
     );
     let second = calls_of(program, &evaluate)?;
-    eprintln!(
-        "inference holds {} MiB of the device",
-        second.allocated >> 20
-    );
     ensure!(
         second.compiled.is_empty(),
         "the second process compiled {:?}",
