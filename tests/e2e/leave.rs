@@ -18,8 +18,7 @@ fn only_the_checked_node_leaves_and_status_counts_it_as_not_up() {
     let command = worker.begin(&["mesh", "leave", "--addr", &first]);
     flaky.set_nonblocking(true).unwrap();
     drop(wait("the check", &[&worker], || flaky.accept().ok()));
-    let output = command.wait_with_output().unwrap();
-    assert!(output.status.success(), "{output:?}");
+    command.finish();
     assert!(
         flaky.accept().is_err(),
         "an unchecked node was asked to leave"

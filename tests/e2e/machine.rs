@@ -10,6 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::cluster::Process;
+use crate::running::RunningCommand;
 
 /// The polling interval while waiting for a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -176,13 +177,9 @@ impl Machine {
     }
 
     /// Spawns a long-running command against this machine's node.
-    pub fn begin(&self, args: &[&str]) -> Child {
-        Command::new(env!("CARGO_BIN_EXE_riftmesh"))
-            .args(args)
-            .args(["--addr", &self.address()])
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap()
+    pub fn begin(&self, args: &[&str]) -> RunningCommand {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_riftmesh"));
+        RunningCommand::start(command.args(args).args(["--addr", &self.address()]))
     }
 
     /// Sends `GET path` and returns the plain text response.

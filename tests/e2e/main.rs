@@ -25,6 +25,7 @@ mod output;
 mod python;
 mod queue;
 mod reference;
+mod running;
 mod screen;
 mod serve;
 mod settings;

@@ -1,7 +1,5 @@
 //! Tests of gossiped node metadata, and of the commands that stream membership changes.
 
-use std::process::Child;
-
 use serde_json::Value;
 
 use crate::join::ManualCluster;
@@ -16,12 +14,8 @@ fn member_with_report(machine: &Machine, name: &str) -> Option<Value> {
     (cores > 0).then(|| member.clone())
 }
 
-fn lines(child: Child) -> Vec<Value> {
-    let output = child.wait_with_output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    let text = String::from_utf8(output.stdout).unwrap();
-    let lines = text.lines().map(serde_json::from_str);
-    lines.collect::<Result<_, _>>().unwrap()
+fn json(line: &str) -> Value {
+    serde_json::from_str(line).unwrap()
 }
 
 /// Every node, even a worker, reports each member's zone, version and hardware, with or without a quorum. Streaming
@@ -91,16 +85,18 @@ fn every_node_reports_metadata_of_all_members() {
         "mesh", "events", "--follow", "--json", "--node", "w", "--count", "2",
     ];
     let following = cluster.voters[0].begin(&followed);
+    // A watcher that starts late would never see the worker.
+    let before = json(&watching.line().unwrap());
     cluster.worker.kill();
-    let seen = lines(watching);
     assert_eq!(
-        (&seen[0]["change"], &seen[0]["now"]["zone"]),
+        (&before["change"], &before["now"]["zone"]),
         (&"appeared".into(), &"rack-7".into())
     );
     // The worker has changed state, or has already left the list by the next poll.
-    assert_ne!(seen[1]["change"], "appeared", "{seen:?}");
-    assert_ne!(seen[1]["now"]["state"], "up", "{seen:?}");
-    let seen = lines(following);
+    let after = json(&watching.finish()[0]);
+    assert_ne!(after["change"], "appeared", "{after}");
+    assert_ne!(after["now"]["state"], "up", "{after}");
+    let seen: Vec<_> = following.finish().iter().map(|line| json(line)).collect();
     assert_eq!(
         seen.len(),
         2,

@@ -140,7 +140,7 @@ fn filters_events(voter: &Machine, worker: &Machine) {
     assert_eq!(run(voter, "events tail --since 2h --until 1h"), "");
     let follower = voter.begin(&["events", "tail", "--since=1h", "--kind=lock", "--count=1"]);
     run(voter, "lock acquire night");
-    let line = String::from_utf8(follower.wait_with_output().unwrap().stdout).unwrap();
+    let line = follower.finish().concat();
     assert!(line.contains("night"), "{line}");
     refuses(voter, "events tail --since 1h --until 2h", 64, "later than");
     refuses(voter, "events tail --kind jobs", 64, "job, node, mesh");
