@@ -17,6 +17,8 @@ pub mod gossip;
 pub mod hardware;
 pub mod health;
 pub mod http;
+#[cfg(test)]
+mod instant_disk;
 pub mod job;
 pub mod leader;
 pub mod logging;

@@ -99,7 +99,8 @@ impl RaftStore {
         })
     }
 
-    /// Creates an in-memory store for tests. Clones share the content, so a test can restart a node on a clone.
+    /// Creates an in-memory store for tests. Clones share the content, so a test can restart a node on a clone. A
+    /// thread writes its log, so a test on paused time must set [`Disk::Simulated`].
     pub fn in_memory() -> Self {
         Self {
             log: Arc::new(MemoryLog::default()),

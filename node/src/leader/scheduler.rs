@@ -238,7 +238,7 @@ mod tests {
     use std::sync::Arc;
 
     use riftmesh_base::{Seed, SystemClock};
-    use riftmesh_raft::{RaftSettings, RaftStore, RaftTimings};
+    use riftmesh_raft::{RaftSettings, RaftTimings};
     use riftmesh_statemachine::job::{JobKind, JobSpec};
     use riftmesh_statemachine::roster::NodeRecord;
     use riftmesh_statemachine::terms::TenantShare;
@@ -250,7 +250,7 @@ mod tests {
         let (node, address) = (NodeId(1), ([127, 0, 0, 1], 1).into());
         let settings = RaftSettings {
             node,
-            store: RaftStore::in_memory(),
+            store: crate::instant_disk::store(Arc::default()),
             timings: RaftTimings::default(),
         };
         let link = MemoryNetwork::new(Seed(1)).link(node, address);

@@ -7,8 +7,8 @@ mod owners;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::config::FileConfig;
@@ -16,16 +16,14 @@ use bytes::Bytes;
 use futures::future::join_all;
 use riftmesh_base::limits::{SESSION_GRACE, SUBMIT_JOBS_MAX};
 use riftmesh_base::{BlobHash, Clock, ClusterId, ConfigurationName, Millis, NodeId, Seed};
-use riftmesh_raft::{
-    AutopilotReport, Disk, LogQueue, RaftNode, RaftRole, RaftSettings, RaftStore, RaftTimings,
-};
+use riftmesh_raft::{AutopilotReport, RaftNode, RaftRole, RaftSettings, RaftStore, RaftTimings};
 use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::job::{JobKind, JobPhase, JobRecord, JobSpec};
 use riftmesh_statemachine::note::Note;
 use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::terms::Offer;
-use riftmesh_storage::{Ack, BlobStore, LogEngine, LogOp, SyncTimes};
+use riftmesh_storage::BlobStore;
 use riftmesh_transport::PeerTraffic;
 use riftmesh_transport::link::{
     BoxFuture, Handler, Lane, Link as _, Peer, Refused, SharedLink, Target,
@@ -43,6 +41,7 @@ use crate::client::{Caller, LocalService as _, NodeClient, VoterDirectory, deadl
 use crate::config::NodeConfig;
 use crate::config::reach::NodeAddresses;
 use crate::gossip::{MemberMetadata, MeshMember, MeshView};
+use crate::instant_disk::{self, FirstEntries};
 use crate::protocol::{Request, Response, call};
 use crate::queries::QueryHandler;
 use crate::service::QueryService;
@@ -95,27 +94,6 @@ fn config(i: u64) -> NodeConfig {
         zone: None,
         health: None,
         kinds: Vec::new(),
-    }
-}
-
-/// A disk that acks writes immediately and records every entry at index 0.
-struct InstantDisk {
-    log: Arc<dyn LogEngine>,
-    begun: Arc<Mutex<BTreeSet<Vec<u8>>>>,
-}
-
-impl LogQueue for InstantDisk {
-    fn submit(&self, ops: Vec<LogOp>, ack: Ack) {
-        for op in &ops {
-            if let LogOp::Append { index: 0, bytes } = op {
-                self.begun.lock().unwrap().insert(bytes.clone());
-            }
-        }
-        ack(self.log.write(&ops));
-    }
-
-    fn times(&self) -> SyncTimes {
-        SyncTimes::default()
     }
 }
 
@@ -194,20 +172,15 @@ struct Machines {
     clock: Arc<PausedClock>,
     stores: BTreeMap<u64, RaftStore>,
     blobs: Arc<BlobStore>,
-    begun: Arc<Mutex<BTreeSet<Vec<u8>>>>,
+    begun: FirstEntries,
     /// The running voters and their bootstrap tasks.
     voters: BTreeMap<u64, (Arc<Voter>, JoinHandle<anyhow::Result<()>>)>,
 }
 
 impl Machines {
     fn new(blobs: &Arc<BlobStore>) -> Self {
-        let begun = Arc::<Mutex<BTreeSet<_>>>::default();
-        let store = |i| {
-            let mut store = RaftStore::in_memory();
-            let (log, begun) = (Arc::clone(&store.log), Arc::clone(&begun));
-            store.disk = Disk::Simulated(Arc::new(InstantDisk { log, begun }));
-            (i, store)
-        };
+        let begun = FirstEntries::default();
+        let store = |i| (i, instant_disk::store(Arc::clone(&begun)));
         Self {
             network: MemoryNetwork::new(Seed(1)),
             clock: Arc::new(PausedClock(Instant::now())),
