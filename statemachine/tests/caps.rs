@@ -260,3 +260,30 @@ fn jobs_that_are_found_by_their_keys_create_no_configuration() {
     assert_eq!(outcome(8), (true, 2), "old logs must replay as they did");
     assert_eq!(outcome(9), (false, 1));
 }
+
+#[test]
+fn level_9_makes_room_for_5_120_nodes() {
+    let admit = |node| {
+        let role = if node == 0 { Role::Voter } else { Role::Worker };
+        Body::AdmitNode(NodeRecord {
+            id: NodeId(node),
+            name: format!("n{node}"),
+            role,
+            address: String::new(),
+        })
+    };
+    let admitted = |level| {
+        let raise = |level| Body::UpgradeTo {
+            level,
+            advertised: vec![NodeId(0)],
+        };
+        let bodies = [admit(0)].into_iter().chain((2..=level).map(raise));
+        let commands = bodies
+            .chain((1..6_000).map(admit))
+            .map(|body| Command { origin: None, body });
+        let mut state = State::new();
+        state.apply(LogIndex(1), &Batch::new(Millis(1), commands.collect()));
+        State::restore(&state.snapshot()).unwrap().nodes().len()
+    };
+    assert_eq!([8, 9].map(admitted), [1_024, 5_120]);
+}

@@ -128,12 +128,13 @@ mod tests {
     use proptest::collection::{btree_set, vec};
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
-    use riftmesh_base::Millis;
+    use riftmesh_base::{Millis, NodeId, SessionId};
 
     use super::*;
+    use crate::cluster::roster::SessionRecord;
+    use crate::cluster::roster::abilities::Abilities;
     use crate::queue::job::table::Queue;
     use crate::queue::job::{JobOwner, JobState, StoredJob, Task};
-    use crate::script::Script;
 
     const NAME: &str = "[ab~]a?";
 
@@ -146,7 +147,7 @@ mod tests {
             tasks in btree_set(NAME, 0..5),
             labels in btree_set(NAME, 0..5),
         ) {
-            let (mut queue, mut script) = (Queue::default(), Script::new());
+            let mut queue = Queue::default();
             for (task, labels, slots, tenant) in jobs {
                 let terms = Terms { tenant, labels: Vec::from_iter(labels), ..Terms::default() };
                 let spec = TaskSpec::plain(Task::Named(task), "");
@@ -154,9 +155,18 @@ mod tests {
                 (job.state, job.spec.needs.slots) = (JobState::Ready, slots);
                 queue.enter(job);
             }
-            script.line("admit n1 worker ; open n1 slots=2").unwrap();
-            let mut session = script.state().nodes.sessions.values().next().unwrap().clone();
-            (session.record.abilities.tasks, session.record.labels) = (tasks, Vec::from_iter(labels));
+            let mut session = Session::new(SessionRecord {
+                id: SessionId(1),
+                node: NodeId(1),
+                generation: 1,
+                slots: 2,
+                cuda: false,
+                opened: Millis(0),
+                gpu_memory_mib: 0,
+                labels: Vec::from_iter(labels),
+                abilities: Abilities::default(),
+            });
+            session.record.abilities.tasks = tasks;
             let all = queue.ready_classes().map(|(class, _)| class.clone());
             let suitable = Vec::from_iter(all.filter(|class| class.suits(&session, &[])));
             prop_assert_eq!(queue.classes_for(&session, &[]), suitable);
