@@ -5,6 +5,7 @@ pub mod watchdog;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -37,6 +38,11 @@ impl Tasks {
 
     /// Runs `work` until it ends or the node stops.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        // With a single type of task, tokio's code is compiled once.
+        self.spawn_boxed(Box::pin(work));
+    }
+
+    fn spawn_boxed(&self, work: BoxFuture<'static, ()>) {
         self.spawn_graceful(|stop| async move {
             stop.run_until_cancelled(work).await;
         });
