@@ -16,7 +16,6 @@ const NIL: u16 = u16::MAX;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Stack {
     top: u16,
-    bottom: u16,
     /// The number of rings.
     pub(crate) height: u16,
     /// The number of consecutive rings of one colour at the top.
@@ -26,10 +25,34 @@ pub(crate) struct Stack {
 impl Stack {
     const NONE: Self = Self {
         top: NIL,
-        bottom: NIL,
         height: 0,
         cap: 0,
     };
+}
+
+/// A [`Stack`] that is not empty, with ten bits for each field. These are the largest part of a position, which search
+/// copies for every node.
+#[derive(Debug, Clone, Copy)]
+struct PackedStack(u32);
+
+impl PackedStack {
+    const BITS: u32 = 10;
+
+    #[inline]
+    fn new(Stack { top, height, cap }: Stack) -> Self {
+        let append = |packed: u32, field: u16| packed << Self::BITS | u32::from(field);
+        Self([top, height, cap].into_iter().fold(0, append))
+    }
+
+    #[inline]
+    fn unpack(self) -> Stack {
+        let field = |place: u32| (self.0 >> (place * Self::BITS)) as u16 % (1 << Self::BITS);
+        Stack {
+            top: field(2),
+            height: field(1),
+            cap: field(0),
+        }
+    }
 }
 
 /// The nodes of all rings. Free nodes are linked through `below` too.
@@ -95,7 +118,7 @@ impl Iterator for Rings<'_> {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Pieces<const WORDS: usize, const CELLS: usize, const RINGS: usize> {
     content: [Content; CELLS],
-    stacks: [Stack; CELLS],
+    stacks: [PackedStack; CELLS],
     pool: Pool<RINGS>,
     stacks_of: [BitSet<WORDS>; PLAYERS_MAX],
     markers_of: [BitSet<WORDS>; PLAYERS_MAX],
@@ -106,9 +129,10 @@ pub(crate) struct Pieces<const WORDS: usize, const CELLS: usize, const RINGS: us
 
 impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, CELLS, RINGS> {
     pub(crate) fn new() -> Self {
+        const { assert!(RINGS < 1 << PackedStack::BITS) };
         Self {
             content: [Content::EMPTY; CELLS],
-            stacks: [Stack::NONE; CELLS],
+            stacks: [PackedStack(0); CELLS],
             pool: Pool::new(),
             stacks_of: [BitSet::EMPTY; PLAYERS_MAX],
             markers_of: [BitSet::EMPTY; PLAYERS_MAX],
@@ -126,7 +150,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, C
     /// The stack on `cell`; meaningful only where [`Content::is_stack`].
     #[inline]
     pub(crate) fn stack(&self, cell: Cell) -> Stack {
-        self.stacks[usize::from(cell)]
+        self.stacks[usize::from(cell)].unpack()
     }
 
     /// Cells with stacks that `seat` controls.
@@ -255,7 +279,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, C
             return;
         }
         let controller = self.top_of(&stack);
-        self.stacks[usize::from(cell)] = stack;
+        self.stacks[usize::from(cell)] = PackedStack::new(stack);
         self.content[usize::from(cell)] = Content::stack(controller);
         self.stacks_of[controller.index()].insert(cell);
         self.key ^= self.stack_key(cell);
@@ -270,9 +294,6 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, C
     pub(crate) fn push_top(&mut self, stack: &mut Stack, colour: Seat) {
         let same = stack.height > 0 && self.top_of(stack) == colour;
         stack.top = self.pool.take(colour, stack.top);
-        if stack.height == 0 {
-            stack.bottom = stack.top;
-        }
         stack.height += 1;
         stack.cap = if same { stack.cap + 1 } else { 1 };
         self.rings_of[colour.index()] += 1;
@@ -286,9 +307,9 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, C
         if stack.cap == stack.height && self.top_of(stack) == colour {
             stack.cap += 1;
         }
-        let node = self.pool.take(colour, NIL);
-        self.pool.below[usize::from(stack.bottom)] = node;
-        stack.bottom = node;
+        let bottom =
+            (1..stack.height).fold(stack.top, |node, _| self.pool.below[usize::from(node)]);
+        self.pool.below[usize::from(bottom)] = self.pool.take(colour, NIL);
         stack.height += 1;
         self.rings_of[colour.index()] += 1;
     }
@@ -328,11 +349,7 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, C
             self.pop_top(stack);
             return true;
         }
-        let below = self.pool.below[usize::from(found)];
-        self.pool.below[usize::from(above_found)] = below;
-        if below == NIL {
-            stack.bottom = above_found;
-        }
+        self.pool.below[usize::from(above_found)] = self.pool.below[usize::from(found)];
         stack.height -= 1;
         stack.cap = self.cap_from(stack.top);
         self.pool.release(found);

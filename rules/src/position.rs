@@ -24,11 +24,11 @@ type Small = State<1, 64, 72>;
 type Large = State<8, 469, 384>;
 
 const _: () = assert!(
-    size_of::<Small>() <= 1_024 && size_of::<Large>() <= 8_192,
+    size_of::<Small>() <= 768 && size_of::<Large>() <= 5_120,
     "search copies positions all the time"
 );
 
-/// The complete state of a game. Its size is fixed: about 1 KiB on small boards and 7 KiB (boxed) on large boards.
+/// The complete state of a game. Its size is fixed: under 1 KiB on small boards and 5 KiB (boxed) on large boards.
 ///
 /// Equality compares the state, not the moves that led to it.
 pub struct Position(Inner);
