@@ -12,6 +12,7 @@ pub mod halving;
 pub mod heuristic;
 mod minimax;
 pub mod noise;
+mod prefetch;
 pub mod requests;
 pub mod search;
 pub mod settings;

@@ -1,7 +1,6 @@
 //! The search as a state machine.
 
 use std::cell::Cell;
-use std::hint::black_box;
 
 use rand::Rng;
 
@@ -241,10 +240,7 @@ impl<G: Game> Search<G> {
 
     /// Like [`resume`](Self::resume), but `next` writes each evaluation to `room`, which saves allocations.
     pub fn resume_with(&mut self, room: &mut Evaluation, mut next: impl FnMut(&mut Evaluation)) {
-        // These reads overlap with those of `Tree::preload`.
-        let next_visits = self.schedule.get(self.leaves.len());
-        black_box((self.pending.first().copied(), next_visits.copied()));
-        self.tree.preload();
+        self.tree.prefetch_for(&self.pending);
         let mut pending = std::mem::take(&mut self.pending);
         for index in pending.drain(..) {
             next(room);
@@ -403,6 +399,7 @@ impl<G: Game> Search<G> {
                 Some(child) if self.tree.node(child).mover.is_none() => break child,
                 Some(child) => at = child,
             }
+            self.tree.prefetch_node(at);
             edge = choose(&self.tree, at);
         };
         self.reach(leaf);

@@ -3,11 +3,11 @@
 //! Self-play keeps so many trees that they do not fit the processor's caches. So what a descent reads of each child is
 //! stored apart from the rest, and children form a list, because few of up to thousands of moves are ever visited.
 
-use std::hint::black_box;
 use std::ops::Range;
 
 use crate::evaluator::Evaluation;
 use crate::game::Game;
+use crate::prefetch::prefetch;
 use crate::shortlist::Shortlist;
 use crate::transform::TreeNodeView;
 use crate::values::SeatValues;
@@ -19,9 +19,6 @@ pub(crate) const ROOT: NodeIndex = 0;
 
 /// The root is never a child, so its index can mark the end of a list of children.
 const NO_CHILD: NodeIndex = ROOT;
-
-/// Descents pass the oldest nodes most often. Without a limit, a search would take quadratic time.
-const PRELOADED_NODES: usize = 64;
 
 /// A position that was reached.
 #[derive(Debug, Clone)]
@@ -109,13 +106,25 @@ impl<G: Game> Tree<G> {
         }
     }
 
-    /// Reads a little of the oldest nodes. After a wait for the evaluator they have left the processor's caches, and
-    /// these reads overlap, whereas a descent would wait for one node after the other.
-    pub fn preload(&self) {
-        let nodes = self.nodes.iter().zip(&self.branches).zip(&self.games);
-        for ((node, branch), game) in nodes.take(PRELOADED_NODES) {
-            black_box((node.raw[0], node.sum[0], node.moves, node.parent));
-            black_box((branch.visits, game.actions().len()));
+    /// Starts to fetch what a descent reads of a node.
+    pub fn prefetch_node(&self, index: NodeIndex) {
+        prefetch(self.logits(index));
+        prefetch(self.game(index));
+    }
+
+    /// Starts to fetch what the evaluations of `leaves` and the next descent change. After a wait for the evaluator,
+    /// the tree has left the processor's caches.
+    pub fn prefetch_for(&self, leaves: &[NodeIndex]) {
+        prefetch(self.node(ROOT));
+        leaves.iter().for_each(|leaf| prefetch(self.node(*leaf)));
+        prefetch(&self.branches[..]);
+        self.prefetch_spare();
+    }
+
+    /// Starts to fetch the position that the next new node overwrites.
+    fn prefetch_spare(&self) {
+        if let Some(spare) = self.games.get(self.nodes.len()) {
+            prefetch(spare);
         }
     }
 
@@ -166,11 +175,13 @@ impl<G: Game> Tree<G> {
         }
         let (used, spare) = self.games.split_at_mut(child as usize);
         let parent = &used[index as usize];
+        prefetch(spare[0].actions());
         let action = parent.actions()[edge];
         let exchanged = parent.exchanges_seats(action);
         spare[0].follow(parent, action);
         self.nodes
             .push(Node::new(self.game(child), index, exchanged));
+        self.prefetch_spare();
         let seat = match self.node(index).mover.unwrap_or(0) {
             mover @ (0 | 1) if exchanged => 1 - mover,
             mover => mover,
