@@ -3,6 +3,7 @@
 //! A shell expands `~` only at the start of a word, so `--out=~/games`, `@~/key` and option files arrive unexpanded.
 
 use std::ffi::OsStr;
+use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
 
 use serde::Serializer;
@@ -76,6 +77,17 @@ impl ShownPaths for PathBuf {
 impl ShownPaths for Vec<PathBuf> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         to.collect_seq(self.iter().map(|path| path.to_string_lossy()))
+    }
+}
+
+/// Turns the error for a path that does not exist into `None`.
+///
+/// # Errors
+/// Passes on every other error.
+pub fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
     }
 }
 

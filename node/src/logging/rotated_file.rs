@@ -4,10 +4,12 @@
 //! valid when the oldest file is deleted. Writes are not synced, because they would compete with the Raft log.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::PathBuf;
+
+use riftmesh_userio::path::if_present;
 
 /// The place and limits of a sequence, which may have one writer and any number of readers.
 #[derive(Debug, Clone)]
@@ -113,13 +115,6 @@ impl RotatedFile {
 
     fn path(&self, start: u64) -> PathBuf {
         self.dir.join(format!("{start:016}.{}", self.extension))
-    }
-}
-
-fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        other => other.map(Some),
     }
 }
 
