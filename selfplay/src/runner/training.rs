@@ -13,6 +13,7 @@ use riftmesh_learning::train::optimizer::{OptimizerSettings, OptimizerState};
 use riftmesh_learning::train::resume::TrainResumeState;
 use riftmesh_learning::train::window::WindowSettings;
 use riftmesh_learning::train::{TrainError, TrainJob, TrainSettings, train_resumable};
+use riftmesh_userio::path::if_present;
 
 use super::assignment::JobOutput;
 use super::run::{
@@ -174,17 +175,20 @@ impl JobContext<'_> {
     }
 }
 
-/// Removes all but the newest states.
+/// Removes all but the newest states. The node's other trainings rename and remove files there at any time.
 fn forget_old(dir: &Path) -> std::io::Result<()> {
-    let mut files = fs::read_dir(dir)?
-        .map(|entry| entry.and_then(|entry| Ok((entry.metadata()?.modified()?, entry.path()))))
-        .collect::<std::io::Result<Vec<_>>>()?;
+    let mut files = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        if let Some(metadata) = if_present(fs::metadata(&path))? {
+            files.push((metadata.modified()?, path));
+        }
+    }
     files.sort();
-    let excess = files.len().saturating_sub(OPTIMIZERS_KEPT);
-    files
-        .iter()
-        .take(excess)
-        .try_for_each(|(_, path)| fs::remove_file(path))
+    for (_, path) in files.iter().rev().skip(OPTIMIZERS_KEPT) {
+        if_present(fs::remove_file(path))?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -225,6 +229,23 @@ mod tests {
             &AtomicBool::new(false),
         );
         outcome.map(|outcome| outcome.made)
+    }
+
+    #[test]
+    fn trainings_can_forget_old_states_together() {
+        let folder = tempfile::tempdir().unwrap();
+        for number in 0..2_000 {
+            fs::write(folder.path().join(number.to_string()), "").unwrap();
+        }
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| forget_old(folder.path()).unwrap());
+            }
+        });
+        assert_eq!(
+            fs::read_dir(folder.path()).unwrap().count(),
+            OPTIMIZERS_KEPT
+        );
     }
 
     /// Training tolerates lost segments as long as at least half remain.
