@@ -88,6 +88,17 @@ fn cooldown_range(fault: MachineFault) -> (Duration, Duration) {
     }
 }
 
+/// Returns the test of whether one of the `devices` takes jobs.
+///
+/// The replicated state counts a GPU in cooldown as idle, and so grants jobs that no other GPU has room for. They must
+/// not join a user's job, which may have reserved all memory. The loop's jobs are small and short, so they are joined.
+fn takes_jobs(devices: &[DeviceState], now: Instant) -> impl Fn(&DeviceState) -> bool + use<> {
+    let rests = move |device: &DeviceState| device.cooldown_reason(now).is_some();
+    let any_rests = devices.iter().any(rests);
+    let reserves = |job: &BoundJob| !job.is_planned && job.needs.device == DeviceNeed::Cuda;
+    move |device| !(rests(device) || any_rests && device.jobs.values().any(reserves))
+}
+
 impl WorkerDevices {
     /// Uses the GPUs of these runners, or the CPU if there are none.
     pub fn new(gpus: &[Arc<WarmRunner>]) -> Self {
@@ -106,7 +117,7 @@ impl WorkerDevices {
         }))
     }
 
-    /// Binds a job to the least loaded device. Prefers devices without a cooldown, then idle ones, because the job may
+    /// Binds a job to the least loaded device. Prefers devices that take jobs, then idle ones, because the job may
     /// have reserved a whole GPU, then those with room for its kind, fewer jobs of its kind, and fewer used slots.
     pub fn bind(
         self: &Arc<Self>,
@@ -117,6 +128,7 @@ impl WorkerDevices {
     ) -> BoundDevice {
         let (kind, needs) = (spec.kind(), spec.needs);
         let mut states = self.states();
+        let takes_jobs = takes_jobs(&states, now);
         let load = |state: &DeviceState| {
             let jobs = || state.jobs.values().map(|job| job.needs);
             let is_taken = jobs().any(|needs| needs.device == DeviceNeed::Cuda);
@@ -124,7 +136,14 @@ impl WorkerDevices {
             let slots: u32 = jobs().map(|needs| u32::from(needs.slots)).sum();
             let is_full = kind.is_some_and(|kind| !state.has_room(kind));
             let is_resting = state.cooldown_reason(now).is_some();
-            (is_resting, is_taken, is_full, same, slots)
+            (
+                is_resting,
+                !takes_jobs(state),
+                is_taken,
+                is_full,
+                same,
+                slots,
+            )
         };
         let loads = states.iter().map(load).enumerate();
         let least = loads.min_by_key(|(index, load)| (*load, *index));
@@ -149,22 +168,17 @@ impl WorkerDevices {
         }
     }
 
-    /// True if at least one device is not in cooldown.
+    /// True if at least one device takes jobs.
     pub fn any_available(&self, now: Instant) -> bool {
-        !self
-            .states()
-            .iter()
-            .all(|state| state.cooldown_reason(now).is_some())
+        let states = self.states();
+        states.iter().any(takes_jobs(&states, now))
     }
 
-    /// Returns those of `kinds` for which a device without a cooldown has room.
+    /// Returns those of `kinds` for which a device that takes jobs has room.
     pub fn kinds_with_room(&self, kinds: &[JobKind], now: Instant) -> Vec<JobKind> {
         let states = self.states();
-        let working = || {
-            states
-                .iter()
-                .filter(|state| state.cooldown_reason(now).is_none())
-        };
+        let takes_jobs = takes_jobs(&states, now);
+        let working = || states.iter().filter(|state| takes_jobs(state));
         let kinds = kinds.iter().copied();
         kinds
             .filter(|kind| working().any(|state| state.has_room(*kind)))
@@ -445,6 +459,23 @@ mod tests {
         assert_eq!(kinds(), JobKind::ALL);
         let _urgent = bind(3, JobKind::Selfplay);
         assert_eq!(kinds(), [JobKind::Train, JobKind::Evaluate]);
+    }
+
+    #[test]
+    fn a_resting_gpus_jobs_do_not_join_a_users_job() {
+        let (devices, now) = (gpus(&["cuda:0", "cuda:1", "cuda:2"]), Instant::now());
+        let job = needs(DeviceNeed::Cuda);
+        let bind = |token, is_planned| devices.bind(FencingToken(token), &job, is_planned, now);
+        let rest = bind(1, true).fail(MachineFault::NoDevice, "lost", now);
+        let (first, planned, second) = (bind(2, false), bind(3, true), bind(4, false));
+        assert_eq!(
+            [first.name(), planned.name(), second.name()],
+            ["cuda:1", "cuda:2", "cuda:2"]
+        );
+        assert!(!devices.any_available(now));
+        assert!(devices.any_available(now + rest));
+        drop(second);
+        assert!(devices.any_available(now));
     }
 
     #[test]
