@@ -48,10 +48,12 @@ fn list_allowed(path: &Path, hidden: &[PathBuf], allowed: &mut Vec<PathBuf>) {
     if !hidden.iter().any(|hidden| hidden.starts_with(path)) {
         allowed.push(path.to_owned());
     } else if !hidden.iter().any(|hidden| hidden == path) {
-        // A link is judged by where it leads.
+        // A link is judged by where it leads. A rule for a disconnected mount would fail, and with it every task.
+        let takes_rule =
+            |path: &PathBuf| path.symlink_metadata().is_ok_and(|own| !own.is_symlink());
         let entries = path.read_dir().into_iter().flatten().flatten();
-        for entry in entries.filter(|entry| !entry.path().is_symlink()) {
-            list_allowed(&entry.path(), hidden, allowed);
+        for entry in entries.map(|entry| entry.path()).filter(takes_rule) {
+            list_allowed(&entry, hidden, allowed);
         }
     }
 }
@@ -71,4 +73,29 @@ fn restrict(allowed: &[PathBuf], closed_ports: &[u16]) -> Result<(), RulesetErro
         )?
         .restrict_self()
         .map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    /// A path beyond the system's limit stands in for a disconnected mount: it is listed, but has no metadata.
+    #[test]
+    fn an_unreachable_neighbour_gets_no_rule() {
+        let scratch = tempfile::tempdir().unwrap();
+        let (shallow, mut deep) = (scratch.path().join("shallow"), scratch.path().to_owned());
+        for name in ["hidden", "open", &"long".repeat(60)] {
+            fs::create_dir_all(shallow.join(name)).unwrap();
+        }
+        while deep.as_os_str().len() < 3_900 {
+            deep.push("deep".repeat(25));
+        }
+        fs::create_dir_all(&deep).unwrap();
+        fs::rename(shallow, &deep).unwrap();
+        let mut allowed = Vec::new();
+        list_allowed(&deep, &[deep.join("hidden")], &mut allowed);
+        assert_eq!(allowed, [deep.join("open")]);
+    }
 }
