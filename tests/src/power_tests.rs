@@ -32,7 +32,11 @@ struct WriteHistory {
 /// Hashes the engine's entire contents.
 fn content(engine: &dyn LogEngine) -> BlobHash {
     let entries = engine.read(0, u64::MAX, usize::MAX).unwrap();
-    BlobHash::of(&encode(&(engine.head().unwrap(), entries)))
+    // Encoding the entries byte by byte would take most of the test's time.
+    let hashes = entries
+        .iter()
+        .map(|(index, bytes)| (index, BlobHash::of(bytes)));
+    BlobHash::of(&encode(&(engine.head().unwrap(), Vec::from_iter(hashes))))
 }
 
 /// Returns a random write like a voter's: usually a batch of entries, a few of them large, and sometimes a vote, a
