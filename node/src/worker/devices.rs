@@ -476,6 +476,9 @@ mod tests {
         assert!(devices.any_available(now + rest));
         drop(second);
         assert!(devices.any_available(now));
+        let training = spec(JobKind::Train, DeviceNeed::Cuda);
+        let _training = devices.bind(FencingToken(5), &training, true, now);
+        assert_eq!(devices.kinds_with_room(&[JobKind::Train], now), []);
     }
 
     #[test]
