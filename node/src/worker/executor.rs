@@ -45,7 +45,7 @@ pub struct StartedJob {
     pub granted: GrantedJob,
     /// Goes to the leader with every keep-alive.
     pub progress: ProgressCell,
-    pub(super) device: BoundDevice,
+    pub(super) device: Arc<BoundDevice>,
     pub(super) signal: watch::Receiver<GrantSignal>,
 }
 

@@ -40,7 +40,7 @@ pub struct GrantRunner {
     /// The node's data directory.
     pub dir: PathBuf,
     /// The device assigned to this job.
-    pub device: BoundDevice,
+    pub device: Arc<BoundDevice>,
     pub progress: ProgressCell,
     /// The minimum time without output before the job counts as hung.
     pub silence: Millis,
@@ -78,9 +78,6 @@ impl GrantRunner {
         let (job, token) = (granted.grant.job, granted.grant.token);
         let scratch = self.dir.join(WORK_DIR).join(format!("{job}-{token}"));
         let executed = self.execute(&granted, &scratch, &mut signal).await;
-        if *signal.borrow() == GrantSignal::Preempt {
-            self.device.record_preemption();
-        }
         let end = executed.unwrap_or_else(|error| {
             if let Some(difference) = error.downcast_ref() {
                 return GrantEnd::ReplayDiffered(*difference);

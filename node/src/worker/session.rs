@@ -33,6 +33,7 @@ struct Running {
     /// The name of its task, unless that is built in.
     task: Option<String>,
     slots: u16,
+    device: Arc<BoundDevice>,
     since: Instant,
     /// True if it is part of a run of short jobs.
     is_short: bool,
@@ -136,6 +137,7 @@ impl Session {
             job: grant.job,
             task: grant.spec.task.name().map(str::to_owned),
             slots: grant.spec.needs.slots,
+            device: Arc::new(device),
             since: Instant::now(),
             is_short: self.ahead.is_short(grant.spec.task.name()),
             signal,
@@ -144,7 +146,7 @@ impl Session {
         let job = StartedJob {
             granted,
             progress: running.progress.clone(),
-            device,
+            device: Arc::clone(&running.device),
             signal: signalled,
         };
         self.running.insert(token, running);
@@ -161,6 +163,9 @@ impl Session {
 
     fn ended(&mut self, token: FencingToken, body: Option<Body>) -> Option<GrantedJob> {
         let ended = self.running.remove(&token)?;
+        if *ended.signal.borrow() == GrantSignal::Preempt {
+            ended.device.record_preemption();
+        }
         let (job, reason) = (ended.job, Loss::Process);
         let body = body.unwrap_or(Body::Release { job, token, reason });
         // The record keeps the last report, by which the planner and the health checks measure the work.
@@ -312,4 +317,60 @@ pub struct Beat {
     sent: Instant,
     held: Vec<(JobId, FencingToken)>,
     answer: Result<Response, CallFailure>,
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_statemachine::job::{Grant, JobKind, JobOwner, Task, TaskSpec};
+    use riftmesh_statemachine::roster::abilities::Abilities;
+    use riftmesh_transport::link::BoxFuture;
+
+    use super::*;
+    use crate::worker::warm::WarmRunner;
+    use crate::worker::{JobProgram, WorkerDevices};
+
+    struct UntilSignalled;
+
+    impl JobExecutor for UntilSignalled {
+        fn offer(&self, _: &mut Abilities) {}
+
+        fn run(&self, mut job: StartedJob) -> BoxFuture<'static, Body> {
+            Box::pin(async move {
+                job.signal.changed().await.unwrap();
+                Body::Tick
+            })
+        }
+    }
+
+    #[tokio::test]
+    async fn a_preemption_makes_room_for_every_kind_whatever_ran_the_job() {
+        let runner = WarmRunner::new(&JobProgram::own(), "cuda:0", "kernels".as_ref());
+        let devices = Arc::new(WorkerDevices::new(&[runner]));
+        let (job, token, now) = (JobId(7), FencingToken(2), Instant::now());
+        let spec = TaskSpec::plain(Task::BuiltIn(JobKind::Train, "test".parse().unwrap()), "{}");
+        let _training = devices.bind(FencingToken(1), &spec, true, now.into_std());
+        let device = devices.bind(token, &spec, false, now.into_std());
+        let granted = GrantedJob {
+            grant: Grant {
+                job,
+                token,
+                attempt: 1,
+                losses: 0,
+                spec,
+            },
+            owner: JobOwner::User,
+            from: None,
+            time_limit: None,
+            trace: None,
+        };
+        let mut session = Session::new(SessionId(1), Duration::MAX, now);
+        session.start(granted, device, &UntilSignalled);
+        let claimed = || devices.kinds_with_room(&[JobKind::Train], now.into_std());
+        assert_eq!(claimed(), []);
+
+        session.running[&token].ask(GrantSignal::Preempt);
+        session.next_ended().await.unwrap();
+        assert_eq!(claimed(), [JobKind::Train]);
+        assert_eq!(devices.jobs(), [("cuda:0".to_owned(), 1)]);
+    }
 }

@@ -195,7 +195,7 @@ impl Fixture {
             node: WORKER,
             handler: Arc::new(handler),
             dir: self.folder.path().to_owned(),
-            device: self.devices.bind(token, &spec, false, now),
+            device: Arc::new(self.devices.bind(token, &spec, false, now)),
             progress: ProgressCell::default(),
             silence: Millis(300),
         };
