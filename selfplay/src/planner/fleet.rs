@@ -200,8 +200,10 @@ impl Fleet {
     /// Returns the memory that a job reserves on a GPU, so that it can share any of them with the loop's other jobs.
     /// Zero reserves a whole GPU.
     pub fn gpu_share_mib(&self) -> u32 {
-        let shares = with_gpu(&self.workers).map(FleetWorker::gpu_share_mib);
-        shares.min().unwrap_or(0)
+        // If no GPU gets jobs now, the jobs wait for those that are drained or in a cooldown.
+        let gpus = self.workers.iter().filter(|worker| worker.session.cuda);
+        let smallest = gpus.min_by_key(|worker| (!worker.gets_jobs, worker.gpu_share_mib()));
+        smallest.map_or(0, FleetWorker::gpu_share_mib)
     }
 
     /// Returns the label that keeps self-play sized for a CPU away from GPUs, if there are any.

@@ -242,6 +242,26 @@ fn the_loops_share_of_a_gpu_suits_every_worker() {
 }
 
 #[test]
+fn the_smallest_gpu_decides_the_loops_share() {
+    let mut cluster = VirtualCluster::new("hex8_2p")
+        .offering(warm_gpu(24_000), 5.0)
+        .offering(warm_gpu(12_000), 5.0);
+    cluster.run(1);
+    assert_eq!(reserved_on(&cluster, 1)[..3], [2_000; 3]);
+}
+
+#[test]
+fn jobs_that_are_planned_during_a_drain_share_the_gpu_afterwards() {
+    let mut cluster = VirtualCluster::new("hex8_2p").offering(warm_gpu(24_000), 5.0);
+    let node = NodeId(1);
+    cluster.apply(Body::DrainNode { node, grace: None });
+    cluster.run(1);
+    cluster.apply(Body::UndrainNode { node });
+    cluster.run(1);
+    assert_eq!(reserved_on(&cluster, 1), [4_000; 3]);
+}
+
+#[test]
 fn a_slow_job_on_a_gpu_shrinks_no_other() {
     let mut cluster = VirtualCluster::new("hex8_2p").offering(warm_gpu(0), 0.5);
     cluster.run(200);
