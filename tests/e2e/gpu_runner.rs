@@ -178,7 +178,7 @@ fn a_failed_gpu_rests_and_returns_all_its_jobs() {
     fs::write(&broken, "").unwrap();
     for id in &ids {
         let job = node.wait_for_job(id, "it is returned", |job| job["state"] == "ready");
-        assert_eq!(job["failures"], 0, "{job}");
+        assert!(job["failures"] == 0 && job["losses"] == 0, "{job}");
     }
     node.wait("the cooldown has the driver's message", || {
         let printed = String::from_utf8(

@@ -236,7 +236,7 @@ pub fn changed_card(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Resul
 }
 
 /// Checks that a toolkit without the tensor cores' headers keeps a node from starting, and that a lack of memory and a
-/// lost device rest the device and cost no job an attempt, also while a training runs.
+/// lost device rest the device and cost no job an attempt, also if the trainer meets it.
 pub fn faults(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> {
     let program = behind_stand_in(root, binary, scratch, "headers", 89)?;
     let headers = program.folder.join("include");
@@ -261,28 +261,43 @@ pub fn faults(root: &Path, binary: &Path, scratch: &Path) -> anyhow::Result<()> 
         "the node did not give the compiler's message"
     );
 
-    let after = |batches: f64| {
-        move |node: &CheckedNode| node.totals().is_ok_and(|totals| totals.batches >= batches)
-    };
-    let in_training = |node: &CheckedNode| {
-        let trainings = node.list("/v1/jobs?kind=train&state=leased");
-        trainings.is_ok_and(|jobs| !jobs.is_empty())
-    };
     let program = |name| behind_stand_in(root, binary, scratch, name, 89);
-    rests_and_recovers(&program("memory")?, NO_MEMORY, after(0.0))?;
-    rests_and_recovers(&program("lost")?, LOST, after(3.0))?;
-    rests_and_recovers(&program("training")?, NO_MEMORY, in_training)
+    fault_in_selfplay(&program("memory")?, NO_MEMORY, 0.0)?;
+    fault_in_selfplay(&program("lost")?, LOST, 3.0)?;
+    fault_in_training(&program("training")?)
 }
 
-/// Injects `fault` into a node when it `is_due`, and takes it away again after the node has returned its jobs.
-fn rests_and_recovers(
-    program: &Riftmesh,
-    fault: DriverFault,
-    is_due: impl Fn(&CheckedNode) -> bool,
-) -> anyhow::Result<()> {
+/// Injects `fault` after this many `batches`, and waits until the node plays again.
+fn fault_in_selfplay(program: &Riftmesh, fault: DriverFault, batches: f64) -> anyhow::Result<()> {
     program.run("cluster create --out credential")?;
     let node = CheckedNode::start(program, "gpu", None, GPU_NODE)?;
-    node.wait_for("the time for the fault", || is_due(&node).then_some(()))?;
+    let after = |batches: f64| (node.totals().ok()?.batches >= batches).then_some(());
+    node.wait_for("the time for the fault", || after(batches))?;
+    inject(program, &node, fault, "selfplay")?;
+    let next = node.totals()?.batches + 1.0;
+    node.wait_for("a batch after the cooldown", || after(next))
+}
+
+/// Lets a second node play, so that only the trainer can meet the fault, and waits until a training starts again.
+fn fault_in_training(program: &Riftmesh) -> anyhow::Result<()> {
+    program.run("cluster create --out credential")?;
+    let node = CheckedNode::start(program, "gpu", None, &format!("{GPU_NODE} --kinds train"))?;
+    let plays = "--role worker --slots 1 --kinds selfplay";
+    let player = CheckedNode::start(program, "cpu", Some(node.address), plays)?;
+    let training = || node.list("/v1/jobs?kind=train&state=leased").ok()?.pop();
+    player.wait_for("a training", training)?;
+    inject(program, &node, NO_MEMORY, "train")?;
+    node.wait_for("a training after the cooldown", training)
+        .map(drop)
+}
+
+/// Injects `fault` into a node, and takes it away again after the node has returned its jobs of this `kind`.
+fn inject(
+    program: &Riftmesh,
+    node: &CheckedNode,
+    fault: DriverFault,
+    kind: &str,
+) -> anyhow::Result<()> {
     let trigger = program.folder.join("fault");
     fs::write(&trigger, fault.name)?;
     let show = format!("node show gpu --json --addr {}", node.address);
@@ -297,7 +312,9 @@ fn rests_and_recovers(
         "that is not the driver's message"
     );
     let jobs = node.wait_for("the jobs' return", || {
-        let jobs = node.list("/v1/jobs?limit=1000").ok()?;
+        let jobs = node
+            .list(&format!("/v1/jobs?kind={kind}&limit=1000"))
+            .ok()?;
         jobs.iter()
             .all(|job| job["state"] != "leased")
             .then_some(jobs)
@@ -309,9 +326,5 @@ fn rests_and_recovers(
                 .all(|job| job["failures"] == 0 && job["losses"] == 0),
         "a job lost an attempt"
     );
-    let before = node.totals()?.batches;
-    fs::remove_file(trigger)?;
-    node.wait_for("a batch after the cooldown", || {
-        (node.totals().ok()?.batches > before).then_some(())
-    })
+    Ok(fs::remove_file(trigger)?)
 }
