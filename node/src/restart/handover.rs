@@ -159,9 +159,9 @@ impl Handover {
             .with_context(|| format!("cannot start {}", file.display()))?;
         // The child ends when this closes, and so also when this process is killed.
         let _lifeline = child.stdin.take();
-        let mut said = String::new();
+        let mut reason = String::new();
         let ended = timeout(within.duration(), async {
-            pass_on_log(&mut child, &mut said).await;
+            pass_on_log(&mut child, &mut reason).await;
             child.wait().await
         });
         let ended = ended.await;
@@ -172,21 +172,21 @@ impl Handover {
             .with_context(|| format!("the new build reached no quorum within {within}"))??;
         ensure!(
             status.code() == Some(PROVEN_EXIT_CODE.into()),
-            "the new build ended at its start ({status}){said}"
+            "the new build ended at its start ({status}){reason}"
         );
         Ok(())
     }
 }
 
 /// Copies a child's stderr to ours, and keeps its error message or else its last line.
-async fn pass_on_log(child: &mut Child, said: &mut String) {
+async fn pass_on_log(child: &mut Child, reason: &mut String) {
     let Some(log) = child.stderr.take() else {
         return;
     };
     let (mut lines, mut own) = (BufReader::new(log).split(b'\n'), tokio::io::stderr());
     while let Ok(Some(mut line)) = lines.next_segment().await {
-        if !line.is_empty() && !said.starts_with(": error: ") {
-            *said = format!(": {}", printable(&String::from_utf8_lossy(&line)));
+        if !line.is_empty() && !reason.starts_with(": error: ") {
+            *reason = format!(": {}", printable(&String::from_utf8_lossy(&line)));
         }
         line.push(b'\n');
         own.write_all(&line).await.ok();
@@ -205,11 +205,11 @@ pub(super) async fn check_options() -> anyhow::Result<()> {
     let output = timeout(CHECK_MAX, output)
         .await
         .context("the node cannot read its options again")??;
-    let said = String::from_utf8_lossy(&output.stderr);
-    let said = said.trim().trim_start_matches("error: ");
+    let reason = String::from_utf8_lossy(&output.stderr);
+    let reason = reason.trim().trim_start_matches("error: ");
     ensure!(
         output.status.success(),
-        "the node would not start again with its options: {said}"
+        "the node would not start again with its options: {reason}"
     );
     Ok(())
 }

@@ -50,7 +50,7 @@ pub enum ProgramEnd {
 /// A line that the program writes to descriptor 3.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Said {
+struct ProgramMessage {
     progress: Option<(u64, u64)>,
     #[serde(default, deserialize_with = "even_null")]
     result: Option<Box<RawValue>>,
@@ -63,23 +63,25 @@ fn even_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>
 }
 
 /// Returns the news in a line, or why it is invalid.
-fn parse_said(line: &[u8]) -> Result<Option<ProgramEvent>, String> {
+fn parse_message(line: &[u8]) -> Result<Option<ProgramEvent>, String> {
     if line.trim_ascii().is_empty() {
         return Ok(None);
     }
-    let said: Said = serde_json::from_slice(line).map_err(|error| {
+    let message: ProgramMessage = serde_json::from_slice(line).map_err(|error| {
         let start = String::from_utf8_lossy(&line[..line.len().min(80)]);
         format!(
             "the line {:?} on descriptor 3 is invalid: {error}",
             start.trim_end()
         )
     })?;
-    let retry = said.retry.unwrap_or(true);
-    let failed = said.error.map(|error| ProgramEnd::Failed { error, retry });
-    let end = failed.or(said
+    let retry = message.retry.unwrap_or(true);
+    let failed = message
+        .error
+        .map(|error| ProgramEnd::Failed { error, retry });
+    let end = failed.or(message
         .result
         .map(|result| ProgramEnd::Done(result.get().to_owned())));
-    let progress = said
+    let progress = message
         .progress
         .map(|(done, total)| ProgramEvent::Progress(done, total));
     Ok(end.map(ProgramEvent::Ended).or(progress))
@@ -97,7 +99,7 @@ pub struct ProgramSlot {
     printed: pipe::Receiver,
     chunk: Box<[u8]>,
     /// The unparsed bytes from the channel, and those yet to be written to it.
-    heard: Vec<u8>,
+    received: Vec<u8>,
     unsent: Vec<u8>,
     /// The outcome that a cold program has named before its exit.
     named: Option<ProgramEnd>,
@@ -141,7 +143,7 @@ impl ProgramSlot {
             channel,
             printed: pipe::Receiver::from_owned_fd(printed.into())?,
             chunk: vec![0; CHUNK_BYTES].into(),
-            heard: Vec::new(),
+            received: Vec::new(),
             unsent: Vec::new(),
             named: None,
             is_running: false,
@@ -168,7 +170,7 @@ impl ProgramSlot {
             read.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
         };
         !self.is_spent
-            && self.heard.is_empty()
+            && self.received.is_empty()
             && is_silent(self.reports.get_mut().get_ref().as_ref())
             && is_silent(&self.channel)
     }
@@ -219,7 +221,7 @@ impl ProgramSlot {
                 }
                 return event;
             }
-            let (mut said, mut channel) = self.channel.split();
+            let (mut reader, mut channel) = self.channel.split();
             let report = tokio::select! {
                 biased;
                 written = channel.write(&self.unsent), if !self.unsent.is_empty() => {
@@ -227,7 +229,7 @@ impl ProgramSlot {
                     continue;
                 }
                 report = self.reports.next_line() => report,
-                Ok(1..) = said.read_buf(&mut self.heard) => continue,
+                Ok(1..) = reader.read_buf(&mut self.received) => continue,
                 Ok(read @ 1..) = self.printed.read(&mut self.chunk) => {
                     log.append(&self.chunk[..read]);
                     continue;
@@ -243,9 +245,10 @@ impl ProgramSlot {
     /// Parses the whole lines from the channel, up to the first that is news.
     fn take_heard(&mut self) -> Option<ProgramEvent> {
         loop {
-            let newline = self.heard.iter().position(|byte| *byte == b'\n');
-            let end = newline.or((self.heard.len() > LINE_BYTES_MAX).then_some(LINE_BYTES_MAX))?;
-            let event = parse_said(&self.heard[..=end]).unwrap_or_else(|error| {
+            let newline = self.received.iter().position(|byte| *byte == b'\n');
+            let end =
+                newline.or((self.received.len() > LINE_BYTES_MAX).then_some(LINE_BYTES_MAX))?;
+            let event = parse_message(&self.received[..=end]).unwrap_or_else(|error| {
                 // The true answer could follow, and be taken for the next job's.
                 self.is_spent = true;
                 Some(ProgramEvent::Ended(ProgramEnd::Failed {
@@ -253,7 +256,7 @@ impl ProgramSlot {
                     retry: false,
                 }))
             });
-            self.heard.drain(..=end);
+            self.received.drain(..=end);
             match event {
                 Some(ProgramEvent::Ended(end)) if !self.is_warm => {
                     self.named.get_or_insert(end);
@@ -280,9 +283,9 @@ impl ProgramSlot {
 
     fn exited(&mut self, report: Option<Report>) -> ProgramEnd {
         Self::drain(&self.channel, &mut self.chunk, |bytes| {
-            self.heard.extend(bytes)
+            self.received.extend(bytes)
         });
-        self.heard.push(b'\n');
+        self.received.push(b'\n');
         while let Some(event) = self.take_heard() {
             if let ProgramEvent::Ended(end) = event {
                 self.named.get_or_insert(end);
@@ -353,21 +356,21 @@ mod tests {
     #[test]
     fn lines_become_events() {
         let done = |json: &str| Ok(Some(ProgramEvent::Ended(ProgramEnd::Done(json.to_owned()))));
-        assert_eq!(parse_said(b" \r\n"), Ok(None));
-        assert_eq!(parse_said(b"{\"result\": null}\r\n"), done("null"));
-        assert_eq!(parse_said(b"{\"result\": 1e400}"), done("1e400"));
+        assert_eq!(parse_message(b" \r\n"), Ok(None));
+        assert_eq!(parse_message(b"{\"result\": null}\r\n"), done("null"));
+        assert_eq!(parse_message(b"{\"result\": 1e400}"), done("1e400"));
         assert_eq!(
-            parse_said(b"{\"progress\": [1, 2]}"),
+            parse_message(b"{\"progress\": [1, 2]}"),
             Ok(Some(ProgramEvent::Progress(1, 2)))
         );
-        let wrong = parse_said(b"{\"reslut\": 1}").unwrap_err();
+        let wrong = parse_message(b"{\"reslut\": 1}").unwrap_err();
         assert!(wrong.contains("unknown field `reslut`"), "{wrong}");
     }
 
     proptest! {
         #[test]
         fn other_lines_are_refused(line in prop::collection::vec(any::<u8>(), 20..200)) {
-            prop_assert!(parse_said(&line).is_err());
+            prop_assert!(parse_message(&line).is_err());
         }
     }
 }

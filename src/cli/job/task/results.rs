@@ -79,12 +79,12 @@ fn print_members(client: &TaskClient, array: &TaskJob, as_json: bool) -> anyhow:
 }
 
 fn line(member: &MemberResult) -> String {
-    let said = match (&member.error, &member.result) {
+    let outcome = match (&member.error, &member.result) {
         (Some(error), _) => format!("failed: {}", last_line(error)),
         (None, Some(result)) => result.to_string(),
         (None, None) => "done".to_owned(),
     };
-    format!("{}\t{said}", member.index)
+    format!("{}\t{outcome}", member.index)
 }
 
 /// Returns the line of an error that names its cause.

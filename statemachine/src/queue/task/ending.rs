@@ -84,7 +84,7 @@ impl TaskEnding {
 
     /// Estimates its size in the state.
     pub(crate) fn bytes(&self) -> u64 {
-        let said = match &self.result {
+        let result = match &self.result {
             TaskResult::Done(text) | TaskResult::Failed { error: text, .. } => text.len(),
             TaskResult::TimedOut | TaskResult::Cancelled => 0,
         };
@@ -92,7 +92,7 @@ impl TaskEnding {
             Some(EndingLog::Text(text)) => text.len(),
             _ => 0,
         };
-        (100 + said + printed) as u64
+        (100 + result + printed) as u64
     }
 
     /// Cuts the error and the log. A result cannot be cut.
