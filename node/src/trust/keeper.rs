@@ -302,15 +302,7 @@ async fn ask_voters(
 }
 
 fn wrap<T: Serialize>(node: NodeId, name: &str, answer: T) -> Result<String, AnswerError> {
-    let envelope = Envelope {
-        node,
-        name: name.to_owned(),
-        mode: ReadMode::Stale,
-        applied_index: None,
-        term: None,
-        leader_contact_ms: None,
-        answer,
-    };
+    let envelope = Envelope::without_state(node, name, ReadMode::Stale, answer);
     serde_json::to_string(&envelope).map_err(|error| AnswerError::Unavailable(error.to_string()))
 }
 

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use anyhow::bail;
 use clap::Args;
-use riftmesh_api::client::AskError;
 use riftmesh_api::keys::ApiKey;
 use riftmesh_api::orders::Order;
 use riftmesh_httpd::keys::file as key_file;
@@ -27,9 +26,7 @@ impl KeyStore {
     pub(super) fn change(&self, verb: KeyVerb) -> anyhow::Result<()> {
         match &self.file {
             Some(path) => key_file::change(path, &verb),
-            None => Ok(send_order(&self.ask, Order::Key(verb))
-                .map(drop)
-                .map_err(explain_old_node)?),
+            None => Ok(send_order(&self.ask, Order::Key(verb)).map(drop)?),
         }
     }
 
@@ -58,14 +55,5 @@ impl KeyStore {
             Some(key) => Ok(key),
             None => bail!("no key has this id or name; `riftmesh key list` shows the keys"),
         }
-    }
-}
-
-fn explain_old_node(error: AskError) -> AskError {
-    match error {
-        AskError::Refused(why) if why.contains("unknown variant `key`") => {
-            AskError::Refused("this node runs a release without keys; upgrade it".to_owned())
-        }
-        other => other,
     }
 }
