@@ -24,9 +24,11 @@ const CONVOLUTIONS: u64 = 13;
 const LAUNCHES_PER_BATCH_MAX: u64 = 110;
 /// Training reads its losses after this many steps.
 const STEPS_PER_READ: u64 = 20;
-/// A fused elementwise kernel works in place only if cubecl's server thread has already released its input. So a second
+/// An elementwise kernel works in place only if cubecl's server thread has already released its input. So a second
 /// training may need a variant that the first one never compiled.
 const NEW_VARIANTS_MAX: usize = 4;
+/// Parts of the names of elementwise kernels, fused or not.
+const ELEMENTWISE: [&str; 4] = ["elemwise_fuse", "binop", "unary", "mask_"];
 /// The size of the 96x6 network's weights, at least.
 const WEIGHT_BYTES: u64 = 4_000_000;
 
@@ -205,8 +207,9 @@ fn training(program: &Riftmesh, device: &str) -> anyhow::Result<()> {
             && steps.tensor_core_products >= 2 * CONVOLUTIONS * STEPS_PER_READ,
         "a convolution or a matrix product does not use tensor cores"
     );
-    let is_new_variant =
-        |kernel: &String| kernel.contains(" elemwise_fuse") && !first.compiled.contains(kernel);
+    let is_new_variant = |kernel: &String| {
+        ELEMENTWISE.iter().any(|part| kernel.contains(part)) && !first.compiled.contains(kernel)
+    };
     ensure!(
         second.compiled.len() <= NEW_VARIANTS_MAX && second.compiled.iter().all(is_new_variant),
         "the second process compiled {:?}",
