@@ -136,7 +136,9 @@ class Rig:
         scrape = {"job_name": "riftmesh", "static_configs": [{"targets": list(self.voters.values())}]}
         every = {"scrape_interval": "2s", "evaluation_interval": "2s"}
         path.write_text(json.dumps({"global": every, "rule_files": [str(rules)], "scrape_configs": [scrape]}))
-        self.spawn("prometheus", [program, f"--config.file={path}", f"--web.listen-address={address}"])
+        # Debian's build would store its data in /var/lib, together with every other instance.
+        options = [f"--config.file={path}", "--storage.tsdb.path=tsdb", f"--web.listen-address={address}"]
+        self.spawn("prometheus", [program, *options])
         return address
 
     def close(self) -> None:
