@@ -150,23 +150,23 @@ fn main() -> Result<(), Box<dyn Error>> {
         let rates = [(); RUNS].map(|()| playouts(configuration, duration));
         let sample = Sample::record(configuration);
         let mut actions = Vec::new();
-        let apply = median([(); RUNS].map(|()| sample.replay(duration, |_| ())));
-        let legal = median(
-            [(); RUNS].map(|()| sample.replay(duration, |position| position.legal(&mut actions))),
-        );
-        let clone = median([(); RUNS].map(|()| {
-            sample.replay(duration, |position| {
+        // A cost is the difference to a plain replay. They take turns, because a shared machine's speed drifts.
+        let costs = [(); RUNS].map(|()| {
+            let legal = sample.replay(duration, |position| position.legal(&mut actions));
+            let apply = sample.replay(duration, |_| ());
+            let clone = sample.replay(duration, |position| {
                 black_box(position.clone());
-            })
-        }));
-        // The difference between a replay with the operation and one without it.
+            });
+            [legal - apply, apply, clone - apply]
+        });
+        let [legal, apply, clone] = [0, 1, 2].map(|at| median(costs.map(|run| run[at])));
         let line = serde_json::json!({
             "configuration": configuration,
             "plies_per_second": median(rates.map(|(rate, _)| rate)).round(),
             "plies_per_game": rates[0].1,
-            "legal_ns": (legal - apply).round(),
+            "legal_ns": legal.round(),
             "apply_ns": apply.round(),
-            "clone_ns": (clone - apply).round(),
+            "clone_ns": clone.round(),
             "runs": RUNS,
             "clock": Stopwatch::start().name(),
         });
