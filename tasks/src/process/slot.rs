@@ -215,7 +215,7 @@ impl ProgramSlot {
     /// Waits for news of the job, and meanwhile adds what it prints to `log`. This is cancel safe.
     pub async fn next(&mut self, log: &OpenLog) -> ProgramEvent {
         loop {
-            if let Some(event) = self.take_heard() {
+            if let Some(event) = self.take_received() {
                 if matches!(event, ProgramEvent::Ended(_)) {
                     self.drain_printed(log);
                 }
@@ -243,7 +243,7 @@ impl ProgramSlot {
     }
 
     /// Parses the whole lines from the channel, up to the first that is news.
-    fn take_heard(&mut self) -> Option<ProgramEvent> {
+    fn take_received(&mut self) -> Option<ProgramEvent> {
         loop {
             let newline = self.received.iter().position(|byte| *byte == b'\n');
             let end =
@@ -286,7 +286,7 @@ impl ProgramSlot {
             self.received.extend(bytes)
         });
         self.received.push(b'\n');
-        while let Some(event) = self.take_heard() {
+        while let Some(event) = self.take_received() {
             if let ProgramEvent::Ended(end) = event {
                 self.named.get_or_insert(end);
             }
