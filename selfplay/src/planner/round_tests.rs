@@ -242,12 +242,18 @@ fn the_loops_share_of_a_gpu_suits_every_worker() {
 }
 
 #[test]
-fn the_smallest_gpu_decides_the_loops_share() {
-    let mut cluster = VirtualCluster::new("hex8_2p")
-        .offering(warm_gpu(24_000), 5.0)
-        .offering(warm_gpu(12_000), 5.0);
-    cluster.run(1);
-    assert_eq!(reserved_on(&cluster, 1)[..3], [2_000; 3]);
+fn the_smallest_gpu_that_gets_jobs_decides_the_loops_share() {
+    for (is_drained, share) in [(false, 2_000), (true, 4_000)] {
+        let mut cluster = VirtualCluster::new("hex8_2p")
+            .offering(warm_gpu(24_000), 5.0)
+            .offering(warm_gpu(12_000), 5.0);
+        if is_drained {
+            let node = NodeId(2);
+            cluster.apply(Body::DrainNode { node, grace: None });
+        }
+        cluster.run(1);
+        assert_eq!(reserved_on(&cluster, 1)[..3], [share; 3]);
+    }
 }
 
 #[test]

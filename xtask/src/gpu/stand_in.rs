@@ -290,8 +290,12 @@ fn fault_in_training(program: &Riftmesh) -> anyhow::Result<()> {
     let training = || node.list("/v1/jobs?kind=train&state=leased").ok()?.pop();
     player.wait_for("a training", training)?;
     inject(program, &node, NO_MEMORY, "train")?;
-    node.wait_for("a training after the cooldown", training)
-        .map(drop)
+    let log = program.folder.join("driver.log");
+    fs::write(&log, "")?;
+    node.wait_for("a kernel after the cooldown", || {
+        let has_launched = fs::read_to_string(&log).ok()?.contains("launch ");
+        (has_launched && training().is_some()).then_some(())
+    })
 }
 
 /// Injects `fault` into a node, and takes it away again after the node has returned its jobs of this `kind`.
