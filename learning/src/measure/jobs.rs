@@ -8,7 +8,7 @@ use riftmesh_base::{JobId, Seed};
 use riftmesh_search::SearchSettings;
 
 use super::NetBenchmark;
-use crate::games::segment::{SegmentError, SegmentWriter};
+use crate::games::segment::{SegmentError, SegmentSummary, SegmentWriter};
 use crate::games::selfplay::{
     SelfPlayJob, SelfPlaySettings, play, play_on_threads, spread_for_gpu,
 };
@@ -26,8 +26,10 @@ use crate::train::{
     train_resumable,
 };
 
-/// The number of games whose rows are trained on.
-const TRAINING_GAMES: u64 = 16;
+/// The fewest games whose rows are trained on.
+const TRAINING_GAMES_MIN: usize = 16;
+/// The most games. They fill a block of rows on every board.
+const TRAINING_GAMES_MAX: usize = 1_024;
 
 /// End-to-end self-play throughput.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -122,7 +124,8 @@ impl NetBenchmark {
         scratch: &Path,
     ) -> Result<TrainingRate, TrainError> {
         let segment = scratch.join("games.segment");
-        self.write_games(&segment).map_err(TrainError::Segment)?;
+        self.write_games(&segment, batch)
+            .map_err(TrainError::Segment)?;
         let job = TrainJob {
             configuration: self.configuration,
             shape: self.shape,
@@ -160,8 +163,12 @@ impl NetBenchmark {
         run(time)
     }
 
-    fn write_games(&self, path: &Path) -> Result<(), SegmentError> {
-        let job = self.selfplay_job(TRAINING_GAMES, 2);
+    /// Writes the rows of several batches. At most one pass is drawn ahead, so with fewer rows every step would wait.
+    fn write_games(&self, path: &Path, batch: usize) -> Result<SegmentSummary, SegmentError> {
+        // A game has about one row for four cells.
+        let games = 4 * batch / (self.configuration.board().cells() / 4);
+        let games = games.clamp(TRAINING_GAMES_MIN, TRAINING_GAMES_MAX);
+        let job = self.selfplay_job(games as u64, 2);
         let mut writer = SegmentWriter::create(path, &job.header())?;
         let (mut player, stop) = (HeuristicEvaluator::default(), AtomicBool::new(false));
         play(
@@ -171,7 +178,7 @@ impl NetBenchmark {
             &mut |_| {},
             &stop,
         )?;
-        writer.finish().map(drop)
+        writer.finish()
     }
 
     fn selfplay_job(&self, games: u64, simulations: u32) -> SelfPlayJob {
@@ -213,4 +220,18 @@ impl TrainObserver for Timer {
     }
 
     fn save(&mut self, _pause: TrainResumeState) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::NetShape;
+
+    #[test]
+    fn a_training_has_the_rows_of_several_batches() {
+        let subject = NetBenchmark::new("hex8_2p".parse().unwrap(), NetShape::Tiny, Backend::Cpu);
+        let folder = tempfile::tempdir().unwrap();
+        let written = subject.write_games(&folder.path().join("games"), 256);
+        assert!(written.unwrap().rows >= 4 * 256);
+    }
 }
