@@ -12,6 +12,7 @@ import time
 import traceback
 from collections.abc import Callable
 from pathlib import Path
+from types import FrameType
 from typing import Any, NoReturn, TypeVar
 
 from ._http import encode
@@ -132,11 +133,21 @@ def _answer(function: Callable[..., Any], job: RunningJob, description: dict[str
         return encode({"error": text, "retry": frames is not None and not isinstance(error, Fatal)})
 
 
-def _stop(*_: object) -> NoReturn:
+def _release_interrupted_lock(frame: FrameType | None) -> None:
+    """Releases a lock of multiprocessing that `with` is just taking or leaving. Its pool would wait for it for ever."""
+    if frame is None or frame.f_globals.get("__name__") != "multiprocessing.synchronize":
+        return
+    lock: Any = frame.f_locals.get("self")
+    if frame.f_code.co_name in ("__enter__", "__exit__") and type(lock).__name__ == "Lock" and lock._semlock._is_mine():
+        lock.release()
+
+
+def _stop(_: int, interrupted: FrameType | None) -> NoReturn:
     # A forked child of a ProcessPoolExecutor would take `Stopping` for its item's error, and begin the next item.
     if any(frame.name == "_process_worker" for frame in traceback.extract_stack()):
         os._exit(1)
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    _release_interrupted_lock(interrupted)
     raise Stopping
 
 

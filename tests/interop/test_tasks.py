@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import json
+import multiprocessing
 import os
 import signal
 import subprocess
@@ -222,11 +223,28 @@ def test_a_save_that_fails_is_not_handed_on(cluster):
 
 
 @pytest.mark.parametrize("within", ["executor", "pool"])
-def test_a_task_with_forked_children_saves_its_state(cluster, within):
+def test_a_task_with_forked_children_saves_its_state(cluster, within, request):
     job = cluster.submit("resume", {"within": within}, gives_way=True, slots=2)
+    # A job that has lost its state would keep all slots from the later tests.
+    request.addfinalizer(lambda: job.done() or job.cancel())
     next(text for text in job.logs(follow=True) if text)
     cluster.submit("echo", priority=200).result(TIMEOUT_SECONDS)
     assert job.result(TIMEOUT_SECONDS) == ["half", 1]
+
+
+@pytest.mark.parametrize(("moment", "method"), [("c_return", "__enter__"), ("call", "__exit__")])
+def test_a_stop_leaves_no_lock_of_a_pool_taken(moment, method):
+    def stop(frame, event, _):
+        if (event, frame.f_code.co_name) == (moment, method):
+            riftmesh.worker._stop(signal.SIGTERM, frame)
+
+    lock, handler = multiprocessing.Lock(), signal.getsignal(signal.SIGTERM)
+    with pytest.raises(riftmesh.Stopping):
+        sys.setprofile(stop)
+        with lock:
+            pass
+    signal.signal(signal.SIGTERM, handler)
+    assert lock.acquire(block=False)
 
 
 def test_futures_end_with_their_local_node(monkeypatch):
