@@ -9,9 +9,6 @@ use crate::shell;
 
 /// The largest difference from the reference. `measure` itself allows ten times as much.
 const DIFFERENCE_MAX: f64 = 1e-4;
-/// The first networks of `smoke` beat untrained ones only by chance, and a verdict on lavapipe takes half an hour.
-/// This seed's first network usually wins on a CPU.
-const SEED: u64 = 7;
 
 /// Installs lavapipe, unless it is there.
 fn install(scratch: &Path) -> anyhow::Result<()> {
@@ -55,16 +52,7 @@ pub fn agreement(binary: &Path, scratch: &Path) -> anyhow::Result<()> {
 pub fn learning(binary: &Path, scratch: &Path) -> anyhow::Result<()> {
     let program = Riftmesh::new(binary, scratch.join("learning"))?;
     install(&program.folder)?;
-    let options = format!("--preset smoke --device wgpu:0 --seed {SEED}");
-    let cluster = CheckedNode::up(&program, &options)?;
-    cluster.wait_for("a second network", || {
-        (cluster.list("/v1/models").ok()?.len() >= 2).then_some(())
-    })?;
-    // Most networks are never judged, so their trainings would only take the device from the matches.
-    program.run(&format!(
-        "learn set hex8_2p training-rows 2000 --addr {}",
-        cluster.address
-    ))?;
+    let cluster = CheckedNode::up(&program, "--preset smoke --device wgpu:0")?;
     let champion = cluster.wait_for("a champion", || {
         let models = cluster.list("/v1/models").ok()?;
         models.into_iter().find(|model| model["champion"] == true)
