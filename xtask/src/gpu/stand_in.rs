@@ -276,7 +276,7 @@ fn fault_in_selfplay(program: &Riftmesh, fault: DriverFault, batches: f64) -> an
     let node = CheckedNode::start(program, "gpu", None, GPU_NODE)?;
     let after = |batches: f64| (node.totals().ok()?.batches >= batches).then_some(());
     node.wait_for("the time for the fault", || after(batches))?;
-    inject(program, &node, fault, "selfplay")?;
+    inject(program, &node, fault, "/v1/jobs?limit=1000")?;
     let next = node.totals()?.batches + 1.0;
     node.wait_for("a batch after the cooldown", || after(next))
 }
@@ -289,21 +289,24 @@ fn fault_in_training(program: &Riftmesh) -> anyhow::Result<()> {
     let player = CheckedNode::start(program, "cpu", Some(node.address), plays)?;
     let training = || node.list("/v1/jobs?kind=train&state=leased").ok()?.pop();
     player.wait_for("a training", training)?;
-    inject(program, &node, NO_MEMORY, "train")?;
+    inject(program, &node, NO_MEMORY, "/v1/jobs?kind=train")?;
     let log = program.folder.join("driver.log");
     fs::write(&log, "")?;
-    node.wait_for("a kernel after the cooldown", || {
-        let has_launched = fs::read_to_string(&log).ok()?.contains("launch ");
+    // The self-test launches kernels too, but no convolution.
+    let is_convolution = |call: &str| call.starts_with("launch ") && call.contains("conv");
+    node.wait_for("a convolution after the cooldown", || {
+        let has_launched = fs::read_to_string(&log).ok()?.lines().any(is_convolution);
         (has_launched && training().is_some()).then_some(())
     })
 }
 
-/// Injects `fault` into a node, and takes it away again after the node has returned its jobs of this `kind`.
+/// Injects `fault` into a node, and takes it away again after the node has returned its jobs. `jobs_path` lists all
+/// that it could run.
 fn inject(
     program: &Riftmesh,
     node: &CheckedNode,
     fault: DriverFault,
-    kind: &str,
+    jobs_path: &str,
 ) -> anyhow::Result<()> {
     let trigger = program.folder.join("fault");
     fs::write(&trigger, fault.name)?;
@@ -319,9 +322,7 @@ fn inject(
         "that is not the driver's message"
     );
     let jobs = node.wait_for("the jobs' return", || {
-        let jobs = node
-            .list(&format!("/v1/jobs?kind={kind}&limit=1000"))
-            .ok()?;
+        let jobs = node.list(jobs_path).ok()?;
         jobs.iter()
             .all(|job| job["state"] != "leased")
             .then_some(jobs)
