@@ -17,12 +17,18 @@ pub(crate) struct BatchSizes {
     pub(crate) full: usize,
     /// The size for a served move, and for the last games of a job.
     pub(crate) small: usize,
+    /// False if a batch that is not full keeps its own size.
+    pub(crate) is_padded: bool,
 }
 
 impl BatchSizes {
     /// The sizes for a driver that computes on the CPU, where padding costs as much as a position and larger batches
     /// are hardly faster.
-    const SOFTWARE: Self = Self { full: 8, small: 4 };
+    pub(super) const SOFTWARE: Self = Self {
+        full: 8,
+        small: 4,
+        is_padded: false,
+    };
 
     /// The sizes that `gpu` computes.
     pub(crate) fn on(gpu: Gpu, frame: &Frame) -> Self {
@@ -40,11 +46,13 @@ impl BatchSizes {
         Self {
             full,
             small: (full / 8).max(16),
+            is_padded: true,
         }
     }
 
     pub(super) fn padded(self, positions: usize) -> usize {
         match positions <= self.small {
+            _ if !self.is_padded => positions,
             true => self.small,
             false => self.full,
         }

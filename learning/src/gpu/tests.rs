@@ -19,7 +19,11 @@ use crate::net::evaluator::{NetEvaluator, dims_of};
 use crate::net::infer::Inference;
 use crate::net::weights::NetShape;
 
-const SIZES: BatchSizes = BatchSizes { full: 8, small: 2 };
+const SIZES: BatchSizes = BatchSizes {
+    full: 8,
+    small: 2,
+    is_padded: true,
+};
 
 fn frame() -> &'static Frame {
     Frame::of(Board::Hex8)
@@ -156,6 +160,14 @@ fn each_board_has_two_sizes() {
     let sizes = boards.map(|board| BatchSizes::of(Frame::of(board)));
     let padded = sizes.map(|sizes| (sizes.padded(1), sizes.padded(sizes.small + 1)));
     assert_eq!(padded, [(64, 512), (64, 512), (16, 128), (16, 64)]);
+}
+
+#[test]
+fn a_software_driver_computes_no_padding() {
+    assert_eq!(
+        [1, 5, 8].map(|count| BatchSizes::SOFTWARE.padded(count)),
+        [1, 5, 8]
+    );
 }
 
 #[test]

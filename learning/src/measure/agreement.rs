@@ -58,7 +58,7 @@ impl NetBenchmark {
         let (batches, repeats) = match self.backend {
             Backend::Cpu => (vec![(positions, positions)], 1),
             Backend::Gpu(gpu) => {
-                let BatchSizes { full, small } = BatchSizes::on(gpu, self.frame);
+                let BatchSizes { full, small, .. } = BatchSizes::on(gpu, self.frame);
                 let batches = vec![(batch, batch), (full, full), (small - 1, small)];
                 (batches, training_batch / positions)
             }
