@@ -15,12 +15,14 @@ use crate::job::wire::DeviceTotals;
 /// The maximum cooldown.
 const COOLDOWN_MAX: Duration = Duration::from_secs(3_600);
 
-/// The self-play jobs of one GPU: one that fills the batches, and two that may be playing their last games.
-const SELFPLAY_PER_GPU: usize = 3;
+/// The self-play jobs of one GPU that may be playing their last games.
+pub const DRAINING_PER_GPU: u16 = 2;
+/// The self-play jobs of one GPU: the draining ones, and one that fills the batches.
+const SELFPLAY_PER_GPU: u16 = DRAINING_PER_GPU + 1;
 /// The matches that are planned for one GPU.
 pub const MATCHES_PER_GPU: u16 = 2;
 /// The jobs that one GPU runs at once: its self-play, its matches and a training.
-pub const JOBS_PER_GPU: u16 = SELFPLAY_PER_GPU as u16 + MATCHES_PER_GPU + 1;
+pub const JOBS_PER_GPU: u16 = SELFPLAY_PER_GPU + MATCHES_PER_GPU + 1;
 /// A GPU takes its next self-play job when fewer games are left, because these will soon not fill its batches.
 const GAMES_LEFT_MIN: u64 = 1_024;
 
@@ -268,7 +270,7 @@ impl DeviceState {
             JobKind::Selfplay => {
                 // Each job waits for a game of the one before, or small jobs would start and drain together.
                 let left: Option<u64> = filling().map(|job| job.left).sum();
-                filling().count() < SELFPLAY_PER_GPU
+                filling().count() < usize::from(SELFPLAY_PER_GPU)
                     && left.is_some_and(|left| left < GAMES_LEFT_MIN)
             }
             // Two trainings would not be faster than one after the other, and might not fit the memory.

@@ -41,7 +41,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-pub use self::devices::{JOBS_PER_GPU, MATCHES_PER_GPU, WorkerDevices};
+pub use self::devices::{DRAINING_PER_GPU, JOBS_PER_GPU, MATCHES_PER_GPU, WorkerDevices};
 use self::executor::JobExecutor;
 pub use self::process::JobProgram;
 use self::session::{Beat, Session};

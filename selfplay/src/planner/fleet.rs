@@ -10,7 +10,7 @@ use riftmesh_statemachine::roster::abilities::{CPU_LABEL, LISTS_LABEL, node_labe
 
 use super::facts::OwnJob;
 use super::settings::DevicePolicy;
-use riftmesh_node::worker::{JOBS_PER_GPU, MATCHES_PER_GPU};
+use riftmesh_node::worker::{DRAINING_PER_GPU, JOBS_PER_GPU, MATCHES_PER_GPU};
 
 /// A training is tied to a node only if another trainer is slower by this factor. Smaller differences may be noise, and
 /// a tied training cannot resume elsewhere.
@@ -192,7 +192,9 @@ impl Fleet {
         match device {
             DeviceNeed::Any => 0,
             DeviceNeed::Cuda => warm
-                .map(|worker| worker.capacity(JobKind::Selfplay, device))
+                .map(|worker| {
+                    worker.capacity(JobKind::Selfplay, device) * u32::from(DRAINING_PER_GPU)
+                })
                 .sum(),
         }
     }

@@ -227,12 +227,12 @@ fn the_loop_leaves_a_persons_job_what_it_has_reserved() {
 fn the_loops_share_of_a_gpu_suits_every_worker() {
     let mut cluster = VirtualCluster::new("hex8_2p").offering(warm_gpu(24_000), 5.0);
     cluster.run(1);
-    assert_eq!(reserved_on(&cluster, 1), [4_000; 3]);
+    assert_eq!(reserved_on(&cluster, 1), [4_000; 4]);
     cluster.lose(NodeId(1));
     // This GPU's memory is unknown.
     cluster = cluster.offering(warm_gpu(0), 5.0);
     cluster.run(5);
-    assert_eq!(reserved_on(&cluster, 2), [1; 3]);
+    assert_eq!(reserved_on(&cluster, 2), [1; 4]);
     cluster.lose(NodeId(2));
     // This worker is of a release that starts a process per job.
     cluster = cluster.worker(8, 5.0, 1, &JobKind::ALL);
@@ -264,7 +264,17 @@ fn jobs_that_are_planned_during_a_drain_share_the_gpu_afterwards() {
     cluster.run(1);
     cluster.apply(Body::UndrainNode { node });
     cluster.run(1);
-    assert_eq!(reserved_on(&cluster, 1), [4_000; 3]);
+    assert_eq!(reserved_on(&cluster, 1), [4_000; 4]);
+}
+
+/// Without a waiting job, another configuration would get the next turn whatever its weight.
+#[test]
+fn a_job_waits_while_a_gpu_plays_as_many_as_it_can() {
+    let offer = with_abilities(Offer::plain(3, true), &JobKind::ALL, 1);
+    let mut cluster = VirtualCluster::new("hex8_2p").offering(offer, 5.0);
+    cluster.run(2);
+    let jobs = [JobPhase::Leased, JobPhase::Ready].map(|phase| cluster.state.jobs_in(phase));
+    assert_eq!(jobs, [3, 1]);
 }
 
 #[test]
