@@ -127,6 +127,8 @@ const _: () = assert!(
 const SHARE_CHANGE: u32 = 10;
 /// The threshold for CPU and GPU utilization, which fluctuates more.
 const BUSY_CHANGE: u8 = 15;
+/// A GPU below this utilization is idle. The health checks need to hear of every crossing.
+pub const GPU_IDLE_PERCENT: u8 = 2;
 
 /// True if the report differs enough from the last published one to publish it.
 pub fn is_significant_change(published: &NodeReport, now: &NodeReport) -> bool {
@@ -145,7 +147,8 @@ pub fn is_significant_change(published: &NodeReport, now: &NodeReport) -> bool {
 }
 
 fn device_changed(before: &DeviceReport, after: &DeviceReport) -> bool {
-    let what = |one: &DeviceReport| (one.index, one.memory_mib, one.busy_percent.is_some());
+    let is_idle = |one: &DeviceReport| one.busy_percent.map(|busy| busy < GPU_IDLE_PERCENT);
+    let what = |one: &DeviceReport| (one.index, one.memory_mib, is_idle(one));
     let busy = |one: &DeviceReport| one.busy_percent.unwrap_or(0);
     what(before) != what(after)
         || (&before.model, &before.driver) != (&after.model, &after.driver)
@@ -231,6 +234,17 @@ mod tests {
         let mut many = body;
         many.labels.push("one more".to_owned());
         assert_eq!(refused(&many.to_bytes()), "17 labels");
+    }
+
+    #[test]
+    fn a_gpu_that_becomes_idle_or_busy_is_published() {
+        let at = |percent| DeviceReport {
+            busy_percent: Some(percent),
+            ..device(0)
+        };
+        assert!(device_changed(&at(0), &at(10)));
+        assert!(device_changed(&at(10), &at(0)));
+        assert!(!device_changed(&at(3), &at(10)));
     }
 
     /// Steady load is not republished. Large changes of load, memory or GPUs are.

@@ -8,6 +8,7 @@ use riftmesh_base::{Millis, Role};
 
 use super::time_to_find;
 use crate::gossip::MeshState;
+use crate::gossip::metadata::GPU_IDLE_PERCENT;
 use crate::health::actions::drain_obstacle;
 use crate::health::facts::{HealthFacts, NodeFacts};
 use crate::health::memory::HealthMemory;
@@ -23,8 +24,6 @@ const CLOCK_SKEW_MAX: Millis = Millis::from_secs(60);
 const SYNC_MAX: Millis = Millis(100);
 /// A node that returns more often within [`RECENT`] is flapping.
 const RETURNS_MAX: usize = 3;
-/// A GPU below this utilization is idle.
-const GPU_IDLE_PERCENT: u8 = 2;
 
 pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> {
     let mut names = BTreeMap::new();
