@@ -103,7 +103,7 @@ impl JobExecutor for ProcessExecutor {
         let (kind, task) = (grant.spec.kind().map(display), grant.spec.task.name());
         if let Some(programs) = &self.programs {
             if grant.spec.needs.device == DeviceNeed::Cuda {
-                programs.pool.clear_gpu(device, task);
+                programs.pool.clear_gpu(device, &grant.spec);
             }
             if grant.spec.setup.is_some() {
                 tracing::debug!(job = %grant.job, task, "granted");

@@ -56,7 +56,7 @@ impl SlotPool {
         let task = spec.task.name().unwrap_or_default();
         let settings = self.config.offers.tasks().get(task);
         let settings = settings.context("this node does not offer the task")?;
-        let tenant = spec.setup.as_ref().map_or("", |setup| &setup.tenant);
+        let tenant = tenant_of(spec);
         let device = settings.gpu.then_some(device);
         if let Some(idle) = self.idle().get_mut(task) {
             let suits =
@@ -106,9 +106,12 @@ impl SlotPool {
         self.end_idle(|slot| slot.expires <= Instant::now());
     }
 
-    /// Ends the idle programs of other tasks on a GPU, because the queue counts their memory as free.
-    pub fn clear_gpu(&self, device: &str, task: Option<&str>) {
-        self.end_idle(|slot| slot.device.as_deref() == Some(device) && task != Some(&slot.task));
+    /// Ends the idle programs of other tasks and tenants on a GPU, because the queue counts their memory as free.
+    pub fn clear_gpu(&self, device: &str, spec: &TaskSpec) {
+        let is_own = |slot: &PooledSlot| {
+            spec.task.name() == Some(&slot.task) && slot.tenant == tenant_of(spec)
+        };
+        self.end_idle(|slot| slot.device.as_deref() == Some(device) && !is_own(slot));
     }
 
     fn end_idle(&self, ends: impl Fn(&PooledSlot) -> bool) {
@@ -123,6 +126,10 @@ impl SlotPool {
         if gpu.is_some() || device.is_none() {
             let visible = env.entry("CUDA_VISIBLE_DEVICES".to_owned());
             visible.or_insert_with(|| gpu.map(visible_gpu).unwrap_or_default());
+        }
+        // The GPU's number names the same card only in the same order.
+        if let (Some(_), Ok(order)) = (gpu, std::env::var("CUDA_DEVICE_ORDER")) {
+            env.entry("CUDA_DEVICE_ORDER".to_owned()).or_insert(order);
         }
         env.insert("RIFTMESH_TASK".to_owned(), task.to_owned());
         env.insert(
@@ -147,6 +154,10 @@ impl SlotPool {
     fn idle(&self) -> MutexGuard<'_, BTreeMap<String, Vec<PooledSlot>>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn tenant_of(spec: &TaskSpec) -> &str {
+    spec.setup.as_ref().map_or("", |setup| &setup.tenant)
 }
 
 /// Returns the name of the node's GPU `number` for a process that does not inherit the node's own selection.
