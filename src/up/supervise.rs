@@ -1,8 +1,8 @@
 //! Runs each node in its own process, restarts it with backoff when it exits, and stops it by closing its stdin.
 
-use std::fs::OpenOptions;
+use std::fs::{self, OpenOptions};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -139,7 +139,7 @@ impl SupervisorThread {
                     if !status.success() {
                         self.testify();
                     }
-                    describe(status)
+                    describe(status, &self.command.log)
                 }
                 Err(error) => format!("could not be started: {error:#}"),
             };
@@ -224,9 +224,12 @@ fn spawn(command: &NodeCommandLine) -> anyhow::Result<Child> {
         .with_context(|| format!("cannot start {}", command.exe.display()))
 }
 
-fn describe(status: ExitStatus) -> String {
+fn describe(status: ExitStatus, log: &Path) -> String {
     match (status.code(), status.signal()) {
-        (Some(code), _) => format!("exited with code {code}"),
+        (Some(code), _) => match last_error(log) {
+            Some(error) => format!("exited with code {code}: {error}"),
+            None => format!("exited with code {code}"),
+        },
         // The kernel's OOM killer uses this signal.
         (None, Some(9)) => {
             "was killed by signal 9: by `kill -9`, or because memory ran out".to_owned()
@@ -234,6 +237,16 @@ fn describe(status: ExitStatus) -> String {
         (None, Some(signal)) => format!("was killed by signal {signal}"),
         (None, None) => "ended".to_owned(),
     }
+}
+
+/// Returns the error with which a node's log ends, if it ends with one.
+fn last_error(log: &Path) -> Option<String> {
+    let bytes = fs::read(log).ok()?;
+    let line = bytes
+        .trim_ascii_end()
+        .rsplit(|byte| *byte == b'\n')
+        .next()?;
+    Some(String::from_utf8_lossy(line.strip_prefix(b"error: ")?).into_owned())
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
@@ -245,7 +258,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_exit_is_explained_by_the_error_that_ends_the_log() {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let after = |text: &str| {
+            fs::write(&log, text).unwrap();
+            describe(ExitStatus::from_raw(1 << 8), log.path())
+        };
+        assert_eq!(
+            after("INFO started\nerror: no GPU\n"),
+            "exited with code 1: no GPU"
+        );
+        assert_eq!(after("error: no GPU\nINFO started\n"), "exited with code 1");
+    }
+
+    #[test]
     fn sigkill_message_mentions_memory() {
+        let describe = |status| describe(status, Path::new("missing.log"));
         assert!(describe(ExitStatus::from_raw(9)).contains("memory"));
         let stopped = describe(ExitStatus::from_raw(15));
         assert_eq!(stopped, "was killed by signal 15");
