@@ -154,9 +154,10 @@ fn a_job_is_preempted_cancelled_or_lost_without_using_an_attempt() {
             .status
             .success()
     );
-    node.wait_for_job(&preemptible, "it is cancelled", |job| {
+    let job = node.wait_for_job(&preemptible, "it is cancelled", |job| {
         job["state"] == "cancelled"
     });
+    assert!(job["failures"] == 0 && job["losses"] == 0, "{job}");
     assert_eq!((node.runner(), node.starts(&stays)), (runner, 1));
 
     runner.kill();

@@ -292,10 +292,10 @@ fn fault_in_training(program: &Riftmesh) -> anyhow::Result<()> {
     inject(program, &node, NO_MEMORY, "/v1/jobs?kind=train")?;
     let log = program.folder.join("driver.log");
     fs::write(&log, "")?;
-    // The self-test launches kernels too, but no convolution.
-    let is_convolution = |call: &str| call.starts_with("launch ") && call.contains("conv");
-    node.wait_for("a convolution after the cooldown", || {
-        let has_launched = fs::read_to_string(&log).ok()?.lines().any(is_convolution);
+    // The self-test launches kernels too, but it reduces nothing.
+    let is_reduction = |call: &str| call.starts_with("launch ") && call.contains("reduce");
+    node.wait_for("a training's kernel after the cooldown", || {
+        let has_launched = fs::read_to_string(&log).ok()?.lines().any(is_reduction);
         (has_launched && training().is_some()).then_some(())
     })
 }
@@ -324,7 +324,7 @@ fn inject(
     let jobs = node.wait_for("the jobs' return", || {
         let jobs = node.list(jobs_path).ok()?;
         jobs.iter()
-            .all(|job| job["state"] != "leased")
+            .all(|job| job["state"].get("leased").is_none())
             .then_some(jobs)
     })?;
     ensure!(
