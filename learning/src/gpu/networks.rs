@@ -10,7 +10,7 @@ use crate::net::weights::Weights;
 /// Networks that nobody uses stay on the device while it holds no more than this many in all.
 pub(super) const NETWORKS_KEPT: usize = 4;
 
-/// The two sizes to which the batches of a board are padded. Each size costs a device minutes of tuning, once.
+/// The two sizes to which a real GPU pads the batches of a board. Each size costs it minutes of tuning, once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BatchSizes {
     /// The size of most batches.
@@ -48,6 +48,11 @@ impl BatchSizes {
             small: (full / 8).max(16),
             is_padded: true,
         }
+    }
+
+    /// Returns every size that a batch can have.
+    pub(crate) fn all(self) -> impl Iterator<Item = usize> {
+        (1..=self.full).filter(move |size| self.padded(*size) == *size)
     }
 
     pub(super) fn padded(self, positions: usize) -> usize {

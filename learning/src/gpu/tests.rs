@@ -164,10 +164,8 @@ fn each_board_has_two_sizes() {
 
 #[test]
 fn a_software_driver_computes_no_padding() {
-    assert_eq!(
-        [1, 5, 8].map(|count| BatchSizes::SOFTWARE.padded(count)),
-        [1, 5, 8]
-    );
+    assert!(BatchSizes::SOFTWARE.all().eq(1..=8));
+    assert!(SIZES.all().eq([2, 8]));
 }
 
 #[test]

@@ -74,7 +74,7 @@ impl NetBenchmark {
         let (job, threads) = match self.backend {
             Backend::Cpu => (job, 1),
             Backend::Gpu(gpu) => {
-                for size in [1, BatchSizes::on(gpu, self.frame).full] {
+                for size in BatchSizes::on(gpu, self.frame).all() {
                     catch_fault(|| net().infer(&self.inputs(size)))?;
                 }
                 spread_for_gpu(job, 0)
