@@ -108,7 +108,7 @@ def test_prometheus_watches_a_cluster_learn_and_fail(launcher: Launcher, voters:
     voters[2].process.kill()
     wait_for("the alert for one voter", lambda: firing(prometheus) == {"RiftmeshVoterDown"}, 300)
     for expression in dashboard_queries():
-        if re.search("riftmesh_(gpu|champion)_", expression):
+        if re.search("riftmesh_(gpu|device|champion)_", expression):
             query(prometheus, expression)  # It must be valid, but this cluster may have neither.
         else:
             wait_for(expression, partial(query, prometheus, expression))
