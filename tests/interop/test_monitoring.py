@@ -109,7 +109,7 @@ def test_prometheus_watches_a_cluster_learn_and_fail(launcher: Launcher, voters:
     wait_for("the alert for one voter", lambda: firing(prometheus) == {"RiftmeshVoterDown"}, 300)
     for expression in dashboard_queries():
         if re.search("riftmesh_(gpu|device|champion)_", expression):
-            query(prometheus, expression)  # It must be valid, but this cluster may have neither.
+            query(prometheus, expression)  # It must be valid, but this cluster may have no GPU and no champion.
         else:
             wait_for(expression, partial(query, prometheus, expression))
     voters[1].process.kill()

@@ -256,6 +256,27 @@ def test_futures_end_with_their_local_node(monkeypatch):
         assert "has ended" in str(job.exception(30))
 
 
+def test_a_job_for_the_gpu_ends_the_idle_programs_of_other_tenants(launcher, tmp_path_factory):
+    started, config = tmp_path_factory.mktemp("started"), launcher.directory / "gpu.toml"
+    # The first two jobs wait for each other, so that each gets a process.
+    script = f"""while read -r job <&3; do
+        touch {started}/$$
+        until [ $(ls {started} | wc -l) -ge 2 ]; do sleep 0.05; done
+        printf '{{"result": %s}}\\n' $$ >&3
+    done"""
+    config.write_text(f"task.pid = {{ command = {json.dumps(['sh', '-c', script])}, warm = true, gpu = true }}")
+    (voter,) = launcher.voters()
+    stop_learning(voter)
+    launcher.node("w", [voter], "--role", "worker", "--kinds", "evaluate", "--gpu", "simulated", "--config", config)
+    wait_for("its offer", lambda: voter.ask("/v1/tasks/offers"))
+    with riftmesh.Cluster(voter.address) as cluster:
+        jobs = [cluster.submit("pid", tenant="ana") for _ in range(2)]
+        processes = [Path(f"/proc/{job.result(TIMEOUT_SECONDS)}") for job in jobs]
+        assert all(process.exists() for process in processes)
+        cluster.submit("pid", tenant="bob", device="cuda").result(TIMEOUT_SECONDS)
+    wait_for("their end", lambda: not any(process.exists() for process in processes), 20)
+
+
 def test_a_tenant_sees_only_its_own(nodes, cluster):
     def client(tenant):
         key = nodes[0].run("key", "create", "--scope", "submit", "--tenant", tenant)
