@@ -19,8 +19,8 @@ struct Shown {
 /// Checks that a linearizable read is at least as new as every earlier read, because all reads show committed state.
 /// Also checks that a node's local state never goes back while its process runs.
 ///
-/// Any fault may restart a node, so the per-node check resets at each fault. It is suspended during power cuts
-/// and rollouts, which restart nodes between two events.
+/// Any fault may restart a node, so the per-node check resets at each fault. It is suspended during power cuts,
+/// rollouts and upgrades, which restart nodes between two events.
 pub fn never_go_back(history: &History) -> Finding {
     const PROPERTY: &str = "reads never go back";
     let (mut shown, mut begun) = (Shown::default(), BTreeMap::new());
@@ -32,7 +32,8 @@ pub fn never_go_back(history: &History) -> Finding {
             forgetful = event.f != HEAL && fault.iter().any(|fault| fault.cuts_power());
             // The nodes restart while the fault is being healed.
             let is_healed = event.f == HEAL && event.kind == Kind::Info;
-            is_rolling = !is_healed && (is_rolling || fault.contains(&Fault::Rollout));
+            let rolls = fault.contains(&Fault::Rollout) || fault.contains(&Fault::Upgrade);
+            is_rolling = !is_healed && (is_rolling || rolls);
             let known = begun.values_mut().chain([&mut shown]);
             known.for_each(|known: &mut Shown| known.by.clear());
             continue;
@@ -100,10 +101,15 @@ mod tests {
         assert_eq!(of(shown().looked("0a", false, 40)), Validity::Invalid);
         let restarted = shown().fault(Fault::KillAll).looked("0a", false, 40);
         assert_eq!(of(restarted), Validity::Valid);
-        let rolling = shown()
-            .event(Actor::Nemesis, Kind::Info, "rollout", crate::edn::Edn::Nil)
-            .looked("0a", false, 60);
-        assert_eq!(of(rolling.looked("0a", false, 55)), Validity::Valid);
+        for fault in ["rollout", "upgrade"] {
+            let rolling = || {
+                shown()
+                    .event(Actor::Nemesis, Kind::Info, fault, crate::edn::Edn::Nil)
+                    .looked("0a", false, 60)
+            };
+            assert_eq!(of(rolling().looked("0a", false, 55)), Validity::Valid);
+            assert_eq!(of(rolling().looked("0a", true, 55)), Validity::Invalid);
+        }
         let rolled = shown().fault(Fault::Rollout).looked("0a", false, 60);
         assert_eq!(of(rolled.looked("0b", true, 55)), Validity::Invalid);
         let stale = HistoryBuilder::default().looked("0a", false, 50);
