@@ -137,12 +137,9 @@ impl VoterService {
             if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
                 return Err(self.not_leader());
             }
-            if matches!(&command.body, Body::OpenSession { offer, .. } if !offer.fits_labels()) {
-                self.wait_for_founding(&command.body).await;
-            }
+            self.wait_for_founding(&command.body).await;
             let level = self.raft.read(|_, state| state.level());
             command.body = command.body.at_level(level);
-            self.wait_for_founding(&command.body).await;
             if let Some(refusal) = self.level_refusal(&command.body) {
                 let reason = refusal.to_string();
                 return Err(Response::Invalid { reason });
@@ -217,7 +214,8 @@ impl VoterService {
         }
     }
 
-    /// Gives a new cluster time to raise its level, so that a script can create a key as soon as there is a leader.
+    /// Gives a new cluster time to raise its level, so that its first commands are neither refused nor reduced to an
+    /// older form.
     async fn wait_for_founding(&self, body: &Body) {
         const FOUNDING_MAX: Millis = Millis::from_secs(5);
         let is_early = || {

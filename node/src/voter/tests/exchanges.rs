@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use rand::{RngExt, SeedableRng};
 use riftmesh_base::{FencingToken, JobId, NodeId, SessionId};
+use riftmesh_statemachine::command::Loss;
 use riftmesh_statemachine::job::{GrantedJob, JobKind, JobPhase, JobSpec};
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::terms::Offer;
@@ -171,6 +172,28 @@ async fn a_worker_goes_on_through_the_upgrade_to_level_9() {
     let second = worker.exchange(vec![ending(&first[1])]).await.unwrap();
     let jobs = first.iter().chain(&second.jobs).map(|one| one.grant.job.0);
     assert_eq!(jobs.collect::<Vec<_>>(), [1, 2, 3, 4, 5]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_is_returned_while_a_new_cluster_raises_its_level_is_not_lost() {
+    let (_folder, blobs) = no_blobs();
+    let machines = Machines::all(&blobs).await;
+    let user = at_level(&machines, 7).await;
+    let mut worker = Worker::open(&machines, 9).await;
+    submit(&user, 1).await;
+    let granted = worker.exchange(Vec::new()).await.unwrap().jobs.remove(0);
+    let (job, token, reason) = (granted.grant.job, granted.grant.token, Loss::NoDevice);
+    let upgrade = async {
+        sleep(Duration::from_millis(500)).await;
+        let (level, advertised) = (8, vec![NodeId(1)]);
+        let upgrade = Body::UpgradeTo { level, advertised };
+        user.propose(upgrade, SOON).await.unwrap();
+    };
+    let release = worker.exchange(vec![Body::Release { job, token, reason }]);
+    assert_eq!(tokio::join!(release, upgrade).0.unwrap().refused, []);
+    let leader = &machines.voters[&machines.leader(&ALL).await].0.raft;
+    let record = leader.read(|_, state| state.job_record(job).unwrap().clone());
+    assert_eq!((record.state.phase(), record.losses), (JobPhase::Ready, 0));
 }
 
 /// Workers abandon calls at random, packets are lost, and leaders are killed.
