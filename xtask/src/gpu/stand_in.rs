@@ -24,8 +24,8 @@ const CONVOLUTIONS: u64 = 13;
 const LAUNCHES_PER_BATCH_MAX: u64 = 110;
 /// Training reads its losses after this many steps.
 const STEPS_PER_READ: u64 = 20;
-/// An elementwise kernel works in place only if cubecl's server thread has already released its input. So a second
-/// training may need a variant that the first one never compiled.
+/// An elementwise kernel works in place only if its input has no other handle, and `initialize_memory` in cubecl-cuda
+/// holds one on another thread for a moment. So a second training may need a variant that the first one never compiled.
 const NEW_VARIANTS_MAX: usize = 4;
 /// Parts of the names of elementwise kernels, fused or not.
 const ELEMENTWISE: [&str; 4] = ["elemwise_fuse", "binop", "unary", "mask_"];
