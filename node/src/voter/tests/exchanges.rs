@@ -193,7 +193,7 @@ async fn a_job_that_is_returned_while_a_new_cluster_raises_its_level_is_not_lost
     assert_eq!(tokio::join!(release, upgrade).0.unwrap().refused, []);
     let leader = &machines.voters[&machines.leader(&ALL).await].0.raft;
     let record = leader.read(|_, state| state.job_record(job).unwrap().clone());
-    assert_eq!((record.state.phase(), record.losses), (JobPhase::Ready, 0));
+    assert_eq!((record.state.lease(), record.losses), (None, 0));
 }
 
 /// Workers abandon calls at random, packets are lost, and leaders are killed.

@@ -41,6 +41,8 @@ async fn every_voter_shows_progress_and_from_level_9_the_log_has_only_the_last()
         let (_folder, blobs) = no_blobs();
         let machines = Machines::all(&blobs).await;
         submit(&at_level(&machines, level).await, 1).await;
+        // A new cluster would hold the session back, in case its level rises.
+        sleep(SOON).await;
         for (node, (voter, _)) in &machines.voters {
             let copy = voter.answers.progress().clone();
             tokio::spawn(copy.follow(voter.raft.clone(), client(&machines, 20 + node)));
