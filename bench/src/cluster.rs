@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use riftmesh_api::answers::{Envelope, LeaderAnswer, StatusAnswer};
-use riftmesh_api::client::Asker;
+use riftmesh_api::client::ApiClient;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{ClusterId, Millis, NodeId, Role};
 use riftmesh_node::client::{NodeClient, VoterDirectory, deadlines};
@@ -171,8 +171,8 @@ impl BenchCluster {
             sleep(Duration::from_millis(2)).await;
         }
         let all_open = async || {
-            let asker = Asker::new(&self.addresses());
-            let status = spawn_blocking(move || asker.get::<StatusAnswer>("/v1/status")).await??;
+            let client = ApiClient::new(&self.addresses());
+            let status = spawn_blocking(move || client.get::<StatusAnswer>("/v1/status")).await??;
             let open = status.answer.slots / u32::from(slots);
             ensure!(open == u32::from(count), "{open} of {count} are open");
             Ok(())
@@ -182,8 +182,8 @@ impl BenchCluster {
 
     /// Returns the leader's place among the servers, and the answer that names it.
     pub async fn leader(&self) -> anyhow::Result<(usize, Envelope<LeaderAnswer>)> {
-        let asker = Asker::new(&self.addresses());
-        let leader = spawn_blocking(move || asker.get::<LeaderAnswer>("/v1/leader")).await??;
+        let client = ApiClient::new(&self.addresses());
+        let leader = spawn_blocking(move || client.get::<LeaderAnswer>("/v1/leader")).await??;
         let place = self
             .voters
             .iter()

@@ -261,7 +261,7 @@ mod tests {
     use super::*;
 
     use axum::Router;
-    use riftmesh_api::client::{Asker, CallFailure, TrustRoots};
+    use riftmesh_api::client::{ApiClient, CallFailure, TrustRoots};
     use riftmesh_base::ClusterId;
     use tokio::net::TcpListener;
 
@@ -302,7 +302,7 @@ mod tests {
         key.write(&key_file).unwrap();
         let mut tls = ServerTls::from_files(&chain_file, &key_file).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let asker = Asker::new(&[format!("https://{}", listener.local_addr().unwrap())]);
+        let client = ApiClient::new(&[format!("https://{}", listener.local_addr().unwrap())]);
         tokio::spawn(serve_tls(
             listener,
             Router::new().fallback(|| async { "hi" }),
@@ -310,8 +310,8 @@ mod tests {
             tls.clone(),
         ));
         let get = async |roots: &TrustRoots| {
-            let asker = asker.clone().with_roots(roots);
-            spawn_blocking(move || asker.download("/", 9))
+            let client = client.clone().with_roots(roots);
+            spawn_blocking(move || client.download("/", 9))
                 .await
                 .unwrap()
         };

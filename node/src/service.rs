@@ -1,6 +1,6 @@
 //! The interface between the HTTP routes and the parts of the node that answer them.
 
-use riftmesh_api::answers::{Query, ReadWish};
+use riftmesh_api::answers::{Query, ReadConsistency};
 use riftmesh_transport::link::BoxFuture;
 
 use riftmesh_httpd::answer::AnswerError;
@@ -11,7 +11,7 @@ pub trait QueryService: Send + Sync + 'static {
     fn answer(
         &self,
         query: Query,
-        consistency: ReadWish,
+        consistency: ReadConsistency,
     ) -> BoxFuture<'_, Result<String, AnswerError>>;
 }
 

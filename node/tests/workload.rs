@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use riftmesh_api::answers::ClusterStatus;
-use riftmesh_api::client::Asker;
+use riftmesh_api::client::ApiClient;
 use riftmesh_base::{JobId, Millis, Role};
 use riftmesh_node::config::FileConfig;
 use riftmesh_node::config::NodeConfig;
@@ -127,7 +127,7 @@ fn start(folder: &Path, place: &Place) -> Child {
         .unwrap()
 }
 
-fn status_when(cluster: &Asker, holds: impl Fn(&ClusterStatus) -> bool) -> ClusterStatus {
+fn status_when(cluster: &ApiClient, holds: impl Fn(&ClusterStatus) -> bool) -> ClusterStatus {
     let end = Instant::now() + Duration::from_secs(120);
     loop {
         match cluster.get::<ClusterStatus>("/v1/status") {
@@ -165,7 +165,7 @@ fn jobs_of_another_workload_survive_the_leader() {
             },
         )
     });
-    let cluster = Asker::new(&http.map(|address| address.to_string()));
+    let cluster = ApiClient::new(&http.map(|address| address.to_string()));
     let leader = status_when(&cluster, |status| status.jobs.running == 3)
         .leader
         .name

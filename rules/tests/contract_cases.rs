@@ -355,11 +355,11 @@ fn failing_cases_are_reported_by_id() {
     );
     let other_line =
         json!({"type": "process_line", "formedLines": [{"positions": [{"x": 5, "y": 5}]}]});
-    let said = with(2, &|case| case["input"]["move"] = other_line.clone());
+    let message = with(2, &|case| case["input"]["move"] = other_line.clone());
     assert!(
-        said.starts_with("case L0,1,2,3: no line through [45]"),
-        "{said}"
+        message.starts_with("case L0,1,2,3: no line through [45]"),
+        "{message}"
     );
-    let said = with(0, &|case| case["input"]["move"]["type"] = json!("jump"));
-    assert_eq!(said, "case np: unknown move type jump");
+    let message = with(0, &|case| case["input"]["move"]["type"] = json!("jump"));
+    assert_eq!(message, "case np: unknown move type jump");
 }

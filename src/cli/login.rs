@@ -5,7 +5,7 @@ use std::io::{IsTerminal, stderr, stdin};
 use anyhow::{Context, ensure};
 use clap::Args;
 use riftmesh_api::answers::LeaderAnswer;
-use riftmesh_api::client::{Asker, parse_addresses};
+use riftmesh_api::client::{ApiClient, parse_addresses};
 use serde::Serialize;
 
 use crate::cli::Exit;
@@ -73,11 +73,11 @@ pub fn run(args: &LoginArgs) -> anyhow::Result<Exit> {
                 args.access
                     .login(parse_addresses(cluster).map_err(anyhow::Error::msg)?),
             )?;
-            let asker = login.apply(Asker::new(&login.addresses))?;
-            if let Err(error) = asker.get::<LeaderAnswer>("/v1/leader") {
+            let client = login.apply(ApiClient::new(&login.addresses))?;
+            if let Err(error) = client.get::<LeaderAnswer>("/v1/leader") {
                 return Ok(report_failure(&error));
             }
-            let name = args.name.clone().or_else(|| cluster_name(&asker));
+            let name = args.name.clone().or_else(|| cluster_name(&client));
             let name = name.context("the cluster has no name; give --name")?;
             add(&mut logins, &name, login)?;
             Some(name)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use riftmesh_api::answers::{Envelope, MemberAnswer};
-use riftmesh_api::client::Asker;
+use riftmesh_api::client::ApiClient;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, NodeId};
@@ -60,13 +60,13 @@ pub struct MembersArgs {
 
 /// Runs `members`.
 pub fn run(args: &MembersArgs) -> anyhow::Result<Exit> {
-    let asker = args.ask.asker();
-    let envelope = match fetch_filtered_members(&asker, &args.filter) {
+    let client = args.ask.client();
+    let envelope = match fetch_filtered_members(&client, &args.filter) {
         Ok(envelope) => envelope,
         Err(error) => return Ok(report_failure(&error)),
     };
     if args.watch {
-        return watch(args, &asker, envelope);
+        return watch(args, &client, envelope);
     }
     if args.ask.json {
         json(&envelope)?;
@@ -83,7 +83,7 @@ pub fn run(args: &MembersArgs) -> anyhow::Result<Exit> {
 /// Polls the members. Redraws the table on a terminal, and otherwise prints each change.
 fn watch(
     args: &MembersArgs,
-    asker: &Asker,
+    client: &ApiClient,
     first: Envelope<Vec<MemberAnswer>>,
 ) -> anyhow::Result<Exit> {
     exit_when_stdout_closes()?;
@@ -117,7 +117,7 @@ fn watch(
             before = envelope.answer;
         }
         std::thread::park_timeout(args.every);
-        next = fetch_filtered_members(asker, &args.filter)
+        next = fetch_filtered_members(client, &args.filter)
             .map_err(|error| eprint_line(&format!("error: {error}")))
             .ok();
     }

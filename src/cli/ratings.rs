@@ -74,11 +74,11 @@ fn path(name: &ConfigurationName) -> String {
 
 /// Fetches the ratings of all configurations. If any answer was not confirmed, the result has the first such envelope.
 fn fetch_all(ask: &AskArgs) -> Result<Envelope<Vec<RatingsAnswer>>, AskError> {
-    let asker = ask.asker();
-    let progress = asker.get::<Vec<ProgressAnswer>>("/v1/progress")?;
+    let client = ask.client();
+    let progress = client.get::<Vec<ProgressAnswer>>("/v1/progress")?;
     let (mut all, mut unconfirmed) = (Vec::new(), None);
     for one in &progress.answer {
-        let ratings = asker.get::<RatingsAnswer>(&path(&one.configuration))?;
+        let ratings = client.get::<RatingsAnswer>(&path(&one.configuration))?;
         all.push(ratings.answer.clone());
         if ratings.mode != ReadMode::Linearizable {
             unconfirmed.get_or_insert(ratings);

@@ -218,7 +218,7 @@ fn start(args: &ServeArgs, threads: usize) -> anyhow::Result<Arc<ServeState>> {
         state.models.send_replace(Some(Arc::new(first)));
     }
     if args.follows_cluster() {
-        ChampionFollower::new(args.ask.asker(), models, Arc::clone(&state)).start()?;
+        ChampionFollower::new(args.ask.client(), models, Arc::clone(&state)).start()?;
     }
     Ok(state)
 }
@@ -261,7 +261,7 @@ fn keys(args: &ServeArgs) -> anyhow::Result<KeyRing> {
         Some(file) => KeyRing::of_file(file),
         // A node checks keys before it forwards a request.
         None if args.follows_cluster() && !args.node_child => {
-            Ok(KeyRing::of_cluster(args.ask.asker()))
+            Ok(KeyRing::of_cluster(args.ask.client()))
         }
         None => {
             ensure!(

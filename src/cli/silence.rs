@@ -117,7 +117,7 @@ pub fn run(command: SilenceCommand) -> anyhow::Result<Exit> {
 }
 
 fn list(ask: &AskArgs) -> anyhow::Result<Exit> {
-    let mut envelope = match ask.asker().get::<ClusterStatus>("/v1/status") {
+    let mut envelope = match ask.client().get::<ClusterStatus>("/v1/status") {
         Ok(envelope) => envelope,
         Err(error) => return Ok(report_failure(&error)),
     };

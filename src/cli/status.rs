@@ -69,8 +69,8 @@ impl Particulars {
         if status.health == Health::NoQuorum {
             return Self::default();
         }
-        let asker = ask.asker().with_patience(None);
-        let members: Vec<_> = asker
+        let client = ask.client().with_patience(None);
+        let members: Vec<_> = client
             .get("/v1/members?read=stale")
             .map(|it| it.answer)
             .unwrap_or_default();
@@ -79,7 +79,7 @@ impl Particulars {
             .map(|(version, nodes)| format!("{} on {}", printable(version), count(nodes, "node")))
             .collect();
         Self {
-            name: cluster_name(&asker),
+            name: cluster_name(&client),
             mixed_builds: (builds.len() > 1)
                 .then(|| format!("builds differ: {}", builds.join(", "))),
         }
@@ -117,13 +117,13 @@ pub fn run(args: &StatusArgs) -> anyhow::Result<Exit> {
 
 /// Asks once, or with `--wait` until the answer is the awaited one or the time is up.
 fn fetch(args: &StatusArgs) -> Result<Envelope<ClusterStatus>, AskError> {
-    let (mut asker, began, mut shown) = (args.ask.asker(), Instant::now(), String::new());
+    let (mut client, began, mut shown) = (args.ask.client(), Instant::now(), String::new());
     if args.wait.is_some() {
         // This loop does the waiting at a rate limit, so that --timeout holds.
-        asker = asker.with_patience(None);
+        client = client.with_patience(None);
     }
     loop {
-        let outcome = asker.get::<ClusterStatus>("/v1/status");
+        let outcome = client.get::<ClusterStatus>("/v1/status");
         let obstacle = match &outcome {
             _ if args.wait.is_none() => return outcome,
             Err(CallFailure::Refused(_)) => return outcome,

@@ -6,7 +6,7 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use riftmesh_api::answers::{ModelAnswer, ModelEnteredAnswer};
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_api::model_bundle::pack;
 use riftmesh_base::build::name_and_version;
 use riftmesh_learning::Checkpoint;
@@ -52,11 +52,11 @@ impl FirstNetworks {
         start: &StartOptions,
         interrupts: &Receiver<()>,
     ) -> anyhow::Result<()> {
-        let asker = Asker::new(&voters.iter().map(ToString::to_string).collect::<Vec<_>>());
+        let client = ApiClient::new(&voters.iter().map(ToString::to_string).collect::<Vec<_>>());
         for network in &self.0 {
             let begin = Instant::now();
             while let Err(error) =
-                update_start(&asker, start).and_then(|()| import_one(&asker, network))
+                update_start(&client, start).and_then(|()| import_one(&client, network))
             {
                 if matches!(error, AskError::Refused(_)) || begin.elapsed() > LEADER_WITHIN {
                     return Err(error.into());
@@ -71,9 +71,9 @@ impl FirstNetworks {
     }
 }
 
-fn import_one(asker: &Asker, network: &Checkpoint) -> Result<(), AskError> {
+fn import_one(client: &ApiClient, network: &Checkpoint) -> Result<(), AskError> {
     let name = &network.manifest.configuration;
-    let known: Vec<ModelAnswer> = asker.get("/v1/models")?.answer;
+    let known: Vec<ModelAnswer> = client.get("/v1/models")?.answer;
     // Training continues from the newest network, so an import would throw away what a resumed run has learned.
     if known.iter().any(|model| model.configuration == *name) {
         eprint_line(&format!(
@@ -81,7 +81,7 @@ fn import_one(asker: &Asker, network: &Checkpoint) -> Result<(), AskError> {
         ));
     } else {
         let bundle = pack(&network.manifest_bytes(), &network.weights_bytes());
-        asker.upload::<ModelEnteredAnswer>("/v1/models", &bundle)?;
+        client.upload::<ModelEnteredAnswer>("/v1/models", &bundle)?;
         eprint_line(&format!(
             "{name} starts from the network {}",
             network.manifest.weights.short()

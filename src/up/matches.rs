@@ -1,7 +1,7 @@
 //! A match of the report of `up`, played as cluster jobs.
 
 use riftmesh_api::answers::MatchRequest;
-use riftmesh_api::client::Asker;
+use riftmesh_api::client::ApiClient;
 use riftmesh_api::orders::Order;
 use riftmesh_base::JobId;
 use riftmesh_learning::matches::stats::MatchScore;
@@ -24,12 +24,12 @@ impl Match {
     /// # Errors
     /// Returns the line to print if the cluster does not accept it.
     pub fn submit(
-        asker: &Asker,
+        client: &ApiClient,
         request: &MatchRequest,
         label: String,
         remark: String,
     ) -> Result<Self, String> {
-        let post = || asker.post::<Vec<JobId>>("/v1/matches", request);
+        let post = || client.post::<Vec<JobId>>("/v1/matches", request);
         match (1..ATTEMPTS).fold(post(), |last, _| last.or_else(|_| post())) {
             Ok(envelope) => Ok(Self {
                 label,
@@ -43,11 +43,11 @@ impl Match {
     }
 
     /// Returns the line with the result or the failure, or `None` while jobs are unfinished.
-    pub fn outcome(&self, asker: &Asker) -> Option<Result<String, String>> {
+    pub fn outcome(&self, client: &ApiClient) -> Option<Result<String, String>> {
         let mut score = MatchScore::default();
         for id in &self.jobs {
             // After an error the caller tries again, because the cluster may be electing a leader.
-            let job: JobRecord = asker.get(&format!("/v1/jobs/{id}")).ok()?.answer;
+            let job: JobRecord = client.get(&format!("/v1/jobs/{id}")).ok()?.answer;
             match job.state {
                 JobState::Done => {}
                 JobState::Dead | JobState::Cancelled => {
@@ -70,11 +70,11 @@ impl Match {
     }
 
     /// Cancels the unfinished jobs.
-    pub fn cancel(&self, asker: &Asker) {
+    pub fn cancel(&self, client: &ApiClient) {
         for job in &self.jobs {
             // Ignore errors on exit: finished jobs refuse the order, and the cluster may be gone.
             let order = Order::CancelJob(*job);
-            drop(asker.order(asker.new_id(&order), &order));
+            drop(client.order(client.new_id(&order), &order));
         }
     }
 

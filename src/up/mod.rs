@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use riftmesh_api::answers::ClusterStatus;
-use riftmesh_api::client::Asker;
+use riftmesh_api::client::ApiClient;
 use riftmesh_learning::net::device::{Backend, DeviceChoice};
 use riftmesh_node::compose::exit_evidence::SupervisedNode;
 use riftmesh_node::logging::LogSettings;
@@ -292,14 +292,14 @@ fn watch(
         .iter()
         .map(|node| node.address.to_string())
         .collect();
-    let asker = Asker::new(&addresses);
+    let client = ApiClient::new(&addresses);
     let mut view = View::new(is_ansi_terminal());
-    let mut report = Report::new(&asker, prepared.layout.start());
+    let mut report = Report::new(&client, prepared.layout.start());
     let mut has_options = !prepared.resumed;
     let begin = Instant::now();
     let mut verdicts_before = BTreeMap::new();
     loop {
-        let status = asker.get::<ClusterStatus>("/v1/status");
+        let status = client.get::<ClusterStatus>("/v1/status");
         notices
             .try_iter()
             .for_each(|notice| view.event(&format!("{}: {}", notice.node, notice.text)));
@@ -315,7 +315,7 @@ fn watch(
                 .as_ref()
                 .is_ok_and(|status| status.answer.leader.confirmed)
         {
-            let updated = options::update_start(&asker, &prepared.layout.start());
+            let updated = options::update_start(&client, &prepared.layout.start());
             has_options = updated
                 .map_err(|error| view.event(&format!("the options are not applied yet: {error}")))
                 .is_ok();

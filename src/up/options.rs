@@ -2,7 +2,7 @@
 //! options of its nodes.
 
 use riftmesh_api::answers::SettingAnswer;
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_api::orders::Order;
 use riftmesh_selfplay::planner::keys::START;
 use riftmesh_selfplay::planner::list::LearningList;
@@ -10,14 +10,14 @@ use riftmesh_selfplay::planner::start::StartOptions;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 
 /// Fetches the learning settings. `start` counts until the cluster has recorded its start options.
-pub fn learning_list(asker: &Asker, start: &StartOptions) -> Result<LearningList, AskError> {
-    let settings = asker.get::<Vec<SettingAnswer>>("/v1/settings")?.answer;
+pub fn learning_list(client: &ApiClient, start: &StartOptions) -> Result<LearningList, AskError> {
+    let settings = client.get::<Vec<SettingAnswer>>("/v1/settings")?.answer;
     Ok(LearningList::new(settings.iter().map(|setting| &setting.record)).or_start(start))
 }
 
 /// Replaces the cluster's start options if they differ from `start`.
-pub fn update_start(asker: &Asker, start: &StartOptions) -> Result<(), AskError> {
-    if learning_list(asker, start)?.start().as_ref() == Some(start) {
+pub fn update_start(client: &ApiClient, start: &StartOptions) -> Result<(), AskError> {
+    if learning_list(client, start)?.start().as_ref() == Some(start) {
         return Ok(());
     }
     let order = Order::WriteSetting(SettingWrite {
@@ -27,5 +27,5 @@ pub fn update_start(asker: &Asker, start: &StartOptions) -> Result<(), AskError>
         author: "up".to_owned(),
         guard: None,
     });
-    asker.order(asker.new_id(&order), &order).map(drop)
+    client.order(client.new_id(&order), &order).map(drop)
 }

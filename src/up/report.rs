@@ -4,7 +4,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use riftmesh_api::answers::{ClusterStatus, MatchRequest, ProgressAnswer};
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_rules::Configuration;
 use riftmesh_selfplay::planner::keys::ListState;
 use riftmesh_selfplay::planner::settings::LoopSettings;
@@ -54,9 +54,9 @@ struct Subject {
 
 impl Subject {
     /// Fetches the configurations with their current settings, which `riftmesh learn` may have changed.
-    fn all(asker: &Asker, start: &StartOptions) -> Result<Vec<Self>, AskError> {
-        let list = learning_list(asker, start)?;
-        let all: Vec<ProgressAnswer> = asker.get("/v1/progress")?.answer;
+    fn all(client: &ApiClient, start: &StartOptions) -> Result<Vec<Self>, AskError> {
+        let list = learning_list(client, start)?;
+        let all: Vec<ProgressAnswer> = client.get("/v1/progress")?.answer;
         let listed = all.into_iter().filter_map(|progress| {
             let entry = list.entry(&progress.configuration)?;
             (entry.state != ListState::Removed).then_some((entry.settings, progress))
@@ -158,7 +158,7 @@ enum EarlyCheck {
 
 /// Tracks the matches requested for the report.
 pub struct Report<'a> {
-    asker: &'a Asker,
+    client: &'a ApiClient,
     start: StartOptions,
     /// Distinguishes the matches of this `up` from those of earlier ones in the same directory.
     run: u64,
@@ -168,9 +168,9 @@ pub struct Report<'a> {
 
 impl<'a> Report<'a> {
     /// `start` counts until the cluster has recorded its start options.
-    pub fn new(asker: &'a Asker, start: StartOptions) -> Self {
+    pub fn new(client: &'a ApiClient, start: StartOptions) -> Self {
         Self {
-            asker,
+            client,
             start,
             run: riftmesh_base::time::wall_clock().0,
             submitted: 0,
@@ -183,7 +183,7 @@ impl<'a> Report<'a> {
     pub fn advance(&mut self, elapsed: Duration) -> Option<String> {
         match &self.early {
             EarlyCheck::NotDue if elapsed >= EARLY_AT => {
-                self.early = match &Subject::all(self.asker, &self.start).ok()?[..] {
+                self.early = match &Subject::all(self.client, &self.start).ok()?[..] {
                     [only] => {
                         let games = EARLY_GAMES.min(only.settings.games_per_match * 3);
                         let pairing = only.bare_policy("at 5 minutes, bare policy against random");
@@ -200,7 +200,7 @@ impl<'a> Report<'a> {
                 None
             }
             EarlyCheck::Playing(playing) => {
-                let (Ok(line) | Err(line)) = playing.outcome(self.asker)?;
+                let (Ok(line) | Err(line)) = playing.outcome(self.client)?;
                 self.early = EarlyCheck::Over;
                 Some(line)
             }
@@ -251,7 +251,7 @@ impl<'a> Report<'a> {
     /// Returns `None` if no node answers for 15 s.
     fn subjects(&self, interrupts: &Receiver<()>) -> Option<Vec<Subject>> {
         for _ in 0..15 {
-            if let Ok(subjects) = Subject::all(self.asker, &self.start) {
+            if let Ok(subjects) = Subject::all(self.client, &self.start) {
                 return Some(subjects);
             }
             if interrupts.recv_timeout(Duration::from_secs(1)).is_ok() {
@@ -272,14 +272,14 @@ impl<'a> Report<'a> {
         let mut is_complete = true;
         while !waiting.is_empty() && start.elapsed() < REPORT_TIMEOUT {
             waiting.retain(|playing| {
-                let Some(outcome) = playing.outcome(self.asker) else {
+                let Some(outcome) = playing.outcome(self.client) else {
                     return true;
                 };
                 is_complete &= outcome.is_ok();
                 view.event(&outcome.unwrap_or_else(|failure| failure));
                 false
             });
-            let status = self.asker.get::<ClusterStatus>("/v1/status");
+            let status = self.client.get::<ClusterStatus>("/v1/status");
             view.show(
                 begin.elapsed(),
                 status
@@ -294,7 +294,7 @@ impl<'a> Report<'a> {
         }
         waiting
             .iter()
-            .for_each(|playing| playing.cancel(self.asker));
+            .for_each(|playing| playing.cancel(self.client));
         is_complete && waiting.is_empty()
     }
 
@@ -317,6 +317,6 @@ impl<'a> Report<'a> {
             key: format!("report/{}/{}", self.run, self.submitted),
         };
         let label = format!("{}{}", subject.prefix, pairing.label);
-        Match::submit(self.asker, &request, label, remark)
+        Match::submit(self.client, &request, label, remark)
     }
 }

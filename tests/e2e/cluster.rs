@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use riftmesh::answers::{Envelope, ReadMode};
-use riftmesh::client::Asker;
+use riftmesh::client::ApiClient;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -117,7 +117,7 @@ impl Cluster {
 
     /// Sends `GET path` to any node and returns the response without its envelope.
     pub fn ask(&self, path: &str) -> Option<Value> {
-        let envelope = Asker::new(&self.addresses()).get(path).ok()?;
+        let envelope = ApiClient::new(&self.addresses()).get(path).ok()?;
         Some(envelope.answer)
     }
 
@@ -125,7 +125,7 @@ impl Cluster {
     pub fn ask_voter(&self, name: &str, path: &str) -> Option<Envelope<Value>> {
         let number: u16 = name.trim_start_matches('v').parse().unwrap();
         let address = format!("127.0.0.1:{}", self.port + number - 1);
-        Asker::new(&[address]).get(path).ok()
+        ApiClient::new(&[address]).get(path).ok()
     }
 
     /// True if the voter `name` serves a linearizable read itself, without forwarding it.
@@ -139,7 +139,9 @@ impl Cluster {
     /// Returns the metrics of all nodes, one scrape after the other.
     pub fn metrics(&self) -> Option<String> {
         let scrape = |address: String| {
-            let bytes = Asker::new(&[address]).download("/metrics", 1 << 24).ok()?;
+            let bytes = ApiClient::new(&[address])
+                .download("/metrics", 1 << 24)
+                .ok()?;
             String::from_utf8(bytes).ok()
         };
         self.addresses().into_iter().map(scrape).collect()

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use riftmesh::client::Asker;
+use riftmesh::client::ApiClient;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -189,8 +189,8 @@ impl Machine {
     }
 
     /// A client of this machine's node.
-    pub fn client(&self) -> Asker {
-        Asker::new(&[self.address()])
+    pub fn client(&self) -> ApiClient {
+        ApiClient::new(&[self.address()])
     }
 
     /// Sends `GET path` and returns the status and the body, even for an error status.

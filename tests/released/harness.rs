@@ -7,7 +7,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
-use riftmesh::client::Asker;
+use riftmesh::client::ApiClient;
 use riftmesh_base::time::wall_clock;
 use riftmesh_transport::ClusterAuthority;
 use serde_json::Value;
@@ -170,8 +170,8 @@ pub struct RunningVoter<'a> {
 }
 
 impl RunningVoter<'_> {
-    fn client(&self) -> Asker {
-        Asker::new(&[self.http.to_string()])
+    fn client(&self) -> ApiClient {
+        ApiClient::new(&[self.http.to_string()])
     }
 
     /// Returns the whole JSON response of a route, without passing it through today's types.

@@ -279,7 +279,7 @@ mod tests {
 
     #[test]
     fn errors_have_position_and_cause() {
-        for (text, said) in [
+        for (text, expected) in [
             ("", "line 1, column 1: the text is empty"),
             (
                 "// two games\n{\"games\": 2}",
@@ -307,16 +307,20 @@ mod tests {
                 "line 1, column 2: unknown field `gmaes`, expected `games` or `inner`",
             ),
         ] {
-            assert_eq!(refusal(text), said, "{text}");
+            assert_eq!(refusal(text), expected, "{text}");
         }
-        for (text, said) in [
+        for (text, expected) in [
             ("{games: 2}", "the shell removed them"),
             ("```json\n{\"games\": 2}\n```", "this is Markdown"),
             ("{\"games\":\u{a0}2}", "not an ordinary space"),
             ("{\"games\": NaN}", "a value is a number"),
             ("{\"games\": n/a}", "true, false and null"),
         ] {
-            assert!(refusal(text).contains(said), "{text}: {}", refusal(text));
+            assert!(
+                refusal(text).contains(expected),
+                "{text}: {}",
+                refusal(text)
+            );
         }
     }
 
@@ -338,7 +342,7 @@ mod tests {
         assert_eq!(values(&format!(" [{one}, {two}]\n")), Ok(vec![1, 2]));
         assert_eq!(values(&format!("{one}{two}\n\n{one}")), Ok(vec![1, 2, 1]));
         assert_eq!((values(""), values(" [ ] ")), (Ok(vec![]), Ok(vec![])));
-        for (text, said) in [
+        for (text, expected) in [
             (format!("[{one},]"), "line 1, column 15: trailing comma"),
             (
                 format!("[{one} {two}]"),
@@ -353,7 +357,7 @@ mod tests {
             ),
         ] {
             let refused = values(&text).unwrap_err();
-            assert!(refused.starts_with(said), "{text}: {refused}");
+            assert!(refused.starts_with(expected), "{text}: {refused}");
         }
     }
 

@@ -32,7 +32,9 @@ pub use mesh::{
     MemberAnswer, MeshHappening, MeshLine, PingAnswer, PingRequest, ProtocolRange, TimingAnswer,
 };
 pub use raft::{EventLine, MemberChangeAnswer, MemberRequest, RaftAnswer, SnapshotAnswer};
-pub use read::ReadWish;
+pub use read::ReadConsistency;
+/// The name of [`ReadConsistency`] in version 0.1.0.
+pub use read::ReadConsistency as ReadWish;
 pub use shares::{LearningAnswer, LearningState, LearningValue, ValueSource};
 pub use trust::{AuthorityAnswer, CertificateAnswer, CertificatesAnswer, RotationAnswer};
 

@@ -6,7 +6,7 @@ use riftmesh_base::Millis;
 
 /// The value of the `?read=` parameter.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum ReadWish {
+pub enum ReadConsistency {
     /// A linearizable read if a quorum confirms it in time. Otherwise a local read, marked as stale.
     #[default]
     Newest,
@@ -18,7 +18,7 @@ pub enum ReadWish {
     Stale,
 }
 
-impl FromStr for ReadWish {
+impl FromStr for ReadConsistency {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {

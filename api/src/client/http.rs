@@ -50,9 +50,9 @@ struct Call<'a, T> {
 }
 
 /// A client of the HTTP API that every node serves. Queries and orders return or fail within two seconds, unless the
-/// client [waits at rate limits](Asker::with_patience).
+/// client [waits at rate limits](ApiClient::with_patience).
 #[derive(Debug, Clone)]
-pub struct Asker {
+pub struct ApiClient {
     /// The `host:port` of each node, or the error from parsing the addresses.
     addresses: Result<Vec<String>, String>,
     agent: ureq::Agent,
@@ -61,7 +61,7 @@ pub struct Asker {
     patience: Option<RatePatience>,
 }
 
-impl Asker {
+impl ApiClient {
     /// Creates a client that tries these addresses in order until one responds. They are parsed by [`parse_addresses`].
     /// If one is invalid, every call is refused with the parse error.
     pub fn new(addresses: &[String]) -> Self {
@@ -74,17 +74,17 @@ impl Asker {
         }
     }
 
-    /// Like [`Asker::new`], with the key in `RIFTMESH_KEY` and the authorities in the file `RIFTMESH_CA`, where set.
+    /// Like [`ApiClient::new`], with the key in `RIFTMESH_KEY` and the authorities in the file `RIFTMESH_CA`, where set.
     ///
     /// # Errors
     /// Names the variable whose value is invalid.
     pub fn from_env(addresses: &[String]) -> Result<Self, String> {
-        let mut asker = Self::new(addresses);
-        asker.key = from_variable(KEY_VARIABLE, read_key)?;
+        let mut client = Self::new(addresses);
+        client.key = from_variable(KEY_VARIABLE, read_key)?;
         Ok(
             match from_variable(CA_VARIABLE, |path| TrustRoots::read(&parse_path(path)?))? {
-                Some(roots) => asker.with_roots(&roots),
-                None => asker,
+                Some(roots) => client.with_roots(&roots),
+                None => client,
             },
         )
     }
@@ -160,7 +160,7 @@ impl Asker {
         self.get_within(path, DEADLINE)
     }
 
-    /// Like [`Asker::get`], but with another deadline, for responses of many megabytes.
+    /// Like [`ApiClient::get`], but with another deadline, for responses of many megabytes.
     ///
     /// # Errors
     /// See [`CallFailure`].
@@ -186,7 +186,7 @@ impl Asker {
         })
     }
 
-    /// Like [`Asker::get`], but also returns a client that talks only to the node that responded.
+    /// Like [`ApiClient::get`], but also returns a client that talks only to the node that responded.
     ///
     /// # Errors
     /// See [`CallFailure`].
@@ -203,7 +203,7 @@ impl Asker {
     }
 
     /// Sends `POST path` with a JSON body. The request must be idempotent, because it is resent to the next node if one
-    /// does not respond. Use [`Asker::order`] for orders.
+    /// does not respond. Use [`ApiClient::order`] for orders.
     ///
     /// # Errors
     /// See [`CallFailure`].
@@ -215,7 +215,7 @@ impl Asker {
         self.post_within(path, body, DEADLINE)
     }
 
-    /// Like [`Asker::post`], but with another deadline, for requests that take long.
+    /// Like [`ApiClient::post`], but with another deadline, for requests that take long.
     ///
     /// # Errors
     /// See [`CallFailure`].
@@ -341,12 +341,12 @@ impl Asker {
 
     /// Returns a client that begins `turn` addresses later.
     pub(super) fn rotated(&self, turn: usize) -> Self {
-        let mut asker = self.clone();
-        if let Ok(addresses) = &mut asker.addresses {
+        let mut client = self.clone();
+        if let Ok(addresses) = &mut client.addresses {
             let first = turn % addresses.len().max(1);
             addresses.rotate_left(first);
         }
-        asker
+        client
     }
 
     /// Opens a streaming response from the first node that accepts the request. Reading has no deadline.

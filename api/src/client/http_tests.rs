@@ -46,11 +46,11 @@ fn unknown_outcome_outlasts_later_refusals() {
         (vec![closed_port(), node(NO_LEADER)], "unavailable"),
     ];
     for (nodes, expected) in cases {
-        let posted = Asker::new(&nodes).post("/v1/orders", &());
+        let posted = ApiClient::new(&nodes).post("/v1/orders", &());
         assert_eq!(outcome(posted), expected, "{nodes:?}");
     }
     // A query changes nothing, so its outcome is never unknown.
-    let asked = |nodes: &[String]| outcome(Asker::new(nodes).get("/v1/status"));
+    let asked = |nodes: &[String]| outcome(ApiClient::new(nodes).get("/v1/status"));
     assert_eq!(asked(&[node(None)]), "unavailable");
     assert_eq!(asked(&[node(NOT_KNOWN), node(INVALID)]), "refused");
 }
@@ -59,7 +59,7 @@ fn unknown_outcome_outlasts_later_refusals() {
 #[test]
 fn missing_leader_is_not_reported_as_dead_cluster() {
     let error_of = |nodes: &[String]| {
-        let asked = Asker::new(nodes).get::<Value>("/v1/queue");
+        let asked = ApiClient::new(nodes).get::<Value>("/v1/queue");
         asked.unwrap_err().to_string()
     };
     let unavailable = error_of(&[closed_port(), node(Some("503 Service Unavailable"))]);
@@ -73,7 +73,7 @@ fn missing_leader_is_not_reported_as_dead_cluster() {
 #[test]
 fn unreadable_response_is_not_reported_as_no_response() {
     let garbage = node(Some("200 OK"));
-    let error = Asker::new(&[garbage])
+    let error = ApiClient::new(&[garbage])
         .get::<Value>("/v1/status")
         .unwrap_err();
     assert!(
@@ -87,8 +87,8 @@ fn unreadable_response_is_not_reported_as_no_response() {
 /// An invalid address fails the first call, before any node is contacted.
 #[test]
 fn a_wrong_address_is_refused() {
-    let asker = Asker::new(&["::1:7900".to_owned()]);
-    let refused = asker.get::<Value>("/v1/status").unwrap_err();
+    let client = ApiClient::new(&["::1:7900".to_owned()]);
+    let refused = client.get::<Value>("/v1/status").unwrap_err();
     let right = |why: &String| why.contains("write [::1]:7900");
     assert!(
         matches!(&refused, CallFailure::Refused(why) if right(why)),
@@ -100,7 +100,7 @@ fn a_wrong_address_is_refused() {
 #[test]
 fn https_at_a_plain_port_is_named_and_changes_nothing() {
     let plain = format!("https://{}", node(Some("400 Bad Request")));
-    let posted = Asker::new(&[plain]).post::<Value>("/v1/orders", &());
+    let posted = ApiClient::new(&[plain]).post::<Value>("/v1/orders", &());
     assert!(
         matches!(&posted, Err(CallFailure::Unavailable(why)) if why.contains("leave out https://")),
         "{posted:?}"
@@ -113,7 +113,7 @@ fn a_rate_limit_is_final_only_when_patience_has_run_out() {
     let patience = RatePatience::new(Duration::from_secs(5), Duration::MAX, |_| ());
     let post = |nodes: &[String], patience: Option<&RatePatience>| {
         outcome(
-            Asker::new(nodes)
+            ApiClient::new(nodes)
                 .with_patience(patience.cloned())
                 .post("/v1/orders", &()),
         )

@@ -1,6 +1,6 @@
 //! The client of a cluster.
 //!
-//! [`Asker`] sends HTTP requests to any node, and that node finds the leader. The command line and the end-to-end tests
+//! [`ApiClient`] sends HTTP requests to any node, and that node finds the leader. The command line and the end-to-end tests
 //! use it. Nodes use another client, which has a certificate and calls the voters directly. Both clients give the same
 //! guarantees:
 //!
@@ -15,11 +15,11 @@
 //!
 //! ```no_run
 //! use riftmesh_api::answers::StatusAnswer;
-//! use riftmesh_api::client::{Asker, CallFailure};
+//! use riftmesh_api::client::{ApiClient, CallFailure};
 //! use riftmesh_api::orders::Order;
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let cluster = Asker::new(&["127.0.0.1:7700".to_owned(), "127.0.0.1:7701".to_owned()]);
+//! let cluster = ApiClient::new(&["127.0.0.1:7700".to_owned(), "127.0.0.1:7701".to_owned()]);
 //! let status = cluster.get::<StatusAnswer>("/v1/status")?;
 //! println!("{}, says {}", status.answer.health, status.name);
 //!
@@ -52,7 +52,9 @@ use riftmesh_statemachine::reply::Refusal;
 
 pub use access::{CA_VARIABLE, KEY_VARIABLE, TrustRoots, read_key};
 pub use address::parse_addresses;
-pub use http::{AskError, Asker};
+/// The name of [`ApiClient`] in version 0.1.0.
+pub use http::ApiClient as Asker;
+pub use http::{ApiClient, AskError};
 pub use patience::RatePatience;
 pub use tasks::TaskClient;
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use riftmesh_api::client::{Asker, CallFailure};
+use riftmesh_api::client::{ApiClient, CallFailure};
 use riftmesh_api::keys::KeyList;
 use tokio::task::spawn_blocking;
 
@@ -15,11 +15,11 @@ impl KeyRing {
         Self::follow(false, || async { Fetched::Current(KeyList::default()) })
     }
 
-    /// Starts a ring that follows a cluster's keys over HTTP. `asker` needs the scope `read`.
-    pub fn of_cluster(asker: Asker) -> Self {
+    /// Starts a ring that follows a cluster's keys over HTTP. `client` needs the scope `read`.
+    pub fn of_cluster(client: ApiClient) -> Self {
         // A rate limit must count as a failed fetch, which keeps the known keys.
-        let asker = asker.with_patience(None);
-        Self::follow_blocking(move || match asker.get("/v1/keys/hashes") {
+        let client = client.with_patience(None);
+        Self::follow_blocking(move || match client.get("/v1/keys/hashes") {
             Ok(envelope) => Fetched::Current(envelope.answer),
             Err(CallFailure::Refused(reason)) => Fetched::Denied(reason),
             Err(error) => Fetched::Failed {

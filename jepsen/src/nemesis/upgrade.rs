@@ -55,11 +55,11 @@ pub fn roll_out(cluster: &Cluster) -> anyhow::Result<FaultOutcome> {
         .args(["rollout", "--addr", &voter.http.to_string()])
         .stdin(Stdio::null());
     let output = voter.within(|| command.output())??;
-    let [nodes, said] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    let [nodes, message] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     Ok(FaultOutcome::Installed(
         match output.status.success() && nodes.lines().count() == cluster.nodes().len() {
-            true => said.trim().to_owned(),
-            false => format!("{nodes}{said}{NOT_UPGRADED}"),
+            true => message.trim().to_owned(),
+            false => format!("{nodes}{message}{NOT_UPGRADED}"),
         },
     ))
 }

@@ -252,8 +252,8 @@ mod tests {
         let two = EvaluatorStats::together(&[figures; 2]).unwrap();
         assert_eq!((two.evaluations_per_second, two.busy), (100.0, 0.5));
         assert_eq!(EvaluatorStats::together(&[]), None);
-        let said = "50 evaluations/s in batches of 25.0 (50 % filled), waits of 500.00 ms, device busy 50 %";
-        assert_eq!(figures.to_string(), said);
+        let expected = "50 evaluations/s in batches of 25.0 (50 % filled), waits of 500.00 ms, device busy 50 %";
+        assert_eq!(figures.to_string(), expected);
         let none = DeviceLoad::default().figures(Duration::ZERO);
         assert_eq!(none, EvaluatorStats::default());
     }

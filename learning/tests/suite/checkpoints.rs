@@ -30,8 +30,8 @@ fn write_then_read_round_trips() {
     assert_eq!(read.weights_bytes(), checkpoint().weights_bytes());
     assert!(check_compatible(&read, hex8()).is_ok());
     let other = check_compatible(&read, configuration(Board::Square8, 2)).unwrap_err();
-    let said = "the network is for hex8_2p, this is square8_2p";
-    assert_eq!(other.to_string(), said);
+    let expected = "the network is for hex8_2p, this is square8_2p";
+    assert_eq!(other.to_string(), expected);
 }
 
 /// Returns a weights file with `change` applied to its tensors.

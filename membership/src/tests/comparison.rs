@@ -9,13 +9,13 @@ use crate::message::{MeshReply, MeshRequest};
 use crate::{Agent, Input, MeshEffect};
 
 /// Delivers the only request in `effects` to `answerer` and returns the response.
-fn answered(answerer: &mut Agent, asker: &Agent, effects: &[MeshEffect]) -> Bytes {
+fn answered(answerer: &mut Agent, caller: &Agent, effects: &[MeshEffect]) -> Bytes {
     let mut requests = effects.iter().filter_map(|effect| match effect {
         MeshEffect::Exchange { body, .. } => Some(body.clone()),
         _ => None,
     });
     let request = Input::Request {
-        from: asker.identity().node,
+        from: caller.identity().node,
         ticket: 1,
         body: requests.next().unwrap(),
     };

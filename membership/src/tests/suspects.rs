@@ -29,13 +29,13 @@ fn requests(effects: &[MeshEffect]) -> impl Iterator<Item = MeshRequest> {
     })
 }
 
-/// Delivers the requests in `effects` to `answerer`, and the responses to `asker`.
-fn deliver_requests(asker: &mut Agent, answerer: &mut Agent, effects: Vec<MeshEffect>) {
+/// Delivers the requests in `effects` to `answerer`, and the responses to `caller`.
+fn deliver_requests(caller: &mut Agent, answerer: &mut Agent, effects: Vec<MeshEffect>) {
     for effect in effects {
         let MeshEffect::Exchange { body, .. } = effect else {
             continue;
         };
-        let from = asker.identity().node;
+        let from = caller.identity().node;
         let request = Input::Request {
             from,
             ticket: 1,
@@ -43,7 +43,7 @@ fn deliver_requests(asker: &mut Agent, answerer: &mut Agent, effects: Vec<MeshEf
         };
         for reply in answerer.step(Millis(2), request) {
             if let MeshEffect::Reply { body: Ok(body), .. } = reply {
-                asker.step(Millis(3), Input::Exchanged { body });
+                caller.step(Millis(3), Input::Exchanged { body });
             }
         }
     }

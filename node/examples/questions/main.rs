@@ -18,7 +18,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use riftmesh_api::client::Asker;
+use riftmesh_api::client::ApiClient;
 use riftmesh_api::orders::{Order, OrderId};
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 
@@ -27,7 +27,7 @@ use self::voters::Voters;
 const CONFIGURATIONS: [&str; 3] = ["hex8_2p", "square8_2p", "hexagonal_2p"];
 const JOBS: usize = 100_000;
 /// Clients that ask for the status.
-const ASKERS: usize = 20;
+const CLIENTS: usize = 20;
 /// The length of each half of a round: first without queries, then with them.
 const TURN: Duration = Duration::from_secs(3);
 /// The size limit for a status response.
@@ -45,10 +45,10 @@ fn main() -> anyhow::Result<()> {
     let (mut answers, mut longest) = (0, Duration::ZERO);
     for _ in 0..rounds {
         alone.write(&address, TURN);
-        let askers: Vec<_> = (0..ASKERS).map(|_| QueryLoop::start(&address)).collect();
+        let clients: Vec<_> = (0..CLIENTS).map(|_| QueryLoop::start(&address)).collect();
         asked.write(&address, TURN);
-        for asker in askers {
-            let (count, slowest) = asker.stop()?;
+        for client in clients {
+            let (count, slowest) = client.stop()?;
             answers += count;
             longest = longest.max(slowest);
         }
@@ -73,7 +73,7 @@ fn main() -> anyhow::Result<()> {
 
 /// Scrapes in a closed loop for longer than the leader's sampling interval, and describes the latencies.
 fn scrape_during_writes(address: &str) -> anyhow::Result<String> {
-    let asker = Asker::new(&[address.to_owned()]);
+    let client = ApiClient::new(&[address.to_owned()]);
     std::thread::scope(|scope| {
         let mut writes = Writes::default();
         let writer = scope.spawn(move || {
@@ -83,7 +83,7 @@ fn scrape_during_writes(address: &str) -> anyhow::Result<String> {
         let (mut took, mut bytes) = (Vec::new(), 0);
         while took.is_empty() || !writer.is_finished() {
             let sent = Instant::now();
-            bytes = asker.download("/metrics", STATUS_BYTES_MAX)?.len();
+            bytes = client.download("/metrics", STATUS_BYTES_MAX)?.len();
             took.push(sent.elapsed());
         }
         took.sort_unstable();
@@ -105,7 +105,7 @@ struct Writes {
 impl Writes {
     /// Writes settings sequentially for `length`.
     fn write(&mut self, address: &str, length: Duration) {
-        let asker = Asker::new(&[address.to_owned()]);
+        let client = ApiClient::new(&[address.to_owned()]);
         let begin = Instant::now();
         while begin.elapsed() < length {
             let order = Order::WriteSetting(SettingWrite {
@@ -116,7 +116,7 @@ impl Writes {
                 guard: None,
             });
             let sent = Instant::now();
-            match asker.order(OrderId::new(rand::random(), &order), &order) {
+            match client.order(OrderId::new(rand::random(), &order), &order) {
                 Ok(_) => self.took.push(sent.elapsed()),
                 Err(_) => self.failed += 1,
             }
@@ -148,16 +148,16 @@ struct QueryLoop {
 
 impl QueryLoop {
     fn start(address: &str) -> Self {
-        let (stop, asker) = (
+        let (stop, client) = (
             Arc::new(AtomicBool::new(false)),
-            Asker::new(&[address.to_owned()]),
+            ApiClient::new(&[address.to_owned()]),
         );
         let stopped = Arc::clone(&stop);
         let asking = std::thread::spawn(move || {
             let (mut answers, mut slowest) = (0, Duration::ZERO);
             while !stopped.load(Ordering::Relaxed) {
                 let sent = Instant::now();
-                if asker.download("/v1/status", STATUS_BYTES_MAX).is_ok() {
+                if client.download("/v1/status", STATUS_BYTES_MAX).is_ok() {
                     answers += 1;
                 }
                 slowest = slowest.max(sent.elapsed());

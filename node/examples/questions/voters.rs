@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use riftmesh_api::answers::{LeaderAnswer, MemberChangeAnswer, MemberRequest};
-use riftmesh_api::client::Asker;
+use riftmesh_api::client::ApiClient;
 use riftmesh_base::NodeId;
 use riftmesh_base::consensus::MemberOrder;
 use riftmesh_base::time::wall_clock;
@@ -78,14 +78,14 @@ impl Voters {
 
     /// Makes a running node a voter.
     fn add(&self, node: NodeId, address: SocketAddr) -> anyhow::Result<()> {
-        let asker = Asker::new(&self.http[..1]);
+        let client = ApiClient::new(&self.http[..1]);
         let address = address.to_string();
         let request = MemberRequest {
             order: MemberOrder::AddVoter { node, address },
             expected: None,
         };
         until("a vote", || {
-            let answer = asker.post::<MemberChangeAnswer>("/v1/raft/members", &request);
+            let answer = client.post::<MemberChangeAnswer>("/v1/raft/members", &request);
             answer.is_ok_and(|answer| answer.answer.done).then_some(())
         })
     }
@@ -93,8 +93,8 @@ impl Voters {
     /// Returns the leader's HTTP address and its term.
     pub fn leader(&self) -> anyhow::Result<(String, u64)> {
         until("a leader", || {
-            let asker = Asker::new(&self.http);
-            let answer = asker.get::<LeaderAnswer>("/v1/leader").ok()?.answer;
+            let client = ApiClient::new(&self.http);
+            let answer = client.get::<LeaderAnswer>("/v1/leader").ok()?.answer;
             let leader = answer.node.filter(|_| answer.confirmed)?;
             let place = usize::try_from(leader.0).ok()?.checked_sub(1)?;
             Some((self.http.get(place)?.clone(), answer.term))

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use rand::RngExt;
-use riftmesh_api::answers::{Query, ReadWish};
+use riftmesh_api::answers::{Query, ReadConsistency};
 use riftmesh_base::{ClusterId, Millis, NodeId};
 use riftmesh_membership::{
     AdvertisedRole, GenerationFile, Membership, MembershipSettings, NodeMetadata, PeerFile, Seeds,
@@ -567,7 +567,7 @@ impl Node {
             Some(raft) => raft.linearizable(READ_TIMEOUT).await.is_ok(),
             None => self
                 .queries
-                .answer(Query::OrderMark, ReadWish::Linearizable)
+                .answer(Query::OrderMark, ReadConsistency::Linearizable)
                 .await
                 .is_ok(),
         }

@@ -10,14 +10,14 @@ use serde::Deserialize;
 
 use super::HttpHandlers;
 use crate::service::QueryService;
-use riftmesh_api::answers::{Query, ReadWish};
+use riftmesh_api::answers::{Query, ReadConsistency};
 use riftmesh_httpd::answer::AnswerError;
 
 /// An extractor that answers a `GET` at the requested consistency. It removes `read` from the query string, so it must
 /// precede extractors that parse the rest.
 pub struct Reader {
     queries: Arc<dyn QueryService>,
-    consistency: ReadWish,
+    consistency: ReadConsistency,
 }
 
 impl Reader {
@@ -45,9 +45,9 @@ impl FromRequestParts<HttpHandlers> for Reader {
 }
 
 /// Parses the `read` parameter and removes it from `uri`.
-fn take_consistency(uri: &mut Uri) -> Result<ReadWish, String> {
+fn take_consistency(uri: &mut Uri) -> Result<ReadConsistency, String> {
     let Some(alone) = take_parameter(uri, "read")? else {
-        return Ok(ReadWish::default());
+        return Ok(ReadConsistency::default());
     };
     // It is percent-decoded, because some clients escape the colon.
     let UrlQuery(ReadParameter { read }) =
@@ -89,17 +89,21 @@ mod tests {
     #[test]
     fn read_parameter_is_removed_from_the_uri() {
         for (asked, consistency, left) in [
-            ("/v1/jobs", ReadWish::Newest, "/v1/jobs"),
-            ("/v1/jobs?limit=3", ReadWish::Newest, "/v1/jobs?limit=3"),
-            ("/v1/jobs?read=stale", ReadWish::Stale, "/v1/jobs?"),
+            ("/v1/jobs", ReadConsistency::Newest, "/v1/jobs"),
+            (
+                "/v1/jobs?limit=3",
+                ReadConsistency::Newest,
+                "/v1/jobs?limit=3",
+            ),
+            ("/v1/jobs?read=stale", ReadConsistency::Stale, "/v1/jobs?"),
             (
                 "/v1/jobs?state=done&read=bounded%3A500&limit=3",
-                ReadWish::Bounded(Millis(500)),
+                ReadConsistency::Bounded(Millis(500)),
                 "/v1/jobs?state=done&limit=3",
             ),
             (
                 "/v1/jobs?read=bounded%3a500",
-                ReadWish::Bounded(Millis(500)),
+                ReadConsistency::Bounded(Millis(500)),
                 "/v1/jobs?",
             ),
         ] {

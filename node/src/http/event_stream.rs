@@ -11,7 +11,7 @@ use axum::extract::{Path, Query as UrlQuery, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
 use futures::stream::{self, StreamExt};
-use riftmesh_api::answers::{Envelope, Query, ReadWish};
+use riftmesh_api::answers::{Envelope, Query, ReadConsistency};
 use riftmesh_api::events::{EventId, EventPage, EventPageQuery, JobStatus, StreamEvent};
 use riftmesh_api::filter::ListFilter;
 use riftmesh_base::{ConfigurationName, JobId, Millis, Scope};
@@ -219,9 +219,9 @@ impl Poller {
 
     async fn poll(&mut self) -> Result<String, AnswerError> {
         let consistency = match self.position.is_live {
-            Some(true) => ReadWish::Bounded(STALENESS_MAX),
+            Some(true) => ReadConsistency::Bounded(STALENESS_MAX),
             // The stream must see a job that was submitted just before.
-            Some(false) | None => ReadWish::Linearizable,
+            Some(false) | None => ReadConsistency::Linearizable,
         };
         let query = Query::Events(self.position.query.clone());
         let malformed = |error: serde_json::Error| AnswerError::Unavailable(error.to_string());

@@ -9,7 +9,7 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::{MethodRouter, get};
-use riftmesh_api::answers::{Query, ReadWish};
+use riftmesh_api::answers::{Query, ReadConsistency};
 use riftmesh_base::Millis;
 use riftmesh_membership::Membership;
 use tokio::net::TcpListener;
@@ -59,7 +59,7 @@ impl ProbedParts {
     async fn check_quorum(&self) -> Finding {
         let answer = self
             .queries
-            .answer(Query::OrderMark, ReadWish::Bounded(CONTACT_AGE_MAX))
+            .answer(Query::OrderMark, ReadConsistency::Bounded(CONTACT_AGE_MAX))
             .await;
         let reason =
             "this node reaches no quorum of voters; `riftmesh quorum` shows which are missing";

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use axum::Json;
 use axum::extract::{Query as UrlQuery, State};
 use axum::http::{HeaderMap, StatusCode, header};
-use riftmesh_api::answers::{Envelope, Query, ReadWish};
+use riftmesh_api::answers::{Envelope, Query, ReadConsistency};
 use riftmesh_api::job_text::{JOB_FILE_BYTES_MAX, JobText, parse_jobs, submission};
 use riftmesh_api::orders::{OrderAnswer, OrderMark, OrderRequest};
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
@@ -114,7 +114,7 @@ fn require_json(headers: &HeaderMap) -> Result<(), ApiError> {
 async fn cluster_time(node: &HttpHandlers) -> Result<Millis, AnswerError> {
     let queue = node
         .queries
-        .answer(Query::Queue, ReadWish::default())
+        .answer(Query::Queue, ReadConsistency::default())
         .await?;
     let queue: Envelope<QueueView> = serde_json::from_str(&queue)
         .map_err(|error| AnswerError::Unavailable(error.to_string()))?;

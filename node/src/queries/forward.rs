@@ -17,8 +17,8 @@ use crate::health::no_voter_answers;
 use crate::protocol::{Request, Response};
 use crate::service::{QueryService, unconfirmed};
 use riftmesh_api::answers::{
-    ClusterStatus, Envelope, Health, JobCounts, LeaderAnswer, Query, QuorumAnswer, ReadMode,
-    ReadWish, VoterAnswer, is_confirmed,
+    ClusterStatus, Envelope, Health, JobCounts, LeaderAnswer, Query, QuorumAnswer, ReadConsistency,
+    ReadMode, VoterAnswer, is_confirmed,
 };
 use riftmesh_api::client::CallFailure;
 use riftmesh_httpd::answer::{AnswerError, to_json};
@@ -189,14 +189,14 @@ impl QueryService for QueryForwarder {
     fn answer(
         &self,
         query: Query,
-        consistency: ReadWish,
+        consistency: ReadConsistency,
     ) -> BoxFuture<'_, Result<String, AnswerError>> {
         Box::pin(async move {
             let json = self.forward(query).await?;
             match consistency {
-                ReadWish::Newest | ReadWish::Stale => Ok(json),
+                ReadConsistency::Newest | ReadConsistency::Stale => Ok(json),
                 // A worker cannot tell how stale a voter is, so bounded reads need a confirmed answer too.
-                ReadWish::Linearizable | ReadWish::Bounded(_) => {
+                ReadConsistency::Linearizable | ReadConsistency::Bounded(_) => {
                     is_confirmed(&json).then_some(json).ok_or_else(unconfirmed)
                 }
             }

@@ -36,7 +36,7 @@ use crate::service::unconfirmed;
 use crate::sessions::LiveProgress;
 use crate::settings::SettingRegistry;
 use crate::view::{VoterServices, WorkloadView};
-use riftmesh_api::answers::{Query, ReadMode, ReadWish, is_confirmed};
+use riftmesh_api::answers::{Query, ReadConsistency, ReadMode, is_confirmed};
 use riftmesh_httpd::answer::AnswerError;
 
 /// The timeout for the linearizable read barrier.
@@ -151,7 +151,7 @@ impl QueryHandler {
     async fn answer_http(
         &self,
         query: Query,
-        consistency: ReadWish,
+        consistency: ReadConsistency,
     ) -> Result<String, AnswerError> {
         // Queries about current leadership always try a confirmed read first.
         let is_about_leadership = matches!(
@@ -159,11 +159,13 @@ impl QueryHandler {
             Query::Status | Query::Leader | Query::Quorum | Query::Raft
         );
         match consistency {
-            ReadWish::Stale => return self.answer_locally(query, ReadMode::Stale).await,
-            ReadWish::Bounded(age) if !is_about_leadership && self.is_within(age) => {
+            ReadConsistency::Stale => return self.answer_locally(query, ReadMode::Stale).await,
+            ReadConsistency::Bounded(age) if !is_about_leadership && self.is_within(age) => {
                 return self.answer_locally(query, ReadMode::Bounded).await;
             }
-            ReadWish::Newest | ReadWish::Linearizable | ReadWish::Bounded(_) => {}
+            ReadConsistency::Newest
+            | ReadConsistency::Linearizable
+            | ReadConsistency::Bounded(_) => {}
         }
         if self
             .sources
@@ -186,11 +188,13 @@ impl QueryHandler {
             return Ok(json);
         }
         match consistency {
-            ReadWish::Newest | ReadWish::Stale => self.answer_locally(query, ReadMode::Stale).await,
-            ReadWish::Bounded(age) if self.is_within(age) => {
+            ReadConsistency::Newest | ReadConsistency::Stale => {
+                self.answer_locally(query, ReadMode::Stale).await
+            }
+            ReadConsistency::Bounded(age) if self.is_within(age) => {
                 self.answer_locally(query, ReadMode::Bounded).await
             }
-            ReadWish::Linearizable | ReadWish::Bounded(_) => Err(unconfirmed()),
+            ReadConsistency::Linearizable | ReadConsistency::Bounded(_) => Err(unconfirmed()),
         }
     }
 
@@ -259,7 +263,7 @@ impl crate::service::QueryService for QueryHandler {
     fn answer(
         &self,
         query: Query,
-        consistency: ReadWish,
+        consistency: ReadConsistency,
     ) -> BoxFuture<'_, Result<String, AnswerError>> {
         Box::pin(self.answer_http(query, consistency))
     }

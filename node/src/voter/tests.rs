@@ -48,7 +48,7 @@ use crate::service::QueryService;
 use crate::settings::SettingRegistry;
 use crate::trust::Expiries;
 use crate::view::VoterServices;
-use riftmesh_api::answers::{Envelope, Query, ReadWish, is_confirmed};
+use riftmesh_api::answers::{Envelope, Query, ReadConsistency, is_confirmed};
 use riftmesh_api::client::CallFailure;
 
 const ALL: [u64; 3] = [1, 2, 3];
@@ -529,7 +529,7 @@ async fn partitioned_voter_answers_unconfirmed_in_time() {
         let answers = &machines.voters[&lonely].0.answers;
         for _ in 0..20 {
             let begin = Instant::now();
-            let answer = QueryService::answer(&**answers, Query::Leader, ReadWish::Newest);
+            let answer = QueryService::answer(&**answers, Query::Leader, ReadConsistency::Newest);
             let answer = answer.await.unwrap();
             let took = begin.elapsed();
             assert!(took < Duration::from_millis(1_300), "{asked:?}: {took:?}");

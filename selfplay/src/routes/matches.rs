@@ -1,6 +1,8 @@
 //! Submits a match that a person asks for, as jobs.
 
-use riftmesh_api::answers::{Envelope, MatchRequest, Query, ReadMode, ReadWish, SettingAnswer};
+use riftmesh_api::answers::{
+    Envelope, MatchRequest, Query, ReadConsistency, ReadMode, SettingAnswer,
+};
 use riftmesh_base::ConfigurationName;
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::command::Body;
@@ -31,7 +33,7 @@ impl ModelHandler {
     async fn loop_settings(&self, name: &ConfigurationName) -> Result<LoopSettings, AnswerError> {
         let settings = self
             .queries
-            .answer(Query::Settings, ReadWish::default())
+            .answer(Query::Settings, ReadConsistency::default())
             .await?;
         let settings: Envelope<Vec<SettingAnswer>> = serde_json::from_str(&settings)
             .map_err(|error| AnswerError::Unavailable(error.to_string()))?;

@@ -14,7 +14,7 @@ use riftmesh_statemachine::reply::Reply;
 use super::matches::not_learned;
 use crate::planner::start::StartOptions;
 use riftmesh_api::answers::{
-    Envelope, ModelAnswer, ModelEnteredAnswer, ProgressAnswer, Query, ReadMode, ReadWish,
+    Envelope, ModelAnswer, ModelEnteredAnswer, ProgressAnswer, Query, ReadConsistency, ReadMode,
 };
 use riftmesh_api::model_bundle::{BUNDLE_BYTES_MAX, pack, unpack};
 use riftmesh_httpd::answer::{AnswerError, to_json};
@@ -86,7 +86,10 @@ impl ModelHandler {
         let away =
             |why: String| AnswerError::Unavailable(format!("the network is unavailable: {why}"));
         let found = Query::Model(wanted);
-        let found = self.queries.answer(found, ReadWish::default()).await?;
+        let found = self
+            .queries
+            .answer(found, ReadConsistency::default())
+            .await?;
         let found: Envelope<ModelAnswer> =
             serde_json::from_str(&found).map_err(|error| away(error.to_string()))?;
         let (of, record) = (found.answer.configuration, found.answer.entry.record);
@@ -128,7 +131,9 @@ impl ModelHandler {
 
     /// Returns the current row count. Training continues from an imported model once enough rows are added to it.
     async fn rows(&self, configuration: &ConfigurationName) -> Result<u64, AnswerError> {
-        let progress = self.queries.answer(Query::Progress, ReadWish::default());
+        let progress = self
+            .queries
+            .answer(Query::Progress, ReadConsistency::default());
         let progress: Envelope<Vec<ProgressAnswer>> =
             serde_json::from_str(&progress.await?).map_err(unavailable)?;
         let is_listed = progress.answer.iter().any(|known| known.learning.is_some());
@@ -150,7 +155,7 @@ impl ModelHandler {
 
     async fn is_new(&self, model: BlobHash) -> Result<bool, AnswerError> {
         let query = Query::Model(model.to_string());
-        match self.queries.answer(query, ReadWish::default()).await {
+        match self.queries.answer(query, ReadConsistency::default()).await {
             Ok(_) => Ok(false),
             Err(AnswerError::NotFound(_)) => Ok(true),
             Err(error) => Err(error),

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use riftmesh_api::client::Asker;
+use riftmesh_api::client::ApiClient;
 use riftmesh_api::model_bundle::{BUNDLE_BYTES_MAX, unpack};
 use riftmesh_base::BlobHash;
 use riftmesh_learning::Checkpoint;
@@ -38,7 +38,7 @@ struct Record {
 
 /// Keeps a server's models up to date. While the cluster is away, the models stay as they are.
 pub struct ChampionFollower {
-    cluster: Asker,
+    cluster: ApiClient,
     /// The configurations that have a network from the command line.
     pinned: Vec<Configuration>,
     models: ModelSet,
@@ -50,7 +50,7 @@ pub struct ChampionFollower {
 impl ChampionFollower {
     /// Creates a follower for the configurations that have no network in `models`. Until they have a champion, the
     /// models that `state` already serves play them, or else the heuristic.
-    pub fn new(cluster: Asker, models: ModelSet, state: Arc<ServeState>) -> Self {
+    pub fn new(cluster: ApiClient, models: ModelSet, state: Arc<ServeState>) -> Self {
         let pinned = models
             .labels()
             .filter(|model| model.hash.is_some())

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_api::files::{BACKUP_RECORD, RiskAnswer};
 use riftmesh_api::orders::Order;
 use riftmesh_base::limits::BLOB_BYTES_MAX;
@@ -69,7 +69,7 @@ struct CreateAnswer {
 }
 
 struct Download<'a> {
-    asker: Asker,
+    client: ApiClient,
     folder: &'a BackupFolder,
     files: BTreeSet<BlobHash>,
     failures_in_a_row: usize,
@@ -78,10 +78,10 @@ struct Download<'a> {
 
 /// Runs `backup create`.
 pub fn run(args: &CreateArgs) -> anyhow::Result<Exit> {
-    let (asker, created) = (args.ask.asker(), wall_clock());
-    let snapshot = asker.download("/v1/raft/snapshot", FILE_BYTES_MAX as u64)?;
+    let (client, created) = (args.ask.client(), wall_clock());
+    let snapshot = client.download("/v1/raft/snapshot", FILE_BYTES_MAX as u64)?;
     // The refusals of an older node would look like lost files.
-    let probe = asker.get::<RiskAnswer>(&risk_path(&[]));
+    let probe = client.get::<RiskAnswer>(&risk_path(&[]));
     probe.context(
         "cannot ask for the files; a node of an earlier release can only `snapshot save`",
     )?;
@@ -97,7 +97,7 @@ pub fn run(args: &CreateArgs) -> anyhow::Result<Exit> {
     let members = fetch_members(&args.ask)?.answer.into_iter();
     let running = members.filter(is_running).map(|member| member.node);
     let mut download = Download {
-        asker,
+        client,
         folder: &folder,
         files: BTreeSet::new(),
         failures_in_a_row: 0,
@@ -238,7 +238,7 @@ impl Download<'_> {
     /// Downloads and stores a file. Returns `None` if it has to be left out.
     fn fetch(&mut self, file: BlobHash, is_needed: bool) -> anyhow::Result<Option<Vec<u8>>> {
         let download = || match self
-            .asker
+            .client
             .download(&format!("/v1/files/{file}"), BLOB_BYTES_MAX)
         {
             Ok(bytes) if BlobHash::of(&bytes) != file => {

@@ -7,7 +7,7 @@ use crate::output::{json, print_line};
 
 /// Runs `cert authority`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
-    match ask.asker().get::<String>("/v1/authority/certificates") {
+    match ask.client().get::<String>("/v1/authority/certificates") {
         Ok(envelope) if ask.json => json(&envelope)?,
         Ok(envelope) => envelope.answer.lines().for_each(print_line),
         Err(error) => return Ok(report_failure(&error)),

@@ -11,7 +11,8 @@ use crate::output::json;
 
 /// Runs `cert renew`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
-    let renewed: Envelope<NodeCertificates> = match ask.asker().post("/v1/certificate/renew", &()) {
+    let renewed: Envelope<NodeCertificates> = match ask.client().post("/v1/certificate/renew", &())
+    {
         Ok(envelope) => envelope,
         Err(error) => return Ok(report_failure(&error)),
     };

@@ -52,9 +52,9 @@ pub fn run(args: &RotateArgs) -> anyhow::Result<Exit> {
 }
 
 fn rotate(args: &RotateArgs) -> Result<Exit, AskError> {
-    let asker = args.ask.asker();
+    let client = args.ask.client();
     let end = Instant::now() + args.wait;
-    let fetch = || asker.get::<AuthorityAnswer>("/v1/authority");
+    let fetch = || client.get::<AuthorityAnswer>("/v1/authority");
     let before = fetch()?;
     match (&before.answer.rotation, args.status) {
         (_, true) => return Ok(print_progress(&args.ask, &before)),
@@ -72,7 +72,7 @@ fn rotate(args: &RotateArgs) -> Result<Exit, AskError> {
         }
         (Some(_), false) => {}
         (None, false) => {
-            asker.post::<CertificateAnswer>("/v1/authority/rotate", &())?;
+            client.post::<CertificateAnswer>("/v1/authority/rotate", &())?;
         }
     }
     let mut last_line = String::new();

@@ -4,7 +4,7 @@ use std::ffi::{OsStr, OsString};
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Arg, Args, Command, Error};
-use riftmesh_api::client::{Asker, CA_VARIABLE, KEY_VARIABLE, TrustRoots};
+use riftmesh_api::client::{ApiClient, CA_VARIABLE, KEY_VARIABLE, TrustRoots};
 use riftmesh_api::keys::{ApiKey, KEY_PREFIX};
 use riftmesh_userio::path::parse_path;
 
@@ -39,22 +39,22 @@ impl AccessArgs {
     }
 
     /// Returns a client for these addresses. Their saved login fills in for absent options.
-    pub fn asker(&self, addresses: &[String]) -> Asker {
-        let mut asker = Asker::new(addresses).with_patience(Some(self.patience.0.clone()));
+    pub fn client(&self, addresses: &[String]) -> ApiClient {
+        let mut client = ApiClient::new(addresses).with_patience(Some(self.patience.0.clone()));
         // The parser of `--addr` has reported a damaged file, unless the addresses were typed.
         let login = Logins::saved()
             .ok()
             .and_then(|logins| logins.covering(addresses));
-        asker = login
-            .and_then(|login| login.apply(asker.clone()).ok())
-            .unwrap_or(asker);
+        client = login
+            .and_then(|login| login.apply(client.clone()).ok())
+            .unwrap_or(client);
         if let Some(key) = &self.api_key {
-            asker = asker.with_key(key.clone());
+            client = client.with_key(key.clone());
         }
         if let Some(roots) = &self.ca {
-            asker = asker.with_roots(roots);
+            client = client.with_roots(roots);
         }
-        asker
+        client
     }
 
     /// Takes the value of a command's own `--key` option if it is an API key or `@FILE`, so that neither a secret nor a

@@ -1,7 +1,7 @@
 //! The names of clusters.
 
 use riftmesh_api::answers::SettingAnswer;
-use riftmesh_api::client::Asker;
+use riftmesh_api::client::ApiClient;
 use riftmesh_node::config::NAME_SETTING;
 
 const NAME_BYTES_MAX: usize = 63;
@@ -20,8 +20,8 @@ pub fn parse_cluster_name(text: &str) -> Result<String, String> {
 }
 
 /// Returns the cluster's name, if it has a valid one and a node tells it.
-pub fn cluster_name(asker: &Asker) -> Option<String> {
-    let settings = asker
+pub fn cluster_name(client: &ApiClient) -> Option<String> {
+    let settings = client
         .get::<Vec<SettingAnswer>>("/v1/settings?read=stale")
         .ok()?
         .answer;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use anyhow::{Context, anyhow};
-use riftmesh_api::client::{Asker, TrustRoots};
+use riftmesh_api::client::{ApiClient, TrustRoots};
 use riftmesh_userio::output::{OutputFile, Replace};
 use riftmesh_userio::text::read_text;
 use serde::{Deserialize, Serialize};
@@ -37,16 +37,16 @@ pub struct Login {
 
 impl Login {
     /// Gives a client this login's key and authority.
-    pub fn apply(&self, mut asker: Asker) -> anyhow::Result<Asker> {
+    pub fn apply(&self, mut client: ApiClient) -> anyhow::Result<ApiClient> {
         if let Some(key) = &self.key {
-            asker = asker.with_key(key.parse()?);
+            client = client.with_key(key.parse()?);
         }
         if let Some(pem) = &self.authority {
-            asker = asker.with_roots(
+            client = client.with_roots(
                 &TrustRoots::from_pem(pem, "the authority").map_err(anyhow::Error::msg)?,
             );
         }
-        Ok(asker)
+        Ok(client)
     }
 }
 
@@ -91,7 +91,7 @@ impl Logins {
         })?;
         for (name, login) in &logins.clusters {
             login
-                .apply(Asker::new(&login.addresses))
+                .apply(ApiClient::new(&login.addresses))
                 .context(name.clone())?;
         }
         Ok(logins)

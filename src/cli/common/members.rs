@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::{Args, ValueEnum};
 use riftmesh_api::answers::{Envelope, MemberAnswer, ReportAnswer};
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_base::Role;
 
 use super::values::RoleArg;
@@ -83,10 +83,10 @@ pub enum StateArg {
 
 /// Fetches the members that pass `filter`.
 pub fn fetch_filtered_members(
-    asker: &Asker,
+    client: &ApiClient,
     filter: &MemberFilter,
 ) -> Result<Envelope<Vec<MemberAnswer>>, AskError> {
-    let mut envelope: Envelope<Vec<MemberAnswer>> = asker.get("/v1/members")?;
+    let mut envelope: Envelope<Vec<MemberAnswer>> = client.get("/v1/members")?;
     envelope.answer.retain(|member| filter.admits(member));
     Ok(envelope)
 }

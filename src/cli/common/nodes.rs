@@ -92,7 +92,7 @@ pub fn find(wanted: &str, members: Vec<MemberAnswer>) -> Result<ResolvedNode, St
 }
 
 pub fn fetch_members(ask: &AskArgs) -> Result<Envelope<Vec<MemberAnswer>>, AskError> {
-    ask.asker().get("/v1/members")
+    ask.client().get("/v1/members")
 }
 
 /// Fetches the member whose name or id prefix is `wanted`.

@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use clap::Args;
 use riftmesh_api::answers::Envelope;
-use riftmesh_api::client::{AskError, Asker, CallFailure};
+use riftmesh_api::client::{ApiClient, AskError, CallFailure};
 use riftmesh_api::orders::{Order, OrderAnswer, OrderId};
 use serde::Serialize;
 
@@ -54,14 +54,14 @@ pub fn order(
     order: Order,
     words: impl FnOnce(&OrderAnswer) -> String,
 ) -> anyhow::Result<Exit> {
-    let asker = args.ask.asker();
-    let id = args.repeat.unwrap_or_else(|| asker.new_id(&order));
+    let client = args.ask.client();
+    let id = args.repeat.unwrap_or_else(|| client.new_id(&order));
     ensure!(
         id.is_of(&order),
         "--repeat {id} belongs to another order; type the command as it was, or leave --repeat out for a new order"
     );
-    log_order(asker.trace());
-    report_outcome(&args.ask, id, asker.order(id, &order), words)
+    log_order(client.trace());
+    report_outcome(&args.ask, id, client.order(id, &order), words)
 }
 
 /// Prints the response to the order `id` as formatted by `words`, or its error, and returns the exit code.
@@ -104,15 +104,15 @@ fn not_known(as_json: bool, id: OrderId, why: &str) -> anyhow::Result<Exit> {
 /// # Errors
 /// See [`CallFailure`].
 pub fn send_order(ask: &AskArgs, order: Order) -> Result<Envelope<OrderAnswer>, AskError> {
-    let asker = order_client(ask);
-    asker.order(asker.new_id(&order), &order)
+    let client = order_client(ask);
+    client.order(client.new_id(&order), &order)
 }
 
 /// Returns a client for orders that are about to be sent, and logs their trace.
-pub fn order_client(ask: &AskArgs) -> Asker {
-    let asker = ask.asker();
-    log_order(asker.trace());
-    asker
+pub fn order_client(ask: &AskArgs) -> ApiClient {
+    let client = ask.client();
+    log_order(client.trace());
+    client
 }
 
 /// Returns the cluster's own description of the outcome.

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use riftmesh_api::answers::Envelope;
-use riftmesh_api::client::Asker;
+use riftmesh_api::client::ApiClient;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -28,8 +28,8 @@ pub struct AskArgs {
 
 impl AskArgs {
     /// Returns a client for the nodes at `--addr`.
-    pub fn asker(&self) -> Asker {
-        self.access.asker(&self.addr)
+    pub fn client(&self) -> ApiClient {
+        self.access.client(&self.addr)
     }
 }
 
@@ -71,7 +71,7 @@ fn ask_and_print_envelope<T: DeserializeOwned + Serialize>(
     print: impl FnOnce(&Envelope<T>),
     exit: impl FnOnce(&T) -> Exit,
 ) -> anyhow::Result<Exit> {
-    let envelope: Envelope<T> = match args.asker().get(path) {
+    let envelope: Envelope<T> = match args.client().get(path) {
         Ok(envelope) => envelope,
         Err(error) => return Ok(report_failure(&error)),
     };

@@ -17,7 +17,7 @@ pub const SECRET: &str = "(secret)";
 
 /// Prints the bare value, for scripts. A setting that does not exist is a failure, not an empty value.
 pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let envelope: Envelope<Vec<SettingAnswer>> = match ask.asker().get("/v1/settings") {
+    let envelope: Envelope<Vec<SettingAnswer>> = match ask.client().get("/v1/settings") {
         Ok(envelope) => envelope,
         Err(error) => return Ok(report_failure(&error)),
     };

@@ -11,7 +11,7 @@ use crate::output::{json, print_freshness, print_line, table};
 
 /// Runs `config list`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
-    let envelope = match ask.asker().get::<Vec<SettingAnswer>>("/v1/settings") {
+    let envelope = match ask.client().get::<Vec<SettingAnswer>>("/v1/settings") {
         Ok(envelope) => envelope,
         Err(error) => return Ok(report_failure(&error)),
     };

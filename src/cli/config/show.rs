@@ -22,7 +22,7 @@ pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
         !is_leader_record(key),
         "{key} is a record of the leader; `riftmesh config history {key}` shows it"
     );
-    let envelope = match ask.asker().get::<Vec<SettingAnswer>>("/v1/settings") {
+    let envelope = match ask.client().get::<Vec<SettingAnswer>>("/v1/settings") {
         Ok(envelope) => envelope,
         Err(error) => return Ok(report_failure(&error)),
     };

@@ -44,7 +44,7 @@ pub fn read(source: &SecretOrFile) -> anyhow::Result<String> {
 /// Fails if the address is invalid or no voter answers.
 pub fn seal(address: String, ask: &AskArgs) -> Result<String, AskError> {
     let envelope = ask
-        .asker()
+        .client()
         .post::<SealAnswer>("/v1/webhook/seal", &SealRequest { address })?;
     Ok(envelope.answer.sealed)
 }
@@ -52,7 +52,7 @@ pub fn seal(address: String, ask: &AskArgs) -> Result<String, AskError> {
 /// Runs `config test-webhook`.
 pub fn test(ask: &AskArgs) -> anyhow::Result<Exit> {
     match ask
-        .asker()
+        .client()
         .post_within::<String>("/v1/webhook/test", &(), TEST_DEADLINE)
     {
         Ok(envelope) if ask.json => json(&envelope)?,

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_api::data::{DataSummary, GameFile};
 use riftmesh_base::limits::BLOB_BYTES_MAX;
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
@@ -80,7 +80,7 @@ enum LeftOutCause {
 
 struct Download<'a> {
     args: &'a PullArgs,
-    asker: Asker,
+    client: ApiClient,
     files: BTreeSet<BlobHash>,
     /// The games and rows of each segment that is in the folder.
     segments: BTreeMap<PathBuf, (usize, u64)>,
@@ -90,9 +90,9 @@ struct Download<'a> {
 
 /// Runs `data pull`.
 pub fn run(args: &PullArgs) -> anyhow::Result<Exit> {
-    let asker = args.ask.asker();
+    let client = args.ask.client();
     // The totals come first, so that games that arrive during the download do not count as missing.
-    let mut totals: Vec<DataSummary> = asker.get("/v1/data")?.answer;
+    let mut totals: Vec<DataSummary> = client.get("/v1/data")?.answer;
     totals.retain(|totals| totals.configuration == args.configuration && totals.games > 0);
     let Some(totals) = totals.pop() else {
         bail!(
@@ -102,7 +102,7 @@ pub fn run(args: &PullArgs) -> anyhow::Result<Exit> {
     };
     let mut download = Download {
         args,
-        asker,
+        client,
         files: BTreeSet::new(),
         segments: BTreeMap::new(),
         failed: Vec::new(),
@@ -225,7 +225,7 @@ impl Download<'_> {
             ..
         } = self.args;
         let path = format!("/v1/data/{configuration}?rows={}", rows.unwrap_or(u64::MAX));
-        let mut files: Vec<GameFile> = self.asker.get(&path)?.answer;
+        let mut files: Vec<GameFile> = self.client.get(&path)?.answer;
         self.failed.clear();
         if files.is_empty() {
             return Ok(());
@@ -240,7 +240,7 @@ impl Download<'_> {
             let bytes = match (self.stored(file.hash), streak.get(FAILURES_MAX - 1)) {
                 (Some(bytes), _) => Ok(bytes),
                 (None, Some(error)) => Err(error.clone()),
-                (None, None) => self.asker.download(&path, BLOB_BYTES_MAX),
+                (None, None) => self.client.download(&path, BLOB_BYTES_MAX),
             };
             match bytes {
                 Ok(bytes) => {

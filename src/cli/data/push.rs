@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_api::data::{PUSH_BYTES_MAX, PushAnswer};
 use riftmesh_learning::games::segment::{SegmentIndex, SegmentWriter, split};
 use riftmesh_userio::path::ShownPaths;
@@ -58,12 +58,12 @@ struct RefusedFile {
 
 /// Runs `data push`.
 pub fn run(args: &PushArgs) -> anyhow::Result<Exit> {
-    let (files, asker) = (segments(&args.segments)?, args.ask.asker());
+    let (files, client) = (segments(&args.segments)?, args.ask.client());
     let bar = progress_bar(files.len() as u64, "files")?;
     let mut pushed = Pushed::default();
     let total = files.len();
     for (sent, file) in files.into_iter().enumerate() {
-        if let Err(error) = for_each_piece(&file, |piece| pushed.upload(&asker, piece)) {
+        if let Err(error) = for_each_piece(&file, |piece| pushed.upload(&client, piece)) {
             if !matches!(error.downcast_ref(), None | Some(AskError::Refused(_))) {
                 drop(bar);
                 eprint_line(&format!(
@@ -97,8 +97,8 @@ pub fn run(args: &PushArgs) -> anyhow::Result<Exit> {
 }
 
 impl Pushed {
-    fn upload(&mut self, asker: &Asker, segment: &[u8]) -> anyhow::Result<()> {
-        let answer: PushAnswer = asker.upload("/v1/data", segment)?.answer;
+    fn upload(&mut self, client: &ApiClient, segment: &[u8]) -> anyhow::Result<()> {
+        let answer: PushAnswer = client.upload("/v1/data", segment)?.answer;
         if answer.is_new {
             self.games += answer.games as usize;
             self.rows += u64::from(answer.rows);

@@ -30,7 +30,7 @@ pub struct ScrubArgs {
 
 /// Runs `data scrub`.
 pub fn run(args: &ScrubArgs) -> anyhow::Result<Exit> {
-    let (_, node) = args.ask.asker().get_and_pin::<ScrubAnswer>(PATH)?;
+    let (_, node) = args.ask.client().get_and_pin::<ScrubAnswer>(PATH)?;
     let mut scrub: Envelope<ScrubAnswer> = node.post(PATH, &())?;
     let bar = progress_bar(0, "files")?;
     while scrub.answer.is_running {

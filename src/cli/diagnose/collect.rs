@@ -7,7 +7,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
 use riftmesh_api::answers::{Envelope, MemberAnswer};
-use riftmesh_api::client::{Asker, RatePatience};
+use riftmesh_api::client::{ApiClient, RatePatience};
 use riftmesh_api::dates::rfc3339;
 use riftmesh_api::diagnosis::NodeDiagnosis;
 use riftmesh_base::NodeId;
@@ -60,7 +60,7 @@ enum Content {
 
 /// Fills the archive. Only a failure to write it is an error.
 pub fn collect(
-    voter: &Asker,
+    voter: &ApiClient,
     mut members: Envelope<Vec<MemberAnswer>>,
     began: Instant,
     archive: &mut DiagnosisArchive,
@@ -97,7 +97,7 @@ pub fn collect(
 }
 
 impl Part<'_> {
-    fn fetch(&self, voter: &Asker, began: Instant) -> Result<Content, String> {
+    fn fetch(&self, voter: &ApiClient, began: Instant) -> Result<Content, String> {
         let left = DEADLINE
             .saturating_sub(began.elapsed())
             .min(REQUEST_DEADLINE);

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use clap::Args;
 use riftmesh_api::answers::{Envelope, MemberAnswer};
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_base::Role;
 use riftmesh_base::text::printable;
 
@@ -67,12 +67,12 @@ pub fn run(args: &DiagnoseArgs) -> anyhow::Result<Exit> {
 }
 
 /// Returns the members under the name of the node that was asked, and a client for that node.
-fn list_members(ask: &AskArgs) -> Result<(Envelope<Vec<MemberAnswer>>, Asker), AskError> {
-    let (mut members, asker) = ask.asker().get_and_pin("/v1/members")?;
+fn list_members(ask: &AskArgs) -> Result<(Envelope<Vec<MemberAnswer>>, ApiClient), AskError> {
+    let (mut members, client) = ask.client().get_and_pin("/v1/members")?;
     // A worker passes on a voter's list, but every node answers this route itself.
-    let own = asker.get::<serde::de::IgnoredAny>("/v1/certificate")?;
+    let own = client.get::<serde::de::IgnoredAny>("/v1/certificate")?;
     (members.node, members.name) = (own.node, own.name);
-    Ok((members, asker))
+    Ok((members, client))
 }
 
 fn print(args: &DiagnoseArgs, summary: &DiagnosisSummary) {

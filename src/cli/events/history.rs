@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chrono::Local;
 use clap::Args;
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_api::dates::rfc3339;
 use riftmesh_api::event_history::{EventKind, StoredEvent, StoredEventPage};
 use riftmesh_base::Millis;
@@ -133,9 +133,9 @@ fn follow(
 }
 
 /// Chooses a voter, because cursors are valid at only one, and the first cursor.
-fn start(filter: &EventFilterArgs, ask: &AskArgs) -> Result<(Asker, Option<u64>), AskError> {
+fn start(filter: &EventFilterArgs, ask: &AskArgs) -> Result<(ApiClient, Option<u64>), AskError> {
     let path = format!("{PATH}?limit=0");
-    let (first, voter) = ask.asker().get_and_pin::<StoredEventPage>(&path)?;
+    let (first, voter) = ask.client().get_and_pin::<StoredEventPage>(&path)?;
     if let Some((since, kept)) = filter.since.zip(first.answer.kept_since)
         && since < kept
     {

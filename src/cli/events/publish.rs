@@ -141,7 +141,7 @@ pub fn run(args: &PublishArgs) -> anyhow::Result<Exit> {
         .clone()
         .unwrap_or_else(|| format!("riftmesh-{}.position", named.short()).into());
     let (client, mut filter) = (
-        TaskClient::new(args.ask.asker()),
+        TaskClient::new(args.ask.client()),
         TaskEventFilter::default(),
     );
     filter.after = read_position(&path)?.or(args.all.then_some(LogIndex(0).into()));

@@ -19,7 +19,7 @@ pub fn run(after: Option<u64>, mut left: u64, ask: &AskArgs) -> anyhow::Result<E
         Some(after) => format!("/v1/events?after={after}"),
         None => "/v1/events".to_owned(),
     };
-    let lines = match ask.asker().stream(&path) {
+    let lines = match ask.client().stream(&path) {
         Ok(lines) => lines,
         Err(error) => return Ok(report_failure(&error)),
     };

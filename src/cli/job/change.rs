@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use clap::Args;
 use riftmesh_api::answers::Envelope;
-use riftmesh_api::client::{AskError, Asker, CallFailure};
+use riftmesh_api::client::{ApiClient, AskError, CallFailure};
 use riftmesh_api::orders::{Order, OrderAnswer, OrderId};
 use riftmesh_base::JobId;
 use riftmesh_statemachine::job::JobPhase;
@@ -118,9 +118,9 @@ struct Sent {
 }
 
 impl Sent {
-    fn new(asker: &Asker, order: &Order) -> Self {
-        let id = asker.new_id(order);
-        let outcome = asker.order(id, order);
+    fn new(client: &ApiClient, order: &Order) -> Self {
+        let id = client.new_id(order);
+        let outcome = client.order(id, order);
         Self { id, outcome }
     }
 
@@ -191,14 +191,14 @@ fn check_filters(change: JobChange, args: &JobsArgs) -> Result<(), String> {
 
 /// Sends the orders, several at a time, until one gets no answer. Returns the outcomes by the jobs' positions.
 fn send(change: JobChange, ask: &AskArgs, jobs: &[JobId]) -> BTreeMap<usize, Sent> {
-    let asker = order_client(ask);
+    let client = order_client(ask);
     let (next, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
     let work = || {
         let mut sent = Vec::new();
         while !stop.load(Ordering::Relaxed) {
             let place = next.fetch_add(1, Ordering::Relaxed);
             let Some(job) = jobs.get(place) else { break };
-            let one = Sent::new(&asker, &change.order(*job));
+            let one = Sent::new(&client, &change.order(*job));
             stop.fetch_or(one.is_unanswered(), Ordering::Relaxed);
             sent.push((place, one));
         }
@@ -221,7 +221,7 @@ fn send(change: JobChange, ask: &AskArgs, jobs: &[JobId]) -> BTreeMap<usize, Sen
         && sent.values().any(|one| one.outcome.is_ok())
     {
         for (place, one) in sent.iter_mut().filter(|(_, one)| one.is_refused()) {
-            *one = Sent::new(&asker, &change.order(jobs[*place]));
+            *one = Sent::new(&client, &change.order(jobs[*place]));
             if one.is_unanswered() {
                 break;
             }

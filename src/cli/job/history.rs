@@ -111,13 +111,13 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<Exit> {
 
 /// Fetches pages until the limit is reached or no jobs are left.
 fn collect(args: &HistoryArgs) -> Result<Envelope<HistoryAnswer<JobAnswer>>, AskError> {
-    let asker = args.ask.asker();
+    let client = args.ask.client();
     let limit = args.id.map_or(args.limit, |_| 1);
     let (mut jobs, mut from) = (Vec::new(), args.from);
     loop {
         let left = limit - u32::try_from(jobs.len()).unwrap_or(limit).min(limit);
         let path = args.path(from, left);
-        let envelope: Envelope<HistoryAnswer<JobAnswer>> = asker.get(&path)?;
+        let envelope: Envelope<HistoryAnswer<JobAnswer>> = client.get(&path)?;
         jobs.extend_from_slice(&envelope.answer.jobs);
         from = envelope.answer.next;
         if from.is_none() || jobs.len() >= limit as usize {

@@ -83,11 +83,11 @@ impl JobSelection {
 
 fn fetch_page(ask: &AskArgs, limit: u32, parameters: &str) -> Result<Jobs, AskError> {
     let path = format!("/v1/jobs?limit={limit}{parameters}");
-    let asker = ask.asker();
+    let client = ask.client();
     if limit <= SHORT_LIST_MAX {
-        return asker.get(&path);
+        return client.get(&path);
     }
     // Find a live node first, so that a frozen node does not use up the long deadline.
-    let (_, node) = asker.get_and_pin::<IgnoredAny>("/v1/jobs?limit=1")?;
+    let (_, node) = client.get_and_pin::<IgnoredAny>("/v1/jobs?limit=1")?;
     node.get_within(&path, LONG_LIST_DEADLINE)
 }

@@ -23,7 +23,7 @@ const WIDTH: usize = 80;
 pub fn run(job: TaskRef, ask: &AskArgs) -> anyhow::Result<Exit> {
     let path = format!("/v1/jobs/{}", job.id);
     let may_be_task = |error: &AskError| matches!(error, CallFailure::Refused(_));
-    let envelope: Envelope<JobAnswer> = match ask.asker().get(&path) {
+    let envelope: Envelope<JobAnswer> = match ask.client().get(&path) {
         Ok(_) if job.index.is_some() => anyhow::bail!("{} is no array", job.id),
         Ok(envelope) => envelope,
         Err(error) => {

@@ -130,7 +130,7 @@ fn ids(answer: &OrderAnswer) -> String {
 }
 
 fn cluster_time(ask: &AskArgs) -> Result<Millis, AskError> {
-    let queue = ask.asker().get::<QueueView>("/v1/queue")?;
+    let queue = ask.client().get::<QueueView>("/v1/queue")?;
     Ok(queue.answer.now + queue.answer.idle)
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use riftmesh_api::client::{AskError, Asker, CallFailure};
+use riftmesh_api::client::{ApiClient, AskError, CallFailure};
 use riftmesh_base::JobId;
 use riftmesh_statemachine::job::{JobRecord, JobState};
 
@@ -24,10 +24,10 @@ type Seen = BTreeMap<JobId, String>;
 /// Runs `job watch`.
 pub fn run(ids: &[JobId], ask: &AskArgs) -> anyhow::Result<Exit> {
     exit_when_stdout_closes()?;
-    let asker = ask.asker();
+    let client = ask.client();
     let (mut seen, mut done) = (Seen::new(), BTreeMap::new());
     loop {
-        match fetch_jobs(&asker, ids, &done) {
+        match fetch_jobs(&client, ids, &done) {
             Ok(jobs) => {
                 // Without ids the watch never ends, so caching finished jobs would grow without bound.
                 let ended = jobs
@@ -62,19 +62,19 @@ pub fn run(ids: &[JobId], ask: &AskArgs) -> anyhow::Result<Exit> {
 /// Fetches the jobs in `ids`, or the newest jobs if it is empty. Jobs in `done` come from that cache, because the
 /// cluster may no longer list them.
 fn fetch_jobs(
-    asker: &Asker,
+    client: &ApiClient,
     ids: &[JobId],
     done: &BTreeMap<JobId, JobRecord>,
 ) -> Result<Vec<JobRecord>, AskError> {
     if ids.is_empty() {
         let path = format!("/v1/jobs?limit={LISTED_MAX}");
-        return asker.get(&path).map(|envelope| envelope.answer);
+        return client.get(&path).map(|envelope| envelope.answer);
     }
     let one = |id: &JobId| {
         if let Some(job) = done.get(id) {
             return Ok(job.clone());
         }
-        let envelope = asker.get(&format!("/v1/jobs/{id}"))?;
+        let envelope = client.get(&format!("/v1/jobs/{id}"))?;
         Ok(envelope.answer)
     };
     ids.iter().map(one).collect()

@@ -34,7 +34,7 @@ impl KeyStore {
     pub(super) fn find(&self, wanted: &str) -> anyhow::Result<KeyRecord> {
         let mut keys: Vec<KeyRecord> = match &self.file {
             Some(path) => key_file::read(path)?,
-            None => self.ask.asker().get("/v1/keys")?.answer,
+            None => self.ask.client().get("/v1/keys")?.answer,
         };
         let whole = wanted.parse::<ApiKey>().ok();
         let id = whole.map(|key| key.id()).or_else(|| wanted.parse().ok());

@@ -12,7 +12,7 @@ use crate::output::{json, or_dash, print_freshness, print_line, table_lines};
 
 /// Fetches the progress of the configurations on the list.
 pub fn listed(ask: &AskArgs) -> Result<Envelope<Vec<ProgressDetails>>, AskError> {
-    let mut envelope: Envelope<Vec<ProgressDetails>> = ask.asker().get("/v1/progress")?;
+    let mut envelope: Envelope<Vec<ProgressDetails>> = ask.client().get("/v1/progress")?;
     let is_listed = |learning: &LearningAnswer| learning.state != LearningState::Removed;
     envelope
         .answer

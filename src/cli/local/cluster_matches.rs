@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use indicatif::ProgressBar;
 use riftmesh_api::answers::{JobAnswer, ModelAnswer};
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_api::orders::Order;
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, NetShape, Seed};
@@ -47,7 +47,7 @@ pub struct ClusterMatchSettings {
 
 /// Matches in a cluster's queue. Dropping them cancels the jobs whose results were not collected.
 pub struct ClusterMatches {
-    asker: Asker,
+    client: ApiClient,
     settings: ClusterMatchSettings,
     /// For each match, the win rate by chance and the open jobs, last submitted first.
     matches: Vec<(f64, Vec<JobId>)>,
@@ -57,11 +57,11 @@ pub struct ClusterMatches {
 impl ClusterMatches {
     /// Submits all matches at once, so that no worker turns to other jobs between two of them.
     pub fn submit(
-        asker: Asker,
+        client: ApiClient,
         settings: ClusterMatchSettings,
         pairs: &[(&PlayerArg, &PlayerArg)],
     ) -> anyhow::Result<Self> {
-        let slots = asker.get::<QueueView>("/v1/queue")?.answer.slots;
+        let slots = client.get::<QueueView>("/v1/queue")?.answer.slots;
         ensure!(
             slots > 0,
             "the cluster has no worker: start one, or leave out --cluster"
@@ -70,7 +70,7 @@ impl ClusterMatches {
             .div_ceil(pairs.len() as u64)
             .max(settings.games.div_ceil(JOB_GAMES_MAX).into());
         let mut all = Self {
-            asker,
+            client,
             settings,
             matches: Vec::new(),
             bar: progress_bar(0, "games")?,
@@ -118,7 +118,7 @@ impl ClusterMatches {
             false => format!("{text}:{configuration}"),
         };
         let found = match self
-            .asker
+            .client
             .get::<ModelAnswer>(&format!("/v1/models/{}", percent_encode(&name)))
         {
             Err(AskError::Refused(_)) if is_local => {
@@ -171,8 +171,8 @@ impl ClusterMatches {
             jobs: jobs.collect(),
             give_way: false,
         };
-        let id = self.asker.new_id(&order);
-        let Reply::Submitted { mut jobs } = retry(|| self.asker.order(id, &order))?.answer.reply
+        let id = self.client.new_id(&order);
+        let Reply::Submitted { mut jobs } = retry(|| self.client.order(id, &order))?.answer.reply
         else {
             bail!("the cluster did not answer with the match's jobs");
         };
@@ -197,7 +197,7 @@ impl ClusterMatches {
         let mut score = MatchScore { wins: 0, losses: 0 };
         let mut hint = Some(Instant::now() + HINT_AFTER);
         while let Some(job) = open.last().filter(|_| !is_stopped()) {
-            let record = retry(|| self.asker.get::<JobAnswer>(&format!("/v1/jobs/{job}")))?
+            let record = retry(|| self.client.get::<JobAnswer>(&format!("/v1/jobs/{job}")))?
                 .answer
                 .record;
             match (record.state.phase(), &record.outputs[..]) {
@@ -235,7 +235,7 @@ impl Drop for ClusterMatches {
             let order = Order::CancelJob(*job);
             // A job that has finished refuses the order.
             if !matches!(
-                self.asker.order(self.asker.new_id(&order), &order),
+                self.client.order(self.client.new_id(&order), &order),
                 Ok(_) | Err(AskError::Refused(_))
             ) {
                 return eprint_line(

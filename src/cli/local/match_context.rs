@@ -120,7 +120,7 @@ impl<'a> MatchContext<'a> {
                 seed: runner.seed(),
                 shape: args.shape,
             };
-            ClusterMatches::submit(args.access.asker(&args.addr), settings, pairs)
+            ClusterMatches::submit(args.access.client(&args.addr), settings, pairs)
         });
         Ok(Self {
             runner,

@@ -3,7 +3,7 @@
 use std::io::BufRead;
 
 use riftmesh_api::answers::MeshLine;
-use riftmesh_api::client::Asker;
+use riftmesh_api::client::ApiClient;
 use riftmesh_api::dates::rfc3339;
 
 use crate::cli::Exit;
@@ -21,11 +21,11 @@ pub fn run(
     count: Option<u64>,
     ask: &AskArgs,
 ) -> anyhow::Result<Exit> {
-    let asker = ask.asker();
+    let client = ask.client();
     // Filter by id, because a node's first events are recorded before its name is known.
-    let id = node.map(|wanted| resolve_id(&asker, wanted));
+    let id = node.map(|wanted| resolve_id(&client, wanted));
     let path = format!("/v1/mesh/events?follow={follow}");
-    let lines = match asker.stream(&path) {
+    let lines = match client.stream(&path) {
         Ok(lines) => lines,
         Err(error) => return Ok(report_failure(&error)),
     };
@@ -51,8 +51,8 @@ pub fn run(
 
 /// Resolves a node name to its id. Falls back to the text itself, which may be an id prefix or the name of a former
 /// member.
-fn resolve_id(asker: &Asker, wanted: &str) -> String {
-    let members = asker.get("/v1/members").ok();
+fn resolve_id(client: &ApiClient, wanted: &str) -> String {
+    let members = client.get("/v1/members").ok();
     let found = members.and_then(|members| find(wanted, members.answer).ok());
     found.map_or_else(|| wanted.to_lowercase(), |found| found.node.to_string())
 }

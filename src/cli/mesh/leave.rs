@@ -1,7 +1,7 @@
 //! `mesh leave`: shuts a node down gracefully.
 
 use riftmesh_api::answers::{CertificateAnswer, Envelope, QuorumAnswer};
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_base::{NodeId, Role};
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +16,7 @@ struct Leaving(NodeId);
 
 /// Runs `mesh leave`.
 pub fn run(force: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let envelope = match leave(&ask.asker(), force) {
+    let envelope = match leave(&ask.client(), force) {
         Ok(envelope) => envelope,
         Err(error) => return Ok(report_failure(&error)),
     };
@@ -29,22 +29,22 @@ pub fn run(force: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
 }
 
 /// Asks the first node that responds to leave. Never falls back to another address, which would stop an unchecked node.
-fn leave(asker: &Asker, force: bool) -> Result<Envelope<Leaving>, AskError> {
-    let (own, node) = asker.get_and_pin("/v1/certificate")?;
+fn leave(client: &ApiClient, force: bool) -> Result<Envelope<Leaving>, AskError> {
+    let (own, node) = client.get_and_pin("/v1/certificate")?;
     may_leave(&node, &own, force)?;
     node.post("/v1/mesh/leave", &())
 }
 
 /// Refuses to let a voter leave unless the other voters form a quorum. A worker may always leave.
 fn may_leave(
-    asker: &Asker,
+    client: &ApiClient,
     own: &Envelope<CertificateAnswer>,
     force: bool,
 ) -> Result<(), AskError> {
     if force || own.answer.role != Role::Voter {
         return Ok(());
     }
-    let quorum: QuorumAnswer = asker.get("/v1/quorum")?.answer;
+    let quorum: QuorumAnswer = client.get("/v1/quorum")?.answer;
     if !quorum.voters.iter().any(|voter| voter.node == own.node) {
         return Ok(());
     }

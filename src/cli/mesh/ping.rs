@@ -112,14 +112,14 @@ fn format_traffic(traffic: &PeerTraffic) -> String {
 }
 
 fn ping(args: &PingArgs) -> Result<Exit, AskError> {
-    let asker = args.ask.asker();
-    let members = asker.get("/v1/members")?.answer;
+    let client = args.ask.client();
+    let members = client.get("/v1/members")?.answer;
     let node = find(&args.node, members).map_err(AskError::Refused)?.node;
     let request = PingRequest {
         node,
         timeout_ms: u64::try_from(PING_TIMEOUT.as_millis()).unwrap_or(u64::MAX),
     };
-    let once = || asker.post::<PingAnswer>("/v1/mesh/ping", &request);
+    let once = || client.post::<PingAnswer>("/v1/mesh/ping", &request);
     let first = once()?;
     let as_text = !args.ask.json;
     if as_text {

@@ -29,10 +29,10 @@ pub fn decide(
         ask.repeat.is_none() || !is_alias,
         "`{wanted}` may be another model by now: with --repeat, name it by its hash"
     );
-    let asker = ask.ask.asker();
-    let found = model_path(&asker, wanted)
-        .and_then(|place| asker.get::<ModelAnswer>(&place))
-        .and_then(|model| Ok((model, asker.get::<Vec<ModelAnswer>>("/v1/models")?)));
+    let client = ask.ask.client();
+    let found = model_path(&client, wanted)
+        .and_then(|place| client.get::<ModelAnswer>(&place))
+        .and_then(|model| Ok((model, client.get::<Vec<ModelAnswer>>("/v1/models")?)));
     let (model, models) = match found {
         Ok((model, models)) => (model.answer, models.answer),
         Err(error) => return Ok(report_failure(&error)),

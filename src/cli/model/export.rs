@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use clap::{Args, ValueEnum};
 use riftmesh_api::answers::{Envelope, ModelAnswer};
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_api::model_bundle::{BUNDLE_BYTES_MAX, unpack};
 use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_learning::Checkpoint;
@@ -64,7 +64,7 @@ pub fn run(args: &ExportArgs) -> anyhow::Result<Exit> {
     if is_onnx && wanted.contains('/') {
         return write_onnx(&ModelFiles::find(&args.model, None)?.read()?, args);
     }
-    let (found, parcel) = match fetch(&ask.asker(), wanted) {
+    let (found, parcel) = match fetch(&ask.client(), wanted) {
         Ok(fetched) => fetched,
         Err(error) => return Ok(report_failure(&error)),
     };
@@ -116,9 +116,9 @@ fn write_onnx(model: &Checkpoint, args: &ExportArgs) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-fn fetch(asker: &Asker, wanted: &str) -> Result<(Envelope<ModelAnswer>, Vec<u8>), AskError> {
-    let found: Envelope<ModelAnswer> = asker.get(&model_path(asker, wanted)?)?;
+fn fetch(client: &ApiClient, wanted: &str) -> Result<(Envelope<ModelAnswer>, Vec<u8>), AskError> {
+    let found: Envelope<ModelAnswer> = client.get(&model_path(client, wanted)?)?;
     let path = format!("/v1/models/{}/parcel", found.answer.entry.record.hash);
-    let parcel = asker.download(&path, BUNDLE_BYTES_MAX as u64)?;
+    let parcel = client.download(&path, BUNDLE_BYTES_MAX as u64)?;
     Ok((found, parcel))
 }

@@ -21,7 +21,7 @@ pub fn run(ask: &AskArgs, path: &Path, weights: Option<&Path>) -> anyhow::Result
         .with_context(|| format!("cannot read {}", files.weights.display()))?;
     let parcel = pack(&read_manifest_bytes(&files.manifest)?, &weights);
     match ask
-        .asker()
+        .client()
         .upload::<ModelEnteredAnswer>("/v1/models", &parcel)
     {
         Ok(envelope) if ask.json => json(&envelope).map(|()| Exit::Ok),

@@ -10,7 +10,7 @@ use crate::cli::common::query::{AskArgs, ask_and_print};
 
 /// Runs `model lineage`.
 pub fn run(model: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
-    match model_path(&ask.asker(), model) {
+    match model_path(&ask.client(), model) {
         Ok(place) => ask_and_print(
             ask,
             &format!("{place}/lineage"),

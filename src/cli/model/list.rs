@@ -13,7 +13,7 @@ use crate::output::{json, print_freshness, table};
 
 /// Runs `model list`.
 pub fn run(configuration: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let mut models = match ask.asker().get::<Vec<ModelAnswer>>("/v1/models") {
+    let mut models = match ask.client().get::<Vec<ModelAnswer>>("/v1/models") {
         Ok(models) => models,
         Err(error) => return Ok(report_failure(&error)),
     };

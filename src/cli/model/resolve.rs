@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use riftmesh_api::answers::ModelAnswer;
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::{ApiClient, AskError};
 
 use crate::cli::common::query::percent_encode;
 
@@ -12,10 +12,10 @@ use crate::cli::common::query::percent_encode;
 ///
 /// # Errors
 /// Fails if the request fails, or an alias does not match exactly one model.
-pub fn model_path(asker: &Asker, wanted: &str) -> Result<String, AskError> {
+pub fn model_path(client: &ApiClient, wanted: &str) -> Result<String, AskError> {
     let known = match wanted {
         "champion" | "latest" => {
-            let models = asker.get::<Vec<ModelAnswer>>("/v1/models")?.answer;
+            let models = client.get::<Vec<ModelAnswer>>("/v1/models")?.answer;
             resolve_alias(&models, wanted).map_err(AskError::Refused)?
         }
         _ => percent_encode(wanted),

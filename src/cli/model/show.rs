@@ -12,7 +12,7 @@ use crate::output::print_text;
 
 /// Runs `model show`.
 pub fn run(model: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
-    match model_path(&ask.asker(), model) {
+    match model_path(&ask.client(), model) {
         Ok(place) => ask_and_print(ask, &place, print_model, |_| Exit::Ok),
         Err(error) => Ok(report_failure(&error)),
     }

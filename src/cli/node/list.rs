@@ -34,7 +34,7 @@ pub struct ListArgs {
 
 /// Runs `node list`.
 pub fn run(args: &ListArgs) -> anyhow::Result<Exit> {
-    let mut envelope = match fetch_filtered_members(&args.ask.asker(), &args.filter) {
+    let mut envelope = match fetch_filtered_members(&args.ask.client(), &args.filter) {
         Ok(envelope) => envelope,
         Err(error) => return Ok(report_failure(&error)),
     };

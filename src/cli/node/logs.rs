@@ -36,7 +36,7 @@ pub struct LogsArgs {
 pub fn run(args: &LogsArgs) -> anyhow::Result<Exit> {
     let (node, ask) = (percent_encode(&args.target.node), &args.target.ask);
     let path = format!("/v1/nodes/{node}/logs?lines={}", args.lines);
-    match ask.asker().get_within::<NodeLogs>(&path, DEADLINE) {
+    match ask.client().get_within::<NodeLogs>(&path, DEADLINE) {
         Err(error) => return Ok(report_failure(&error)),
         Ok(logs) if ask.json => json(&logs)?,
         Ok(logs) => {

@@ -98,7 +98,7 @@ fn retire_node(args: &RetireArgs) -> Result<Option<Envelope<OrderAnswer>>, AskEr
 
 /// Refuses a node that is still a Raft member, because removing it from the roster is not enough.
 fn check_not_raft_member(ask: &AskArgs, member: &MemberAnswer) -> Result<(), AskError> {
-    let raft: RaftAnswer = ask.asker().get("/v1/raft")?.answer;
+    let raft: RaftAnswer = ask.client().get("/v1/raft")?.answer;
     let members = &raft.status.members;
     if members.iter().any(|known| known.node == member.node) {
         let name = &member.name;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, value_parser};
-use riftmesh_api::client::Asker;
+use riftmesh_api::client::ApiClient;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::{HostAddress, Millis, Role, Seed};
 use riftmesh_node::config::{JOIN_VARIABLE, NodeConfig};
@@ -407,9 +407,12 @@ pub fn is_founded(dir: &Path) -> bool {
 }
 
 fn invite_in_background(config: &NodeConfig) -> anyhow::Result<()> {
-    let (asker, dir) = (Asker::new(&[config.http.to_string()]), config.dir.clone());
+    let (client, dir) = (
+        ApiClient::new(&[config.http.to_string()]),
+        config.dir.clone(),
+    );
     std::thread::Builder::new().spawn(move || {
-        if let Err(error) = invite(&asker, &dir, "riftmesh node run") {
+        if let Err(error) = invite(&client, &dir, "riftmesh node run") {
             tracing::warn!("cannot make the first tokens; use `riftmesh token create`: {error:#}");
         }
     })?;

@@ -52,7 +52,7 @@ impl DrainProgress {
         let member = member_of(ask, node)?;
         let member = member
             .ok_or_else(|| AskError::Refused(format!("node {node} was removed in the meantime")))?;
-        let (risk, risk_error) = match ask.asker().get(&risk_path(&[node])) {
+        let (risk, risk_error) = match ask.client().get(&risk_path(&[node])) {
             Ok(envelope) => (Some(envelope.answer), None),
             Err(error) => (None, Some(error)),
         };

@@ -6,7 +6,7 @@ use clap::Args;
 use riftmesh_api::answers::{
     Envelope, MemberAnswer, MemberChangeAnswer, MemberRequest, RaftAnswer,
 };
-use riftmesh_api::client::{AskError, Asker};
+use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_base::LogIndex;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_raft::MemberOrder;
@@ -37,13 +37,13 @@ pub fn change(
     args: &ChangeArgs,
     order: impl FnOnce(&ResolvedNode) -> Result<MemberOrder, String>,
 ) -> anyhow::Result<Exit> {
-    let asker = args.ask.asker();
-    let (order, seen) = match prepare(&asker, &args.node, order) {
+    let client = args.ask.client();
+    let (order, seen) = match prepare(&client, &args.node, order) {
         Ok(prepared) => prepared,
         Err(error) => return Ok(report_failure(&error)),
     };
     let outcome = send_until_done(
-        &asker,
+        &client,
         order,
         seen,
         Instant::now() + args.wait,
@@ -53,23 +53,23 @@ pub fn change(
 }
 
 pub fn prepare(
-    asker: &Asker,
+    client: &ApiClient,
     wanted: &str,
     order: impl FnOnce(&ResolvedNode) -> Result<MemberOrder, String>,
 ) -> Result<(MemberOrder, Option<LogIndex>), AskError> {
     // Read the membership index first, so that the leader detects any change made after the name is resolved.
-    let seen = asker
+    let seen = client
         .get::<RaftAnswer>("/v1/raft")?
         .answer
         .status
         .members_index;
-    let members = asker.get::<Vec<MemberAnswer>>("/v1/members")?.answer;
+    let members = client.get::<Vec<MemberAnswer>>("/v1/members")?.answer;
     let found = find(wanted, members).map_err(AskError::Refused)?;
     Ok((order(&found).map_err(AskError::Refused)?, seen))
 }
 
 pub fn send_until_done(
-    asker: &Asker,
+    client: &ApiClient,
     order: MemberOrder,
     seen: Option<LogIndex>,
     until: Instant,
@@ -81,7 +81,7 @@ pub fn send_until_done(
     };
     let mut last_printed = String::new();
     loop {
-        let envelope: Envelope<MemberChangeAnswer> = asker.post("/v1/raft/members", &request)?;
+        let envelope: Envelope<MemberChangeAnswer> = client.post("/v1/raft/members", &request)?;
         let answer = &envelope.answer;
         let over = Instant::now() >= until;
         if answer.done || over {

@@ -9,7 +9,10 @@ use crate::output::{json, print_line};
 
 /// Runs `raft snapshot`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
-    match ask.asker().post::<SnapshotAnswer>("/v1/raft/snapshot", &()) {
+    match ask
+        .client()
+        .post::<SnapshotAnswer>("/v1/raft/snapshot", &())
+    {
         Ok(envelope) if ask.json => json(&envelope).map(|()| Exit::Ok),
         Ok(envelope) => {
             let index = envelope.answer.index;

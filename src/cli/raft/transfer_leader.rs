@@ -11,9 +11,9 @@ use crate::cli::common::query::AskArgs;
 
 /// Runs `raft transfer-leader`.
 pub fn run(node: Option<&str>, ask: &AskArgs) -> anyhow::Result<Exit> {
-    let asker = ask.asker();
+    let client = ask.client();
     let to = node.map(|wanted| {
-        prepare(&asker, wanted, |found| {
+        prepare(&client, wanted, |found| {
             Ok(MemberOrder::MoveLeader {
                 to: Some(found.node),
             })
@@ -24,6 +24,6 @@ pub fn run(node: Option<&str>, ask: &AskArgs) -> anyhow::Result<Exit> {
         Ok(None) => MemberOrder::MoveLeader { to: None },
         Err(error) => return Ok(report_failure(&error)),
     };
-    let moved = send_until_done(&asker, order, None, Instant::now(), ask.json);
+    let moved = send_until_done(&client, order, None, Instant::now(), ask.json);
     moved.or_else(|error| Ok(report_failure(&error)))
 }

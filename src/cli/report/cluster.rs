@@ -31,7 +31,7 @@ pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
         .as_ref()
         .map(|name| format!("?configuration={name}"));
     let path = format!("/v1/curves{}", filter.unwrap_or_default());
-    let mut configurations: Vec<CurveAnswer> = args.ask.asker().get(&path)?.answer;
+    let mut configurations: Vec<CurveAnswer> = args.ask.client().get(&path)?.answer;
     configurations.retain(|curve| !curve.points.is_empty());
     anyhow::ensure!(
         !configurations.is_empty(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use riftmesh_api::answers::CertificateAnswer;
-use riftmesh_api::client::Asker;
+use riftmesh_api::client::ApiClient;
 use riftmesh_api::restart::{BUILD_BYTES_MAX, SignedBuild};
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, Millis};
@@ -30,7 +30,11 @@ pub(super) struct Binary {
 }
 
 impl Binary {
-    pub fn read(file: &Path, credential: &CredentialArgs, asker: &Asker) -> anyhow::Result<Self> {
+    pub fn read(
+        file: &Path,
+        credential: &CredentialArgs,
+        client: &ApiClient,
+    ) -> anyhow::Result<Self> {
         let (mut bytes, name) = (Vec::new(), file.display());
         let read = File::open(file).and_then(|file| {
             file.take(BUILD_BYTES_MAX as u64 + 1)
@@ -44,7 +48,7 @@ impl Binary {
             PROGRAM_STARTS.iter().any(|start| bytes.starts_with(start)),
             "--binary: {name} is no program; unpack a package first, and give its bin/riftmesh"
         );
-        let known = asker.get::<CertificateAnswer>("/v1/certificate")?.answer;
+        let known = client.get::<CertificateAnswer>("/v1/certificate")?.answer;
         Ok(Self {
             hash: BlobHash::of(&bytes),
             bytes,
@@ -61,7 +65,7 @@ impl Binary {
         })
     }
 
-    pub fn upload(&self, asker: &Asker) -> anyhow::Result<()> {
+    pub fn upload(&self, client: &ApiClient) -> anyhow::Result<()> {
         let SignedBuild {
             hash,
             expires,
@@ -71,7 +75,7 @@ impl Binary {
             "/v1/builds?hash={hash}&expires={}&signature={signature}",
             expires.0
         );
-        asker.upload_within::<BlobHash>(&path, &self.bytes, TRANSFER_MAX)?;
+        client.upload_within::<BlobHash>(&path, &self.bytes, TRANSFER_MAX)?;
         Ok(())
     }
 }

@@ -99,13 +99,13 @@ impl<'a> Outcome<'a> {
 
 /// Runs `rollout`.
 pub fn run(args: &RolloutArgs) -> anyhow::Result<Exit> {
-    let asker = args.ask.asker();
+    let client = args.ask.client();
     let binary = args
         .binary
         .as_deref()
-        .map(|file| Binary::read(file, &args.credential, &asker))
+        .map(|file| Binary::read(file, &args.credential, &client))
         .transpose()?;
-    let mut restarter = Restarter::new(asker, binary, args.within);
+    let mut restarter = Restarter::new(client, binary, args.within);
     let members = choose(args, &restarter)?;
     let began = Instant::now();
     let width = members
@@ -116,7 +116,7 @@ pub fn run(args: &RolloutArgs) -> anyhow::Result<Exit> {
     let mut plan = RolloutPlan::new(members, args.batch);
     if args.dry_run {
         let leader = restarter
-            .asker
+            .client
             .get::<LeaderAnswer>("/v1/leader")?
             .answer
             .node;
@@ -141,7 +141,7 @@ pub fn run(args: &RolloutArgs) -> anyhow::Result<Exit> {
 
 /// Returns the nodes to restart, after checking that each of them can.
 fn choose(args: &RolloutArgs, restarter: &Restarter) -> anyhow::Result<Vec<MemberAnswer>> {
-    let mut members = fetch_filtered_members(&restarter.asker, &args.filter)?.answer;
+    let mut members = fetch_filtered_members(&restarter.client, &args.filter)?.answer;
     let absent = members.extract_if(.., |member| member.state != "up");
     for member in absent.filter(|member| member.state != "left") {
         eprint_line(&format!(

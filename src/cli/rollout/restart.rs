@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use riftmesh_api::answers::{MemberAnswer, QuorumAnswer};
-use riftmesh_api::client::{AskError, Asker, CallFailure};
+use riftmesh_api::client::{ApiClient, AskError, CallFailure};
 use riftmesh_api::orders::Order;
 use riftmesh_api::restart::{RestartAnswer, RestartOrder, RestartPhase};
 use riftmesh_base::{FencingToken, Millis, NodeId};
@@ -30,7 +30,7 @@ type Verdict = Result<String, String>;
 
 /// A rollout's calls to the cluster.
 pub struct Restarter {
-    pub asker: Asker,
+    pub client: ApiClient,
     binary: Option<Binary>,
     within: Duration,
     /// The lock's token, and the time of its renewal.
@@ -51,9 +51,9 @@ fn path(node: NodeId) -> String {
 }
 
 impl Restarter {
-    pub(super) fn new(asker: Asker, binary: Option<Binary>, within: Duration) -> Self {
+    pub(super) fn new(client: ApiClient, binary: Option<Binary>, within: Duration) -> Self {
         Self {
-            asker,
+            client,
             binary,
             within,
             lock: None,
@@ -61,11 +61,11 @@ impl Restarter {
     }
 
     fn ask(&self, node: NodeId) -> Result<RestartAnswer, AskError> {
-        Ok(self.asker.get_within(&path(node), CALL_MAX)?.answer)
+        Ok(self.client.get_within(&path(node), CALL_MAX)?.answer)
     }
 
     fn members(&self) -> Result<Vec<MemberAnswer>, AskError> {
-        Ok(self.asker.get("/v1/members")?.answer)
+        Ok(self.client.get("/v1/members")?.answer)
     }
 
     /// False if the node runs the sent binary already.
@@ -113,7 +113,7 @@ impl Restarter {
         self.take_lock()?;
         if let Some(binary) = &self.binary {
             eprint_line("sending the binary to a voter");
-            binary.upload(&self.asker)?;
+            binary.upload(&self.client)?;
         }
         Ok(())
     }
@@ -138,8 +138,8 @@ impl Restarter {
     fn order(&self, verb: LockVerb) -> Result<Reply, AskError> {
         let order = Order::Lock(verb);
         Ok(self
-            .asker
-            .order(self.asker.new_id(&order), &order)?
+            .client
+            .order(self.client.new_id(&order), &order)?
             .answer
             .reply)
     }
@@ -188,7 +188,7 @@ impl Restarter {
     }
 
     fn leader_of_all(&self) -> anyhow::Result<NodeId> {
-        let quorum = self.asker.get::<QuorumAnswer>("/v1/quorum")?.answer;
+        let quorum = self.client.get::<QuorumAnswer>("/v1/quorum")?.answer;
         for voter in &quorum.voters {
             let answer = self.ask(voter.node)?;
             ensure!(
@@ -277,7 +277,7 @@ impl Restarter {
         let answer: RestartAnswer = match node.gpus_before.is_some() {
             true => self.ask(node.before.node)?,
             false => {
-                self.asker
+                self.client
                     .post_within(&path(node.before.node), order, CALL_MAX)?
                     .answer
             }

@@ -11,7 +11,7 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish};
 use riftmesh_api::answers::{CertificateAnswer, LeaderAnswer};
-use riftmesh_api::client::Asker;
+use riftmesh_api::client::ApiClient;
 use riftmesh_node::config::{JOIN_VARIABLE, NodeConfig};
 use riftmesh_userio::output::{OutputFile, Replace};
 use riftmesh_userio::text::read_text;
@@ -109,15 +109,15 @@ pub fn run(args: &InstallArgs) -> anyhow::Result<()> {
         format!("the service cannot listen at {http}; stop what uses it, or give --http")
     })?;
     system("systemctl start riftmesh")?;
-    let asker = Asker::new(&[http.to_string()]);
-    wait_until_running(&asker, &config)?;
+    let client = ApiClient::new(&[http.to_string()]);
+    wait_until_running(&client, &config)?;
     eprint_line(&format!(
         "{} runs as a {}; `riftmesh status` shows its cluster",
         config.name, config.role
     ));
     if config.found.is_some() && is_new {
         invite(
-            &asker,
+            &client,
             Path::new(SERVICE_DIR),
             "sudo riftmesh service install",
         )?;
@@ -127,7 +127,7 @@ pub fn run(args: &InstallArgs) -> anyhow::Result<()> {
 
 fn is_serving() -> bool {
     let answers = |config: NodeConfig| {
-        Asker::new(&[config.http.to_string()])
+        ApiClient::new(&[config.http.to_string()])
             .get::<CertificateAnswer>("/v1/certificate")
             .is_ok()
     };
@@ -220,15 +220,15 @@ fn write_unless_same(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()>
     write().with_context(|| format!("cannot write {}", path.display()))
 }
 
-fn wait_until_running(asker: &Asker, config: &NodeConfig) -> anyhow::Result<()> {
+fn wait_until_running(client: &ApiClient, config: &NodeConfig) -> anyhow::Result<()> {
     let invocation = system("systemctl show --value --property=InvocationID riftmesh")?;
     let spinner = ProgressBar::new_spinner()
         .with_message("starting the node")
         .with_finish(ProgressFinish::AndClear);
     // Other voters may have yet to be installed.
     let is_ready = || match config.role {
-        riftmesh_base::Role::Voter => asker.get::<CertificateAnswer>("/v1/certificate").is_ok(),
-        riftmesh_base::Role::Worker => asker
+        riftmesh_base::Role::Voter => client.get::<CertificateAnswer>("/v1/certificate").is_ok(),
+        riftmesh_base::Role::Worker => client
             .get::<LeaderAnswer>("/v1/leader")
             .is_ok_and(|it| it.answer.confirmed),
     };

@@ -15,7 +15,7 @@ use crate::output::eprint_line;
 pub fn run(file: &Path, ask: &AskArgs) -> anyhow::Result<Exit> {
     check_output(file, Replace::Nothing)?;
     let bytes = match ask
-        .asker()
+        .client()
         .download("/v1/raft/snapshot", FILE_BYTES_MAX as u64)
     {
         Ok(bytes) => bytes,

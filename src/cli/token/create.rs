@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use clap::Args;
 use riftmesh_api::answers::{CertificateAnswer, MemberAnswer, QuorumAnswer};
-use riftmesh_api::client::Asker;
+use riftmesh_api::client::ApiClient;
 use riftmesh_api::orders::Order;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::time::wall_clock;
@@ -79,8 +79,8 @@ struct Created<'a> {
 
 impl TokenTerms {
     /// Creates a token. Its secret is made here, and the cluster receives only the hash.
-    pub fn create(&self, asker: &Asker) -> anyhow::Result<JoinToken> {
-        let known = asker.get::<CertificateAnswer>("/v1/certificate")?.answer;
+    pub fn create(&self, client: &ApiClient) -> anyhow::Result<JoinToken> {
+        let known = client.get::<CertificateAnswer>("/v1/certificate")?.answer;
         ensure!(
             known.role == Role::Voter,
             "the node that answers is a worker; a voter makes tokens (--addr names another node)"
@@ -93,7 +93,7 @@ impl TokenTerms {
                 self.credential.read(known.authority)?.voter_secret(id),
             ),
         };
-        let (seeds, expires) = (voter_addresses(asker)?, at + Millis::from(self.life));
+        let (seeds, expires) = (voter_addresses(client)?, at + Millis::from(self.life));
         let order = Order::CreateToken(NewToken {
             id,
             secret: secret.hash(),
@@ -102,7 +102,7 @@ impl TokenTerms {
             expires,
             at,
         });
-        asker.order(asker.new_id(&order), &order)?;
+        client.order(client.new_id(&order), &order)?;
         Ok(JoinToken {
             cluster: known.cluster,
             id,
@@ -116,9 +116,9 @@ impl TokenTerms {
     }
 }
 
-fn voter_addresses(asker: &Asker) -> anyhow::Result<Vec<HostAddress>> {
-    let voters = asker.get::<QuorumAnswer>("/v1/quorum")?.answer.voters;
-    let members = asker.get::<Vec<MemberAnswer>>("/v1/members")?.answer;
+fn voter_addresses(client: &ApiClient) -> anyhow::Result<Vec<HostAddress>> {
+    let voters = client.get::<QuorumAnswer>("/v1/quorum")?.answer.voters;
+    let members = client.get::<Vec<MemberAnswer>>("/v1/members")?.answer;
     let mut addresses = Vec::new();
     for voter in &voters {
         let further = members

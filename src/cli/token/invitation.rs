@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use riftmesh_api::client::Asker;
+use riftmesh_api::client::ApiClient;
 use riftmesh_base::Millis;
 
 use super::create::TokenTerms;
@@ -23,7 +23,7 @@ const ASK_EVERY: Duration = Duration::from_millis(500);
 ///
 /// # Errors
 /// Fails if the cluster is not founded in time.
-pub fn invite(asker: &Asker, dir: &Path, command: &str) -> anyhow::Result<()> {
+pub fn invite(client: &ApiClient, dir: &Path, command: &str) -> anyhow::Result<()> {
     print_line(&format!(
         "Copy {} off this machine, and keep it secret.\nBackups leave it out, and a restore needs it.",
         dir.join("cluster.credential").display()
@@ -45,7 +45,7 @@ pub fn invite(asker: &Asker, dir: &Path, command: &str) -> anyhow::Result<()> {
             life: LIFE,
             credential,
         }
-        .create(asker)
+        .create(client)
     };
     let began = Instant::now();
     let voters = loop {

@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::patience::sleep;
-use super::{AskError, Asker, CallFailure};
+use super::{ApiClient, AskError, CallFailure};
 use crate::tasks::{
     EndedTasks, FileInfo, FolderKind, LogPage, OfferedTask, ResultPage, TaskEventFilter,
     TaskEventPage, TaskFilter, TaskJob, TaskList, TaskRef, TaskText, WAIT_MAX, WaitRequest,
@@ -32,11 +32,11 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 /// `Refused` also for trouble with a local file.
 ///
 /// ```no_run
-/// use riftmesh_api::client::{Asker, TaskClient};
+/// use riftmesh_api::client::{ApiClient, TaskClient};
 /// use riftmesh_api::tasks::{TaskText, WAIT_MAX};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let cluster = TaskClient::new(Asker::new(&["127.0.0.1:7700".to_owned()]));
+/// let cluster = TaskClient::new(ApiClient::new(&["127.0.0.1:7700".to_owned()]));
 /// let mut text = TaskText::default();
 /// text.task = "resize".to_owned();
 /// text.input = Some(cluster.upload(&[("a.jpg".to_owned(), "photo.jpg".into())], &mut |_| ())?);
@@ -47,7 +47,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 /// ```
 #[derive(Debug)]
 pub struct TaskClient {
-    asker: Asker,
+    client: ApiClient,
     /// The number of failed tries. Each starts at another node, so that a hung one cannot take all the time.
     turn: AtomicUsize,
     is_connected: AtomicBool,
@@ -56,10 +56,10 @@ pub struct TaskClient {
 }
 
 impl TaskClient {
-    /// Creates a client with the addresses and the key of `asker`.
-    pub fn new(asker: Asker) -> Self {
+    /// Creates a client with the addresses and the key of `client`.
+    pub fn new(client: ApiClient) -> Self {
         Self {
-            asker,
+            client,
             turn: AtomicUsize::new(0),
             is_connected: AtomicBool::new(false),
             tenant: None,
@@ -167,7 +167,7 @@ impl TaskClient {
         filter: &TaskEventFilter,
         wait: Duration,
     ) -> Result<TaskEventPage, AskError> {
-        let mut others = 1..self.asker.address_count();
+        let mut others = 1..self.client.address_count();
         loop {
             let page: TaskEventPage = self.get("/v1/tasks/events", json!(filter), wait)?;
             if !page.gap || others.next().is_none() {
@@ -184,7 +184,7 @@ impl TaskClient {
         wait: Duration,
     ) -> Result<T, AskError> {
         let path = url(path, query, wait);
-        self.persist(|asker| Ok(asker.get_within(&path, deadline(wait))?.answer))
+        self.persist(|client| Ok(client.get_within(&path, deadline(wait))?.answer))
     }
 
     fn post<T: DeserializeOwned>(
@@ -193,17 +193,17 @@ impl TaskClient {
         body: &impl Serialize,
         wait: Duration,
     ) -> Result<T, AskError> {
-        self.persist(|asker| Ok(asker.post_within(path, body, deadline(wait))?.answer))
+        self.persist(|client| Ok(client.post_within(path, body, deadline(wait))?.answer))
     }
 
     /// Repeats a call through a failover. A cluster that has never answered is reported at once.
     fn persist<T>(
         &self,
-        mut call: impl FnMut(&Asker) -> Result<T, AskError>,
+        mut call: impl FnMut(&ApiClient) -> Result<T, AskError>,
     ) -> Result<T, AskError> {
         let (mut failing_since, mut doubt) = (None, None);
         loop {
-            let failure = match call(&self.asker.rotated(self.turn.load(Ordering::Relaxed))) {
+            let failure = match call(&self.client.rotated(self.turn.load(Ordering::Relaxed))) {
                 Err(unknown @ CallFailure::Unknown(_)) => doubt.insert(unknown).clone(),
                 Err(unavailable @ CallFailure::Unavailable(_)) => unavailable,
                 settled => {

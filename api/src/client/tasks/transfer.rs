@@ -52,10 +52,10 @@ impl<'a> PieceSender<'a> {
         let sha256 = Checksum::of(&self.piece);
         let query = json!({"tenant": self.client.tenant});
         let path = url(&format!("/v1/uploads/{sha256}"), query, Duration::ZERO);
-        self.client.persist(|asker| {
-            let known = asker.get_within::<UploadStatus>(&path, super::ANSWER_WITHIN)?;
+        self.client.persist(|client| {
+            let known = client.get_within::<UploadStatus>(&path, super::ANSWER_WITHIN)?;
             if !known.answer.stored {
-                asker.upload_within::<UploadStatus>(&path, &self.piece, PIECE_DEADLINE)?;
+                client.upload_within::<UploadStatus>(&path, &self.piece, PIECE_DEADLINE)?;
             }
             Ok(())
         })?;
@@ -150,9 +150,9 @@ impl TaskClient {
         let path = url(&format!("/v1/tasks/{}/file", job.id), query, Duration::ZERO);
         let mut chunk = vec![0; CHUNK_BYTES];
         while have < file.bytes {
-            self.persist(|asker| {
+            self.persist(|client| {
                 let before = have;
-                let mut body = asker.download_from(&path, have)?.take(file.bytes - have);
+                let mut body = client.download_from(&path, have)?.take(file.bytes - have);
                 let broken = loop {
                     match body.read(&mut chunk) {
                         Ok(0) => break "it ended early".to_owned(),

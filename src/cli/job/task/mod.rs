@@ -30,7 +30,7 @@ pub struct JobArgs {
 }
 
 pub fn client(ask: &AskArgs) -> TaskClient {
-    TaskClient::new(ask.asker())
+    TaskClient::new(ask.client())
 }
 
 /// Gives a failed request the exit code of its kind.
