@@ -58,7 +58,7 @@ use crate::logging::recent as recent_log;
 use crate::metrics::node::NodeMetrics;
 use crate::protocol::files::FilePolicy;
 use crate::queries::forward::QueryForwarder;
-use crate::queries::inspector::{InspectedService, Inspector};
+use crate::queries::inspector::Inspector;
 use crate::restart::Restarts;
 use crate::sessions::LiveProgress;
 use crate::settings::SettingRegistry;
@@ -192,6 +192,7 @@ pub async fn start(
     let mesh_log = MeshLog::default();
     let mesh_handler = {
         let (log, link) = (mesh_log.clone(), Arc::clone(&link));
+        // Not one of `tasks`, because gossip goes on while the node stops.
         tokio::spawn(log.clone().follow(membership.clone()));
         let (name, mesh) = (config.name.clone(), Arc::clone(&mesh));
         let mesh_handler = MeshHandler::new(node, name, link, mesh, log, mesh_settings(&config));
@@ -367,6 +368,7 @@ fn start_membership(
         metadata,
         seeds,
     )?;
+    // A node that is stopping still needs its peers, so these run until the exit.
     tokio::spawn(peers.follow(membership.clone()));
     tokio::spawn(config.seeds.clone().follow(named, membership.clone()));
     Ok(membership)
@@ -427,10 +429,8 @@ impl Parts {
     ) {
         let handler = NodeHandler {
             raft,
-            service: Arc::new(InspectedService {
-                inspector: Arc::clone(&self.inspector),
-                inner: service,
-            }),
+            service,
+            inspector: Arc::clone(&self.inspector),
             membership: self.membership.clone(),
             blobs: Arc::clone(&self.blobs),
             issuer,

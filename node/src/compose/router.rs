@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use crate::blobs::BlobAccess;
 use crate::client::{Caller, LocalService};
 use crate::protocol::{Request, Response, call};
+use crate::queries::inspector::Inspector;
 use crate::trust::Issuer;
 
 /// Answers client calls on a node that does not vote.
@@ -33,6 +34,7 @@ impl LocalService for NonVoterService {
 pub struct NodeHandler {
     pub raft: Option<RaftNode>,
     pub service: Arc<dyn LocalService>,
+    pub inspector: Arc<Inspector>,
     pub membership: Membership,
     pub blobs: Arc<BlobAccess>,
     /// Handles join requests, if this node holds the certificate authority.
@@ -46,7 +48,12 @@ impl NodeHandler {
         // The `JoinSet` aborts the task if the call is dropped.
         let mut answering = JoinSet::new();
         answering.spawn_on(
-            respond(Arc::clone(&self.service), from, request),
+            respond(
+                Arc::clone(&self.service),
+                Arc::clone(&self.inspector),
+                from,
+                request,
+            ),
             &self.work,
         );
         match answering.join_next().await {
@@ -58,11 +65,13 @@ impl NodeHandler {
 
 async fn respond(
     service: Arc<dyn LocalService>,
+    inspector: Arc<Inspector>,
     from: Peer,
     request: Bytes,
 ) -> Result<Bytes, Refused> {
-    call::answer(&request, |request| {
-        service.handle(Caller::Peer(from), request)
+    call::answer(&request, |request| match request {
+        Request::Inspect(what) => Box::pin(inspector.answer(from.role, what)) as BoxFuture<'_, _>,
+        request => service.handle(Caller::Peer(from), request),
     })
     .await
 }

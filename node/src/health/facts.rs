@@ -134,7 +134,7 @@ pub struct HealthFacts {
 
 /// A workload's own rules.
 pub trait WorkloadRules: Send + Sync + 'static {
-    /// Returns the conditions that hold now. It holds up the log, so it must be quick.
+    /// Returns the conditions that hold now.
     fn findings(&self, _state: &State, _facts: &HealthFacts) -> Vec<RuleFinding> {
         Vec::new()
     }

@@ -5,10 +5,8 @@ use std::sync::Arc;
 use riftmesh_base::{LogIndex, Millis, NodeId};
 use riftmesh_raft::{MemberProgress, RaftNode};
 use riftmesh_statemachine::reply::{Refusal, Reply};
-use riftmesh_transport::link::BoxFuture;
 use serde::Serialize;
 
-use super::CommandService;
 use super::events::{Lines, Watchers};
 use crate::client::NodeClient;
 use crate::protocol::{Request, Response};
@@ -40,7 +38,8 @@ pub struct CommandHandler {
 }
 
 impl CommandHandler {
-    async fn execute_order(
+    /// Executes an order, deduplicating retries. The answer is an [`OrderAnswer`].
+    pub async fn order(
         &self,
         request: OrderRequest,
         mark: OrderMark,
@@ -93,7 +92,8 @@ impl CommandHandler {
         }
     }
 
-    async fn members(&self, request: MemberRequest) -> Result<String, AnswerError> {
+    /// Takes the next step of a Raft membership change. The answer is a [`MemberChangeAnswer`].
+    pub async fn change_members(&self, request: MemberRequest) -> Result<String, AnswerError> {
         let request = Request::Members {
             order: request.order,
             expected: request.expected,
@@ -126,7 +126,13 @@ impl CommandHandler {
         })
     }
 
-    async fn save_own(&self) -> Result<Vec<u8>, AnswerError> {
+    /// Streams changes of this node's state from now, or from after the entry `after`.
+    pub fn events(&self, after: Option<LogIndex>) -> Result<Lines, AnswerError> {
+        self.watchers.watch(self.own_raft()?, after)
+    }
+
+    /// Makes a snapshot of this node's state, and returns its file.
+    pub async fn saved_snapshot(&self) -> Result<Vec<u8>, AnswerError> {
         let raft = self.own_raft()?;
         let unavailable =
             |error: &dyn std::fmt::Display| AnswerError::Unavailable(error.to_string());
@@ -135,7 +141,8 @@ impl CommandHandler {
         Ok(saved.to_bytes())
     }
 
-    async fn snapshot_own(&self) -> Result<String, AnswerError> {
+    /// Makes a snapshot of this node's state. The answer is a [`SnapshotAnswer`].
+    pub async fn snapshot(&self) -> Result<String, AnswerError> {
         let raft = self.own_raft()?;
         match raft.snapshot(DEADLINE).await {
             Ok(index) => self.wrap(SnapshotAnswer { index }),
@@ -154,30 +161,4 @@ impl CommandHandler {
 /// Returns the error for a response of the wrong type. The request may have taken effect.
 fn unexpected(answer: &dyn std::fmt::Debug) -> AnswerError {
     AnswerError::Unknown(format!("unexpected answer {answer:?}"))
-}
-
-impl CommandService for CommandHandler {
-    fn order(
-        &self,
-        request: OrderRequest,
-        mark: OrderMark,
-    ) -> BoxFuture<'_, Result<String, AnswerError>> {
-        Box::pin(self.execute_order(request, mark))
-    }
-
-    fn change_members(&self, request: MemberRequest) -> BoxFuture<'_, Result<String, AnswerError>> {
-        Box::pin(self.members(request))
-    }
-
-    fn snapshot(&self) -> BoxFuture<'_, Result<String, AnswerError>> {
-        Box::pin(self.snapshot_own())
-    }
-
-    fn events(&self, after: Option<LogIndex>) -> Result<Lines, AnswerError> {
-        self.watchers.watch(self.own_raft()?, after)
-    }
-
-    fn saved_snapshot(&self) -> BoxFuture<'_, Result<Vec<u8>, AnswerError>> {
-        Box::pin(self.save_own())
-    }
 }

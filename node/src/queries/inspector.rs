@@ -15,7 +15,7 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_base::{NodeId, Role};
 use riftmesh_raft::RaftNode;
 use riftmesh_tasks::log::RunningLogs;
-use riftmesh_transport::link::{BoxFuture, Lane, SharedLink};
+use riftmesh_transport::link::{Lane, SharedLink};
 use riftmesh_transport::{CallError, Target};
 use serde::Serialize;
 use serde_json::json;
@@ -23,7 +23,6 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use crate::client::{Caller, LocalService};
 use crate::config::NodeConfig;
 use crate::event_history::store::EventStore;
 use crate::gossip::{MeshMember, SharedMesh};
@@ -135,6 +134,16 @@ impl Inspector {
             Inspection::Logs { lines } => self.wrap(NodeLogs {
                 lines: recent_log::last(lines),
             }),
+        }
+    }
+
+    /// Answers the [`Request::Inspect`] of another node.
+    pub async fn answer(self: &Arc<Self>, caller: Role, what: Inspection) -> Response {
+        match caller {
+            Role::Voter => to_response(self.local(what).await),
+            Role::Worker => Response::Invalid {
+                reason: "only voters may inspect other nodes".to_owned(),
+            },
         }
     }
 
@@ -320,26 +329,4 @@ fn find_member(mut members: Vec<MeshMember>, wanted: &str) -> Result<MeshMember,
 
 fn unavailable(error: impl std::fmt::Display) -> AnswerError {
     AnswerError::Unavailable(error.to_string())
-}
-
-/// Answers [`Request::Inspect`] on any node, and passes all other requests on.
-pub struct InspectedService {
-    pub inspector: Arc<Inspector>,
-    pub inner: Arc<dyn LocalService>,
-}
-
-impl LocalService for InspectedService {
-    fn handle(&self, caller: Caller, request: Request) -> BoxFuture<'_, Response> {
-        let Request::Inspect(what) = request else {
-            return self.inner.handle(caller, request);
-        };
-        Box::pin(async move {
-            match caller {
-                Caller::Peer(peer) if peer.role != Role::Voter => Response::Invalid {
-                    reason: "only voters may inspect other nodes".to_owned(),
-                },
-                _ => to_response(self.inspector.local(what).await),
-            }
-        })
-    }
 }

@@ -31,7 +31,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 pub use self::stored::RecentReads;
-use super::CommandService;
+use super::commands::CommandHandler;
 use super::consistency::take_parameter;
 use crate::blobs::BlobAccess;
 use crate::client::{NodeClient, deadlines};
@@ -59,7 +59,7 @@ pub struct TaskHandler {
     pub progress: LiveProgress,
     pub client: NodeClient,
     pub blobs: Arc<BlobAccess>,
-    pub commands: Arc<dyn CommandService>,
+    pub commands: Arc<CommandHandler>,
     pub inspector: Arc<Inspector>,
     pub events: TaskEventLog,
     pub uploads: Semaphore,
