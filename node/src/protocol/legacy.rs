@@ -35,6 +35,9 @@ pub fn closest(request: &Request) -> Request {
 pub fn encode_request(request: &Request, trace: Option<TraceId>) -> Option<Vec<u8>> {
     #[derive(Serialize)]
     struct Written<'a>(#[serde(with = "PositionalRequest")] &'a Request);
+    if let Request::Inspect(Inspection::TaskLog { .. } | Inspection::Restart(_)) = request {
+        return None;
+    }
     let head = trace.map_or_else(Vec::new, |trace| [&[TRACED][..], &trace.0].concat());
     postcard::to_extend(&Written(request), head).ok()
 }
@@ -306,6 +309,14 @@ mod tests {
         );
         let traced = encode_request(&Request::Level, Some(TraceId(*b"0123456789abcdef")));
         assert_eq!(traced.unwrap(), b"\x7f0123456789abcdef\x07");
+    }
+
+    #[test]
+    fn later_inspections_have_no_old_form() {
+        let (job, from) = (JobId(1), 0);
+        for what in [Inspection::TaskLog { job, from }, Inspection::Restart(None)] {
+            assert_eq!(encode_request(&Request::Inspect(what), None), None);
+        }
     }
 
     #[test]
