@@ -173,6 +173,17 @@ fn a_tenant_that_was_held_back_by_its_limit_makes_up_for_minutes_only() {
 }
 
 #[test]
+fn a_large_weight_does_not_multiply_the_credit() {
+    let mut cluster = Cluster::new(9, 4);
+    cluster.share("held", 20, Some(1));
+    let tenants = [("free", 10), ("held", 10)];
+    cluster.run(600, tenants);
+    cluster.share("held", 20, None);
+    cluster.run(300, tenants);
+    assert_close(cluster.run(1_050, tenants), [200, 4_000]);
+}
+
+#[test]
 fn retried_jobs_of_a_configuration_without_a_share_do_not_starve() {
     let mut cluster = Cluster::new(9, 1);
     let planned = |name: &str, jobs| {

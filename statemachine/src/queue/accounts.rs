@@ -211,9 +211,11 @@ impl State {
     pub(crate) fn limit_credit(&mut self, class: &Class) {
         for served in class.accounts() {
             let credit = slot_micros(self.queue.slots_of(&served) + 1, CREDIT_MAX);
-            let lowest = (self.place(&served)).saturating_sub(credit / self.weight(&served));
+            let (place, weight) = (self.place(&served), self.weight(&served));
             for (account, _) in self.queue.active_accounts() {
                 if account.pool() == served.pool() {
+                    // A heavier account needs more time to make up the same distance.
+                    let lowest = place.saturating_sub(credit / weight.max(self.weight(account)));
                     let excess = lowest.saturating_sub(self.place(account));
                     let more = excess.saturating_mul(self.weight(account));
                     self.accounts.add_debt(account, more);

@@ -137,9 +137,10 @@ impl Reference {
     /// Leaves nobody further behind the job's accounts than two minutes for each of their slots, this job's included.
     pub fn limit_credit(&mut self, job: &PlainJob) {
         for served in names(job) {
-            let credit = 120 * SECOND * (self.slots_held(&served) + 1) / self.weight(&served);
-            let lowest = self.place(&served).saturating_sub(credit);
+            let credit = 120 * SECOND * (self.slots_held(&served) + 1);
             for name in self.rivals(&served) {
+                let weight = self.weight(&served).max(self.weight(&name));
+                let lowest = self.place(&served).saturating_sub(credit / weight);
                 let more = lowest.saturating_sub(self.place(&name)) * self.weight(&name);
                 *self.accounts.debts.entry(name).or_default() += more;
             }
