@@ -6,11 +6,12 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use riftmesh_api::answers::LeaderAnswer;
 use riftmesh_api::client::{ApiClient, parse_addresses};
+use riftmesh_node::config::name::parse_cluster_name;
 use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::access::AccessArgs;
-use crate::cli::common::cluster_name::{cluster_name, parse_cluster_name};
+use crate::cli::common::cluster_name::cluster_name;
 use crate::cli::common::logins::{LOCAL, Login, Logins};
 use crate::cli::common::order::report_failure;
 use crate::output::{eprint_line, json, print_line, table};

@@ -14,7 +14,7 @@ use super::{Parts, Started};
 use crate::bootstrap::{self, Introductions};
 use crate::client::factory::ClientFactory;
 use crate::client::{NodeClient, deadlines};
-use crate::config::NAME_SETTING;
+use crate::config::name::NAME_SETTING;
 use crate::health::{HealthDriver, HealthMonitor, Notifier};
 use crate::leader::scheduler::Scheduler;
 use crate::queries::QueryHandler;

@@ -1,6 +1,7 @@
 //! A node's startup settings, and the addresses that follow from them.
 
 pub mod hosts;
+pub mod name;
 pub mod reach;
 
 use std::collections::BTreeSet;
@@ -18,9 +19,6 @@ use self::hosts::HostList;
 
 /// The environment variable that a join token may come in. Job processes do not inherit it.
 pub const JOIN_VARIABLE: &str = "RIFTMESH_JOIN";
-
-/// The setting that holds the cluster's name.
-pub const NAME_SETTING: &str = "cluster.name";
 
 /// A node's startup settings.
 #[derive(Debug, Clone)]

@@ -1,7 +1,8 @@
 //! The registry of settings. Checks, hints, redaction, `config list` and the reference page all follow from it.
 //!
 //! A setting is declared with `declare!` beside the code that reads it. The first word of a key names its family. A
-//! family that has a declaration accepts only its own keys. Every other key is free for operators' own notes.
+//! family that has a declaration accepts only its own keys, unless it is open. Every other key is free for operators'
+//! own notes.
 
 mod typed;
 
@@ -15,6 +16,9 @@ pub(crate) use self::typed::{Declaration, Mebibytes, Setting, SettingValue, decl
 
 /// A free key within this many edits of a reserved one is probably a slip.
 const SLIP_EDITS_MAX: usize = 2;
+
+/// The families that reserve only their declared keys, because operators of version 0.1.0 may keep notes in them.
+const OPEN_FAMILIES: [&str; 2] = ["cluster.", "tasks."];
 
 /// The settings that this crate declares, in the order of their keys.
 static OWN: LazyLock<Vec<SettingSpec>> = LazyLock::new(|| {
@@ -95,15 +99,16 @@ impl SettingSpec {
         key == self.key || (self.key.ends_with('.') && key.starts_with(&self.key))
     }
 
-    fn is_in_family_of(&self, key: &str) -> bool {
+    fn reserves(&self, key: &str) -> bool {
         let family = self.key.split_inclusive('.').next();
-        family.is_some_and(|family| key.starts_with(family))
+        let closed = family.filter(|family| !OPEN_FAMILIES.contains(family));
+        self.covers(key) || closed.is_some_and(|family| key.starts_with(family))
     }
 }
 
 /// True if a key is in one of the cluster's own families, which control other nodes, access or alerts.
 pub(crate) fn controls_the_cluster(key: &str) -> bool {
-    OWN.iter().any(|spec| spec.is_in_family_of(key))
+    OWN.iter().any(|spec| spec.reserves(key))
 }
 
 /// Returns the command that gives a setting of a new cluster its value.
@@ -148,7 +153,7 @@ impl SettingRegistry {
 
     /// True if a key is left to operators' own notes.
     pub fn is_free(&self, key: &str) -> bool {
-        !self.0.iter().any(|spec| spec.is_in_family_of(key))
+        !self.0.iter().any(|spec| spec.reserves(key))
     }
 
     /// Returns the reason why a setting cannot be used, if there is one.
@@ -201,5 +206,29 @@ impl SettingRegistry {
     pub fn probably_meant(&self, key: &str) -> Option<&str> {
         let (nearest, edits) = nearest(key, self.keys()).filter(|_| self.is_free(key))?;
         (edits <= SLIP_EDITS_MAX).then_some(nearest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn notes_that_a_released_build_accepted_stay_free() {
+        let released = ["autopilot", "blobs", "health", "keys", "notify", "workers"];
+        let registry = SettingRegistry::new(Vec::new());
+        for key in registry.keys() {
+            let (family, _) = key.split_once('.').unwrap();
+            let is_refused = registry.check(&format!("{family}.todo"), "x").is_err();
+            assert_eq!(is_refused, released.contains(&family), "{family}");
+            assert!(controls_the_cluster(key), "{key}");
+        }
+    }
+
+    #[test]
+    fn a_name_that_no_login_could_have_is_refused() {
+        let registry = SettingRegistry::new(Vec::new());
+        assert_eq!(registry.check("cluster.name", "lab"), Ok(()));
+        assert!(registry.check("cluster.name", "my lab").is_err());
     }
 }

@@ -11,6 +11,7 @@ use clap::{Args, value_parser};
 use riftmesh_api::client::ApiClient;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::{HostAddress, Millis, Role, Seed};
+use riftmesh_node::config::name::parse_cluster_name;
 use riftmesh_node::config::{JOIN_VARIABLE, NodeConfig};
 use riftmesh_node::restart::Handover;
 use riftmesh_node::trust::CREDENTIAL_FILES;
@@ -33,7 +34,6 @@ use super::run_values::{
     LogEngineArg, parse_label, parse_name, parse_silence, parse_tolerance, parse_zone, read_token,
 };
 use crate::cli::Exit;
-use crate::cli::common::cluster_name::parse_cluster_name;
 use crate::cli::common::normalize::unless_empty;
 use crate::cli::common::secret::{SecretOrFile, SecretParser};
 use crate::cli::common::values::{RoleArg, check_job_folder};
