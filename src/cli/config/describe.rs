@@ -12,7 +12,7 @@ use riftmesh_selfplay::workload::Selfplay;
 use riftmesh_statemachine::setting::is_leader_record;
 use serde::Serialize;
 
-use super::get::SECRET;
+use super::get::{SECRET, shown};
 
 /// A setting as the commands show it. It holds no secret.
 #[derive(Debug, Serialize)]
@@ -118,9 +118,7 @@ impl<'a> SettingCatalogue<'a> {
         let value = match stored.map(|setting| &setting.record.value) {
             None => default.clone(),
             Some(_) if secret => None,
-            // An older build may have stored the webhook's address under a mistyped key.
-            Some(value) if problem.is_some() => Some(redact(value)),
-            Some(value) => Some(value.clone()),
+            Some(value) => Some(shown(&self.registry, key, value)),
         };
         Some(DescribedSetting {
             key: key.to_owned(),

@@ -1,6 +1,7 @@
 //! `config get`: shows one setting or all settings.
 
 use riftmesh_api::answers::{Envelope, SettingAnswer};
+use riftmesh_node::logging::redact::redact;
 use riftmesh_node::settings::SettingRegistry;
 use riftmesh_selfplay::workload;
 use riftmesh_statemachine::setting::is_leader_record;
@@ -68,7 +69,7 @@ fn print_settings(settings: &[SettingAnswer]) {
             let setting = &reported.record;
             vec![
                 setting.key.clone(),
-                shown(&registry, &setting.key, &setting.value).to_owned(),
+                shown(&registry, &setting.key, &setting.value),
                 setting.revision.to_string(),
                 setting.author.clone(),
                 format_date(reported.changed_date.as_deref(), setting.changed),
@@ -78,10 +79,13 @@ fn print_settings(settings: &[SettingAnswer]) {
 }
 
 /// Returns a value as tables show it.
-pub fn shown<'a>(registry: &SettingRegistry, key: &str, value: &'a str) -> &'a str {
+pub fn shown(registry: &SettingRegistry, key: &str, value: &str) -> String {
     if registry.get(key).is_some_and(|spec| spec.is_secret) {
-        SECRET
+        SECRET.to_owned()
+    } else if registry.problem(key, value).is_some() {
+        // An older build may have stored the webhook's address under a mistyped key.
+        redact(value)
     } else {
-        value
+        value.to_owned()
     }
 }

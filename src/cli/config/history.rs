@@ -33,14 +33,14 @@ fn print_changes(changes: &[SettingChangeAnswer]) {
         ],
         changes.iter().map(|reported| {
             let change = &reported.change;
-            let value = change
-                .value
-                .as_deref()
-                .map_or("(deleted)", |value| shown(&registry, &change.key, value));
+            let value = change.value.as_deref().map_or_else(
+                || "(deleted)".to_owned(),
+                |value| shown(&registry, &change.key, value),
+            );
             vec![
                 change.revision.to_string(),
                 change.key.clone(),
-                value.to_owned(),
+                value,
                 change.author.clone(),
                 format_date(reported.at_date.as_deref(), change.at),
             ]
