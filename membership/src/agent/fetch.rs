@@ -19,7 +19,7 @@ const FETCH_EVERY: Millis = Millis(500);
 /// The maximum backoff after unsuccessful requests, as a multiple of the interval.
 const FETCH_SLOWDOWN_MAX: u64 = 10;
 /// The approximate number of members that fetch metadata directly from its owner in each interval.
-const OWNER_ASKERS: usize = 32;
+const OWNER_FETCHERS: usize = 32;
 
 impl Agent {
     /// Replaces this node's metadata body and announces its hash.
@@ -64,7 +64,7 @@ impl Agent {
         let members = self.core.num_members().max(1);
         // Skip the owner on every second retry, because it may be reachable only by other members.
         let asks_owner = self.failed_fetches.is_multiple_of(2)
-            && self.rng.random_range(0..members) < OWNER_ASKERS;
+            && self.rng.random_range(0..members) < OWNER_FETCHERS;
         let identities = self.core.iter_members().map(|member| *member.id());
         let identity = identities
             .filter(|identity| asks_owner == (identity.node == owner))
