@@ -15,7 +15,7 @@ use crate::protocol::KeyedRequest;
 use crate::settings::{Mebibytes, Setting, declare, first_value};
 
 declare! {
-    /// Lets workers that joined with a token give orders without a key, as they could in the first release. A new
+    /// Lets workers that joined with a token give orders without a key. A new
     /// cluster sets it to `false`. It cannot be deleted.
     const MAY_ORDER: Setting<bool> = Setting::new("workers.may-order", true).kept_because("would let workers order");
     /// Makes a server that cannot confirm its API keys refuse all of them, also for reads and moves.

@@ -20,7 +20,7 @@ Examples, on a voter's machine:
   riftmesh node undrain gpu-1
 The drain status survives restarts; `node list` and `members` show it. Jobs save their work in the last 30 s
 of --within and go on elsewhere. Stores copy the files that only this node has.
-Exit codes: 0 it is drained (with --wait: and holds no job, nor, if it runs, the only copy of a needed file), 1 refused or not in time, 3 no node answered, 4 outcome unknown";
+Exit codes: 0 done (with --wait: the node holds no job, nor, if it runs, the only copy of a needed file), 1 refused or not in time, 3 no node answered, 4 outcome unknown";
 
 /// Options of `node drain`.
 #[derive(Debug, Clone, Args)]
