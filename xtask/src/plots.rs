@@ -7,17 +7,10 @@ use anyhow::{Context, ensure};
 use plotters::prelude::*;
 use serde_json::{Map, Value};
 
-/// The output directories, relative to the repository root.
+/// The output directory, relative to the repository root.
 const MESH: &str = "docs/reference/mesh";
-const LEARNING: &str = "docs/learning";
 /// The width and height of a plot, in pixels.
 const SIZE: (u32, u32) = (860, 420);
-
-/// The `program` label of learning results.
-const PROOFS: &str = "bench/proofs";
-/// The commands that produce the results, for error messages.
-const PROOFS_SOURCE: &str = "python3 bench/proofs.py";
-const MESH_SOURCE: &str = "cargo xtask bench mesh";
 
 /// The figures of one record.
 type Figures = Map<String, Value>;
@@ -30,11 +23,8 @@ struct Line {
 
 /// A plot with a logarithmic x axis.
 struct Plot {
-    folder: &'static str,
-    file: String,
-    title: String,
-    /// The command that produces the plot's data.
-    source: &'static str,
+    file: &'static str,
+    title: &'static str,
     x: &'static str,
     y: &'static str,
     lines: Vec<Line>,
@@ -49,11 +39,11 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
     let text = std::fs::read_to_string(&path)
         .with_context(|| format!("cannot read {}", path.display()))?;
     let figures = newest(&text).with_context(|| format!("in {}", path.display()))?;
-    for plot in mesh(&figures).into_iter().chain(learning(&figures)) {
-        let folder = root.join(plot.folder);
-        std::fs::create_dir_all(&folder)
-            .with_context(|| format!("cannot make {}", folder.display()))?;
-        let path = folder.join(&plot.file);
+    let folder = root.join(MESH);
+    std::fs::create_dir_all(&folder)
+        .with_context(|| format!("cannot make {}", folder.display()))?;
+    for plot in mesh(&figures) {
+        let path = folder.join(plot.file);
         let svg = plot.draw()?;
         std::fs::write(&path, svg).with_context(|| format!("cannot write {}", path.display()))?;
         eprintln!("drew {}", path.display());
@@ -70,7 +60,6 @@ fn newest(history: &str) -> anyhow::Result<Vec<Figures>> {
         "agents",
         "slow",
         "pause_ms",
-        "configuration",
         "seed",
     ];
     let mut newest = BTreeMap::new();
@@ -78,7 +67,7 @@ fn newest(history: &str) -> anyhow::Result<Vec<Figures>> {
         let record: Value =
             serde_json::from_str(line).with_context(|| format!("line {}", number + 1))?;
         let program = record["program"].as_str().unwrap_or_default();
-        let is_drawn = program.contains("mesh") || program == PROOFS;
+        let is_drawn = program.contains("mesh");
         if let (true, Some(figures)) = (is_drawn, record["figures"].as_object()) {
             let key = conditions.map(|name| figures.get(name).map(Value::to_string));
             newest.insert((program.to_owned(), key), figures.clone());
@@ -107,10 +96,8 @@ fn mesh(figures: &[Figures]) -> Vec<Plot> {
     let at_rest = [("experiment", "mesh at rest".into())];
     vec![
         Plot {
-            folder: MESH,
-            source: MESH_SOURCE,
-            file: "detection.svg".to_owned(),
-            title: "From an end until everybody has noticed, simulated".to_owned(),
+            file: "detection.svg",
+            title: "From an end until everybody has noticed, simulated",
             x: "members",
             y: "seconds",
             lines: vec![
@@ -121,10 +108,8 @@ fn mesh(figures: &[Figures]) -> Vec<Plot> {
             ],
         },
         Plot {
-            folder: MESH,
-            source: MESH_SOURCE,
-            file: "convergence.svg".to_owned(),
-            title: "All start at once: until everybody knows everybody, simulated".to_owned(),
+            file: "convergence.svg",
+            title: "All start at once: until everybody knows everybody, simulated",
             x: "members",
             y: "seconds",
             lines: vec![by_nodes(
@@ -135,10 +120,8 @@ fn mesh(figures: &[Figures]) -> Vec<Plot> {
             )],
         },
         Plot {
-            folder: MESH,
-            source: MESH_SOURCE,
-            file: "bytes.svg".to_owned(),
-            title: "Bytes a second that an idle member sends".to_owned(),
+            file: "bytes.svg",
+            title: "Bytes a second that an idle member sends",
             x: "members",
             y: "bytes a second",
             lines: vec![
@@ -152,10 +135,8 @@ fn mesh(figures: &[Figures]) -> Vec<Plot> {
             ],
         },
         Plot {
-            folder: MESH,
-            source: MESH_SOURCE,
-            file: "lifeguard.svg".to_owned(),
-            title: "Verdicts about members that lived, some of 128 being slow".to_owned(),
+            file: "lifeguard.svg",
+            title: "Verdicts about members that lived, some of 128 being slow",
             x: "milliseconds of each pause",
             y: "verdicts",
             lines: vec![
@@ -166,42 +147,6 @@ fn mesh(figures: &[Figures]) -> Vec<Plot> {
             ],
         },
     ]
-}
-
-/// Plots the champion's rating over time, with one plot per configuration and one line per seed.
-fn learning(figures: &[Figures]) -> Vec<Plot> {
-    let mut plots = BTreeMap::new();
-    for run in figures {
-        let Some(configuration) = run.get("configuration").and_then(Value::as_str) else {
-            continue;
-        };
-        let plot = plots.entry(configuration).or_insert_with(|| Plot {
-            folder: LEARNING,
-            source: PROOFS_SOURCE,
-            file: format!("{configuration}.svg"),
-            title: format!("{configuration}: rating of the champion, random being 0"),
-            x: "minutes",
-            y: "Elo",
-            lines: Vec::new(),
-        });
-        let seed = run.get("seed").map(Value::to_string);
-        plot.lines.push(Line {
-            name: format!("seed {}", seed.unwrap_or_default()),
-            points: curve(run),
-        });
-    }
-    plots.into_values().collect()
-}
-
-/// Pairs of minutes and Elo.
-fn curve(run: &Figures) -> Vec<(f64, f64)> {
-    let points = run
-        .get("curve")
-        .and_then(Value::as_array)
-        .into_iter()
-        .flatten();
-    let point = |point: &Value| Some((point.get(0)?.as_f64()?, point.get(1)?.as_f64()?));
-    points.filter_map(point).collect()
 }
 
 /// Returns a line through the records that match `conditions`, sorted by x.
@@ -239,9 +184,8 @@ impl Plot {
         let most = points().map(|point| point.0).fold(0.0, f64::max);
         ensure!(
             least > 0.0 && least.is_finite(),
-            "{} has no figures; `{}` makes them",
-            self.file,
-            self.source
+            "{} has no figures; `cargo xtask bench mesh` makes them",
+            self.file
         );
         let highest = points().map(|point| point.1).fold(0.0, f64::max);
         let mut svg = String::new();
@@ -249,7 +193,7 @@ impl Plot {
             let area = SVGBackend::with_string(&mut svg, SIZE).into_drawing_area();
             area.fill(&WHITE)?;
             let mut chart = ChartBuilder::on(&area)
-                .caption(&self.title, ("sans-serif", 20))
+                .caption(self.title, ("sans-serif", 20))
                 .margin(12)
                 .x_label_area_size(42)
                 .y_label_area_size(64)
@@ -292,11 +236,9 @@ mod tests {
     const HISTORY: &str = r#"{"program":"tests/mesh_simulation","figures":{"experiment":"idle","nodes":36,"bytes_per_second_per_node":99}}
 {"program":"tests/mesh_simulation","figures":{"experiment":"idle","nodes":200,"bytes_per_second_per_node":68}}
 {"program":"raft/voters","figures":{"experiment":"idle","nodes":36,"bytes_per_second_per_node":5}}
-{"program":"tests/mesh_simulation","figures":{"experiment":"idle","nodes":36,"bytes_per_second_per_node":67}}
-{"program":"bench/proofs","figures":{"configuration":"hex8_2p","seed":1,"curve":[[1.5,-20],[30,400]]}}
-{"program":"bench/proofs","figures":{"configuration":"hex8_2p","seed":2,"curve":[[2,100],[30,500]]}}"#;
+{"program":"tests/mesh_simulation","figures":{"experiment":"idle","nodes":36,"bytes_per_second_per_node":67}}"#;
 
-    /// Only the newest mesh result for each size is plotted, and each learning run is a separate line.
+    /// Only the newest mesh result for each size is plotted.
     #[test]
     fn the_newest_figures_are_drawn() {
         let figures = newest(HISTORY).unwrap();
@@ -306,18 +248,11 @@ mod tests {
         let svg = bytes.draw().unwrap();
         assert!(svg.contains("gossip, simulated") && svg.trim_end().ends_with("</svg>"));
         assert!(!svg.contains("NaN") && !svg.contains("inf"));
-        let [ratings] = &learning(&figures)[..] else {
-            panic!("one configuration, one drawing");
-        };
-        assert_eq!(ratings.lines[0].points, [(1.5, -20.0), (30.0, 400.0)]);
-        assert_eq!(ratings.lines[1].name, "seed 2");
-        assert!(ratings.draw().unwrap().contains("hex8_2p"));
     }
 
     /// Missing data is an error that names the benchmark to run.
     #[test]
     fn missing_data_is_an_error() {
-        assert!(learning(&[]).is_empty());
         for plot in mesh(&[]) {
             let error = plot.draw().unwrap_err().to_string();
             assert!(error.contains("cargo xtask bench mesh"), "{error}");
