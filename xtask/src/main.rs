@@ -1,7 +1,6 @@
 //! Development tasks, which `cargo xtask help` lists.
 //!
-//! No task edits the sources. `bench` appends to `bench/history.ndjson`, and `plots` writes to `docs/reference/mesh`
-//! and `docs/learning`.
+//! No task edits the sources. `bench` appends to `bench/history.ndjson`, and `plots` writes to `docs/reference/mesh`.
 
 mod bench;
 mod ci;
@@ -47,7 +46,7 @@ enum Task {
     Gpu(gpu::pack::GpuArguments),
     /// Runs the GPU code without a GPU: on software Vulkan, behind a stand-in for NVIDIA's driver, and simulated.
     GpuCheck(gpu::GpuCheckArguments),
-    /// Plots the newest mesh and learning results for the documentation.
+    /// Plots the newest results of the mesh for the documentation.
     Plots,
     /// Builds the game page as a static site that plays in the browser, with the given networks.
     Site(site::SiteArguments),
