@@ -74,7 +74,7 @@ impl ApiClient {
         }
     }
 
-    /// Like [`ApiClient::new`], with the key in `RIFTMESH_KEY` and the authorities in the file `RIFTMESH_CA`, where set.
+    /// Like [`Self::new`], with the key in `RIFTMESH_KEY` and the authorities in the file `RIFTMESH_CA`, where set.
     ///
     /// # Errors
     /// Names the variable whose value is invalid.

@@ -1,8 +1,8 @@
 //! The client of a cluster.
 //!
-//! [`ApiClient`] sends HTTP requests to any node, and that node finds the leader. The command line and the end-to-end tests
-//! use it. Nodes use another client, which has a certificate and calls the voters directly. Both clients give the same
-//! guarantees:
+//! [`ApiClient`] sends HTTP requests to any node, and that node finds the leader. The command line and the end-to-end
+//! tests use it. Nodes use another client, which has a certificate and calls the voters directly. Both clients give the
+//! same guarantees:
 //!
 //! - **Three outcomes.** A write is done, not done, or *unknown*: see [`CallFailure`]. A retry resolves an unknown
 //!   outcome, unless the cluster has forgotten the request by then.
