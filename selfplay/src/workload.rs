@@ -146,6 +146,10 @@ mod tests {
             "autopilot.voters"
         );
         assert_eq!(settings().probably_meant("autopilot.voters"), None);
+        assert_eq!(
+            settings().probably_meant("tasks.quota"),
+            Some("tasks.quota-mib")
+        );
         assert_eq!(settings().probably_meant("window"), None);
     }
 

@@ -205,7 +205,8 @@ impl SettingRegistry {
     /// Returns the reserved key that a free key resembles, such as `autopilot.enabled` for `autopilt.enabled`.
     pub fn probably_meant(&self, key: &str) -> Option<&str> {
         let (nearest, edits) = nearest(key, self.keys()).filter(|_| self.is_free(key))?;
-        (edits <= SLIP_EDITS_MAX).then_some(nearest)
+        let lacks_unit = nearest.strip_suffix("-mib") == Some(key);
+        (edits <= SLIP_EDITS_MAX || lacks_unit).then_some(nearest)
     }
 }
 
