@@ -148,14 +148,17 @@ def _transfer_site(site: Site, gibibytes: int) -> tuple[str, dict[str, int]]:
     return addresses, {name: one.memory("VmRSS") for name, one in site.machines.items()}
 
 
-def _transfer_seen(site: Site, before: dict[str, int], is_whole: bool, peak: int, sent: float) -> dict[str, object]:
+def _transfer_seen(
+    site: Site, before: dict[str, int], is_whole: bool, peak: int, sent: int, size: int
+) -> dict[str, object]:
     grown = {name: (one.memory("VmHWM") - before[name]) // 10**6 for name, one in site.machines.items()}
     grown["whole client"] = peak // 10**6
     return {
-        "passed": is_whole and max(grown.values()) <= 64 and sent < 1.02,
+        # Each of the five interruptions may cost a piece of 16 MiB, and headers take the rest.
+        "passed": is_whole and max(grown.values()) <= 64 and sent < 1.01 * size + 5 * (16 << 20),
         "whole": is_whole,
         "MB more": grown,
-        "% more sent": round(100 * (sent - 1), 2),
+        "% more sent": round(100 * (sent / size - 1), 2),
     }
 
 
@@ -169,7 +172,7 @@ def upload(site: Site, gibibytes: int = 10) -> dict[str, object]:
     job, peak, sent = _interrupted(site, submit, size, 5)
     (site.folder / "large").unlink()
     site.run(f"job results {job}")
-    return _transfer_seen(site, before, site.run(f"job logs {job}") == checksum, peak, sent / size)
+    return _transfer_seen(site, before, site.run(f"job logs {job}") == checksum, peak, sent, size)
 
 
 def download(site: Site, gibibytes: int = 10) -> dict[str, object]:
@@ -179,7 +182,7 @@ def download(site: Site, gibibytes: int = 10) -> dict[str, object]:
     site.run(f"job results {job}")
     _, peak, sent = _interrupted(site, f"job fetch {job} --addr {addresses}", size, 5)
     checksum = subprocess.check_output("cksum < large", shell=True, cwd=site.folder, text=True)
-    return _transfer_seen(site, before, site.run(f"job logs {job}") == checksum, peak, sent / size)
+    return _transfer_seen(site, before, site.run(f"job logs {job}") == checksum, peak, sent, size)
 
 
 def _sleepers() -> int:
@@ -188,6 +191,11 @@ def _sleepers() -> int:
         with suppress(OSError):
             count += path.read_bytes() == b"sleep\x00601\x00"
     return count
+
+
+def _final_state(site: Site, job: str) -> str:
+    wait("the job's end", lambda: site.ask(f"tasks/{job}?wait=9s")["state"] != "leased", 180)
+    return str(site.ask(f"tasks/{job}")["state"])
 
 
 def unruly(site: Site) -> dict[str, object]:
@@ -206,7 +214,7 @@ def unruly(site: Site) -> dict[str, object]:
     ):
         job = script_job(site, escape + script, options)
         wait("its process", _sleepers)
-        state = site.ask(f"tasks/{job}?wait=9s")["state"]
+        state = _final_state(site, job)
         seen[name] = {"state": state, "processes left": (left := _sleepers())}
         passed &= state == "dead" and left == 0 and reason in site.run(f"job show {job}")
     seen["worker's MB"] = worker.memory("VmHWM") // 10**6
