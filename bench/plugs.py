@@ -146,7 +146,8 @@ class Run:
         if member.get("state") != "up":
             return None
         if before.get("session") is None:
-            return envelope("/v1/status", PORT + NAMES.index(name))
+            # A follower passes other reads of the status on, and the answer then names the leader.
+            return envelope("/v1/status?read=stale", PORT + NAMES.index(name))
         return member.get("session") not in (None, before["session"]) and member
 
     def pull(self, plug: str) -> None:
