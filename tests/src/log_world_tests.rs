@@ -15,6 +15,21 @@ fn seeds() -> Vec<u64> {
     )
 }
 
+fn run_on_all_cores(seeds: &[u64]) -> Vec<(u64, WorldReport)> {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let one = |&seed: &u64| (seed, run(LogPlan::new(seed, Flaw::None)));
+    std::thread::scope(|scope| {
+        let parts = seeds.chunks(seeds.len().div_ceil(cores));
+        let threads: Vec<_> = parts
+            .map(|part| scope.spawn(move || Vec::from_iter(part.iter().map(one))))
+            .collect();
+        threads
+            .into_iter()
+            .flat_map(|thread| thread.join().unwrap())
+            .collect()
+    })
+}
+
 fn replay(test: &str, seed: u64) -> String {
     format!("replay with RIFTMESH_SEED={seed} cargo test -p riftmesh-tests {test}")
 }
@@ -24,8 +39,7 @@ fn replay(test: &str, seed: u64) -> String {
 #[test]
 fn guarantees_hold_behind_a_simulated_log() {
     let (mut zombies, mut resumed) = (0, 0);
-    for seed in seeds() {
-        let report = run(LogPlan::new(seed, Flaw::None));
+    for (seed, report) in run_on_all_cores(&seeds()) {
         let hint = replay("guarantees_hold_behind_a_simulated_log", seed);
         assert_eq!(report.breaches, [], "seed {seed}; {hint}");
         let (submitted, granted, completed) = report.counts;
