@@ -193,8 +193,8 @@ def _sleepers() -> int:
     return count
 
 
-def _final_state(site: Site, job: str) -> str:
-    wait("the job's end", lambda: site.ask(f"tasks/{job}?wait=9s")["state"] != "leased", 180)
+def _final_state(site: Site, job: str, seconds: float) -> str:
+    wait("the job's end", lambda: site.ask(f"tasks/{job}?wait=9s")["state"] != "leased", seconds)
     return str(site.ask(f"tasks/{job}")["state"])
 
 
@@ -214,7 +214,8 @@ def unruly(site: Site) -> dict[str, object]:
     ):
         job = script_job(site, escape + script, options)
         wait("its process", _sleepers)
-        state = _final_state(site, job)
+        # A time limit must act at once, but gigabytes take their time on busy cores.
+        state = _final_state(site, job, 9 if options else 180)
         seen[name] = {"state": state, "processes left": (left := _sleepers())}
         passed &= state == "dead" and left == 0 and reason in site.run(f"job show {job}")
     seen["worker's MB"] = worker.memory("VmHWM") // 10**6
