@@ -308,7 +308,7 @@ async fn closed_ports_fail_fast(rig: &impl Rig) {
         matches!(error, Err(CallError::Unreachable { .. })),
         "{error:?}"
     );
-    assert!(started.elapsed() < DEADLINE / 2);
+    assert!(started.elapsed() < Duration::from_millis(500));
     assert!(!alice.port_refused(nobody, DEADLINE).await);
 }
 
@@ -392,7 +392,7 @@ async fn closing_is_final(rig: &impl Rig) {
         matches!(error, Err(CallError::Unreachable { .. })),
         "{error:?}"
     );
-    assert!(started.elapsed() < 2 * short);
+    assert!(started.elapsed() <= short + short / 10);
 }
 
 /// Pending and new calls to a killed peer fail within a second, well before their deadline.

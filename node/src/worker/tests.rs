@@ -197,7 +197,7 @@ impl Fixture {
             dir: self.folder.path().to_owned(),
             device: Arc::new(self.devices.bind(token, &spec, false, now)),
             progress: ProgressCell::default(),
-            silence: Millis(1_500),
+            silence: Millis(300),
         };
         let granted = GrantedJob {
             owner: riftmesh_statemachine::job::JobOwner::User,
@@ -405,7 +405,7 @@ async fn a_job_ends_at_its_time_limit() {
     let fixture = Fixture::new(Leader::default());
     let busy = r#"read job; while sleep 0.1; do echo '{"say":"working"}'; done"#;
     let shell = JobProgram::new("/bin/sh", ["-c", busy]);
-    let limit = Millis::from_secs(4);
+    let limit = Millis::from_secs(2);
     let proposed = fixture.run_with(task(shell), Some(limit)).await;
     let (job, token) = (JobId(7), FencingToken(3));
     assert_eq!(proposed, Body::TimedOut { job, token });
