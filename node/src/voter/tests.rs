@@ -1,5 +1,6 @@
 //! Tests of Raft, the client lane and bootstrap, with in-process voters on paused time. Gossip and HTTP are left out.
 
+mod admissions;
 mod exchanges;
 mod keep_alives;
 mod owners;

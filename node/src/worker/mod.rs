@@ -32,7 +32,7 @@ use riftmesh_base::SessionId;
 use riftmesh_base::limits::KEEPALIVE_EVERY;
 use riftmesh_statemachine::command::{Body, Loss};
 use riftmesh_statemachine::job::{GrantedJob, JobKind, JobOwner};
-use riftmesh_statemachine::reply::Reply;
+use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_statemachine::roster::NodeRecord;
 use riftmesh_statemachine::roster::abilities::Abilities;
 use riftmesh_statemachine::terms::Offer;
@@ -160,16 +160,22 @@ impl WorkerAgent {
         Ok(())
     }
 
+    /// A known node updates its record only once it has the session, which the log refuses to an older generation.
+    /// A process that a newer one has replaced would otherwise overwrite its successor's name and address.
     async fn open_session(&self) -> Result<Session, CallFailure> {
         let sent = Instant::now();
-        self.client
-            .propose(
-                Body::AdmitNode(self.config.record.clone()),
-                deadlines::COMMAND,
-            )
-            .await?;
-        let open = self.opening();
-        match self.client.propose(open, deadlines::COMMAND).await? {
+        let open = || self.client.propose(self.opening(), deadlines::COMMAND);
+        let admission = Body::AdmitNode(self.config.record.clone());
+        let opened = match open().await {
+            Err(CallFailure::Refused(Refusal::Unknown(_))) => None,
+            opened => Some(opened?),
+        };
+        self.client.propose(admission, deadlines::COMMAND).await?;
+        let opened = match opened {
+            Some(opened) => opened,
+            None => open().await?,
+        };
+        match opened {
             Reply::Session { session, ttl } => Ok(Session::new(session, ttl.duration(), sent)),
             other => Err(CallFailure::Unknown(format!("unexpected answer {other:?}"))),
         }

@@ -1,25 +1,23 @@
 //! Tests of progress and preemption on keep-alives, with real agents and voters.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_base::{JobId, Millis, NodeId};
 use riftmesh_statemachine::Body;
-use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::roster::abilities::Abilities;
-use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_transport::link::BoxFuture;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use super::admissions::agent_config;
 use super::exchanges::{Worker, at_level, client, ending, submit};
-use super::{ALL, Machines, SOON, address, no_blobs};
+use super::{ALL, Machines, SOON, no_blobs};
 use crate::protocol::Response;
+use crate::worker::WorkerAgent;
 use crate::worker::executor::{JobExecutor, StartedJob};
-use crate::worker::{AgentConfig, WorkerAgent, WorkerDevices};
 
 /// Its jobs report a step each second, for a minute. The last one is beyond their total.
-struct Stepping;
+pub struct Stepping;
 
 impl JobExecutor for Stepping {
     fn offer(&self, _: &mut Abilities) {}
@@ -47,23 +45,7 @@ async fn every_voter_shows_progress_and_from_level_9_the_log_has_only_the_last()
             let copy = voter.answers.progress().clone();
             tokio::spawn(copy.follow(voter.raft.clone(), client(&machines, 20 + node)));
         }
-        let config = AgentConfig {
-            record: NodeRecord {
-                id: NodeId(9),
-                name: "w".to_owned(),
-                role: Role::Worker,
-                address: address(9).to_string(),
-            },
-            generation: 1,
-            slots: 1,
-            kinds: JobKind::ALL.to_vec(),
-            gpu_memory_mib: 0,
-            labels: [].into(),
-            cuda: false,
-            devices: Arc::new(WorkerDevices::new(&[])),
-            save_within: SOON,
-        };
-        let agent = WorkerAgent::new(config, client(&machines, 9), Stepping);
+        let agent = WorkerAgent::new(agent_config(1), client(&machines, 9), Stepping);
         let agent = tokio::spawn(agent.run(CancellationToken::new()));
         let shown = |node| {
             let voter = &machines.voters[&node].0;
