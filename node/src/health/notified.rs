@@ -1,4 +1,4 @@
-//! Decides what the webhook is told. The leader records it in the state, so that the next leader does not repeat it.
+//! Decides what is sent to the webhook. The leader records it in the state, so that the next leader does not repeat it.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::protocol::Vitals;
 /// The prefix of the records' keys. A problem code follows.
 pub const PREFIX: &str = "health.told.";
 
-/// The problems of one code that were told and are not yet over.
+/// The problems of one code that were reported and are not yet over.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NotifiedRecord {
     /// The subjects, each with the wall-clock time at which its problem began.
@@ -69,7 +69,7 @@ pub struct ProblemNews {
 /// Finds the news during one leader's term.
 #[derive(Debug, Default)]
 pub struct NewsPlanner {
-    /// The uptime since which each told problem has been absent.
+    /// The uptime since which each reported problem has been absent.
     absent: BTreeMap<ProblemKey, Millis>,
 }
 
@@ -127,7 +127,7 @@ impl NewsPlanner {
     }
 }
 
-/// True if a problem has stood long enough to be told.
+/// True if a problem has stood long enough to be reported.
 pub fn is_due(problem: &ProblemEntry, settings: &HealthSettings) -> bool {
     problem.needs_attention() && Millis(problem.age_ms) >= settings.notify_after
 }
@@ -175,7 +175,7 @@ mod tests {
             reports(3, false, false, 30),
             "the first voter did not get through"
         );
-        assert!(!reports(1, false, true, 999), "it was told");
+        assert!(!reports(1, false, true, 999), "it was reported");
         assert!(!reports(1, true, false, 999), "the others have a quorum");
     }
 
