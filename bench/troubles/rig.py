@@ -39,6 +39,12 @@ def wait(what: str, holds: Callable[[], object], seconds: float = 240) -> None:
     raise TimeoutError(f"{what}: not within {seconds} s")
 
 
+def compile_faults(folder: Path) -> Path:
+    library, source = folder / "faults.so", Path(__file__).with_name("faults.c")
+    subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", library, source], check=True)
+    return library
+
+
 class Rig:
     """Owns the processes of one trouble. Commands go to the voter v1."""
 

@@ -10,7 +10,6 @@ a check failed. The folders of failed troubles are kept.
 import argparse
 import json
 import shutil
-import subprocess
 import sys
 import tempfile
 import time
@@ -20,10 +19,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from rig import Rig, get, wait
+from rig import Rig, compile_faults, get, wait
 
-HERE = Path(__file__).resolve().parent
-RULES = HERE.parents[1] / "docs/monitoring/alerts.yml"
+RULES = Path(__file__).resolve().parents[2] / "docs/monitoring/alerts.yml"
 DAY = 86_400
 SMALL_DISK = ["unshare", "-rm", "sh", "-c", 'mount -t tmpfs -o size=8m none data && exec "$0" "$@"']
 
@@ -188,8 +186,7 @@ def main() -> int:
     args = parser.parse_args()
     chosen = [trouble for trouble in TROUBLES if not args.only or trouble.code in args.only]
     with tempfile.TemporaryDirectory() as folder, ThreadPoolExecutor(args.parallel) as pool:
-        faults = Path(folder) / "faults.so"
-        subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", faults, HERE / "faults.c"], check=True)
+        faults = compile_faults(Path(folder))
         return int(False in list(pool.map(lambda trouble: check(trouble, faults, args), chosen)))
 
 
