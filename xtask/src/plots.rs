@@ -53,15 +53,7 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
 
 /// Returns the newest record for each combination of program and parameters.
 fn newest(history: &str) -> anyhow::Result<Vec<Figures>> {
-    let conditions = [
-        "experiment",
-        "nodes",
-        "members",
-        "agents",
-        "slow",
-        "pause_ms",
-        "seed",
-    ];
+    let conditions = ["experiment", "nodes", "agents", "slow", "pause_ms", "seed"];
     let mut newest = BTreeMap::new();
     for (number, line) in history.lines().enumerate() {
         let record: Value =
@@ -92,8 +84,6 @@ fn mesh(figures: &[Figures]) -> Vec<Plot> {
         let name = format!("{agents}, {slow} slow");
         line(figures, &name, &conditions, "pause_ms", "wrong", 1.0)
     };
-    let udp = "udp_bytes_per_second_per_member";
-    let at_rest = [("experiment", "mesh at rest".into())];
     vec![
         Plot {
             file: "detection.svg",
@@ -124,15 +114,12 @@ fn mesh(figures: &[Figures]) -> Vec<Plot> {
             title: "Bytes a second that an idle member sends",
             x: "members",
             y: "bytes a second",
-            lines: vec![
-                by_nodes(
-                    "gossip, simulated",
-                    "idle",
-                    "bytes_per_second_per_node",
-                    1.0,
-                ),
-                line(figures, "UDP, on loopback", &at_rest, "members", udp, 1.0),
-            ],
+            lines: vec![by_nodes(
+                "gossip, simulated",
+                "idle",
+                "bytes_per_second_per_node",
+                1.0,
+            )],
         },
         Plot {
             file: "lifeguard.svg",
