@@ -18,6 +18,7 @@ pub mod mesh;
 pub mod mutants;
 pub mod nemesis;
 pub mod net;
+mod node_logs;
 pub mod objects;
 pub mod observed;
 pub mod phase;

@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 
 use crate::checker;
-use crate::cluster::{self, Binaries, Cluster};
+use crate::cluster::{Binaries, Cluster};
 use crate::history::Recorder;
 use crate::nemesis::{Fault, Nemesis, old_commands_still_read};
 use crate::net::frame_log::FrameLog;
+use crate::node_logs;
 use crate::phase::RunPhase;
 use crate::plan::RunPlan;
 use crate::report;
@@ -99,7 +100,7 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
     }
     last.examine_states()?;
     // Check the logs last, because the final job or read may cause a panic.
-    settled.push(nobody_panicked(&folder, &cluster)?);
+    settled.extend(node_logs::check(&folder, &cluster)?);
     let history = recorder.history();
     let mut findings = checker::judge(&history, &plan.faults, &plan.workloads);
     findings.extend(settled);
@@ -151,27 +152,6 @@ fn check_recovery(admin: &Process<'_>) -> Finding {
             format!("not every voter has caught up after {HEAL_MAX:?}"),
         ),
     }
-}
-
-/// Searches all node logs for panics. A panic is a bug even if no client noticed it.
-fn nobody_panicked(folder: &Path, cluster: &Cluster) -> anyhow::Result<Finding> {
-    const PROPERTY: &str = "nobody panicked";
-    for plan in cluster.nodes() {
-        let path = cluster::log_path(folder, plan);
-        let log =
-            std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        let log = String::from_utf8_lossy(&log);
-        if let Some(line) = log.lines().find(|line| line.contains("panicked at")) {
-            return Ok(Finding::invalid(
-                PROPERTY,
-                format!("{}: {}", plan.name, line.trim()),
-            ));
-        }
-    }
-    Ok(Finding::valid(
-        PROPERTY,
-        format!("{} logs", cluster.nodes().len()),
-    ))
 }
 
 /// Waits until all jobs submitted by the harness have finished.

@@ -1,0 +1,73 @@
+//! Searches the nodes' logs for violations that no client may have noticed.
+
+use std::path::Path;
+
+use anyhow::Context;
+
+use crate::cluster::{self, Cluster};
+use crate::verdict::Finding;
+
+/// What a voter logs when a leader has replaced one of its committed entries. A later snapshot can hide that from the
+/// comparison of the replicas.
+const CONFLICT: &str = "the leader's log conflicts with committed entry";
+
+/// Each property, with the text that shows its violation.
+const PROPERTIES: [(&str, &str); 2] = [
+    ("nobody panicked", "panicked at"),
+    ("committed entries stay", CONFLICT),
+];
+
+/// Returns a finding for each property.
+///
+/// # Errors
+/// Fails if a log in `folder` cannot be read.
+pub fn check(folder: &Path, cluster: &Cluster) -> anyhow::Result<[Finding; 2]> {
+    let mut logs = Vec::new();
+    for plan in cluster.nodes() {
+        let path = cluster::log_path(folder, plan);
+        let log =
+            std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        logs.push((
+            plan.name.as_str(),
+            String::from_utf8_lossy(&log).into_owned(),
+        ));
+    }
+    Ok(judge(&logs))
+}
+
+fn judge(logs: &[(&str, String)]) -> [Finding; 2] {
+    PROPERTIES.map(|(property, text)| {
+        for (node, log) in logs {
+            if let Some(line) = log.lines().find(|line| line.contains(text)) {
+                return Finding::invalid(property, format!("{node}: {}", line.trim()));
+            }
+        }
+        Finding::valid(property, format!("{} logs", logs.len()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verdict::Validity::{Invalid, Valid};
+
+    #[test]
+    fn a_line_in_any_log_violates_its_property() {
+        for (line, expected) in [
+            ("INFO became leader".to_owned(), [Valid, Valid]),
+            (
+                "thread 'main' panicked at a.rs:1".to_owned(),
+                [Invalid, Valid],
+            ),
+            (format!("ERROR {CONFLICT} 1425"), [Valid, Invalid]),
+        ] {
+            let findings = judge(&[("v1", String::new()), ("v2", line)]);
+            assert_eq!(findings.map(|finding| finding.validity), expected);
+        }
+    }
+
+    #[test]
+    fn voters_use_the_words_that_are_searched_for() {
+        assert!(include_str!("../../raft/src/serve.rs").contains(CONFLICT));
+    }
+}
