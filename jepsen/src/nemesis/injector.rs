@@ -393,13 +393,15 @@ impl<'a> FaultInjector<'a> {
 
     fn break_disk(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
         let victims = match fault {
-            Fault::PowerCutAll => self.running(true),
-            Fault::HeldVotes => {
+            Fault::PowerCutAll | Fault::HeldVotes => {
                 let leader = self.leader();
                 let mut voters = self.running(true);
-                // Put the leader first. Without a leader there are no victims.
+                // The leader is first, so that a power cut takes entries from it which its followers keep.
                 voters.sort_by_key(|voter| Some(*voter) != leader);
-                leader.map(|_| voters).unwrap_or_default()
+                match (fault, leader) {
+                    (Fault::HeldVotes, None) => Vec::new(),
+                    _ => voters,
+                }
             }
             _ => self.voter(fault),
         };

@@ -16,7 +16,8 @@ use crate::workload::Process;
 
 /// The longest wait for an fsync to start before the power is cut anyway.
 const SYNC_MAX: Duration = Duration::from_secs(2);
-/// The time between blocking the fsyncs and the cut. A voter that acknowledges too early needs it to answer a client.
+/// The pause after blocking a voter's fsyncs. The others get ahead of it meanwhile, and an early acknowledgement has
+/// time to reach its client.
 const BLOCKED_FOR: Duration = Duration::from_millis(300);
 /// The longest wait for SIGSTOP to take effect.
 const STOP_MAX: Duration = Duration::from_secs(2);
@@ -272,8 +273,8 @@ fn cut_power(
 ) -> anyhow::Result<PowerCut> {
     for victim in victims {
         power(cluster, *victim)?.hold_syncs(SYNC_MAX);
+        RunPhase::default().wait(BLOCKED_FOR);
     }
-    RunPhase::default().wait(BLOCKED_FOR);
     cut_power_now(cluster, victims, loss, rng)
 }
 
