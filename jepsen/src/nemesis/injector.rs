@@ -396,8 +396,11 @@ impl<'a> FaultInjector<'a> {
             Fault::PowerCutAll | Fault::HeldVotes => {
                 let leader = self.leader();
                 let mut voters = self.running(true);
-                // The leader is first, so that a power cut takes entries from it which its followers keep.
+                // In a power cut, the first voter loses entries that the last one keeps.
                 voters.sort_by_key(|voter| Some(*voter) != leader);
+                if fault == Fault::PowerCutAll && self.rng.random() {
+                    voters.reverse();
+                }
                 match (fault, leader) {
                     (Fault::HeldVotes, None) => Vec::new(),
                     _ => voters,
