@@ -5,7 +5,7 @@
 //! protobuf messages are encoded by hand.
 
 use std::error::Error;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use h2::client::SendRequest;
 use http::{Method, Request, Version};
 use tokio::net::TcpStream;
 
-use crate::group::{CONNECTIONS, VOTERS};
+use crate::group::{CONNECTIONS, VOTERS, free_ports};
 
 const READY_MAX: Duration = Duration::from_secs(30);
 
@@ -34,7 +34,7 @@ impl Etcd {
         };
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let version = text.lines().next().unwrap_or("etcd").to_owned();
-        let ports = free_ports(2 * VOTERS)?;
+        let ports = free_ports(2 * VOTERS);
         let peers: Vec<String> = (0..VOTERS)
             .map(|n| format!("m{n}=http://127.0.0.1:{}", ports[n]))
             .collect();
@@ -259,13 +259,4 @@ fn field(message: &mut BytesMut, number: u8, bytes: &[u8]) {
     message.put_u8(number << 3 | 2);
     message.put_u8(bytes.len() as u8);
     message.put_slice(bytes);
-}
-
-fn free_ports(count: usize) -> std::io::Result<Vec<u16>> {
-    let bind = |_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
-    let listeners = (0..count).map(bind).collect::<Result<Vec<_>, _>>()?;
-    listeners
-        .iter()
-        .map(|l| Ok(l.local_addr()?.port()))
-        .collect()
 }

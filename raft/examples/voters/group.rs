@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -46,7 +46,8 @@ impl Group {
         let authority = directory.join("authority");
         let made = ClusterAuthority::create(ClusterId([7; 16]), wall_clock())?;
         made.write(&authority)?;
-        let addresses = free_addresses()?;
+        let local = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let addresses: Vec<_> = free_ports(VOTERS).into_iter().map(local).collect();
         let links = (0..CONNECTIONS).map(|n| -> Result<_, Box<dyn Error>> {
             let node = NodeId(1_000 + n as u64);
             let credential = made.issue(
@@ -55,7 +56,7 @@ impl Group {
                 Millis::from_secs(24 * 3_600),
                 wall_clock(),
             )?;
-            let any = (Ipv4Addr::LOCALHOST, 0).into();
+            let any = local(0);
             Ok(QuicLink::bind(any, &credential, QuicSettings::default())?)
         });
         let targets = addresses.iter().enumerate().map(|(n, address)| Target {
@@ -204,12 +205,14 @@ impl Clients {
     }
 }
 
-/// Ports that were free a moment ago.
-fn free_addresses() -> io::Result<Vec<SocketAddr>> {
-    let sockets: Result<Vec<_>, _> = (0..VOTERS)
-        .map(|_| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)))
-        .collect();
-    sockets?.iter().map(UdpSocket::local_addr).collect()
+/// Returns free ports below the range from which the kernel picks, where a client could take one before its server.
+pub fn free_ports(count: usize) -> Vec<u16> {
+    let is_free = |port: &u16| {
+        let address = (Ipv4Addr::LOCALHOST, *port);
+        TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
+    };
+    let ports = rand::random_range(20_000..30_000)..u16::MAX;
+    ports.filter(is_free).take(count).collect()
 }
 
 /// Returns the disk space allocated to all files under `directory`.
