@@ -10,6 +10,8 @@ use crate::net::rule::Rule;
 use crate::net::wire::Tally;
 use crate::phase::RunPhase;
 
+/// The original's lead on a FUSE disk. That has no creation times, so the voters accept whichever process is first.
+const HEAD_START: Duration = Duration::from_secs(3);
 /// The delay between starting the copy and partitioning the network.
 const PARTITION_DELAY: Duration = Duration::from_secs(4);
 /// The time within which the copy must exit after the network heals.
@@ -29,6 +31,10 @@ pub fn copy_voter(cluster: &Cluster, number: usize, host: usize) -> anyhow::Resu
     cluster.kill(number)?;
     let mut node = cluster.copy(number, host)?;
     cluster.start(number)?;
+    let disk = cluster.nodes()[number].disk.as_ref();
+    if disk.is_some_and(|disk| disk.power().is_some()) {
+        RunPhase::default().wait(HEAD_START);
+    }
     node.start()?;
     RunPhase::default().wait(PARTITION_DELAY);
     let voters = cluster.voters();
