@@ -7,8 +7,8 @@ use anyhow::Context;
 use crate::cluster::{self, Cluster};
 use crate::verdict::Finding;
 
-/// What a voter logs when a leader has replaced one of its committed entries. A later snapshot can hide that from the
-/// comparison of the replicas.
+/// A voter logs this error when a leader has replaced one of its committed entries. A later snapshot can hide such a
+/// log conflict from the comparison of the replicas.
 const CONFLICT: &str = "the leader's log conflicts with committed entry";
 
 /// Each property, with the text that shows its violation.

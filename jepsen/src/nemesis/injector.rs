@@ -396,7 +396,7 @@ impl<'a> FaultInjector<'a> {
             Fault::PowerCutAll | Fault::HeldVotes => {
                 let leader = self.leader();
                 let mut voters = self.running(true);
-                // In a power cut, the first voter loses entries that the last one keeps.
+                // `held-votes` kills the first voter. A power cut takes entries from it that the last one keeps.
                 voters.sort_by_key(|voter| Some(*voter) != leader);
                 if fault == Fault::PowerCutAll && self.rng.random() {
                     voters.reverse();
