@@ -170,7 +170,13 @@ impl WorkerAgent {
             Err(CallFailure::Refused(Refusal::Unknown(_))) => None,
             opened => Some(opened?),
         };
-        self.client.propose(admission, deadlines::COMMAND).await?;
+        if let Err(failure) = self.client.propose(admission, deadlines::COMMAND).await {
+            if let Some(Reply::Session { session, .. }) = opened {
+                // A stop before the retry would leave it open. A brief attempt is enough, as the retry replaces it.
+                self.close_session(session, Instant::now()).await;
+            }
+            return Err(failure);
+        }
         let opened = match opened {
             Some(opened) => opened,
             None => open().await?,

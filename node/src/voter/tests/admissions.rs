@@ -52,3 +52,25 @@ async fn a_replaced_process_leaves_the_record_of_its_successor() {
         assert_eq!(entry.record, agent_config(newest).record);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_admission_leaves_no_session_open() {
+    let (_folder, blobs) = no_blobs();
+    let machines = Machines::all(&blobs).await;
+    at_level(&machines, 9).await;
+    let mut refused = agent_config(2);
+    refused.record.name = "w".repeat(1_000);
+    for config in [agent_config(1), refused] {
+        let generation = config.generation;
+        let agent = WorkerAgent::new(config, client(&machines, 8 + generation), Stepping);
+        let stop = CancellationToken::new();
+        let running = tokio::spawn(agent.run(stop.clone()));
+        sleep(KEEPALIVE_EVERY.duration()).await;
+        stop.cancel();
+        running.await.unwrap().unwrap();
+        sleep(KEEPALIVE_EVERY.duration()).await;
+        let raft = &machines.voters[&1].0.raft;
+        let entry = raft.read(|_, state| state.node(WORKER).cloned()).unwrap();
+        assert_eq!((entry.generation, entry.session), (generation, None));
+    }
+}
