@@ -2,7 +2,7 @@
 
 use super::never;
 use crate::history::History;
-use crate::nemesis::{BOTH_STAYED, ELECTED, Fault, LEFT_HANGING, NOT_BACK, SURVIVED};
+use crate::nemesis::{ELECTED, Fault, LEFT_HANGING, NOT_BACK, NOT_DETECTED, SURVIVED};
 use crate::verdict::Finding;
 
 /// Faults that cut a voter's power and lose only unsynced data.
@@ -27,9 +27,9 @@ pub fn power_cuts_are_survived(history: &History) -> Finding {
     never(history, &POWER_CUTS, NOT_BACK, "power cuts are survived")
 }
 
-/// Checks that one of two processes started from copies of a data directory exits with an explanation.
+/// Checks that a process started from the copy of a data directory exits with an explanation.
 pub fn duplicate_voter_exits(history: &History) -> Finding {
-    never(history, &[Fault::Copy], BOTH_STAYED, "copies end")
+    never(history, &[Fault::Copy], NOT_DETECTED, "copies end")
 }
 
 /// Checks that no leader is elected while votes cannot be synced. A voter that forgets its vote could vote twice in one

@@ -183,7 +183,7 @@ fn violations_in_fault_outcomes_are_found() {
     let copied = |detail| healed(Fault::Copy, "copies end", detail);
     assert_eq!(copied("the copy said: it was copied"), Validity::Valid);
     assert_eq!(
-        copied("a copy was started; both went on"),
+        copied("the copy went on; it was not detected"),
         Validity::Invalid
     );
     let held = |detail| healed(Fault::HeldVotes, "votes last", detail);

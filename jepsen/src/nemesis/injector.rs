@@ -543,7 +543,11 @@ impl<'a> FaultInjector<'a> {
         else {
             return Ok(FaultStart::Skipped("needs two running voters".to_owned()));
         };
-        let copied = copy_voter(self.cluster, *victim, host)?;
+        let Some(copied) = copy_voter(self.cluster, self.admin, *victim, host)? else {
+            return Ok(FaultStart::Skipped(
+                "the original did not come back".to_owned(),
+            ));
+        };
         Ok(self.active(&victims, "copied", Undo::Join(Box::new(copied))))
     }
 

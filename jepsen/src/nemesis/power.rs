@@ -39,7 +39,7 @@ pub enum BrokenDisk {
 }
 
 /// The outcome of restarting a voter.
-enum RestartOutcome {
+pub enum RestartOutcome {
     /// The node is a voter, has a leader and has caught up.
     Back,
     /// The node exited with this message.
@@ -247,7 +247,7 @@ fn give_new_disk(
 }
 
 /// Waits until a restarted voter has caught up or exited.
-fn wait_for_restart(cluster: &Cluster, admin: &Process<'_>, number: usize) -> RestartOutcome {
+pub fn wait_for_restart(cluster: &Cluster, admin: &Process<'_>, number: usize) -> RestartOutcome {
     let plan = &cluster.nodes()[number];
     let (mut ended, least) = (false, admin.committed());
     let done = RunPhase::default().wait_until(BACK_MAX, || {
