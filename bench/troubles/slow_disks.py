@@ -1,4 +1,4 @@
-"""Delays every sync of three voters, and counts their elections and one client's writes. It needs Linux and `cc`.
+"""Delays every sync of three voters, and counts their new terms and one client's writes. It needs Linux and `cc`.
 
 Example:
     python3 bench/troubles/slow_disks.py target/release/riftmesh 800 1500
@@ -27,7 +27,7 @@ def measure(rig: Rig, delay_ms: int, seconds: float) -> str:
     codes, end = [], time.monotonic() + seconds
     while time.monotonic() < end:
         codes.append(subprocess.run(write, capture_output=True, check=False).returncode)
-    return f"{delay_ms} ms: {term(rig) - first_term} elections, {codes.count(0)} of {len(codes)} writes confirmed"
+    return f"{delay_ms} ms: {term(rig) - first_term} new terms, {codes.count(0)} of {len(codes)} writes confirmed"
 
 
 def main() -> None:

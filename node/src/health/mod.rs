@@ -1,7 +1,7 @@
-//! Finds the cluster's problems, tells a webhook of them, and drains faulty nodes.
+//! Finds the cluster's problems, notifies a webhook of them, and drains faulty nodes.
 //!
 //! Every voter applies the same rules to its own view once a second, so a new leader already knows how old each problem
-//! is. Only the leader acts. What must outlive a leader (silences, drains, what was told) is written like a setting,
+//! is. Only the leader acts. What must outlive a leader (silences, drains, sent messages) is written like a setting,
 //! and the state keeps it in a table of its own.
 
 mod actions;

@@ -262,7 +262,7 @@ impl Notifier {
         tracing::info!(
             firing = news.firing.len(),
             resolved = news.resolved.len(),
-            "told the webhook"
+            "notified the webhook"
         );
         Ok(())
     }

@@ -18,11 +18,11 @@ use crate::disk::chosen_reserve;
 use crate::settings::{Setting, SettingRole, SettingSpec, SettingValue, declare};
 
 declare! {
-    /// The address that is told of problems. `config set` reads it from a file and has it encrypted.
+    /// The address that is notified of problems. `config set` reads it from a file and has it encrypted.
     const WEBHOOK: Setting<Option<SealedAddress>> = Setting::new(WEBHOOK_SETTING, None);
     /// The form of the webhook's messages. Unless it is set, the address decides.
     const FORMAT: Setting<Option<MessageFormat>> = Setting::new("notify.format", None);
-    /// The time for which a problem stands before the webhook is told. Its end is told after half of this.
+    /// The time for which a problem stands before the webhook is notified. Its end is reported after half of this.
     const NOTIFY_AFTER: Setting<Millis> = Setting::new("notify.after", Millis::from_secs(120));
     /// The time without progress after which a job is stalled. The other limits on standing still scale with it. It is
     /// long because the thousands of games on a GPU all finish near the end of their job.
@@ -52,7 +52,7 @@ declare! {
         error: "expected a node's id, and the value `trusted`",
         is_valid: |record| DrainRecord::read(record).is_some(),
     };
-    /// The problems of one code that the webhook was told of.
+    /// The problems of one code that the webhook was notified of.
     const NOTIFIED: RecordKind = RecordKind {
         prefix: notified::PREFIX,
         error: "only the leader writes this setting",
@@ -112,7 +112,7 @@ pub struct HealthSettings {
     pub webhook: Option<SettingRecord>,
     /// The form of messages. `None` chooses it by the address.
     pub format: Option<MessageFormat>,
-    /// The time for which a problem stands before it is told.
+    /// The time for which a problem stands before it is reported.
     pub notify_after: Millis,
     /// The time without progress after which a job is stalled. The other limits on standing still are multiples of it.
     pub stalled_after: Millis,

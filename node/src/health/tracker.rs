@@ -162,7 +162,7 @@ impl ProblemTracker {
             let seen = standing
                 .since
                 .map_or(Millis(0), |since| observed.uptime.since(since));
-            // A problem that was told may be older than this process.
+            // A problem that was reported may be older than this process.
             let began = facts
                 .settings
                 .notified

@@ -199,7 +199,7 @@ impl HealthWorld {
         self.problems.iter().find(|problem| problem.code == code)
     }
 
-    /// Counts how often problems with this code were told, and how often their end was.
+    /// Counts how often problems with this code were reported, and how often their end was.
     pub fn notifications(&self, code: ProblemKind) -> (usize, usize) {
         let firing = self
             .messages

@@ -205,7 +205,7 @@ impl Clients {
     }
 }
 
-/// Returns free ports below the range from which the kernel picks, where a client could take one before its server.
+/// Returns free ports below the range from which the kernel picks, so that no client takes one before its server.
 pub fn free_ports(count: usize) -> Vec<u16> {
     let is_free = |port: &u16| {
         let address = (Ipv4Addr::LOCALHOST, *port);

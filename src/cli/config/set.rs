@@ -20,7 +20,7 @@ pub const SET_EXAMPLES: &str = "\
 Examples:
   riftmesh config set autopilot.replace-after 10m --by ana
   riftmesh config set window open --if-revision 4    only if nobody has changed it since
-  riftmesh config set notify.webhook @webhook.txt    be told of problems
+  riftmesh config set notify.webhook @webhook.txt    be notified of problems
   riftmesh config unset window
 Exit codes: 0 done, 1 refused: a condition does not hold, 3 no node answered, 4 outcome unknown";
 

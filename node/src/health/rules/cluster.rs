@@ -68,7 +68,7 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
         let advice = "check the receiver, or `riftmesh config set notify.webhook @FILE`";
         add(
             Code::WebhookFailing,
-            format!("the webhook cannot be told: {error}"),
+            format!("the webhook cannot be notified: {error}"),
             advice,
         );
     }

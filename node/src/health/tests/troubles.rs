@@ -1,4 +1,4 @@
-//! Each trouble must be named in time and told once, whoever leads, and so must its end.
+//! Each trouble must be named in time and reported once, whoever leads, and so must its end.
 
 use riftmesh_api::problem::ProblemKind as Code;
 use riftmesh_base::{Millis, NodeId};
