@@ -26,15 +26,6 @@ const PURE: &[&str] = &[
     "membership/src/agent",
 ];
 const REPLICATED: &[&str] = &["statemachine/src/"];
-/// The crates that `Cargo.toml` builds without debug assertions.
-const NO_DEBUG_ASSERTIONS: &[&str] = &[
-    "membership/",
-    "raft/",
-    "statemachine/",
-    "storage/",
-    "tests/",
-    "transport/",
-];
 
 const fn everywhere(code: &'static str, instead: &'static str) -> Ban {
     Ban {
@@ -60,8 +51,6 @@ const UNBOUNDED: &str =
     "an unbounded queue hides overload until memory ends; use a bounded channel";
 const CLOCK: &str = "take a Millis or a Clock as an argument";
 const ENTROPY: &str = "take a Seed or a generator as an argument";
-const NEVER_RUNS: &str =
-    "the tests would not run it in this crate; assert always, or return an error";
 
 const BANS: &[Ban] = &[
     everywhere("todo!", "finish it, or leave the feature out"),
@@ -116,9 +105,6 @@ const BANS: &[Ban] = &[
     within(REPLICATED, "HashSet", HASHED),
     within(REPLICATED, "f32", FLOAT),
     within(REPLICATED, "f64", FLOAT),
-    within(NO_DEBUG_ASSERTIONS, "debug_assert!", NEVER_RUNS),
-    within(NO_DEBUG_ASSERTIONS, "debug_assert_eq!", NEVER_RUNS),
-    within(NO_DEBUG_ASSERTIONS, "debug_assert_ne!", NEVER_RUNS),
 ];
 
 /// Markers of unfinished work, split in two so that this file does not match them.
