@@ -59,7 +59,7 @@ impl SlotHistory {
         }
     }
 
-    /// A voter that starts after a loss has not seen it, and would tell the webhook that it is over. It assumes one
+    /// A voter that starts after a loss has not seen it, and would notify the webhook that it is over. It assumes one
     /// slot for each absent worker.
     fn adopt_notified_loss(&mut self, facts: &HealthFacts) {
         let record = facts.settings.notified.get(&ProblemKind::WorkerGone);

@@ -143,7 +143,7 @@ impl Notifier {
             self.backoff = Some((Instant::now(), pause));
             tracing::warn!(
                 error = failure.reason,
-                "cannot tell the webhook; retrying in {}",
+                "cannot notify the webhook; retrying in {}",
                 Millis::from(pause)
             );
             failure.reason

@@ -59,7 +59,7 @@ async fn send(
     Json(()): Json<()>,
 ) -> Result<Json<Envelope<String>>, AnswerError> {
     let name = &sender.name;
-    let voter = sender.inspector.require_voter("tell the webhook")?;
+    let voter = sender.inspector.require_voter("notify the webhook")?;
     let (settings, cluster) = voter
         .raft
         .read(|_, state| (HealthSettings::of(state), state.cluster()));
@@ -69,7 +69,7 @@ async fn send(
         )
     })?;
     let failed =
-        |why: String| AnswerError::Refused(format!("{name} cannot tell the webhook: {why}"));
+        |why: String| AnswerError::Refused(format!("{name} cannot notify the webhook: {why}"));
     let webhook = seal::open(sender.ring.as_ref(), &setting.value).map_err(failed)?;
     let turn = Arc::clone(&sender.turn).try_acquire_owned();
     let turn = turn.map_err(|_| failed("another test is still running".to_owned()))?;
