@@ -21,30 +21,36 @@ const ENDS_MAX: Duration = Duration::from_secs(10);
 
 /// A voter whose copy runs.
 pub struct CopiedVoter {
+    original: usize,
     node: CopiedNode,
     before: Tally,
 }
 
 /// Copies voter `number`, starts the copy in the namespace of voter `host`, and partitions it from the original.
-/// Returns `None` if the original has to start first and does not come back.
 ///
 /// # Errors
-/// Fails if the voter cannot be killed, copied or started.
+/// The outer error is a harness failure. The inner one is the outcome if the original has to start first and does not
+/// come back.
 pub fn copy_voter(
     cluster: &Cluster,
     admin: &Process<'_>,
     number: usize,
     host: usize,
-) -> anyhow::Result<Option<CopiedVoter>> {
+) -> anyhow::Result<Result<CopiedVoter, FaultOutcome>> {
     cluster.kill(number)?;
     let mut node = cluster.copy(number, host)?;
     cluster.start(number)?;
     let disk = cluster.nodes()[number].disk.as_ref();
     if disk.is_some_and(|disk| disk.power().is_some()) {
         // A FUSE disk has no creation times, so the voters accept whichever process is first.
-        let RestartOutcome::Back = wait_for_restart(cluster, admin, number) else {
-            return Ok(None);
-        };
+        match wait_for_restart(cluster, admin, number) {
+            RestartOutcome::Back => {}
+            RestartOutcome::Ended(message) => return Ok(Err(judge(Some(message), None, 0))),
+            RestartOutcome::Late => {
+                let why = "the original did not catch up in time";
+                return Ok(Err(FaultOutcome::Indeterminate(why.to_owned())));
+            }
+        }
     }
     node.start()?;
     RunPhase::default().wait(PARTITION_DELAY);
@@ -60,22 +66,31 @@ pub fn copy_voter(
         cut: there.contains(&from) != there.contains(&to),
         ..Rule::default()
     });
-    Ok(Some(CopiedVoter { node, before }))
+    Ok(Ok(CopiedVoter {
+        original: number,
+        node,
+        before,
+    }))
 }
 
 impl CopiedVoter {
-    /// Heals the network and reports whether the copy exited.
+    /// Heals the network and reports whether only the copy exited.
     pub fn end(mut self, cluster: &Cluster) -> FaultOutcome {
         let tally = cluster.wire().tally().since(&self.before);
         cluster.wire().heal();
         let ended = RunPhase::default().wait_until(ENDS_MAX, || self.node.has_ended());
-        judge(ended.then(|| self.node.exit_message()), tally.cut)
+        let original =
+            (!cluster.is_running(self.original)).then(|| cluster.exit_message(self.original));
+        judge(original, ended.then(|| self.node.exit_message()), tally.cut)
     }
 }
 
-/// Judges by the copy's exit message, because a panic also ends it.
-fn judge(exit_message: Option<String>, frames_cut: u64) -> FaultOutcome {
-    match exit_message {
+/// Judges by the exit messages, because a panic also ends a process.
+fn judge(original: Option<String>, copy: Option<String>, frames_cut: u64) -> FaultOutcome {
+    if let Some(message) = original {
+        return FaultOutcome::Installed(format!("the original said: {message}{NOT_DETECTED}"));
+    }
+    match copy {
         None => FaultOutcome::Installed(format!("the copy went on{NOT_DETECTED}")),
         Some(message) if !message.contains(DETECTED) => {
             FaultOutcome::Installed(format!("the copy said: {message}{NOT_DETECTED}"))
@@ -92,14 +107,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_must_exit_because_it_is_one() {
-        for (message, is_violation) in [
-            (Some("error: a data directory was copied: voter 1"), false),
-            (Some("thread 'main' panicked at a.rs:1"), true),
-            (None, true),
+    fn only_the_copy_must_exit_and_because_it_is_one() {
+        let detected = Some("error: a data directory was copied: voter 1");
+        for (original, copy, is_violation) in [
+            (None, detected, false),
+            (None, Some("thread 'main' panicked at a.rs:1"), true),
+            (None, None, true),
+            (detected, detected, true),
         ] {
-            let FaultOutcome::Installed(text) = judge(message.map(str::to_owned), 1) else {
-                panic!("{message:?} was not judged");
+            let outcome = judge(original.map(str::to_owned), copy.map(str::to_owned), 1);
+            let FaultOutcome::Installed(text) = outcome else {
+                panic!("{original:?} and {copy:?} were not judged");
             };
             assert_eq!(text.ends_with(NOT_DETECTED), is_violation, "{text}");
         }

@@ -82,6 +82,8 @@ enum Undo {
     Untamper(usize, Tampering, bool),
     /// Heal the partition between a voter and its copy.
     Join(Box<CopiedVoter>),
+    /// Report the outcome of a fault that ended while it was being injected.
+    Report(FaultOutcome),
     /// Restart the node normally. Holds the wall clock to move during the fault, if any.
     Relaunch(usize, Option<WallClock>),
     /// Move every node to the build under test.
@@ -257,6 +259,7 @@ impl<'a> FaultInjector<'a> {
             Undo::Rollout => roll_out(self.cluster),
             Undo::Upgrade => Ok(upgrade(self.cluster, self.admin)),
             Undo::Join(copied) => Ok(copied.end(self.cluster)),
+            Undo::Report(outcome) => Ok(outcome),
             Undo::Readmit(number) => readmit(self.cluster, self.admin, number),
             Undo::Untamper(number, tampering, failed) => {
                 self.untamper(number, tampering, failed, &active.what)
@@ -543,12 +546,11 @@ impl<'a> FaultInjector<'a> {
         else {
             return Ok(FaultStart::Skipped("needs two running voters".to_owned()));
         };
-        let Some(copied) = copy_voter(self.cluster, self.admin, *victim, host)? else {
-            return Ok(FaultStart::Skipped(
-                "the original did not come back".to_owned(),
-            ));
+        let undo = match copy_voter(self.cluster, self.admin, *victim, host)? {
+            Ok(copied) => Undo::Join(Box::new(copied)),
+            Err(outcome) => Undo::Report(outcome),
         };
-        Ok(self.active(&victims, "copied", Undo::Join(Box::new(copied))))
+        Ok(self.active(&victims, "copied", undo))
     }
 
     fn tamper(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
