@@ -70,6 +70,9 @@ pub enum Lane {
     /// Questions about the peer itself, which a worker may answer too. On the wire these are [`Lane::Client`] calls,
     /// because older nodes end a shared stream at an unknown lane. So the handler must check the caller's role.
     Inspect,
+    /// [`Lane::Client`] calls that the peer keeps until it has news. Silence is normal during these, so the caller
+    /// sends no pings, which would be most of an idle worker's packets.
+    Poll,
 }
 
 impl Lane {
@@ -77,14 +80,14 @@ impl Lane {
     pub(crate) fn may_ask(self, role: Role) -> bool {
         match self {
             Self::Raft => role == Role::Voter,
-            Self::Client | Self::Mesh | Self::Inspect => true,
+            Self::Client | Self::Mesh | Self::Inspect | Self::Poll => true,
         }
     }
 
     /// Returns true if a node with this role may serve the lane. This stops a worker from posing as a voter.
     pub(crate) fn may_answer(self, role: Role) -> bool {
         match self {
-            Self::Raft | Self::Client => role == Role::Voter,
+            Self::Raft | Self::Client | Self::Poll => role == Role::Voter,
             Self::Mesh | Self::Inspect => true,
         }
     }
@@ -97,6 +100,7 @@ impl fmt::Display for Lane {
             Self::Client => "client",
             Self::Mesh => "mesh",
             Self::Inspect => "inspect",
+            Self::Poll => "poll",
         })
     }
 }

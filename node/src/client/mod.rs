@@ -327,7 +327,7 @@ impl NodeClient {
         let left = end.saturating_duration_since(Instant::now());
         let left = left.min(ATTEMPT_TIMEOUT);
         let published = || self.directory.protocol_of(target.node?);
-        let newest = match self.knows_level_9() && request.lane() == Lane::Client {
+        let newest = match self.knows_level_9() && request.lane() != Lane::Inspect {
             true => Some(TAGGED_PROTOCOL),
             false => published(),
         };

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use riftmesh_raft::MemberOrder;
 use riftmesh_statemachine::reply::{Refusal, Reply};
-use riftmesh_transport::link::Target;
+use riftmesh_transport::link::{Lane, Target};
 use tokio::time::Instant;
 
 use crate::protocol::{Request, Response};
@@ -94,15 +94,14 @@ fn has_side_effects(request: &Request) -> bool {
 
 fn hedge_delay(request: &Request) -> Duration {
     match request {
-        // Do not hedge these: `WaitWork` is a long poll, each voter would issue a certificate for `Renew`, and a new
-        // leader would transfer leadership a second time.
-        Request::WaitWork { .. }
-        | Request::Renew { .. }
+        // Do not hedge these: each voter would issue a certificate for `Renew`, and a new leader would transfer
+        // leadership a second time.
+        Request::Renew { .. }
         | Request::Members {
             order: MemberOrder::MoveLeader { to: None },
             ..
         } => ATTEMPT_TIMEOUT,
-        Request::Exchange(exchange) if exchange.may_wait() => ATTEMPT_TIMEOUT,
+        _ if request.lane() == Lane::Poll => ATTEMPT_TIMEOUT,
         _ => HEDGE_DELAY,
     }
 }

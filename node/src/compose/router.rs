@@ -90,7 +90,7 @@ impl Handler for NodeHandler {
                     Some(raft) => raft.handle(from.node, request).await,
                     None => Err(Refused("this node does not vote".to_owned())),
                 },
-                Lane::Client | Lane::Inspect => self.answer(from, request).await,
+                Lane::Client | Lane::Inspect | Lane::Poll => self.answer(from, request).await,
             }
         })
     }

@@ -134,6 +134,8 @@ impl Request {
     pub fn lane(&self) -> Lane {
         match self {
             Self::Inspect(_) | Self::Vitals | Self::ApiCertificate => Lane::Inspect,
+            Self::WaitWork { .. } => Lane::Poll,
+            Self::Exchange(exchange) if exchange.may_wait() => Lane::Poll,
             _ => Lane::Client,
         }
     }

@@ -75,7 +75,7 @@ impl Kind {
         match self {
             Self::Hello => 0,
             Self::Call(Lane::Raft) => 1,
-            Self::Call(Lane::Client | Lane::Inspect) => 2,
+            Self::Call(Lane::Client | Lane::Inspect | Lane::Poll) => 2,
             Self::Call(Lane::Mesh) => 3,
             Self::Blob => 4,
             Self::Join => 5,

@@ -338,7 +338,7 @@ impl QuicLink {
                 let reason = format!("{to} did not answer within {:?}", until.deadline);
                 Err(CallError::Unknown(reason))
             }),
-            () = wait_for_closed_port(&self.pool, class, dialled) => {
+            () = wait_for_closed_port(&self.pool, class, dialled, until.is_poll) => {
                 dialled.connection.close(GONE, b"your port is closed");
                 Err(CallError::Unknown(format!("{to} has gone: its port is closed")))
             }
@@ -384,7 +384,8 @@ impl QuicLink {
         request: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, CallError> {
-        let (class, until) = (lane.into(), Until::now(deadline));
+        let (class, mut until) = (lane.into(), Until::now(deadline));
+        until.is_poll = lane == Lane::Poll;
         let open = async |dialled: &Dialled| dialled.calls().await;
         let (dialled, calls) = self.begin_before(to, class, until, open).await?;
         may_answer(to, lane, &dialled)?;
@@ -489,19 +490,29 @@ async fn send_as_stream(connection: &quinn::Connection, payload: &[u8]) -> Resul
 struct Until {
     deadline: Duration,
     end: Instant,
+    /// True if the peer may stay silent for most of that time.
+    is_poll: bool,
 }
 
 impl Until {
     fn now(deadline: Duration) -> Self {
         let end = Instant::now() + deadline;
-        Self { deadline, end }
+        Self {
+            deadline,
+            end,
+            is_poll: false,
+        }
     }
 }
 
 /// Completes when the peer's port is found closed. The port is probed only while the connection is silent. A connection
 /// that stays silent is removed from the pool, so that new calls redial.
-async fn wait_for_closed_port(pool: &Pool, class: Class, dialled: &Dialled) {
+async fn wait_for_closed_port(pool: &Pool, class: Class, dialled: &Dialled, is_poll: bool) {
     let (mut interval, mut since) = (LIVENESS_CHECK_AFTER, Instant::now());
+    if is_poll {
+        // Other packets to the peer, such as gossip, must first give a reason to check.
+        pool.ports.reported(dialled.address, since).await;
+    }
     loop {
         let (before, begin) = (dialled.packets(), Instant::now());
         sleep(interval).await;

@@ -151,7 +151,7 @@ impl PeerPermits {
         let [raft, client, mesh] = &self.0;
         match lane {
             Lane::Raft => raft,
-            Lane::Client | Lane::Inspect => client,
+            Lane::Client | Lane::Inspect | Lane::Poll => client,
             Lane::Mesh => mesh,
         }
     }

@@ -52,7 +52,7 @@ impl From<Lane> for Class {
     fn from(lane: Lane) -> Self {
         match lane {
             Lane::Raft => Self::Consensus,
-            Lane::Client | Lane::Inspect => Self::General,
+            Lane::Client | Lane::Inspect | Lane::Poll => Self::General,
             Lane::Mesh => Self::Gossip,
         }
     }

@@ -429,7 +429,7 @@ impl Server {
     fn permits(&self, lane: Lane) -> &Semaphore {
         match lane {
             Lane::Raft => &self.raft,
-            Lane::Client | Lane::Inspect => &self.client,
+            Lane::Client | Lane::Inspect | Lane::Poll => &self.client,
             Lane::Mesh => &self.mesh,
         }
     }

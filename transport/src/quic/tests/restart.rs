@@ -147,3 +147,19 @@ fn a_new_node_is_reached_at_the_address_of_a_killed_one() {
         reached.unwrap();
     });
 }
+
+#[test]
+fn a_poll_sends_no_pings_and_ends_when_other_traffic_finds_the_port_closed() {
+    with_killable_node(&QuicSettings::default(), async |alice, bob| {
+        let target = bob.target();
+        let dialled = alice.pool.get(target, Class::General).await.unwrap();
+        let mut poll = alice.call(target, Lane::Poll, "wait".into(), 4 * DEADLINE);
+        let early = timeout(5 * LIVENESS_CHECK_AFTER, &mut poll).await;
+        bob.runtime.shutdown_background();
+        assert!(early.is_err());
+        assert_eq!(dialled.connection.stats().frame_tx.datagram, 0);
+        assert!(alice.port_refused(target, DEADLINE).await);
+        let error = poll.await.unwrap_err().to_string();
+        assert!(error.contains("its port is closed"), "{error}");
+    });
+}
