@@ -376,7 +376,8 @@ impl NodeClient {
         targets
     }
 
-    fn knows_level_9(&self) -> bool {
+    /// Returns true once a voter has said that the cluster is at level 9.
+    pub(crate) fn knows_level_9(&self) -> bool {
         self.has_level_9.load(Ordering::Relaxed)
     }
 

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 use super::{PROPOSE_TIMEOUT, VoterService};
 use crate::client::Caller;
 use crate::protocol::exchange::{ENDINGS_MAX, Exchange, Exchanged};
-use crate::protocol::{Request, Response, WORK_WAIT_MAX};
+use crate::protocol::{Request, Response};
 
 /// The pause after a worker was woken in vain for the second time. It doubles, because each claim is a log entry.
 const VAIN_CLAIM_PAUSE: Duration = Duration::from_millis(10);
@@ -23,6 +23,10 @@ impl VoterService {
         caller: Caller,
         mut exchange: Exchange,
     ) -> Result<Exchanged, Response> {
+        if exchange.may_wait() {
+            // A worker without jobs takes the answer as an ack, for the reasons given at `keep_alive`.
+            self.keep_alives.heard(exchange.session);
+        }
         if !self.raft.leads() {
             return Err(self.not_leader());
         }
@@ -65,9 +69,9 @@ impl VoterService {
         read().ok_or(Response::SessionOver)
     }
 
-    /// Returns after a grant, after [`WORK_WAIT_MAX`], or when the worker calls again.
+    /// Returns after a grant, at the end of the wait, or when the worker calls again.
     async fn wait_and_claim(&self, caller: Caller, exchange: &Exchange) -> Result<(), Response> {
-        let end = Instant::now() + WORK_WAIT_MAX.duration();
+        let end = self.waiting.end_of_wait();
         let node = self.node_of(caller);
         let Some(room) = &exchange.room else {
             self.waiting.leave(node);

@@ -25,14 +25,13 @@ use riftmesh_statemachine::waiting::IdleWorker;
 use riftmesh_statemachine::{Origin, Reply};
 use riftmesh_transport::link::BoxFuture;
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
 
 pub use self::admission::Admission;
 use self::admission::error_bytes_max;
 use self::waiting_room::WaitingRoom;
 use super::client::{Caller, LocalService};
 use super::gossip::SharedMesh;
-use super::protocol::{Holder, LOCATE_BLOBS_MAX, Request, Response, WORK_WAIT_MAX};
+use super::protocol::{Holder, LOCATE_BLOBS_MAX, Request, Response};
 use super::queries::QueryHandler;
 use super::trust::{Issuer, authority_state, keys_response, task_quota};
 use crate::event_history::key_uses::KeyUses;
@@ -298,7 +297,7 @@ impl VoterService {
         if !self.raft.leads() {
             return self.not_leader();
         }
-        let end = Instant::now() + WORK_WAIT_MAX.duration();
+        let end = self.waiting.end_of_wait();
         let ready = self.waiting.wait(worker, None, end).await;
         match self.raft.leads() {
             true => Response::Work { ready },

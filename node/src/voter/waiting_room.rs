@@ -15,6 +15,10 @@ use riftmesh_statemachine::waiting::IdleWorker;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use crate::protocol::WORK_WAIT_MAX;
+
+/// Waits end at multiples of this time, because waking the threads for one answer costs more than the answer.
+const WAIT_STEP: Duration = Duration::from_millis(100);
 /// The time that a woken worker has to claim.
 const CLAIMS_WITHIN: Duration = Duration::from_secs(1);
 /// A check that takes longer is followed by a rest, because with many idle workers it could fill a core.
@@ -28,6 +32,7 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(500);
 pub struct WaitingRoom {
     raft: RaftNode,
     workers: Mutex<Workers>,
+    opened: Instant,
 }
 
 #[derive(Default)]
@@ -71,6 +76,7 @@ impl WaitingRoom {
         let room = Arc::new(Self {
             raft,
             workers: Mutex::default(),
+            opened: Instant::now(),
         });
         let looking = Arc::downgrade(&room);
         tokio::spawn(async move {
@@ -90,6 +96,13 @@ impl WaitingRoom {
             }
         });
         room
+    }
+
+    /// Returns the end of a wait that begins now, after at most [`WORK_WAIT_MAX`].
+    pub fn end_of_wait(&self) -> Instant {
+        let latest = Instant::now() + WORK_WAIT_MAX.duration();
+        let excess = (latest - self.opened).as_nanos() % WAIT_STEP.as_nanos();
+        latest - Duration::from_nanos(excess as u64)
     }
 
     /// Waits until there is work for this worker. Returns false at `end`, if the same worker polls again, or if a

@@ -47,11 +47,15 @@ pub use self::process::JobProgram;
 use self::session::{Beat, Session};
 pub use self::warm::WarmRunner;
 use super::client::{ExchangeError, NodeClient, deadlines};
+use super::protocol::WORK_WAIT_MAX;
 use super::protocol::exchange::{Exchanged, Room};
 use riftmesh_api::client::CallFailure;
 
 /// The backoff after a failed exchange.
 const EXCHANGE_PAUSE: Duration = Duration::from_millis(500);
+
+/// The time within which an exchange that stands for a keep-alive is normally answered.
+const IDLE_ANSWER_MAX: Duration = Duration::from_millis(WORK_WAIT_MAX.0 + 250);
 
 /// The interval at which a waiting claim checks whether a GPU has room for other kinds of jobs.
 const ROOM_INTERVAL: Duration = Duration::from_millis(100);
@@ -99,6 +103,8 @@ struct OpenExchange {
     room: Option<Room>,
     /// Ends its wait for work.
     hurry: CancellationToken,
+    /// The time at which it was sent, if it stands for a keep-alive. It does so while the session has no jobs.
+    keep_alive: Option<Instant>,
 }
 
 /// The reason why a session ended.
@@ -207,8 +213,11 @@ impl WorkerAgent {
     }
 
     async fn serve(&self, mut session: Session, stop: &CancellationToken) -> SessionEnd {
-        let mut beat = interval(KEEPALIVE_EVERY.duration());
-        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let [mut beat, mut cleanup] = [(); 2].map(|()| {
+            let mut ticks = interval(KEEPALIVE_EVERY.duration());
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            ticks
+        });
         let mut beats: JoinSet<Beat> = JoinSet::new();
         let mut exchange: Option<OpenExchange> = None;
         let mut saving: Option<Instant> = None;
@@ -229,7 +238,11 @@ impl WorkerAgent {
                 Some(_) => {}
                 // It also asks without room, because an earlier claim may have been granted after all.
                 None if session.has_endings() || self.free_slots(&session) > 0 => {
-                    exchange = Some(self.exchange(&mut session, room));
+                    let open = exchange.insert(self.exchange(&mut session, room));
+                    // Exchanges that get no answer must not put off the keep-alive for ever.
+                    if open.keep_alive.is_some() && session.unacknowledged_for() < IDLE_ANSWER_MAX {
+                        beat.reset_after(IDLE_ANSWER_MAX);
+                    }
                 }
                 None => {}
             }
@@ -245,9 +258,11 @@ impl WorkerAgent {
                     tracing::warn!(jobs = session.running(), "some jobs have not saved their work in time");
                     break SessionEnd::Stopping;
                 }
-                _ = beat.tick() => {
+                _ = cleanup.tick() => {
                     session.give_back_waiting(|_| false);
                     self.executor.release_idle();
+                }
+                _ = beat.tick() => {
                     if beats.is_empty() {
                         beats.spawn(session.keep_alive(Arc::clone(&self.client)));
                     }
@@ -259,9 +274,13 @@ impl WorkerAgent {
                     }
                 }
                 Some(answer) = async { Some((&mut exchange.as_mut()?.answer).await) } => {
-                    exchange = None;
+                    // The answer to a hurried exchange may not be the leader's.
+                    let answered = exchange.take().filter(|open| !open.hurry.is_cancelled());
                     match answer {
                         Ok(answer) => {
+                            if let Some(sent) = answered.and_then(|open| open.keep_alive) {
+                                session.acknowledge(sent);
+                            }
                             let grants = session.exchanged(answer);
                             self.launch(&mut session, grants);
                         }
@@ -351,6 +370,7 @@ impl WorkerAgent {
             answer: Box::pin(async move { client.exchange(exchange, &hurried).await }),
             room,
             hurry,
+            keep_alive: (session.is_idle() && self.client.knows_level_9()).then(Instant::now),
         }
     }
 
@@ -376,6 +396,7 @@ impl OpenExchange {
             answer: Box::pin(pause),
             room: None,
             hurry: CancellationToken::new(),
+            keep_alive: None,
         }
     }
 }

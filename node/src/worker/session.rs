@@ -110,6 +110,16 @@ impl Session {
         self.running.is_empty() && !self.has_endings()
     }
 
+    /// Records that the leader has answered a keep-alive, or an exchange that stands for one.
+    pub fn acknowledge(&mut self, sent: Instant) {
+        self.acked = self.acked.max(sent);
+    }
+
+    /// Returns the time since the last acknowledged keep-alive was sent.
+    pub fn unacknowledged_for(&self) -> Duration {
+        self.acked.elapsed()
+    }
+
     pub fn has_expired(&self) -> bool {
         self.acked.elapsed() >= self.ttl
     }
@@ -285,7 +295,7 @@ impl Session {
     pub fn beat(&mut self, beat: Beat) -> Result<(), ()> {
         match beat.answer {
             Ok(Response::KeptAlive { stop, save }) => {
-                self.acked = self.acked.max(beat.sent);
+                self.acknowledge(beat.sent);
                 let is_over = |job: JobId, token: FencingToken| {
                     let named = beat.held.iter().find(|(held, _)| *held == job);
                     named.is_some_and(|(_, named)| {
