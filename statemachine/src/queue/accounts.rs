@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
 
-use riftmesh_base::{ConfigurationName, Millis};
+use riftmesh_base::{ConfigurationName, JobId, Millis};
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{ACCOUNTS_MAX, CREDIT_MAX, PREPAID_TIME};
@@ -15,6 +15,7 @@ use crate::cause::{Capacity, Cause};
 use crate::queue::job::DeviceNeed;
 use crate::queue::job::class::Class;
 use crate::queue::job::lifecycle::check_full;
+use crate::queue::tenant_key::TenantKey;
 use crate::reply::Reply;
 use crate::state::State;
 
@@ -24,7 +25,7 @@ pub type ConfigurationWeights = BTreeMap<ConfigurationName, NonZeroU16>;
 /// The account that pays for a job. A job of the learning loop is charged to its tenant and to its configuration.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Account {
-    Tenant(String),
+    Tenant(TenantKey),
     /// CPUs and GPUs are divided separately, because their seconds are not comparable.
     Configuration(DeviceNeed, ConfigurationName),
 }
@@ -121,7 +122,7 @@ impl State {
     /// Returns a tenant's place in line; the lowest is served next.
     pub(crate) fn tenant_place(&self, tenant: &str) -> u64 {
         match self.has_level_9() {
-            true => self.place(&Account::Tenant(tenant.to_owned())),
+            true => self.place(&Account::Tenant(TenantKey::new(tenant))),
             false => self.tenants.stride.pass(tenant),
         }
     }
@@ -129,7 +130,7 @@ impl State {
     /// Returns true if `tenant` has received less of its share than `other`.
     pub(crate) fn has_received_less(&self, tenant: &str, other: &str) -> bool {
         let received = |tenant: &str| match self.has_level_9() {
-            true => self.lead(&Account::Tenant(tenant.to_owned())),
+            true => self.lead(&Account::Tenant(TenantKey::new(tenant))),
             false => self.tenants.stride.pass(tenant),
         };
         received(tenant) < received(other)
@@ -182,16 +183,18 @@ impl State {
     fn count_debts_from_least(&mut self) {
         let running = self.queue.active_accounts().filter(|(_, slots)| *slots > 0);
         let mut competing: BTreeSet<_> = running.map(|(account, _)| account.clone()).collect();
+        let has_worker_for = self.has_worker_for();
         for (class, _) in self.queue.ready_classes() {
             if class
                 .accounts()
                 .any(|account| !competing.contains(&account))
                 && class.is_within_share(&self.tenants)
-                && self.has_worker_for(class)
+                && has_worker_for(class)
             {
                 competing.extend(class.accounts());
             }
         }
+        drop(has_worker_for);
         let mut least = BTreeMap::new();
         for account in &competing {
             let lead = least.entry(account.pool()).or_insert(u64::MAX);
@@ -206,10 +209,14 @@ impl State {
         self.accounts.debts = debts;
     }
 
-    /// Limits the credit of the accounts that are passed over for a job of `class`. An account that cannot use its
-    /// share, for its limit or for want of a suitable worker, would otherwise later keep the others waiting for hours.
-    pub(crate) fn limit_credit(&mut self, class: &Class) {
-        for served in class.accounts() {
+    /// Limits the credit of the accounts that are passed over for a ready job. An account that cannot use its share,
+    /// for its limit or for want of a suitable worker, would otherwise later keep the others waiting for hours.
+    pub(crate) fn limit_credit(&mut self, job: JobId) {
+        let has_rivals = self.queue.has_several_accounts();
+        let Some(record) = has_rivals.then(|| self.queue.get(job)).flatten() else {
+            return;
+        };
+        for served in self.queue.class(record).accounts() {
             let credit = slot_micros(self.queue.slots_of(&served) + 1, CREDIT_MAX);
             let (place, weight) = (self.place(&served), self.weight(&served));
             for (account, _) in self.queue.active_accounts() {
@@ -248,7 +255,7 @@ mod tests {
         for debt in 1..=ACCOUNTS_MAX as u64 + 3 {
             state
                 .accounts
-                .add_debt(&Account::Tenant(debt.to_string()), debt);
+                .add_debt(&Account::Tenant(TenantKey::new(&debt.to_string())), debt);
         }
         state.forgive_smallest_debts();
         let debts = state.accounts.debts.values();

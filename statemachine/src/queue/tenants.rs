@@ -69,7 +69,7 @@ impl State {
         let mut classes = BTreeSet::new();
         for (spec, terms) in fresh {
             *jobs.entry(&terms.tenant).or_default() += 1;
-            if **terms != Terms::default() || spec.kind().is_none() {
+            if spec.kind().is_none() || **terms != Terms::default() {
                 classes.insert(Class::of(spec, terms));
             }
         }

@@ -102,8 +102,10 @@ impl Attempts {
             error.truncate(error.floor_char_boundary(room));
         }
         self.index.error_bytes += error_bytes(&attempt);
-        let known = Arc::make_mut(self.jobs.entry(job).or_default());
-        // Most jobs have only one.
+        let Some(known) = self.jobs.get_mut(&job).map(Arc::make_mut) else {
+            self.jobs.insert(job, Arc::new(vec![attempt]));
+            return;
+        };
         known.reserve_exact(1);
         known.push(attempt);
         if known.len() > ATTEMPTS_KEPT {

@@ -5,6 +5,7 @@ use riftmesh_base::ConfigurationName;
 use crate::cluster::roster::table::Session;
 use crate::queue::accounts::Account;
 use crate::queue::job::{DeviceNeed, JobKind, TaskSpec};
+use crate::queue::tenant_key::TenantKey;
 use crate::queue::tenants::Tenants;
 use crate::queue::terms::Terms;
 
@@ -19,7 +20,7 @@ pub(crate) struct Class {
     pub(super) slots: u16,
     pub(super) gpu_memory_mib: u32,
     pub(super) labels: Vec<String>,
-    pub(super) tenant: String,
+    pub(super) tenant: TenantKey,
     /// The configuration whose account is charged; see `Queue::class`.
     pub(super) configuration: Option<ConfigurationName>,
 }
@@ -33,7 +34,7 @@ impl Class {
             slots: spec.needs.slots,
             gpu_memory_mib: terms.gpu_memory_mib,
             labels: terms.labels.clone(),
-            tenant: terms.tenant.clone(),
+            tenant: TenantKey::new(&terms.tenant),
             configuration: None,
         }
     }
@@ -80,7 +81,7 @@ impl Class {
     /// Users choose those names freely, so most classes differ in them.
     pub(super) fn next_candidate(&self, session: &Session) -> Option<Self> {
         let (mut next, tasks) = (self.clone(), &session.record.abilities.tasks);
-        (next.tenant, next.configuration) = (String::new(), None);
+        (next.tenant, next.configuration) = (TenantKey::default(), None);
         if let Some(task) = self.task.as_ref().filter(|task| !tasks.contains(*task)) {
             next.task = Some(name_after(task, tasks)?);
             (next.device, next.slots, next.gpu_memory_mib) = (DeviceNeed::Any, 0, 0);
@@ -115,6 +116,16 @@ impl Class {
             && self.slots <= offer.slots
             && self.labels.iter().all(|label| session.has_label(label))
     }
+}
+
+/// Returns true if two sessions are equal in all that [`Class::suits`] looks at.
+pub(crate) fn have_equal_offers(one: &Session, other: &Session) -> bool {
+    let [one, other] = [one, other].map(|session| {
+        let offer = &session.record;
+        let sizes = (offer.slots, offer.cuda, offer.gpu_memory_mib);
+        (sizes, &offer.labels, &offer.abilities, &session.abilities)
+    });
+    one == other
 }
 
 /// Returns the first of the `offered` names after `name`, or else a name that sorts after all valid ones.

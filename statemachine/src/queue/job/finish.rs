@@ -23,9 +23,14 @@ impl State {
         let mut ends = VecDeque::from([(job, end, note)]);
         while let Some((job, end, note)) = ends.pop_front() {
             // A job is queued twice if two of its dependencies end together.
-            if !self.queue.is_live(job) {
+            let Some(record) = self
+                .queue
+                .get(job)
+                .filter(|job| !job.state.phase().is_final())
+            else {
                 continue;
-            }
+            };
+            let (is_array, recurs) = (record.spec.array().is_some(), record.terms.every.is_some());
             let effect = match end.phase() {
                 JobPhase::Done => Effect::JobDone { job },
                 JobPhase::Cancelled => Effect::JobCancelled { job },
@@ -38,12 +43,7 @@ impl State {
             };
             context.emit(effect);
             self.attempts.drop_preference(job);
-            if self
-                .queue
-                .get(job)
-                .and_then(|job| job.spec.member())
-                .is_some()
-            {
+            if record.spec.member().is_some() {
                 self.drop_checkpoint(context, job);
                 ends.extend(self.finish_member(context, job, end.phase(), note));
                 continue;
@@ -54,7 +54,9 @@ impl State {
                 record.purpose = None;
             });
             self.drop_checkpoint(context, job);
-            self.cancel_members(context, job);
+            if is_array {
+                self.cancel_members(context, job);
+            }
             let note = self.job_note(JobEvent::DependencyEnded {
                 job,
                 phase: end.phase(),
@@ -66,7 +68,7 @@ impl State {
                     self.wake_dependant(context, dependant);
                 }
             }
-            if end != JobState::Cancelled {
+            if recurs && end != JobState::Cancelled {
                 self.recur(context, job);
             }
         }

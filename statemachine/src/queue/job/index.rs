@@ -8,6 +8,7 @@ use crate::queue::job::class::Class;
 use crate::queue::job::groups::JobGroups;
 use crate::queue::job::table::{Key, QueueUse, Rank, class, key_of, rank, weight};
 use crate::queue::job::{JobPhase, JobState, StoredJob};
+use crate::queue::tenant_key::TenantKey;
 
 /// Indexes that are derived from the jobs and updated incrementally.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -26,10 +27,11 @@ pub(crate) struct QueueIndex {
     /// The number of unfinished jobs per class.
     pub(super) classes: OrdMap<Class, u64>,
     /// The usage of each tenant with unfinished jobs.
-    pub(super) tenants: OrdMap<String, QueueUse>,
+    pub(super) tenants: OrdMap<TenantKey, QueueUse>,
     /// Maps a job to the waiting jobs that depend on it.
     pub(super) dependants: OrdMap<JobId, OrdSet<JobId>>,
-    pub(super) counts: OrdMap<JobPhase, u64>,
+    /// The number of jobs in each phase.
+    pub(super) counts: [u64; JobPhase::ALL.len()],
     pub(super) groups: JobGroups,
     /// The number of jobs with a trace.
     pub traced: u64,
@@ -59,25 +61,19 @@ impl QueueIndex {
         largest.jobs.get_min().map(|(_, job)| *job)
     }
 
-    pub(super) fn class(&self, record: &StoredJob) -> Class {
+    /// Adds the configuration that is charged for a job to its class.
+    pub(super) fn listed_class(&self, class: Class, record: &StoredJob) -> Class {
         // A job that an operator has retried has no purpose, and its configuration may have no share any more.
         let is_charged = self.has_accounts && record.purpose.is_some();
         Class {
             configuration: record.spec.configuration().filter(|_| is_charged).cloned(),
-            ..class(record)
+            ..class
         }
-    }
-
-    /// Returns the accounts that a job keeps active.
-    fn accounts_of(&self, record: &StoredJob) -> impl Iterator<Item = Account> + use<> {
-        let is_active = record.state == JobState::Ready || record.state.lease().is_some();
-        let accounts = is_active.then(|| self.class(record).accounts());
-        accounts.into_iter().flatten()
     }
 
     pub(super) fn add(&mut self, record: &StoredJob) {
         let phase = record.state.phase();
-        *self.counts.entry(phase).or_default() += 1;
+        self.counts[phase as usize] += 1;
         self.groups.add(record);
         self.traced += u64::from(record.trace().is_some());
         if record.is_kept() {
@@ -103,15 +99,18 @@ impl QueueIndex {
         if let Some(key) = key_of(record) {
             self.keys.insert(key, record.id);
         }
-        *self.classes.entry(class(record)).or_default() += 1;
-        add_use(&mut self.tenants, record.terms.tenant.clone(), record);
-        for account in self.accounts_of(record) {
-            add_use(&mut self.accounts, account, record);
+        let class = class(record);
+        upsert(&mut self.classes, &class, |count| *count += 1);
+        add_use(&mut self.tenants, &class.tenant, record);
+        let class = self.listed_class(class, record);
+        for account in class.accounts().filter(|_| is_active(record)) {
+            add_use(&mut self.accounts, &account, record);
         }
         match &record.state {
             JobState::Ready => {
-                let jobs = self.ready.entry(self.class(record)).or_default();
-                jobs.insert((rank(record), record.id));
+                upsert(&mut self.ready, &class, |jobs| {
+                    jobs.insert((rank(record), record.id))
+                });
             }
             JobState::Delayed { until } => {
                 self.delayed.insert((*until, record.id));
@@ -131,7 +130,7 @@ impl QueueIndex {
     /// Undoes [`QueueIndex::add`]. Empty entries are removed, so that equal queues have equal indexes.
     pub(super) fn remove(&mut self, record: &StoredJob) {
         let phase = record.state.phase();
-        drop_one(&mut self.counts, phase);
+        self.counts[phase as usize] -= 1;
         self.groups.remove(record);
         self.traced -= u64::from(record.trace().is_some());
         if record.is_kept() {
@@ -161,14 +160,15 @@ impl QueueIndex {
         if let Some(key) = key_of(record) {
             self.keys.remove(&key);
         }
-        drop_one(&mut self.classes, class(record));
-        drop_use(&mut self.tenants, &record.terms.tenant, record);
-        for account in self.accounts_of(record) {
+        let class = class(record);
+        drop_one(&mut self.classes, &class);
+        drop_use(&mut self.tenants, &class.tenant, record);
+        let class = self.listed_class(class, record);
+        for account in class.accounts().filter(|_| is_active(record)) {
             drop_use(&mut self.accounts, &account, record);
         }
         match &record.state {
             JobState::Ready => {
-                let class = self.class(record);
                 drop_member(&mut self.ready, class, &(rank(record), record.id));
             }
             JobState::Delayed { until } => {
@@ -197,10 +197,28 @@ fn held_slots(record: &StoredJob) -> u64 {
     u64::from(held) * u64::from(record.spec.needs.slots)
 }
 
-fn add_use<K: Ord + Clone>(uses: &mut OrdMap<K, QueueUse>, key: K, record: &StoredJob) {
-    let used = uses.entry(key).or_default();
-    used.jobs += 1;
-    used.slots += held_slots(record);
+/// Returns true if a job keeps its accounts active.
+fn is_active(record: &StoredJob) -> bool {
+    record.state == JobState::Ready || record.state.lease().is_some()
+}
+
+/// Changes the value of `key`, which starts as the default. `OrdMap::entry` would search twice for a known key.
+fn upsert<K: Ord + Clone, V: Clone + Default, T>(
+    map: &mut OrdMap<K, V>,
+    key: &K,
+    change: impl FnOnce(&mut V) -> T,
+) -> T {
+    match map.get_mut(key) {
+        Some(value) => change(value),
+        None => change(map.entry(key.clone()).or_default()),
+    }
+}
+
+fn add_use<K: Ord + Clone>(uses: &mut OrdMap<K, QueueUse>, key: &K, record: &StoredJob) {
+    upsert(uses, key, |used| {
+        used.jobs += 1;
+        used.slots += held_slots(record);
+    });
 }
 
 fn drop_use<K: Ord + Clone>(uses: &mut OrdMap<K, QueueUse>, key: &K, record: &StoredJob) {
@@ -213,11 +231,11 @@ fn drop_use<K: Ord + Clone>(uses: &mut OrdMap<K, QueueUse>, key: &K, record: &St
     }
 }
 
-fn drop_one<K: Ord + Clone>(counts: &mut OrdMap<K, u64>, key: K) {
-    if let Some(count) = counts.get_mut(&key) {
+fn drop_one<K: Ord + Clone>(counts: &mut OrdMap<K, u64>, key: &K) {
+    if let Some(count) = counts.get_mut(key) {
         *count -= 1;
         if *count == 0 {
-            counts.remove(&key);
+            counts.remove(key);
         }
     }
 }

@@ -113,11 +113,11 @@ impl State {
         let token = lease.token;
         let record = self.queue.get(job)?;
         claimant.reserve(job, record.spec.needs, &record.terms);
-        let (class, slots) = (self.queue.class(record), record.spec.needs.slots);
         if !self.has_level_9() {
-            self.advance_pass(class.tenant(), slots, in_turn);
+            let (tenant, slots) = (record.terms.tenant.clone(), record.spec.needs.slots);
+            self.advance_pass(&tenant, slots, in_turn);
         } else if in_turn {
-            self.limit_credit(&class);
+            self.limit_credit(job);
         }
         self.queue.change(job, context.now, |record| {
             record.state = JobState::Leased(lease);
@@ -238,7 +238,9 @@ impl State {
             session.give_back(job, record.spec.needs, &record.terms);
         }
         self.preemptions.give_back(record);
-        self.restore_slots(job);
+        if record.spec.needs.slots == 0 {
+            self.restore_slots(job);
+        }
     }
 
     pub(crate) fn progress(

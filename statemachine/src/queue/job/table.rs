@@ -121,7 +121,7 @@ impl Queue {
     }
 
     pub fn count(&self, phase: JobPhase) -> u64 {
-        self.index.counts.get(&phase).copied().unwrap_or(0)
+        self.index.counts[phase as usize]
     }
 
     pub fn groups(&self) -> &JobGroups {
@@ -146,13 +146,17 @@ impl Queue {
     /// Returns the class under which a job is listed while it is ready. Unlike the class that counts towards the limit
     /// on classes, it names the configuration of a job of the learning loop.
     pub fn class(&self, record: &StoredJob) -> Class {
-        self.index.class(record)
+        self.index.listed_class(class(record), record)
     }
 
     /// Returns the accounts with ready or running jobs, each with the slots that its jobs hold.
     pub fn active_accounts(&self) -> impl Iterator<Item = (&Account, u64)> {
         let accounts = self.index.accounts.iter();
         accounts.map(|(account, used)| (account, used.slots))
+    }
+
+    pub fn has_several_accounts(&self) -> bool {
+        self.index.accounts.len() > 1
     }
 
     /// Returns the slots that an account's jobs hold.
@@ -217,7 +221,7 @@ impl Queue {
     /// Returns the usage of every tenant with unfinished jobs.
     pub fn tenant_uses(&self) -> impl Iterator<Item = (&str, QueueUse)> {
         let uses = self.index.tenants.iter();
-        uses.map(|(tenant, used)| (tenant.as_str(), *used))
+        uses.map(|(tenant, used)| (&**tenant, *used))
     }
 
     pub fn classes(&self) -> usize {
@@ -378,7 +382,7 @@ impl Queue {
                 && could(class)
                 && let Some(first) = jobs.get_min()
             {
-                let known = awaiting.entry(class.tenant.clone()).or_insert(*first);
+                let known = awaiting.entry(class.tenant().to_owned()).or_insert(*first);
                 *known = *first.min(known);
             }
         }
@@ -423,11 +427,10 @@ impl Queue {
         tenants: &Tenants,
         awaiting: &BlockedByShare,
     ) -> Head {
-        let mut heads =
-            Vec::from_iter(offered.map(|(head, class)| (place(&class.tenant), head, class)));
-        heads.sort_unstable_by_key(|(place, head, class)| (class.slots > 0, *place, *head));
+        let mut heads = Vec::from_iter(offered);
+        heads.sort_by_cached_key(|(head, class)| (class.slots > 0, place(&class.tenant), *head));
         let mut device = true;
-        for (_, first, class) in heads {
+        for (first, class) in heads {
             if !self.may_hold(class, tenants) || is_behind(awaiting, class, &first) {
                 continue;
             }
@@ -453,13 +456,11 @@ impl Queue {
         class: &Class,
         elsewhere: impl Fn(JobId) -> bool,
     ) -> Option<(Rank, JobId)> {
-        let mut jobs = self
-            .index
-            .ready
-            .get(class)?
-            .iter()
-            .take(SKIPPED_JOBS_MAX + 1);
-        jobs.find(|(_, job)| !elsewhere(*job)).copied()
+        let jobs = self.index.ready.get(class)?;
+        let is_for_here = |(_, job): &&(Rank, JobId)| !elsewhere(*job);
+        // An iterator allocates, and the first job is nearly always the one.
+        let later = || jobs.iter().skip(1).take(SKIPPED_JOBS_MAX).find(is_for_here);
+        jobs.get_min().filter(is_for_here).or_else(later).copied()
     }
 
     /// Returns true if a job of `class` would leave its tenant within its share of slots.
@@ -490,6 +491,6 @@ impl Queue {
 pub(crate) type BlockedByShare = BTreeMap<String, (Rank, JobId)>;
 
 fn is_behind(awaiting: &BlockedByShare, class: &Class, first: &(Rank, JobId)) -> bool {
-    let awaited = awaiting.get(&class.tenant);
+    let awaited = awaiting.get(class.tenant());
     awaited.is_some_and(|awaited| first >= awaited)
 }

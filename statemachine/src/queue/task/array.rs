@@ -230,8 +230,7 @@ impl State {
 
     /// Makes a member that was claimed ahead need its slots again, once its lease has ended.
     pub(crate) fn restore_slots(&mut self, job: JobId) {
-        let member = self.queue.get(job).filter(|job| job.spec.needs.slots == 0);
-        if let Some((array, _)) = member.and_then(|member| self.member_of(member.id)) {
+        if let Some((array, _)) = self.member_of(job) {
             let slots = array.spec.needs.slots;
             self.queue
                 .amend(job, |record| record.spec.needs.slots = slots);
