@@ -78,7 +78,9 @@ pub const TIME_LIMIT_MAX: Millis = Millis::from_secs(365 * 24 * 3_600);
 /// The maximum number of marks that map cluster time to wall-clock time.
 pub const DATE_MARKS_MAX: usize = 1_024;
 /// Jobs in one batch of the archive.
-pub const ARCHIVE_BATCH_JOBS: usize = 256;
+pub const ARCHIVE_BATCH_JOBS: usize = 1_024;
+/// The same below level 9.
+pub const ARCHIVE_BATCH_JOBS_BELOW_LEVEL_9: usize = 256;
 /// A batch of the archive is closed when its jobs' payloads, keys and outputs have this many bytes.
 pub const ARCHIVE_BATCH_BYTES: u64 = 1 << 20;
 /// The number of nodes that must store an archive batch before the state drops it, or all voters if there are fewer.

@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 
 use riftmesh_base::{BlobHash, JobId, LogIndex, Millis, NodeId};
 use riftmesh_statemachine::archive::{ArchiveBatch, ArchiveLink, ArchiveWalk, walk};
-use riftmesh_statemachine::bounds::{ARCHIVE_BATCH_JOBS, ARCHIVE_OUTBOX_MAX};
+use riftmesh_statemachine::bounds::{
+    ARCHIVE_BATCH_JOBS, ARCHIVE_BATCH_JOBS_BELOW_LEVEL_9, ARCHIVE_OUTBOX_MAX,
+};
 use riftmesh_statemachine::job::{JobKind, JobSpec};
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::{Batch, Body, Bounds, Command, Refusal, Reply, State};
@@ -115,7 +117,7 @@ fn every_finished_job_is_stored_exactly_once() {
     let full = found
         .batches
         .iter()
-        .all(|batch| batch.jobs.len() == ARCHIVE_BATCH_JOBS);
+        .all(|batch| batch.jobs.len() == ARCHIVE_BATCH_JOBS_BELOW_LEVEL_9);
     assert!(full && found.batches.len() == 4);
     let archived = found
         .batches
@@ -177,7 +179,7 @@ fn a_full_outbox_refuses_new_jobs() {
         rounds += 1;
     }
     assert_eq!(state.archive_outbox().count(), ARCHIVE_OUTBOX_MAX);
-    assert!(rounds * CHUNK >= ARCHIVE_OUTBOX_MAX * ARCHIVE_BATCH_JOBS);
+    assert!(rounds * CHUNK >= ARCHIVE_OUTBOX_MAX * ARCHIVE_BATCH_JOBS_BELOW_LEVEL_9);
     assert_eq!(State::restore(&state.snapshot()).as_ref(), Ok(&state));
     let (oldest, bytes, _) = state.archive_outbox().next().unwrap();
     store.insert(oldest.hash, bytes.to_vec());
@@ -251,6 +253,7 @@ fn from_level_9_jobs_that_wait_for_the_archive_only_take_room_in_the_queue() {
         let mut state = cluster(level);
         CHUNK * (0..).take_while(|_| submit_and_cancel(&mut state)).count()
     };
-    let outbox = ARCHIVE_OUTBOX_MAX * ARCHIVE_BATCH_JOBS;
-    assert_eq!([8, 9].map(accepted), [outbox + CHUNK, outbox + LIVE_MAX]);
+    let [small, large] = [ARCHIVE_BATCH_JOBS_BELOW_LEVEL_9, ARCHIVE_BATCH_JOBS]
+        .map(|jobs| ARCHIVE_OUTBOX_MAX * jobs);
+    assert_eq!([8, 9].map(accepted), [small + CHUNK, large + LIVE_MAX]);
 }

@@ -12,8 +12,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{
-    ARCHIVE_BATCH_BYTES, ARCHIVE_BATCH_JOBS, ARCHIVE_COPIES, ARCHIVE_COPY_TIMEOUT,
-    ARCHIVE_OUTBOX_MAX,
+    ARCHIVE_BATCH_BYTES, ARCHIVE_BATCH_JOBS, ARCHIVE_BATCH_JOBS_BELOW_LEVEL_9, ARCHIVE_COPIES,
+    ARCHIVE_COPY_TIMEOUT, ARCHIVE_OUTBOX_MAX,
 };
 use crate::cluster::roster::Role;
 use crate::cluster::roster::add_holder;
@@ -265,8 +265,12 @@ impl Archive {
         self.open_bytes = self.open.iter().map(|job| weight(job)).sum();
     }
 
-    fn is_due(&self) -> bool {
-        self.open.len() >= ARCHIVE_BATCH_JOBS || self.open_bytes >= ARCHIVE_BATCH_BYTES
+    fn is_due(&self, level: u32) -> bool {
+        let jobs_max = match level {
+            9.. => ARCHIVE_BATCH_JOBS,
+            _ => ARCHIVE_BATCH_JOBS_BELOW_LEVEL_9,
+        };
+        self.open.len() >= jobs_max || self.open_bytes >= ARCHIVE_BATCH_BYTES
     }
 
     /// Closes a batch with the open jobs.
@@ -313,7 +317,7 @@ impl State {
             };
             self.archive.open_bytes += weight(&record);
             self.archive.open.push(record);
-            if self.archive.is_due() {
+            if self.archive.is_due(self.level.0) {
                 let link = self
                     .archive
                     .close(self.head.cluster, context.now, self.level.0);
