@@ -88,17 +88,24 @@ pub const SEAL_BYTES: usize = 14;
 /// # Panics
 /// Panics if the payload is 4 GiB or longer. All callers have much lower limits.
 pub fn seal(magic: [u8; 4], version: u16, payload: &[u8]) -> Vec<u8> {
+    [&seal_header(magic, version, payload), payload].concat()
+}
+
+/// Returns the bytes that [`seal`] puts before `payload`, for a payload that is too large to copy.
+///
+/// # Panics
+/// As [`seal`].
+pub fn seal_header(magic: [u8; 4], version: u16, payload: &[u8]) -> Vec<u8> {
     #[expect(
         clippy::expect_used,
         reason = "every payload is bounded by a limit far below 4 GiB"
     )]
     let length = u32::try_from(payload.len()).expect("payload shorter than 4 GiB");
-    let mut out = Vec::with_capacity(SEAL_BYTES + payload.len());
+    let mut out = Vec::with_capacity(SEAL_BYTES);
     out.extend_from_slice(&magic);
     out.extend_from_slice(&version.to_le_bytes());
     out.extend_from_slice(&length.to_le_bytes());
     out.extend_from_slice(&checksum(version, length, payload).to_le_bytes());
-    out.extend_from_slice(payload);
     out
 }
 

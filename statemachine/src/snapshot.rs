@@ -84,20 +84,17 @@ impl State {
         let (base, optional) = known.split_at(BASE_SECTIONS);
         let used = optional.iter().filter(|section| !(section.is_empty)(self));
         let written = base.iter().chain(used);
-        let sections: Vec<_> = written
-            .map(|section| (section.name, (section.encode)(self)))
-            .collect();
-        let headers = sections.iter().map(|(name, bytes)| SectionHeader {
-            name: (*name).to_owned(),
-            bytes: bytes.len() as u64,
-            hash: BlobHash::of(bytes),
-        });
-        let headers: Vec<SectionHeader> = headers.collect();
-        let mut snapshot = codec::seal(MAGIC, version, &encode(&headers));
-        sections
-            .iter()
-            .for_each(|(_, bytes)| snapshot.extend(bytes));
-        snapshot
+        let (mut headers, mut snapshot) = (Vec::new(), Vec::new());
+        for section in written {
+            let bytes = (section.encode)(self);
+            headers.push(SectionHeader {
+                name: section.name.to_owned(),
+                bytes: bytes.len() as u64,
+                hash: BlobHash::of(&bytes),
+            });
+            snapshot = concatenate(snapshot, bytes);
+        }
+        concatenate(codec::seal(MAGIC, version, &encode(&headers)), snapshot)
     }
 
     /// Decodes a snapshot: checks every hash, rebuilds the indexes and validates the result.
@@ -185,6 +182,16 @@ impl State {
         })?;
         Ok(behind)
     }
+}
+
+/// Joins two buffers within the longer one, so that a large queue is not in memory twice.
+fn concatenate(mut first: Vec<u8>, mut second: Vec<u8>) -> Vec<u8> {
+    if first.len() < second.len() {
+        second.splice(..0, first);
+        return second;
+    }
+    first.append(&mut second);
+    first
 }
 
 fn sections_of(version: u16) -> Vec<&'static Section> {

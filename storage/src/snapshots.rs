@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use riftmesh_base::codec::{open, seal};
+use riftmesh_base::codec::{open, seal, seal_header};
 use riftmesh_base::limits::SNAPSHOT_BYTES_MAX;
 
 use crate::disk::{FileSystem, HostDisk};
@@ -124,15 +124,16 @@ impl DiskSnapshots {
 impl SnapshotSlot for DiskSnapshots {
     fn save(&self, meta: &[u8], image: &[u8]) -> Result<(), StorageError> {
         self.check_size(image)?;
-        let parts = [
-            seal(META_MAGIC, VERSION, meta),
-            seal(IMAGE_MAGIC, VERSION, image),
+        let parts: [&[u8]; 3] = [
+            &seal(META_MAGIC, VERSION, meta),
+            &seal_header(IMAGE_MAGIC, VERSION, image),
+            image,
         ];
         let mut stopped = self.stopped();
         if let Some(reason) = &*stopped {
             return Err(StorageError::Stopped(reason.clone()));
         }
-        durable::replace_file(&*self.disk, &self.file, &[&parts[0], &parts[1]])
+        durable::replace_file(&*self.disk, &self.file, &parts)
             .inspect_err(|error| *stopped = Some(error.to_string()))
     }
 
