@@ -23,9 +23,9 @@ impl JobContext {
     /// so the attempt is found by the entry's cluster time `at`.
     pub fn of(state: &State, effect: &Effect, at: Millis) -> Option<Self> {
         match *effect {
-            Effect::JobGranted { job, .. } => Some(Self {
+            Effect::JobGranted { job, .. } => Self::running(state, job, at).map(|running| Self {
                 waited: waited(state, job, at),
-                ..Self::running(state, job, at)?
+                ..running
             }),
             Effect::JobCancelling { job, .. }
             | Effect::JobCheckpointed { job, .. }
@@ -37,11 +37,12 @@ impl JobContext {
             | Effect::JobLost { job, .. }
             | Effect::JobReturned { job, .. }
             | Effect::JobGaveWay { job, .. } => {
+                let running = Self::running(state, job, at)?;
                 let attempt = state.attempts(job).iter().find(|one| one.ended == at);
                 Some(Self {
                     node: attempt.map(|attempt| attempt.node),
                     attempt: attempt.cloned(),
-                    ..Self::running(state, job, at)?
+                    ..running
                 })
             }
             _ => None,
@@ -50,11 +51,12 @@ impl JobContext {
 
     fn running(state: &State, job: JobId, at: Millis) -> Option<Self> {
         let record = state.job_record(job)?;
+        let kind = record.spec.kind()?;
         let ended = state.attempts(job).iter().map(|one| (one.began, one.node));
         let current = record.state.lease().map(|lease| (lease.since, lease.node));
         let holder = ended.chain(current).rfind(|(began, _)| *began <= at);
         Some(Self {
-            kind: record.spec.kind()?,
+            kind,
             tenant: record.terms.tenant.clone(),
             node: holder.map(|(_, node)| node),
             attempt: None,

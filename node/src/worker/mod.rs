@@ -229,15 +229,17 @@ impl WorkerAgent {
                 tracing::warn!("no leader for a whole TTL: giving up the session and its jobs");
                 break SessionEnd::Over;
             }
-            let room = self.room(&session);
             let gathering = session.gathers_until();
             match &exchange {
                 _ if gathering.is_some() => {}
                 // A claim that waits would hold up the endings, or be granted what no longer fits.
-                Some(open) if session.has_endings() || open.room != room => open.hurry.cancel(),
+                Some(open) if session.has_endings() || open.room != self.room(&session) => {
+                    open.hurry.cancel()
+                }
                 Some(_) => {}
                 // It also asks without room, because an earlier claim may have been granted after all.
                 None if session.has_endings() || self.free_slots(&session) > 0 => {
+                    let room = self.room(&session);
                     let open = exchange.insert(self.exchange(&mut session, room));
                     // Exchanges that get no answer must not put off the keep-alive for ever.
                     if open.keep_alive.is_some() && session.unacknowledged_for() < IDLE_ANSWER_MAX {
