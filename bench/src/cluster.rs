@@ -32,6 +32,8 @@ use crate::servers::{Servers, free_ports, until};
 
 /// The task that the workers offer.
 pub const TASK: &str = "empty";
+/// The agents that start together. They share one thread, on which more handshakes would time out and be repeated.
+const STARTING_MAX: u16 = 40;
 
 pub struct BenchCluster {
     pub servers: Servers,
@@ -169,7 +171,14 @@ impl BenchCluster {
             tokio::spawn(agent.run(CancellationToken::new()));
             // Real machines do not send their keep-alives in step.
             sleep(Duration::from_millis(2)).await;
+            if (number + 1) % STARTING_MAX == 0 {
+                self.wait_for_sessions(number + 1, slots).await?;
+            }
         }
+        self.wait_for_sessions(count, slots).await
+    }
+
+    async fn wait_for_sessions(&self, count: u16, slots: u16) -> anyhow::Result<()> {
         let all_open = async || {
             let client = ApiClient::new(&self.addresses());
             let status = spawn_blocking(move || client.get::<StatusAnswer>("/v1/status")).await??;

@@ -18,6 +18,7 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::{Parser, ValueEnum};
 use serde_json::json;
+use tokio::signal::unix::{SignalKind, signal};
 
 /// Measured values by name.
 type Figures = BTreeMap<&'static str, f64>;
@@ -135,9 +136,11 @@ fn take_turn(plan: &Plan, trial: Trial, slots: u16) -> anyhow::Result<Figures> {
         .enable_all()
         .build()?;
     let figures = runtime.block_on(async {
+        let mut terminated = signal(SignalKind::terminate())?;
         tokio::select! {
             figures = plan.run(trial, slots, folder.path()) => figures,
             _ = tokio::signal::ctrl_c() => anyhow::bail!("it was interrupted"),
+            _ = terminated.recv() => anyhow::bail!("it was terminated"),
         }
     });
     figures.with_context(|| {
