@@ -10,6 +10,7 @@ pub mod autopilot;
 pub mod bootstrap;
 mod calls;
 mod clock;
+mod commit_notices;
 mod config;
 pub mod copy_detection;
 pub mod disk;

@@ -12,8 +12,9 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
 use riftmesh_base::{decode, encode};
 use riftmesh_storage::{LogEngine, LogOp, PurgePoint, StorageError, SyncTimes};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Semaphore, oneshot, watch};
 
+use crate::commit_notices::LogEnds;
 use crate::disk::{Disk, LogQueue, WRITES_WAITING_MAX};
 use crate::error::OpenError;
 use crate::mutants::{Mutant, is_planted};
@@ -37,6 +38,7 @@ struct Shared {
     /// Shared separately with pending ack callbacks. They must not keep the writer alive, because dropping the writer
     /// waits for them.
     view: Arc<Mutex<View>>,
+    ends: watch::Sender<LogEnds>,
 }
 
 /// The in-memory view of the log, including writes that are not yet durable.
@@ -93,6 +95,7 @@ impl LogStore {
             engine,
             room: Arc::new(Semaphore::new(WRITES_WAITING_MAX)),
             view: Arc::new(Mutex::new(view)),
+            ends: watch::Sender::default(),
         })))
     }
 
@@ -104,6 +107,11 @@ impl LogStore {
     /// Returns the latency of recent writes.
     pub fn sync_times(&self) -> SyncTimes {
         self.0.writer.times()
+    }
+
+    /// Subscribes to appends and commits.
+    pub fn ends(&self) -> watch::Receiver<LogEnds> {
+        self.0.ends.subscribe()
     }
 
     fn view(&self) -> MutexGuard<'_, View> {
@@ -328,6 +336,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut view = self.view();
         view.committed = committed;
         view.committed_unsaved = true;
+        let committed = committed.map_or(0, |id| id.index);
+        self.0.ends.send_modify(|ends| ends.committed = committed);
         Ok(())
     }
 
@@ -361,11 +371,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 ops.push(LogOp::Committed(encode(&committed)));
             }
         }
+        let last = self.view().last.map_or(0, |id| id.index);
+        self.0.ends.send_modify(|ends| ends.last = last);
         if is_planted(Mutant::AckBeforeSync) {
             callback.io_completed(Ok(()));
             return self.submit(ops, drop).await;
         }
-        let last = self.view().last.map_or(0, |id| id.index);
         let view = Arc::clone(&self.0.view);
         let done = move |result: Result<(), io::Error>| {
             if result.is_ok() {

@@ -20,9 +20,11 @@ use openraft::raft::{
 };
 use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_transport::{CallError, Lane, SharedLink, Target};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::append_ordering::Append;
+use crate::commit_notices::{LogEnds, delay_notices};
 use crate::copy_detection::RunTracker;
 use crate::disk::Disk;
 use crate::epoch::{self, Epoch};
@@ -65,6 +67,7 @@ pub(crate) struct Network {
     append_deadline: Duration,
     quorum_liveness: QuorumLiveness,
     runs: Arc<RunTracker>,
+    log: watch::Receiver<LogEnds>,
 }
 
 /// A member's address according to gossip.
@@ -83,9 +86,11 @@ impl Network {
         epoch: Epoch,
         append_deadline: Duration,
         runs: Arc<RunTracker>,
+        log: watch::Receiver<LogEnds>,
     ) -> Self {
         Self {
             runs,
+            log,
             link,
             disk,
             epoch,
@@ -492,6 +497,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let peer: &'s Self = self;
         let last_empty = Arc::new(AtomicUsize::new(0));
         let sent_empty = Arc::clone(&last_empty);
+        let appends = delay_notices(appends, peer.network.log.clone());
         let calls = appends.enumerate().map(move |(place, rpc)| {
             if rpc.entries.is_empty() {
                 sent_empty.store(place, Ordering::Relaxed);

@@ -126,6 +126,7 @@ impl RaftNode {
             epoch.clone(),
             settings.timings.election_min.duration(),
             lives,
+            log.ends(),
         );
         let core = Core::new(
             settings.node.0,

@@ -12,7 +12,7 @@ use openraft::raft::AppendEntriesResponse;
 use riftmesh_base::{BlobHash, NodeId, Seed, decode, encode};
 use riftmesh_transport::memory::MemoryNetwork;
 use riftmesh_transport::{BoxFuture, Handler, Lane, Link as _, Peer, Refused};
-use tokio::sync::Barrier;
+use tokio::sync::{Barrier, watch};
 use tokio::time::timeout;
 
 use crate::append_ordering::Append;
@@ -100,7 +100,14 @@ async fn leader_results_for(
     let leader = network.link(NodeId(1), address(1));
     let lives = Arc::new(RunTracker::new(NodeId(1), RunRecord::default()));
     lives.enter();
-    let mut factory = Network::new(leader, Disk::Threads, Epoch::default(), SOON, lives);
+    let mut factory = Network::new(
+        leader,
+        Disk::Threads,
+        Epoch::default(),
+        SOON,
+        lives,
+        watch::Sender::default().subscribe(),
+    );
     let mut client = factory
         .new_client(4, &Address(address(4).to_string()))
         .await;

@@ -55,7 +55,14 @@ async fn a_stalled_stream_does_not_send_the_commit_index_of_a_later_term() {
     let runs = Arc::new(RunTracker::new(NodeId(1), RunRecord::default()));
     runs.enter();
     let link = network.link(NodeId(1), address(1));
-    let mut leader = Network::new(link, Disk::Threads, Epoch::default(), SOON, runs);
+    let mut leader = Network::new(
+        link,
+        Disk::Threads,
+        Epoch::default(),
+        SOON,
+        runs,
+        tokio::sync::watch::Sender::default().subscribe(),
+    );
     let mut stream = leader.new_client(4, &Address(address(4).to_string())).await;
 
     let sent = stream.append_entries(append_of_a_stalled_stream(), RPCOption::new(SOON));
