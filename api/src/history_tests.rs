@@ -1,10 +1,15 @@
 use riftmesh_statemachine::Body;
+use riftmesh_statemachine::bounds::ARCHIVE_BATCH_JOBS;
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::script::{
     ArchiveFiles, apply_one, copy_archive, end_one_job, ended_jobs,
 };
 
 use super::*;
+
+/// Enough jobs for two batches and a part of the third.
+const JOBS: usize = 2 * ARCHIVE_BATCH_JOBS + 88;
+const LAST: u64 = JOBS as u64;
 
 fn scan(
     query: &HistoryQuery,
@@ -28,8 +33,8 @@ fn ids(answer: &HistoryAnswer) -> Vec<u64> {
 #[test]
 fn pages_miss_nothing_and_repeat_nothing() {
     for limit in [1, 7, 64, 200] {
-        let (mut state, mut files) = ended_jobs(1_000);
-        let everything: Vec<u64> = (1..=1_000).rev().collect();
+        let (mut state, mut files) = ended_jobs(JOBS);
+        let everything: Vec<u64> = (1..=LAST).rev().collect();
         let mut query = HistoryQuery {
             limit,
             ..HistoryQuery::default()
@@ -54,8 +59,8 @@ fn pages_miss_nothing_and_repeat_nothing() {
 /// A job is found both in the state and in the archive, and filters apply.
 #[test]
 fn one_job_is_found_wherever_it_is() {
-    let (state, files) = ended_jobs(600);
-    for job in [1, 300, 595, 600] {
+    let (state, files) = ended_jobs(JOBS);
+    for job in [1, LAST / 2, LAST - 5, LAST] {
         let query = HistoryQuery {
             job: Some(JobId(job)),
             ..HistoryQuery::default()
@@ -72,18 +77,18 @@ fn one_job_is_found_wherever_it_is() {
 /// A missing batch ends the scan. The page has the jobs found so far and names the batch.
 #[test]
 fn a_missing_batch_is_named() {
-    let (state, mut files) = ended_jobs(600);
+    let (state, mut files) = ended_jobs(JOBS);
     let head = state.archive_head().unwrap();
     files.remove(&head.hash);
     let answer = scan(&HistoryQuery::default(), &state, &files).unwrap();
-    assert_eq!(ids(&answer), (513..=600).rev().collect::<Vec<_>>());
+    assert_eq!(ids(&answer), (LAST - 87..=LAST).rev().collect::<Vec<_>>());
     let broken = answer.broken.unwrap();
     assert_eq!(broken, format!("{head}: it is not here"));
 }
 
 #[test]
 fn invalid_cursors_are_refused() {
-    let (mut state, files) = ended_jobs(300);
+    let (mut state, files) = ended_jobs(JOBS);
     let from = |from: &str| HistoryQuery {
         from: Some(from.parse().unwrap()),
         ..HistoryQuery::default()
@@ -93,11 +98,14 @@ fn invalid_cursors_are_refused() {
         nowhere,
         "j5000 is not in the history; start from the first page"
     );
-    let again = JobId(299);
+    let again = JobId(LAST - 1);
     let reply = apply_one(&mut state, Body::requeue(again));
     assert_eq!(reply, Reply::Done);
-    let live = scan(&from("j299"), &state, &files).unwrap_err();
-    assert!(live.starts_with("j299 is being retried"), "{live}");
+    let live = scan(&from(&again.to_string()), &state, &files).unwrap_err();
+    assert!(
+        live.starts_with(&format!("{again} is being retried")),
+        "{live}"
+    );
     for text in ["", "42", "j1.2", "2.ff", "j1.2.3.4"] {
         assert!(text.parse::<HistoryPlace>().is_err(), "{text}");
     }
@@ -105,7 +113,7 @@ fn invalid_cursors_are_refused() {
 
 #[test]
 fn the_tenant_filter_reaches_into_the_archive() {
-    let (state, files) = ended_jobs(600);
+    let (state, files) = ended_jobs(JOBS);
     let query = HistoryQuery {
         job: Some(JobId(1)),
         ..HistoryQuery::default()

@@ -1,4 +1,5 @@
 use super::*;
+use riftmesh_statemachine::bounds::ARCHIVE_BATCH_JOBS;
 use riftmesh_statemachine::script::{ArchiveFiles, ended_jobs};
 
 fn check_files(state: &State, files: &ArchiveFiles) -> ArchiveCheck {
@@ -8,9 +9,9 @@ fn check_files(state: &State, files: &ArchiveFiles) -> ArchiveCheck {
 
 #[test]
 fn intact_archive_passes() {
-    let (state, files) = ended_jobs(600);
+    let (state, files) = ended_jobs(2 * ARCHIVE_BATCH_JOBS + 88);
     let found = check_files(&state, &files);
-    assert_eq!((found.whole_batches, found.whole_jobs), (2, 512));
+    assert_eq!((found.whole_batches, found.whole_jobs), (2, 2_048));
     assert_eq!(found.whole_jobs, state.archived_jobs());
     assert_eq!((found.in_state_alone, found.broken), (0, None));
 }
@@ -18,7 +19,7 @@ fn intact_archive_passes() {
 /// A missing, truncated, corrupted or swapped batch is reported with its file and repair advice.
 #[test]
 fn damaged_batch_is_reported() {
-    let (state, files) = ended_jobs(1_100);
+    let (state, files) = ended_jobs(4 * ARCHIVE_BATCH_JOBS + 88);
     let damages: [fn(&mut ArchiveFiles, BlobHash); 4] = [
         |files, hash| drop(files.remove(&hash)),
         |files, hash| files.get_mut(&hash).unwrap().truncate(100),
@@ -53,7 +54,7 @@ fn damaged_batch_is_reported() {
 /// Checks the text printed for a broken archive and for an empty archive.
 #[test]
 fn report_text() {
-    let (state, mut files) = ended_jobs(600);
+    let (state, mut files) = ended_jobs(2 * ARCHIVE_BATCH_JOBS + 88);
     let head = state.archive_head().unwrap();
     files.remove(&head.hash);
     let report = |state: &State, files: &ArchiveFiles| ArchiveReport {

@@ -6,10 +6,11 @@ use riftmesh_base::{FencingToken, LogIndex};
 
 use super::Violation;
 use crate::bounds::{
-    ARCHIVE_BATCH_JOBS, ARCHIVE_OUTBOX_MAX, DATE_MARKS_MAX, FORGOTTEN_MAX, LOCKS_MAX,
-    REVOCATIONS_MAX, SETTING_CHANGES_KEPT, SETTINGS_MAX, TENANTS_MAX, TOKENS_MAX,
+    ARCHIVE_OUTBOX_MAX, DATE_MARKS_MAX, FORGOTTEN_MAX, LOCKS_MAX, REVOCATIONS_MAX,
+    SETTING_CHANGES_KEPT, SETTINGS_MAX, TENANTS_MAX, TOKENS_MAX,
 };
 use crate::cluster::setting::table::Settings;
+use crate::queue::archive::batch_jobs;
 use crate::queue::archive::{ArchiveBatch, ArchiveLink};
 use crate::queue::job::{JobState, StoredJob};
 use crate::queue::preemption::table::Preemptions;
@@ -173,7 +174,11 @@ impl State {
                 ARCHIVE_OUTBOX_MAX,
             ),
             ("dates", self.dates.len(), DATE_MARKS_MAX),
-            ("open batch", self.archive.open().len(), ARCHIVE_BATCH_JOBS),
+            (
+                "open batch",
+                self.archive.open().len(),
+                batch_jobs(self.level()),
+            ),
             ("join tokens", trust.tokens().len(), TOKENS_MAX),
             (
                 "certificates",

@@ -230,6 +230,14 @@ pub(crate) struct Outgoing {
     pub holders: Vec<NodeId>,
 }
 
+/// Returns the number of jobs that fill a batch at `level`.
+pub(crate) fn batch_jobs(level: u32) -> usize {
+    match level {
+        9.. => ARCHIVE_BATCH_JOBS,
+        _ => ARCHIVE_BATCH_JOBS_BELOW_LEVEL_9,
+    }
+}
+
 impl Archive {
     pub fn head(&self) -> Option<ArchiveLink> {
         self.head
@@ -266,11 +274,7 @@ impl Archive {
     }
 
     fn is_due(&self, level: u32) -> bool {
-        let jobs_max = match level {
-            9.. => ARCHIVE_BATCH_JOBS,
-            _ => ARCHIVE_BATCH_JOBS_BELOW_LEVEL_9,
-        };
-        self.open.len() >= jobs_max || self.open_bytes >= ARCHIVE_BATCH_BYTES
+        self.open.len() >= batch_jobs(level) || self.open_bytes >= ARCHIVE_BATCH_BYTES
     }
 
     /// Closes a batch with the open jobs.
