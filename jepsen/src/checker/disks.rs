@@ -27,7 +27,7 @@ pub fn power_cuts_are_survived(history: &History) -> Finding {
     never(history, &POWER_CUTS, NOT_BACK, "power cuts are survived")
 }
 
-/// Checks that a process started from the copy of a data directory exits with an explanation.
+/// Checks that the process on the copy of a data directory exits with an explanation, and the original does not.
 pub fn duplicate_voter_exits(history: &History) -> Finding {
     never(history, &[Fault::Copy], NOT_DETECTED, "copies end")
 }

@@ -18,6 +18,8 @@ const DETECTED: &str = "a data directory was copied";
 const PARTITION_DELAY: Duration = Duration::from_secs(4);
 /// The time within which the copy must exit after the network heals.
 const ENDS_MAX: Duration = Duration::from_secs(10);
+/// The time for which the original must then go on. It meets the voters of the copy's side only now.
+const SURVIVES_MIN: Duration = Duration::from_secs(2);
 
 /// A voter whose copy runs.
 pub struct CopiedVoter {
@@ -79,8 +81,9 @@ impl CopiedVoter {
         let tally = cluster.wire().tally().since(&self.before);
         cluster.wire().heal();
         let ended = RunPhase::default().wait_until(ENDS_MAX, || self.node.has_ended());
-        let original =
-            (!cluster.is_running(self.original)).then(|| cluster.exit_message(self.original));
+        let has_exited =
+            RunPhase::default().wait_until(SURVIVES_MIN, || !cluster.is_running(self.original));
+        let original = has_exited.then(|| cluster.exit_message(self.original));
         judge(original, ended.then(|| self.node.exit_message()), tally.cut)
     }
 }
