@@ -83,16 +83,15 @@ impl Handler for NodeHandler {
         lane: Lane,
         request: Bytes,
     ) -> BoxFuture<'_, Result<Bytes, Refused>> {
-        Box::pin(async move {
-            match lane {
-                Lane::Mesh => self.membership.handle_call(from, request).await,
-                Lane::Raft => match &self.raft {
-                    Some(raft) => raft.handle(from.node, request).await,
-                    None => Err(Refused("this node does not vote".to_owned())),
-                },
-                Lane::Client | Lane::Inspect | Lane::Poll => self.answer(from, request).await,
+        // Each lane has its own box, because Raft's future is large and a waiting worker keeps its own for seconds.
+        match (lane, &self.raft) {
+            (Lane::Mesh, _) => Box::pin(self.membership.handle_call(from, request)),
+            (Lane::Raft, Some(raft)) => Box::pin(raft.handle(from.node, request)),
+            (Lane::Raft, None) => {
+                Box::pin(async { Err(Refused("this node does not vote".to_owned())) })
             }
-        })
+            (Lane::Client | Lane::Inspect | Lane::Poll, _) => Box::pin(self.answer(from, request)),
+        }
     }
 
     fn datagram(&self, from: Peer, payload: Bytes) {

@@ -54,13 +54,17 @@ impl LiveProgress {
         Response::Progress { sessions, next }
     }
 
-    /// Forgets the sessions that have ended, and copies the leader's reports while another voter leads.
+    /// Forgets the sessions without jobs, and copies the leader's reports while another voter leads.
     pub(crate) async fn follow(self, raft: RaftNode, client: NodeClient) {
         loop {
             sleep(COPY_INTERVAL).await;
             let has_reports = raft.read(|_, state| {
                 let mut sessions = self.sessions();
-                sessions.retain(|session, _| state.session_node(*session).is_some());
+                sessions.retain(|session, _| {
+                    state
+                        .session(*session)
+                        .is_some_and(|row| !row.jobs.is_empty())
+                });
                 state.has_level_9() && state.jobs_in(JobPhase::Leased) > 0
             });
             let mut page = (has_reports && !raft.leads()).then_some(SessionId(0));

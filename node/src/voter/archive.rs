@@ -228,8 +228,8 @@ fn pending_batches(state: &State, own: NodeId) -> Vec<(ArchiveLink, Vec<u8>)> {
 }
 
 fn voters(state: &State) -> Vec<(NodeId, String)> {
-    let rows = state.roster().into_iter().map(|row| row.node.record);
+    let rows = state.nodes().map(|node| &node.record);
     rows.filter(|record| record.role == Role::Voter)
-        .map(|record| (record.id, record.address))
+        .map(|record| (record.id, record.address.clone()))
         .collect()
 }

@@ -147,8 +147,7 @@ struct RosterVoter {
 }
 
 fn roster_voters(state: &State) -> Vec<RosterVoter> {
-    let rows = state.roster().into_iter().map(|row| row.node);
-    let voters = rows.filter(|node| node.record.role == Role::Voter);
+    let voters = state.nodes().filter(|node| node.record.role == Role::Voter);
     let voters = voters.map(|node| RosterVoter {
         node: node.record.id,
         draining: node.draining,
