@@ -130,7 +130,7 @@ pub enum Request {
 }
 
 impl Request {
-    /// Returns the lane of the call. It decides whether a worker may answer.
+    /// Returns the lane of the call. It decides whether a worker may answer, and whether silence is normal.
     pub fn lane(&self) -> Lane {
         match self {
             Self::Inspect(_) | Self::Vitals | Self::ApiCertificate => Lane::Inspect,

@@ -131,6 +131,7 @@ struct Voter {
     raft: RaftNode,
     answers: Arc<QueryHandler>,
     service: VoterService,
+    keep_alive_calls: AtomicU32,
 }
 
 impl Handler for Voter {
@@ -145,6 +146,9 @@ impl Handler for Voter {
                 return self.raft.handle(from.node, request).await;
             }
             call::answer(&request, |request| {
+                if let Request::KeepAlive { .. } = request {
+                    self.keep_alive_calls.fetch_add(1, Ordering::Relaxed);
+                }
                 self.service.handle(Caller::Peer(from), request)
             })
             .await
@@ -261,6 +265,7 @@ impl Machines {
             raft: raft.clone(),
             answers,
             service,
+            keep_alive_calls: AtomicU32::new(0),
         });
         link.serve(voter.clone());
         let joining = tokio::spawn(async move { bootstrap::join(&raft, &shared, &known).await });

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{StreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, stream};
 use openraft::errors::RPCError;
 use openraft::network::{RPCOption, RaftNetworkFactory as _, RaftNetworkV2 as _};
 use openraft::raft::AppendEntriesResponse;
@@ -13,9 +13,10 @@ use riftmesh_base::{BlobHash, NodeId, Seed, decode, encode};
 use riftmesh_transport::memory::MemoryNetwork;
 use riftmesh_transport::{BoxFuture, Handler, Lane, Link as _, Peer, Refused};
 use tokio::sync::{Barrier, watch};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::append_ordering::Append;
+use crate::commit_notices::{LogEnds, delay_notices};
 use crate::copy_detection::{RunRecord, RunTracker};
 use crate::disk::Disk;
 use crate::epoch::Epoch;
@@ -146,4 +147,25 @@ async fn ack_does_not_count_for_a_later_empty_append() {
     let newer = Vote::new(2, 2);
     let answers = leader_results_for(both(), AppendEntriesResponse::HigherVote(newer)).await;
     assert!(matches!(&answers[..], [Ok(Err(_))]), "{answers:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_waits_briefly_for_an_entry_and_nothing_else_waits() {
+    let log = watch::Sender::new(LogEnds {
+        last: 8,
+        committed: 0,
+    });
+    let appends = stream::iter([7..9, 9..11, 11..11].map(append));
+    let mut appends = Box::pin(delay_notices(appends, log.subscribe()));
+    let mut is_ready = || appends.next().now_or_never().is_some();
+    assert!(is_ready());
+    log.send_modify(|ends| ends.committed = 8);
+    assert!(!is_ready());
+    log.send_modify(|ends| ends.last = 10);
+    assert!(is_ready(), "an entry does not wait");
+    log.send_modify(|ends| ends.committed = 10);
+    assert!(!is_ready());
+    sleep(Duration::from_millis(2)).await;
+    assert!(is_ready(), "no entry has come");
+    assert!(is_ready(), "a heartbeat's stream ends at once");
 }

@@ -1,5 +1,7 @@
 //! Tests of progress and preemption on keep-alives, with real agents and voters.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use riftmesh_base::{JobId, Millis, NodeId};
@@ -11,8 +13,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::admissions::agent_config;
 use super::exchanges::{Worker, at_level, client, ending, submit};
-use super::{ALL, Machines, SOON, no_blobs};
+use super::{ALL, EmptyMesh, Machines, SOON, no_blobs};
 use crate::protocol::Response;
+use crate::sessions::SessionKeeper;
 use crate::worker::WorkerAgent;
 use crate::worker::executor::{JobExecutor, StartedJob};
 
@@ -91,4 +94,52 @@ async fn the_answer_says_which_jobs_stop_and_which_save() {
     let answer = worker.client.keep_alive(worker.session, &held, [].into());
     let (stop, save) = (vec![JobId(2), JobId(4)], vec![JobId(1), JobId(3)]);
     assert_eq!(answer.await, Ok(Response::KeptAlive { stop, save }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_worker_keeps_its_session_without_keep_alives() {
+    let (_folder, blobs) = no_blobs();
+    let mut machines = Machines::all(&blobs).await;
+    let user = at_level(&machines, 9).await;
+    for (voter, _) in machines.voters.values() {
+        let keeper = SessionKeeper {
+            raft: voter.raft.clone(),
+            mesh: Arc::new(EmptyMesh),
+            keep_alives: voter.service.keep_alives(),
+            watchdog: Default::default(),
+        };
+        tokio::spawn(keeper.run());
+    }
+    let agent = WorkerAgent::new(agent_config(1), client(&machines, 9), Stepping);
+    tokio::spawn(agent.run(CancellationToken::new()));
+    // A leader that hears from nobody expires nobody.
+    let mut other = Worker::open(&machines, 10).await;
+    let session_at = |voter: &super::Voter| {
+        voter
+            .raft
+            .read(|_, state| state.node(NodeId(9)).unwrap().session.unwrap())
+    };
+    sleep(Duration::from_secs(5)).await;
+    let old = machines.leader(&ALL).await;
+    let session = session_at(&machines.voters[&old].0);
+    machines.kill(old).await;
+    sleep(Duration::from_secs(10)).await;
+    let others = Vec::from_iter(machines.voters.keys().copied());
+    let leader = &machines.voters[&machines.leader(&others).await].0;
+    let calls = || leader.keep_alive_calls.swap(0, Ordering::Relaxed);
+    other.exchange(Vec::new()).await.unwrap();
+    calls();
+    for _ in 0..25 {
+        other
+            .client
+            .keep_alive(other.session, &[], [].into())
+            .await
+            .unwrap();
+        sleep(Duration::from_secs(2)).await;
+    }
+    assert_eq!((session_at(leader), calls()), (session, 25));
+
+    submit(&user, 1).await;
+    sleep(Duration::from_secs(10)).await;
+    assert!(calls() >= 4, "a worker with a job sends them again");
 }
