@@ -183,18 +183,16 @@ impl State {
     fn count_debts_from_least(&mut self) {
         let running = self.queue.active_accounts().filter(|(_, slots)| *slots > 0);
         let mut competing: BTreeSet<_> = running.map(|(account, _)| account.clone()).collect();
-        let has_worker_for = self.has_worker_for();
         for (class, _) in self.queue.ready_classes() {
             if class
                 .accounts()
                 .any(|account| !competing.contains(&account))
                 && class.is_within_share(&self.tenants)
-                && has_worker_for(class)
+                && self.has_worker_for(class)
             {
                 competing.extend(class.accounts());
             }
         }
-        drop(has_worker_for);
         let mut least = BTreeMap::new();
         for account in &competing {
             let lead = least.entry(account.pool()).or_insert(u64::MAX);

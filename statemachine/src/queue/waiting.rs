@@ -3,13 +3,12 @@
 //! Each claim is a log entry. If all idle workers claimed every ready job, a thousand workers would write a thousand
 //! entries for one grant.
 
-use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use riftmesh_base::{JobId, NodeId};
 
 use crate::command::Body;
-use crate::queue::job::class::{Class, have_equal_offers};
+use crate::queue::job::class::Class;
 use crate::queue::job::{DeviceNeed, JobKind, JobPhase, StoredJob};
 use crate::state::State;
 
@@ -48,25 +47,16 @@ pub struct UnschedulableJobs {
 }
 
 impl State {
-    /// Returns a test for the classes that an open session could run when it is idle.
-    pub(crate) fn has_worker_for(&self) -> impl Fn(&Class) -> bool {
-        // A large fleet has few kinds of workers, and a class that suits none would be compared with every session.
-        let distinct = LazyCell::new(|| {
-            let mut sessions = Vec::from_iter(self.nodes.sessions.values());
-            sessions.dedup_by(|one, other| have_equal_offers(one, other));
-            sessions
-        });
-        move |class| {
-            distinct
-                .iter()
-                .any(|session| class.suits(session, &JobKind::ALL))
-        }
+    /// Returns true if an open session could run such a job when it is idle.
+    pub(crate) fn has_worker_for(&self, class: &Class) -> bool {
+        let mut sessions = self.nodes.sessions.values();
+        sessions.any(|session| class.suits(session, &JobKind::ALL))
     }
 
     /// Returns the ready jobs for which no open session offers the device, memory, labels or slots, if there are any.
     pub fn stranded(&self) -> Option<UnschedulableJobs> {
-        let (classes, has_worker_for) = (self.queue.ready_classes(), self.has_worker_for());
-        let unfit = classes.filter(|(class, _)| !has_worker_for(class));
+        let classes = self.queue.ready_classes();
+        let unfit = classes.filter(|(class, _)| !self.has_worker_for(class));
         let (jobs, first) = unfit.fold((0, None), |(jobs, first), (_, ready)| {
             let head = ready.get_min();
             let first = match (first, head) {

@@ -118,16 +118,6 @@ impl Class {
     }
 }
 
-/// Returns true if two sessions are equal in all that [`Class::suits`] looks at.
-pub(crate) fn have_equal_offers(one: &Session, other: &Session) -> bool {
-    let [one, other] = [one, other].map(|session| {
-        let offer = &session.record;
-        let sizes = (offer.slots, offer.cuda, offer.gpu_memory_mib);
-        (sizes, &offer.labels, &offer.abilities, &session.abilities)
-    });
-    one == other
-}
-
 /// Returns the first of the `offered` names after `name`, or else a name that sorts after all valid ones.
 fn name_after<'a>(name: &str, offered: impl IntoIterator<Item = &'a String>) -> Option<String> {
     let names = offered.into_iter().map(String::as_str).chain(["\x7f"]);
