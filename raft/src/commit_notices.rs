@@ -1,7 +1,7 @@
 //! Lets the news of a commit travel with the next entries.
 //!
 //! openraft sends every follower an empty append as soon as an entry is committed. On a busy leader the next entry
-//! follows within a moment and could carry that news, which halves the messages.
+//! follows within a moment and could carry that news, which saves a message.
 
 use std::time::Duration;
 

@@ -71,7 +71,7 @@ pub enum Lane {
     /// because older nodes end a shared stream at an unknown lane. So the handler must check the caller's role.
     Inspect,
     /// [`Lane::Client`] calls that the peer keeps until it has news. Silence is normal during these, so the caller
-    /// sends no pings, which would be most of an idle worker's packets.
+    /// sends no pings.
     Poll,
 }
 

@@ -6,8 +6,8 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
-/// A name that sorts like a `String`, but is compared without `memcmp`. The default tenant's name is empty and points
-/// at no memory, and with AVX-512 glibc is many times slower for such a pointer.
+/// A name that sorts like a `String`, but is compared without `memcmp`. Comparing the default tenant's empty name with
+/// glibc's AVX-512 version stands out in the profile of a busy queue.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct TenantKey(String);
