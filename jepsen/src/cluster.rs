@@ -155,8 +155,11 @@ impl Cluster {
 
     /// True if a node is set to run another build than the tested one.
     pub fn has_other_build(&self) -> bool {
-        let is_other = |mode: &LaunchMode| matches!(mode, LaunchMode::Program(_));
-        lock(&self.launch_modes).iter().any(is_other)
+        (0..self.nodes().len()).any(|number| self.runs_other_build(number))
+    }
+
+    fn runs_other_build(&self, number: usize) -> bool {
+        matches!(self.launch_mode(number), LaunchMode::Program(_))
     }
 
     /// Returns the number of voters.
@@ -226,10 +229,8 @@ impl Cluster {
                 option("bootstrap-expect", voters.len().to_string());
             }
             option("slots", "0".to_owned());
-            if let Some(store) = self
-                .store
-                .filter(|_| self.binaries.old.is_none() && self.binaries.other.is_none())
-            {
+            // Another build may lack this option.
+            if let Some(store) = self.store.filter(|_| !self.runs_other_build(number)) {
                 option("store", store.to_owned());
             }
             // Test both log engines, except in mixed-version runs, because the other build may lack this option.
