@@ -93,7 +93,7 @@ pub struct BinaryArgs {
     /// Another build of the same level, for the fault mix-versions
     #[arg(long)]
     pub binary_other: Option<PathBuf>,
-    /// A build of a lower level, for the fault upgrade
+    /// A build of a lower level, for the fault upgrade. Otherwise the last of several workers runs it
     #[arg(long)]
     pub binary_old: Option<PathBuf>,
 }

@@ -72,7 +72,7 @@ pub struct Binaries {
     pub tested: PathBuf,
     /// Another build of the same level, for mixed-version clusters.
     pub other: Option<PathBuf>,
-    /// A build of a lower level, from which a cluster is upgraded.
+    /// A build of a lower level, from which a cluster is upgraded, or which one worker runs.
     pub old: Option<PathBuf>,
 }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::Context;
 
-use crate::cluster::{self, Cluster};
+use crate::cluster::{self, Cluster, NodePlan};
 use crate::verdict::Finding;
 
 /// A voter logs this error when a leader has replaced one of its committed entries. A later snapshot can hide such a
@@ -24,15 +24,29 @@ const PROPERTIES: [(&str, &str); 2] = [
 pub fn check(folder: &Path, cluster: &Cluster) -> anyhow::Result<[Finding; 2]> {
     let mut logs = Vec::new();
     for plan in cluster.nodes() {
-        let path = cluster::log_path(folder, plan);
-        let log =
-            std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        logs.push((
-            plan.name.as_str(),
-            String::from_utf8_lossy(&log).into_owned(),
-        ));
+        logs.push((plan.name.as_str(), read(folder, plan)?));
     }
     Ok(judge(&logs))
+}
+
+/// Checks that the worker of the old build took part. Otherwise the other workers would hide that it cannot.
+///
+/// # Errors
+/// Fails if its log in `folder` cannot be read.
+pub fn old_worker_got_jobs(folder: &Path, worker: &NodePlan) -> anyhow::Result<Finding> {
+    const PROPERTY: &str = "old worker gets jobs";
+    Ok(
+        match read(folder, worker)?.matches(" granted job=").count() {
+            0 => Finding::unknown(PROPERTY, format!("{} logged no grant", worker.name)),
+            grants => Finding::valid(PROPERTY, format!("{grants} grants to {}", worker.name)),
+        },
+    )
+}
+
+fn read(folder: &Path, node: &NodePlan) -> anyhow::Result<String> {
+    let path = cluster::log_path(folder, node);
+    let log = std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    Ok(String::from_utf8_lossy(&log).into_owned())
 }
 
 fn judge(logs: &[(&str, String)]) -> [Finding; 2] {

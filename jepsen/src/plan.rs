@@ -37,7 +37,7 @@ pub struct RunPlan {
     pub configuration: String,
     /// A second build for mixed-version clusters.
     pub other: Option<PathBuf>,
-    /// The build from which the cluster is upgraded.
+    /// The build from which the cluster is upgraded, or which one worker runs.
     pub old: Option<PathBuf>,
 }
 
@@ -79,6 +79,13 @@ impl RunPlan {
             [] => Schedule::new(&self.faults, self.seed),
             given => Schedule::given(given),
         }
+    }
+
+    /// True if the last worker runs the old build throughout, beside at least one of the tested build.
+    pub fn has_old_worker(&self) -> bool {
+        // These faults expect the tested build on every node in the end.
+        let replaces = |fault: &Fault| matches!(fault, Fault::Upgrade | Fault::Rollout);
+        self.old.is_some() && self.layout.workers > 1 && !self.faults.iter().any(replaces)
     }
 
     /// Returns the command line that repeats this run.

@@ -10,6 +10,7 @@ use anyhow::{Context, bail};
 use crate::checker;
 use crate::cluster::{Binaries, Cluster};
 use crate::history::Recorder;
+use crate::launch_mode::LaunchMode;
 use crate::nemesis::{Fault, Nemesis, old_commands_still_read};
 use crate::net::frame_log::FrameLog;
 use crate::node_logs;
@@ -62,6 +63,10 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
     if let Some(old) = old {
         cluster.found_with(old)?;
     }
+    let last_worker = cluster.nodes().len() - 1;
+    if let Some(old) = plan.old.clone().filter(|_| plan.has_old_worker()) {
+        cluster.set_launch_mode(last_worker, LaunchMode::Program(old));
+    }
     for number in 0..cluster.nodes().len() {
         cluster.start(number)?;
     }
@@ -97,6 +102,10 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
     last.read_finally(&plan.workloads)?;
     if old.is_some() {
         settled.push(old_commands_still_read(&cluster));
+    }
+    if plan.has_old_worker() {
+        let worker = &cluster.nodes()[last_worker];
+        settled.push(node_logs::old_worker_got_jobs(&folder, worker)?);
     }
     last.examine_states()?;
     // Check the logs last, because the final job or read may cause a panic.

@@ -108,7 +108,8 @@ fn subject(binary: &Path) -> anyhow::Result<String> {
     Ok(format!("{}, build {:016x}", name.trim(), digest.finish()))
 }
 
-/// Plans run `number`. The run is long enough to inject each fault once and to meet each workload's minimum time.
+/// Plans run `number`. The run is long enough to inject each fault once and to meet each workload's minimum time. A lone
+/// worker gets a second one for the old build.
 fn plan(campaign: &Campaign, kind: &RunKind, faults: &[Fault], number: u64) -> RunPlan {
     let seed = campaign.seed + number;
     let turn: Vec<_> = Schedule::new(faults, seed).take(faults.len()).collect();
@@ -117,7 +118,10 @@ fn plan(campaign: &Campaign, kind: &RunKind, faults: &[Fault], number: u64) -> R
     RunPlan {
         layout: SiteLayout {
             voters: kind.voters,
-            workers: kind.workers,
+            workers: match kind.workers {
+                1 if campaign.binaries.old.is_some() => 2,
+                workers => workers,
+            },
             net: campaign.net,
             port: 17_700,
         },
@@ -130,5 +134,36 @@ fn plan(campaign: &Campaign, kind: &RunKind, faults: &[Fault], number: u64) -> R
         configuration: "hex8_2p".to_owned(),
         other: campaign.binaries.other.clone(),
         old: campaign.binaries.old.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn an_old_build_works_in_every_run_with_workers_that_does_not_replace_it() {
+        for old in [None, Some(PathBuf::from("old"))] {
+            let campaign = Campaign {
+                binaries: Binaries {
+                    tested: PathBuf::new(),
+                    other: None,
+                    old: old.clone(),
+                },
+                store: PathBuf::new(),
+                net: Isolation::Namespaces,
+                time: Duration::from_secs(60),
+                seed: 1,
+                length: Duration::ZERO,
+            };
+            for (kind, faults) in possible(campaign.net, &BTreeMap::new()).unwrap() {
+                let replaces = faults == [Fault::Upgrade] || faults == [Fault::Rollout];
+                let plan = plan(&campaign, kind, &faults, 0);
+                let expected = old.is_some() && kind.workers > 0 && !replaces;
+                assert_eq!(plan.has_old_worker(), expected, "{}", plan.command());
+            }
+        }
     }
 }
