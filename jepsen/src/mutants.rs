@@ -147,6 +147,15 @@ pub const MUTANT_TESTS: &[MutantTest] = &[
         why: "all stores delete their copies of the same file",
     },
     MutantTest {
+        mutant: "uncommitted-endings",
+        voters: 3,
+        workers: 1,
+        clients: 4,
+        workloads: &[Queue],
+        faults: "kill-leader,pause-leader",
+        why: "a job that ends during an election stays leased",
+    },
+    MutantTest {
         mutant: "no-token-check",
         voters: 3,
         workers: 2,

@@ -74,7 +74,7 @@ impl fmt::Display for Mutant {
 }
 
 /// A deliberate bug in how a real process applies entries or obeys them. The simulation does not use these, because the
-/// log world in `tests` plants the first three in its own replicas, and has no files.
+/// log world in `tests` plants the first three in its own replicas, and has neither files nor exchanges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ApplyMutant {
     /// Each voter uses its own clock instead of the entry's timestamp.
@@ -85,15 +85,18 @@ pub enum ApplyMutant {
     NoRepeatCheck,
     /// A store that needs room deletes copies without asking the log, trusting that another store has them.
     DropUnasked,
+    /// A voter that could not commit the endings of a worker's exchange answers as if it had.
+    UncommittedEndings,
 }
 
 impl ApplyMutant {
     /// Every variant of this enum.
-    pub const ALL: [Self; 4] = [
+    pub const ALL: [Self; 5] = [
         Self::LocalClock,
         Self::NoTokenCheck,
         Self::NoRepeatCheck,
         Self::DropUnasked,
+        Self::UncommittedEndings,
     ];
 
     /// Returns the name used on the command line.
@@ -103,6 +106,7 @@ impl ApplyMutant {
             Self::NoTokenCheck => "no-token-check",
             Self::NoRepeatCheck => "no-repeat-check",
             Self::DropUnasked => "drop-unasked",
+            Self::UncommittedEndings => "uncommitted-endings",
         }
     }
 }
@@ -117,16 +121,18 @@ impl fmt::Display for ApplyMutant {
 mod intact {
     use riftmesh_statemachine::{Batch, State};
 
-    use super::Mutant;
+    use super::{ApplyMutant, Mutant};
 
     /// Always returns false, because the `mutants` feature is off.
     pub const fn is_planted(_: Mutant) -> bool {
         false
     }
 
-    /// Always returns false, because the `mutants` feature is off.
-    pub const fn drops_unasked() -> bool {
-        false
+    impl ApplyMutant {
+        /// Always returns false, because the `mutants` feature is off.
+        pub const fn is_planted(self) -> bool {
+            false
+        }
     }
 
     /// Returns the batch unchanged.
@@ -182,9 +188,11 @@ mod planted {
         PLANTED.get() == Some(&mutant)
     }
 
-    /// Returns true if [`ApplyMutant::DropUnasked`] is enabled in this process.
-    pub fn drops_unasked() -> bool {
-        APPLY_MUTANT.get() == Some(&ApplyMutant::DropUnasked)
+    impl ApplyMutant {
+        /// Returns true if this mutant is enabled in this process.
+        pub fn is_planted(self) -> bool {
+            APPLY_MUTANT.get() == Some(&self)
+        }
     }
 
     /// Returns the batch to apply, altered by the planted state machine bug if there is one.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, Millis};
-use riftmesh_raft::mutants;
+use riftmesh_raft::mutants::ApplyMutant;
 use riftmesh_storage::StorageError;
 
 use super::BlobAccess;
@@ -102,7 +102,7 @@ impl Collector {
                     if age.duration() >= sweep_interval(&sweep.policy) / 2 {
                         drop(blobs.store.touch(&blob));
                     }
-                    let worth = if mutants::drops_unasked() {
+                    let worth = if ApplyMutant::DropUnasked.is_planted() {
                         CopyWorth::Cache
                     } else {
                         standing.worth

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use riftmesh_raft::mutants::ApplyMutant;
 use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::job::GrantedJob;
 use riftmesh_statemachine::reply::{Refusal, Reply};
@@ -18,7 +19,16 @@ const VAIN_CLAIM_PAUSE: Duration = Duration::from_millis(10);
 
 impl VoterService {
     /// Commits the endings and the claim in one entry. Without endings, it first waits until there is work.
-    pub(super) async fn exchange(
+    pub(super) async fn exchange(&self, caller: Caller, exchange: Exchange) -> Response {
+        let hides_failure = ApplyMutant::UncommittedEndings.is_planted() && !exchange.may_wait();
+        match self.try_exchange(caller, exchange).await {
+            Ok(answer) => Response::Exchanged(answer),
+            Err(_) if hides_failure => Response::Exchanged(Exchanged::default()),
+            Err(failure) => failure,
+        }
+    }
+
+    async fn try_exchange(
         &self,
         caller: Caller,
         mut exchange: Exchange,

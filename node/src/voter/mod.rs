@@ -346,10 +346,7 @@ impl LocalService for VoterService {
                     true => self.answers.progress().page(from),
                     false => self.not_leader(),
                 },
-                Request::Exchange(exchange) => {
-                    let answer = self.exchange(caller, exchange).await;
-                    answer.map_or_else(|other| other, Response::Exchanged)
-                }
+                Request::Exchange(exchange) => self.exchange(caller, exchange).await,
                 Request::WaitWork { kinds, slots, cuda } => {
                     let node = self.node_of(caller);
                     let worker = IdleWorker {
