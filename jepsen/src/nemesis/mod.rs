@@ -45,7 +45,7 @@ pub const LEFT_HANGING: &str = "; it still hangs";
 /// The outcome suffix for a leader that was elected although no vote could be synced.
 pub const ELECTED: &str = "; it was elected all the same";
 
-/// The outcome suffix for the copy of a voter that kept running, or exited for another reason.
+/// The outcome suffix if a copied voter exited, or if its copy kept running or exited for another reason.
 pub const NOT_DETECTED: &str = "; it was not detected";
 
 /// The outcome suffix for an MTU fault during which no large write succeeded.

@@ -10,8 +10,7 @@ use crate::bounds::{
     SETTING_CHANGES_KEPT, SETTINGS_MAX, TENANTS_MAX, TOKENS_MAX,
 };
 use crate::cluster::setting::table::Settings;
-use crate::queue::archive::batch_jobs;
-use crate::queue::archive::{ArchiveBatch, ArchiveLink};
+use crate::queue::archive::{ArchiveBatch, ArchiveLink, batch_jobs};
 use crate::queue::job::{JobState, StoredJob};
 use crate::queue::preemption::table::Preemptions;
 use crate::state::State;
