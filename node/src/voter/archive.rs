@@ -118,10 +118,11 @@ impl ArchiveKeeper {
         let mut checks = interval(INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut known = ChainCheck::default();
+        let mut broken_before = Vec::new();
         let mut changes = self.raft.subscribe(None);
         loop {
             tokio::select! {
-                _ = checks.tick() => self.store_pending().await,
+                _ = checks.tick() => {}
                 Some(()) = batch_closed(&mut changes) => {
                     self.store_pending().await;
                     continue;
@@ -131,6 +132,8 @@ impl ArchiveKeeper {
                 .raft
                 .read(|_, state| (state.archive_head(), state.archive_trimmed()));
             let Some(head) = head else { continue };
+            // The head is read first, because a batch that closes meanwhile would count as missing.
+            self.store_pending().await;
             known.want(head);
             let blobs = Arc::clone(&self.blobs);
             let Ok((broken, checked)) =
@@ -139,9 +142,14 @@ impl ArchiveKeeper {
                 return;
             };
             known = checked;
-            for link in broken {
-                self.fetch(link).await;
+            for link in &broken {
+                self.fetch(*link).await;
             }
+            // Only a batch names the one before it, so a gap would otherwise close by one batch in each interval.
+            if broken != broken_before {
+                checks.reset_immediately();
+            }
+            broken_before = broken;
             self.trim(&known, head).await;
         }
     }
