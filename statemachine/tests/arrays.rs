@@ -247,6 +247,19 @@ fn claiming_ahead_does_not_begin_the_next_turn() {
 }
 
 #[test]
+fn a_member_that_was_claimed_ahead_inherits_a_slot() {
+    let mut cluster = Cluster::new();
+    cluster.submit(array(100, None));
+    let grants = cluster.claim(1, 2);
+    for granted in &grants[..2] {
+        cluster.end(granted, done());
+        assert_eq!(cluster.claim(1, 0), [], "two members still run");
+    }
+    cluster.end(&grants[3], done());
+    assert_eq!(cluster.claim(1, 0).len(), 1);
+}
+
+#[test]
 fn a_failing_task_rests_on_its_node_alone() {
     let mut cluster = Cluster::new();
     cluster.submit(array(50, None));

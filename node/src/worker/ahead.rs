@@ -1,7 +1,7 @@
 //! Members of arrays that are claimed ahead of free slots.
 //!
 //! A job that is shorter than a commit would leave its slot idle most of the time. So the worker measures its tasks,
-//! and claims a little work in advance for the short ones. Such a grant inherits the slot of the job before it.
+//! and claims a little work in advance for the short ones. Such a grant inherits the slot of the member before it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -43,15 +43,24 @@ impl Lookahead {
         usual.is_some_and(|usual| *usual * 2 <= WORK_PER_SLOT)
     }
 
-    /// Records the duration of a job of `task`, and returns the job that takes over its slot.
-    pub fn successor(&mut self, task: &str, took: Duration) -> Option<GrantedJob> {
+    /// Records the duration of a job of `task`.
+    pub fn record(&mut self, task: &str, took: Duration) {
         match self.durations.get_mut(task) {
             // The first job also waited for its program to start, so a shorter one replaces it.
             Some(usual) if took < *usual / 2 && *usual > WORK_PER_SLOT => *usual = took,
             Some(usual) => *usual = (*usual * (AVERAGED_JOBS - 1) + took) / AVERAGED_JOBS,
             None => drop(self.durations.insert(task.to_owned(), took)),
         }
-        let is_next = |(next, _): &(GrantedJob, _)| next.grant.spec.task.name() == Some(task);
+    }
+
+    /// Returns the job that takes over the slots of a member of `array`. The state passes them on in the same way.
+    pub fn successor(&mut self, array: JobId) -> Option<GrantedJob> {
+        let is_next = |(next, _): &(GrantedJob, _)| {
+            next.grant
+                .spec
+                .member()
+                .is_some_and(|member| member.array == array)
+        };
         let next = self.waiting.iter().position(is_next)?;
         self.waiting.remove(next).map(|(granted, _)| granted)
     }
@@ -83,12 +92,12 @@ mod tests {
     fn only_short_tasks_are_claimed_ahead() {
         let mut ahead = Lookahead::default();
         for (task, micros) in [("long", 11_000), ("short", 2_000), ("empty", 0)] {
-            ahead.successor(task, Duration::from_secs(1));
-            ahead.successor(task, Duration::from_micros(micros));
+            ahead.record(task, Duration::from_secs(1));
+            ahead.record(task, Duration::from_micros(micros));
         }
         let wanted = [("short".to_owned(), 18), ("empty".to_owned(), 192)];
         assert_eq!(ahead.wanted(2), wanted.into());
-        ahead.successor("short", Duration::from_secs(1));
+        ahead.record("short", Duration::from_secs(1));
         assert!(!ahead.wanted(2).contains_key("short"));
     }
 }

@@ -32,6 +32,8 @@ struct Running {
     job: JobId,
     /// The name of its task, unless that is built in.
     task: Option<String>,
+    /// The array of which it is a member.
+    array: Option<JobId>,
     slots: u16,
     device: Arc<BoundDevice>,
     since: Instant,
@@ -146,6 +148,7 @@ impl Session {
         let running = Running {
             job: grant.job,
             task: grant.spec.task.name().map(str::to_owned),
+            array: grant.spec.member().map(|member| member.array),
             slots: grant.spec.needs.slots,
             device: Arc::new(device),
             since: Instant::now(),
@@ -185,7 +188,8 @@ impl Session {
             self.endings.push(job, token, report);
         }
         self.endings.push(job, token, body);
-        let mut next = self.ahead.successor(&ended.task?, ended.since.elapsed())?;
+        self.ahead.record(&ended.task?, ended.since.elapsed());
+        let mut next = self.ahead.successor(ended.array?)?;
         next.grant.spec.needs.slots = ended.slots;
         Some(next)
     }

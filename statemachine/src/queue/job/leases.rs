@@ -240,6 +240,8 @@ impl State {
         self.preemptions.give_back(record);
         if record.spec.needs.slots == 0 {
             self.restore_slots(job);
+        } else if let Some((session, member)) = session.zip(record.spec.member()) {
+            self.pass_slots_on(session, member.array);
         }
     }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use imbl::{OrdSet, Vector};
-use riftmesh_base::{BlobHash, JobId, Millis};
+use riftmesh_base::{BlobHash, JobId, Millis, SessionId};
 use serde::{Deserialize, Serialize};
 
 use super::{ArrayMember, MemberEnding, TaskEnding, TaskResult};
@@ -228,7 +228,23 @@ impl State {
         Some(self.queue.insert(member))
     }
 
-    /// Makes a member that was claimed ahead need its slots again, once its lease has ended.
+    /// Gives the slots that a member has just freed to the next one that its session claimed ahead, as the worker does.
+    /// That member may run long, and must then count for the session and the tenant.
+    pub(crate) fn pass_slots_on(&mut self, session: SessionId, array: JobId) -> Option<()> {
+        let spec = &self.queue.get(array)?.spec;
+        let (slots, count) = (spec.needs.slots, spec.array()?.count);
+        let session = self.nodes.sessions.get_mut(&session)?;
+        let members = session
+            .held
+            .range(array..=JobId(array.0 + u64::from(count)));
+        let mut members = members.filter_map(|job| self.queue.get(*job));
+        let next = members.find(|member| member.spec.needs.slots == 0)?.id;
+        session.slots_used += slots;
+        self.restore_slots(next);
+        Some(())
+    }
+
+    /// Makes a member that was claimed ahead need its slots again.
     pub(crate) fn restore_slots(&mut self, job: JobId) {
         if let Some((array, _)) = self.member_of(job) {
             let slots = array.spec.needs.slots;
