@@ -1,6 +1,7 @@
 //! Tests of Raft, the client lane and bootstrap, with in-process voters on paused time. Gossip and HTTP are left out.
 
 mod admissions;
+mod archives;
 mod exchanges;
 mod keep_alives;
 mod owners;
@@ -132,6 +133,7 @@ struct Voter {
     answers: Arc<QueryHandler>,
     service: VoterService,
     keep_alive_calls: AtomicU32,
+    blobs: Arc<BlobStore>,
 }
 
 impl Handler for Voter {
@@ -155,8 +157,8 @@ impl Handler for Voter {
         })
     }
     fn datagram(&self, _: Peer, _: Bytes) {}
-    fn blob(&self, _: Peer, _: BlobHash) -> Option<PathBuf> {
-        None
+    fn blob(&self, _: Peer, hash: BlobHash) -> Option<PathBuf> {
+        self.blobs.contains(&hash).then(|| self.blobs.path(&hash))
     }
 }
 
@@ -266,6 +268,7 @@ impl Machines {
             answers,
             service,
             keep_alive_calls: AtomicU32::new(0),
+            blobs: Arc::clone(&self.blobs),
         });
         link.serve(voter.clone());
         let joining = tokio::spawn(async move { bootstrap::join(&raft, &shared, &known).await });
