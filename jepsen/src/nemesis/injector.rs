@@ -377,18 +377,24 @@ impl<'a> FaultInjector<'a> {
     fn free_disk(&self, number: usize) -> anyhow::Result<FaultOutcome> {
         let plan = &self.cluster.nodes()[number];
         let ended = !self.cluster.is_running(number);
+        // A node frees a little space when it exits.
+        let message = ended.then(|| self.cluster.exit_message(number));
+        let ran_out = message.is_some_and(|message| message.contains("No space left on device"));
         let mut full = false;
         if let Some(disk) = &plan.disk {
             full = disk.is_full();
             disk.free()?;
         }
         self.cluster.start(number)?;
-        Ok(match (full, ended) {
+        Ok(match (full, ran_out) {
             (true, _) => {
                 FaultOutcome::Installed(format!("full to the end; process ended: {ended}"))
             }
-            // The fault may still have had an effect: the node may have freed space itself or by exiting.
-            (false, _) => FaultOutcome::Indeterminate(format!(
+            (false, true) => {
+                FaultOutcome::Installed("the process ended for lack of space".to_owned())
+            }
+            // The fault may still have had an effect: the node may have freed space itself.
+            (false, false) => FaultOutcome::Indeterminate(format!(
                 "the disk had free space at the end; process ended: {ended}"
             )),
         })
