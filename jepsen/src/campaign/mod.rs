@@ -108,8 +108,8 @@ fn subject(binary: &Path) -> anyhow::Result<String> {
     Ok(format!("{}, build {:016x}", name.trim(), digest.finish()))
 }
 
-/// Plans run `number`. The run is long enough to inject each fault once and to meet each workload's minimum time. A lone
-/// worker gets a second one for the old build.
+/// Plans run `number`. The run is long enough to inject each fault once and to meet each workload's minimum time.
+/// A lone worker gets a second one for the old build.
 fn plan(campaign: &Campaign, kind: &RunKind, faults: &[Fault], number: u64) -> RunPlan {
     let seed = campaign.seed + number;
     let turn: Vec<_> = Schedule::new(faults, seed).take(faults.len()).collect();
