@@ -260,6 +260,29 @@ fn a_member_that_was_claimed_ahead_inherits_a_slot() {
 }
 
 #[test]
+fn a_member_that_was_claimed_ahead_gives_way_once_it_runs() {
+    let mut cluster = Cluster::new();
+    cluster.submit(array(2, None));
+    cluster.claim(2, 0);
+    cluster.submit(NewTask {
+        is_preemptible: true,
+        ..array(100, None)
+    });
+    let grants = cluster.claim(1, 3);
+    for granted in &grants[..2] {
+        cluster.end(granted, done());
+    }
+    let mut urgent = task(TaskSetup::default());
+    urgent.spec.priority = 200;
+    cluster.submit(urgent);
+    let victim = cluster.effects.iter().find_map(|effect| match effect {
+        Effect::JobYielding { job, .. } => Some(*job),
+        _ => None,
+    });
+    assert_eq!(victim, Some(grants[3].grant.job));
+}
+
+#[test]
 fn a_failing_task_rests_on_its_node_alone() {
     let mut cluster = Cluster::new();
     cluster.submit(array(50, None));

@@ -185,7 +185,7 @@ impl State {
         }
         let mut member = StoredJob {
             options: record.options.clone(),
-            is_preemptible: record.is_preemptible && !ahead,
+            is_preemptible: record.is_preemptible,
             state: JobState::Ready,
             ..StoredJob::new(record.owner, record.spec.clone(), record.terms.clone(), now)
         };
