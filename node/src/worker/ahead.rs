@@ -54,7 +54,7 @@ impl Lookahead {
     }
 
     /// Returns the job that takes over the slots of a member of `array`. The state passes them on in the same way.
-    pub fn successor(&mut self, array: JobId) -> Option<GrantedJob> {
+    pub fn successor(&mut self, array: JobId, slots: u16) -> Option<GrantedJob> {
         let is_next = |(next, _): &(GrantedJob, _)| {
             next.grant
                 .spec
@@ -62,7 +62,9 @@ impl Lookahead {
                 .is_some_and(|member| member.array == array)
         };
         let next = self.waiting.iter().position(is_next)?;
-        self.waiting.remove(next).map(|(granted, _)| granted)
+        let (mut next, _) = self.waiting.remove(next)?;
+        next.grant.spec.needs.slots = slots;
+        Some(next)
     }
 
     pub fn push(&mut self, granted: GrantedJob) {

@@ -66,6 +66,8 @@ pub struct Session {
     running: BTreeMap<FencingToken, Running>,
     jobs: JoinSet<(FencingToken, Option<Body>)>,
     ahead: Lookahead,
+    /// The array and the slots of each member that ended without a successor since the last exchange was sent.
+    vacated: Vec<(JobId, u16)>,
     endings: Endings,
     /// True once the worker is stopping, and starts nothing new.
     is_closing: bool,
@@ -82,6 +84,7 @@ impl Session {
             running: BTreeMap::new(),
             jobs: JoinSet::new(),
             ahead: Lookahead::default(),
+            vacated: Vec::new(),
             endings: Endings::default(),
             is_closing: false,
         }
@@ -178,6 +181,8 @@ impl Session {
         let ended = self.running.remove(&token)?;
         if *ended.signal.borrow() == GrantSignal::Preempt {
             ended.device.record_preemption();
+            // A waiting member would inherit the slots that are meant for the urgent job.
+            self.give_back_waiting(|_| true);
         }
         let (job, reason) = (ended.job, Loss::Process);
         let body = body.unwrap_or(Body::Release { job, token, reason });
@@ -189,13 +194,16 @@ impl Session {
         }
         self.endings.push(job, token, body);
         self.ahead.record(&ended.task?, ended.since.elapsed());
-        let mut next = self.ahead.successor(ended.array?)?;
-        next.grant.spec.needs.slots = ended.slots;
-        Some(next)
+        let array = ended.array?;
+        let next = self.ahead.successor(array, ended.slots);
+        self.vacated
+            .extend(next.is_none().then_some((array, ended.slots)));
+        next
     }
 
     /// Returns the next exchange, with the endings so far.
     pub fn exchange(&mut self, room: Option<Room>) -> Exchange {
+        self.vacated.clear();
         Exchange {
             session: self.id,
             endings: self.endings.send(),
@@ -223,6 +231,9 @@ impl Session {
                 starting.push(granted);
             }
         }
+        // The state will pass these slots on when it gets their endings, so no claim would fill them.
+        let vacated = self.vacated.drain(..);
+        starting.extend(vacated.filter_map(|(array, slots)| self.ahead.successor(array, slots)));
         starting
     }
 
@@ -337,6 +348,7 @@ pub struct Beat {
 mod tests {
     use riftmesh_statemachine::job::{Grant, JobKind, JobOwner, Task, TaskSpec};
     use riftmesh_statemachine::roster::abilities::Abilities;
+    use riftmesh_statemachine::task::{ArrayMember, TaskSetup};
     use riftmesh_transport::link::BoxFuture;
 
     use super::*;
@@ -356,17 +368,10 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn a_preemption_makes_room_for_every_kind_whatever_ran_the_job() {
-        let runner = WarmRunner::new(&JobProgram::own(), "cuda:0", "kernels".as_ref());
-        let devices = Arc::new(WorkerDevices::new(&[runner]));
-        let (job, token, now) = (JobId(7), FencingToken(2), Instant::now());
-        let spec = TaskSpec::plain(Task::BuiltIn(JobKind::Train, "test".parse().unwrap()), "{}");
-        let _training = devices.bind(FencingToken(1), &spec, true, now.into_std());
-        let device = devices.bind(token, &spec, false, now.into_std());
-        let granted = GrantedJob {
+    fn granted(token: FencingToken, spec: TaskSpec) -> GrantedJob {
+        GrantedJob {
             grant: Grant {
-                job,
+                job: JobId(token.0),
                 token,
                 attempt: 1,
                 losses: 0,
@@ -376,9 +381,71 @@ mod tests {
             from: None,
             time_limit: None,
             trace: None,
-        };
-        let mut session = Session::new(SessionId(1), Duration::MAX, now);
+        }
+    }
+
+    fn member(index: u32, slots: u16) -> GrantedJob {
+        let mut spec = TaskSpec::plain(Task::Named("t".to_owned()), "{}");
+        let member = Some(ArrayMember {
+            array: JobId(0),
+            index,
+            items: None,
+        });
+        spec.setup = Some(Box::new(TaskSetup {
+            member,
+            ..TaskSetup::default()
+        }));
+        spec.needs.slots = slots;
+        granted(FencingToken(index.into()), spec)
+    }
+
+    /// Runs a member until `signal`, and returns its successor.
+    async fn run_member(session: &mut Session, signal: GrantSignal) -> Option<GrantedJob> {
+        let (granted, now) = (member(1, 1), Instant::now().into_std());
+        let (devices, token) = (Arc::new(WorkerDevices::new(&[])), granted.grant.token);
+        let device = devices.bind(token, &granted.grant.spec, false, now);
         session.start(granted, device, &UntilSignalled);
+        session.running[&token].ask(signal);
+        session.next_ended().await.unwrap()
+    }
+
+    fn answer(jobs: &[GrantedJob]) -> Exchanged {
+        let (refused, jobs) = (Vec::new(), jobs.to_vec());
+        Exchanged { refused, jobs }
+    }
+
+    #[tokio::test]
+    async fn a_slot_is_inherited_until_its_ending_is_sent() {
+        let mut session = Session::new(SessionId(1), Duration::MAX, Instant::now());
+        run_member(&mut session, GrantSignal::Save).await;
+        session.exchange(None);
+        run_member(&mut session, GrantSignal::Save).await;
+        let starting = session.exchanged(answer(&[member(2, 1), member(3, 0), member(4, 0)]));
+        assert_eq!(starting, [member(2, 1), member(3, 1)]);
+    }
+
+    #[tokio::test]
+    async fn the_slot_of_a_preempted_member_is_not_inherited() {
+        let mut session = Session::new(SessionId(1), Duration::MAX, Instant::now());
+        session.exchanged(answer(&[member(2, 0)]));
+        assert_eq!(run_member(&mut session, GrantSignal::Preempt).await, None);
+        let endings = session.exchange(None).endings;
+        assert!(matches!(
+            endings[..],
+            [Body::Release { job: JobId(2), .. }, Body::Tick]
+        ));
+    }
+
+    #[tokio::test]
+    async fn a_preemption_makes_room_for_every_kind_whatever_ran_the_job() {
+        let runner = WarmRunner::new(&JobProgram::own(), "cuda:0", "kernels".as_ref());
+        let devices = Arc::new(WorkerDevices::new(&[runner]));
+        let (token, now) = (FencingToken(2), Instant::now());
+        let spec = TaskSpec::plain(Task::BuiltIn(JobKind::Train, "test".parse().unwrap()), "{}");
+        let _training = devices.bind(FencingToken(1), &spec, true, now.into_std());
+        let device = devices.bind(token, &spec, false, now.into_std());
+        let mut session = Session::new(SessionId(1), Duration::MAX, now);
+        session.start(granted(token, spec), device, &UntilSignalled);
         let claimed = || devices.kinds_with_room(&[JobKind::Train], now.into_std());
         assert_eq!(claimed(), []);
 
