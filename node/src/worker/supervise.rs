@@ -74,9 +74,10 @@ impl GrantRunner {
                         last => return SupervisionEnd::Ended(child.end(last).await),
                     }
                 }
-                // A preempted job has its own deadline.
-                _ = checks.tick(), if !asked => match watch.check(clock()) {
+                _ = checks.tick() => match watch.check(clock()) {
                     JobPace::Working => {}
+                    // A job that is saving its work has its own deadline.
+                    JobPace::OverTime if asked => {}
                     JobPace::OverTime => {
                         return SupervisionEnd::OverTime(granted.time_limit.unwrap_or_default());
                     }

@@ -151,6 +151,7 @@ struct Fixture {
     leader: Arc<Leader>,
     devices: Arc<WorkerDevices>,
     blobs: Arc<BlobAccess>,
+    signal: watch::Sender<GrantSignal>,
 }
 
 fn task(program: JobProgram) -> super::handler::ProgramTask {
@@ -169,6 +170,7 @@ impl Fixture {
             leader: Arc::new(leader),
             devices: Arc::new(WorkerDevices::new(&[])),
             blobs: Arc::new(BlobAccess::new(Arc::new(store), link, WORKER)),
+            signal: watch::Sender::new(GrantSignal::Continue),
             network,
         }
     }
@@ -212,8 +214,7 @@ impl Fixture {
             time_limit,
             trace: None,
         };
-        let (_signal, signalled) = watch::channel(GrantSignal::Continue);
-        runner.run(granted, signalled).await
+        runner.run(granted, self.signal.subscribe()).await
     }
 
     fn is_in_cooldown(&self) -> bool {
@@ -392,6 +393,28 @@ async fn hung_process_is_killed_and_its_job_released() {
     );
     assert!(fixture.is_in_cooldown());
     assert!(!is_running(&pid));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_was_asked_to_save_can_still_count_as_hung() {
+    let fixture = Fixture::new(Leader::default());
+    let started = fixture.folder.path().join("started");
+    let script = format!("read job; : > {}; kill -STOP $$", started.display());
+    let preempt = async {
+        while !started.exists() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        fixture.signal.send_replace(GrantSignal::Preempt);
+        std::future::pending().await
+    };
+    let proposed = tokio::select! {
+        proposed = fixture.run(&script) => proposed,
+        never = preempt => never,
+    };
+    assert!(
+        is_released(&proposed, MachineFault::Stalled),
+        "{proposed:?}"
+    );
 }
 
 fn is_running(pid: &Path) -> bool {
