@@ -16,6 +16,14 @@ pub const POWER_CUTS: [Fault; 4] = [
 /// Faults that make a voter's fsync fail.
 pub const SYNC_ERRORS: [Fault; 2] = [Fault::SyncError, Fault::SyncErrorLeader];
 
+/// Faults that fill a voter's disk.
+pub const FULL_DISKS: [Fault; 2] = [Fault::DiskFull, Fault::DiskFullLeader];
+
+/// Checks that a voter with a full disk goes on or waits for room, and does not exit.
+pub fn full_disks_are_survived(history: &History) -> Finding {
+    never(history, &FULL_DISKS, NOT_BACK, "full disks are survived")
+}
+
 /// Checks that a voter exits after a failed fsync, because its disk contents are then unknown.
 pub fn failed_syncs_end_the_process(history: &History) -> Finding {
     let property = "failed syncs end the process";

@@ -56,6 +56,9 @@ pub fn judge(history: &History, faults: &[Fault], workloads: &[WorkloadKind]) ->
     if faults.iter().any(|fault| disks::POWER_CUTS.contains(fault)) {
         findings.push(disks::power_cuts_are_survived(history));
     }
+    if faults.iter().any(|fault| disks::FULL_DISKS.contains(fault)) {
+        findings.push(disks::full_disks_are_survived(history));
+    }
     if faults.contains(&Fault::HeldVotes) {
         findings.push(disks::votes_are_durable(history));
     }

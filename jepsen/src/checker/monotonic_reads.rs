@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::disks::FULL_DISKS;
 use crate::history::{Actor, History, Kind};
 use crate::nemesis::{Fault, HEAL};
 use crate::observed::ObservedPosition;
@@ -20,7 +21,7 @@ struct Shown {
 /// Also checks that a node's local state never goes back while its process runs.
 ///
 /// Any fault may restart a node, so the per-node check resets at each fault. It is suspended during power cuts,
-/// rollouts and upgrades, which restart nodes between two events.
+/// full disks, rollouts and upgrades, which restart nodes between two events.
 pub fn never_go_back(history: &History) -> Finding {
     const PROPERTY: &str = "reads never go back";
     let (mut shown, mut begun) = (Shown::default(), BTreeMap::new());
@@ -29,7 +30,8 @@ pub fn never_go_back(history: &History) -> Finding {
     for event in &history.events {
         if event.actor == Actor::Nemesis {
             let fault = Fault::parse_list(&event.f).unwrap_or_default();
-            forgetful = event.f != HEAL && fault.iter().any(|fault| fault.cuts_power());
+            let restarts = |fault: &Fault| fault.cuts_power() || FULL_DISKS.contains(fault);
+            forgetful = event.f != HEAL && fault.iter().any(restarts);
             // The nodes restart while the fault is being healed.
             let is_healed = event.f == HEAL && event.kind == Kind::Info;
             let rolls = fault.contains(&Fault::Rollout) || fault.contains(&Fault::Upgrade);
@@ -101,7 +103,7 @@ mod tests {
         assert_eq!(of(shown().looked("0a", false, 40)), Validity::Invalid);
         let restarted = shown().fault(Fault::KillAll).looked("0a", false, 40);
         assert_eq!(of(restarted), Validity::Valid);
-        for fault in ["rollout", "upgrade"] {
+        for fault in ["rollout", "upgrade", "disk-full"] {
             let rolling = || {
                 shown()
                     .event(Actor::Nemesis, Kind::Info, fault, crate::edn::Edn::Nil)

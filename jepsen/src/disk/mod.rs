@@ -18,6 +18,8 @@ pub use volume::{SectorLoss, Volume};
 /// The size of a disk, far more than a node writes in one run.
 const MIB: u32 = 192;
 /// The name of the file that fills the disk.
+const FILLER: &str = "filler";
+/// The file that a voter deletes when its disk is full.
 const BALLAST: &str = "ballast";
 
 /// A mounted disk. It is unmounted when its sandbox exits.
@@ -72,7 +74,7 @@ impl NodeDisk {
     /// # Errors
     /// Fails if a write fails with an error other than `ENOSPC`.
     pub fn fill(&self) -> anyhow::Result<()> {
-        let path = self.at.join(BALLAST);
+        let path = self.at.join(FILLER);
         let mut file = File::create(&path)?;
         for length in [1 << 20, 4_096, 1] {
             let block = vec![0_u8; length];
@@ -88,21 +90,26 @@ impl NodeDisk {
         Ok(())
     }
 
-    /// True if appending to the ballast file fails for lack of space.
+    /// True if appending to the filler file fails for lack of space.
     pub fn is_full(&self) -> bool {
-        let ballast = OpenOptions::new().append(true).open(self.at.join(BALLAST));
-        ballast.is_ok_and(|mut file| {
+        let filler = OpenOptions::new().append(true).open(self.at.join(FILLER));
+        filler.is_ok_and(|mut file| {
             let refused = file.write_all(&[0; 4_096]);
             refused.is_err_and(|error| error.kind() == ErrorKind::StorageFull)
         })
     }
 
-    /// Removes the ballast file, if there is one.
+    /// True if the disk is still filled, and its voter has no ballast left.
+    pub fn has_released_ballast(&self) -> bool {
+        self.at.join(FILLER).exists() && !self.at.join(BALLAST).exists()
+    }
+
+    /// Removes the filler file, if there is one.
     ///
     /// # Errors
     /// Fails if the file cannot be removed.
     pub fn free(&self) -> std::io::Result<()> {
-        match std::fs::remove_file(self.at.join(BALLAST)) {
+        match std::fs::remove_file(self.at.join(FILLER)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             other => other,
         }

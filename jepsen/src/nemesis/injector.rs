@@ -16,7 +16,7 @@ use super::power::{BrokenDisk, break_disk};
 use super::replace::{VOTERS_MIN, may_lose_a_disk, replace};
 use super::revoke::{readmit, revoke};
 use super::upgrade::{roll_out, upgrade};
-use super::{Fault, FaultOutcome, SURVIVED, missing};
+use super::{Fault, FaultOutcome, NOT_BACK, SURVIVED, missing};
 use crate::cluster::Cluster;
 use crate::launch_mode::LaunchMode;
 use crate::net::wire::Tally;
@@ -377,26 +377,19 @@ impl<'a> FaultInjector<'a> {
     fn free_disk(&self, number: usize) -> anyhow::Result<FaultOutcome> {
         let plan = &self.cluster.nodes()[number];
         let ended = !self.cluster.is_running(number);
-        // A node frees a little space when it exits.
         let message = ended.then(|| self.cluster.exit_message(number));
-        let ran_out = message.is_some_and(|message| message.contains("No space left on device"));
         let mut full = false;
         if let Some(disk) = &plan.disk {
-            full = disk.is_full();
+            full = disk.is_full() || disk.has_released_ballast();
             disk.free()?;
         }
         self.cluster.start(number)?;
-        Ok(match (full, ran_out) {
-            (true, _) => {
-                FaultOutcome::Installed(format!("full to the end; process ended: {ended}"))
+        Ok(match (message, full) {
+            (Some(message), _) => FaultOutcome::Installed(format!("{message}{NOT_BACK}")),
+            (None, true) => FaultOutcome::Installed("filled to the end".to_owned()),
+            (None, false) => {
+                FaultOutcome::Indeterminate("the disk had free space at the end".to_owned())
             }
-            (false, true) => {
-                FaultOutcome::Installed("the process ended for lack of space".to_owned())
-            }
-            // The fault may still have had an effect: the node may have freed space itself.
-            (false, false) => FaultOutcome::Indeterminate(format!(
-                "the disk had free space at the end; process ended: {ended}"
-            )),
         })
     }
 

@@ -36,7 +36,7 @@ pub const HEAL: &str = "heal";
 /// following suffixes as violations.
 pub const SURVIVED: &str = "; it went on";
 
-/// The outcome suffix for a voter that failed to restart after a power cut.
+/// The outcome suffix for a voter that failed to restart after a power cut or with a full disk.
 pub const NOT_BACK: &str = "; it did not start again";
 
 /// The outcome suffix for a hung job that its worker did not kill.
