@@ -22,6 +22,10 @@ from torch.nn import functional
 Array = NDArray[Any]
 
 TOLERANCE = 1e-4
+# The policy has three planes for placements, and then one for each direction and distance of a move.
+PLACE_PLANES = 3
+SQUARE_STEPS = [(1, 0), (1, 1), (0, 1), (-1, 1), (-1, 0), (-1, -1), (0, -1), (1, -1)]
+HEXAGON_STEPS = [(1, 0), (0, 1), (-1, 1), (-1, 0), (0, -1), (1, -1)]
 
 
 def read_weights(path: str) -> dict[str, Tensor]:
@@ -76,12 +80,33 @@ class Network:
             x = torch.relu(x + inner * torch.sigmoid(gain)[:, :, None, None] + shift[:, :, None, None]) * self.mask
         return x
 
+    def ray_scores(self, hidden: Tensor) -> Tensor:
+        """What version 2 adds to the planes of placements and moves: a move gets the scores of the cells that it
+        passes and lands on, and a placement those of its best move."""
+        side = hidden.shape[-1]
+        scores = torch.cat([self.conv("policy.rays", hidden), self.mask.expand(len(hidden), -1, -1, -1)], dim=1)
+        scores = functional.pad(scores, [side] * 4)
+        moves, possible = [], []
+        for right, down in SQUARE_STEPS if self.cells == side * side else HEXAGON_STEPS:
+            passed = torch.zeros(())
+            for distance in range(1, side):
+                row, column = side + down * distance, side + right * distance
+                landing, passing, on_board = scores[:, :, row : row + side, column : column + side].unbind(1)
+                moves.append((passed + landing) * on_board)
+                possible.append(moves[-1] - 1e4 * (1 - on_board))
+                passed = passed + passing
+        return torch.stack([torch.stack(possible).amax(0)] * PLACE_PLANES + moves, dim=1)
+
     def logits(self, planes: Tensor, globals_: Tensor) -> tuple[Tensor, Tensor, Tensor]:
         """Logits of the policy on the squares, [rows, action_planes, side, side], of the special actions, and of the
         four values."""
         x = self.trunk(planes, globals_)
         pooled = torch.cat([self.mean(x), x.amax((2, 3)), globals_], dim=1)
-        spatial = self.conv("policy.conv2", torch.relu(self.conv("policy.conv1", x)))
+        policy = torch.relu(self.conv("policy.conv1", x))
+        spatial = self.conv("policy.conv2", policy)
+        if "policy.rays.weight" in self.weights:
+            rays = self.ray_scores(policy)
+            spatial = spatial + functional.pad(rays, [0, 0, 0, 0, 0, spatial.shape[1] - rays.shape[1]])
         hidden = torch.relu(self.linear("value.hidden", pooled))
         return spatial, self.linear("policy.special", pooled), self.linear("value.out", hidden)
 

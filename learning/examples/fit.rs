@@ -10,6 +10,7 @@ use std::sync::atomic::AtomicBool;
 
 use riftmesh_base::Seed;
 use riftmesh_learning::games::segment::Segment;
+use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_learning::train::{TrainJob, TrainSettings, train};
 use riftmesh_learning::{Backend, NetShape};
 
@@ -33,6 +34,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let job = TrainJob {
         configuration: argument(0, "hex8_2p").parse()?,
         shape: NetShape::Tiny,
+        version: NetVersion::Two,
         segments: segments(Path::new(&argument(1, ".")))?,
         parent: None,
         optimizer: None,

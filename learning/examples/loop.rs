@@ -16,6 +16,7 @@ use riftmesh_learning::games::segment::SegmentWriter;
 use riftmesh_learning::games::selfplay::{SelfPlayJob, SelfPlayProgress, SelfPlaySettings, play};
 use riftmesh_learning::matches::arena::{MatchPlayer, MatchSettings, play_match};
 use riftmesh_learning::matches::stats::MatchScore;
+use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_learning::net::evaluator::CountingEvaluator;
 use riftmesh_learning::net::heuristic_evaluator::HeuristicEvaluator;
 use riftmesh_learning::train::optimizer::OptimizerState;
@@ -198,6 +199,7 @@ impl Loop {
         let job = TrainJob {
             configuration: self.configuration,
             shape: NetShape::Tiny,
+            version: NetVersion::Two,
             segments: self.segments.clone(),
             parent: Some(self.model.clone()),
             optimizer: self.optimizer.take(),

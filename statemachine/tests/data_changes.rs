@@ -312,7 +312,7 @@ fn abilities_are_fields_from_level_9_on() {
             let labels = state.sessions().next().unwrap().labels.join(" ");
             assert_eq!(
                 labels,
-                "big riftmesh.gpus=3 riftmesh.kinds=self-play+evaluate riftmesh.lists riftmesh.warm-gpu"
+                "big riftmesh.gpus=3 riftmesh.kinds=self-play+evaluate riftmesh.lists riftmesh.networks-2 riftmesh.warm-gpu"
             );
             upgrade(&mut state, 9);
         }

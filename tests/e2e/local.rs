@@ -80,7 +80,7 @@ fn local_workflow_needs_no_cluster() {
     assert_eq!(trained["steps"], 4);
     assert_eq!(
         (&trained["device"], &trained["rate"]),
-        (&"cpu".into(), &0.002.into())
+        (&"cpu".into(), &0.003.into())
     );
     assert_eq!(trained["gate"]["accepted"], 6);
     let looked_at = work_dir.json("model inspect runs/net");

@@ -13,6 +13,7 @@ mod network;
 mod parameters;
 pub mod products;
 #[cfg(feature = "gpu")]
+mod rays;
 mod runtime;
 mod trainer;
 mod transfer;

@@ -14,6 +14,7 @@ use burn::tensor::{Device, FloatDType, Tensor};
 
 use super::input::NetInput;
 use super::parameters::Parameters;
+use super::rays::DeviceRays;
 use super::transfer::floats;
 use crate::gpu::staging::LogitPlaces;
 use crate::net::device::Precision;
@@ -54,6 +55,8 @@ pub struct NetFrame {
     /// `[1, side, side, 1]`: 1 on the board. `None` if the board fills the frame.
     mask: Option<Tensor<4>>,
     cells: usize,
+    /// `None` for a network without ray scores.
+    rays: Option<DeviceRays>,
     /// The order of a row of [`PlayOutput::policy`].
     pub(super) places: LogitPlaces,
 }
@@ -68,6 +71,7 @@ impl NetFrame {
             wide,
             mask: (frame.cells() < frame.area()).then(mask),
             cells: frame.cells(),
+            rays: dims.has_rays.then(|| DeviceRays::new(frame, device)),
             places: LogitPlaces::new(dims, frame),
         }
     }
@@ -93,6 +97,13 @@ struct Block {
     shift: Affine,
 }
 
+/// The output layers of the policy, or of the softened policy.
+struct PolicyHead {
+    planes: Affine,
+    rays: Option<(Affine, DeviceRays)>,
+    special: Affine,
+}
+
 /// The layers that play, on a device.
 pub struct Net {
     wide: FloatDType,
@@ -102,8 +113,7 @@ pub struct Net {
     stem_globals: Tensor<2>,
     blocks: Vec<Block>,
     policy_hidden: Affine,
-    policy_out: Affine,
-    policy_special: Affine,
+    policy: PolicyHead,
     value_hidden: Affine,
     value_out: Affine,
 }
@@ -149,6 +159,19 @@ impl Loader<'_> {
         }
     }
 
+    fn policy(&self, [planes, rays, special]: [&str; 3], frame: &NetFrame) -> PolicyHead {
+        let planes = self.point(planes);
+        let like_weights = |table: DeviceRays| match planes.bias.device().is_autodiff() {
+            true => table.autodiff(),
+            false => table,
+        };
+        PolicyHead {
+            rays: (frame.rays.clone()).map(|table| (self.point(rays), like_weights(table))),
+            special: self.affine(special),
+            planes,
+        }
+    }
+
     fn block(&self, index: usize, channels: usize) -> Block {
         let name = |part: &str| format!("block.{index}.{part}");
         let excite = self.affine(&name("excite"));
@@ -185,8 +208,7 @@ impl Net {
                 .map(|index| loader.block(index, dims.channels))
                 .collect(),
             policy_hidden: loader.point("policy.conv1"),
-            policy_out: loader.point("policy.conv2"),
-            policy_special: loader.affine("policy.special"),
+            policy: loader.policy(["policy.conv2", "policy.rays", "policy.special"], frame),
             value_hidden: loader.affine("value.hidden"),
             value_out: loader.affine("value.out"),
             stem,
@@ -203,13 +225,11 @@ impl Net {
         let (net, wide) = (Self::new(parameters, frame), frame.wide);
         let loader = Loader { parameters, wide };
         let body = net.body(input);
+        let soft = loader.policy(["aux.soft", "aux.soft_rays", "aux.soft_special"], frame);
         let rank = loader.affine("aux.rank").apply(body.hidden.clone());
         TrainOutput {
             play: net.play_heads(&body),
-            soft: join(
-                loader.point("aux.soft").apply(body.policy),
-                loader.affine("aux.soft_special").apply(body.pooled),
-            ),
+            soft: soft.apply(&body),
             owner: to_f32(loader.point("aux.owner").apply(body.squares)).narrow(
                 1,
                 0,
@@ -222,10 +242,7 @@ impl Net {
 
     fn play_heads(&self, body: &Body) -> PlayOutput {
         PlayOutput {
-            policy: join(
-                self.policy_out.apply(body.policy.clone()),
-                self.policy_special.apply(body.pooled.clone()),
-            ),
+            policy: self.policy.apply(body),
             value: self.value_out.apply(body.hidden.clone()),
         }
     }
@@ -308,10 +325,17 @@ impl Affine {
     }
 }
 
-/// Concatenates spatial logits `[batch * squares, planes]` and special logits into one row per position.
-fn join(spatial: Tensor<2>, special: Tensor<2>) -> Tensor<2> {
-    let batch = special.dims()[0] as i32;
-    Tensor::cat(vec![to_f32(spatial).reshape([batch, -1]), special], 1)
+impl PolicyHead {
+    /// Returns one row per position: the planes of each square, and then the special actions.
+    fn apply(&self, body: &Body) -> Tensor<2> {
+        let mut spatial = to_f32(self.planes.apply(body.policy.clone()));
+        if let Some((layer, table)) = &self.rays {
+            spatial = table.add(spatial, to_f32(layer.apply(body.policy.clone())));
+        }
+        let special = self.special.apply(body.pooled.clone());
+        let batch = special.dims()[0] as i32;
+        Tensor::cat(vec![spatial.reshape([batch, -1]), special], 1)
+    }
 }
 
 /// Returns burn's float type for `precision`.

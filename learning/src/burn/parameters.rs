@@ -13,7 +13,13 @@ use crate::net::weights::{Layout, TensorSpec};
 pub const ALIGNMENT: usize = 128;
 
 /// The 1x1 convolutions that end a head.
-const LAST_CONVOLUTIONS: [&str; 3] = ["policy.conv2.", "aux.soft.", "aux.owner."];
+const LAST_CONVOLUTIONS: [&str; 5] = [
+    "policy.conv2.",
+    "policy.rays.",
+    "aux.soft.",
+    "aux.soft_rays.",
+    "aux.owner.",
+];
 
 /// The tensors of a network by name, each as a flat list of values with its shape.
 pub type Parameters = BTreeMap<String, (Tensor<1>, Vec<usize>)>;

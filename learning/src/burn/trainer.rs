@@ -62,12 +62,13 @@ impl BurnTrainer {
     /// # Errors
     /// The device cannot take it.
     pub fn new(
-        state: TrainerState,
+        mut state: TrainerState,
         frame: &Frame,
         batch: usize,
         device: &Device,
         precision: Precision,
     ) -> Result<Self, DeviceFault> {
+        state.optimizer.drop_bases(&state.average.layout);
         guarded(|| {
             let layout = DeviceLayout::new(&state.average.layout, frame);
             let upload = |places: Vec<f32>| floats(places, [layout.used().len()], device);
@@ -122,7 +123,7 @@ impl BurnTrainer {
         Tensor::cat(leaves.iter().map(of_leaf).collect(), 0) * self.used.clone()
     }
 
-    /// The same update as [`OptimizerState::step`].
+    /// The same update as [`OptimizerState::step`] in the standard basis.
     fn update(&mut self, gradient: Tensor<1>, settings: &OptimizerSettings) {
         self.steps += 1;
         let factors = settings.factors(self.steps);
@@ -196,6 +197,7 @@ impl Trainer for BurnTrainer {
                 live: values(&self.live)?,
                 first_moment: values(&self.first_moment)?,
                 second_moment: values(&self.second_moment)?,
+                bases: Vec::new(),
                 steps: self.steps,
             },
             average: Weights {

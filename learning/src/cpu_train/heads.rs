@@ -1,20 +1,17 @@
 //! The forward and backward passes of the heads, for one position.
 
 use super::backward::relu_mask;
-use super::layers::{MatrixLayer, add_scaled};
 use super::losses::{cross_entropy, losses};
 use super::network::{TrainNet, Workspace};
-use crate::net::channels::dot;
+use super::policy::{PolicyGrads, PolicyOutputs};
 use crate::net::weights::OWNER_CLASSES;
 use crate::train::loss::{HeadLosses, LossWeights};
 use crate::train::rows::{ABSENT, TrainingRow};
 
 /// The head outputs of one position. [`losses`] overwrites them with their gradients.
 pub(super) struct HeadOutputs {
-    /// One policy logit per legal action.
-    pub(super) policy: Vec<f32>,
-    /// One softened-policy logit per legal action.
-    pub(super) soft: Vec<f32>,
+    pub(super) policy: PolicyOutputs,
+    pub(super) soft: PolicyOutputs,
     pub(super) value: Vec<f32>,
     pub(super) rank: Vec<f32>,
     pub(super) scores: Vec<f32>,
@@ -54,8 +51,7 @@ impl TrainNet<'_> {
         let mut found = losses(&mut outputs, row, objective.weights, objective.share);
         found.owner = self.owner_loss(slot, row, objective, &mut work.owner);
         if let Some(sums) = sums {
-            self.actions_back(slot, row, &outputs, work, sums);
-            self.pooled_back((slot, row), &pooled, &outputs, work, sums);
+            self.heads_back((slot, row), &pooled, &outputs, work, sums);
         }
         found
     }
@@ -96,38 +92,12 @@ impl TrainNet<'_> {
         pooled: &Pooled,
         hidden: &[f32],
     ) -> HeadOutputs {
-        let channels = self.dims.channels;
-        let logits = |spatial: &MatrixLayer, special: &MatrixLayer| {
-            let special = special.apply(&pooled.values);
-            let logit = |(action, _): &(u32, f32)| match self.place(slot, *action) {
-                ActionPlace::Special(number) => special[number],
-                ActionPlace::Spatial { plane, centre } => {
-                    let features = &hidden[centre * self.width..][..channels];
-                    let weights = &spatial.values[plane * channels..][..channels];
-                    spatial.bias[plane] + dot(weights, features)
-                }
-            };
-            row.policy.iter().map(logit).collect()
-        };
         HeadOutputs {
-            policy: logits(&self.policy_out, &self.policy_special),
-            soft: logits(&self.soft_out, &self.soft_special),
+            policy: self.policy(&self.policy, (slot, row), hidden, &pooled.values),
+            soft: self.policy(&self.soft, (slot, row), hidden, &pooled.values),
             value: self.value_out.apply(&pooled.hidden),
             rank: self.rank.apply(&pooled.hidden),
             scores: self.scores.apply(&pooled.hidden),
-        }
-    }
-
-    #[inline(always)]
-    fn place(&self, slot: usize, action: u32) -> ActionPlace {
-        let (action, cells) = (action as usize, self.grid.cells());
-        let spatial = cells * self.dims.action_planes;
-        if action >= spatial {
-            return ActionPlace::Special(action - spatial);
-        }
-        ActionPlace::Spatial {
-            plane: action / cells,
-            centre: self.grid.of(slot)[action % cells],
         }
     }
 
@@ -156,43 +126,32 @@ impl TrainNet<'_> {
         loss
     }
 
-    /// Backpropagates from the logits of the legal actions to the policy's output weights and hidden layer.
+    /// Backpropagates both policies to their hidden layer. Returns the gradients of their special actions' logits.
     #[inline(always)]
-    fn actions_back(
+    fn policies_back(
         &self,
-        slot: usize,
-        row: &TrainingRow,
+        (slot, row): (usize, &TrainingRow),
         outputs: &HeadOutputs,
         work: &mut Workspace,
         sums: &mut [f32],
-    ) {
-        let (width, channels) = (self.width, self.dims.channels);
+    ) -> [Vec<f32>; 2] {
         for &centre in self.grid.of(slot) {
-            work.grads.hidden[centre * width..][..width].fill(0.0);
+            work.grads.hidden[centre * self.width..][..self.width].fill(0.0);
         }
-        let heads = [
-            (&self.policy_out, &outputs.policy),
-            (&self.soft_out, &outputs.soft),
-        ];
-        for (layer, grads) in heads {
-            for ((action, _), grad) in row.policy.iter().zip(grads) {
-                if let ActionPlace::Spatial { plane, centre } = self.place(slot, *action) {
-                    let cell = centre * width..centre * width + channels;
-                    let plane_at = plane * channels..(plane + 1) * channels;
-                    let weights = &layer.values[plane_at.clone()];
-                    add_scaled(*grad, weights, &mut work.grads.hidden[cell.clone()]);
-                    let weights = &mut sums[layer.weight_sums.clone()][plane_at];
-                    add_scaled(*grad, &work.hidden[cell], weights);
-                    sums[layer.bias_sums.clone()][plane] += grad;
-                }
-            }
-        }
+        let mut grads = PolicyGrads {
+            hidden: &work.hidden,
+            hidden_grads: &mut work.grads.hidden,
+            sums,
+        };
+        [
+            self.policy_back(&self.policy, (slot, row), &outputs.policy, &mut grads),
+            self.policy_back(&self.soft, (slot, row), &outputs.soft, &mut grads),
+        ]
     }
 
-    /// Backpropagates from the pooled heads' outputs to their weights and to the trunk. Overwrites the trunk's
-    /// gradients.
+    /// Backpropagates from the heads' outputs to their weights and to the trunk. Overwrites the trunk's gradients.
     #[inline(always)]
-    fn pooled_back(
+    fn heads_back(
         &self,
         (slot, row): (usize, &TrainingRow),
         pooled: &Pooled,
@@ -211,12 +170,11 @@ impl TrainNet<'_> {
         }
         relu_mask(&pooled.hidden, &mut hidden);
         let mut values = vec![0.0; pooled.values.len()];
-        let policy = self.specials(row, &outputs.policy);
-        let soft = self.specials(row, &outputs.soft);
+        let [policy, soft] = self.policies_back((slot, row), outputs, work, sums);
         let heads = [
             (&self.value_hidden, &hidden),
-            (&self.policy_special, &policy),
-            (&self.soft_special, &soft),
+            (&self.policy.special, &policy),
+            (&self.soft.special, &soft),
         ];
         for (layer, grads) in heads {
             layer.back(&pooled.values, grads, sums, &mut values);
@@ -232,21 +190,4 @@ impl TrainNet<'_> {
             grads[centre * self.width + channel] += *grad;
         }
     }
-
-    /// Returns the gradients of the special actions' logits, with zero for illegal actions.
-    fn specials(&self, row: &TrainingRow, grads: &[f32]) -> Vec<f32> {
-        let mut specials = vec![0.0; self.dims.specials];
-        for ((action, _), grad) in row.policy.iter().zip(grads) {
-            if let ActionPlace::Special(number) = self.place(0, *action) {
-                specials[number] += grad;
-            }
-        }
-        specials
-    }
-}
-
-/// The part of the network that an action's logit comes from.
-enum ActionPlace {
-    Spatial { plane: usize, centre: usize },
-    Special(usize),
 }

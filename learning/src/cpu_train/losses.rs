@@ -33,12 +33,12 @@ pub(super) fn losses(
     let (present, absent) = outputs.value.split_at_mut(row.players);
     absent.fill(0.0);
     HeadLosses {
-        policy: cross_entropy(&mut outputs.policy, &policy, share),
+        policy: cross_entropy(&mut outputs.policy.logits, &policy, share),
         value: cross_entropy(present, &row.value[..row.players], share),
         owner: 0.0,
         rank: rank(&mut outputs.rank, row, weights.rank * share),
         scores: scores(&mut outputs.scores, row, weights.scores * share),
-        soft: cross_entropy(&mut outputs.soft, &soft, weights.soft * share),
+        soft: cross_entropy(&mut outputs.soft.logits, &soft, weights.soft * share),
         policy_entropy: crate::games::replay::entropy(policy.iter().copied()) as f32,
     }
 }

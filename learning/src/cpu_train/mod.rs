@@ -12,6 +12,7 @@ mod heads;
 mod layers;
 mod losses;
 mod network;
+mod policy;
 mod weight_gradient;
 
 use std::sync::{Mutex, PoisonError};

@@ -2,6 +2,7 @@
 
 use super::ROWS;
 use super::layers::{ConvLayer, GradientMapping, Loader, MatrixLayer};
+use super::policy::PolicyLayers;
 use crate::net::grid::Grid;
 use crate::net::kernels::{Lanes, dispatch, padded};
 use crate::net::weights::{NetDims, OWNER_CLASSES, Weights};
@@ -26,17 +27,13 @@ pub(super) struct TrainNet<'a> {
     pub(super) stem_globals: MatrixLayer,
     pub(super) blocks: Vec<BlockLayers>,
     pub(super) policy_hidden: ConvLayer,
-    /// `[action plane][channel]`.
-    pub(super) policy_out: MatrixLayer,
-    pub(super) policy_special: MatrixLayer,
+    pub(super) policy: PolicyLayers,
     pub(super) value_hidden: MatrixLayer,
     pub(super) value_out: MatrixLayer,
     pub(super) owner: ConvLayer,
     pub(super) rank: MatrixLayer,
     pub(super) scores: MatrixLayer,
-    /// `[action plane][channel]`.
-    pub(super) soft_out: MatrixLayer,
-    pub(super) soft_special: MatrixLayer,
+    pub(super) soft: PolicyLayers,
     /// The length of a chunk's gradient accumulator.
     pub(super) sums_len: usize,
     mappings: Vec<GradientMapping>,
@@ -64,15 +61,16 @@ impl<'a> TrainNet<'a> {
             stem: load.conv("stem.conv", dims.planes, false),
             stem_globals: load.matrix_without_bias("stem.globals.weight"),
             policy_hidden: load.conv("policy.conv1", width, true),
-            policy_out: load.matrix("policy.conv2"),
-            policy_special: load.matrix("policy.special"),
+            policy: PolicyLayers::load(
+                &mut load,
+                ["policy.conv2", "policy.rays", "policy.special"],
+            ),
             value_hidden: load.matrix("value.hidden"),
             value_out: load.matrix("value.out"),
             owner: load.conv("aux.owner", width, true),
             rank: load.matrix("aux.rank"),
             scores: load.matrix("aux.scores"),
-            soft_out: load.matrix("aux.soft"),
-            soft_special: load.matrix("aux.soft_special"),
+            soft: PolicyLayers::load(&mut load, ["aux.soft", "aux.soft_rays", "aux.soft_special"]),
             sums_len: load.len,
             mappings: load.mappings,
             dims,

@@ -126,6 +126,7 @@ impl NetBenchmark {
         let settings = OptimizerSettings {
             rate: 3e-4,
             warmup_steps: 5,
+            refresh_steps: 0,
             ..OptimizerSettings::default()
         };
         let train = |backend, rows: &[TrainingRow]| -> Result<(Weights, f64), DeviceFault> {

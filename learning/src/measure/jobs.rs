@@ -14,6 +14,7 @@ use crate::games::selfplay::{
 };
 use crate::gpu::networks::BatchSizes;
 use crate::gpu::{DeviceFault, catch_fault};
+use crate::net::checkpoint::NetVersion;
 use crate::net::device::Backend;
 use crate::net::evaluator::NetEvaluator;
 use crate::net::heuristic_evaluator::HeuristicEvaluator;
@@ -129,6 +130,7 @@ impl NetBenchmark {
         let job = TrainJob {
             configuration: self.configuration,
             shape: self.shape,
+            version: NetVersion::Two,
             segments: vec![segment],
             parent: None,
             optimizer: None,

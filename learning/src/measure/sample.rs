@@ -13,12 +13,13 @@ use crate::net::frame::Frame;
 use crate::net::weights::{NetShape, Weights};
 use crate::train::rows::{ABSENT, TrainingRow};
 
-/// Returns an untrained network with random biases. Fresh ones are zero, which would hide a device that drops them.
+/// Returns an untrained network with random biases and ray scores. Fresh ones are zero, which would hide a device that
+/// drops them.
 pub fn weights(configuration: Configuration, shape: NetShape) -> Weights {
     let mut weights = Weights::fresh(dims_of(shape, configuration), Seed(1));
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(Seed(1).derive("biases", 0).0);
     for tensor in weights.layout.tensors() {
-        if tensor.name.ends_with(".bias") {
+        if tensor.name.ends_with(".bias") || tensor.name.contains("rays.") {
             weights.values[tensor.range.clone()].fill_with(|| rng.random_range(-0.25..0.25));
         }
     }

@@ -5,26 +5,63 @@
 //! the architecture, with the right shapes.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::fs::{self, File};
 use std::io::{Cursor, Read, Write};
 use std::path::{Path, PathBuf};
+use std::str::FromStr;
 
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
 use riftmesh_base::{BlobHash, ConfigurationName, Seed};
 use riftmesh_userio::json::{self, JsonTextError};
 use riftmesh_userio::text::decode_text;
 use safetensors::tensor::{Dtype, SafeTensors, TensorView};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::weights::{Layout, NetDims, NetShape, Weights};
+use crate::train::bases;
 use crate::train::optimizer::OptimizerState;
 
-/// The version of the manifest format.
-pub const MANIFEST_VERSION: u16 = 1;
 /// The maximum size of a weights or optimiser file.
 pub const WEIGHTS_BYTES_MAX: usize = 1 << 30;
 /// More than the names and shapes of the largest network's tensors take in a weights file.
 const HEADER_BYTES_MAX: usize = 1 << 20;
+
+/// The version of a network's architecture, which is also that of its manifest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum NetVersion {
+    /// The networks of riftmesh 0.1.0.
+    One = 1,
+    /// Adds ray scores to the policy, and may have fewer blocks than its shape.
+    #[default]
+    Two = 2,
+}
+
+impl NetVersion {
+    /// Returns the version of a network with these dimensions.
+    pub fn of(dims: NetDims) -> Self {
+        if dims.has_rays { Self::Two } else { Self::One }
+    }
+}
+
+impl fmt::Display for NetVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        (*self as u16).fmt(f)
+    }
+}
+
+impl FromStr for NetVersion {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "1" => Ok(Self::One),
+            "2" => Ok(Self::Two),
+            _ => Err(format!(
+                "`{text}` is not a version of networks: expected 1 or 2"
+            )),
+        }
+    }
+}
 
 /// The training window of a network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -42,9 +79,9 @@ pub struct DataRange {
 
 /// Describes a network: its origin, its sizes and the configuration it plays.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, remote = "Self")]
 pub struct Manifest {
-    /// The format version, [`MANIFEST_VERSION`].
+    /// The number of its [`NetVersion`].
     pub version: u16,
     /// The hash of the weights file, which is the model's id.
     pub weights: BlobHash,
@@ -74,6 +111,21 @@ pub struct Manifest {
     pub revision: String,
 }
 
+impl Serialize for Manifest {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(self, serializer)
+    }
+}
+
+/// Both versions have the same fields, so that an old build refuses a new network by its version.
+impl<'de> Deserialize<'de> for Manifest {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut manifest = Self::deserialize(deserializer)?;
+        manifest.dims.has_rays = manifest.version == NetVersion::Two as u16;
+        Ok(manifest)
+    }
+}
+
 /// An error from reading or writing a checkpoint, such as a corrupt file or a file for another program version.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckpointError {
@@ -101,7 +153,7 @@ pub enum CheckpointError {
     #[error("the manifest cannot be read: {0}")]
     Manifest(#[from] JsonTextError),
     /// The manifest's version is not known.
-    #[error("manifest version {found} cannot be read: this build reads {MANIFEST_VERSION}")]
+    #[error("manifest version {found} cannot be read: this build reads 1 and 2")]
     Version {
         /// The version found.
         found: u16,
@@ -268,7 +320,7 @@ fn parse_manifest(bytes: &[u8]) -> Result<Manifest, CheckpointError> {
     // Editors on Windows put a byte order mark in front.
     let text = json::text_of(bytes)?;
     let manifest: Manifest = json::parse(text.trim_start_matches('\u{feff}'))?;
-    if manifest.version != MANIFEST_VERSION {
+    if manifest.version != NetVersion::of(manifest.dims) as u16 {
         return Err(CheckpointError::Version {
             found: manifest.version,
         });
@@ -322,37 +374,43 @@ pub fn weights_from_bytes(bytes: &[u8], layout: Layout) -> Result<Weights, Check
 }
 
 const OPTIMIZER_TENSORS: [&str; 3] = ["live", "first_moment", "second_moment"];
+const BASES: &str = "bases";
 
-/// Serialises the optimiser state of `model`: three flat `f32` tensors and the step count.
+/// Serialises the optimiser state of `model`: its flat `f32` tensors and the step count.
 pub fn optimizer_to_bytes(state: &OptimizerState, model: BlobHash) -> Vec<u8> {
-    let parts = [&state.live, &state.first_moment, &state.second_moment].map(|part| le_bytes(part));
-    let views = OPTIMIZER_TENSORS
-        .iter()
-        .zip(&parts)
-        .map(|(name, part)| ((*name).to_owned(), view(vec![part.len() / 4], part)));
-    let steps = state.steps.to_le_bytes();
+    let (tensors, steps) = (optimizer_tensors(state), state.steps.to_le_bytes());
     let extra = [
         ("model".to_owned(), u8_view(&model.0)),
         ("steps".to_owned(), u8_view(&steps)),
     ];
-    serialize(views.chain(extra))
+    serialize(flat_views(&tensors).chain(extra))
 }
 
-/// Parses the optimiser state of a network with `parameters` values.
+/// Returns the names and bytes of the state's tensors. A state in the standard basis has no tensor `bases`.
+pub(crate) fn optimizer_tensors(state: &OptimizerState) -> Vec<(&'static str, Vec<u8>)> {
+    let parts = [&state.live, &state.first_moment, &state.second_moment];
+    let bases = (!state.bases.is_empty()).then_some((BASES, &state.bases));
+    let all = OPTIMIZER_TENSORS.into_iter().zip(parts).chain(bases);
+    all.map(|(name, part)| (name, le_bytes(part))).collect()
+}
+
+pub(crate) fn flat_views<'a>(
+    tensors: &'a [(&str, Vec<u8>)],
+) -> impl Iterator<Item = (String, TensorView<'a>)> {
+    (tensors.iter()).map(|(name, part)| ((*name).to_owned(), view(vec![part.len() / 4], part)))
+}
+
+/// Parses the optimiser state of a network with this `layout`.
 ///
 /// # Errors
 /// [`CheckpointError`] if the file is invalid or does not belong to `model`.
 pub fn optimizer_from_bytes(
     bytes: &[u8],
-    parameters: usize,
+    layout: &Layout,
     model: BlobHash,
 ) -> Result<OptimizerState, CheckpointError> {
     bounded("the optimiser state", bytes.len() as u64, WEIGHTS_BYTES_MAX)?;
     let file = parse(bytes)?;
-    refuse_unknown(
-        &file,
-        OPTIMIZER_TENSORS.into_iter().chain(["model", "steps"]),
-    )?;
     let found = BlobHash(raw(&file, "model")?);
     if found != model {
         return Err(CheckpointError::Hash {
@@ -360,11 +418,29 @@ pub fn optimizer_from_bytes(
             found,
         });
     }
+    let steps = u64::from_le_bytes(raw(&file, "steps")?);
+    read_optimizer(&file, &["model", "steps"], layout, steps)
+}
+
+/// Reads the result of [`optimizer_tensors`] from a file that has nothing else but `others`.
+pub(crate) fn read_optimizer(
+    file: &SafeTensors<'_>,
+    others: &[&str],
+    layout: &Layout,
+    steps: u64,
+) -> Result<OptimizerState, CheckpointError> {
+    let own = OPTIMIZER_TENSORS.into_iter().chain([BASES]);
+    refuse_unknown(file, own.chain(others.iter().copied()))?;
+    let tensor = |name| read_tensor(file, name, &[layout.len()]);
     let state = OptimizerState {
-        live: read_tensor(&file, "live", &[parameters])?,
-        first_moment: read_tensor(&file, "first_moment", &[parameters])?,
-        second_moment: read_tensor(&file, "second_moment", &[parameters])?,
-        steps: u64::from_le_bytes(raw(&file, "steps")?),
+        live: tensor("live")?,
+        first_moment: tensor("first_moment")?,
+        second_moment: tensor("second_moment")?,
+        bases: match file.tensor(BASES) {
+            Ok(_) => read_tensor(file, BASES, &[bases::length(layout)])?,
+            Err(_) => Vec::new(),
+        },
+        steps,
     };
     check_state(&state)?;
     Ok(state)
@@ -385,7 +461,7 @@ pub(crate) fn check_magnitude(name: &str, values: &[f32]) -> Result<(), Checkpoi
 
 /// Rejects a state that would break the next step: huge weights, a negative second moment (its square root is taken),
 /// or a step count that could overflow.
-pub(crate) fn check_state(state: &OptimizerState) -> Result<(), CheckpointError> {
+fn check_state(state: &OptimizerState) -> Result<(), CheckpointError> {
     /// More than any run takes.
     const STEPS_MAX: u64 = 1 << 48;
     let impossible = |name: &str, what| {
@@ -393,6 +469,7 @@ pub(crate) fn check_state(state: &OptimizerState) -> Result<(), CheckpointError>
         Err(CheckpointError::Impossible { name, what })
     };
     check_magnitude("live", &state.live)?;
+    check_magnitude(BASES, &state.bases)?;
     if state.second_moment.iter().any(|moment| *moment < 0.0) {
         return impossible("second_moment", "a negative mean of squares");
     }
@@ -407,7 +484,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<SafeTensors<'_>, CheckpointError> {
     SafeTensors::deserialize(bytes).map_err(|error| CheckpointError::Format(error.to_string()))
 }
 
-pub(crate) fn refuse_unknown<'a>(
+fn refuse_unknown<'a>(
     file: &SafeTensors<'_>,
     known: impl Iterator<Item = &'a str>,
 ) -> Result<(), CheckpointError> {

@@ -26,7 +26,8 @@ pub const CODEC_VERSION: u16 = 1;
 /// The number of indices without a cell: four skips (placement, capture, recovery, territory), swap, and one unused.
 pub const SPECIALS: usize = 6;
 
-const PLACE_PLANES: usize = 3;
+/// The number of planes for placements. They come first, and the planes of the rays follow.
+pub(crate) const PLACE_PLANES: usize = 3;
 const TERRITORY_PLANES: usize = 5;
 
 const SKIP_PLACEMENT: usize = 0;
@@ -37,6 +38,14 @@ const SWAP: usize = 4;
 
 static CODECS: LazyLock<[Codec; 4]> = LazyLock::new(|| Board::ALL.map(Codec::new));
 
+/// The cells that a stack or a marker crosses in an action.
+pub(crate) enum ActionPath {
+    /// The cells after the origin, up to the landing. Empty for an action that moves nothing or leaves the board.
+    Cells(&'static [Cell]),
+    /// A placement on this cell, whose move is still open.
+    BestFrom(Cell),
+}
+
 /// The mapping between choices and policy indices for one board.
 #[derive(Debug)]
 pub struct Codec {
@@ -44,6 +53,8 @@ pub struct Codec {
     cells: usize,
     /// The maximum number of steps along a ray.
     distances: usize,
+    /// Each line of the board, once in each direction: a cell on the edge, and the ray across the board from it.
+    lines: Vec<(Cell, &'static [Cell])>,
     line_plane: usize,
     window_plane: usize,
     pay_plane: usize,
@@ -64,7 +75,13 @@ impl Codec {
         let window_plane = line_plane + geometry.axes();
         let pay_plane = window_plane + geometry.axes();
         let territory_plane = pay_plane + 1;
+        let lines_from = |cell| {
+            let outwards =
+                (0..geometry.directions()).filter(move |&way| geometry.ray(cell, way).is_empty());
+            outwards.map(move |way| (cell, geometry.ray(cell, geometry.opposite(way))))
+        };
         Self {
+            lines: (0..geometry.cells() as Cell).flat_map(lines_from).collect(),
             geometry,
             cells: geometry.cells(),
             distances,
@@ -89,6 +106,35 @@ impl Codec {
     /// Number of indices: `planes * cells + SPECIALS`.
     pub fn size(&self) -> usize {
         self.planes * self.cells + SPECIALS
+    }
+
+    pub(crate) fn geometry(&self) -> &'static Geometry {
+        self.geometry
+    }
+
+    pub(crate) fn lines(&self) -> &[(Cell, &'static [Cell])] {
+        &self.lines
+    }
+
+    /// Returns the number of ray planes per direction.
+    pub(crate) fn distances(&self) -> usize {
+        self.distances
+    }
+
+    /// Returns the path of the action with this `index`.
+    #[inline(always)]
+    pub(crate) fn path(&self, index: u32) -> ActionPath {
+        let (cells, distances) = (self.cells as u32, self.distances as u32);
+        let (plane, cell) = ((index / cells) as usize, (index % cells) as Cell);
+        if plane < PLACE_PLANES {
+            return ActionPath::BestFrom(cell);
+        }
+        if plane >= self.line_plane {
+            return ActionPath::Cells(&[]);
+        }
+        let ray = (plane - PLACE_PLANES) as u32;
+        let cells = self.geometry.ray(cell, (ray / distances) as usize);
+        ActionPath::Cells(cells.get(..=(ray % distances) as usize).unwrap_or_default())
     }
 
     /// Returns for each plane the most similar one that occurs in `other`, whose board has the same directions.

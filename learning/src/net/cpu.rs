@@ -5,11 +5,13 @@ use pulp::{Simd, WithSimd};
 
 use super::batch::NetEvaluations;
 use super::channels::{GROUP, Group, GroupedAffine, dot, grouped, larger, maxima, means, rectify};
+use super::codec::Codec;
 use super::frame::Frame;
 use super::grid::Grid;
 use super::infer::{Inference, NetEvaluation, PositionInput, softmax, softmax_present};
 use super::kernels::{self, Finish, Lanes, PackedConv, Plain, Rectified, dispatch};
 use super::quantized::{Operands, QuantizedConv};
+use super::rays::{RAY_SCORES, RayScores};
 use super::sparse;
 use super::stem::SparseStem;
 use super::weights::{NetDims, SEATS, VALUE_HIDDEN, Weights};
@@ -55,6 +57,7 @@ pub struct CpuNet {
     blocks: Vec<CpuBlock>,
     policy_hidden: CpuConv,
     policy_out: CellHead,
+    policy_rays: Option<CellHead>,
     policy_special: GroupedAffine,
     value_hidden: GroupedAffine,
     value_out: GroupedAffine,
@@ -73,6 +76,7 @@ struct Buffers {
     hidden: Vec<Group>,
     outputs: Vec<Group>,
     logits: Vec<f32>,
+    rays: RayScores,
 }
 
 struct Packer<'a> {
@@ -152,6 +156,7 @@ impl CpuNet {
             blocks: (0..dims.blocks).map(|index| packer.block(index)).collect(),
             policy_hidden: packer.conv("policy.conv1", &grid.centre_tap()),
             policy_out: packer.head("policy.conv2"),
+            policy_rays: dims.has_rays.then(|| packer.head("policy.rays")),
             policy_special: packer.affine("policy.special", dims.specials),
             value_hidden: packer.affine("value.hidden", VALUE_HIDDEN),
             value_out: packer.affine("value.out", SEATS),
@@ -205,6 +210,9 @@ impl CpuNet {
         } = &mut buffers;
         self.convolve::<S, Rectified>(simd, &self.policy_hidden, trunk, bytes, inner);
         let values = self.heads(position, &mut buffers);
+        if let Some(head) = &self.policy_rays {
+            self.add_ray_scores(head, position.actions, &mut buffers);
+        }
         self.buffers = buffers;
         let logits = &self.buffers.logits;
         NetEvaluation { logits, values }
@@ -317,6 +325,18 @@ impl CpuNet {
             });
         }
         values
+    }
+
+    #[inline(always)]
+    fn add_ray_scores(&self, head: &CellHead, actions: &[u32], buffers: &mut Buffers) {
+        let (codec, rays) = (Codec::of(self.grid.frame().board()), &mut buffers.rays);
+        rays.cells.resize(self.grid.cells(), [0.0; RAY_SCORES]);
+        for (cell, scores) in rays.cells.iter_mut().enumerate() {
+            for (output, score) in scores.iter_mut().enumerate() {
+                *score = self.cell_output(head, output, &buffers.inner, cell);
+            }
+        }
+        rays.add_to(codec, actions.iter().copied(), &mut buffers.logits);
     }
 
     #[inline(always)]

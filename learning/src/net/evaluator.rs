@@ -19,7 +19,7 @@ use super::weights::{NetDims, NetShape, SEATS, Weights};
 use crate::encode::{ENCODER_VERSION, GLOBALS, PLANES};
 use crate::games::decision::Decision;
 
-/// Returns the dimensions of a network of `shape` for `configuration`.
+/// Returns the dimensions of a fully grown network of `shape` for `configuration`.
 pub fn dims_of(shape: NetShape, configuration: Configuration) -> NetDims {
     NetDims {
         channels: shape.channels(),
@@ -28,6 +28,7 @@ pub fn dims_of(shape: NetShape, configuration: Configuration) -> NetDims {
         globals: GLOBALS,
         action_planes: Codec::of(configuration.board()).planes(),
         specials: SPECIALS,
+        has_rays: true,
     }
 }
 
@@ -222,7 +223,12 @@ pub fn check_compatible(
     let part = |what: &str, found: &dyn Display, expected: &dyn Display| {
         (format!("{what}{found}"), format!("{what}{expected}"))
     };
-    let dims = dims_of(manifest.shape, configuration);
+    let mut dims = dims_of(manifest.shape, configuration);
+    dims.has_rays = manifest.dims.has_rays;
+    if dims.has_rays {
+        // The network may still be growing.
+        dims.blocks = manifest.dims.blocks.clamp(1, dims.blocks);
+    }
     let (found, expected) = (format!("{:?}", manifest.dims), format!("{dims:?}"));
     let parts = [
         part("", &manifest.configuration, &configuration),

@@ -11,6 +11,7 @@ pub const TAPS: usize = 9;
 /// column `x + R` and row `y + R` of a grid of side `2R + 1`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
+    board: Board,
     side: usize,
     squares: Vec<u16>,
     taps: [bool; TAPS],
@@ -26,18 +27,19 @@ impl Frame {
 
     fn new(board: Board) -> Self {
         match board {
-            Board::Square8 => Self::square(8),
-            Board::Square19 => Self::square(19),
+            Board::Square8 => Self::square(board, 8),
+            Board::Square19 => Self::square(board, 19),
             // On hex8 the border of a region also spreads along (1, 1) and (-1, -1).
-            Board::Hex8 => Self::hexagon(4, true),
-            Board::Hexagonal => Self::hexagon(12, false),
+            Board::Hex8 => Self::hexagon(board, 4, true),
+            Board::Hexagonal => Self::hexagon(board, 12, false),
         }
     }
 
     /// A square board of `side` x `side` cells.
-    pub fn square(side: usize) -> Self {
+    fn square(board: Board, side: usize) -> Self {
         let squares = (0..side * side).map(narrow).collect();
         Self {
+            board,
             side,
             squares,
             taps: [true; TAPS],
@@ -47,7 +49,7 @@ impl Frame {
     /// Creates the frame of a hexagon. A cell's six neighbours are its 3x3 window without (1, 1) and (-1, -1).
     /// `diagonal` keeps those two taps, for boards whose rules use them: on hex8 the border of a region spreads along
     /// them.
-    pub fn hexagon(radius: usize, diagonal: bool) -> Self {
+    fn hexagon(board: Board, radius: usize, diagonal: bool) -> Self {
         let side = 2 * radius + 1;
         let on_board = |square: &usize| {
             let (column, row) = (square % side, square / side);
@@ -58,10 +60,16 @@ impl Frame {
         taps[0] = diagonal;
         taps[TAPS - 1] = diagonal;
         Self {
+            board,
             side,
             squares,
             taps,
         }
+    }
+
+    /// Returns the board that lies on the frame.
+    pub fn board(&self) -> Board {
+        self.board
     }
 
     /// Returns the side length of the frame.

@@ -17,6 +17,7 @@ pub mod load;
 mod material;
 pub(crate) mod matmul;
 pub(crate) mod quantized;
+pub(crate) mod rays;
 pub(crate) mod sparse;
 pub(crate) mod stem;
 pub mod transfer;

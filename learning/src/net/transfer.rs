@@ -10,8 +10,8 @@ use riftmesh_rules::{Board, Configuration, Geometry, UnknownConfiguration};
 
 use super::checkpoint::{Checkpoint, CheckpointError, DataRange, Manifest};
 use super::codec::Codec;
-use super::evaluator::{check_compatible, dims_of};
-use super::weights::{Layout, SCORES_PER_SEAT, SEATS, Weights};
+use super::evaluator::check_compatible;
+use super::weights::{Layout, NetDims, SCORES_PER_SEAT, SEATS, Weights};
 use crate::encode::{GLOBALS, SLOT_PLANES, globals};
 
 /// The layers with an output for each plane of the codec.
@@ -72,8 +72,11 @@ pub fn transfer(
     if Geometry::of(from.board()).directions() != Geometry::of(to.board()).directions() {
         return Err(TransferError::OtherBoard { from, to });
     }
-    let dims = dims_of(parent.manifest.shape, to);
     let planes = Codec::of(to.board()).closest_planes(from);
+    let dims = NetDims {
+        action_planes: planes.len(),
+        ..parent.manifest.dims
+    };
     let mut weights = with_policy_planes(&parent.weights, Layout::new(dims), &planes);
     for slot in from.players()..to.players() {
         add_opponent(&mut weights, slot);

@@ -9,6 +9,8 @@ pub use riftmesh_base::NetShape;
 use riftmesh_base::Seed;
 use serde::{Deserialize, Serialize};
 
+use super::rays::RAY_SCORES;
+
 /// The maximum number of players that a network supports.
 pub const SEATS: usize = 4;
 /// Width of the hidden layer of the value head.
@@ -33,6 +35,9 @@ pub struct NetDims {
     pub action_planes: usize,
     /// The number of actions without a cell.
     pub specials: usize,
+    /// True if the policy adds scores along the paths of moves. A manifest states this by its version.
+    #[serde(skip)]
+    pub has_rays: bool,
 }
 
 impl NetDims {
@@ -160,6 +165,11 @@ impl Layout {
         self.linear("aux.scores", VALUE_HIDDEN, SEATS * SCORES_PER_SEAT, 0.1);
         self.conv("aux.soft", action_planes, channels, 1, 0.1);
         self.linear("aux.soft_special", pooled, specials, 0.1);
+        // These come last and start at zero, so that a seed gives the same untrained player in both versions.
+        if self.dims.has_rays {
+            self.conv("policy.rays", RAY_SCORES, channels, 1, 0.0);
+            self.conv("aux.soft_rays", RAY_SCORES, channels, 1, 0.0);
+        }
     }
 
     fn conv(&mut self, name: &str, out: usize, inputs: usize, kernel: usize, gain: f32) {
@@ -269,6 +279,7 @@ mod tests {
             globals: 65,
             action_planes: 63,
             specials: 6,
+            has_rays: true,
         }
     }
 

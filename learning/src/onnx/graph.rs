@@ -63,6 +63,13 @@ impl GraphProto {
         self.apply_with("Gather", &[value, &indices], &[int("axis", axis)])
     }
 
+    /// Replaces each number by the sum of those before it along `axis`.
+    pub fn sums_before(&mut self, value: &str, axis: i64) -> String {
+        let name = format!("axis_{}", self.initializer.len());
+        let axis = self.constant(&name, &[], INT64, axis.to_le_bytes().into());
+        self.apply_with("CumSum", &[value, &axis], &[int("exclusive", 1)])
+    }
+
     /// Joins the columns of `values`.
     pub fn concat(&mut self, values: &[&str]) -> String {
         self.apply_with("Concat", values, &[int("axis", 1)])

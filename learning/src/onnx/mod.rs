@@ -12,8 +12,9 @@ use riftmesh_rules::Configuration;
 use self::graph::ints;
 use self::proto::{GraphProto, ModelProto, OperatorSetProto, PropertyProto};
 use crate::net::checkpoint::Checkpoint;
-use crate::net::codec::Codec;
+use crate::net::codec::{Codec, PLACE_PLANES};
 use crate::net::frame::Frame;
+use crate::net::rays::{LANDING, PASSING, RAY_SCORES, RayTable};
 use crate::net::weights::Weights;
 
 /// The versions of ONNX 1.8, which old runtimes read too.
@@ -129,12 +130,46 @@ impl Layers<'_> {
         let hidden = self.graph.apply("Relu", &[&hidden]);
         let by_square = self.conv1("policy.conv2", &hidden);
         let shape = [self.weights.layout.dims.action_planes, self.frame.area()];
-        let by_square = self.graph.reshape(&by_square, &shape);
+        let mut by_square = self.graph.reshape(&by_square, &shape);
+        if self.weights.layout.dims.has_rays {
+            by_square = self.add_ray_scores(&by_square, &hidden);
+        }
         let squares = self.frame.squares().iter().copied().map(usize::from);
         let by_cell = self.graph.gather(&by_square, 2, squares);
         let by_cell = self.graph.apply("Flatten", &[&by_cell]);
         let special = self.linear("policy.special", pooled);
         self.graph.concat(&[&by_cell, &special])
+    }
+
+    /// Adds the scores of [`crate::net::rays`] to `logits`, which are `[action plane, square]`.
+    fn add_ray_scores(&mut self, logits: &str, hidden: &str) -> String {
+        let (table, area) = (RayTable::new(self.frame), self.frame.area());
+        let rays = table.directions * table.distances;
+        let scores = self.conv1("policy.rays", hidden);
+        let graph = &mut *self.graph;
+        let scores = graph.reshape(&scores, &[RAY_SCORES, area]);
+        let reached = graph.gather(&scores, 2, table.targets());
+        let [landing, passing] = [LANDING, PASSING].map(|score| {
+            let one = graph.gather(&reached, 1, score..score + 1);
+            graph.reshape(&one, &[area * table.directions, table.distances])
+        });
+        let passed = graph.sums_before(&passing, 2);
+        let paths = graph.apply("Add", &[&passed, &landing]);
+        let paths = graph.reshape(&paths, &[area, rays]);
+        let on_board = graph.floats("paths_on_board", &[area, rays], &table.on_board());
+        let moves = graph.apply("Mul", &[&paths, &on_board]);
+        let penalties = graph.floats("path_penalties", &[area, rays], &table.penalties());
+        let possible = graph.apply("Add", &[&moves, &penalties]);
+        let best = graph.apply_with("ReduceMax", &[&possible], &[ints("axes", &[2])]);
+        let others = PLACE_PLANES + rays;
+        let mut parts = Vec::new();
+        for (planes, scores) in [(0..PLACE_PLANES, best), (PLACE_PLANES..others, moves)] {
+            let scores = graph.apply_with("Transpose", &[&scores], &[ints("perm", &[0, 2, 1])]);
+            let own = graph.gather(logits, 1, planes);
+            parts.push(graph.apply("Add", &[&own, &scores]));
+        }
+        let rest = graph.gather(logits, 1, others..self.weights.layout.dims.action_planes);
+        graph.concat(&[&parts[0], &parts[1], &rest])
     }
 
     fn values(&mut self, pooled: &str, players: usize) -> String {

@@ -7,14 +7,17 @@
 mod number;
 
 use rayon::prelude::*;
+use riftmesh_rules::{Cell, Geometry};
 
 use self::number::{
     Dual, Number, class, cross_entropy, largest, log_softmax, mean, relu, relu_all, sigmoid, sum,
 };
 use crate::encode::{PLANES, PackedSquare};
 use crate::net::batch::NetEvaluations;
+use crate::net::codec::PLACE_PLANES;
 use crate::net::frame::{Frame, TAPS};
 use crate::net::infer::{Inference, PositionInput};
+use crate::net::rays::{LANDING, PASSING};
 use crate::net::weights::{Layout, SCORES_PER_SEAT, SEATS, Weights};
 use crate::train::loss::{LossWeights, softened};
 use crate::train::rows::TrainingRow;
@@ -209,11 +212,11 @@ impl<'a, T: Number> GenericNet<'a, T> {
         let policy: Vec<_> = policy.into_iter().map(relu_all).collect();
         Heads {
             policy: ActionLogits {
-                cells: self.convolution("policy.conv2", &policy),
+                cells: self.action_planes("policy.conv2", "policy.rays", &policy),
                 specials: self.dense("policy.special", &pooled),
             },
             soft: ActionLogits {
-                cells: self.convolution("aux.soft", &policy),
+                cells: self.action_planes("aux.soft", "aux.soft_rays", &policy),
                 specials: self.dense("aux.soft_special", &pooled),
             },
             value: self.dense("value.out", &hidden),
@@ -221,6 +224,34 @@ impl<'a, T: Number> GenericNet<'a, T> {
             rank: self.dense("aux.rank", &hidden),
             scores: self.dense("aux.scores", &hidden),
         }
+    }
+
+    /// Returns `[cell][action plane]`: the layer `own`, plus the scores of the layer `rays` along each action's path.
+    fn action_planes(&self, own: &str, rays: &str, hidden: &[Vec<T>]) -> Vec<Vec<T>> {
+        let mut logits = self.convolution(own, hidden);
+        if !self.layout.dims.has_rays {
+            return logits;
+        }
+        let scores = self.convolution(rays, hidden);
+        let score = |cell: &Cell, index: usize| scores[usize::from(*cell)][index];
+        let geometry = Geometry::of(self.frame.board());
+        for (cell, logits) in (0..).zip(&mut logits) {
+            let mut paths = Vec::new();
+            for (direction, ray) in geometry.rays(cell).enumerate() {
+                for (step, last) in ray.iter().enumerate() {
+                    let passed = ray[..step].iter().map(|cell| score(cell, PASSING));
+                    let path = sum(passed) + score(last, LANDING);
+                    let plane = PLACE_PLANES + direction * (geometry.size() - 1) + step;
+                    logits[plane] = logits[plane] + path;
+                    paths.push(vec![path]);
+                }
+            }
+            let best = largest(&paths)[0];
+            for logit in &mut logits[..PLACE_PLANES] {
+                *logit = *logit + best;
+            }
+        }
+        logits
     }
 
     /// A residual block with squeeze and excitation.

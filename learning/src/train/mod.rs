@@ -1,6 +1,8 @@
 //! Training a network on a window of replay segments.
 
+pub(crate) mod bases;
 mod data;
+mod growth;
 pub mod loss;
 pub mod optimizer;
 pub mod resume;
@@ -29,7 +31,7 @@ use crate::games::replay::GameDefect;
 use crate::games::segment::SegmentError;
 use crate::gpu::DeviceFault;
 use crate::net::checkpoint::{
-    Checkpoint, CheckpointError, DataRange, MANIFEST_VERSION, Manifest, optimizer_to_bytes,
+    Checkpoint, CheckpointError, DataRange, Manifest, NetVersion, optimizer_to_bytes,
 };
 use crate::net::codec::CODEC_VERSION;
 use crate::net::device::Backend;
@@ -37,6 +39,7 @@ use crate::net::evaluator::{check_compatible, dims_of};
 use crate::net::weights::{NetShape, Weights};
 pub use data::PIE_RULE_SHARE;
 use data::{load_data, planned_steps};
+pub use growth::trained_dims;
 use run::Run;
 pub use stream::{RowStream, RowStreamSettings};
 
@@ -99,6 +102,8 @@ pub struct TrainJob {
     pub configuration: Configuration,
     /// Shape of the network.
     pub shape: NetShape,
+    /// The least version of the network. A parent of a higher version keeps it.
+    pub version: NetVersion,
     /// Replay segments, oldest first.
     pub segments: Vec<PathBuf>,
     /// The network to continue training, or `None` to start from random weights.
@@ -276,7 +281,7 @@ pub fn untrained(
     let weights = Weights::fresh(dims_of(shape, configuration), seed);
     let mut checkpoint = Checkpoint {
         manifest: Manifest {
-            version: MANIFEST_VERSION,
+            version: NetVersion::of(weights.layout.dims) as u16,
             weights: BlobHash([0; 32]),
             configuration: configuration.into(),
             shape,

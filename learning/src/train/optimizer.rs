@@ -1,17 +1,19 @@
-//! AdamW with a learning-rate schedule, gradient clipping and weight averaging, over the flat parameters of
-//! [`crate::net::weights`].
+//! AdamW in rotated bases (SOAP), with a learning-rate schedule, gradient clipping and weight averaging, over the flat
+//! parameters of [`crate::net::weights`].
 //!
 //! burn's AdamW is not used because weight decay must skip biases and the state must resume bit-exactly from a
-//! safetensors file. A GPU makes the same update in `burn::BurnTrainer`.
+//! safetensors file. A GPU makes the same update in `burn::BurnTrainer`, but always in the standard basis.
 
+use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
-use crate::net::weights::{Layout, NetShape, Weights};
+use super::bases::{self, TensorBases, flushed};
+use crate::net::weights::{Layout, NetShape, TensorSpec, Weights};
 
 /// The decay of Adam's moving average of the gradients.
 pub(crate) const BETA_1: f32 = 0.9;
 /// The decay of Adam's moving average of the squared gradients.
-pub(crate) const BETA_2: f32 = 0.999;
+pub(crate) const BETA_2: f32 = 0.99;
 /// Keeps Adam from dividing by zero.
 pub(crate) const EPSILON: f32 = 1e-8;
 
@@ -46,19 +48,21 @@ pub struct OptimizerSettings {
     pub clip: f32,
     /// The decay of the weights' exponential moving average. Early steps use a smaller decay.
     pub average: f32,
+    /// The steps between two updates of the bases. With zero they stay as they are, as on a GPU.
+    pub refresh_steps: u64,
 }
 
 impl Default for OptimizerSettings {
     fn default() -> Self {
         Self {
-            rate: 2e-3,
+            rate: 3e-3,
             warmup_steps: 100,
-            // More than any measured run took.
             hold_steps: 20_000,
             // Times the rate, this must stay well above the precision of `f32`.
             decay: 1e-2,
             clip: 1.0,
             average: 0.999,
+            refresh_steps: 20,
         }
     }
 }
@@ -109,10 +113,12 @@ impl OptimizerSettings {
 pub struct OptimizerState {
     /// The parameters being trained.
     pub live: Vec<f32>,
-    /// The moving average of the gradients.
+    /// The moving average of the gradients, in `bases`.
     pub first_moment: Vec<f32>,
-    /// The moving average of the squared gradients.
+    /// The moving average of the squared gradients, in `bases`.
     pub second_moment: Vec<f32>,
+    /// A basis and a covariance for each axis of each weight tensor, or nothing for the standard basis.
+    pub bases: Vec<f32>,
     /// The number of steps taken.
     pub steps: u64,
 }
@@ -124,6 +130,7 @@ impl OptimizerState {
             live: weights.values.clone(),
             first_moment: vec![0.0; weights.values.len()],
             second_moment: vec![0.0; weights.values.len()],
+            bases: Vec::new(),
             steps: 0,
         }
     }
@@ -152,16 +159,23 @@ impl OptimizerState {
         } else {
             1.0
         };
-        let factors = settings.factors(self.steps);
-        for tensor in layout.tensors() {
-            let decay = if tensor.decays { factors.decay } else { 0.0 };
-            self.update(
-                tensor.range.clone(),
-                gradient,
-                scale,
-                StepFactors { decay, ..factors },
-            );
+        let (steps, factors) = (self.steps, settings.factors(self.steps));
+        let every = settings.refresh_steps;
+        if every > 0 && self.bases.is_empty() {
+            self.bases = bases::standard(layout);
         }
+        // Every other gradient is enough for the covariances. The first bases are far from the eigenvectors.
+        let is_observed = every > 0 && !steps.is_multiple_of(2);
+        let is_refreshed = steps.is_multiple_of(every) || (is_observed && steps < every);
+        self.tensors(layout).into_par_iter().for_each(|mut tensor| {
+            let own = gradient[tensor.spec.range.clone()].iter();
+            let own = own.map(|value| flushed(value * scale)).collect();
+            let rotated = tensor.bases.enter(own, is_observed);
+            tensor.update(rotated, factors);
+            if is_refreshed {
+                tensor.bases.refresh(tensor.first_moment);
+            }
+        });
         let keep = factors.keep;
         for (average, live) in average.iter_mut().zip(&self.live) {
             *average = keep * *average + (1.0 - keep) * live;
@@ -169,29 +183,54 @@ impl OptimizerState {
         norm
     }
 
-    fn update(
-        &mut self,
-        range: std::ops::Range<usize>,
-        gradient: &[f32],
-        scale: f32,
-        factors: StepFactors,
-    ) {
-        let StepFactors {
-            rate,
-            decay,
-            unbias_1,
-            unbias_2,
-            ..
-        } = factors;
-        for index in range {
-            let gradient = gradient[index] * scale;
-            let first = &mut self.first_moment[index];
-            let second = &mut self.second_moment[index];
-            *first = BETA_1 * *first + (1.0 - BETA_1) * gradient;
-            *second = BETA_2 * *second + (1.0 - BETA_2) * gradient * gradient;
-            let delta = (*first / unbias_1) / ((*second / unbias_2).sqrt() + EPSILON);
-            let live = &mut self.live[index];
-            *live = *live * (1.0 - decay) - rate * delta;
+    /// Converts the moments to the standard basis and drops the bases, for a trainer that has no others.
+    pub fn drop_bases(&mut self, layout: &Layout) {
+        for tensor in self.tensors(layout) {
+            let first = tensor.bases.leave(tensor.first_moment.to_vec());
+            tensor.first_moment.copy_from_slice(&first);
+            let second = tensor.bases.leave_variances(tensor.second_moment.to_vec());
+            tensor.second_moment.copy_from_slice(&second);
+        }
+        self.bases = Vec::new();
+    }
+
+    fn tensors<'a>(&'a mut self, layout: &'a Layout) -> Vec<TensorState<'a>> {
+        let (mut live, mut bases) = (&mut self.live[..], &mut self.bases[..]);
+        let (mut first, mut second) = (&mut self.first_moment[..], &mut self.second_moment[..]);
+        let state = |spec: &'a TensorSpec| {
+            Some(TensorState {
+                spec,
+                live: live.split_off_mut(..spec.range.len())?,
+                first_moment: first.split_off_mut(..spec.range.len())?,
+                second_moment: second.split_off_mut(..spec.range.len())?,
+                bases: TensorBases::take(spec, &mut bases),
+            })
+        };
+        layout.tensors().iter().filter_map(state).collect()
+    }
+}
+
+/// One tensor's part of an [`OptimizerState`].
+struct TensorState<'a> {
+    spec: &'a TensorSpec,
+    live: &'a mut [f32],
+    first_moment: &'a mut [f32],
+    second_moment: &'a mut [f32],
+    bases: TensorBases<'a>,
+}
+
+impl TensorState<'_> {
+    /// Takes a step of AdamW for the gradient in `values`, which is in the bases.
+    fn update(&mut self, mut values: Vec<f32>, factors: StepFactors) {
+        let moments = self.first_moment.iter_mut().zip(&mut *self.second_moment);
+        for (value, (first, second)) in values.iter_mut().zip(moments) {
+            *first = flushed(BETA_1 * *first + (1.0 - BETA_1) * *value);
+            *second = flushed(BETA_2 * *second + (1.0 - BETA_2) * *value * *value);
+            *value = (*first / factors.unbias_1) / ((*second / factors.unbias_2).sqrt() + EPSILON);
+        }
+        let decay = if self.spec.decays { factors.decay } else { 0.0 };
+        for (live, delta) in self.live.iter_mut().zip(self.bases.leave(values)) {
+            *live = *live * (1.0 - decay) - factors.rate * delta;
         }
     }
 }
@@ -217,6 +256,8 @@ fn average_share(step: u64, limit: f32) -> f32 {
 
 #[cfg(test)]
 mod tests {
+    use rand::{RngExt, SeedableRng};
+    use rand_xoshiro::Xoshiro256PlusPlus as Rng;
     use riftmesh_base::Seed;
 
     use super::*;
@@ -230,6 +271,7 @@ mod tests {
             globals: 2,
             action_planes: 2,
             specials: 1,
+            has_rays: false,
         };
         Weights::fresh(dims, Seed(3))
     }
@@ -245,12 +287,66 @@ mod tests {
             clip: 1e9,
             ..OptimizerSettings::default()
         };
-        for _ in 0..1500 {
+        for _ in 0..4_000 {
             let gradient: Vec<f32> = state.live.iter().map(|value| value - 1.0).collect();
             state.step(&settings, &weights.layout, &gradient, &mut weights.values);
         }
         assert!(state.live.iter().all(|value| (value - 1.0).abs() < 0.05));
         assert!(weights.values.iter().all(|value| (value - 1.0).abs() < 0.2));
+    }
+
+    /// Returns the state and the squared distance to the optimum, zero, after a regression with correlated inputs.
+    fn fit_correlated_inputs(refresh_steps: u64) -> (OptimizerState, f32) {
+        let weights = small();
+        let (layout, mut average) = (&weights.layout, weights.values.clone());
+        let tensor = layout.get("value.hidden.weight").unwrap();
+        let outputs = tensor.shape[1];
+        let settings = OptimizerSettings {
+            refresh_steps,
+            ..OptimizerSettings::default()
+        };
+        let (mut state, mut rng) = (OptimizerState::fresh(&weights), Rng::seed_from_u64(1));
+        for _ in 0..1_000 {
+            let mut gradient = vec![0.0; layout.len()];
+            let (shared, noise) = (rng.random_range(-1.0..1.0), rng.random_range(-1.0..1.0));
+            let inputs: Vec<f32> = (0..tensor.shape[0])
+                .map(|_| shared + rng.random_range(-0.05..0.05))
+                .collect();
+            let live = &state.live[tensor.range.clone()];
+            for output in 0..outputs {
+                let column = live.iter().skip(output).step_by(outputs);
+                let error: f32 = column.zip(&inputs).map(|(weight, x)| weight * x).sum();
+                for (input, x) in inputs.iter().enumerate() {
+                    gradient[tensor.range.start + input * outputs + output] =
+                        (error + 0.01 * noise) * x;
+                }
+            }
+            state.step(&settings, layout, &gradient, &mut average);
+        }
+        let error = norm(&state.live[tensor.range.clone()]).powi(2);
+        (state, error)
+    }
+
+    #[test]
+    fn rotated_bases_fit_correlated_inputs_far_sooner() {
+        let [plain, rotated] = [0, 20].map(|refresh_steps| fit_correlated_inputs(refresh_steps).1);
+        assert!(rotated < plain / 3.0, "{rotated} and {plain}");
+    }
+
+    /// A rotation keeps the length of the first moment and the sum of the second.
+    #[test]
+    fn dropping_the_bases_keeps_the_size_of_the_moments() {
+        let (rotated, _) = fit_correlated_inputs(20);
+        let mut plain = rotated.clone();
+        plain.drop_bases(&small().layout);
+        assert!(plain.bases.is_empty() && plain.first_moment != rotated.first_moment);
+        let sum = |state: &OptimizerState| state.second_moment.iter().sum::<f32>();
+        for ratio in [
+            norm(&plain.first_moment) / norm(&rotated.first_moment),
+            sum(&plain) / sum(&rotated),
+        ] {
+            assert!((ratio - 1.0).abs() < 1e-3, "{ratio}");
+        }
     }
 
     /// The rate is constant until `hold_steps`, then falls monotonically, to half at four times that step.

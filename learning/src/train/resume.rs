@@ -9,14 +9,15 @@ use serde::{Deserialize, Serialize};
 use super::loss::HeadLosses;
 use super::optimizer::OptimizerState;
 use crate::net::checkpoint::{
-    CheckpointError, DataRange, WEIGHTS_BYTES_MAX, bounded, check_magnitude, check_state, le_bytes,
-    parse, read_tensor, refuse_unknown, serialize, u8_view, view,
+    CheckpointError, DataRange, WEIGHTS_BYTES_MAX, bounded, check_magnitude, flat_views, le_bytes,
+    optimizer_tensors, parse, read_optimizer, read_tensor, serialize, u8_view,
 };
+use crate::net::weights::Layout;
 
 const MAGIC: [u8; 4] = *b"RMtp";
-const VERSION: u16 = 2;
-/// Tensors of `f32`, each with one number per parameter.
-const TENSORS: [&str; 5] = ["average", "best", "live", "first_moment", "second_moment"];
+const VERSION: u16 = 3;
+/// The version without the optimiser's bases. It is read like the present one.
+const RELEASED_VERSION: u16 = 2;
 const NOTES: &str = "notes";
 /// The size limit of the metadata, which holds only a few counters and recent losses.
 const NOTES_BYTES_MAX: usize = 64 << 10;
@@ -65,31 +66,24 @@ impl TrainResumeState {
 
     /// Serialises the state as a safetensors file.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let optimizer = &self.optimizer;
-        let values = [
-            &self.average,
-            &self.best,
-            &optimizer.live,
-            &optimizer.first_moment,
-            &optimizer.second_moment,
-        ];
-        let parts = values.map(|values| le_bytes(values));
-        let views = TENSORS
-            .iter()
-            .zip(&parts)
-            .map(|(name, part)| ((*name).to_owned(), view(vec![part.len() / 4], part)));
-        let notes = codec::seal(MAGIC, VERSION, &encode(&self.notes));
-        serialize(views.chain([(NOTES.to_owned(), u8_view(&notes))]))
+        self.to_bytes_of(VERSION)
     }
 
-    /// Parses the output of [`TrainResumeState::to_bytes`] for a network with `parameters` values.
+    fn to_bytes_of(&self, version: u16) -> Vec<u8> {
+        let mut tensors = optimizer_tensors(&self.optimizer);
+        tensors.push(("average", le_bytes(&self.average)));
+        tensors.push(("best", le_bytes(&self.best)));
+        let notes = codec::seal(MAGIC, version, &encode(&self.notes));
+        serialize(flat_views(&tensors).chain([(NOTES.to_owned(), u8_view(&notes))]))
+    }
+
+    /// Parses the output of [`TrainResumeState::to_bytes`] for a network with this `layout`.
     ///
     /// # Errors
     /// [`CheckpointError`] if the file is invalid. The run must then start from the beginning.
-    pub fn from_bytes(bytes: &[u8], parameters: usize) -> Result<Self, CheckpointError> {
+    pub fn from_bytes(bytes: &[u8], layout: &Layout) -> Result<Self, CheckpointError> {
         bounded("the paused run", bytes.len() as u64, WEIGHTS_BYTES_MAX)?;
         let file = parse(bytes)?;
-        refuse_unknown(&file, TENSORS.into_iter().chain([NOTES]))?;
         let notes = file
             .tensor(NOTES)
             .map_err(|_| CheckpointError::MissingTensor(NOTES.to_owned()))?;
@@ -99,18 +93,12 @@ impl TrainResumeState {
             NOTES_BYTES_MAX,
         )?;
         let notes = read_notes(notes.data())?;
-        let tensor = |name| read_tensor(&file, name, &[parameters]);
+        let tensor = |name| read_tensor(&file, name, &[layout.len()]);
         let average = tensor("average")?;
         check_magnitude("average", &average)?;
         let best = tensor("best")?;
         check_magnitude("best", &best)?;
-        let optimizer = OptimizerState {
-            live: tensor("live")?,
-            first_moment: tensor("first_moment")?,
-            second_moment: tensor("second_moment")?,
-            steps: notes.steps,
-        };
-        check_state(&optimizer)?;
+        let optimizer = read_optimizer(&file, &["average", "best", NOTES], layout, notes.steps)?;
         Ok(Self {
             average,
             best,
@@ -122,7 +110,9 @@ impl TrainResumeState {
 
 fn read_notes(bytes: &[u8]) -> Result<ResumeMetadata, CheckpointError> {
     let format = |error: riftmesh_base::DecodeError| CheckpointError::Format(error.to_string());
-    let (notes, rest) = codec::open(MAGIC, VERSION, bytes).map_err(format)?;
+    let opened = codec::open(MAGIC, RELEASED_VERSION, bytes);
+    let opened = opened.or_else(|_| codec::open(MAGIC, VERSION, bytes));
+    let (notes, rest) = opened.map_err(format)?;
     let notes: ResumeMetadata = decode(notes).map_err(format)?;
     if !rest.is_empty() || notes.steps < notes.first_step {
         return Err(CheckpointError::Format(
@@ -130,4 +120,55 @@ fn read_notes(bytes: &[u8]) -> Result<ResumeMetadata, CheckpointError> {
         ));
     }
     Ok(notes)
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_base::NetShape;
+
+    use super::*;
+    use crate::net::evaluator::dims_of;
+    use crate::train::bases;
+
+    #[test]
+    fn golden_bytes_of_both_versions_are_read() {
+        let mut dims = dims_of(NetShape::Tiny, "hex8_2p".parse().unwrap());
+        dims.has_rays = false;
+        let layout = Layout::new(dims);
+        let all = |value| vec![value; layout.len()];
+        let saved = |bases| TrainResumeState {
+            average: all(1.0),
+            best: all(2.0),
+            optimizer: OptimizerState {
+                live: all(3.0),
+                first_moment: all(4.0),
+                second_moment: all(5.0),
+                bases,
+                steps: 7,
+            },
+            notes: ResumeMetadata {
+                seed: Seed(1),
+                parent: None,
+                data: DataRange::default(),
+                batch: 64,
+                first_step: 2,
+                steps: 7,
+                best: None,
+                misses: 0,
+                recent: Vec::new(),
+                last: HeadLosses::default(),
+            },
+        };
+        for (version, state, hash) in [
+            (RELEASED_VERSION, saved(Vec::new()), "b31ed687"),
+            (VERSION, saved(bases::standard(&layout)), "B"),
+        ] {
+            let bytes = state.to_bytes_of(version);
+            assert_eq!(BlobHash::of(&bytes).short(), hash);
+            assert_eq!(
+                TrainResumeState::from_bytes(&bytes, &layout).unwrap(),
+                state
+            );
+        }
+    }
 }

@@ -14,14 +14,14 @@ use super::window::WindowGame;
 use crate::encode::ENCODER_VERSION;
 use crate::games::game_validation::{GameValidationReport, GameValidator};
 use crate::gpu::DeviceFault;
-use crate::net::checkpoint::{Checkpoint, DataRange, MANIFEST_VERSION, Manifest};
+use crate::net::checkpoint::{Checkpoint, DataRange, Manifest, NetVersion};
 use crate::net::codec::CODEC_VERSION;
 use crate::net::device::Backend;
-use crate::net::evaluator::dims_of;
 use crate::net::frame::Frame;
 use crate::net::weights::Weights;
 
 use super::data::{Data, GameSample, PIE_RULE_SHARE, SampledWindow};
+use super::growth::first_weights;
 use super::stream::{RowStream, RowStreamSettings};
 use super::{
     TrainControl, TrainError, TrainJob, TrainObserver, TrainOutcome, TrainProgress, TrainSettings,
@@ -256,7 +256,7 @@ impl<'a> Run<'a> {
         );
         let mut checkpoint = Checkpoint {
             manifest: Manifest {
-                version: MANIFEST_VERSION,
+                version: NetVersion::of(weights.layout.dims) as u16,
                 weights: BlobHash([0; 32]),
                 configuration: self.job.configuration.into(),
                 shape: self.job.shape,
@@ -321,10 +321,7 @@ fn validate(
 
 /// Returns the state before the first step: the parent's, or that of a new network.
 fn fresh(job: &TrainJob, data: DataRange) -> (TrainerState, ResumeMetadata) {
-    let average = match &job.parent {
-        Some(parent) => parent.weights.clone(),
-        None => Weights::fresh(dims_of(job.shape, job.configuration), job.seed),
-    };
+    let average = first_weights(job);
     let inherited = job.optimizer.clone();
     let inherited = inherited.filter(|state| state.live.len() == average.values.len());
     let optimizer = inherited.unwrap_or_else(|| OptimizerState::fresh(&average));

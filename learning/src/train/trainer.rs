@@ -92,6 +92,7 @@ pub fn first_gradient(
 ) -> Result<(HeadLosses, Vec<f32>), DeviceFault> {
     let unclipped = OptimizerSettings {
         clip: 1e30,
+        refresh_steps: 0,
         ..OptimizerSettings::default()
     };
     trainer.step(rows, loss, &unclipped)?;

@@ -5,8 +5,9 @@ use riftmesh_learning::NetShape;
 use riftmesh_learning::net::checkpoint::{
     Checkpoint, CheckpointError, optimizer_from_bytes, optimizer_to_bytes, weights_from_bytes,
 };
-use riftmesh_learning::net::evaluator::check_compatible;
-use riftmesh_learning::train::optimizer::OptimizerState;
+use riftmesh_learning::net::evaluator::{check_compatible, dims_of};
+use riftmesh_learning::net::weights::Layout;
+use riftmesh_learning::train::optimizer::{OptimizerSettings, OptimizerState};
 use riftmesh_learning::train::untrained;
 use riftmesh_rules::Board;
 use safetensors::tensor::{Dtype, SafeTensors, TensorView};
@@ -117,13 +118,34 @@ fn wrong_hash_or_version_is_rejected() {
 fn optimiser_state_round_trips_only_for_its_model() {
     let checkpoint = checkpoint();
     let mut state = OptimizerState::fresh(&checkpoint.weights);
-    state.steps = 321;
-    state.first_moment[5] = 0.25;
+    let (gradient, settings) = (&checkpoint.weights.values, OptimizerSettings::default());
+    state.step(
+        &settings,
+        &checkpoint.weights.layout,
+        gradient,
+        &mut gradient.clone(),
+    );
+    assert!(!state.bases.is_empty());
     let bytes = optimizer_to_bytes(&state, checkpoint.manifest.weights);
-    let parameters = checkpoint.weights.values.len();
-    let read = optimizer_from_bytes(&bytes, parameters, checkpoint.manifest.weights);
+    let layout = &checkpoint.weights.layout;
+    let larger = Layout::new(dims_of(NetShape::Small, hex8()));
+    let read = optimizer_from_bytes(&bytes, layout, checkpoint.manifest.weights);
     assert_eq!(read.unwrap(), state);
-    assert!(optimizer_from_bytes(&bytes, parameters + 1, checkpoint.manifest.weights).is_err());
-    let other = optimizer_from_bytes(&bytes, parameters, BlobHash([1; 32]));
+    assert!(optimizer_from_bytes(&bytes, &larger, checkpoint.manifest.weights).is_err());
+    let other = optimizer_from_bytes(&bytes, layout, BlobHash([1; 32]));
     assert!(matches!(other, Err(CheckpointError::Hash { .. })));
+}
+
+/// Old builds find no unknown field in a new manifest, so they refuse it by its version.
+#[test]
+fn golden_bytes_of_version_2() {
+    let mut model = checkpoint();
+    model.weights.values.fill(0.5);
+    model.manifest.weights = BlobHash::of(&model.weights_bytes());
+    assert_eq!(model.manifest.version, 2);
+    assert_eq!(BlobHash::of(&model.manifest_bytes()).short(), "6871c2ef");
+    let mut mislabelled = model.clone();
+    mislabelled.manifest.version = 1;
+    let error = Checkpoint::from_bytes(&mislabelled.manifest_bytes(), &model.weights_bytes());
+    assert!(matches!(error, Err(CheckpointError::UnknownTensor(_))));
 }

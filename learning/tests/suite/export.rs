@@ -260,6 +260,17 @@ fn python_reads_games_without_packages() {
     assert!(!read().status.success(), "a damaged archive was read");
 }
 
+/// Returns an untrained network. Its biases and ray scores would be zero, which would hide a missing one.
+fn without_zeros(configuration: Configuration, shape: NetShape) -> riftmesh_learning::Checkpoint {
+    let mut model = untrained(configuration, shape, Seed(47), "test");
+    for (place, value) in model.weights.values.iter_mut().enumerate() {
+        if *value == 0.0 {
+            *value = 0.1 * (place as f32).sin();
+        }
+    }
+    model
+}
+
 /// The network in PyTorch gives our logits and values for every row of real games, to 1e-4, on boards of both kinds.
 #[test]
 fn pytorch_outputs_match() {
@@ -272,7 +283,7 @@ fn pytorch_outputs_match() {
         let path = |name: &str| folder.path().join(name);
         let segments = [segment(&job(configuration, 1, 2, 45), folder.path(), "s")];
         let summary = write(&segments, &path("games.npz")).unwrap();
-        let model = untrained(configuration, NetShape::Tiny, Seed(46), "test");
+        let model = without_zeros(configuration, NetShape::Tiny);
         model.write(&path("manifest"), &path("weights")).unwrap();
         expect(
             &path("games.npz"),
@@ -314,13 +325,7 @@ fn onnx_runtime_outputs_match_for_every_shape() {
             segments.push(segment(&job, folder.path(), &segments.len().to_string()));
         }
         write(&segments, &path("games.npz")).unwrap();
-        let mut model = untrained(configuration, shape, Seed(47), "test");
-        // Fresh biases are zero, which would hide a missing one.
-        for (place, value) in model.weights.values.iter_mut().enumerate() {
-            if *value == 0.0 {
-                *value = 0.1 * (place as f32).sin();
-            }
-        }
+        let model = without_zeros(configuration, shape);
         fs::write(path("model.onnx"), to_onnx(&model, configuration)).unwrap();
         expect(
             &path("games.npz"),

@@ -252,6 +252,7 @@ mod with_burn {
             warmup_steps: 2,
             decay: 1.0,
             clip: 0.5,
+            refresh_steps: 0,
             ..OptimizerSettings::default()
         };
         let run = |trainer: &mut dyn Trainer| {

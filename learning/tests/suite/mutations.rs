@@ -15,6 +15,7 @@ use riftmesh_learning::games::record::GameRecord;
 use riftmesh_learning::games::replay::GameDefect;
 use riftmesh_learning::games::segment::{Segment, SegmentError};
 use riftmesh_learning::games::selfplay::SelfPlayJob;
+use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_learning::net::checkpoint::{
     Checkpoint, CheckpointError, optimizer_from_bytes, optimizer_to_bytes,
 };
@@ -81,6 +82,7 @@ fn training(segments: Vec<PathBuf>) -> TrainJob {
     TrainJob {
         configuration: hex8(),
         shape: NetShape::Tiny,
+        version: NetVersion::Two,
         segments,
         parent: None,
         optimizer: None,
@@ -263,7 +265,7 @@ fn corrupt_optimiser_state_is_rejected_or_stays_finite() {
     for number in 0..COPIES / 2 {
         let mut rng = generator(number);
         let copy = damaged(&bytes, &[], &mut rng);
-        match optimizer_from_bytes(&copy, layout.len(), model.manifest.weights) {
+        match optimizer_from_bytes(&copy, &layout, model.manifest.weights) {
             Ok(mut state) => {
                 read += 1;
                 let mut average = model.weights.values.clone();

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use riftmesh_base::Seed;
 use riftmesh_learning::gpu::DeviceFault;
+use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_learning::net::checkpoint::{Checkpoint, optimizer_from_bytes};
 use riftmesh_learning::train::loss::HeadLosses;
 use riftmesh_learning::train::optimizer::OptimizerSettings;
@@ -22,6 +23,7 @@ fn training(segments: Vec<PathBuf>, steps: u64) -> TrainJob {
     TrainJob {
         configuration: hex8(),
         shape: NetShape::Tiny,
+        version: NetVersion::Two,
         segments,
         parent: None,
         optimizer: None,
@@ -82,7 +84,7 @@ fn training_is_reproducible_and_resumes() {
     let parent = Checkpoint::from_bytes(&manifest, &first.checkpoint.weights_bytes()).unwrap();
     let state = optimizer_from_bytes(
         &first.optimizer_bytes(),
-        parent.weights.values.len(),
+        &parent.weights.layout,
         parent.manifest.weights,
     );
     let mut more = training(segments.clone(), 2);
@@ -142,8 +144,8 @@ fn resumed_run_matches_uninterrupted_run() {
     let pause = part.pause.unwrap();
     assert_eq!((part.steps, pause.steps()), (20, 20));
     let bytes = pause.to_bytes();
-    let parameters = part.checkpoint.weights.values.len();
-    let pause = TrainResumeState::from_bytes(&bytes, parameters).unwrap();
+    let layout = &part.checkpoint.weights.layout;
+    let pause = TrainResumeState::from_bytes(&bytes, layout).unwrap();
     let mut saving = SaveOnce {
         after: 9,
         asked: 0,
@@ -171,9 +173,12 @@ fn resumed_run_matches_uninterrupted_run() {
         Err(TrainError::ResumeMismatch("data"))
     ));
     for cut in [0, 7, bytes.len() / 2, bytes.len() - 1] {
-        assert!(TrainResumeState::from_bytes(&bytes[..cut], parameters).is_err());
+        assert!(TrainResumeState::from_bytes(&bytes[..cut], layout).is_err());
     }
-    assert!(TrainResumeState::from_bytes(&bytes, parameters + 1).is_err());
+    let larger = untrained(hex8(), NetShape::Small, Seed(1), "test")
+        .weights
+        .layout;
+    assert!(TrainResumeState::from_bytes(&bytes, &larger).is_err());
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::sync::atomic::AtomicBool;
 
 use riftmesh_base::Seed;
 use riftmesh_learning::games::decision::Decision;
+use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_learning::net::evaluator::check_compatible;
 use riftmesh_learning::net::transfer::{TransferError, transfer};
 use riftmesh_learning::train::{TrainJob, TrainSettings, train, untrained};
@@ -90,6 +91,7 @@ fn a_transferred_network_rates_all_opponents_alike_and_trains() {
     let job = TrainJob {
         configuration: three,
         shape: NetShape::Tiny,
+        version: NetVersion::Two,
         segments: vec![segment(&job(three, 1, 2, 51), folder.path(), "s")],
         parent: Some(child.clone()),
         optimizer: None,

@@ -1,11 +1,13 @@
-//! Finds the files of a segment list, and their holders.
+//! Asks voters for the files of a segment list and for the version of new networks, and finds the holders of files.
 
-use riftmesh_api::answers::{Envelope, Query};
+use riftmesh_api::answers::{Envelope, Query, SettingAnswer};
 use riftmesh_api::client::CallFailure;
 use riftmesh_api::data::{DataQuery, GameFile, SegmentList};
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
+use riftmesh_learning::net::checkpoint::NetVersion;
 use serde::de::DeserializeOwned;
 
+use crate::planner::network_version;
 use riftmesh_node::client::{NodeClient, deadlines};
 use riftmesh_node::gossip::SharedMesh;
 use riftmesh_node::protocol::{Holder, Request, Response};
@@ -15,8 +17,14 @@ pub(super) async fn ask<T: DeserializeOwned>(
     client: &NodeClient,
     query: DataQuery,
 ) -> Result<T, CallFailure> {
-    let request = Request::Query(Query::Data(query));
-    match client.ask_any(request, deadlines::COMMAND).await? {
+    answer(client, Query::Data(query)).await
+}
+
+async fn answer<T: DeserializeOwned>(client: &NodeClient, query: Query) -> Result<T, CallFailure> {
+    match client
+        .ask_any(Request::Query(query), deadlines::COMMAND)
+        .await?
+    {
         Response::Answer { json } => serde_json::from_str::<Envelope<T>>(&json)
             .map(|envelope| envelope.answer)
             .map_err(|error| CallFailure::Unavailable(format!("malformed answer: {error}"))),
@@ -49,4 +57,15 @@ pub async fn resolve_list(
 ) -> Result<Vec<BlobHash>, CallFailure> {
     let files: Vec<GameFile> = ask(client, DataQuery::Files(name.clone(), list)).await?;
     Ok(files.iter().map(|file| file.hash).collect())
+}
+
+/// Returns the version of the networks that the cluster trains.
+///
+/// # Errors
+/// Fails if no voter answers.
+pub async fn fetch_network_version(client: &NodeClient) -> Result<NetVersion, CallFailure> {
+    let settings: Vec<SettingAnswer> = answer(client, Query::Settings).await?;
+    let mut records = settings.iter().map(|setting| &setting.record);
+    let record = records.find(|record| record.key == network_version::KEY);
+    Ok(network_version::stored(record))
 }

@@ -11,6 +11,7 @@ use riftmesh_transport::link::BoxFuture;
 use tokio::time::Instant;
 
 use super::list::LearningList;
+use super::network_version;
 use super::round::{RoundInput, record_start};
 use super::start::StartOptions;
 use super::steps::{Judged, judged_by};
@@ -68,9 +69,10 @@ impl LoopPlanner {
 
     /// Returns the commands for the learning loops, if the state has changed since the last plan.
     async fn plan(&mut self, proposer: &Proposer) -> Vec<Body> {
-        let (index, start) = self
-            .raft
-            .read(|index, state| (index, record_start(state, &self.start)));
+        let (index, setting) = self.raft.read(|index, state| {
+            let start = record_start(state, &self.start);
+            (index, start.or_else(|| network_version::raise(state)))
+        });
         if index == self.planned {
             return Vec::new();
         }
@@ -80,7 +82,7 @@ impl LoopPlanner {
         if self.transfer(&round, proposer).await {
             round = self.raft.read(|_, state| RoundInput::of(state, &gone));
         }
-        start
+        setting
             .into_iter()
             .chain(round.commands(&mut self.judged))
             .collect()

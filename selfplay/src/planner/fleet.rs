@@ -3,12 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use riftmesh_base::NodeId;
+use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind};
 use riftmesh_statemachine::roster::SessionRecord;
-use riftmesh_statemachine::roster::abilities::{CPU_LABEL, LISTS_LABEL, node_label};
+use riftmesh_statemachine::roster::abilities::{
+    CPU_LABEL, LISTS_LABEL, NETWORKS_2_LABEL, node_label,
+};
 
 use super::facts::OwnJob;
+use super::network_version;
 use super::settings::DevicePolicy;
 use riftmesh_node::worker::{DRAINING_PER_GPU, JOBS_PER_GPU, MATCHES_PER_GPU};
 
@@ -104,7 +108,7 @@ fn with_gpu(workers: &[FleetWorker]) -> impl Iterator<Item = &FleetWorker> {
     (workers.iter()).filter(|worker| worker.session.cuda && worker.gets_jobs)
 }
 
-/// The workers with a session.
+/// The workers that have a session and can read the cluster's networks.
 #[derive(Debug, Clone)]
 pub struct Fleet {
     workers: Vec<FleetWorker>,
@@ -112,6 +116,8 @@ pub struct Fleet {
     totals: BTreeMap<JobKind, FleetTotals>,
     /// True if the state machine knows the labels that sessions imply.
     has_implied_labels: bool,
+    /// True if the cluster trains networks of version 2.
+    pub needs_networks_2: bool,
 }
 
 impl Fleet {
@@ -121,8 +127,13 @@ impl Fleet {
         let trainings: Vec<_> = jobs
             .filter(|job| job.spec.kind() == Some(JobKind::Train))
             .collect();
+        let version = network_version::stored(state.setting(network_version::KEY));
+        let needs_networks_2 = version == NetVersion::Two;
         let workers = state.roster().into_iter().filter_map(|row| {
             let (node, session) = (row.node.record.id, row.session?);
+            if needs_networks_2 && !session.record.abilities().reads_networks_2 {
+                return None;
+            }
             let is_failing = state
                 .node_record(node)
                 .is_some_and(|record| !record.consecutive_faults.is_empty());
@@ -145,6 +156,7 @@ impl Fleet {
             workers,
             totals: totals.into(),
             has_implied_labels: state.level() >= 8,
+            needs_networks_2,
         }
     }
 
@@ -242,6 +254,9 @@ impl Fleet {
 
     /// True if a queued job waits for workers that are gone, while a job planned now would find one.
     pub fn is_misplaced(&self, job: &OwnJob, policy: DevicePolicy) -> bool {
+        if !self.needs_networks_2 && job.labels.iter().any(|label| label == NETWORKS_2_LABEL) {
+            return true;
+        }
         let largest = self.totals[&job.kind].largest_gpu_mib;
         if largest.is_some_and(|largest| largest < job.gpu_memory_mib) {
             return true;
@@ -252,7 +267,8 @@ impl Fleet {
         }
         let mut suited = self.reliable(job.kind, job.device);
         let device = self.device(job.kind, policy);
-        let is_tied = job.labels.iter().any(|label| label != LISTS_LABEL);
+        let is_tied =
+            (job.labels.iter()).any(|label| label != LISTS_LABEL && label != NETWORKS_2_LABEL);
         (is_tied || device != job.device)
             && !suited.any(|worker| worker.offers(&job.labels))
             && self.reliable(job.kind, device).next().is_some()

@@ -13,6 +13,7 @@ use riftmesh_rules::Configuration;
 use riftmesh_userio::size::parse_mebibytes;
 
 use super::list::LearningList;
+use super::network_version;
 use super::settings::{LoopSettings, Preset};
 use super::start::{StartOptions, WeightedConfigurations};
 use super::tuning::{rows, simulations};
@@ -303,6 +304,7 @@ pub(crate) fn specs(start: &StartOptions) -> Vec<SettingSpec> {
             |_, _| Ok(()),
         ),
     ];
+    specs.push(network_version::spec());
     specs.extend(recorded.map(|spec| spec.with(SettingRole::Recorded, None)));
     specs
 }

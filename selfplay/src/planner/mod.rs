@@ -12,6 +12,7 @@ mod growth;
 pub(crate) mod jobs;
 pub mod keys;
 pub mod list;
+pub(crate) mod network_version;
 pub(crate) mod overview;
 pub(crate) mod plan;
 pub(crate) mod round;

@@ -8,7 +8,7 @@ use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{JobId, Millis, NodeId};
 use riftmesh_statemachine::accounts::ConfigurationWeights;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase};
-use riftmesh_statemachine::roster::abilities::LISTS_LABEL;
+use riftmesh_statemachine::roster::abilities::{LISTS_LABEL, NETWORKS_2_LABEL};
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use riftmesh_statemachine::{Body, State};
 
@@ -106,6 +106,10 @@ impl RoundInput {
             for device in [DeviceNeed::Cuda, DeviceNeed::Any] {
                 jobs.extend(refill(input, &self.fleet, device));
             }
+        }
+        for job in jobs.iter_mut().filter(|_| self.fleet.needs_networks_2) {
+            job.labels.push(NETWORKS_2_LABEL.to_owned());
+            job.labels.sort();
         }
         let cancelled = self.unwanted.iter().copied().chain(self.outdated(&jobs));
         bodies.extend(cancelled.take(SUBMIT_JOBS_MAX).map(Body::cancel));

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, Seed};
 use riftmesh_learning::games::game_validation::GameValidationReport;
+use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_learning::net::load::EvaluatorStats;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,9 @@ pub struct Assignment {
     pub payload: Payload,
     /// The job's own seed.
     pub seed: Seed,
+    /// The least version of the network that a training makes.
+    #[serde(default)]
+    pub network_version: NetVersion,
     /// The model for self-play: usually the champion's newest descendant.
     pub champion: Option<BlobHash>,
     /// Verified files of the segments and weights the job needs.

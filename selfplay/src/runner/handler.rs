@@ -7,13 +7,14 @@ use riftmesh_api::orders::check_jobs;
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, ConfigurationName, Millis};
 use riftmesh_learning::games::segment::Segment;
+use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_statemachine::job::{MatchRecord, ModelRecord, Output, SegmentRecord, TaskGrant};
 use riftmesh_statemachine::terms::JobRequest;
 use riftmesh_transport::link::BoxFuture;
 use serde_json::Value;
 
 use super::assignment::{Assignment, FinishedJob, JobOutput};
-use crate::data::fetch::resolve_list;
+use crate::data::fetch::{fetch_network_version, resolve_list};
 use riftmesh_node::client::deadlines;
 use riftmesh_node::protocol::{Request, Response};
 use riftmesh_node::worker::JobProgram;
@@ -96,6 +97,10 @@ async fn prepare(job: LocalJob<'_>, checkpoint: Option<PathBuf>) -> anyhow::Resu
             .segments
             .extend(resolve_list(job.client, configuration, list).await?);
     }
+    let network_version = match payload {
+        Payload::Train(_) => fetch_network_version(job.client).await?,
+        Payload::Selfplay { .. } | Payload::Evaluate { .. } => NetVersion::default(),
+    };
     let (mut needed, games) = match &payload {
         Payload::Train(order) => (order.parent.into_iter().collect(), &order.segments[..]),
         Payload::Selfplay { .. } | Payload::Evaluate { .. } => (payload.inputs(), &[][..]),
@@ -121,6 +126,7 @@ async fn prepare(job: LocalJob<'_>, checkpoint: Option<PathBuf>) -> anyhow::Resu
         job: id,
         configuration: configuration.clone(),
         seed: payload.job_seed(id),
+        network_version,
         payload,
         champion,
         inputs: obtained.files,

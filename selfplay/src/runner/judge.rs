@@ -231,6 +231,7 @@ mod tests {
                 games,
             },
             seed: Seed(2),
+            network_version: Default::default(),
             champion: None,
             inputs: BTreeMap::new(),
             manifests: BTreeMap::new(),

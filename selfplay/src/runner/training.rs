@@ -6,13 +6,16 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use riftmesh_base::BlobHash;
 use riftmesh_base::build::name_and_version;
-use riftmesh_learning::net::checkpoint::{Checkpoint, optimizer_from_bytes, write_atomically};
-use riftmesh_learning::net::evaluator::dims_of;
+use riftmesh_learning::net::checkpoint::{
+    Checkpoint, NetVersion, optimizer_from_bytes, write_atomically,
+};
 use riftmesh_learning::net::weights::Layout;
 use riftmesh_learning::train::optimizer::{OptimizerSettings, OptimizerState};
 use riftmesh_learning::train::resume::TrainResumeState;
 use riftmesh_learning::train::window::WindowSettings;
-use riftmesh_learning::train::{TrainError, TrainJob, TrainSettings, train_resumable};
+use riftmesh_learning::train::{
+    TrainError, TrainJob, TrainSettings, train_resumable, trained_dims,
+};
 use riftmesh_userio::path::if_present;
 
 use super::assignment::JobOutput;
@@ -75,9 +78,10 @@ impl JobContext<'_> {
             .map(|model| self.checkpoint(&model))
             .transpose()?;
         let optimizer = parent.as_ref().and_then(|parent| self.optimizer(parent));
-        let job = TrainJob {
+        let mut job = TrainJob {
             configuration: self.configuration,
             shape: order.shape,
+            version: self.assignment.network_version,
             segments: order
                 .segments
                 .iter()
@@ -90,7 +94,7 @@ impl JobContext<'_> {
             settings: self.tuning.settings(order),
             revision: name_and_version(),
         };
-        let pause = self.paused_training(&job);
+        let pause = self.paused_training(&mut job);
         let mut earlier = pause.as_ref().map_or(0, TrainResumeState::steps);
         let mut follower = Saver::new(progress, self.assignment);
         let outcome = match train_resumable(&job, pause, self.backend, &mut follower) {
@@ -134,13 +138,30 @@ impl JobContext<'_> {
         Ok(JobOutcome { made, left })
     }
 
-    /// Loads the checkpoint of an earlier attempt, if there is one.
-    fn paused_training(&self, job: &TrainJob) -> Option<TrainResumeState> {
+    /// Loads the checkpoint of an earlier attempt, if there is one. A training that began with a network of version 1
+    /// ends with it.
+    fn paused_training(&self, job: &mut TrainJob) -> Option<TrainResumeState> {
         let path = self.assignment.resume.as_ref()?;
-        let parameters = Layout::new(dims_of(job.shape, job.configuration)).len();
+        let parse = |bytes: &[u8], job: &TrainJob| {
+            TrainResumeState::from_bytes(bytes, &Layout::new(trained_dims(job)))
+        };
         let pause = fs::read(path)
             .map_err(anyhow::Error::from)
-            .and_then(|bytes| Ok(TrainResumeState::from_bytes(&bytes, parameters)?));
+            .and_then(|bytes| {
+                parse(&bytes, job).or_else(|error| {
+                    let version = NetVersion::One;
+                    let pause = parse(
+                        &bytes,
+                        &TrainJob {
+                            version,
+                            ..job.clone()
+                        },
+                    )
+                    .map_err(|_| error)?;
+                    job.version = version;
+                    Ok(pause)
+                })
+            });
         pause
             .map_err(|error| {
                 print_warning(&format!(
@@ -155,7 +176,7 @@ impl JobContext<'_> {
     fn optimizer(&self, parent: &Checkpoint) -> Option<OptimizerState> {
         let model = parent.manifest.weights;
         let bytes = fs::read(self.optimizer_path(model)).ok()?;
-        let state = optimizer_from_bytes(&bytes, parent.weights.values.len(), model);
+        let state = optimizer_from_bytes(&bytes, &parent.weights.layout, model);
         state
             .map_err(|error| print_warning(&format!("the optimiser starts from scratch: {error}")))
             .ok()
@@ -194,7 +215,7 @@ fn forget_old(dir: &Path) -> std::io::Result<()> {
 #[cfg(test)]
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
-    use std::sync::atomic::AtomicBool;
+    use std::sync::atomic::{AtomicBool, Ordering};
 
     use riftmesh_api::payload::{InitialPlayer, Payload};
     use riftmesh_base::{EngineMix, JobId, NetShape, Seed};
@@ -209,6 +230,7 @@ mod tests {
             configuration: "hex8_2p".parse().unwrap(),
             payload,
             seed: Seed(2),
+            network_version: NetVersion::Two,
             champion: None,
             inputs: BTreeMap::new(),
             manifests: BTreeMap::new(),
@@ -248,10 +270,7 @@ mod tests {
         );
     }
 
-    /// Training tolerates lost segments as long as at least half remain.
-    #[test]
-    fn training_skips_lost_segments() {
-        let folder = tempfile::tempdir().unwrap();
+    fn some_games(folder: &Path) -> PathBuf {
         let games = Payload::Selfplay {
             beginner: InitialPlayer::Heuristic,
             seed: Seed(7),
@@ -264,27 +283,69 @@ mod tests {
             progress_percent: 0,
             pie_rule: false,
         };
-        let JobOutput::Segment { file, .. } = made(&assignment(folder.path(), games)).unwrap()
-        else {
+        let JobOutput::Segment { file, .. } = made(&assignment(folder, games)).unwrap() else {
             panic!("no games");
         };
+        file
+    }
+
+    fn training_on(segments: Vec<BlobHash>, steps: u64) -> Payload {
+        Payload::Train(TrainParameters {
+            list: None,
+            rate: None,
+            seed: Seed(7),
+            shape: NetShape::Tiny,
+            parent: None,
+            segments,
+            steps,
+            batch: 4,
+            rows: 1,
+        })
+    }
+
+    #[test]
+    fn a_training_that_was_paused_with_version_1_is_resumed_with_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let games = BlobHash::of(b"games");
+        let mut order = assignment(folder.path(), training_on(vec![games], 30));
+        order.inputs.insert(games, some_games(folder.path()));
+        order.network_version = NetVersion::One;
+        let stop = AtomicBool::new(false);
+        let mut listener = |report: ProgressReport| stop.store(report.done > 0, Ordering::Relaxed);
+        let left = run(&order, &mut listener, &stop).unwrap().left;
+        let RemainingWork::Rest(ResumePoint::Training(pause)) = left else {
+            panic!("the training was not paused");
+        };
+        let path = folder.path().join("pause");
+        fs::write(&path, pause.to_bytes()).unwrap();
+        (order.resume, order.network_version) = (Some(path), NetVersion::Two);
+        let JobOutput::Model {
+            earlier,
+            manifest,
+            weights,
+            ..
+        } = made(&order).unwrap()
+        else {
+            panic!("no model");
+        };
+        let manifest = Checkpoint::read(&manifest, &weights).unwrap().manifest;
+        assert_eq!(
+            (earlier, manifest.steps, manifest.version),
+            (pause.steps(), 30, 1)
+        );
+    }
+
+    /// Training tolerates lost segments as long as at least half remain.
+    #[test]
+    fn training_skips_lost_segments() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = some_games(folder.path());
         let [kept, lost, also] =
             ["kept", "lost", "also lost"].map(|name| BlobHash::of(name.as_bytes()));
         let train = |missing: &[BlobHash]| {
             let mut segments = vec![kept];
             segments.extend(missing);
-            let order = TrainParameters {
-                list: None,
-                rate: None,
-                seed: Seed(7),
-                shape: NetShape::Tiny,
-                parent: None,
-                segments,
-                steps: 2,
-                batch: 4,
-                rows: 1,
-            };
-            let mut assignment = assignment(folder.path(), Payload::Train(order));
+            let mut assignment = assignment(folder.path(), training_on(segments, 2));
             assignment.inputs.insert(kept, file.clone());
             assignment.missing.extend(missing);
             made(&assignment)

@@ -10,7 +10,7 @@ use riftmesh_api::payload::{Payload, TrainParameters};
 use riftmesh_base::{BlobHash, ConfigurationName, JobId};
 use riftmesh_learning::games::game_validation::GameValidationReport;
 use riftmesh_learning::games::segment::Segment;
-use riftmesh_learning::net::checkpoint::Manifest;
+use riftmesh_learning::net::checkpoint::{Manifest, NetVersion};
 use riftmesh_learning::train::optimizer::OptimizerSettings;
 use riftmesh_learning::{Backend, NetShape};
 use riftmesh_selfplay::runner::assignment::JobOutput;
@@ -60,13 +60,16 @@ pub struct TrainArgs {
     /// Shape of the network [default: the parent's, or tiny]
     #[arg(long)]
     shape: Option<NetShape>,
+    /// Version of the network: 1 for riftmesh 0.1.0, or 2. A parent of version 2 keeps it
+    #[arg(long, value_name = "VERSION", default_value_t)]
+    network_version: NetVersion,
     /// Maximum number of optimiser steps; validation may stop training earlier
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     steps: u64,
     /// Rows per step
     #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     batch: u32,
-    /// Peak learning rate, reached after a warm-up and lowered in long runs [default: 0.002 for tiny networks, 0.001
+    /// Peak learning rate, reached after a warm-up and lowered in long runs [default: 0.003 for tiny networks, 0.001
     /// for others]
     #[arg(long, value_parser = parse_rate)]
     rate: Option<f32>,
@@ -77,7 +80,7 @@ pub struct TrainArgs {
     local: LocalArgs,
 }
 
-/// The highest accepted learning rate. Above it, AdamW diverges on every network shape.
+/// The highest accepted learning rate. Above it, training diverges on every network shape.
 const RATE_MAX: f32 = 0.1;
 
 fn parse_rate(text: &str) -> Result<f32, String> {
@@ -125,10 +128,11 @@ pub fn run(args: &TrainArgs) -> anyhow::Result<Exit> {
         None => first_configuration(&files)?,
     };
     let mut runner = LocalRunner::new(&args.local, &configuration)?;
-    runner.tune(TrainTuning {
+    let tuning = TrainTuning {
         rate: args.rate,
         window_rows: args.window,
-    });
+    };
+    runner.tune(tuning, args.network_version);
     let parent = args.parent.as_ref().map(|path| runner.add_model(path));
     let parent = parent.transpose()?;
     let before = args.parent.as_ref().map(|path| runner.manifest(path));

@@ -1,7 +1,7 @@
 //! The reserved labels in which levels 7 and 8 keep a worker's abilities.
 
 use crate::bounds::LABELS_MAX;
-use crate::cluster::roster::abilities::{Abilities, LISTS_LABEL};
+use crate::cluster::roster::abilities::{Abilities, LISTS_LABEL, NETWORKS_2_LABEL};
 use crate::queue::job::JobKind;
 use crate::queue::terms::Offer;
 
@@ -22,6 +22,7 @@ impl Abilities {
                 .then(|| format!("{GPUS}{}", self.further_gpus.saturating_add(1))),
             self.reads_lists.then(|| LISTS_LABEL.to_owned()),
             self.warm_gpu.then(|| WARM_GPU_LABEL.to_owned()),
+            self.reads_networks_2.then(|| NETWORKS_2_LABEL.to_owned()),
         ];
         labels.into_iter().flatten().collect()
     }
@@ -38,6 +39,7 @@ impl Abilities {
             further_gpus: gpus.map_or(0, |gpus| gpus.saturating_sub(1)),
             warm_gpu: labels.iter().any(|label| label == WARM_GPU_LABEL),
             reads_lists: labels.iter().any(|label| label == LISTS_LABEL),
+            reads_networks_2: labels.iter().any(|label| label == NETWORKS_2_LABEL),
             ..Self::default()
         }
     }
@@ -49,7 +51,7 @@ impl Abilities {
             let names = [KINDS, GPUS].into_iter();
             labels.retain(|label| {
                 let has_value = names.clone().any(|name| label.starts_with(name));
-                !has_value && label != LISTS_LABEL && label != WARM_GPU_LABEL
+                !has_value && ![LISTS_LABEL, WARM_GPU_LABEL, NETWORKS_2_LABEL].contains(&&**label)
             });
         }
     }

@@ -7,10 +7,13 @@ use riftmesh_base::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::roster::SessionRecord;
+use crate::form::added;
 use crate::queue::job::JobKind;
 
 /// A label that every session which reads segment lists implies, so that a job can require the ability.
 pub const LISTS_LABEL: &str = "riftmesh.lists";
+/// A label that every session which reads networks of version 2 implies.
+pub const NETWORKS_2_LABEL: &str = "riftmesh.networks-2";
 /// A label that every session without a CUDA device implies from level 8 on.
 pub const CPU_LABEL: &str = "riftmesh.cpu";
 const RESERVED: &str = "riftmesh.";
@@ -37,6 +40,9 @@ pub struct Abilities {
     /// The most jobs at once, for those tasks that have a limit.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub task_slots: BTreeMap<String, u16>,
+    /// True if it reads networks of version 2.
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    pub reads_networks_2: bool,
 }
 
 impl Abilities {
@@ -50,6 +56,7 @@ impl Abilities {
             further_gpus: gpus.saturating_sub(1).try_into().unwrap_or(u16::MAX),
             warm_gpu: gpus > 0,
             reads_lists: true,
+            reads_networks_2: true,
             ..Self::default()
         }
     }
