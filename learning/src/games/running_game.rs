@@ -60,7 +60,7 @@ impl RunningGame {
         let mut moves = Vec::new();
         let start = Position::start(job.configuration, options);
         let decision = Decision::after(start, &mut |action| moves.push(action));
-        Self {
+        let mut game = Self {
             number,
             decision,
             search: None,
@@ -69,6 +69,22 @@ impl RunningGame {
             moves,
             records: Vec::new(),
             rng: Xoshiro256PlusPlus::seed_from_u64(job.seed.derive("game", number).0),
+        };
+        if job.settings.random_decisions_max > 0 {
+            game.open_at_random(job.settings.random_decisions_max);
+        }
+        game
+    }
+
+    /// Makes up to `most` random decisions, which become no rows. The swap is left to a search, if one gets there.
+    fn open_at_random(&mut self, most: u32) {
+        for _ in 0..self.rng.random_range(0..=most) {
+            let choices = match self.decision.choices() {
+                [] => return,
+                [Choice::Act(Action::Swap), others @ ..] | others => others,
+            };
+            let choice = choices[self.rng.random_range(0..choices.len())];
+            self.choose(choice, DecisionRecord::default());
         }
     }
 

@@ -21,7 +21,7 @@ use super::segment::SegmentError;
 use crate::encode::ENCODER_VERSION;
 use crate::gpu::networks::BatchSizes;
 use crate::matches::engine::Play;
-use crate::net::checkpoint::Manifest;
+use crate::net::checkpoint::{Manifest, NetVersion};
 use crate::net::codec::CODEC_VERSION;
 use crate::net::evaluator::{BatchAnswers, CountingEvaluator, EvaluatorCounts};
 use crate::net::frame::Frame;
@@ -41,6 +41,8 @@ pub struct SelfPlaySettings {
     pub full_share: f64,
     /// Multiplies the weight of values against the policy in Gumbel search; see [`value_weight`].
     pub value_weight: f64,
+    /// A game begins with a random number of random decisions, up to this one; see [`random_decisions_max`].
+    pub random_decisions_max: u32,
     /// Temperature with which moves of the opening are sampled.
     pub temperature: TemperatureSchedule,
     /// Progress of the training run, 0 to 1, for schedules that depend on it.
@@ -57,6 +59,7 @@ impl Default for SelfPlaySettings {
             play: SearchSettings::gumbel(16).into(),
             full_share: 1.0,
             value_weight: 1.0,
+            random_decisions_max: 0,
             temperature: TemperatureSchedule::default(),
             progress: 0.0,
             swap: false,
@@ -71,6 +74,16 @@ pub fn opening_temperature(board: Board) -> TemperatureSchedule {
         Board::Square19 | Board::Hexagonal => 40,
     };
     TemperatureSchedule::Step { value: 1.0, until }
+}
+
+/// Returns [`SelfPlaySettings::random_decisions_max`] for a network. From the empty board, a good network always runs
+/// the same race, which the same seat wins, and forgets everything else. Networks of version 1 keep their games.
+pub fn random_decisions_max(network: &Manifest, board: Board) -> u32 {
+    match board {
+        _ if NetVersion::of(network.dims) == NetVersion::One || network.steps == 0 => 0,
+        Board::Square8 | Board::Hex8 => 12,
+        Board::Square19 | Board::Hexagonal => 32,
+    }
 }
 
 /// Returns [`SelfPlaySettings::value_weight`] for a network. A tiny network's values differ so little between moves

@@ -1,11 +1,12 @@
 //! Tests self-play, game records, game validation and matches.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use riftmesh_base::{Engine, EngineMix, Seed};
 use riftmesh_learning::games::game_validation::GameValidator;
-use riftmesh_learning::games::record::GameRecord;
+use riftmesh_learning::games::record::{DecisionRecord, GameRecord};
 use riftmesh_learning::games::replay::{GameDefect, replay};
 use riftmesh_learning::games::selfplay::{
     SelfPlayProgress, play_on_threads, play_remaining, play_single_game,
@@ -22,10 +23,10 @@ use riftmesh_learning::net::heuristic_evaluator::HeuristicEvaluator;
 use riftmesh_learning::net::infer;
 use riftmesh_learning::net::load::LoadMeter;
 use riftmesh_learning::{Backend, NetEvaluator, NetShape, Weights};
-use riftmesh_rules::{Board, RuleOptions};
+use riftmesh_rules::{Action, Board, RuleOptions};
 use riftmesh_search::SearchSettings;
 
-use crate::common::{configuration, evaluator, games, games_of, hex8, job, segment};
+use crate::common::{configuration, evaluator, games, games_of, hex8, job, segment, window};
 
 /// The same seed gives the same file, and a game does not depend on how many others run beside it.
 #[test]
@@ -347,4 +348,22 @@ fn the_heuristic_beats_random() {
         &stop,
     );
     assert!(result.score.wins >= 15, "{result:?}");
+}
+
+#[test]
+fn random_openings_vary_in_length_and_make_no_rows() {
+    let mut spec = job(hex8(), 24, 2, 9);
+    (spec.settings.random_decisions_max, spec.settings.swap) = (4, true);
+    let games = games_of(&spec, HeuristicEvaluator::material());
+    let mut lengths = BTreeSet::new();
+    for game in &games {
+        let is_random = |decision: &&DecisionRecord| decision.simulations == 0;
+        let length = game.decisions.iter().take_while(is_random).count();
+        assert_eq!(game.rows(), game.decisions.len() - length);
+        assert!(length <= 2 || !game.moves.contains(&Action::Swap));
+        lengths.insert(length);
+    }
+    assert!(lengths.into_iter().eq(0..=4));
+    // Training accepts them.
+    assert_eq!(window(&spec, games).len(), 24);
 }

@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use riftmesh_base::build::name_and_version;
 use riftmesh_base::{BlobHash, Seed};
-use riftmesh_learning::games::selfplay::{SelfPlaySettings, opening_temperature, value_weight};
+use riftmesh_learning::games::selfplay::{
+    SelfPlaySettings, opening_temperature, random_decisions_max, value_weight,
+};
 use riftmesh_learning::gpu::{DeviceFault, fault_of};
 use riftmesh_learning::matches::engine::Play;
 use riftmesh_learning::net::checkpoint::Checkpoint;
@@ -296,6 +298,13 @@ fn run_on(
                 value_weight: player
                     .as_ref()
                     .map_or(1.0, |network| value_weight(&network.manifest)),
+                // A user who chooses a temperature gets only that variety.
+                random_decisions_max: match (&player, temperature) {
+                    (Some(network), None) => {
+                        random_decisions_max(&network.manifest, configuration.board())
+                    }
+                    (None, _) | (_, Some(_)) => 0,
+                },
                 temperature: temperature
                     .unwrap_or_else(|| opening_temperature(configuration.board())),
                 progress: f64::from((*progress_percent).min(100)) / 100.0,

@@ -60,7 +60,8 @@ pub struct SelfplayArgs {
     engine: EngineMix,
     /// Temperature schedule for sampling moves, with time counted in decisions: constant:VALUE, linear:START:UNTIL,
     /// exponential:START:HALF_LIFE, step:VALUE:UNTIL, cosine:START:UNTIL, adaptive:MAX:UNTIL or
-    /// curriculum:START:END:UNTIL [default: step:1:15, on large boards step:1:40]
+    /// curriculum:START:END:UNTIL [default: step:1:15, on large boards step:1:40; a trained network of version 2 then
+    /// also starts from random openings]
     #[arg(long, value_name = "SCHEDULE")]
     temperature: Option<TemperatureSchedule>,
     /// Training progress in percent, for the `curriculum` temperature schedule
