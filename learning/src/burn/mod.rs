@@ -12,8 +12,8 @@ mod losses;
 mod network;
 mod parameters;
 pub mod products;
-#[cfg(feature = "gpu")]
 mod rays;
+#[cfg(feature = "gpu")]
 mod runtime;
 mod trainer;
 mod transfer;

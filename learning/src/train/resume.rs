@@ -161,7 +161,7 @@ mod tests {
         };
         for (version, state, hash) in [
             (RELEASED_VERSION, saved(Vec::new()), "b31ed687"),
-            (VERSION, saved(bases::standard(&layout)), "B"),
+            (VERSION, saved(bases::standard(&layout)), "da99567c"),
         ] {
             let bytes = state.to_bytes_of(version);
             assert_eq!(BlobHash::of(&bytes).short(), hash);
