@@ -1,6 +1,6 @@
 //! Trains a new tiny network on the replay segments in a folder and prints the validation losses. For tuning.
 //!
-//! `cargo run --release -p riftmesh-learning --example fit -- hex8_2p FOLDER 800 0.5 0.0001 128 2e-3` (configuration,
+//! `cargo run --release -p riftmesh-learning --example fit -- hex8_2p FOLDER 800 0.5 0.0001 128 3e-3` (configuration,
 //! folder with segments, steps, weight of the search value in value targets, weight decay, batch size, learning rate)
 
 use std::error::Error;
@@ -29,7 +29,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         ..TrainSettings::default()
     };
     settings.optimizer.decay = argument(4, "0.01").parse()?;
-    settings.optimizer.rate = argument(6, "2e-3").parse()?;
+    settings.optimizer.rate = argument(6, "3e-3").parse()?;
     settings.patience = u32::MAX;
     let job = TrainJob {
         configuration: argument(0, "hex8_2p").parse()?,

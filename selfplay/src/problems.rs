@@ -9,6 +9,7 @@ use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
 use riftmesh_statemachine::models::RejectReason;
 use riftmesh_statemachine::query::{JobCount, JobFilter};
 
+use crate::planner::network_version::excludes_all_workers;
 use riftmesh_node::health::facts::{HealthFacts, NodeFacts};
 use riftmesh_node::health::rules::time_to_find;
 use riftmesh_node::health::tracker::RuleFinding;
@@ -41,7 +42,7 @@ pub fn findings(
     }
     let progress = progress(state, name);
     let found = [
-        nothing_done(facts, &progress),
+        nothing_done(facts, &progress, excludes_all_workers(state)),
         nothing_learned(facts, &progress, is_training_due),
     ];
     found.into_iter().flatten().collect()
@@ -84,7 +85,11 @@ fn unfinished(facts: &HealthFacts, matches: impl Fn(&JobCount) -> bool) -> Optio
     (all > 0).then(|| format!("{running} running, {} waiting to start", all - running))
 }
 
-fn nothing_done(facts: &HealthFacts, progress: &LoopProgress) -> Option<RuleFinding> {
+fn nothing_done(
+    facts: &HealthFacts,
+    progress: &LoopProgress,
+    are_all_too_old: bool,
+) -> Option<RuleFinding> {
     let (name, (used, slots)) = (progress.name.to_string(), facts.slots());
     let working = facts.nodes.iter().filter(|node| node.takes_jobs());
     let has_player = working
@@ -99,6 +104,12 @@ fn nothing_done(facts: &HealthFacts, progress: &LoopProgress) -> Option<RuleFind
     let (code, verb, why, advice) = match unfinished(facts, |count| {
         count.configuration == progress.name
     }) {
+        _ if are_all_too_old => (
+            Code::NothingPlanned,
+            "been given",
+            "every worker is too old for its networks".to_owned(),
+            "upgrade the workers; `riftmesh members` shows their versions",
+        ),
         Some(jobs) => (
             Code::NothingFinished,
             "completed",
@@ -216,6 +227,17 @@ mod tests {
             61,
             |world| world.trains = false,
         );
+    }
+
+    /// The workers of this world have the abilities of the first release.
+    #[test]
+    fn workers_that_cannot_read_the_networks_are_named_as_the_cause() {
+        let mut world = learning(2);
+        world.set("learning.network-version", "2");
+        (world.plans, world.trains) = (false, false);
+        world.run(30);
+        let problem = world.problem(Code::NothingPlanned).unwrap();
+        assert!(problem.summary.contains("too old"), "{problem:?}");
     }
 
     #[test]

@@ -18,7 +18,8 @@ pub(super) fn spec() -> SettingSpec {
     SettingSpec::new(
         KEY,
         "1 or 2",
-        "The version of new networks; 1 while it is unset. The leader sets 2 at level 9, once no worker runs 0.1.0.",
+        "The version of new networks; 1 while it is unset. The leader sets 2 at level 9, once no worker runs 0.1.0. \
+         Going back converts no network, so such workers then fail.",
         |_, text| text.parse::<NetVersion>().map(drop),
     )
 }
@@ -29,12 +30,22 @@ pub fn stored(record: Option<&SettingRecord>) -> NetVersion {
     version.unwrap_or(NetVersion::One)
 }
 
+/// True if the cluster trains networks that none of its workers can read.
+pub fn excludes_all_workers(state: &State) -> bool {
+    let mut sessions = state.sessions();
+    stored(state.setting(KEY)) == NetVersion::Two
+        && !sessions.any(|session| session.abilities().reads_networks_2)
+}
+
 /// Returns the command that moves a learning cluster to version 2, once that leaves no node behind.
 pub fn raise(state: &State) -> Option<Body> {
     let is_open = state.setting(START).is_some() && state.setting(KEY).is_none();
     let is_possible = || {
         let mut sessions = state.sessions();
-        state.has_level_9() && sessions.all(|session| session.abilities().reads_networks_2)
+        // Without any session, the workers that come may all be old.
+        state.has_level_9()
+            && state.sessions().next().is_some()
+            && sessions.all(|session| session.abilities().reads_networks_2)
     };
     (is_open && is_possible()).then(|| {
         Body::WriteSetting(SettingWrite {
@@ -69,6 +80,7 @@ mod tests {
     fn the_version_waits_for_level_9_and_for_every_worker() {
         let below = VirtualCluster::at_level("hex8_2p", 8).cpu(1, 1.0);
         assert_eq!(raise(&below.state), None);
+        assert_eq!(raise(&VirtualCluster::new("hex8_2p").state), None);
         let cluster = VirtualCluster::new("hex8_2p").cpu(1, 1.0);
         let mut cluster = cluster.offering(Offer::plain(1, false), 1.0);
         assert!(old_workers_jobs(&mut cluster) > 0);
@@ -80,15 +92,29 @@ mod tests {
         assert_eq!(raise(&cluster.state), None, "the operator's value stays");
     }
 
-    #[test]
-    fn an_old_worker_gets_jobs_only_with_version_1() {
+    /// Returns a cluster at version 2, which an old worker has joined since.
+    fn with_late_old_worker() -> VirtualCluster {
         let mut cluster = VirtualCluster::new("hex8_2p").cpu(1, 1.0);
         cluster.apply(raise(&cluster.state).unwrap());
-        let mut cluster = cluster.offering(Offer::plain(1, false), 1.0);
+        cluster.offering(Offer::plain(1, false), 1.0)
+    }
+
+    #[test]
+    fn the_loop_goes_on_without_an_old_worker_that_joins_later() {
+        let mut cluster = with_late_old_worker();
         assert_eq!(old_workers_jobs(&mut cluster), 0);
         assert!(cluster.state.latest(&"hex8_2p".parse().unwrap()).is_some());
+        assert!(!excludes_all_workers(&cluster.state));
+    }
+
+    #[test]
+    fn going_back_before_the_first_network_frees_the_queued_jobs() {
+        let mut cluster = with_late_old_worker();
+        cluster.run(1);
         cluster.lose(NodeId(1));
+        assert!(excludes_all_workers(&cluster.state));
         cluster.set("network-version", "1");
+        assert!(!excludes_all_workers(&cluster.state));
         assert!(old_workers_jobs(&mut cluster) > 0);
     }
 }

@@ -109,6 +109,10 @@ impl Inspection {
         let parent = manifest
             .parent
             .map_or_else(|| "none".to_owned(), |parent| parent.to_string());
+        print_line(&format!(
+            "  network   version {}, {} channels x {} block(s)",
+            manifest.version, manifest.dims.channels, manifest.dims.blocks
+        ));
         print_line(&format!("  parent    {parent}"));
         print_line(&format!(
             "  window    {} segments, {} games, {} rows",
