@@ -232,7 +232,7 @@ mod tests {
     /// The workers of this world have the abilities of the first release.
     #[test]
     fn workers_that_cannot_read_the_networks_are_named_as_the_cause() {
-        let mut world = learning(2);
+        let mut world = learning(5);
         world.set("learning.network-version", "2");
         (world.plans, world.trains) = (false, false);
         world.run(30);
