@@ -9,6 +9,7 @@ use riftmesh_api::filter::{ResolvedFilter, last_node, meets};
 use riftmesh_base::{ConfigurationName, JobId, LogIndex, Millis, NodeId};
 use riftmesh_raft::{Change, RaftNode};
 use riftmesh_statemachine::job::{JobPhase, StoredJob};
+use riftmesh_statemachine::order::Ordered;
 use riftmesh_statemachine::query::JobFilter;
 use riftmesh_statemachine::{Effect, State};
 use serde::Deserialize;
@@ -154,7 +155,7 @@ fn admits(
     let by_job = jobs.any(|id| {
         meets(only, Some(*id))
             && state.job_record(*id).is_some_and(|job| {
-                filter.admits_spec(job) && filter.admits_node(node_at(state, job, logged.at))
+                filter.admits_spec(job) && filter.admits_node(node_at(state, job, logged))
             })
     });
     let by_itself = meets(only, subjects.job)
@@ -170,11 +171,21 @@ fn admits(
         && logged.date >= given.since
 }
 
-/// Returns the node that held the job at a cluster time.
-fn node_at(state: &State, job: &StoredJob, at: Millis) -> Option<NodeId> {
+/// Returns the node that held the job when the effect happened.
+fn node_at(state: &State, job: &StoredJob, logged: &Logged) -> Option<NodeId> {
+    // A waiting worker can be granted a job in the millisecond in which the job joined the queue.
+    let joins_queue = matches!(
+        logged.effect,
+        Effect::JobReady { .. }
+            | Effect::JobsOrdered {
+                what: Ordered::Submitted | Ordered::Requeued,
+                ..
+            }
+    );
+    let has_begun = |began: Millis| began < logged.at || (began == logged.at && !joins_queue);
     let mut attempts = state.attempts(job.id).iter();
-    let ended = attempts.find(|attempt| (attempt.began..=attempt.ended).contains(&at));
-    let running = job.state.lease().filter(|lease| lease.since <= at);
+    let ended = attempts.find(|attempt| has_begun(attempt.began) && logged.at <= attempt.ended);
+    let running = job.state.lease().filter(|lease| has_begun(lease.since));
     ended
         .map(|attempt| attempt.node)
         .or(running.map(|lease| lease.node))
@@ -242,7 +253,60 @@ fn status(state: &State, progress: &LiveProgress, job: &StoredJob) -> Option<Job
 
 #[cfg(test)]
 mod tests {
+    use riftmesh_base::{Role, SessionId};
+    use riftmesh_statemachine::job::{JobKind, JobSpec};
+    use riftmesh_statemachine::roster::NodeRecord;
+    use riftmesh_statemachine::terms::Offer;
+    use riftmesh_statemachine::{Batch, Body, Command};
+
     use super::*;
+
+    #[test]
+    fn a_job_that_is_granted_at_once_is_at_no_node_before_that() {
+        let (node, at) = (NodeId(1), Millis(5));
+        let spec = JobSpec::plain(JobKind::Train, "hex8_2p".parse().unwrap(), "{}");
+        let bodies = [
+            Body::AdmitNode(NodeRecord {
+                id: node,
+                name: "w".to_owned(),
+                role: Role::Worker,
+                address: String::new(),
+            }),
+            Body::OpenSession {
+                node,
+                generation: 1,
+                offer: Offer {
+                    slots: 1,
+                    ..Offer::default()
+                },
+            },
+            Body::submit(vec![spec]),
+            Body::Claim {
+                session: SessionId(1),
+                kinds: vec![JobKind::Train],
+                jobs_max: 1,
+                ahead: Default::default(),
+            },
+        ];
+        let commands = bodies.map(|body| Command { origin: None, body });
+        let (mut state, index) = (State::new(), LogIndex(1));
+        let (_, effects) = state.apply(index, &Batch::new(at, commands.into()));
+        let job = state.job_record(JobId(1)).unwrap();
+        let nodes = effects.into_iter().filter_map(|effect| {
+            let phase = entered_state(&effect)?;
+            let logged = Logged {
+                id: index.into(),
+                at,
+                date: None,
+                effect,
+            };
+            Some((phase, node_at(&state, job, &logged)))
+        });
+        assert_eq!(
+            nodes.collect::<Vec<_>>(),
+            [(JobPhase::Ready, None), (JobPhase::Leased, Some(node))]
+        );
+    }
 
     #[test]
     fn a_large_entry_is_split_without_loss_or_repetition() {
