@@ -99,18 +99,14 @@ fn two_configurations_both_learn_and_show_the_time_that_they_used() {
     assert!(cluster.stop());
 }
 
-/// Trains a network that beats the untrained ones, and imports it.
+/// Imports a network that beats the untrained ones by far, also with three players, so that no match is left to chance.
 fn import_network(cluster: &Cluster) {
     let folder = tempfile::tempdir().unwrap();
-    for words in [
-        "selfplay hex8_2p --games 100 --full-percent 100 --simulations 8 --out games",
-        "train games --steps 300 --batch 32 --out net",
-    ] {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_riftmesh"));
-        let output = command.args(words.split(' ')).current_dir(&folder).output();
-        assert!(output.as_ref().unwrap().status.success(), "{output:?}");
-    }
     let net = folder.path().join("net");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_riftmesh"));
+    let command = command.args(["transfer", "builtin", "square8_2p", "--out"]);
+    let output = command.arg(&net).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
     let output = cluster.riftmesh(&["model", "import", net.to_str().unwrap()]);
     assert!(output.status.success(), "{output:?}");
 }
@@ -118,51 +114,51 @@ fn import_network(cluster: &Cluster) {
 #[test]
 fn three_players_start_from_the_two_player_champion_and_up_reports_both() {
     let mut cluster = Cluster::new();
-    cluster.start_with(&["--configuration", "square8_2p"]);
-    cluster.wait(MINUTE, "the first list", || {
-        progress(&cluster, "square8_2p")
-    });
+    cluster.start_with(&["--configuration", "hex8_2p"]);
+    cluster.wait(MINUTE, "the first list", || progress(&cluster, "hex8_2p"));
     for words in [
         "set all training-rows 900000",
         "set all budget 8",
         "set all transfer on",
-        "remove square8_2p",
+        "remove hex8_2p",
     ] {
         learn(&cluster, words).unwrap();
     }
-    learn(&cluster, "add hex8_2p=9,hex8_3p=9,square8_3p").unwrap();
+    learn(&cluster, "add square8_2p=9,square8_3p=9,hex8_3p").unwrap();
     import_network(&cluster);
     let source = cluster.wait(4 * MINUTE, "a transferred champion", || {
-        let source = progress(&cluster, "hex8_3p")?["learning"]["transferred_from"].clone();
+        let source = progress(&cluster, "square8_3p")?["learning"]["transferred_from"].clone();
         source.is_string().then_some(source)
     });
-    let two_players = progress(&cluster, "hex8_2p").unwrap();
+    let two_players = progress(&cluster, "square8_2p").unwrap();
     assert_eq!(source, two_players["champion"]["model"]);
-    let lineage = cluster.ask("/v1/models/champion:hex8_3p/lineage").unwrap();
+    let lineage = cluster
+        .ask("/v1/models/champion:square8_3p/lineage")
+        .unwrap();
     let ancestors = lineage.as_array().unwrap().iter();
     assert!(
         ancestors
             .map(|model| &model["configuration"])
-            .eq(["hex8_3p", "hex8_2p"]),
+            .eq(["square8_3p", "square8_2p"]),
         "{lineage}"
     );
     check_rare_metrics(&cluster);
-    learn(&cluster, "set hex8_3p budget 3").unwrap();
-    learn(&cluster, "set hex8_2p budget 2").unwrap();
+    learn(&cluster, "set square8_3p budget 3").unwrap();
+    learn(&cluster, "set square8_2p budget 2").unwrap();
     assert!(cluster.stop());
 
     cluster.start_with(&["--for", "1s"]);
     assert!(cluster.succeeds_within(3 * MINUTE));
     let printed = cluster.printed();
     for part in [
-        "hex8_2p: champion at n = 4 against random: ",
-        "hex8_3p: champion against the untrained network, both at n = 3: ",
+        "square8_2p: champion at n = 4 against random: ",
+        "square8_3p: champion against the untrained network, both at n = 3: ",
         "no champion yet, so no matches",
         "report: playing 6 matches of 2 champions",
     ] {
         assert!(printed.contains(part), "{part}: {printed}");
     }
-    assert!(!printed.contains("report: square8_2p"), "{printed}");
+    assert!(!printed.contains("report: hex8_2p"), "{printed}");
 }
 
 #[test]
