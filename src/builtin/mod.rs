@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::Context;
 use riftmesh_learning::Checkpoint;
-use riftmesh_learning::net::transfer::{teacher, transfer};
+use riftmesh_learning::net::transfer::{teachers, transfer};
 use riftmesh_rules::Configuration;
 
 /// The word that stands for these networks in place of a model's folder.
@@ -42,7 +42,7 @@ pub fn network(configuration: Configuration) -> anyhow::Result<Checkpoint> {
     if let Some((_, manifest, weights)) = TRAINED.iter().find(|(trained, ..)| *trained == name) {
         return Checkpoint::from_bytes(manifest, weights).with_context(damaged);
     }
-    let parent = network(teacher(configuration).with_context(damaged)?)?;
+    let parent = network(teachers(configuration).next().with_context(damaged)?)?;
     transfer(&parent, configuration, &parent.manifest.revision).with_context(damaged)
 }
 

@@ -19,7 +19,7 @@ pub struct LearningAnswer {
     pub reason: String,
     /// The rows that are missing for the next training: 0 while one is due or running, `None` unless it learns.
     pub rows_to_training: Option<u64>,
-    /// The two-player network from which the champion descends.
+    /// The network of another configuration from which the champion descends.
     pub transferred_from: Option<BlobHash>,
     /// The effective settings. Empty in the cluster's status.
     pub values: Vec<LearningValue>,

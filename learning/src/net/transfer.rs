@@ -43,15 +43,18 @@ pub enum TransferError {
     },
 }
 
-/// Returns the simpler configuration to transfer from: two players on the same board, or else on the small one.
-pub fn teacher(configuration: Configuration) -> Option<Configuration> {
-    let board = match (configuration.board(), configuration.players()) {
-        (Board::Square8 | Board::Hex8, 2) => return None,
-        (Board::Square19, 2) => Board::Square8,
-        (Board::Hexagonal, 2) => Board::Hex8,
-        (board, _) => board,
+/// Returns the simpler configurations to transfer from, the best first: as many players on the small board, and two
+/// players on the same board. What wins with two players can lose with more (ADR 0069).
+pub fn teachers(configuration: Configuration) -> impl Iterator<Item = Configuration> {
+    let (board, players) = (configuration.board(), configuration.players());
+    let small = match board {
+        Board::Square8 | Board::Square19 => Board::Square8,
+        Board::Hex8 | Board::Hexagonal => Board::Hex8,
     };
-    Configuration::new(board, 2)
+    [(small, players), (board, 2)]
+        .into_iter()
+        .filter_map(|(board, players)| Configuration::new(board, players))
+        .filter(move |teacher| *teacher != configuration)
 }
 
 /// Adapts `parent` to the configuration `to`, without training. The result inherits the parent's step and row counts,

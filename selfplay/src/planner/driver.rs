@@ -96,7 +96,7 @@ impl LoopPlanner {
             if !due.is_possible(&self.blobs) || !self.transfers.insert((source, to.clone())) {
                 continue;
             }
-            tracing::info!(source = source.short(), %to, "transferring the two-player champion");
+            tracing::info!(source = source.short(), %to, "transferring a champion");
             match due.run(&self.blobs, self.raft.node()).await {
                 Ok(register) => has_changed |= proposer.propose(register).await,
                 Err(error) => {

@@ -52,7 +52,7 @@ pub struct LoopSnapshot {
     pub window: TrainingInputs,
     /// The registered models, oldest first.
     pub models: Vec<StoredModel>,
-    /// The models that were adapted from a two-player network.
+    /// The models that were adapted from another configuration.
     pub transferred: BTreeSet<BlobHash>,
     /// Candidates that a verdict would promote now.
     pub favoured: BTreeSet<BlobHash>,

@@ -32,9 +32,13 @@ fn after(games: u32) -> VirtualCluster {
     cluster
 }
 
-/// Registers a network, and judges it after this many wins of 400.
 fn judge(cluster: &mut VirtualCluster, shape: &str, rows: u64, wins: u32) {
-    let name = || "hex8_2p".parse().unwrap();
+    judge_in(cluster, "hex8_2p", shape, rows, wins);
+}
+
+/// Registers a network, and judges it after this many wins of 400.
+fn judge_in(cluster: &mut VirtualCluster, name: &str, shape: &str, rows: u64, wins: u32) {
+    let name = || name.parse().unwrap();
     let (hash, champion) = (
         BlobHash::of(&rows.to_le_bytes()),
         cluster.state.champion(&name()),
@@ -161,6 +165,23 @@ fn a_grown_champion_still_teaches_unless_the_shape_is_set() {
     assert_eq!(due_transfers(&cluster.input()).len(), 1);
     cluster.set("hex8_3p.shape", "tiny");
     assert!(due_transfers(&cluster.input()).is_empty());
+}
+
+#[test]
+fn a_teacher_with_as_many_players_comes_before_one_with_two() {
+    let (two, three) = (("hexagonal_2p", 1_000), ("hex8_3p", 2_000));
+    for (list, teacher) in [
+        ("hexagonal_2p,hexagonal_3p", two),
+        ("hexagonal_2p,hexagonal_3p,hex8_3p", three),
+    ] {
+        let mut cluster = VirtualCluster::new(list);
+        for (name, rows) in [two, three] {
+            judge_in(&mut cluster, name, "tiny", rows, 300);
+        }
+        let [due] = <[_; 1]>::try_from(due_transfers(&cluster.input())).unwrap();
+        assert_eq!(due.to.as_str(), "hexagonal_3p");
+        assert_eq!(due.source.rows, teacher.1, "{list}");
+    }
 }
 
 #[test]

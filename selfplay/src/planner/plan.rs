@@ -89,7 +89,7 @@ pub struct ModelFact {
     pub is_lost: bool,
     /// True if the model is or was the champion.
     pub was_promoted: bool,
-    /// True if the model is an adapted two-player network that has not been trained here.
+    /// True if the model was adapted from another configuration, and has not been trained here.
     pub is_transferred: bool,
     /// The network architecture.
     pub shape: String,

@@ -1,4 +1,4 @@
-//! Enters a two-player champion as a candidate for more players, and that of a small board for the large one.
+//! Enters the champion of a small board as a candidate for the large one, and a two-player champion for more players.
 //!
 //! The usual promotion match then measures whether it is better than what the configuration has.
 
@@ -9,7 +9,7 @@ use anyhow::Context;
 use riftmesh_base::build::name_and_version;
 use riftmesh_base::{BlobHash, ConfigurationName, NetShape, NodeId};
 use riftmesh_learning::net::checkpoint::Checkpoint;
-use riftmesh_learning::net::transfer::{teacher, transfer};
+use riftmesh_learning::net::transfer::{teachers, transfer};
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::job::{JobKind, ModelRecord};
 use riftmesh_statemachine::{Body, State};
@@ -31,24 +31,23 @@ pub struct DueTransfer {
     rows: u64,
 }
 
-fn source_name(name: &ConfigurationName) -> Option<ConfigurationName> {
-    teacher(name.try_into().ok()?).map(Into::into)
+fn source_names(name: &ConfigurationName) -> impl Iterator<Item = ConfigurationName> {
+    let known = Configuration::try_from(name).ok();
+    known.into_iter().flat_map(teachers).map(Into::into)
 }
 
-fn source_of<'a>(round: &'a RoundInput, input: &LoopInput) -> Option<&'a LoopInput> {
-    let name = source_name(&input.effort.name)?;
-    round.loops.iter().find(|other| other.effort.name == name)
+/// Returns the teachers of `input` that are on the list, the best first.
+fn sources_of<'a>(round: &'a RoundInput, input: &LoopInput) -> impl Iterator<Item = &'a LoopInput> {
+    source_names(&input.effort.name)
+        .filter_map(|name| round.loops.iter().find(|other| other.effort.name == name))
 }
 
-/// Returns the models of `name` whose parent is a two-player network, as far as the registries remember.
+/// Returns the models of `name` whose parent is a teacher's network, as far as the registries remember.
 pub fn transferred_models(state: &State, name: &ConfigurationName) -> BTreeSet<BlobHash> {
-    let Some(source) = source_name(name) else {
-        return BTreeSet::new();
-    };
-    let sources: BTreeSet<_> = state
-        .models(&source)
-        .map(|model| model.record.hash)
-        .collect();
+    let mut sources = BTreeSet::new();
+    for source in source_names(name) {
+        sources.extend(state.models(&source).map(|model| model.record.hash));
+    }
     let records = state.models(name).map(|model| &model.record);
     records
         .filter(|record| {
@@ -63,7 +62,7 @@ pub fn transferred_models(state: &State, name: &ConfigurationName) -> BTreeSet<B
 /// Returns the transfers that are due.
 pub fn due_transfers(round: &RoundInput) -> Vec<DueTransfer> {
     let due = round.learning().filter_map(|input| {
-        let (settings, from) = (input.settings(), &source_of(round, input)?.copy);
+        let (settings, from) = (input.settings(), &sources_of(round, input).next()?.copy);
         let source = &from
             .models
             .iter()
@@ -101,7 +100,7 @@ pub fn due_transfers(round: &RoundInput) -> Vec<DueTransfer> {
     due.collect()
 }
 
-/// Returns the two-player network from which the champion descends, as far as the registries remember.
+/// Returns the teacher's network from which the champion descends, as far as the registries remember.
 pub fn transferred_from(round: &RoundInput, input: &LoopInput) -> Option<BlobHash> {
     let mut ancestor = input.copy.champion?;
     for model in input.copy.models.iter().rev() {
@@ -109,8 +108,8 @@ pub fn transferred_from(round: &RoundInput, input: &LoopInput) -> Option<BlobHas
             ancestor = model.record.parent?;
         }
     }
-    let mut sources = source_of(round, input)?.copy.models.iter();
-    sources
+    sources_of(round, input)
+        .flat_map(|source| &source.copy.models)
         .any(|model| model.record.hash == ancestor)
         .then_some(ancestor)
 }
