@@ -21,7 +21,6 @@ const TRAINED: &[(&str, &[u8], &[u8])] = embed!(
     "square8_2p",
     "square8_3p",
     "square8_4p",
-    "square19_2p",
     "hex8_2p",
     "hex8_3p",
     "hex8_4p"
@@ -32,7 +31,7 @@ pub fn is_named(path: &Path) -> bool {
     path.as_os_str() == NAME && !path.is_file() && !path.join("manifest").exists()
 }
 
-/// Returns the network for `configuration`. One that has no trained network gets its teacher's, adapted.
+/// Returns the network for `configuration`. A large board gets that of the small one, adapted.
 ///
 /// # Errors
 /// Fails if the binary is damaged.
