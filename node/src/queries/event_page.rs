@@ -183,12 +183,17 @@ fn node_at(state: &State, job: &StoredJob, logged: &Logged) -> Option<NodeId> {
             }
     );
     let has_begun = |began: Millis| began < logged.at || (began == logged.at && !joins_queue);
-    let mut attempts = state.attempts(job.id).iter();
-    let ended = attempts.find(|attempt| has_begun(attempt.began) && logged.at <= attempt.ended);
+    let attempts = state.attempts(job.id).iter();
+    let ended = attempts.filter(|attempt| has_begun(attempt.began) && logged.at <= attempt.ended);
     let running = job.state.lease().filter(|lease| has_begun(lease.since));
-    ended
+    let mut holders = ended
         .map(|attempt| attempt.node)
-        .or(running.map(|lease| lease.node))
+        .chain(running.map(|lease| lease.node));
+    match logged.effect {
+        // The previous attempt may have ended in this millisecond.
+        Effect::JobGranted { .. } => holders.next_back(),
+        _ => holders.next(),
+    }
 }
 
 /// Returns the state that an effect puts its job in.
@@ -257,54 +262,81 @@ mod tests {
     use riftmesh_statemachine::job::{JobKind, JobSpec};
     use riftmesh_statemachine::roster::NodeRecord;
     use riftmesh_statemachine::terms::Offer;
-    use riftmesh_statemachine::{Batch, Body, Command};
+    use riftmesh_statemachine::{Batch, Body, Command, Loss};
 
     use super::*;
 
-    #[test]
-    fn a_job_that_is_granted_at_once_is_at_no_node_before_that() {
-        let (node, at) = (NodeId(1), Millis(5));
-        let spec = JobSpec::plain(JobKind::Train, "hex8_2p".parse().unwrap(), "{}");
-        let bodies = [
-            Body::AdmitNode(NodeRecord {
-                id: node,
-                name: "w".to_owned(),
-                role: Role::Worker,
-                address: String::new(),
-            }),
+    fn admit(number: u64, role: Role) -> Body {
+        Body::AdmitNode(NodeRecord {
+            id: NodeId(number),
+            name: format!("n{number}"),
+            role,
+            address: String::new(),
+        })
+    }
+
+    /// Returns the commands with which worker `number` joins and claims a job.
+    fn join_and_claim(number: u64) -> [Body; 3] {
+        let offer = Offer {
+            slots: 1,
+            ..Offer::default()
+        };
+        [
+            admit(number, Role::Worker),
             Body::OpenSession {
-                node,
+                node: NodeId(number),
                 generation: 1,
-                offer: Offer {
-                    slots: 1,
-                    ..Offer::default()
-                },
+                offer,
             },
-            Body::submit(vec![spec]),
             Body::Claim {
-                session: SessionId(1),
+                session: SessionId(number),
                 kinds: vec![JobKind::Train],
                 jobs_max: 1,
                 ahead: Default::default(),
             },
-        ];
-        let commands = bodies.map(|body| Command { origin: None, body });
-        let (mut state, index) = (State::new(), LogIndex(1));
-        let (_, effects) = state.apply(index, &Batch::new(at, commands.into()));
-        let job = state.job_record(JobId(1)).unwrap();
-        let nodes = effects.into_iter().filter_map(|effect| {
-            let phase = entered_state(&effect)?;
-            let logged = Logged {
+        ]
+    }
+
+    #[test]
+    fn a_grant_belongs_to_its_node_also_in_the_millisecond_of_other_events() {
+        let spec = JobSpec::plain(JobKind::Train, "hex8_2p".parse().unwrap(), "{}");
+        let loss = Body::ExpireSession {
+            session: SessionId(1),
+            reason: Loss::Left,
+        };
+        let (mut state, mut events) = (State::new(), Vec::new());
+        // Attempts are recorded from level 8 on.
+        let upgrades = (2..=8).map(|level| {
+            let advertised = vec![NodeId(9)];
+            vec![admit(9, Role::Voter), Body::UpgradeTo { level, advertised }]
+        });
+        let grants = [(1, Body::submit(vec![spec])), (2, loss)]
+            .map(|(worker, first)| [first].into_iter().chain(join_and_claim(worker)).collect());
+        for (number, bodies) in (1..).zip(upgrades.chain(grants)) {
+            let commands = bodies
+                .into_iter()
+                .map(|body| Command { origin: None, body });
+            let (index, at) = (LogIndex(number), Millis(number));
+            let (_, effects) = state.apply(index, &Batch::new(at, commands.collect()));
+            events.extend(effects.into_iter().map(|effect| Logged {
                 id: index.into(),
                 at,
                 date: None,
                 effect,
-            };
-            Some((phase, node_at(&state, job, &logged)))
+            }));
+        }
+        let job = state.job_record(JobId(1)).unwrap();
+        let nodes = events.iter().filter_map(|logged| {
+            Some((entered_state(&logged.effect)?, node_at(&state, job, logged)))
         });
         assert_eq!(
             nodes.collect::<Vec<_>>(),
-            [(JobPhase::Ready, None), (JobPhase::Leased, Some(node))]
+            [
+                (JobPhase::Ready, None),
+                (JobPhase::Leased, Some(NodeId(1))),
+                (JobPhase::Ready, Some(NodeId(1))),
+                (JobPhase::Leased, Some(NodeId(2))),
+            ]
         );
     }
 
