@@ -170,12 +170,13 @@ fn a_grown_champion_still_teaches_unless_the_shape_is_set() {
 #[test]
 fn a_teacher_with_as_many_players_comes_before_one_with_two() {
     let (two, three) = (("hexagonal_2p", 1_000), ("hex8_3p", 2_000));
-    for (list, teacher) in [
-        ("hexagonal_2p,hexagonal_3p", two),
-        ("hexagonal_2p,hexagonal_3p,hex8_3p", three),
+    for (list, champions, teacher) in [
+        ("hexagonal_2p,hexagonal_3p", &[two, three][..], two),
+        ("hexagonal_2p,hexagonal_3p,hex8_3p", &[two], two),
+        ("hexagonal_2p,hexagonal_3p,hex8_3p", &[two, three], three),
     ] {
         let mut cluster = VirtualCluster::new(list);
-        for (name, rows) in [two, three] {
+        for &(name, rows) in champions {
             judge_in(&mut cluster, name, "tiny", rows, 300);
         }
         let [due] = <[_; 1]>::try_from(due_transfers(&cluster.input())).unwrap();

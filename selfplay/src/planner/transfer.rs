@@ -62,7 +62,8 @@ pub fn transferred_models(state: &State, name: &ConfigurationName) -> BTreeSet<B
 /// Returns the transfers that are due.
 pub fn due_transfers(round: &RoundInput) -> Vec<DueTransfer> {
     let due = round.learning().filter_map(|input| {
-        let (settings, from) = (input.settings(), &sources_of(round, input).next()?.copy);
+        let teacher = sources_of(round, input).find(|source| source.copy.champion.is_some())?;
+        let (settings, from) = (input.settings(), &teacher.copy);
         let source = &from
             .models
             .iter()

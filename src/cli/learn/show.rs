@@ -86,7 +86,7 @@ fn summary(progress: &ProgressAnswer, learning: &LearningAnswer) -> Vec<String> 
     }));
     let origin = learning
         .transferred_from
-        .map(|model| format!("descends from the transferred network {}", model.short()));
+        .map(|model| format!("descends from the teacher's network {}", model.short()));
     let texts = [share, facts.join(", ")].into_iter().chain(origin);
     let lines = wrapped(texts.map(|text| vec![text]), 0, 66);
     let names = std::iter::once(progress.configuration.as_str()).chain(std::iter::repeat(""));
