@@ -139,7 +139,8 @@ fn voters_survive_power_cuts() {
         return skip(&why);
     }
     let store = tempfile::tempdir().unwrap();
-    let arguments = ["--net", "namespaces", "--nemesis", "power", "--time", "45"];
+    // On busy cores, each fault and its pause take 20 s, and the third must still begin.
+    let arguments = ["--net", "namespaces", "--nemesis", "power", "--time", "60"];
     let output = harness(&binary, store.path(), &arguments).output().unwrap();
     assert_eq!(output.status.code(), Some(0), "{}", text(&output));
 }
