@@ -7,6 +7,8 @@
 The time of all processes counts. At each of the minutes, the newest network is exported to --dir. It then plays each
 frozen player at equal time per move. A frozen player searches 32 simulations, at the speed of the --baseline program.
 Prints a line of JSON for each match, and then a chart of the win rates to standard error.
+
+With --core-share, each of the --workers stands in for a slow machine, and the minutes are those of the clock.
 """
 
 import argparse
@@ -23,19 +25,13 @@ import time
 from pathlib import Path
 from typing import Any
 
-from learning_run import TICKS_PER_SECOND, children, running
+from learning_run import processor_seconds, running
+from throttle import Throttle
 
 FROZEN_SIMULATIONS = 32
 CALIBRATION_ROUNDS = 3
 CHART_COLUMNS = 40
-
-
-def processor_seconds(pid: int) -> float:
-    """Returns the time of a process and all its descendants. A process that has ended counts in its parent."""
-    with contextlib.suppress(OSError):
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        return sum(map(int, fields[11:15])) / TICKS_PER_SECOND + sum(map(processor_seconds, children(pid)))
-    return 0
+POLL_SECONDS = 0.2
 
 
 def ask(*words: object) -> Any:
@@ -48,17 +44,24 @@ def ask(*words: object) -> Any:
 def learn(options: argparse.Namespace) -> dict[float, Path]:
     """Returns the network after each number of minutes."""
     up = f"up --voters 1 --slots 1 --configuration {options.configuration} --port {options.port} --seed {options.seed}"
+    up += f" --workers {options.workers}"
     words = [options.binary, *up.split(), *shlex.split(options.up), "--dir", str(options.dir / "data")]
     networks = {minutes: options.dir / f"{options.configuration}-{minutes:g}" for minutes in sorted(options.minutes)}
-    with running(words, options.dir / "up.log") as pid:
+    with running(words, options.dir / "up.log") as pid, contextlib.ExitStack() as at_end:
+        began = time.monotonic()
+        if throttle := options.core_share and Throttle(pid, options.core_share):
+            at_end.callback(throttle.release)
         for minutes, folder in networks.items():
-            while (used := processor_seconds(pid) / 60) < minutes:
+            while (used := (time.monotonic() - began if throttle else processor_seconds(pid)) / 60) < minutes:
                 if os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT):
                     sys.exit(f"`up` has ended; see {options.dir / 'up.log'}")
                 if sys.stderr.isatty():
-                    print(f"{max(networks) - used:5.1f} processor minutes left", end="\r", file=sys.stderr)
-                time.sleep(0.5)
+                    print(f"{max(networks) - used:5.1f} minutes left", end="\r", file=sys.stderr)
+                if throttle:
+                    throttle.poll()
+                time.sleep(POLL_SECONDS)
             ask(options.binary, "model", "export", "latest", "--out", folder, "--addr", f"127.0.0.1:{options.port}")
+            print(f"{folder} took {processor_seconds(pid) / 60:.2f} processor minutes", file=sys.stderr)
     return networks
 
 
@@ -105,12 +108,16 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--minutes", type=float, nargs="+", default=[10])
     parser.add_argument("--configuration", default="hex8_2p")
     parser.add_argument("--baseline", help="the program whose speed the frozen players have; default: the binary")
+    parser.add_argument("--workers", type=int, default=1, help="each has one slot")
+    parser.add_argument("--core-share", type=float, help="holds each worker to this part of a core, such as 0.2")
     parser.add_argument("--games", type=int, default=200)
     parser.add_argument("--calibration-games", type=int, default=8)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--port", type=int, default=7900)
     parser.add_argument("--up", default="", help="more options for `up`, such as --up='--budget 64'")
     options = parser.parse_args()
+    if options.core_share is not None and not 0 < options.core_share <= 1:
+        parser.error("--core-share must be above 0 and at most 1")
     if options.dir.exists():
         parser.error(f"{options.dir} exists; `up` would resume its run")
     return options

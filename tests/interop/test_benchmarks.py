@@ -1,11 +1,16 @@
 """Runs the benchmarks for a moment, so that none breaks unseen. No figure is judged."""
 
 import json
+import os
+import signal
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
-from harness import BINARY, ROOT, free_port, program
+from harness import BINARY, ROOT, free_port, program, wait_for
+from learning_run import children
+from throttle import Throttle
 
 SHORT_RUNS = {
     "playouts": "0.1 hex8_2p",
@@ -42,3 +47,24 @@ def test_the_ladder_places_a_run_among_frozen_players(tmp_path):
     score = json.loads(done.stdout)
     assert score["wins"] + score["losses"] == 4
     assert "against builtin@32\n  0.05 min |" in done.stderr
+
+
+def is_stopped(pid):
+    return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "T"
+
+
+def test_the_throttle_stops_only_a_workers_job_and_lets_it_go_on():
+    # Shells stand in for `up`, a worker and a busy job.
+    script = """sh -c '(while :; do :; done) & wait' --role worker & wait"""
+    with subprocess.Popen(["sh", "-c", script], start_new_session=True) as up:
+        try:
+            [worker] = wait_for("the worker", lambda: children(up.pid))
+            [job] = wait_for("the job", lambda: children(worker))
+            throttle = Throttle(up.pid, 0.05)
+            for stopped in (True, False, True):
+                wait_for(f"stopped: {stopped}", lambda stopped=stopped: throttle.poll() or is_stopped(job) == stopped)
+                assert not is_stopped(worker)
+            throttle.release()
+            wait_for("the release", lambda: not is_stopped(job))
+        finally:
+            os.killpg(up.pid, signal.SIGKILL)
