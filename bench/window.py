@@ -30,6 +30,7 @@ from blake3 import blake3
 
 SEAL = 14
 TRAILER = 14
+HASH = 32
 BATCH = 64
 SMALL_ROWS = 20_000
 # The default preset trains after this many new rows in most configurations.
@@ -48,12 +49,13 @@ def copies(segments: list[bytes]) -> Iterator[bytes]:
     """Yields the segments again and again, each time with other low bits in the job id."""
     for number, segment in enumerate(itertools.cycle(segments)):
         data = bytearray(segment)
-        # The id follows the configuration, the pie rule and the absent model.
-        job = data.index(b"hex8_2p\0\0") + 9
+        # The id follows the configuration, the pie rule and the optional hash of the model.
+        has_model = data.index(b"hex8_2p\0") + 8
+        job = has_model + 1 + HASH * data[has_model]
         data[job : job + 3] = bytes(0x80 | number >> shift & 0x7F for shift in (0, 7, 14))
         reseal(data, 0)
         footer = int.from_bytes(data[-8:], "little")
-        data[-TRAILER - 32 : -TRAILER] = blake3(data[:footer]).digest()
+        data[-TRAILER - HASH : -TRAILER] = blake3(data[:footer]).digest()
         reseal(data, footer)
         yield bytes(data)
 
