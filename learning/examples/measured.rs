@@ -13,14 +13,14 @@ use std::io::{BufRead, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use riftmesh_base::{BlobHash, Seed};
+use riftmesh_base::Seed;
 use riftmesh_learning::encode::{GLOBALS, PLANES, PackedSquare, planes_of, squares_of};
 use riftmesh_learning::measure::NetBenchmark;
 use riftmesh_learning::net::codec::Codec;
 use riftmesh_learning::net::frame::Frame;
 use riftmesh_learning::net::infer::{Inference, PositionInput};
 use riftmesh_learning::train::untrained;
-use riftmesh_learning::{Backend, Checkpoint, CpuNet, CpuPrecision, NetShape, Weights};
+use riftmesh_learning::{Backend, Checkpoint, CpuNet, CpuPrecision, NetShape};
 use riftmesh_rules::Configuration;
 use serde_json::{Value, json};
 
@@ -56,11 +56,8 @@ fn actions(configuration: Configuration) -> Vec<u32> {
 
 fn make(configuration: Configuration, shape: NetShape, folder: &Path) -> Outcome<()> {
     fs::create_dir_all(folder)?;
-    // The peer's graph has no ray scores, so both compute a network of version 1.
-    let mut model = untrained(configuration, shape, Seed(1), "measured");
-    (model.manifest.version, model.manifest.dims.has_rays) = (1, false);
-    model.weights = Weights::fresh(model.manifest.dims, Seed(1));
-    model.manifest.weights = BlobHash::of(&model.weights_bytes());
+    // Untrained ray scores are zero. So the peer's graph agrees without them, and only our side pays for them.
+    let model = untrained(configuration, shape, Seed(1), "measured");
     model.write(&folder.join("manifest"), &folder.join("weights"))?;
     let frame = Frame::of(configuration.board());
     let mut numbers = Vec::new();
