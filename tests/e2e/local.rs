@@ -387,6 +387,27 @@ fn invalid_arguments_are_named_in_the_error() {
     assert!(!Path::new(&work_dir.path("runs")).exists());
 }
 
+/// The hashes hold with AVX2 and with AVX-512, and with and without FMA in the C library. A change of the search or of
+/// the built-in networks changes them.
+#[test]
+fn a_seed_gives_the_same_games_on_every_machine() {
+    let work_dir = WorkDir::new();
+    for (configuration, expected) in [
+        ("hex8_3p", "b6b5f6600f995a38"),
+        ("square8_2p", "bf654dbf56dbc60e"),
+    ] {
+        let options =
+            "--model builtin --games 4 --workers 1 --simulations 16 --seed 3 --device cpu";
+        let played = work_dir.json(&format!("selfplay {configuration} {options} --out games"));
+        let segment = fs::read(work_dir.path(played["segments"][0].as_str().unwrap())).unwrap();
+        assert_eq!(
+            blake3::hash(&segment).to_hex()[..16],
+            *expected,
+            "{configuration}"
+        );
+    }
+}
+
 #[test]
 fn builtin_is_a_trained_player_unless_a_model_has_that_name() {
     let work_dir = WorkDir::new();
