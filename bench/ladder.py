@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs `riftmesh up` for a processor time, and places its networks among frozen players.
 
-    python3 bench/ladder.py target/release/riftmesh FROZEN... --minutes 5 10 --dir runs/ladder
+    python3 bench/ladder.py target/release/riftmesh bench/frozen/hex8_2p-* --minutes 5 10 --dir runs/ladder
     python3 bench/ladder.py target/release/riftmesh --minutes 5 20 --dir runs/frozen    # only makes players
 
 The time of all processes counts. At each of the minutes, the newest network is exported to --dir. It then plays each
