@@ -118,6 +118,8 @@ def parse() -> argparse.Namespace:
     options = parser.parse_args()
     if options.core_share is not None and not 0 < options.core_share <= 1:
         parser.error("--core-share must be above 0 and at most 1")
+    if options.workers * (options.core_share or 0) > (cores := len(os.sched_getaffinity(0))):
+        parser.error(f"--workers times --core-share must fit this machine's {cores} cores")
     if options.dir.exists():
         parser.error(f"{options.dir} exists; `up` would resume its run")
     return options
