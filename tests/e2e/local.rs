@@ -390,7 +390,7 @@ fn invalid_arguments_are_named_in_the_error() {
 /// The hashes hold with AVX2 and with AVX-512, and with and without FMA in the C library. A change of the search or of
 /// the built-in networks changes them.
 #[test]
-fn a_seed_gives_the_same_games_on_every_machine() {
+fn a_seed_gives_the_recorded_games() {
     let work_dir = WorkDir::new();
     for (configuration, expected) in [
         ("hex8_3p", "b6b5f6600f995a38"),
