@@ -3,56 +3,38 @@
 //! The formulas apply the chain rule to the network defined in [`crate::reference`]. A ReLU passes a gradient only
 //! where its output is positive.
 
-use pulp::Simd;
-
-use super::layers::add_scaled;
+use super::layers::{add, add_scaled, groups, groups_mut};
 use super::network::{ActivationGrads, BlockLayers, Gates, TrainNet, Workspace};
-use crate::net::kernels::{Plain, Windows};
+use crate::net::channels::{self, GROUP};
+use crate::net::kernels::{Finish, Windows};
 use crate::train::rows::TrainingRow;
 
 impl TrainNet<'_> {
     /// Adds the gradients of all layers except the pooled heads to `sums`. `work` must hold the gradients from the
     /// heads.
     #[inline(always)]
-    pub(super) fn backward<S: Simd>(
-        &self,
-        simd: S,
-        rows: &[TrainingRow],
-        work: &mut Workspace,
-        sums: &mut [f32],
-    ) {
+    pub(super) fn backward(&self, rows: &[TrainingRow], work: &mut Workspace, sums: &mut [f32]) {
         let windows = self.grid.windows(rows.len());
-        self.spatial_heads(simd, &windows, work, sums);
+        self.spatial_heads(&windows, work, sums);
         for (index, block) in self.blocks.iter().enumerate().rev() {
-            self.residual_back(simd, (index, block), &windows, work, sums);
+            self.residual_back((index, block), &windows, work, sums);
         }
-        let Workspace {
-            input,
-            trunks,
-            grads,
-            ..
-        } = work;
+        let Workspace { trunks, grads, .. } = work;
         for (slot, row) in rows.iter().enumerate() {
             let grad = self.relu_back(slot, &trunks[0], &mut grads.trunk);
-            self.stem.add_bias(&grad, sums);
-            let grad = &grad[..self.dims.channels];
-            let sums = sums[self.stem_globals.weight_sums.clone()].chunks_exact_mut(grad.len());
-            for (value, sums) in row.globals.iter().zip(sums) {
-                add_scaled(*value, grad, sums);
+            add(&grad, &mut sums[self.stem_sums.bias.clone()]);
+            let globals = sums[self.globals_sums.clone()].chunks_exact_mut(grad.len());
+            for (value, sums) in row.globals.iter().zip(globals) {
+                add_scaled(*value, &grad, sums);
             }
+            let grads = groups(&grads.trunk[self.part(slot)]);
+            let sums = groups_mut(&mut sums[self.stem_sums.weight.clone()]);
+            (self.stem).add_weight_gradient(self.grid, &row.squares, grads, sums);
         }
-        self.stem
-            .add_weights(simd, &windows, input, &grads.trunk, sums);
     }
 
     #[inline(always)]
-    fn spatial_heads<S: Simd>(
-        &self,
-        simd: S,
-        windows: &Windows<'_>,
-        work: &mut Workspace,
-        sums: &mut [f32],
-    ) {
+    fn spatial_heads(&self, windows: &Windows<'_>, work: &mut Workspace, sums: &mut [f32]) {
         let Workspace {
             trunks,
             hidden,
@@ -64,23 +46,24 @@ impl TrainNet<'_> {
         for slot in 0..windows.centres.len() / windows.cells {
             let grad = self.relu_back(slot, hidden, &mut grads.hidden);
             self.policy_hidden.add_bias(&grad, sums);
+            let mut grad = [0.0; GROUP];
             for &centre in self.grid.of(slot) {
-                let grad = &owner[centre * self.owner_width..][..self.owner_width];
-                self.owner.add_bias(grad, sums);
+                channels::add_scaled(&mut grad, &groups(owner)[centre], 1.0);
             }
+            self.owner.add_bias(&grad, sums);
         }
         self.policy_hidden
-            .add_weights(simd, windows, trunk, &grads.hidden, sums);
+            .add_weights(windows, trunk, &grads.hidden, sums);
         self.policy_hidden
-            .back_add(simd, windows, &grads.hidden, &mut grads.trunk);
-        self.owner.add_weights(simd, windows, trunk, owner, sums);
-        self.owner.back_add(simd, windows, owner, &mut grads.trunk);
+            .back(windows, Finish::Added, &grads.hidden, &mut grads.trunk);
+        self.owner.add_weights(windows, trunk, owner, sums);
+        self.owner
+            .back(windows, Finish::Added, owner, &mut grads.trunk);
     }
 
     #[inline(always)]
-    fn residual_back<S: Simd>(
+    fn residual_back(
         &self,
-        simd: S,
         (index, block): (usize, &BlockLayers),
         windows: &Windows<'_>,
         work: &mut Workspace,
@@ -101,20 +84,18 @@ impl TrainNet<'_> {
         let input = &trunks[index];
         block
             .conv2
-            .add_weights(simd, windows, &kept.inner, &grads.branch, sums);
+            .add_weights(windows, &kept.inner, &grads.branch, sums);
         block
             .conv2
-            .back::<S, Plain>(simd, windows, &grads.branch, &mut grads.inner);
+            .back(windows, Finish::Plain, &grads.branch, &mut grads.inner);
         for slot in 0..positions {
             let grad = self.relu_back(slot, &kept.inner, &mut grads.inner);
             block.conv1.add_bias(&grad, sums);
         }
+        block.conv1.add_weights(windows, input, &grads.inner, sums);
         block
             .conv1
-            .add_weights(simd, windows, input, &grads.inner, sums);
-        block
-            .conv1
-            .back_add(simd, windows, &grads.inner, &mut grads.trunk);
+            .back(windows, Finish::Added, &grads.inner, &mut grads.trunk);
     }
 
     /// Backpropagates to the branch through `after = before + gain * branch + shift` and the squeeze-excitation layers.
@@ -131,12 +112,15 @@ impl TrainNet<'_> {
     ) {
         let (width, channels) = (self.width, self.dims.channels);
         let mut gain = vec![0.0; width];
-        for &centre in self.grid.of(slot) {
-            let cell = centre * width..(centre + 1) * width;
-            let features = branch[cell.clone()].iter().zip(&grads.trunk[cell]);
-            for (gain, (branch, grad)) in gain.iter_mut().zip(features) {
-                *gain += branch * grad;
+        for (group, gain) in groups_mut(&mut gain).iter_mut().enumerate() {
+            let mut sums = [0.0; GROUP];
+            for place in self.places(slot, group) {
+                let (branch, grads) = (&groups(branch)[place], &groups(&grads.trunk)[place]);
+                for (channel, sum) in sums.iter_mut().enumerate() {
+                    *sum += branch[channel] * grads[channel];
+                }
             }
+            *gain = sums;
         }
         let mut excited: Vec<f32> = gain[..channels]
             .iter()
@@ -150,9 +134,7 @@ impl TrainNet<'_> {
             .back(&gates.squeezed, &excited, sums, &mut squeezed);
         relu_mask(&gates.squeezed, &mut squeezed);
         let mut mean = vec![0.0; width];
-        block
-            .squeeze
-            .back(&gates.means[..channels], &squeezed, sums, &mut mean);
+        block.squeeze.back(&gates.means, &squeezed, sums, &mut mean);
         // Summed over the cells, the branch's gradient is `gain * total + mean`, so the bias needs no separate pass.
         let bias: Vec<f32> = (0..width)
             .map(|channel| gates.gain[channel] * total[channel] + mean[channel])
@@ -160,12 +142,13 @@ impl TrainNet<'_> {
         block.conv2.add_bias(&bias, sums);
         let share = 1.0 / self.grid.cells() as f32;
         mean.iter_mut().for_each(|mean| *mean *= share);
-        for &centre in self.grid.of(slot) {
-            let cell = centre * width..(centre + 1) * width;
-            let gates = gates.gain.iter().zip(&mean);
-            let from = grads.trunk[cell.clone()].iter().zip(gates);
-            for (branch, (grad, (gain, mean))) in grads.branch[cell].iter_mut().zip(from) {
-                *branch = grad * gain + mean;
+        for (group, (&gains, &mean)) in groups(&gates.gain).iter().zip(groups(&mean)).enumerate() {
+            for place in self.places(slot, group) {
+                let mut values = groups(&grads.trunk)[place];
+                for (channel, value) in values.iter_mut().enumerate() {
+                    *value = *value * gains[channel] + mean[channel];
+                }
+                groups_mut(&mut grads.branch)[place] = values;
             }
         }
     }
@@ -174,15 +157,16 @@ impl TrainNet<'_> {
     /// `[width]`.
     #[inline(always)]
     fn relu_back(&self, slot: usize, output: &[f32], grads: &mut [f32]) -> Vec<f32> {
-        let width = self.width;
-        let mut total = vec![0.0; width];
-        for &centre in self.grid.of(slot) {
-            let cell = centre * width..(centre + 1) * width;
-            let cells = output[cell.clone()].iter().zip(&mut grads[cell]);
-            for (total, (output, grad)) in total.iter_mut().zip(cells) {
-                *grad = if *output > 0.0 { *grad } else { 0.0 };
-                *total += *grad;
+        let mut total = Vec::with_capacity(self.width);
+        for group in 0..self.width / GROUP {
+            let mut sums = [0.0; GROUP];
+            for place in self.places(slot, group) {
+                let mut values = groups(grads)[place];
+                relu_mask(&groups(output)[place], &mut values);
+                channels::add_scaled(&mut sums, &values, 1.0);
+                groups_mut(grads)[place] = values;
             }
+            total.extend_from_slice(&sums);
         }
         total
     }
@@ -192,8 +176,6 @@ impl TrainNet<'_> {
 #[inline(always)]
 pub(super) fn relu_mask(outputs: &[f32], grads: &mut [f32]) {
     for (output, grad) in outputs.iter().zip(grads) {
-        if *output <= 0.0 {
-            *grad = 0.0;
-        }
+        *grad = if *output > 0.0 { *grad } else { 0.0 };
     }
 }

@@ -1,30 +1,23 @@
 //! The forward pass through the trunk. It stores the activations that the backward pass needs.
 
-use pulp::Simd;
-
+use super::layers::{groups, groups_mut};
 use super::network::{BlockActivations, BlockLayers, Gates, TrainNet, Workspace};
-use crate::net::kernels::{Plain, Rectified, Windows, convolve};
+use crate::net::channels::{GROUP, gated, means, padded, rectify};
+use crate::net::kernels::{Finish, Windows, convolve};
 use crate::train::rows::TrainingRow;
 
 impl TrainNet<'_> {
-    /// Computes the trunk, the policy's hidden layer and the owner logits for at most one chunk of `rows`.
+    /// Computes the trunk, the policy's hidden layer and the owner logits for at most [`Self::slots`] `rows`.
     #[inline(always)]
-    pub(super) fn forward<S: Simd>(&self, simd: S, rows: &[TrainingRow], work: &mut Workspace) {
-        self.fill(rows, work);
+    pub(super) fn forward(&self, rows: &[TrainingRow], work: &mut Workspace) {
+        for (slot, row) in rows.iter().enumerate() {
+            let trunk = groups_mut(&mut work.trunks[0][self.part(slot)]);
+            (self.stem).apply(self.grid, &row.squares, &row.globals, &mut work.stem, trunk);
+        }
         let windows = self.grid.windows(rows.len());
-        let starts = &work.starts[..rows.len() * self.width];
-        convolve::<S, Rectified>(
-            simd,
-            &self.stem.forward,
-            &windows,
-            starts,
-            &work.input,
-            &mut work.trunks[0],
-        );
         for (index, block) in self.blocks.iter().enumerate() {
             let (before, after) = work.trunks.split_at_mut(index + 1);
             self.residual(
-                simd,
                 block,
                 &windows,
                 &before[index],
@@ -34,37 +27,14 @@ impl TrainNet<'_> {
         }
         let trunk = &work.trunks[self.blocks.len()];
         let hidden = &self.policy_hidden.forward;
-        convolve::<S, Rectified>(
-            simd,
-            hidden,
-            &windows,
-            &hidden.bias,
-            trunk,
-            &mut work.hidden,
-        );
+        convolve(hidden, &windows, Finish::Rectified, trunk, &mut work.hidden);
         let owner = &self.owner.forward;
-        convolve::<S, Plain>(simd, owner, &windows, &owner.bias, trunk, &mut work.owner);
+        convolve(owner, &windows, Finish::Plain, trunk, &mut work.owner);
     }
 
     #[inline(always)]
-    fn fill(&self, rows: &[TrainingRow], work: &mut Workspace) {
-        let channels = self.dims.channels;
-        for (slot, row) in rows.iter().enumerate() {
-            let start = &mut work.starts[slot * self.width..][..self.width];
-            start.copy_from_slice(&self.stem.forward.bias);
-            let globals = self.stem_globals.values.chunks_exact(channels);
-            for (value, weights) in row.globals.iter().zip(globals) {
-                super::layers::add_scaled(*value, weights, start);
-            }
-            self.grid
-                .scatter(slot, &row.squares, self.dims.planes, &mut work.input);
-        }
-    }
-
-    #[inline(always)]
-    fn residual<S: Simd>(
+    fn residual(
         &self,
-        simd: S,
         block: &BlockLayers,
         windows: &Windows<'_>,
         before: &[f32],
@@ -77,20 +47,23 @@ impl TrainNet<'_> {
             gates,
         } = kept;
         let (first, second) = (&block.conv1.forward, &block.conv2.forward);
-        convolve::<S, Rectified>(simd, first, windows, &first.bias, before, inner);
-        convolve::<S, Plain>(simd, second, windows, &second.bias, inner, branch);
+        convolve(first, windows, Finish::Rectified, before, inner);
+        convolve(second, windows, Finish::Plain, inner, branch);
         let positions = windows.centres.len() / windows.cells;
         for (slot, gates) in gates.iter_mut().enumerate().take(positions) {
             *gates = self.gates(block, slot, branch);
-            for &centre in self.grid.of(slot) {
-                let cell = centre * self.width..(centre + 1) * self.width;
-                let features = before[cell.clone()].iter().zip(&branch[cell.clone()]);
-                let gates = gates.gain.iter().zip(&gates.shift);
-                let features = features.zip(gates);
-                for (after, ((before, branch), (gain, shift))) in
-                    after[cell].iter_mut().zip(features)
-                {
-                    *after = (before + branch * gain + shift).max(0.0);
+            for (group, (&gains, &shifts)) in groups(&gates.gain)
+                .iter()
+                .zip(groups(&gates.shift))
+                .enumerate()
+            {
+                for place in self.places(slot, group) {
+                    groups_mut(after)[place] = gated(
+                        groups(before)[place],
+                        &groups(branch)[place],
+                        &gains,
+                        &shifts,
+                    );
                 }
             }
         }
@@ -100,10 +73,9 @@ impl TrainNet<'_> {
     fn gates(&self, block: &BlockLayers, slot: usize, branch: &[f32]) -> Gates {
         let channels = self.dims.channels;
         let means = self.means(slot, branch);
-        let mut squeezed = block.squeeze.apply(&means[..channels]);
-        squeezed
-            .iter_mut()
-            .for_each(|value| *value = value.max(0.0));
+        let mut squeezed = block.squeeze.apply(&means);
+        rectify(&mut squeezed);
+        squeezed.resize(padded(squeezed.len()), 0.0);
         let excited = block.excite.apply(&squeezed);
         let mut gain: Vec<f32> = excited[..channels]
             .iter()
@@ -123,12 +95,14 @@ impl TrainNet<'_> {
     /// The mean of each channel over the position's cells, `[width]`.
     #[inline(always)]
     pub(super) fn means(&self, slot: usize, features: &[f32]) -> Vec<f32> {
-        let mut means = vec![0.0; self.width];
-        for &centre in self.grid.of(slot) {
-            super::layers::add(&features[centre * self.width..][..self.width], &mut means);
+        let (mut all, stride) = (Vec::with_capacity(self.width), self.width / GROUP);
+        for group in 0..stride {
+            all.extend_from_slice(&means(
+                self.grid.of(slot),
+                &groups(features)[group..],
+                stride,
+            ));
         }
-        let share = 1.0 / self.grid.cells() as f32;
-        means.iter_mut().for_each(|mean| *mean *= share);
-        means
+        all
     }
 }

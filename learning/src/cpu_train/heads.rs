@@ -1,10 +1,13 @@
 //! The forward and backward passes of the heads, for one position.
 
 use super::backward::relu_mask;
+use super::layers::{groups, groups_mut};
 use super::losses::{cross_entropy, losses};
 use super::network::{TrainNet, Workspace};
-use super::policy::{PolicyGrads, PolicyOutputs};
-use crate::net::weights::OWNER_CLASSES;
+use super::policy::PolicyGrads;
+use crate::net::channels::{GROUP, larger, padded, rectify};
+use crate::net::policy::PolicyOutputs;
+use crate::net::weights::{OWNER_CLASSES, VALUE_HIDDEN};
 use crate::train::loss::{HeadLosses, LossWeights};
 use crate::train::rows::{ABSENT, TrainingRow};
 
@@ -19,10 +22,10 @@ pub(super) struct HeadOutputs {
 
 /// The input of the pooled heads for one position.
 struct Pooled {
-    /// Mean and maximum of each channel, then the globals.
+    /// Mean and maximum of each channel, then the globals, padded to whole groups.
     values: Vec<f32>,
-    /// The grid cell of each maximum.
-    largest_at: Vec<usize>,
+    /// The group of the trunk that holds each maximum.
+    largest_at: Vec<u32>,
     /// The value head's hidden layer.
     hidden: Vec<f32>,
 }
@@ -58,25 +61,32 @@ impl TrainNet<'_> {
 
     #[inline(always)]
     fn pool(&self, slot: usize, row: &TrainingRow, trunk: &[f32]) -> Pooled {
-        let (width, channels) = (self.width, self.dims.channels);
-        let mut values = self.means(slot, trunk);
+        let channels = self.dims.channels;
+        let (mut values, mut largest_at) = (self.means(slot, trunk), Vec::new());
         values.truncate(channels);
-        let cells = self.grid.of(slot);
-        let mut largest = trunk[cells[0] * width..][..channels].to_vec();
-        let mut largest_at = vec![cells[0]; channels];
-        for &centre in cells {
-            let row = &trunk[centre * width..][..channels];
-            for ((largest, at), value) in largest.iter_mut().zip(&mut largest_at).zip(row) {
-                // On a tie, keep the first cell. Any would be valid.
-                if *value > *largest {
-                    (*largest, *at) = (*value, centre);
+        for group in 0..self.width / GROUP {
+            let (mut largest, mut at) = ([f32::MIN; GROUP], [0; GROUP]);
+            for place in self.places(slot, group) {
+                for (channel, &value) in groups(trunk)[place].iter().enumerate() {
+                    // On a tie, keep the first cell. Any would be valid.
+                    at[channel] = if largest[channel] < value {
+                        place as u32
+                    } else {
+                        at[channel]
+                    };
+                    largest[channel] = larger(largest[channel], value);
                 }
             }
+            values.extend_from_slice(&largest);
+            largest_at.extend_from_slice(&at);
         }
-        values.append(&mut largest);
+        largest_at.truncate(channels);
+        values.truncate(2 * channels);
         values.extend(&row.globals);
+        values.resize(padded(values.len()), 0.0);
+        const { assert!(VALUE_HIDDEN.is_multiple_of(GROUP), "it is not padded") };
         let mut hidden = self.value_hidden.apply(&values);
-        hidden.iter_mut().for_each(|value| *value = value.max(0.0));
+        rectify(&mut hidden);
         Pooled {
             values,
             largest_at,
@@ -115,7 +125,7 @@ impl TrainNet<'_> {
         let squares = self.grid.frame().squares();
         let mut loss = 0.0;
         for (&centre, &square) in self.grid.of(slot).iter().zip(squares) {
-            let logits = &mut owner[centre * self.owner_width..][..OWNER_CLASSES];
+            let logits = &mut owner[centre * GROUP..][..OWNER_CLASSES];
             let mut target = [0.0; OWNER_CLASSES];
             let owner = row.owner[usize::from(square)];
             if owner != ABSENT {
@@ -135,9 +145,7 @@ impl TrainNet<'_> {
         work: &mut Workspace,
         sums: &mut [f32],
     ) -> [Vec<f32>; 2] {
-        for &centre in self.grid.of(slot) {
-            work.grads.hidden[centre * self.width..][..self.width].fill(0.0);
-        }
+        work.grads.hidden[self.part(slot)].fill(0.0);
         let mut grads = PolicyGrads {
             hidden: &work.hidden,
             hidden_grads: &mut work.grads.hidden,
@@ -169,7 +177,8 @@ impl TrainNet<'_> {
             layer.back(&pooled.hidden, grads, sums, &mut hidden);
         }
         relu_mask(&pooled.hidden, &mut hidden);
-        let mut values = vec![0.0; pooled.values.len()];
+        // The globals need no gradient.
+        let mut values = vec![0.0; 2 * self.width];
         let [policy, soft] = self.policies_back((slot, row), outputs, work, sums);
         let heads = [
             (&self.value_hidden, &hidden),
@@ -179,15 +188,18 @@ impl TrainNet<'_> {
         for (layer, grads) in heads {
             layer.back(&pooled.values, grads, sums, &mut values);
         }
-        let (means, largest) = values.split_at_mut(self.dims.channels);
+        let largest = values.split_off(self.dims.channels);
+        values.resize(self.width, 0.0);
         let share = 1.0 / self.grid.cells() as f32;
-        means.iter_mut().for_each(|mean| *mean *= share);
-        let grads = &mut work.grads.trunk;
-        for &centre in self.grid.of(slot) {
-            grads[centre * self.width..][..means.len()].copy_from_slice(means);
+        values.iter_mut().for_each(|mean| *mean *= share);
+        let grads = groups_mut(&mut work.grads.trunk);
+        for (group, &means) in groups(&values).iter().enumerate() {
+            for place in self.places(slot, group) {
+                grads[place] = means;
+            }
         }
-        for (channel, (centre, grad)) in pooled.largest_at.iter().zip(largest).enumerate() {
-            grads[centre * self.width + channel] += *grad;
+        for (channel, (&place, grad)) in pooled.largest_at.iter().zip(largest).enumerate() {
+            grads[place as usize][channel % GROUP] += grad;
         }
     }
 }

@@ -6,20 +6,24 @@
 
 use std::ops::Range;
 
-use pulp::Simd;
+use aligned_vec::AVec;
 
-use super::weight_gradient::add_weight_gradient;
-use crate::net::channels::dot;
+use super::weight_gradient::WeightGradient;
+use crate::net::channels::{self, GROUP, Group, padded, zeros};
 use crate::net::grid::Grid;
-use crate::net::kernels::{Added, PackedConv, Windows, convolve, padded};
+use crate::net::kernels::{Finish, PackedConv, Windows, convolve, dispatch};
 use crate::net::weights::{TensorSpec, Weights};
 
 /// Maps one tensor's range in `sums` to its range in the final gradient.
 pub(super) enum GradientMapping {
-    /// Both ranges have the same element order.
-    Same {
+    /// The range in `sums` has the rows of a matrix, each padded to whole groups.
+    Rows {
         sums: Range<usize>,
         values: Range<usize>,
+        /// The length of a row in `sums`, without its padding.
+        length: usize,
+        /// True if those rows are the tensor's columns.
+        is_transposed: bool,
     },
     /// The range in `sums` has a convolution's packed order.
     Packed {
@@ -29,8 +33,8 @@ pub(super) enum GradientMapping {
         shape: [usize; 3],
         /// The taps that were packed; the others have no gradient.
         live: Vec<usize>,
-        /// Output channels of a packed block.
-        width: usize,
+        /// The number of inputs that were packed, with any padding.
+        rows: usize,
     },
 }
 
@@ -38,21 +42,34 @@ impl GradientMapping {
     /// Copies the tensor from `sums` to `gradient`.
     pub(super) fn copy(&self, sums: &[f32], gradient: &mut [f32]) {
         match self {
-            Self::Same { sums: from, values } => {
-                gradient[values.clone()].copy_from_slice(&sums[from.clone()]);
+            Self::Rows {
+                sums: from,
+                values,
+                length,
+                is_transposed,
+            } => {
+                let (next_row, next_value) = match is_transposed {
+                    true => (1, values.len() / length),
+                    false => (*length, 1),
+                };
+                for (number, row) in sums[from.clone()].chunks_exact(padded(*length)).enumerate() {
+                    for (at, sum) in row[..*length].iter().enumerate() {
+                        gradient[values.start + number * next_row + at * next_value] = *sum;
+                    }
+                }
             }
             Self::Packed {
                 sums: from,
                 values,
                 shape: [out, inputs, taps],
                 live,
-                width,
+                rows,
             } => {
                 let gradient = &mut gradient[values.clone()];
-                let mut rows = sums[from.clone()].chunks_exact(*width);
-                for first in (0..*out).step_by(*width) {
-                    for tap in live {
-                        for (input, row) in (0..*inputs).zip(&mut rows) {
+                let mut matrices = sums[from.clone()].chunks_exact(rows * GROUP);
+                for first in (0..*out).step_by(GROUP) {
+                    for (tap, matrix) in live.iter().zip(&mut matrices) {
+                        for (input, row) in (0..*inputs).zip(matrix.chunks_exact(GROUP)) {
                             for (channel, sum) in (first..*out).zip(row) {
                                 gradient[(channel * inputs + input) * taps + tap] = *sum;
                             }
@@ -66,94 +83,102 @@ impl GradientMapping {
 
 pub(super) struct ConvLayer {
     pub(super) forward: PackedConv,
-    /// The transposed convolution that computes the input gradient, or `None` if that gradient is not needed.
-    backward: Option<PackedConv>,
-    weight: Range<usize>,
-    bias: Range<usize>,
+    /// The transposed convolution that computes the input gradient.
+    backward: PackedConv,
+    sums: LayerSums,
 }
 
 impl ConvLayer {
     /// Adds the gradient of the weights.
-    #[inline(always)]
-    pub(super) fn add_weights<S: Simd>(
+    pub(super) fn add_weights(
         &self,
-        simd: S,
         windows: &Windows<'_>,
         input: &[f32],
         grads: &[f32],
         sums: &mut [f32],
     ) {
-        let sums = &mut sums[self.weight.clone()];
-        add_weight_gradient(simd, &self.forward, windows, input, grads, sums);
+        let sums = &mut sums[self.sums.weight.clone()];
+        dispatch(WeightGradient {
+            conv: &self.forward,
+            windows,
+            input,
+            grads,
+            sums,
+        });
     }
 
     /// Adds `grad`, the output gradient summed over cells, to the gradient of the bias.
     #[inline(always)]
     pub(super) fn add_bias(&self, grad: &[f32], sums: &mut [f32]) {
-        add(grad, &mut sums[self.bias.clone()]);
+        add(grad, &mut sums[self.sums.bias.clone()]);
     }
 
-    /// Computes the input gradient from the output gradient. `Plain` overwrites `input`; [`Added`] adds to it.
-    #[inline(always)]
-    pub(super) fn back<S: Simd, F: crate::net::kernels::Finish>(
+    /// Computes the gradient of the `input` from those of the outputs.
+    pub(super) fn back(
         &self,
-        simd: S,
         windows: &Windows<'_>,
+        finish: Finish,
         grads: &[f32],
         input: &mut [f32],
     ) {
-        if let Some(backward) = &self.backward {
-            convolve::<S, F>(simd, backward, windows, &backward.bias, grads, input);
-        }
-    }
-
-    /// Like [`Self::back`], but always adds to `input`.
-    #[inline(always)]
-    pub(super) fn back_add<S: Simd>(
-        &self,
-        simd: S,
-        windows: &Windows<'_>,
-        grads: &[f32],
-        input: &mut [f32],
-    ) {
-        self.back::<S, Added>(simd, windows, grads, input);
+        convolve(&self.backward, windows, finish, grads, input);
     }
 }
 
-/// A matrix `[in, out]` or `[out, in]` with an optional bias, applied row by row.
+/// The ranges of a layer's gradients in `sums`.
+pub(super) struct LayerSums {
+    pub(super) weight: Range<usize>,
+    pub(super) bias: Range<usize>,
+}
+
+/// A linear layer.
 pub(super) struct MatrixLayer {
-    pub(super) values: Vec<f32>,
-    pub(super) bias: Vec<f32>,
-    pub(super) weight_sums: Range<usize>,
-    pub(super) bias_sums: Range<usize>,
+    /// `[out][in]`, with the inputs padded to whole groups, because most of these layers have few outputs.
+    weights: AVec<Group>,
+    bias: Vec<f32>,
+    sums: LayerSums,
 }
 
 impl MatrixLayer {
-    /// The linear layer's output for `input`.
+    /// Returns the layer's output for `input`, which is padded to whole groups.
     #[inline(always)]
     pub(super) fn apply(&self, input: &[f32]) -> Vec<f32> {
-        let mut output = self.bias.clone();
-        for (value, row) in input.iter().zip(self.values.chunks_exact(self.bias.len())) {
-            if *value != 0.0 {
-                add_scaled(*value, row, &mut output);
-            }
+        let (input, mut output) = (groups(input), self.bias.clone());
+        for (output, row) in output
+            .iter_mut()
+            .zip(self.weights.chunks_exact(input.len()))
+        {
+            *output += channels::partial_dot(row, input).iter().sum::<f32>();
         }
         output
     }
 
-    /// Adds the weight and bias gradients to `sums`, and the input gradient to `back`.
+    /// Adds the weight and bias gradients to `sums`, and the gradients of the first inputs to `back`. Both `input` and
+    /// `back` are whole groups.
     #[inline(always)]
-    pub(super) fn back(&self, input: &[f32], grad: &[f32], sums: &mut [f32], back: &mut [f32]) {
-        add(grad, &mut sums[self.bias_sums.clone()]);
-        let sums = sums[self.weight_sums.clone()].chunks_exact_mut(grad.len());
-        let rows = self.values.chunks_exact(grad.len()).zip(sums);
-        for ((value, back), (row, sums)) in input.iter().zip(back).zip(rows) {
-            *back += dot(row, grad);
-            if *value != 0.0 {
-                add_scaled(*value, grad, sums);
+    pub(super) fn back(&self, input: &[f32], grads: &[f32], sums: &mut [f32], back: &mut [f32]) {
+        add(grads, &mut sums[self.sums.bias.clone()]);
+        let sums = sums[self.sums.weight.clone()].chunks_exact_mut(input.len());
+        let rows = self.weights.as_flattened().chunks_exact(input.len());
+        for ((&grad, row), sums) in grads.iter().zip(rows).zip(sums) {
+            if grad != 0.0 {
+                add_scaled(grad, row, back);
+                add_scaled(grad, input, sums);
             }
         }
     }
+}
+
+/// Returns the whole groups of `values`.
+#[inline(always)]
+pub(super) fn groups(values: &[f32]) -> &[Group] {
+    values.as_chunks().0
+}
+
+/// Like [`groups`].
+#[inline(always)]
+pub(super) fn groups_mut(values: &mut [f32]) -> &mut [Group] {
+    values.as_chunks_mut().0
 }
 
 /// `to += from`, up to the length of the shorter slice.
@@ -164,11 +189,11 @@ pub(super) fn add(from: &[f32], to: &mut [f32]) {
     }
 }
 
-/// `to += factor * from`.
+/// `to += factor * from`, for the whole groups that both have.
 #[inline(always)]
 pub(super) fn add_scaled(factor: f32, from: &[f32], to: &mut [f32]) {
-    for (to, from) in to.iter_mut().zip(from) {
-        *to += factor * from;
+    for (to, from) in groups_mut(to).iter_mut().zip(groups(from)) {
+        channels::add_scaled(to, from, factor);
     }
 }
 
@@ -176,7 +201,6 @@ pub(super) fn add_scaled(factor: f32, from: &[f32], to: &mut [f32]) {
 pub(super) struct Loader<'a> {
     pub(super) weights: &'a Weights,
     pub(super) grid: &'a Grid,
-    pub(super) lanes: usize,
     /// The length of `sums` allocated so far.
     pub(super) len: usize,
     pub(super) mappings: Vec<GradientMapping>,
@@ -199,65 +223,86 @@ impl<'a> Loader<'a> {
         start..self.len
     }
 
-    fn allocate_unpacked(&mut self, spec: &TensorSpec) -> Range<usize> {
-        let sums = self.allocate(spec.range.len());
-        self.mappings.push(GradientMapping::Same {
+    /// Allocates the gradient of a vector or a matrix, with rows of whole groups.
+    pub(super) fn row_sums(&mut self, name: &str, is_transposed: bool) -> Range<usize> {
+        let spec = self.find(name).0;
+        let length = spec.shape[if is_transposed {
+            0
+        } else {
+            spec.shape.len() - 1
+        }];
+        let sums = self.allocate(spec.range.len() / length * padded(length));
+        self.mappings.push(GradientMapping::Rows {
             sums: sums.clone(),
             values: spec.range.clone(),
+            length,
+            is_transposed,
         });
         sums
     }
 
-    /// Loads the convolution `name` for inputs `stride` apart. `back` is true if the input gradient is needed.
-    pub(super) fn conv(&mut self, name: &str, stride: usize, back: bool) -> ConvLayer {
-        let (spec, weight) = self.find(&format!("{name}.weight"));
-        let (bias_spec, bias) = self.find(&format!("{name}.bias"));
-        let [out, inputs] = [spec.shape[0], spec.shape[1]];
-        let kernel = spec.shape[2..].iter().product();
-        let taps = if kernel == 1 {
-            self.grid.centre_tap().to_vec()
-        } else {
-            self.grid.taps()
-        };
-        let (lanes, corner) = (self.lanes, self.grid.corner());
-        let wide = padded(out, lanes);
-        let sums = self.allocate(wide * taps.len() * inputs);
-        self.mappings.push(GradientMapping::Packed {
-            sums: sums.clone(),
-            values: spec.range.clone(),
-            shape: [out, inputs, kernel],
-            live: taps.iter().map(|(tap, _)| *tap).collect(),
-            width: 2 * lanes,
-        });
-        let transposed = || PackedConv::transposed(spec, weight, &taps, corner, wide, lanes);
-        ConvLayer {
-            backward: back.then(transposed),
-            forward: PackedConv::new(spec, weight, bias, &taps, stride, lanes),
-            weight: sums,
-            bias: self.allocate_unpacked(bias_spec),
+    /// Allocates the gradients of a matrix and its bias.
+    pub(super) fn matrix_sums(&mut self, name: &str, is_transposed: bool) -> LayerSums {
+        LayerSums {
+            weight: self.row_sums(&format!("{name}.weight"), is_transposed),
+            bias: self.row_sums(&format!("{name}.bias"), false),
         }
     }
 
-    /// The matrix `name.weight` with `name.bias`.
+    /// Allocates the gradients of a convolution that is packed with `rows` inputs.
+    pub(super) fn conv_sums(
+        &mut self,
+        name: &str,
+        taps: &[(usize, usize)],
+        rows: usize,
+    ) -> LayerSums {
+        let spec = self.find(&format!("{name}.weight")).0;
+        let [out, inputs] = [spec.shape[0], spec.shape[1]];
+        let weight = self.allocate(padded(out) * taps.len() * rows);
+        self.mappings.push(GradientMapping::Packed {
+            sums: weight.clone(),
+            values: spec.range.clone(),
+            shape: [out, inputs, spec.shape[2..].iter().product()],
+            live: taps.iter().map(|(tap, _)| *tap).collect(),
+            rows,
+        });
+        let bias = self.row_sums(&format!("{name}.bias"), false);
+        LayerSums { weight, bias }
+    }
+
+    /// Loads the convolution `name`.
+    pub(super) fn conv(&mut self, name: &str) -> ConvLayer {
+        let (spec, weight) = self.find(&format!("{name}.weight"));
+        let bias = self.find(&format!("{name}.bias")).1;
+        let taps = match spec.shape.len() {
+            2 => self.grid.centre_tap().to_vec(),
+            _ => self.grid.taps(),
+        };
+        ConvLayer {
+            backward: PackedConv::transposed(spec, weight, &taps, self.grid.corner()),
+            forward: PackedConv::new(spec, weight, bias, &taps),
+            sums: self.conv_sums(name, &taps, padded(spec.shape[1])),
+        }
+    }
+
+    /// Loads the linear layer `name`.
     pub(super) fn matrix(&mut self, name: &str) -> MatrixLayer {
         let (spec, values) = self.find(&format!("{name}.weight"));
-        let (bias_spec, bias) = self.find(&format!("{name}.bias"));
-        MatrixLayer {
-            values: values.to_vec(),
-            bias: bias.to_vec(),
-            weight_sums: self.allocate_unpacked(spec),
-            bias_sums: self.allocate_unpacked(bias_spec),
+        let (length, outputs) = (padded(spec.shape[0]), spec.shape[1]);
+        let mut weights = zeros::<Group>(outputs * length / GROUP);
+        for (output, row) in weights
+            .as_flattened_mut()
+            .chunks_exact_mut(length)
+            .enumerate()
+        {
+            for (place, source) in row.iter_mut().zip(values.chunks_exact(outputs)) {
+                *place = source[output];
+            }
         }
-    }
-
-    /// The matrix called `name`, without a bias.
-    pub(super) fn matrix_without_bias(&mut self, name: &str) -> MatrixLayer {
-        let (spec, values) = self.find(name);
         MatrixLayer {
-            values: values.to_vec(),
-            bias: Vec::new(),
-            weight_sums: self.allocate_unpacked(spec),
-            bias_sums: 0..0,
+            weights,
+            bias: self.find(&format!("{name}.bias")).1.to_vec(),
+            sums: self.matrix_sums(name, true),
         }
     }
 }

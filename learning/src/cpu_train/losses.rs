@@ -1,23 +1,30 @@
 //! The losses of [`crate::train::loss`] for one row, with their gradients.
 
 use super::heads::HeadOutputs;
+use crate::net::channels::larger;
 use crate::net::weights::{SCORES_PER_SEAT, SEATS};
 use crate::train::loss::{HeadLosses, LossWeights, softened};
 use crate::train::rows::{ABSENT, TrainingRow};
 
+/// A logit further below the largest would send subnormal numbers through the backward pass, which are slow.
+const LOGIT_MIN: f32 = -40.0;
+
 /// Returns the cross-entropy of `targets` under the softmax of `logits`, in nats. Overwrites the logits with their
 /// gradients, scaled by `factor`. Targets need not sum to 1.
 pub(super) fn cross_entropy(logits: &mut [f32], targets: &[f32], factor: f32) -> f32 {
-    let largest = logits.iter().copied().fold(f32::MIN, f32::max);
-    let sum: f32 = logits.iter().map(|logit| (logit - largest).exp()).sum();
-    let (log_sum, total) = (largest + sum.ln(), targets.iter().sum::<f32>());
-    let mut loss = 0.0;
+    let largest = logits.iter().copied().fold(f32::MIN, larger);
+    let (mut sum, mut total, mut loss) = (0.0, 0.0, 0.0);
     for (logit, target) in logits.iter_mut().zip(targets) {
-        let log = *logit - log_sum;
-        loss -= target * log;
-        *logit = factor * (total * log.exp() - target);
+        loss += target * (largest - *logit);
+        *logit = (*logit - largest).max(LOGIT_MIN).exp();
+        sum += *logit;
+        total += target;
     }
-    loss
+    let scale = total / sum;
+    for (logit, target) in logits.iter_mut().zip(targets) {
+        *logit = factor * (scale * *logit - target);
+    }
+    loss + total * sum.ln()
 }
 
 /// Returns the losses of a row, except for the owner loss, which is computed per cell. Overwrites `outputs` with the

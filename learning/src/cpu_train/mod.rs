@@ -1,8 +1,8 @@
 //! Losses and gradients on the CPU, specialised for this architecture. The training counterpart of [`crate::net::cpu`].
 //!
-//! A batch is split into chunks of [`ROWS`] rows. Each chunk runs its forward and backward pass on one thread, in
-//! buffers that fit the cache, and accumulates its own gradient. The gradients are then added in row order, so the
-//! result does not depend on the number of threads or their scheduling.
+//! A batch is split into chunks of [`ROWS`] rows. Each chunk runs its forward and backward pass on one thread, a few
+//! rows at a time, and accumulates its own gradient. The gradients are then added in row order, so the result does not
+//! depend on the number of threads or their scheduling.
 //!
 //! Tests check agreement with burn for every parameter tensor.
 
@@ -17,11 +17,13 @@ mod weight_gradient;
 
 use std::sync::{Mutex, PoisonError};
 
+use aligned_vec::AVec;
 use pulp::{Simd, WithSimd};
 use rayon::prelude::*;
 
 use self::heads::Objective;
 use self::network::{TrainNet, Workspace};
+use crate::net::channels::zeros;
 use crate::net::frame::Frame;
 use crate::net::grid::Grid;
 use crate::net::kernels::dispatch;
@@ -29,7 +31,7 @@ use crate::net::weights::{NetDims, Weights};
 use crate::train::loss::{HeadLosses, LossWeights};
 use crate::train::rows::TrainingRow;
 
-/// The number of rows per chunk: enough to reuse the weights, few enough that the activations fit the L2 cache.
+/// The number of rows per chunk: enough to repay its accumulator, few enough to spread a batch over many cores.
 const ROWS: usize = 8;
 /// The number of chunk gradients held at once, unless there are more threads. This limits the memory.
 const CHUNKS: usize = 16;
@@ -44,7 +46,7 @@ pub struct CpuGradient {
     /// A pool of idle workspaces. It grows to the peak number of concurrent threads.
     workspaces: Mutex<Vec<Workspace>>,
     /// One gradient accumulator per chunk.
-    sums: Vec<Vec<f32>>,
+    sums: Vec<AVec<f32>>,
 }
 
 impl CpuGradient {
@@ -82,16 +84,18 @@ impl WithSimd for Pass<'_, '_> {
     type Output = HeadLosses;
 
     #[inline(always)]
-    fn with_simd<S: Simd>(mut self, simd: S) -> HeadLosses {
-        self.net.forward(simd, self.rows, self.work);
+    fn with_simd<S: Simd>(mut self, _simd: S) -> HeadLosses {
         let mut mean = HeadLosses::default();
-        for row in self.rows.iter().enumerate() {
-            let sums = self.sums.as_deref_mut();
-            let losses = self.net.heads(row, self.objective, self.work, sums);
-            mean.add(&losses, self.objective.share);
-        }
-        if let Some(sums) = self.sums {
-            self.net.backward(simd, self.rows, self.work, sums);
+        for rows in self.rows.chunks(self.net.slots()) {
+            self.net.forward(rows, self.work);
+            for row in rows.iter().enumerate() {
+                let sums = self.sums.as_deref_mut();
+                let losses = self.net.heads(row, self.objective, self.work, sums);
+                mean.add(&losses, self.objective.share);
+            }
+            if let Some(sums) = &mut self.sums {
+                self.net.backward(rows, self.work, sums);
+            }
         }
         mean
     }
@@ -129,7 +133,7 @@ fn total(parts: &[HeadLosses]) -> HeadLosses {
 }
 
 /// Adds every chunk's gradient to `into`, in chunk order.
-fn accumulate(into: &mut [f32], chunks: &[Vec<f32>]) {
+fn accumulate(into: &mut [f32], chunks: &[AVec<f32>]) {
     let parts = into.par_chunks_mut(PART).enumerate();
     parts.for_each(|(number, into)| {
         for chunk in chunks {
@@ -156,12 +160,17 @@ impl CpuGradient {
         let (workspaces, sums) = (&self.workspaces, &mut self.sums);
         let mut losses = Vec::new();
         let mut all = vec![0.0; net.sums_len];
-        for wave in rows.chunks(ROWS * CHUNKS.max(rayon::current_num_threads())) {
+        let chunks_at_once = match rayon::current_num_threads() {
+            // A single accumulator stays in the cache.
+            1 => 1,
+            threads => CHUNKS.max(threads),
+        };
+        for wave in rows.chunks(ROWS * chunks_at_once) {
             let chunks = wave.len().div_ceil(ROWS);
             let missing = chunks.saturating_sub(sums.len());
-            sums.extend((0..missing).map(|_| vec![0.0; net.sums_len]));
+            sums.extend((0..missing).map(|_| zeros(net.sums_len)));
             let tasks = wave.par_chunks(ROWS).zip(&mut sums[..chunks]);
-            let task = |(rows, sums): (&[TrainingRow], &mut Vec<f32>)| {
+            let task = |(rows, sums): (&[TrainingRow], &mut AVec<f32>)| {
                 sums.fill(0.0);
                 run(&net, rows, objective, workspaces, Some(sums))
             };

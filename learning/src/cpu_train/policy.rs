@@ -1,42 +1,29 @@
 //! The forward and backward passes of a policy head, for one position.
 
-use super::layers::{Loader, MatrixLayer, add_scaled};
+use super::layers::{LayerSums, Loader, MatrixLayer, add_scaled, groups};
 use super::network::TrainNet;
-use crate::net::channels::dot;
 use crate::net::codec::Codec;
-use crate::net::rays::{RAY_SCORES, RayScores};
+use crate::net::policy::{CellHead, PolicyHead, PolicyOutputs};
 use crate::train::rows::TrainingRow;
 
 /// The output layers of the policy, or of the softened policy.
 pub(super) struct PolicyLayers {
-    /// `[action plane][channel]`.
-    planes: MatrixLayer,
-    /// `[ray score][channel]`.
-    rays: Option<MatrixLayer>,
+    head: PolicyHead,
+    planes: LayerSums,
+    rays: Option<LayerSums>,
     pub(super) special: MatrixLayer,
 }
 
 impl PolicyLayers {
     pub(super) fn load(load: &mut Loader<'_>, [planes, rays, special]: [&str; 3]) -> Self {
+        let codec = Codec::of(load.grid.frame().board());
         Self {
-            planes: load.matrix(planes),
-            rays: (load.weights.layout.dims.has_rays).then(|| load.matrix(rays)),
+            head: PolicyHead::new(load.weights, [planes, rays], codec),
+            planes: load.matrix_sums(planes, false),
+            rays: (load.weights.layout.dims.has_rays).then(|| load.matrix_sums(rays, false)),
             special: load.matrix(special),
         }
     }
-}
-
-/// A policy head's results for one position.
-pub(super) struct PolicyOutputs {
-    /// One logit per legal action. The loss overwrites them with their gradients.
-    pub(super) logits: Vec<f32>,
-    rays: RayScores,
-}
-
-/// The part of the network that an action's own logit comes from.
-enum ActionPlace {
-    Spatial { plane: usize, cell: usize },
-    Special(usize),
 }
 
 /// The policy's hidden layer, its gradient and the gradients of the weights, while one row is backpropagated.
@@ -56,28 +43,11 @@ impl TrainNet<'_> {
         hidden: &[f32],
         pooled: &[f32],
     ) -> PolicyOutputs {
-        let special = layers.special.apply(pooled);
-        let actions = || row.policy.iter().map(|entry| entry.0);
-        let mut logits = Vec::with_capacity(row.policy.len());
-        for action in actions() {
-            logits.push(match self.place(action) {
-                ActionPlace::Special(number) => special[number],
-                ActionPlace::Spatial { plane, cell } => {
-                    self.cell_output(&layers.planes, plane, hidden, self.grid.of(slot)[cell])
-                }
-            });
-        }
-        let mut rays = RayScores::default();
-        if let Some(layer) = &layers.rays {
-            rays.cells.resize(self.grid.cells(), [0.0; RAY_SCORES]);
-            for (scores, &centre) in rays.cells.iter_mut().zip(self.grid.of(slot)) {
-                for (output, score) in scores.iter_mut().enumerate() {
-                    *score = self.cell_output(layer, output, hidden, centre);
-                }
-            }
-            rays.add_to(self.codec(), actions(), &mut logits);
-        }
-        PolicyOutputs { logits, rays }
+        let (specials, centres) = (layers.special.apply(pooled), self.grid.of(slot));
+        let actions: Vec<u32> = row.policy.iter().map(|entry| entry.0).collect();
+        let mut outputs = PolicyOutputs::default();
+        (layers.head).apply(&actions, centres, groups(hidden), &specials, &mut outputs);
+        outputs
     }
 
     /// Backpropagates from the gradients in `outputs` to the layers on the cells. Returns the gradients of the special
@@ -90,7 +60,7 @@ impl TrainNet<'_> {
         outputs: &PolicyOutputs,
         grads: &mut PolicyGrads<'_>,
     ) -> Vec<f32> {
-        let centres = self.grid.of(slot);
+        let (head, centres) = (&layers.head, self.grid.of(slot));
         let actions = || {
             row.policy
                 .iter()
@@ -99,70 +69,46 @@ impl TrainNet<'_> {
         };
         let mut specials = vec![0.0; self.dims.specials];
         for (action, grad) in actions() {
-            match self.place(action) {
-                ActionPlace::Special(number) => specials[number] += grad,
-                ActionPlace::Spatial { plane, cell } => {
-                    self.cell_back(&layers.planes, (plane, centres[cell]), grad, grads);
+            match head.codec.plane_and_cell(action) {
+                (plane, number) if plane == self.dims.action_planes => specials[number] += grad,
+                (plane, cell) => {
+                    grads.add((&head.planes, &layers.planes), plane, centres[cell], grad)
                 }
             }
         }
-        if let Some(layer) = &layers.rays {
-            let cells = outputs.rays.gradients(self.codec(), actions());
+        if let Some(layer) = head.rays.as_ref().zip(layers.rays.as_ref()) {
+            let cells = outputs.rays.gradients(head.codec, actions());
             for (scores, &centre) in cells.iter().zip(centres) {
                 for (output, &grad) in scores.iter().enumerate() {
-                    self.cell_back(layer, (output, centre), grad, grads);
+                    if grad != 0.0 {
+                        grads.add(layer, output, centre, grad);
+                    }
                 }
             }
         }
         specials
     }
+}
 
-    fn codec(&self) -> &'static Codec {
-        Codec::of(self.grid.frame().board())
-    }
-
+impl PolicyGrads<'_> {
+    /// Backpropagates `grad`, the gradient of one output of a head on the grid cell `centre`.
     #[inline(always)]
-    fn place(&self, action: u32) -> ActionPlace {
-        let (action, cells) = (action as usize, self.grid.cells());
-        match action.checked_sub(cells * self.dims.action_planes) {
-            Some(number) => ActionPlace::Special(number),
-            None => ActionPlace::Spatial {
-                plane: action / cells,
-                cell: action % cells,
-            },
-        }
-    }
-
-    /// Returns one output of a 1x1 convolution on the grid cell `centre`.
-    #[inline(always)]
-    fn cell_output(
-        &self,
-        layer: &MatrixLayer,
+    fn add(
+        &mut self,
+        (head, sums): (&CellHead, &LayerSums),
         output: usize,
-        hidden: &[f32],
         centre: usize,
-    ) -> f32 {
-        let channels = self.dims.channels;
-        let weights = &layer.values[output * channels..][..channels];
-        layer.bias[output] + dot(weights, &hidden[centre * self.width..])
-    }
-
-    /// The backward pass of [`Self::cell_output`].
-    #[inline(always)]
-    fn cell_back(
-        &self,
-        layer: &MatrixLayer,
-        (output, centre): (usize, usize),
         grad: f32,
-        grads: &mut PolicyGrads<'_>,
     ) {
-        let channels = self.dims.channels;
-        let cell = centre * self.width..centre * self.width + channels;
-        let row = output * channels..(output + 1) * channels;
-        let weights = &layer.values[row.clone()];
-        add_scaled(grad, weights, &mut grads.hidden_grads[cell.clone()]);
-        let weight_grads = &mut grads.sums[layer.weight_sums.clone()][row];
-        add_scaled(grad, &grads.hidden[cell], weight_grads);
-        grads.sums[layer.bias_sums.clone()][output] += grad;
+        let weights = head.weights(output).as_flattened();
+        let width = weights.len();
+        add_scaled(
+            grad,
+            weights,
+            &mut self.hidden_grads[centre * width..][..width],
+        );
+        let weight_grads = &mut self.sums[sums.weight.start + output * width..][..width];
+        add_scaled(grad, &self.hidden[centre * width..][..width], weight_grads);
+        self.sums[sums.bias.start + output] += grad;
     }
 }

@@ -1,93 +1,96 @@
 //! The gradient of a convolution's weights: for every tap and input channel, the sum over all cells of the input value
 //! times the output gradient vector.
 //!
-//! This is a matrix product whose inner dimension is the cells. A tile of [`COLUMNS`] inputs of one tap by two output
-//! vectors stays in registers during the loop over a block of cells. A block is small enough that its inputs and
-//! gradients stay in the L1 cache for all tiles.
+//! This is a matrix product whose inner dimension is the cells. A tile of a few inputs of one tap by a [`Pair`] of
+//! outputs stays in registers during the loop over a run of cells. A run is short enough that its inputs and gradients
+//! stay in the L1 cache for all tiles.
 
-use pulp::Simd;
+use pulp::{Simd, WithSimd};
 
-use crate::net::kernels::{PackedConv, Windows};
+use crate::net::channels::GROUP;
+use crate::net::kernels::{PackedConv, Pair, Windows, multiply_add, pairs, pairs_mut};
 
-/// The number of inputs in a register tile. With two vectors each, they fill 12 of the 16 AVX2 registers. Every layer
-/// has more inputs than this.
-const COLUMNS: usize = 6;
-/// The number of cells in a block. 64 cells of 64 channels take 16 KiB.
+/// The number of cells in a run. 64 cells of 64 channels take 16 KiB.
 const CELLS: usize = 64;
 
-/// The cells whose products are summed up in a tile.
-struct Block<'a> {
-    input: &'a [f32],
-    /// Grid cells of the windows' centres.
-    centres: &'a [usize],
-    corner: usize,
-    stride: usize,
+/// An operation that adds the gradient of the weights of `conv` to `sums`.
+pub(super) struct WeightGradient<'a> {
+    pub conv: &'a PackedConv,
+    pub windows: &'a Windows<'a>,
+    pub input: &'a [f32],
+    /// The gradients of the outputs.
+    pub grads: &'a [f32],
+    /// In the order of the packed weights.
+    pub sums: &'a mut [f32],
 }
 
-/// Adds the gradient of the weights of `conv` to `sums`, in packed order: `[block][tap][input][2 * lanes]`. `grads`
-/// holds the output gradients, in the output layout of [`crate::net::kernels::convolve`].
+impl WithSimd for WeightGradient<'_> {
+    type Output = ();
+
+    #[inline(always)]
+    fn with_simd<S: Simd>(self, simd: S) {
+        // The sums fill half of the vector registers. The size of a tile changes no bit of the result.
+        match const { S::REGISTER_COUNT >= 32 } {
+            true => add_tiles::<S, 8>(simd, self),
+            false => add_tiles::<S, 4>(simd, self),
+        }
+    }
+}
+
 #[inline(always)]
-pub(super) fn add_weight_gradient<S: Simd>(
-    simd: S,
-    conv: &PackedConv,
-    windows: &Windows<'_>,
-    input: &[f32],
-    grads: &[f32],
-    sums: &mut [f32],
-) {
-    let (width, outputs) = (2 * S::F32_LANES, conv.outputs());
-    let tap_values = conv.inputs() * width;
-    let mut panel = vec![0.0; CELLS * width];
+fn add_tiles<S: Simd, const INPUTS: usize>(simd: S, operands: WeightGradient<'_>) {
+    let WeightGradient {
+        conv,
+        windows,
+        input,
+        grads,
+        sums,
+    } = operands;
+    let (input, tiles) = (input.as_chunks::<INPUTS>().0, conv.inputs() / INPUTS);
+    let (grads, blocks) = (grads.as_chunks::<GROUP>().0, conv.outputs() / GROUP);
+    let sums = sums.as_chunks_mut::<GROUP>().0.as_chunks_mut::<INPUTS>().0;
+    let (parts, taps) = (GROUP / (2 * S::F32_LANES), conv.offsets().len());
+    let (mut corners, mut panel) = ([0; CELLS], [[simd.splat_f32s(0.0); 2]; CELLS]);
     for centres in windows.centres.chunks(CELLS) {
-        let block = Block {
-            input,
-            centres,
-            corner: windows.corner,
-            stride: conv.stride(),
-        };
-        let sums = sums.chunks_exact_mut(conv.offsets().len() * tap_values);
-        for (number, sums) in sums.enumerate() {
-            for (place, centre) in panel.chunks_exact_mut(width).zip(centres) {
-                place.copy_from_slice(&grads[centre * outputs + number * width..][..width]);
+        for (block, part) in (0..blocks * parts).map(|at| (at / parts, at % parts)) {
+            for (at, centre) in centres.iter().enumerate() {
+                corners[at] = (centre - windows.corner) * tiles;
+                panel[at] = pairs::<S>(&grads[centre * blocks + block])[part];
             }
-            let panel = S::as_simd_f32s(&panel).0;
-            for (offset, sums) in conv.offsets().iter().zip(sums.chunks_exact_mut(tap_values)) {
-                for (tile, sums) in sums.chunks_mut(COLUMNS * width).enumerate() {
-                    // The last tile of a tap may overlap the previous tile. Skip the inputs that were already summed.
-                    let first = (tile * COLUMNS).min(conv.inputs() - COLUMNS);
-                    let known = tile * COLUMNS - first;
-                    let products = block.tile(simd, offset * conv.stride() + first, panel);
-                    add(simd, sums, &products[known..]);
+            for (tap, offset) in conv.offsets().iter().enumerate() {
+                for (number, sums) in sums[(block * taps + tap) * tiles..][..tiles]
+                    .iter_mut()
+                    .enumerate()
+                {
+                    let input = &input[offset * tiles + number..];
+                    let products = tile(simd, input, &corners[..centres.len()], &panel);
+                    for at in 0..INPUTS {
+                        multiply_add(
+                            simd,
+                            1.0,
+                            products[at],
+                            &mut pairs_mut::<S>(&mut sums[at])[part],
+                        );
+                    }
                 }
             }
         }
     }
 }
 
-/// Adds the products of a tile's inputs to their sums.
+/// Sums the products of the inputs at `corners` and the gradients in `panel`.
 #[inline(always)]
-fn add<S: Simd>(simd: S, sums: &mut [f32], products: &[[S::f32s; 2]]) {
-    let sums = S::as_mut_simd_f32s(sums).0;
-    for (sum, product) in sums.iter_mut().zip(products.as_flattened()) {
-        *sum = simd.add_f32s(*sum, *product);
-    }
-}
-
-impl Block<'_> {
-    /// Computes the tile whose inputs start at offset `first` in each convolution window.
-    #[inline(always)]
-    fn tile<S: Simd>(&self, simd: S, first: usize, panel: &[S::f32s]) -> [[S::f32s; 2]; COLUMNS] {
-        let mut sums = [[simd.splat_f32s(0.0); 2]; COLUMNS];
-        let (pairs, _) = panel.as_chunks::<2>();
-        for (centre, pair) in self.centres.iter().zip(pairs) {
-            let start = (centre - self.corner) * self.stride + first;
-            let values = &self.input[start..start + COLUMNS];
-            for (value, sum) in values.iter().zip(&mut sums) {
-                let value = simd.splat_f32s(*value);
-                sum[0] = simd.mul_add_e_f32s(value, pair[0], sum[0]);
-                sum[1] = simd.mul_add_e_f32s(value, pair[1], sum[1]);
-            }
+fn tile<S: Simd, const INPUTS: usize>(
+    simd: S,
+    input: &[[f32; INPUTS]],
+    corners: &[usize],
+    panel: &[Pair<S>],
+) -> [Pair<S>; INPUTS] {
+    let mut sums = [[simd.splat_f32s(0.0); 2]; INPUTS];
+    for (&corner, &grads) in corners.iter().zip(panel) {
+        for (&value, sums) in input[corner].iter().zip(&mut sums) {
+            multiply_add(simd, value, grads, sums);
         }
-        sums
     }
+    sums
 }

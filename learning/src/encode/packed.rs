@@ -113,17 +113,6 @@ impl PackedSquare {
         }
     }
 
-    /// Writes the [`value`](Self::value) of every plane to `values`. Most are zero, so only the others are computed.
-    ///
-    /// # Panics
-    /// Panics if `values` is shorter than [`PLANES`].
-    #[inline(always)]
-    pub fn expand(self, values: &mut [f32]) {
-        let values = &mut values[..PLANES];
-        values.fill(0.0);
-        self.for_each_value(|plane, value| values[plane] = value);
-    }
-
     /// Returns the square with the opposite in a plane that is 0 or 1.
     #[inline]
     pub(crate) fn toggled(mut self, plane: usize) -> Self {
@@ -194,8 +183,8 @@ mod tests {
     }
 
     fn expanded(square: PackedSquare) -> [f32; PLANES] {
-        let mut values = [f32::NAN; PLANES];
-        square.expand(&mut values);
+        let mut values = [0.0; PLANES];
+        square.for_each_value(|plane, value| values[plane] = value);
         values
     }
 

@@ -1,11 +1,30 @@
 //! Arithmetic on groups of channels. A fixed length compiles to vector instructions of any width, and gives the same
 //! order of additions on every processor.
 
-/// The channels of a [`Group`]. Inference pads a network to whole groups.
+use aligned_vec::{AVec, CACHELINE_ALIGN};
+
+/// The channels of a [`Group`]. The CPU pads a network to whole groups.
 pub(crate) const GROUP: usize = 32;
 
 /// Consecutive channels of one cell.
 pub(crate) type Group = [f32; GROUP];
+
+/// Collects `values` from the start of a cache line on. In a `Vec`, every vector of AVX-512 may straddle two lines.
+pub(crate) fn aligned<T>(values: impl IntoIterator<Item = T>) -> AVec<T> {
+    AVec::from_iter(CACHELINE_ALIGN, values)
+}
+
+/// Returns `length` [`aligned`] zeros.
+pub(crate) fn zeros<T: Clone + Default>(length: usize) -> AVec<T> {
+    let mut zeros = AVec::new(CACHELINE_ALIGN);
+    zeros.resize(length, T::default());
+    zeros
+}
+
+/// Rounds channels up to whole groups.
+pub(crate) fn padded(channels: usize) -> usize {
+    channels.next_multiple_of(GROUP)
+}
 
 /// Like `f32::max` if `known` is a number, but one instruction everywhere.
 #[inline(always)]
@@ -24,9 +43,24 @@ pub(crate) fn rectify(values: &mut [f32]) {
 /// Adds `values` times `factor` to `sums`.
 #[inline(always)]
 pub(crate) fn add_scaled(sums: &mut Group, values: &Group, factor: f32) {
-    for (sum, value) in sums.iter_mut().zip(values) {
+    // With a copy, the compiler need not prove that the two do not overlap.
+    let mut result = *sums;
+    for (sum, value) in result.iter_mut().zip(values) {
         *sum += factor * value;
     }
+    *sums = result;
+}
+
+/// Returns the output of a residual block: its `input` plus the scaled and shifted `branch`, after ReLU.
+#[inline(always)]
+pub(crate) fn gated(mut input: Group, branch: &Group, gains: &Group, shifts: &Group) -> Group {
+    for (channel, value) in input.iter_mut().enumerate() {
+        *value = larger(
+            0.0,
+            *value + branch[channel] * gains[channel] + shifts[channel],
+        );
+    }
+    input
 }
 
 /// Returns the mean of each channel over `cells`, whose groups lie `stride` apart.
@@ -55,36 +89,36 @@ pub(crate) fn maxima(cells: &[usize], features: &[Group], stride: usize) -> Grou
     maxima
 }
 
-/// Returns the dot product of `weights` and the first numbers of `features`. The number of partial sums is fixed, so
-/// that the width of the processor's vectors changes no bit.
+/// The partial sums of a dot product. Their number is fixed, so that the width of vectors changes no bit.
+pub(crate) type PartialSums = [f32; 8];
+
+/// Returns the partial sums of the dot product of `weights` and the first groups of `features`.
 #[inline(always)]
-pub(crate) fn dot(weights: &[f32], features: &[f32]) -> f32 {
-    let (features, last_features) = features[..weights.len()].as_chunks::<8>();
-    let (weights, last_weights) = weights.as_chunks::<8>();
-    let mut sums = [0.0; 8];
+pub(crate) fn partial_dot(weights: &[Group], features: &[Group]) -> PartialSums {
+    let mut sums = PartialSums::default();
     for (weights, features) in weights.iter().zip(features) {
-        for ((sum, weight), feature) in sums.iter_mut().zip(weights).zip(features) {
-            *sum += weight * feature;
+        for part in 0..GROUP / sums.len() {
+            for lane in 0..sums.len() {
+                let at = part * sums.len() + lane;
+                sums[lane] += weights[at] * features[at];
+            }
         }
     }
-    let last = last_weights.iter().zip(last_features);
-    last.fold(sums.iter().sum(), |sum, (weight, feature)| {
-        sum + weight * feature
-    })
+    sums
 }
 
 /// Pads each run of `length` values to whole groups.
-pub(crate) fn grouped(values: &[f32], length: usize) -> Vec<Group> {
+pub(crate) fn grouped(values: &[f32], length: usize) -> AVec<Group> {
     let parts = values.chunks(length).flat_map(|run| run.chunks(GROUP));
     let pad = |part: &[f32]| std::array::from_fn(|at| part.get(at).copied().unwrap_or(0.0));
-    parts.map(pad).collect()
+    aligned(parts.map(pad))
 }
 
 /// An affine layer.
 pub(crate) struct GroupedAffine {
     /// `[input][output group]`.
-    weights: Vec<Group>,
-    bias: Vec<Group>,
+    weights: AVec<Group>,
+    bias: AVec<Group>,
 }
 
 impl GroupedAffine {
@@ -99,13 +133,12 @@ impl GroupedAffine {
     /// Replaces `output` by `bias + input * weights`. Padding at the end of `input` is ignored.
     #[inline(always)]
     pub(crate) fn apply(&self, input: &[f32], output: &mut Vec<Group>) {
-        output.clone_from(&self.bias);
-        for (group, output) in output.iter_mut().enumerate() {
-            let mut sums = *output;
+        output.clear();
+        for (group, mut sums) in self.bias.iter().copied().enumerate() {
             for (value, row) in input.iter().zip(self.weights.chunks_exact(self.bias.len())) {
                 add_scaled(&mut sums, &row[group], *value);
             }
-            *output = sums;
+            output.push(sums);
         }
     }
 }

@@ -54,7 +54,10 @@ pub struct Codec {
     /// The maximum number of steps along a ray.
     distances: usize,
     /// Each line of the board, once in each direction: a cell on the edge, and the ray across the board from it.
+    /// They are ordered by the direction that leads to that edge.
     lines: Vec<(Cell, &'static [Cell])>,
+    /// 2^32 divided by `cells`. Dividing would take longer than the rest of an action's logit.
+    reciprocal: u64,
     line_plane: usize,
     window_plane: usize,
     pay_plane: usize,
@@ -75,13 +78,14 @@ impl Codec {
         let window_plane = line_plane + geometry.axes();
         let pay_plane = window_plane + geometry.axes();
         let territory_plane = pay_plane + 1;
-        let lines_from = |cell| {
-            let outwards =
-                (0..geometry.directions()).filter(move |&way| geometry.ray(cell, way).is_empty());
-            outwards.map(move |way| (cell, geometry.ray(cell, geometry.opposite(way))))
+        let lines_towards = |way| {
+            let edge = (0..geometry.cells() as Cell)
+                .filter(move |&cell| geometry.ray(cell, way).is_empty());
+            edge.map(move |cell| (cell, geometry.ray(cell, geometry.opposite(way))))
         };
         Self {
-            lines: (0..geometry.cells() as Cell).flat_map(lines_from).collect(),
+            lines: (0..geometry.directions()).flat_map(lines_towards).collect(),
+            reciprocal: (1u64 << 32).div_ceil(geometry.cells() as u64),
             geometry,
             cells: geometry.cells(),
             distances,
@@ -121,11 +125,18 @@ impl Codec {
         self.distances
     }
 
+    /// Splits an index. The actions without a cell form one more plane.
+    #[inline(always)]
+    pub(crate) fn plane_and_cell(&self, index: u32) -> (usize, usize) {
+        let plane = ((u64::from(index) * self.reciprocal) >> 32) as usize;
+        (plane, index as usize - plane * self.cells)
+    }
+
     /// Returns the path of the action with this `index`.
     #[inline(always)]
     pub(crate) fn path(&self, index: u32) -> ActionPath {
-        let (cells, distances) = (self.cells as u32, self.distances as u32);
-        let (plane, cell) = ((index / cells) as usize, (index % cells) as Cell);
+        let (plane, cell) = self.plane_and_cell(index);
+        let (cell, distances) = (cell as Cell, self.distances as u32);
         if plane < PLACE_PLANES {
             return ActionPath::BestFrom(cell);
         }
@@ -261,6 +272,16 @@ fn wall_plane(decision: &Decision, wall: u8) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_index_splits_as_by_division() {
+        for codec in Board::ALL.map(Codec::of) {
+            for index in 0..codec.size() {
+                let expected = (index / codec.cells, index % codec.cells);
+                assert_eq!(codec.plane_and_cell(index as u32), expected);
+            }
+        }
+    }
 
     /// These sizes determine the shapes of stored weights.
     #[test]

@@ -1,19 +1,20 @@
 //! Single-threaded CPU inference, specialised for this architecture. Positions are computed one by one, so a result
 //! does not depend on the rest of the batch.
 
+use aligned_vec::AVec;
 use pulp::{Simd, WithSimd};
 
 use super::batch::NetEvaluations;
-use super::channels::{GROUP, Group, GroupedAffine, dot, grouped, larger, maxima, means, rectify};
+use super::channels::{GROUP, Group, GroupedAffine, gated, maxima, means, rectify, zeros};
 use super::codec::Codec;
 use super::frame::Frame;
 use super::grid::Grid;
 use super::infer::{Inference, NetEvaluation, PositionInput, softmax, softmax_present};
-use super::kernels::{self, Finish, Lanes, PackedConv, Plain, Rectified, dispatch};
+use super::kernels::{self, Finish, PackedConv, dispatch};
+use super::policy::{CellHead, PolicyHead, PolicyOutputs};
 use super::quantized::{Operands, QuantizedConv};
-use super::rays::{RAY_SCORES, RayScores};
 use super::sparse;
-use super::stem::SparseStem;
+use super::stem::{SparseStem, StemBuffers};
 use super::weights::{NetDims, SEATS, VALUE_HIDDEN, Weights};
 
 /// True if `f32` convolutions use [`sparse`].
@@ -40,15 +41,13 @@ struct CpuBlock {
     excite: GroupedAffine,
 }
 
-/// A 1x1 convolution of which only single outputs are needed.
-struct CellHead {
-    /// `[output][group]`.
-    weights: Vec<Group>,
-    bias: Vec<f32>,
-}
-
 /// A network with packed weights and scratch buffers for CPU inference.
 pub struct CpuNet {
+    layers: CpuLayers,
+    buffers: Buffers,
+}
+
+struct CpuLayers {
     dims: NetDims,
     grid: Grid,
     /// The groups of channels per cell.
@@ -56,27 +55,24 @@ pub struct CpuNet {
     stem: SparseStem,
     blocks: Vec<CpuBlock>,
     policy_hidden: CpuConv,
-    policy_out: CellHead,
-    policy_rays: Option<CellHead>,
+    policy: PolicyHead,
     policy_special: GroupedAffine,
     value_hidden: GroupedAffine,
     value_out: GroupedAffine,
     owner_out: CellHead,
-    buffers: Buffers,
 }
 
 /// The first four are `[cell of the padded grid][group]`. Cells off the board are never written and stay zero.
-#[derive(Default)]
 struct Buffers {
-    trunk: Vec<Group>,
-    inner: Vec<Group>,
-    branch: Vec<Group>,
-    bytes: Vec<[u8; GROUP]>,
+    trunk: AVec<Group>,
+    inner: AVec<Group>,
+    branch: AVec<Group>,
+    bytes: AVec<[u8; GROUP]>,
     pooled: Vec<f32>,
     hidden: Vec<Group>,
     outputs: Vec<Group>,
-    logits: Vec<f32>,
-    rays: RayScores,
+    stem: StemBuffers,
+    policy: PolicyOutputs,
 }
 
 struct Packer<'a> {
@@ -101,25 +97,12 @@ impl Packer<'_> {
         if self.precision == CpuPrecision::Int8 {
             return CpuConv::Int8(QuantizedConv::new(spec, weight, bias, taps));
         }
-        let lanes = match SKIPS_ZEROS {
-            true => sparse::packing_lanes(dispatch(Lanes)),
-            false => dispatch(Lanes),
-        };
-        let width = bias.len().next_multiple_of(GROUP);
-        CpuConv::F32(PackedConv::new(spec, weight, bias, taps, width, lanes).widened(width))
+        CpuConv::F32(PackedConv::new(spec, weight, bias, taps))
     }
 
     fn affine(&self, name: &str, length: usize) -> GroupedAffine {
         let [weight, bias] = self.tensors(name);
         GroupedAffine::new(weight, bias, length)
-    }
-
-    fn head(&self, name: &str) -> CellHead {
-        let [weight, bias] = self.tensors(name);
-        CellHead {
-            weights: grouped(weight, self.weights.layout.dims.channels),
-            bias: bias.to_vec(),
-        }
     }
 
     fn block(&self, index: usize) -> CpuBlock {
@@ -148,28 +131,32 @@ impl CpuNet {
             grid: &grid,
             precision,
         };
-        let zeros = vec![[0.0; GROUP]; grid.area() * groups];
-        Self {
+        let (size, codec) = (grid.area() * groups, Codec::of(frame.board()));
+        let layers = CpuLayers {
             dims,
             groups,
             stem: SparseStem::new(weights, &grid),
             blocks: (0..dims.blocks).map(|index| packer.block(index)).collect(),
             policy_hidden: packer.conv("policy.conv1", &grid.centre_tap()),
-            policy_out: packer.head("policy.conv2"),
-            policy_rays: dims.has_rays.then(|| packer.head("policy.rays")),
+            policy: PolicyHead::new(weights, ["policy.conv2", "policy.rays"], codec),
             policy_special: packer.affine("policy.special", dims.specials),
             value_hidden: packer.affine("value.hidden", VALUE_HIDDEN),
             value_out: packer.affine("value.out", SEATS),
-            owner_out: packer.head("aux.owner"),
-            buffers: Buffers {
-                bytes: vec![[0; GROUP]; zeros.len()],
-                trunk: zeros.clone(),
-                inner: zeros.clone(),
-                branch: zeros,
-                ..Buffers::default()
-            },
+            owner_out: CellHead::new(weights, "aux.owner"),
             grid,
-        }
+        };
+        let buffers = Buffers {
+            trunk: zeros(size),
+            inner: zeros(size),
+            branch: zeros(size),
+            bytes: zeros(size),
+            pooled: Vec::new(),
+            hidden: Vec::new(),
+            outputs: Vec::new(),
+            stem: layers.stem.buffers(),
+            policy: PolicyOutputs::default(),
+        };
+        Self { layers, buffers }
     }
 
     /// Returns for each cell the probability that each player, counted from the decider, owns it at the end of the
@@ -177,19 +164,30 @@ impl CpuNet {
     pub fn owners(&mut self, position: PositionInput<'_>) -> Vec<Vec<f32>> {
         // This leaves the position's features in the trunk.
         self.infer(&[position]);
-        let owners = |cell| {
-            let logit = |class| self.cell_output(&self.owner_out, class, &self.buffers.trunk, cell);
+        let owners = |&cell| {
+            let logit = |class| {
+                self.layers
+                    .owner_out
+                    .output(class, &self.buffers.trunk, cell)
+            };
             let mut shares: Vec<f32> = (0..=position.players).map(logit).collect();
             softmax(&mut shares);
             shares.split_off(1)
         };
-        (0..self.grid.cells()).map(owners).collect()
+        self.layers.grid.of(0).iter().map(owners).collect()
     }
+}
 
+impl CpuLayers {
     #[inline(always)]
-    fn forward<S: Simd>(&mut self, simd: S, position: &PositionInput<'_>) -> NetEvaluation<'_> {
-        let mut buffers = std::mem::take(&mut self.buffers);
-        self.stem.apply(&self.grid, position, &mut buffers.trunk);
+    fn forward<'a, S: Simd>(
+        &self,
+        simd: S,
+        position: &PositionInput<'_>,
+        buffers: &'a mut Buffers,
+    ) -> NetEvaluation<'a> {
+        let Buffers { stem, trunk, .. } = buffers;
+        (self.stem).apply(&self.grid, position.squares, position.globals, stem, trunk);
         for block in &self.blocks {
             let Buffers {
                 trunk,
@@ -197,32 +195,36 @@ impl CpuNet {
                 branch,
                 bytes,
                 ..
-            } = &mut buffers;
-            self.convolve::<S, Rectified>(simd, &block.conv1, trunk, bytes, inner);
-            self.convolve::<S, Plain>(simd, &block.conv2, inner, bytes, branch);
-            self.add_gated_branch(block, &mut buffers);
+            } = buffers;
+            self.convolve(simd, &block.conv1, Finish::Rectified, trunk, bytes, inner);
+            self.convolve(simd, &block.conv2, Finish::Plain, inner, bytes, branch);
+            self.add_gated_branch(block, buffers);
         }
         let Buffers {
             trunk,
             inner,
             bytes,
             ..
-        } = &mut buffers;
-        self.convolve::<S, Rectified>(simd, &self.policy_hidden, trunk, bytes, inner);
-        let values = self.heads(position, &mut buffers);
-        if let Some(head) = &self.policy_rays {
-            self.add_ray_scores(head, position.actions, &mut buffers);
-        }
-        self.buffers = buffers;
-        let logits = &self.buffers.logits;
+        } = buffers;
+        self.convolve(
+            simd,
+            &self.policy_hidden,
+            Finish::Rectified,
+            trunk,
+            bytes,
+            inner,
+        );
+        let values = self.heads(position, buffers);
+        let logits = &buffers.policy.logits;
         NetEvaluation { logits, values }
     }
 
     #[inline(always)]
-    fn convolve<S: Simd, F: Finish>(
+    fn convolve<S: Simd>(
         &self,
         simd: S,
         conv: &CpuConv,
+        finish: Finish,
         input: &[Group],
         bytes: &mut [[u8; GROUP]],
         output: &mut [Group],
@@ -234,17 +236,17 @@ impl CpuNet {
                 input,
                 bytes,
                 output,
-                floor: F::FLOOR,
+                floor: match finish {
+                    Finish::Rectified => 0.0,
+                    Finish::Plain => f32::NEG_INFINITY,
+                    Finish::Added => unreachable!("only a backward pass adds"),
+                },
             }),
             CpuConv::F32(conv) => {
                 let (input, output) = (input.as_flattened(), output.as_flattened_mut());
                 match SKIPS_ZEROS {
-                    true => {
-                        sparse::convolve::<S, F>(simd, conv, windows, &conv.bias, input, output)
-                    }
-                    false => {
-                        kernels::convolve::<S, F>(simd, conv, windows, &conv.bias, input, output)
-                    }
+                    true => sparse::convolve(simd, conv, windows, finish, input, output),
+                    false => kernels::convolve(conv, windows, finish, input, output),
                 }
             }
         }
@@ -270,14 +272,7 @@ impl CpuNet {
             let shifts = outputs[self.groups + group];
             for cell in self.grid.of(0) {
                 let place = cell * self.groups + group;
-                let (mut values, branch) = (trunk[place], &branch[place]);
-                for (channel, value) in values.iter_mut().enumerate() {
-                    *value = larger(
-                        0.0,
-                        *value + branch[channel] * gains[channel] + shifts[channel],
-                    );
-                }
-                trunk[place] = values;
+                trunk[place] = gated(trunk[place], &branch[place], &gains, &shifts);
             }
         }
     }
@@ -295,7 +290,7 @@ impl CpuNet {
     #[inline(always)]
     fn heads(&self, position: &PositionInput<'_>, buffers: &mut Buffers) -> [f32; SEATS] {
         let Buffers {
-            logits,
+            policy,
             trunk,
             inner,
             pooled,
@@ -314,36 +309,9 @@ impl CpuNet {
         self.value_out.apply(hidden.as_flattened(), outputs);
         let values = softmax_present(outputs.as_flattened(), position.players);
         self.policy_special.apply(pooled, outputs);
-        let cells = self.grid.cells();
-        logits.clear();
-        // Use a loop, because a closure passed to `map` may not be inlined and would then lose the SIMD target
-        // features.
-        for action in position.actions.iter().map(|action| *action as usize) {
-            logits.push(match action.checked_sub(cells * self.dims.action_planes) {
-                Some(special) => outputs.as_flattened()[special],
-                None => self.cell_output(&self.policy_out, action / cells, inner, action % cells),
-            });
-        }
+        let (centres, specials) = (self.grid.of(0), outputs.as_flattened());
+        (self.policy).apply(position.actions, centres, inner, specials, policy);
         values
-    }
-
-    #[inline(always)]
-    fn add_ray_scores(&self, head: &CellHead, actions: &[u32], buffers: &mut Buffers) {
-        let (codec, rays) = (Codec::of(self.grid.frame().board()), &mut buffers.rays);
-        rays.cells.resize(self.grid.cells(), [0.0; RAY_SCORES]);
-        for (cell, scores) in rays.cells.iter_mut().enumerate() {
-            for (output, score) in scores.iter_mut().enumerate() {
-                *score = self.cell_output(head, output, &buffers.inner, cell);
-            }
-        }
-        rays.add_to(codec, actions.iter().copied(), &mut buffers.logits);
-    }
-
-    #[inline(always)]
-    fn cell_output(&self, head: &CellHead, output: usize, features: &[Group], cell: usize) -> f32 {
-        let weights = &head.weights[output * self.groups..][..self.groups];
-        let features = &features[self.grid.of(0)[cell] * self.groups..];
-        head.bias[output] + dot(weights.as_flattened(), features.as_flattened())
     }
 }
 
@@ -359,8 +327,9 @@ impl Inference for CpuNet {
             #[inline(always)]
             fn with_simd<S: Simd>(self, simd: S) -> NetEvaluations {
                 let mut results = NetEvaluations::with_room_for(self.batch);
+                let CpuNet { layers, buffers } = self.net;
                 for position in self.batch {
-                    results.push(self.net.forward(simd, position));
+                    results.push(layers.forward(simd, position, buffers));
                 }
                 results
             }

@@ -3,7 +3,6 @@
 
 use super::frame::Frame;
 use super::kernels::Windows;
-use crate::encode::PackedSquare;
 
 /// A frame with its border, for chunks of up to a fixed number of positions.
 #[derive(Debug, Clone)]
@@ -71,20 +70,6 @@ impl Grid {
     /// The single tap of a 1x1 convolution.
     pub(crate) fn centre_tap(&self) -> [(usize, usize); 1] {
         [(0, self.corner())]
-    }
-
-    /// Expands `squares` channels-last into the slot's cells of `output`.
-    #[inline(always)]
-    pub(crate) fn scatter(
-        &self,
-        slot: usize,
-        squares: &[PackedSquare],
-        stride: usize,
-        output: &mut [f32],
-    ) {
-        for (&square, &centre) in self.frame.squares().iter().zip(self.of(slot)) {
-            squares[usize::from(square)].expand(&mut output[centre * stride..]);
-        }
     }
 }
 

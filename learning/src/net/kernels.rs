@@ -1,79 +1,49 @@
 //! The SIMD kernels of [`crate::net::cpu`] and [`crate::cpu_train`]: convolutions over a padded grid.
 //!
-//! Activations are stored channels-last, `[cell of the padded grid][stride]`, and a convolution reads only the windows
-//! of board cells. One tile holds [`TILE`] cells by two vectors of output channels in registers. The weights of a block
-//! of output channels are packed in read order and stay in the L1 cache. Everything is `inline(always)` because code
-//! gets the SIMD target features only if it is inlined into `pulp`'s dispatch.
+//! Activations are stored channels-last, `[cell of the padded grid][channel]`, and a convolution reads only the windows
+//! of board cells. One tile holds two vectors of output channels for several cells in registers. The weights are
+//! packed in read order. Inner functions are `inline(always)` because code gets the SIMD target features only if it is
+//! inlined into `pulp`'s dispatch.
 
+use aligned_vec::AVec;
 use pulp::{Simd, WithSimd};
 
+use super::channels::{GROUP, Group, grouped, padded, zeros};
 use super::weights::TensorSpec;
 
-/// Cells in a register tile: with two vectors each they fill 12 of the 16 registers of AVX2.
-const TILE: usize = 6;
-
-/// A convolution with its weights packed for vectors of `lanes` numbers.
+/// A convolution with its weights packed by groups of output channels.
 pub(crate) struct PackedConv {
     /// The offset of each used tap from the window's corner, in grid cells.
     offsets: Vec<usize>,
-    /// The number of input channels.
+    /// The number of input channels, padded to whole groups.
     inputs: usize,
-    /// The number of input elements per grid cell.
-    stride: usize,
-    /// `[block][tap][input][2 * lanes]`.
-    weights: Vec<f32>,
-    /// One number per padded output channel.
-    pub(crate) bias: Vec<f32>,
-}
-
-/// An operation for [`dispatch`] that returns the number of `f32` lanes in a SIMD vector.
-pub(crate) struct Lanes;
-
-impl WithSimd for Lanes {
-    type Output = usize;
-
-    #[inline(always)]
-    fn with_simd<S: Simd>(self, _simd: S) -> usize {
-        S::F32_LANES
-    }
+    /// `[group of outputs][tap][input]`.
+    weights: AVec<Group>,
+    pub(super) bias: AVec<Group>,
 }
 
 /// The last operation on the sums of a convolution, before they are stored.
-pub(crate) trait Finish {
-    /// The least value that is stored.
-    const FLOOR: f32 = f32::NEG_INFINITY;
-
-    /// Combines the new sum and the currently stored value into the value to store.
-    fn finish<S: Simd>(simd: S, sum: S::f32s, stored: S::f32s) -> S::f32s;
+#[derive(Clone, Copy)]
+pub(crate) enum Finish {
+    /// Stores the sums unchanged.
+    Plain,
+    /// Applies ReLU to the sums.
+    Rectified,
+    /// Adds the sums to the stored values.
+    Added,
 }
 
-/// Stores the sums unchanged.
-pub(crate) struct Plain;
-/// Applies ReLU to the sums.
-pub(crate) struct Rectified;
-/// Adds the sums to the stored values.
-pub(crate) struct Added;
-
-impl Finish for Plain {
+impl Finish {
+    /// Writes `sums` to `place`.
     #[inline(always)]
-    fn finish<S: Simd>(_simd: S, sum: S::f32s, _stored: S::f32s) -> S::f32s {
-        sum
-    }
-}
-
-impl Finish for Rectified {
-    const FLOOR: f32 = 0.0;
-
-    #[inline(always)]
-    fn finish<S: Simd>(simd: S, sum: S::f32s, _stored: S::f32s) -> S::f32s {
-        simd.max_f32s(sum, simd.splat_f32s(0.0))
-    }
-}
-
-impl Finish for Added {
-    #[inline(always)]
-    fn finish<S: Simd>(simd: S, sum: S::f32s, stored: S::f32s) -> S::f32s {
-        simd.add_f32s(sum, stored)
+    pub(super) fn store<S: Simd>(self, simd: S, sums: &[S::f32s], place: &mut [S::f32s]) {
+        for (place, &sum) in place.iter_mut().zip(sums) {
+            *place = match self {
+                Self::Plain => sum,
+                Self::Rectified => simd.max_f32s(sum, simd.splat_f32s(0.0)),
+                Self::Added => simd.add_f32s(sum, *place),
+            };
+        }
     }
 }
 
@@ -86,40 +56,30 @@ pub(crate) fn dispatch<Op: WithSimd>(operation: Op) -> Op::Output {
     pulp::Arch::new().dispatch(operation)
 }
 
-/// Rounds channels up to whole blocks.
-pub(crate) fn padded(channels: usize, lanes: usize) -> usize {
-    channels.next_multiple_of(2 * lanes)
-}
-
 impl PackedConv {
     /// Packs a `[out, in, 3, 3]` or `[out, in]` weight. `taps` lists the kernel positions to use and their offsets.
-    /// `stride` is the input stride.
     pub(crate) fn new(
         spec: &TensorSpec,
         weight: &[f32],
         bias: &[f32],
         taps: &[(usize, usize)],
-        stride: usize,
-        lanes: usize,
     ) -> Self {
         let inputs = spec.shape[1];
         let kernel: usize = spec.shape[2..].iter().product();
         let value = |channel: usize, input: usize, tap: usize| {
             weight[(channel * inputs + input) * kernel + tap]
         };
-        Self::pack(value, inputs, bias, taps, stride, lanes)
+        Self::pack(value, inputs, bias, taps)
     }
 
     /// Packs the transposed convolution, which maps the output gradient to the input gradient: input and output
-    /// channels are swapped and the taps are mirrored. `corner` is the grid's corner offset. `stride` is the stride of
-    /// the output gradient, which must be zero off the board.
+    /// channels are swapped and the taps are mirrored. `corner` is the grid's corner offset. The output gradient must
+    /// be zero off the board.
     pub(crate) fn transposed(
         spec: &TensorSpec,
         weight: &[f32],
         taps: &[(usize, usize)],
         corner: usize,
-        stride: usize,
-        lanes: usize,
     ) -> Self {
         let (out, inputs) = (spec.shape[0], spec.shape[1]);
         let kernel: usize = spec.shape[2..].iter().product();
@@ -130,15 +90,15 @@ impl PackedConv {
             .iter()
             .map(|&(tap, offset)| (tap, 2 * corner - offset))
             .collect();
-        Self::pack(value, out, &vec![0.0; inputs], &mirrored, stride, lanes)
+        Self::pack(value, out, &vec![0.0; inputs], &mirrored)
     }
 
     /// Packs a square matrix, `[row][column]`, as the right operand of a matrix product. This is a 1x1 convolution with
     /// equal input and output strides.
-    pub(crate) fn matrix(values: &[f32], side: usize, lanes: usize) -> Self {
+    pub(crate) fn matrix(values: &[f32], side: usize) -> Self {
         let value = |column: usize, row: usize, _tap: usize| values[row * side + column];
         let bias = vec![0.0; side];
-        Self::pack(value, side, &bias, &[(0, 0)], padded(side, lanes), lanes)
+        Self::pack(value, side, &bias, &[(0, 0)])
     }
 
     /// Packs the weights given by `value(output, input, tap)`. There is one output per bias.
@@ -147,39 +107,25 @@ impl PackedConv {
         inputs: usize,
         bias: &[f32],
         taps: &[(usize, usize)],
-        stride: usize,
-        lanes: usize,
     ) -> Self {
-        let (out, width) = (bias.len(), 2 * lanes);
-        let blocks = padded(out, lanes) / width;
-        let mut packed = vec![0.0; blocks * taps.len() * inputs * width];
-        let mut rows = packed.chunks_exact_mut(width);
-        for first in (0..blocks).map(|block| block * width) {
-            for (tap, _) in taps {
-                for (input, row) in (0..inputs).zip(&mut rows) {
+        let out = bias.len();
+        let mut packed = zeros::<Group>(out.div_ceil(GROUP) * taps.len() * padded(inputs));
+        let mut matrices = packed.chunks_exact_mut(padded(inputs));
+        for first in (0..out).step_by(GROUP) {
+            for ((tap, _), matrix) in taps.iter().zip(&mut matrices) {
+                for (input, row) in (0..inputs).zip(matrix) {
                     for (channel, place) in (first..out).zip(row) {
                         *place = value(channel, input, *tap);
                     }
                 }
             }
         }
-        let mut bias = bias.to_vec();
-        bias.resize(padded(out, lanes), 0.0);
         Self {
             offsets: taps.iter().map(|(_, offset)| *offset).collect(),
-            inputs,
-            stride,
+            inputs: padded(inputs),
             weights: packed,
-            bias,
+            bias: grouped(bias, out),
         }
-    }
-
-    /// Adds output channels that are zero, up to `width`, which is a number of whole blocks.
-    pub(crate) fn widened(mut self, width: usize) -> Self {
-        self.weights
-            .resize(width * self.offsets.len() * self.inputs, 0.0);
-        self.bias.resize(width, 0.0);
-        self
     }
 
     /// Returns the offset of each used tap from the window's corner, in grid cells.
@@ -187,24 +133,19 @@ impl PackedConv {
         &self.offsets
     }
 
-    /// Returns the weights as `[block][tap][input][2 * lanes]`.
-    pub(crate) fn weights(&self) -> &[f32] {
+    /// Returns the weights as `[group of outputs][tap][input]`.
+    pub(crate) fn weights(&self) -> &[Group] {
         &self.weights
     }
 
-    /// Returns the number of input channels.
+    /// Returns the number of input channels, including padding.
     pub(crate) fn inputs(&self) -> usize {
         self.inputs
     }
 
-    /// Returns the number of input elements per grid cell.
-    pub(crate) fn stride(&self) -> usize {
-        self.stride
-    }
-
     /// Returns the number of output channels, including padding.
     pub(crate) fn outputs(&self) -> usize {
-        self.bias.len()
+        self.bias.len() * GROUP
     }
 }
 
@@ -218,79 +159,141 @@ pub(crate) struct Windows<'a> {
     pub(crate) cells: usize,
 }
 
-/// Convolves `input` into `output` (stride: the padded output channels), starting from `starts`: one row of output
-/// channels for every position, or a single row for all.
+/// The output channels that a tile has for each cell.
+pub(crate) type Pair<S> = [<S as Simd>::f32s; 2];
+
+/// Cuts a group into [`Pair`]s.
 #[inline(always)]
-pub(crate) fn convolve<S: Simd, F: Finish>(
-    simd: S,
+pub(crate) fn pairs<S: Simd>(group: &Group) -> &[Pair<S>] {
+    S::as_simd_f32s(group).0.as_chunks().0
+}
+
+/// Like [`pairs`].
+#[inline(always)]
+pub(crate) fn pairs_mut<S: Simd>(group: &mut Group) -> &mut [Pair<S>] {
+    S::as_mut_simd_f32s(group).0.as_chunks_mut().0
+}
+
+/// Adds `values` times `factor` to `sums`.
+#[inline(always)]
+pub(crate) fn multiply_add<S: Simd>(simd: S, factor: f32, values: Pair<S>, sums: &mut Pair<S>) {
+    let factor = simd.splat_f32s(factor);
+    sums[0] = simd.mul_add_e_f32s(factor, values[0], sums[0]);
+    sums[1] = simd.mul_add_e_f32s(factor, values[1], sums[1]);
+}
+
+/// Convolves `input` into `output`.
+pub(crate) fn convolve(
     conv: &PackedConv,
     windows: &Windows<'_>,
-    starts: &[f32],
+    finish: Finish,
     input: &[f32],
     output: &mut [f32],
 ) {
-    let width = 2 * S::F32_LANES;
-    let per_position = starts.len() > conv.outputs();
-    let block_values = conv.offsets.len() * conv.inputs * width;
-    for (block, packed) in conv.weights.chunks_exact(block_values).enumerate() {
-        let packed = S::as_simd_f32s(packed).0;
-        let mut first = 0;
-        while first < windows.centres.len() {
-            // A partial last tile repeats its last cell and stores it once. Use loops, because `array::map` closures
-            // may not be inlined and would then lose the SIMD target features.
-            let mut corners = [0; TILE];
-            let mut sums = [[simd.splat_f32s(0.0); 2]; TILE];
-            for (n, (corner, sum)) in corners.iter_mut().zip(&mut sums).enumerate() {
-                let cell = (first + n).min(windows.centres.len() - 1);
-                *corner = windows.centres[cell] - windows.corner;
-                let row = if per_position {
-                    cell / windows.cells
-                } else {
-                    0
-                };
-                let start = &starts[row * conv.outputs() + block * width..][..width];
-                sum.copy_from_slice(S::as_simd_f32s(start).0);
-            }
-            let sums = tile(simd, conv, packed, input, &corners, sums);
-            let tile = &windows.centres[first..];
-            for (centre, sums) in tile.iter().zip(sums) {
-                let place = centre * conv.outputs() + block * width;
-                let place = S::as_mut_simd_f32s(&mut output[place..place + width]).0;
-                for (place, sum) in place.iter_mut().zip(sums) {
-                    *place = F::finish(simd, sum, *place);
-                }
-            }
-            first += TILE;
+    dispatch(Convolution {
+        conv,
+        windows,
+        finish,
+        input,
+        output,
+    });
+}
+
+struct Convolution<'a> {
+    conv: &'a PackedConv,
+    windows: &'a Windows<'a>,
+    finish: Finish,
+    input: &'a [f32],
+    output: &'a mut [f32],
+}
+
+impl WithSimd for Convolution<'_> {
+    type Output = ();
+
+    #[inline(always)]
+    fn with_simd<S: Simd>(self, simd: S) {
+        // The size of a tile changes no bit of the result.
+        match const { S::REGISTER_COUNT >= 32 } {
+            true => convolve_tiles::<S, 8>(simd, self),
+            false => convolve_tiles::<S, 6>(simd, self),
         }
     }
 }
 
 #[inline(always)]
-fn tile<S: Simd>(
-    simd: S,
-    conv: &PackedConv,
-    packed: &[S::f32s],
-    input: &[f32],
-    corners: &[usize; TILE],
-    mut sums: [[S::f32s; 2]; TILE],
-) -> [[S::f32s; 2]; TILE] {
-    let inputs = conv.inputs;
-    for (tap, offset) in conv.offsets.iter().enumerate() {
-        let mut rows = [&input[..0]; TILE];
-        for (row, corner) in rows.iter_mut().zip(corners) {
-            *row = &input[(corner + offset) * conv.stride..][..inputs];
-        }
-        let weights = &packed.as_chunks::<2>().0[tap * inputs..][..inputs];
-        // All slices have one length, so no index is checked. A zip of them all is too large to be inlined reliably.
-        for (input, pair) in weights.iter().enumerate() {
-            for cell in 0..TILE {
-                let (value, sum) = (simd.splat_f32s(rows[cell][input]), &mut sums[cell]);
-                sum[0] = simd.mul_add_e_f32s(value, pair[0], sum[0]);
-                sum[1] = simd.mul_add_e_f32s(value, pair[1], sum[1]);
+fn convolve_tiles<S: Simd, const CELLS: usize>(simd: S, operands: Convolution<'_>) {
+    let Convolution {
+        conv,
+        windows,
+        finish,
+        input,
+        output,
+    } = operands;
+    let (input, groups) = (input.as_chunks::<GROUP>().0, conv.inputs / GROUP);
+    let output = output.as_chunks_mut::<GROUP>().0;
+    let (reach, span) = (
+        (2 * windows.corner + 1) * groups,
+        conv.offsets.len() * groups,
+    );
+    let parts = GROUP / (2 * S::F32_LANES);
+    for (block, part) in (0..conv.bias.len() * parts).map(|at| (at / parts, at % parts)) {
+        let matrices = &conv.weights.as_chunks::<GROUP>().0[block * span..];
+        for centres in windows.centres.chunks(CELLS) {
+            // A short last tile computes its last cell again. Use loops, because `array::map` closures may not be
+            // inlined and would then lose the SIMD target features.
+            let mut corners = [&input[..0]; CELLS];
+            for (cell, corner) in corners.iter_mut().enumerate() {
+                let first = (centres[cell.min(centres.len() - 1)] - windows.corner) * groups;
+                *corner = &input[first..][..reach];
+            }
+            let mut sums = [pairs::<S>(&conv.bias[block])[part]; CELLS];
+            for (tap, offset) in conv.offsets.iter().enumerate() {
+                for group in 0..groups {
+                    let mut inputs = [&[0.0; GROUP]; CELLS];
+                    for (input, corner) in inputs.iter_mut().zip(corners) {
+                        *input = &corner[offset * groups + group];
+                    }
+                    add_products(
+                        simd,
+                        &matrices[tap * groups + group],
+                        part,
+                        inputs,
+                        &mut sums,
+                    );
+                }
+            }
+            for (centre, sums) in centres.iter().zip(sums) {
+                let place = &mut output[centre * conv.bias.len() + block];
+                finish.store(simd, &sums, &mut pairs_mut::<S>(place)[part]);
             }
         }
     }
-    sums
+}
+
+/// Adds the product of one `part` of the outputs of `matrix` and each cell's inputs to its sums.
+#[inline(always)]
+fn add_products<S: Simd, const CELLS: usize>(
+    simd: S,
+    matrix: &[Group; GROUP],
+    part: usize,
+    inputs: [&Group; CELLS],
+    sums: &mut [Pair<S>; CELLS],
+) {
+    // The compiler unrolls this many inputs, but not a whole group.
+    const UNROLLED: usize = 4;
+    for run in 0..GROUP / UNROLLED {
+        for step in 0..UNROLLED {
+            let input = run * UNROLLED + step;
+            for cell in 0..CELLS {
+                multiply_add(
+                    simd,
+                    inputs[cell][input],
+                    pairs::<S>(&matrix[input])[part],
+                    &mut sums[cell],
+                );
+            }
+        }
+    }
 }
 
 #[cfg(all(test, target_arch = "x86_64"))]

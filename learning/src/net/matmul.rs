@@ -1,9 +1,9 @@
 //! Single-threaded matrix multiplication with the CPU convolution kernel. Its speed on large matrices is the peak that
 //! network throughput is compared with.
 
-use pulp::{Simd, WithSimd};
+use aligned_vec::avec;
 
-use super::kernels::{Lanes, PackedConv, Plain, Windows, convolve, dispatch};
+use super::kernels::{Finish, PackedConv, Windows, convolve};
 use crate::gpu::Products;
 
 /// A square matrix, packed as the right operand of a multiplication.
@@ -17,45 +17,24 @@ impl PackedMatrix {
     /// Packs `values`, `[row][column]`.
     fn new(values: &[f32], side: usize) -> Self {
         Self {
-            weights: PackedConv::matrix(values, side, dispatch(Lanes)),
+            weights: PackedConv::matrix(values, side),
             rows: (0..side).collect(),
         }
     }
 
-    /// Returns the row stride of the left operand and the result. Rows are padded to whole SIMD vectors.
+    /// Returns the row stride of the left operand and the result. Rows are padded to whole groups.
     fn stride(&self) -> usize {
         self.weights.outputs()
     }
 
     fn multiply(&self, left: &[f32], product: &mut [f32]) {
-        dispatch(Product {
-            left,
-            right: self,
-            product,
-        });
-    }
-}
-
-struct Product<'a> {
-    left: &'a [f32],
-    right: &'a PackedMatrix,
-    product: &'a mut [f32],
-}
-
-impl WithSimd for Product<'_> {
-    type Output = ();
-
-    #[inline(always)]
-    fn with_simd<S: Simd>(self, simd: S) {
-        let weights = &self.right.weights;
         // Treat each row as a cell of a 1x1 convolution.
         let rows = Windows {
-            centres: &self.right.rows,
+            centres: &self.rows,
             corner: 0,
-            cells: self.right.rows.len(),
+            cells: self.rows.len(),
         };
-        let (left, product) = (self.left, self.product);
-        convolve::<S, Plain>(simd, weights, &rows, &weights.bias, left, product);
+        convolve(&self.weights, &rows, Finish::Plain, left, product);
     }
 }
 
@@ -63,7 +42,7 @@ impl WithSimd for Product<'_> {
 pub(crate) fn products(side: usize, length: usize) -> Products {
     // Each column sums to one, so that the products stay matrices of ones.
     let mean = PackedMatrix::new(&vec![1.0 / side as f32; side * side], side);
-    let mut last = vec![1.0; side * mean.stride()];
+    let mut last = avec![1.0; side * mean.stride()];
     let mut next = last.clone();
     Box::new(move || {
         for _ in 0..length {

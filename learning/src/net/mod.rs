@@ -16,6 +16,7 @@ pub(crate) mod kernels;
 pub mod load;
 mod material;
 pub(crate) mod matmul;
+pub(crate) mod policy;
 pub(crate) mod quantized;
 pub(crate) mod rays;
 pub(crate) mod sparse;

@@ -4,6 +4,8 @@
 //! cells on its path. A placed stack must move at once, so a placement adds the score of the best path from its cell.
 //! Paths ignore the pieces; the network learns a low score for passing an obstacle.
 
+use std::hint::select_unpredictable;
+
 use riftmesh_rules::Cell;
 
 use super::channels::larger;
@@ -48,23 +50,27 @@ impl RayScores {
         }
     }
 
-    /// Returns the gradients of `cells`, from those of the actions' logits.
+    /// Returns the gradients of `cells`, from those of the logits that [`Self::add_to`] last changed.
     pub(crate) fn gradients(
         &self,
         codec: &Codec,
         actions: impl Iterator<Item = (u32, f32)>,
     ) -> Vec<[f32; RAY_SCORES]> {
         let mut cells = vec![[0.0; RAY_SCORES]; self.cells.len()];
-        let mut add = |path, grad| terms(path).for_each(|(cell, score)| cells[cell][score] += grad);
-        let mut placements = vec![0.0; self.cells.len()];
+        let mut placements = Vec::new();
         for (action, grad) in actions {
             match codec.path(action) {
-                ActionPath::Cells(path) => add(path, grad),
-                ActionPath::BestFrom(cell) => placements[usize::from(cell)] += grad,
+                ActionPath::Cells(path) => {
+                    terms(path).for_each(|(cell, score)| cells[cell][score] += grad);
+                }
+                ActionPath::BestFrom(cell) => {
+                    placements.resize(cells.len(), 0.0);
+                    placements[usize::from(cell)] += grad;
+                }
             }
         }
-        for (cell, grad) in (0..).zip(placements).filter(|(_, grad)| *grad != 0.0) {
-            add(self.best_path(codec, cell), grad);
+        if !placements.is_empty() {
+            self.best_paths_back(codec, placements, &mut cells);
         }
         cells
     }
@@ -87,19 +93,33 @@ impl RayScores {
         }
     }
 
-    fn best_path(&self, codec: &Codec, from: Cell) -> &'static [Cell] {
-        let (mut best, mut most) = (&[][..], f32::NEG_INFINITY);
-        for ray in codec.geometry().rays(from) {
-            let mut passed = 0.0;
-            for (step, &cell) in ray.iter().enumerate() {
-                let scores = self.cells[usize::from(cell)];
-                if passed + scores[LANDING] > most {
-                    (best, most) = (&ray[..=step], passed + scores[LANDING]);
+    /// Adds each cell's gradient in `placements` to the scores of its best path. Among equal paths, that is the
+    /// shortest in the first direction.
+    fn best_paths_back(
+        &self,
+        codec: &Codec,
+        mut placements: Vec<f32>,
+        grads: &mut [[f32; RAY_SCORES]],
+    ) {
+        for &(edge, inwards) in codec.lines() {
+            let (mut next, mut beyond) = (self.cells[usize::from(edge)], f32::NEG_INFINITY);
+            // The best path passes the cells of `inwards` from this one on, and lands before them.
+            let mut passed = 0;
+            for (step, cell) in inwards.iter().copied().map(usize::from).enumerate() {
+                let further = next[PASSING] + beyond;
+                passed = select_unpredictable(next[LANDING] < further, passed, step);
+                beyond = larger(next[LANDING], further);
+                if beyond == self.best[cell] {
+                    let grad = std::mem::take(&mut placements[cell]);
+                    let landing = inwards[..passed].last().unwrap_or(&edge);
+                    grads[usize::from(*landing)][LANDING] += grad;
+                    for &cell in &inwards[passed..step] {
+                        grads[usize::from(cell)][PASSING] += grad;
+                    }
                 }
-                passed += scores[PASSING];
+                next = self.cells[cell];
             }
         }
-        best
     }
 }
 
@@ -165,6 +185,27 @@ mod tests {
     use super::*;
     use crate::games::decision::{Choice, Decision};
 
+    /// All paths of a new network are equal.
+    #[test]
+    fn a_tie_goes_to_one_step_in_the_first_direction() {
+        for codec in Board::ALL.map(Codec::of) {
+            let mut scores = RayScores {
+                cells: vec![[0.0; RAY_SCORES]; codec.cells()],
+                ..RayScores::default()
+            };
+            for cell in 0..codec.cells() as Cell {
+                scores.add_to(codec, [cell.into()].into_iter(), &mut [0.0]);
+                let first = codec.geometry().rays(cell).flatten().next().unwrap();
+                let mut expected = scores.cells.clone();
+                expected[usize::from(*first)][LANDING] = 1.0;
+                assert_eq!(
+                    scores.gradients(codec, [(cell.into(), 1.0)].into_iter()),
+                    expected
+                );
+            }
+        }
+    }
+
     /// Landing on 3 of the first row is worth 5, and passing 1 is worth 2. Passing 11 is as good as forbidden.
     #[test]
     fn a_move_adds_its_path_and_a_placement_the_best_one() {
@@ -186,8 +227,8 @@ mod tests {
         };
         let moves = [1, 2, 3, 4].map(|to| index(Action::Move { from: 0, to }));
         assert_eq!(gains(moves), [0.0, 2.0, 7.0, 1.0]);
-        assert_eq!(gains([0, 7, 11, 19].map(place)), [7.0, 5.0, 5.0, 0.0]);
         assert_eq!(gains([index(Action::SkipPlacement); 4]), [0.0; 4]);
+        assert_eq!(gains([0, 7, 11, 19].map(place)), [7.0, 5.0, 5.0, 0.0]);
         let grads = scores.gradients(codec, [(place(0), 1.0)].into_iter());
         assert_eq!(grads[..4], [[0.0, 0.0], [0.0, 1.0], [0.0, 1.0], [1.0, 0.0]]);
     }

@@ -1,24 +1,29 @@
-//! The first convolution of CPU inference. It starts from the result for an empty board and adds what each piece
+//! The first convolution on the CPU. It starts from the result for an empty board and adds what each piece
 //! contributes, because nearly all inputs are zero.
 
-use super::channels::{GROUP, Group, GroupedAffine, add_scaled, grouped, rectify};
+use aligned_vec::AVec;
+
+use super::channels::{GROUP, Group, GroupedAffine, add_scaled, grouped, rectify, zeros};
 use super::grid::Grid;
-use super::infer::PositionInput;
 use super::weights::Weights;
 use crate::encode::{ON_BOARD, PLANES, PackedSquare};
 
-/// The stem's weights and buffers.
+/// The stem's weights.
 pub(crate) struct SparseStem {
     /// For each tap, the cell that sees an input through it, as an offset from the corner of the input's window.
     targets: Vec<usize>,
     /// `[tap][plane][group]`.
-    weights: Vec<Group>,
+    weights: AVec<Group>,
     groups: usize,
     globals: GroupedAffine,
     /// The sums for the empty board.
-    empty: Vec<Group>,
+    empty: AVec<Group>,
+}
+
+/// The memory in which a [`SparseStem`] computes.
+pub(crate) struct StemBuffers {
     /// `[cell of the padded grid][group]`. Cells off the board collect numbers that nobody reads.
-    sums: Vec<Group>,
+    sums: AVec<Group>,
     bias: Vec<Group>,
 }
 
@@ -42,24 +47,42 @@ impl SparseStem {
             weights: grouped(&ordered, channels),
             groups,
             globals: GroupedAffine::new(weights.tensor("stem.globals.weight"), bias, channels),
-            empty: Vec::new(),
-            sums: vec![[0.0; GROUP]; grid.area() * groups],
-            bias: Vec::new(),
+            empty: zeros(0),
         };
+        let mut empty = zeros(grid.area() * groups);
         for cell in grid.of(0) {
-            stem.spread(cell - grid.corner(), &[(ON_BOARD, 1.0)]);
+            stem.spread(cell - grid.corner(), &[(ON_BOARD, 1.0)], &mut empty);
         }
-        stem.empty.clone_from(&stem.sums);
+        stem.empty = empty;
         stem
+    }
+
+    pub(crate) fn buffers(&self) -> StemBuffers {
+        StemBuffers {
+            sums: zeros(self.empty.len()),
+            bias: Vec::new(),
+        }
     }
 
     /// Writes the rectified output of the board's cells to `trunk`.
     #[inline(always)]
-    pub(crate) fn apply(&mut self, grid: &Grid, position: &PositionInput<'_>, trunk: &mut [Group]) {
-        self.sums.copy_from_slice(&self.empty);
+    pub(crate) fn apply(
+        &self,
+        grid: &Grid,
+        squares: &[PackedSquare],
+        globals: &[f32],
+        StemBuffers { sums, bias }: &mut StemBuffers,
+        trunk: &mut [Group],
+    ) {
+        let (sums, groups) = (&mut sums[..], self.groups);
+        for group in 0..groups {
+            for cell in grid.of(0) {
+                sums[cell * groups + group] = self.empty[cell * groups + group];
+            }
+        }
         let mut changes = [(0, 0.0); PLANES];
         for (&square, cell) in grid.frame().squares().iter().zip(grid.of(0)) {
-            let square = position.squares[usize::from(square)];
+            let square = squares[usize::from(square)];
             if square == PackedSquare::flag(ON_BOARD) {
                 continue;
             }
@@ -68,33 +91,63 @@ impl SparseStem {
                 changes[count] = (plane, if plane == ON_BOARD { -value } else { value });
                 count += 1;
             });
-            self.spread(cell - grid.corner(), &changes[..count]);
+            self.spread(cell - grid.corner(), &changes[..count], sums);
         }
-        self.globals.apply(position.globals, &mut self.bias);
-        for (group, &bias) in self.bias.iter().enumerate() {
+        self.globals.apply(globals, bias);
+        for (group, &bias) in bias.iter().enumerate() {
             for cell in grid.of(0) {
-                let mut values = self.sums[cell * self.groups + group];
+                let mut values = sums[cell * groups + group];
                 add_scaled(&mut values, &bias, 1.0);
                 rectify(&mut values);
-                trunk[cell * self.groups + group] = values;
+                trunk[cell * groups + group] = values;
             }
         }
     }
 
     /// Adds the planes of one cell to the sums of its window.
     #[inline(always)]
-    fn spread(&mut self, corner: usize, planes: &[(usize, f32)]) {
+    fn spread(&self, corner: usize, planes: &[(usize, f32)], sums: &mut [Group]) {
         let groups = self.groups;
         for group in 0..groups {
             for (tap, target) in self.targets.iter().enumerate() {
                 let weights = &self.weights[tap * PLANES * groups + group..];
-                let place = &mut self.sums[(corner + target) * groups + group];
+                let place = &mut sums[(corner + target) * groups + group];
                 let mut sums = *place;
                 for (plane, value) in planes {
                     add_scaled(&mut sums, &weights[plane * groups], *value);
                 }
                 *place = sums;
             }
+        }
+    }
+
+    /// Adds the gradient of the convolution's weights to `sums`, which is `[group][tap][plane]`. `grads` has the
+    /// gradients of one position's outputs before their ReLU, and zeros off the board.
+    #[inline(always)]
+    pub(crate) fn add_weight_gradient(
+        &self,
+        grid: &Grid,
+        squares: &[PackedSquare],
+        grads: &[Group],
+        sums: &mut [Group],
+    ) {
+        let (sums, taps) = (sums.as_chunks_mut::<PLANES>().0, self.targets.len());
+        for (&square, cell) in grid.frame().squares().iter().zip(grid.of(0)) {
+            let window = &grads[(cell - grid.corner()) * self.groups..];
+            squares[usize::from(square)].for_each_value(
+                #[inline(always)]
+                |plane, value| {
+                    for group in 0..self.groups {
+                        for (target, sums) in self.targets.iter().zip(&mut sums[group * taps..]) {
+                            add_scaled(
+                                &mut sums[plane],
+                                &window[target * self.groups + group],
+                                value,
+                            );
+                        }
+                    }
+                },
+            );
         }
     }
 }

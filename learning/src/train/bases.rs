@@ -4,6 +4,7 @@
 //! Our networks have no normalisation, and their inputs are strongly correlated. Adam alone then spends its steps on a
 //! few directions, and learns small differences such as a lead of one ring very late.
 
+use aligned_vec::{AVec, avec};
 use pulp::{Simd, WithSimd};
 
 use crate::net::kernels::dispatch;
@@ -135,7 +136,6 @@ impl Axis<'_> {
 /// moments stay with their vectors.
 fn orthonormal_rows(matrix: &[f32], order: &[usize]) -> Vec<f32> {
     let size = order.len();
-    let dot = |a: &[f64], b: &[f64]| a.iter().zip(b).map(|(a, b)| a * b).sum::<f64>();
     let (mut done, mut rows) = (Vec::with_capacity(matrix.len()), vec![0.0; matrix.len()]);
     for &index in order {
         let place = index * size..(index + 1) * size;
@@ -159,6 +159,20 @@ fn orthonormal_rows(matrix: &[f32], order: &[usize]) -> Vec<f32> {
         }
     }
     rows
+}
+
+/// Returns the dot product. It keeps several sums, because each addition to one would wait for the last.
+pub(super) fn dot<T: Copy + Into<f64>>(left: &[T], right: &[T]) -> f64 {
+    let ((left, last_left), (right, last_right)) = (left.as_chunks::<8>(), right.as_chunks::<8>());
+    let mut sums = [0.0; 8];
+    for (left, right) in left.iter().zip(right) {
+        sums = std::array::from_fn(|lane| sums[lane] + left[lane].into() * right[lane].into());
+    }
+    let last = last_left
+        .iter()
+        .zip(last_right)
+        .map(|(&a, &b)| a.into() * b.into());
+    last.chain(sums).sum()
 }
 
 fn transposed(square: &[f32], size: usize) -> Vec<f32> {
@@ -239,9 +253,9 @@ fn tile<S: Simd>(
 
 /// Cuts a matrix of `columns` into upright strips of `WIDTH`, one after the other. The last is padded with zeros.
 #[inline(always)]
-fn panels<const WIDTH: usize>(matrix: &[f32], columns: usize) -> Vec<[f32; WIDTH]> {
+fn panels<const WIDTH: usize>(matrix: &[f32], columns: usize) -> AVec<[f32; WIDTH]> {
     let depth = matrix.len() / columns;
-    let mut panels = vec![[0.0; WIDTH]; columns.div_ceil(WIDTH) * depth];
+    let mut panels = avec![[0.0; WIDTH]; columns.div_ceil(WIDTH) * depth];
     for (number, row) in matrix.chunks_exact(columns).enumerate() {
         let (whole, rest) = row.as_chunks::<WIDTH>();
         for (panel, part) in whole.iter().enumerate() {

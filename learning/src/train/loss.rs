@@ -102,12 +102,12 @@ impl HeadLosses {
 /// Returns the softened policy target: each probability to the power `1 / temperature`, renormalised. Probabilities too
 /// small to be recorded count as `PROBABILITY_MIN`, because together they can be most of the softened target.
 pub(crate) fn softened(policy: &[(u32, f32)]) -> Vec<f32> {
-    let softened = |entry: &(u32, f32)| entry.1.max(PROBABILITY_MIN).powf(1.0 / SOFT_TEMPERATURE);
-    let sum: f32 = policy.iter().map(softened).sum();
-    policy
-        .iter()
-        .map(|entry| softened(entry) / sum.max(f32::MIN_POSITIVE))
-        .collect()
+    const { assert!(SOFT_TEMPERATURE == 4.0, "two square roots make the power") };
+    let softened = |entry: &(u32, f32)| entry.1.max(PROBABILITY_MIN).sqrt().sqrt();
+    let mut shares: Vec<f32> = policy.iter().map(softened).collect();
+    let sum: f32 = shares.iter().sum();
+    shares.iter_mut().for_each(|share| *share /= sum);
+    shares
 }
 
 #[cfg(test)]

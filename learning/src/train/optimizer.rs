@@ -222,11 +222,12 @@ struct TensorState<'a> {
 impl TensorState<'_> {
     /// Takes a step of AdamW for the gradient in `values`, which is in the bases.
     fn update(&mut self, mut values: Vec<f32>, factors: StepFactors) {
+        let (scale_1, scale_2) = (factors.unbias_1.recip(), factors.unbias_2.recip());
         let moments = self.first_moment.iter_mut().zip(&mut *self.second_moment);
         for (value, (first, second)) in values.iter_mut().zip(moments) {
             *first = flushed(BETA_1 * *first + (1.0 - BETA_1) * *value);
             *second = flushed(BETA_2 * *second + (1.0 - BETA_2) * *value * *value);
-            *value = (*first / factors.unbias_1) / ((*second / factors.unbias_2).sqrt() + EPSILON);
+            *value = *first * scale_1 / ((*second * scale_2).sqrt() + EPSILON);
         }
         let decay = if self.spec.decays { factors.decay } else { 0.0 };
         for (live, delta) in self.live.iter_mut().zip(self.bases.leave(values)) {
@@ -236,8 +237,7 @@ impl TensorState<'_> {
 }
 
 fn norm(gradient: &[f32]) -> f32 {
-    let squares: f64 = gradient.iter().map(|value| f64::from(*value).powi(2)).sum();
-    squares.sqrt() as f32
+    bases::dot(gradient, gradient).sqrt() as f32
 }
 
 fn warmup(step: u64, steps: u64) -> f32 {

@@ -132,10 +132,13 @@ impl Trainer for CpuTrainer {
             layout: average.layout.clone(),
             values: std::mem::take(&mut optimizer.live),
         };
-        let (losses, gradient) = self.engine.gradient(&live, rows, loss);
-        optimizer.live = live.values;
-        optimizer.step(settings, &live.layout, &gradient, &mut average.values);
-        self.losses.push(losses);
+        // Entering the pool once saves waking its threads for each parallel part.
+        rayon::scope(|_| {
+            let (losses, gradient) = self.engine.gradient(&live, rows, loss);
+            optimizer.live = live.values;
+            optimizer.step(settings, &live.layout, &gradient, &mut average.values);
+            self.losses.push(losses);
+        });
         Ok(())
     }
 

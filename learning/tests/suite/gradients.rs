@@ -47,10 +47,11 @@ fn norm(values: impl Iterator<Item = f32>) -> f64 {
 /// derivative, both along each tensor's own gradient and along a random direction.
 #[test]
 fn gradient_agrees_with_the_reference() {
-    for (board, players) in [(Board::Hex8, 2), (Board::Square8, 3)] {
+    // The kernels work on groups of 32 channels and on chunks of 8 rows.
+    for (board, players, channels, count) in [(Board::Hex8, 2, 16, 9), (Board::Square8, 3, 36, 4)] {
         let configuration = configuration(board, players);
-        let weights = noisy_weights(configuration, 16, 1);
-        let (rows, loss) = (rows(configuration, 9), LossWeights::default());
+        let weights = noisy_weights(configuration, channels, 1);
+        let (rows, loss) = (rows(configuration, count), LossWeights::default());
         let mut engine = CpuGradient::new(Frame::of(board));
         let (losses, gradient) = engine.gradient(&weights, &rows, &loss);
         let reference = ReferenceNet::new(&weights, Frame::of(board));
