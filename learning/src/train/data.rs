@@ -16,11 +16,20 @@ use crate::net::checkpoint::DataRange;
 
 use super::{TrainError, TrainJob, TrainSettings};
 
-/// Windows up to this size are read whole if they fit, so that even a short run has enough validation games.
-const SAMPLE_ROWS_MIN: f64 = 50_000.0;
+/// Windows up to this size are read whole if they fit, so that even a short run has validation games.
+const SAMPLE_ROWS_MIN: f64 = 8_000.0;
+/// One in this many rows of a sample is among the window's newest, of which it leaves none out. So the loop misses no
+/// row while it makes this many draws for each new one, as far as [`reads_newest_rows`] holds.
+pub const DRAWS_PER_NEWEST_ROW: f64 = 2.0;
 
 /// The key of a manifest's metric: the share of the window's rows that come from games with the pie rule.
 pub const PIE_RULE_SHARE: &str = "pie_rule_share";
+
+/// True if a run of `draws` rows, stored in `row_bytes` each, uses one sample and all of it. Others draw at random.
+pub fn reads_newest_rows(settings: &TrainSettings, draws: f64, row_bytes: f64) -> bool {
+    let fitting = settings.sample_bytes_max as f64 / row_bytes;
+    (SAMPLE_ROWS_MIN..=fitting).contains(&(draws / (1.0 - settings.validation_share)))
+}
 
 /// The window, and its first sample.
 pub(super) struct Data {
@@ -36,13 +45,12 @@ pub(super) struct GameSample {
     pub validation: Arc<[WindowGame]>,
 }
 
-/// The segments that a run draws from. A run visits games in random order, so random samples train on the same
-/// distribution, at a cost that does not grow with the window.
+/// The segments that a run draws from. It reads only random samples, whose cost does not grow with the window.
 pub(super) struct SampledWindow {
     segments: Vec<SegmentIndex>,
     rows: u64,
-    /// The share of the games in a sample.
-    share: f64,
+    /// The share of each segment's games in a sample.
+    shares: Vec<f64>,
     /// The steps after which a sample is replaced.
     pub sample_steps: u64,
 }
@@ -55,14 +63,22 @@ impl SampledWindow {
             / rows as f64)
             .min(1.0);
         let fitting = settings.sample_bytes_max as f64 / bytes(&segments) as f64;
+        let (shares, sample_steps) = match fitting < needed {
+            // All samples are alike, so favouring the newest rows would repeat them many times.
+            true => (
+                vec![fitting; segments.len()],
+                ((fitting * rows as f64 / rows_per_step) as u64).max(1),
+            ),
+            false => {
+                let sizes: Vec<u64> = segments.iter().map(|segment| segment.rows).collect();
+                (newest_first(&sizes, needed), u64::MAX)
+            }
+        };
         Self {
             segments,
             rows,
-            share: needed.min(fitting),
-            sample_steps: match fitting < needed {
-                true => ((fitting * rows as f64 / rows_per_step) as u64).max(1),
-                false => u64::MAX,
-            },
+            shares,
+            sample_steps,
         }
     }
 
@@ -83,7 +99,9 @@ impl SampledWindow {
         let first = number * self.segments.len() as u64;
         let segments = self.segments.par_iter().enumerate();
         let samples: Vec<_> = segments
-            .map(|(place, segment)| sample_segment(job, first + place as u64, segment, self.share))
+            .map(|(place, segment)| {
+                sample_segment(job, first + place as u64, segment, self.shares[place])
+            })
             .collect();
         let (mut training, mut validation) = (Vec::new(), Vec::new());
         for (segment, sample) in self.segments.iter().zip(samples) {
@@ -109,6 +127,19 @@ impl SampledWindow {
             validation: validation.into(),
         })
     }
+}
+
+/// Returns the share of each segment in a sample with this `share` of all rows. `sizes` has their rows, oldest first.
+fn newest_first(sizes: &[u64], share: f64) -> Vec<f64> {
+    let part = share / DRAWS_PER_NEWEST_ROW;
+    let skipped = (1.0 - share) / (1.0 - part);
+    let mut older = (1.0 - part) * sizes.iter().sum::<u64>() as f64;
+    let share_of = |&rows: &u64| {
+        let own = older.min(rows as f64);
+        older -= own;
+        1.0 - skipped * own / rows.max(1) as f64
+    };
+    sizes.iter().map(share_of).collect()
 }
 
 fn bytes(segments: &[SegmentIndex]) -> u64 {
@@ -194,7 +225,7 @@ pub(super) fn load_data(job: &TrainJob) -> Result<Data, TrainError> {
         rows: games().map(|game| game.rows() as u64).sum(),
         rows_available: sizes.iter().sum(),
     };
-    if window.share < 1.0 {
+    if window.shares.iter().any(|share| *share < 1.0) {
         // The manifest describes the window. The validation report counts the games that were read.
         range.games = window
             .segments
@@ -209,4 +240,21 @@ pub(super) fn load_data(job: &TrainJob) -> Result<Data, TrainError> {
         range,
         gate: gate.report(job.configuration.players()),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sample_has_all_of_the_newest_rows_and_as_many_older_ones() {
+        let sizes = [500, 0, 250, 100, 150];
+        let shares = newest_first(&sizes, 0.4);
+        let rows = sizes
+            .iter()
+            .zip(shares)
+            .map(|(&size, share)| (2.0 * size as f64 * share).round() / 2.0);
+        assert_eq!(rows.collect::<Vec<_>>(), [125.0, 0.0, 62.5, 62.5, 150.0]);
+        assert_eq!(newest_first(&sizes, 1.0), [1.0; 5]);
+    }
 }

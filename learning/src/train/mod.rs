@@ -37,7 +37,7 @@ use crate::net::codec::CODEC_VERSION;
 use crate::net::device::Backend;
 use crate::net::evaluator::{check_compatible, dims_of};
 use crate::net::weights::{NetShape, Weights};
-pub use data::PIE_RULE_SHARE;
+pub use data::{DRAWS_PER_NEWEST_ROW, PIE_RULE_SHARE, reads_newest_rows};
 use data::{load_data, planned_steps};
 pub use growth::trained_dims;
 use run::Run;

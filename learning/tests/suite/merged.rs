@@ -115,11 +115,11 @@ fn random_damage_never_yields_other_games() {
 }
 
 #[test]
-fn a_short_run_reads_only_a_sample_of_a_large_window() {
+fn a_short_run_reads_the_newest_games_and_a_sample_of_the_others() {
     let folder = tempfile::tempdir().unwrap();
     let mut played = Segment::read(&files(folder.path()).0[0]).unwrap();
     let game = played.games.remove(0);
-    let copies = 50_000 / game.rows() as u64;
+    let copies = 8_000 / game.rows() as u64;
     let window = [1, 2, 3].map(|job| {
         played.header.job = JobId(job);
         let path = folder.path().join(format!("copy-{job}"));
@@ -142,4 +142,22 @@ fn a_short_run_reads_only_a_sample_of_a_large_window() {
         "{}",
         outcome.gate
     );
+
+    // These games have the wrong winner, so the report counts those that are read.
+    let newest = folder.path().join("newest");
+    played.header.job = JobId(4);
+    let mut writer = SegmentWriter::create(&newest, &played.header).unwrap();
+    for number in 0..copies / 3 {
+        let winner = 1 - game.winner;
+        writer
+            .push(&GameRecord {
+                number,
+                winner,
+                ..game.clone()
+            })
+            .unwrap();
+    }
+    writer.finish().unwrap();
+    let gate = trained([&window[..], &[newest]].concat()).gate;
+    assert_eq!(gate.rejected.values().sum::<u64>(), copies / 3, "{gate}");
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use riftmesh_base::{ConfigurationName, Millis, NodeId};
-use riftmesh_learning::train::TrainSettings;
+use riftmesh_learning::train::{DRAWS_PER_NEWEST_ROW, TrainSettings, reads_newest_rows};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, Output, StoredJob};
 use serde::Deserialize;
@@ -48,6 +48,8 @@ pub struct LoopUsage {
     samples: BTreeMap<(JobKind, DeviceNeed), Vec<Sample>>,
     /// The rows that each recent training drew, by the number of rows that existed when it was planned.
     draws: BTreeMap<u64, u64>,
+    /// The stored size of a row.
+    row_bytes: f64,
 }
 
 impl LoopUsage {
@@ -61,7 +63,11 @@ impl LoopUsage {
             .find(|change| keys.contains(&change.key));
         // Earlier jobs had other parameters.
         let since = change.map_or(Millis(0), |change| change.at);
-        let mut usage = Self::default();
+        let ledger = state.ledger(name);
+        let mut usage = Self {
+            row_bytes: ledger.bytes as f64 / ledger.rows.max(1) as f64,
+            ..Self::default()
+        };
         for kind in JobKind::ALL {
             for device in [DeviceNeed::Any, DeviceNeed::Cuda] {
                 let done = state.done_jobs(name, kind, device);
@@ -94,15 +100,24 @@ impl LoopUsage {
         Some(recent.iter().map(|sample| sample.millis).sum::<f64>() / recent.len() as f64)
     }
 
-    /// Estimates the share of recent rows that are trained on. Rows are drawn at random, so with `d` draws for each new
-    /// row, a row is missed with probability `exp(-d)`. Validation rows are never drawn.
+    /// Estimates the share of recent rows that are trained on. Most trainings read the newest rows. The rest is
+    /// random: with `d` such draws for each new row, they miss one with probability `exp(-d)`. Validation rows are
+    /// never drawn.
     pub fn trained_share(&self) -> Option<f64> {
         let recent: Vec<_> = self.draws.iter().rev().take(SAMPLES + 1).collect();
         let ((begin, _), later) = recent.split_last()?;
         let played = later.first()?.0 - *begin;
         let drawn: u64 = later.iter().map(|(_, drawn)| **drawn).sum();
-        let eligible = 1.0 - TrainSettings::default().validation_share;
-        Some(eligible * (1.0 - (-(drawn as f64) / (eligible * played as f64)).exp()))
+        let settings = TrainSettings::default();
+        let eligible = 1.0 - settings.validation_share;
+        let draws = drawn as f64 / (eligible * played as f64);
+        let each = drawn as f64 / later.len() as f64;
+        let newest = match reads_newest_rows(&settings, each, self.row_bytes) {
+            true => draws / DRAWS_PER_NEWEST_ROW,
+            false => 0.0,
+        };
+        let missed = (1.0 - newest).max(0.0) * (newest - draws).exp();
+        Some(eligible * (1.0 - missed))
     }
 
     fn recent(&self, kind: JobKind, device: DeviceNeed) -> Option<&[Sample]> {
