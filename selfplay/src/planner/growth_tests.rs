@@ -121,11 +121,11 @@ fn verdicts_get_rarer_as_a_run_ages() {
 #[test]
 fn the_next_shape_is_trained_when_twice_the_rows_bring_no_champion() {
     let mut cluster = after(150_000);
-    judge(&mut cluster, "tiny", 700_000, 300);
-    judge(&mut cluster, "tiny", 1_300_000, 200);
-    judge(&mut cluster, "tiny", 1_400_000, 207);
+    judge(&mut cluster, "tiny", 1_000_000, 300);
+    judge(&mut cluster, "tiny", 1_900_000, 200);
+    judge(&mut cluster, "tiny", 2_000_000, 207);
     assert_eq!(chosen(&cluster, "shape"), None);
-    judge(&mut cluster, "tiny", 1_450_000, 200);
+    judge(&mut cluster, "tiny", 2_050_000, 200);
     assert_eq!(
         chosen(&cluster, "shape").unwrap(),
         "small; tiny has stalled"
@@ -136,7 +136,7 @@ fn the_next_shape_is_trained_when_twice_the_rows_bring_no_champion() {
     assert!(
         matches!(payload, Ok(Payload::Train(order)) if order.shape == NetShape::Small && order.parent.is_none())
     );
-    judge(&mut cluster, "small", 1_500_000, 300);
+    judge(&mut cluster, "small", 2_100_000, 300);
     assert_eq!(chosen(&cluster, "shape").unwrap(), "small; the champion's");
     cluster.set("shape", "tiny");
     assert_eq!(cluster.input().loops[0].settings().shape, NetShape::Tiny);
@@ -161,7 +161,7 @@ fn jobs_that_cannot_shrink_keep_their_budget() {
 #[test]
 fn a_grown_champion_still_teaches_unless_the_shape_is_set() {
     let mut cluster = VirtualCluster::new("hex8_2p,hex8_3p");
-    judge(&mut cluster, "small", 1_500_000, 300);
+    judge(&mut cluster, "small", 2_100_000, 300);
     assert_eq!(due_transfers(&cluster.input()).len(), 1);
     cluster.set("hex8_3p.shape", "tiny");
     assert!(due_transfers(&cluster.input()).is_empty());
@@ -188,14 +188,14 @@ fn a_teacher_with_as_many_players_comes_before_one_with_two() {
 #[test]
 fn a_transferred_network_of_the_next_shape_is_no_stall() {
     let mut cluster = after(150_000);
-    judge(&mut cluster, "tiny", 700_000, 300);
+    judge(&mut cluster, "tiny", 1_000_000, 300);
     let configuration = "hex8_2p".parse().unwrap();
     let champion = cluster.state.models(&configuration).last().unwrap();
     let model = ModelRecord {
         hash: BlobHash::of(b"transferred"),
         parent: Some(BlobHash::of(b"teacher")),
         shape: "small".to_owned(),
-        rows: 1_450_000,
+        rows: 2_050_000,
         ..champion.record.clone()
     };
     cluster.apply(Body::RegisterModel {

@@ -296,8 +296,8 @@ fn gpu_preset_trains_on_cuda() {
 
 #[test]
 fn steps_grow_with_the_window() {
-    // The window for a million rows is 381,000 rows.
-    assert_eq!(order(&plan(&facts(1_000_000), &settings())).steps / 100, 59);
+    // The window for a million rows is 251,000 rows.
+    assert_eq!(order(&plan(&facts(1_000_000), &settings())).steps / 100, 39);
     assert_eq!(
         steps_max(&facts(100_000_000), &settings(), false),
         20_491,
@@ -317,7 +317,7 @@ fn a_trainer_that_is_behind_publishes_in_time() {
     };
     assert_eq!(draws(64_000, vec![model(1, false)]), 64_000);
     assert_eq!(draws(0, vec![model(1, false)]), 24_000, "twice the usual");
-    assert!(draws(64_000, Vec::new()) > 380_000, "the first of a shape");
+    assert!(draws(64_000, Vec::new()) > 250_000, "the first of a shape");
 }
 
 /// A kind of job that always dies (a configuration that workers do not know, a damaged window) does not flood the

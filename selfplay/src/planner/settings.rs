@@ -155,7 +155,7 @@ impl LoopSettings {
         let known = configuration.as_str().parse().ok();
         let baselines =
             known.map(|known: Configuration| BaselineRequirement::defaults(known.players()));
-        // ADRs 0068 and 0069 have the trials behind these.
+        // ADRs 0068, 0069 and 0075 have the trials behind these.
         let tiny = Self {
             configuration,
             seed,
@@ -189,7 +189,7 @@ impl LoopSettings {
             reuse_percent: 300,
             steps_max: 3_000,
             batch: 64,
-            window_floor: 40_000,
+            window_floor: 10_000,
             bare_games: 40,
             baselines: baselines.unwrap_or_default(),
         };
