@@ -45,18 +45,53 @@ fn a_hundred_players_search_deeper_until_they_leave_or_a_budget_is_set() {
         "budget {}, {draws:.2} draws per row, longest job {longest}",
         budget(&cluster)
     );
-    // Random draws then miss less than a tenth of the rows.
-    assert!(draws > 10f64.ln());
+    assert!((1.9..2.2).contains(&draws), "{draws}");
     assert!(trained(&cluster) > Some(0.9));
     assert!(longest < Millis::from_secs(30));
 
+    let before = budget(&cluster);
     cluster.lose(riftmesh_base::NodeId(3));
-    assert_eq!(budget(&cluster), 512);
+    assert!((45..55).contains(&(100 * budget(&cluster) / before)));
     cluster.set("budget", "100");
     cluster.run(90);
     let round = cluster.input();
-    assert!(round.loops[0].sizing(&round.fleet).trainer_load() > Some(2.0));
+    assert!(round.loops[0].sizing(&round.fleet).overload() > Some(2.0));
     assert_eq!(budget(&cluster), 100);
+}
+
+#[test]
+fn draws_fall_before_the_budget_rises() {
+    let mut cluster = VirtualCluster::new("hex8_2p").cpu(6, 1.0);
+    cluster.run(60);
+    let draws = draws_per_row(&mut cluster, 120);
+    assert!((2.0..2.8).contains(&draws), "{draws}");
+    assert_eq!(budget(&cluster), 32);
+    assert!(trained(&cluster) > Some(0.9));
+}
+
+#[test]
+fn deeper_searches_do_not_leave_the_trainer_waiting() {
+    for slots in [10, 19] {
+        let mut cluster = VirtualCluster::new("hex8_2p").cpu(slots, 1.0);
+        cluster.run(60);
+        let earlier = cluster.of_kind(JobKind::Train).len();
+        cluster.run(180);
+        let trainings = &cluster.of_kind(JobKind::Train)[earlier..];
+        let busy: u64 = trainings.iter().map(|run| run.length.0).sum();
+        assert!(budget(&cluster) > 32);
+        assert!(busy > 135_000, "{slots} slots trained for {busy} ms");
+    }
+}
+
+#[test]
+fn a_training_has_time_for_the_rows_of_large_jobs() {
+    let mut cluster = VirtualCluster::new("hex8_2p").cpu(6, 1.0);
+    cluster.set("games", "1000");
+    cluster.run(150);
+    let round = cluster.input();
+    let sizing = round.loops[0].sizing(&round.fleet);
+    assert!(sizing.overload().is_some());
+    assert!(sizing.draws_in_time() > Some(2 * 5 * 17_000));
 }
 
 #[test]

@@ -177,6 +177,7 @@ pub fn of(copy: &LoopSnapshot, sizing: &Sizing<'_>) -> LoopFacts {
         match_games: sizing.match_games(),
         verdict_rows: sizing.verdict_rows(),
         draws_in_time: sizing.draws_in_time(),
+        lowered_reuse_percent: sizing.lowered_reuse_percent(),
         live: copy
             .own_jobs
             .iter()

@@ -58,7 +58,7 @@ fn chosen(value: &LearningValue, sizing: &Sizing<'_>) -> Option<String> {
     };
     match (value.key.as_str(), value.value.as_str()) {
         ("window", _) => Some(settings.window(sizing.ledger.rows).to_string()),
-        ("budget", _) => (sizing.trainer_load().filter(|load| *load > 1.0)).map(|load| {
+        ("budget", _) => sizing.overload().map(|load| {
             format!(
                 "{}; play is {load:.1} times training's pace",
                 sizing.budget()

@@ -50,6 +50,8 @@ pub struct LoopFacts {
     pub verdict_rows: u64,
     /// The rows that a training can draw in the time of one job, once its speed is known.
     pub draws_in_time: Option<u64>,
+    /// Replaces [`LoopSettings::reuse_percent`] while the trainer cannot keep up.
+    pub lowered_reuse_percent: Option<u64>,
     /// The purposes of this configuration's unfinished jobs.
     pub live: Vec<JobPurpose>,
     /// Rows accepted so far.
@@ -200,13 +202,17 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
     let parent = parent(facts, settings.shape);
     // An older parent has not seen the rows that later networks were trained on.
     let unseen = rows_since(facts, parent);
+    let reuse_percent = facts
+        .lowered_reuse_percent
+        .filter(|_| parent.is_some())
+        .unwrap_or(settings.reuse_percent);
     let order = TrainParameters {
         seed: settings.seed,
         shape: settings.shape,
         parent: parent.map(|model| model.hash),
         segments: facts.window.segments.clone(),
         list: facts.window.list,
-        steps: (unseen * settings.reuse_percent / 100 / u64::from(settings.batch))
+        steps: (unseen * reuse_percent / 100 / u64::from(settings.batch))
             .clamp(1, steps_max(facts, settings, parent.is_some())),
         batch: settings.batch,
         rows: facts.rows,

@@ -1,6 +1,7 @@
 //! Sizes jobs and searches, and spaces verdicts by measured speed.
 
 use riftmesh_base::Millis;
+use riftmesh_learning::train::DRAWS_PER_NEWEST_ROW;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind};
 use riftmesh_statemachine::query::LedgerTotals;
 
@@ -27,8 +28,12 @@ const PARTS_PER_VERDICT: u64 = 8;
 const TRAININGS_PER_VERDICT_MAX: u64 = 24;
 /// The budget rises to this at most, so that a stuck trainer does not make single games take hours.
 const BUDGET_MAX: u32 = 2_048;
-/// The part of [`JOB_TIME`] for which a CPU plays while one training follows another. It keeps its network that long.
-const BUSY_TRAINER_PART: f64 = 1.0 / 3.0;
+/// While one training follows another, a CPU plays for this part of [`JOB_TIME`] per slot of the cluster. The next
+/// training then finds a free slot within about a second.
+const BUSY_PART_PER_SLOT: f64 = 1.0 / 60.0;
+/// The bounds of that part. Shorter jobs spend much time on starting, and longer ones keep an outdated network.
+const BUSY_PART_MIN: f64 = 1.0 / 12.0;
+const BUSY_PART_MAX: f64 = 1.0 / 3.0;
 
 /// The inputs for sizing the jobs of one configuration.
 pub struct Sizing<'a> {
@@ -44,7 +49,7 @@ impl Sizing<'_> {
     /// Returns the rows that self-play would make at its usual budget for each row that training can take in.
     /// Returns `None` if a GPU takes part: its jobs cannot shrink as the budget grows, and its short trainings say
     /// little about its speed.
-    pub fn trainer_load(&self) -> Option<f64> {
+    fn trainer_load(&self) -> Option<f64> {
         let (settings, cpu) = (self.settings, DeviceNeed::Any);
         if self.fleet.device(JobKind::Train, settings.train_device) != cpu
             || self.slots(DeviceNeed::Cuda) > 0
@@ -58,21 +63,43 @@ impl Sizing<'_> {
         Some(rows_per_ms * draws_per_row * self.usage.unit_cost(JobKind::Train, cpu)?)
     }
 
-    /// Returns the simulations of the next self-play job. Time that would make rows that nobody reads goes into
-    /// deeper searches.
-    pub fn budget(&self) -> u32 {
-        self.settings.selfplay_simulations * self.budget_factor()
+    /// Returns the load of a trainer that cannot keep up.
+    pub fn overload(&self) -> Option<f64> {
+        self.trainer_load().filter(|load| *load > 1.0)
     }
 
-    fn budget_factor(&self) -> u32 {
+    /// True if one training follows another, and no fixed number of games keeps self-play from being short.
+    fn has_short_jobs(&self) -> bool {
+        self.overload().is_some() && self.settings.games_per_job.is_none()
+    }
+
+    /// Returns the draws per hundred new rows of a trainer that cannot make the usual ones. They fall before the budget
+    /// rises, because more games teach more than deeper ones, but only as far as every row is still read.
+    pub fn lowered_reuse_percent(&self) -> Option<u64> {
+        let load = self.overload()?;
+        let usual = self.settings.reuse_percent;
+        Some(usual.min((usual as f64 / load).max(100.0 * DRAWS_PER_NEWEST_ROW) as u64))
+    }
+
+    /// Returns the simulations of the next self-play job. Time that would make rows that nobody reads goes into
+    /// deeper searches, and no more, or the trainer would wait for rows.
+    pub fn budget(&self) -> u32 {
+        let (settings, usual) = (self.settings, self.settings.selfplay_simulations);
         // With a fixed number of games, jobs would take ever more time and memory.
-        let is_free = self.settings.raises_budget && self.settings.games_per_job.is_none();
-        let load = self.trainer_load().filter(|_| is_free);
-        load.map_or(1, |load| {
-            (load.ceil() as u32)
-                .clamp(1, (BUDGET_MAX / self.settings.selfplay_simulations).max(1))
-                .next_power_of_two()
-        })
+        let is_free = settings.raises_budget && settings.games_per_job.is_none();
+        match (self.trainer_load(), self.lowered_reuse_percent()) {
+            (Some(load), Some(reuse)) if is_free => {
+                let factor = load * reuse as f64 / settings.reuse_percent as f64;
+                ((f64::from(usual) * factor).round() as u32)
+                    .min(BUDGET_MAX)
+                    .max(usual)
+            }
+            _ => usual,
+        }
+    }
+
+    fn budget_factor(&self) -> f64 {
+        f64::from(self.budget()) / f64::from(self.settings.selfplay_simulations)
     }
 
     /// Returns the milliseconds of a self-play game at the budget of the settings.
@@ -84,14 +111,16 @@ impl Sizing<'_> {
     }
 
     fn game_cost(&self, device: DeviceNeed) -> Option<f64> {
-        Some(self.usual_game_cost(device)? * f64::from(self.budget_factor()))
+        Some(self.usual_game_cost(device)? * self.budget_factor())
     }
 
     /// Returns the time for which a job should run. It is shorter if the configuration gets only part of a CPU slot.
     /// A GPU needs many games at once, so its jobs are always long.
     pub fn job_time(&self, device: DeviceNeed) -> Millis {
         let part = match device {
-            DeviceNeed::Any if self.budget_factor() > 1 => BUSY_TRAINER_PART,
+            DeviceNeed::Any if self.has_short_jobs() => (BUSY_PART_PER_SLOT
+                * f64::from(self.slots(device)))
+            .clamp(BUSY_PART_MIN, BUSY_PART_MAX),
             DeviceNeed::Any => (self.share * f64::from(self.slots(device).max(1))).min(1.0),
             DeviceNeed::Cuda => 1.0,
         };
@@ -117,7 +146,9 @@ impl Sizing<'_> {
     pub fn selfplay_games(&self, device: DeviceNeed) -> u32 {
         let settings = self.settings;
         let first = match device {
-            DeviceNeed::Any => settings.first_games.div_ceil(self.budget_factor()),
+            DeviceNeed::Any => {
+                (f64::from(settings.first_games) / self.budget_factor()).ceil() as u32
+            }
             DeviceNeed::Cuda => settings.first_games_gpu,
         };
         let measured = self.game_cost(device).map(|cost| {
@@ -170,7 +201,10 @@ impl Sizing<'_> {
         let device = self
             .fleet
             .device(JobKind::Train, self.settings.train_device);
-        let time = self.settings.job_time.unwrap_or(JOB_TIME);
+        let time = match self.has_short_jobs() {
+            true => self.job_time(device),
+            false => self.settings.job_time.unwrap_or(JOB_TIME),
+        };
         Some((time.0 as f64 / self.usage.unit_cost(JobKind::Train, device)?) as u64)
     }
 
