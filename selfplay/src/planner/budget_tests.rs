@@ -86,12 +86,13 @@ fn deeper_searches_do_not_leave_the_trainer_waiting() {
 #[test]
 fn a_training_has_time_for_the_rows_of_large_jobs() {
     let mut cluster = VirtualCluster::new("hex8_2p").cpu(6, 1.0);
-    cluster.set("games", "1000");
-    cluster.run(150);
+    // Longer jobs would be preempted, and then give no speed.
+    cluster.set("games", "300");
+    cluster.run(300);
     let round = cluster.input();
     let sizing = round.loops[0].sizing(&round.fleet);
     assert!(sizing.overload().is_some());
-    assert!(sizing.draws_in_time() > Some(2 * 5 * 17_000));
+    assert!(sizing.draws_in_time() > Some(2 * 5 * 300 * 17));
 }
 
 #[test]
