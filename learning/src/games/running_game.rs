@@ -12,6 +12,7 @@ use super::selfplay::{SelfPlayJob, SelfPlaySettings};
 use crate::matches::engine::{Turn, without_noise};
 use crate::net::codec::Codec;
 use crate::net::evaluator::{BatchAnswers, CountingEvaluator};
+use crate::net::material;
 use crate::net::weights::SEATS;
 
 /// Gives the games the `answers` to the last batch, plays on until each waits again or is over, and replaces `answers`
@@ -27,7 +28,7 @@ pub(crate) fn play_batch(
     let (mut decisions, mut room) = (0, Evaluation::default());
     for game in running {
         if let Some(search) = &mut game.search {
-            search.resume_with(&mut room, &mut *answers);
+            resume(search, answers, job.settings.material_share, &mut room);
         }
         decisions += game.advance(job);
         if let Some(search) = &game.search {
@@ -36,6 +37,27 @@ pub(crate) fn play_batch(
     }
     *answers = evaluator.flush();
     decisions
+}
+
+/// Gives `search` its `answers`, with this `share` of each value replaced by the count of material.
+fn resume(
+    search: &mut Search<Decision>,
+    answers: &mut BatchAnswers,
+    share: f64,
+    room: &mut Evaluation,
+) {
+    let leaves = search.leaves().filter(|_| share > 0.0);
+    let counted: Vec<_> = leaves
+        .map(|leaf| material::values(leaf.game.position()))
+        .collect();
+    let mut counted = counted.into_iter();
+    search.resume_with(room, |answer| {
+        answers(answer);
+        if let Some(counted) = counted.next() {
+            answer.values = answer.values.scaled(1.0 - share);
+            answer.values += counted.scaled(share);
+        }
+    });
 }
 
 pub(crate) struct RunningGame {

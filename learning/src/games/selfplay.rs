@@ -41,6 +41,8 @@ pub struct SelfPlaySettings {
     pub full_share: f64,
     /// Multiplies the weight of values against the policy in Gumbel search; see [`value_weight`].
     pub value_weight: f64,
+    /// The share of a position's value, from 0 to 1, that comes from counting material; see [`material_share`].
+    pub material_share: f64,
     /// A game begins with a random number of random decisions, up to this one; see [`random_decisions_max`].
     pub random_decisions_max: u32,
     /// Temperature with which moves of the opening are sampled.
@@ -59,6 +61,7 @@ impl Default for SelfPlaySettings {
             play: SearchSettings::gumbel(16).into(),
             full_share: 1.0,
             value_weight: 1.0,
+            material_share: 0.0,
             random_decisions_max: 0,
             temperature: TemperatureSchedule::default(),
             progress: 0.0,
@@ -92,6 +95,21 @@ pub fn value_weight(network: &Manifest) -> f64 {
     match network.shape == NetShape::Tiny && network.steps > 0 {
         true => 3.0,
         false => 1.0,
+    }
+}
+
+/// Returns [`SelfPlaySettings::material_share`] for a network. A few thousand outcomes of long games do not show what
+/// one move is worth, and a search that follows such values trains their noise into the policy (ADR 0076). The share
+/// falls as the network's window gains games. Networks of version 1 keep their games.
+pub fn material_share(network: &Manifest, board: Board) -> f64 {
+    const FIRST_SHARE: f64 = 0.7;
+    const HALVING_GAMES: f64 = 20_000.0;
+    match board {
+        _ if NetVersion::of(network.dims) == NetVersion::One => 0.0,
+        Board::Square8 | Board::Hex8 => 0.0,
+        Board::Square19 | Board::Hexagonal => {
+            FIRST_SHARE / (1.0 + network.data.games as f64 / HALVING_GAMES)
+        }
     }
 }
 

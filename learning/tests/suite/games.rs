@@ -135,6 +135,27 @@ fn heavier_values_sharpen_the_policy_target() {
     assert!(largest_share(3.0) > largest_share(1.0));
 }
 
+#[test]
+fn material_replaces_its_share_of_each_value() {
+    let spec = |share, simulations| {
+        let mut spec = job(hex8(), 1, simulations, 5);
+        spec.settings.material_share = share;
+        spec
+    };
+    // Without a search, the values change no move.
+    let [own, mixed, counted] =
+        [0.0, 0.25, 1.0].map(|share| games(&spec(share, 0)).remove(0).decisions);
+    assert_ne!(own, counted);
+    for ((own, mixed), counted) in own.iter().zip(&mixed).zip(&counted) {
+        let expected = 0.75 * own.values[0] + 0.25 * counted.values[0];
+        assert!((mixed.values[0] - expected).abs() < 1e-6);
+    }
+    // Each leaf of a batch gets its own count.
+    let [plain, replaced] =
+        [0.0, 1.0].map(|share| games_of(&spec(share, 8), HeuristicEvaluator::material()));
+    assert_eq!(plain, replaced);
+}
+
 /// Every engine plays complete, valid games. Decisions without a search produce no rows.
 #[test]
 fn every_engine_plays() {

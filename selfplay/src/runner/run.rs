@@ -11,7 +11,7 @@ use anyhow::Context;
 use riftmesh_base::build::name_and_version;
 use riftmesh_base::{BlobHash, Seed};
 use riftmesh_learning::games::selfplay::{
-    SelfPlaySettings, opening_temperature, random_decisions_max, value_weight,
+    SelfPlaySettings, material_share, opening_temperature, random_decisions_max, value_weight,
 };
 use riftmesh_learning::gpu::{DeviceFault, fault_of};
 use riftmesh_learning::matches::engine::Play;
@@ -26,7 +26,7 @@ use super::assignment::{Assignment, JobOutput};
 use super::fault::machine_fault;
 use super::judge::Pairing;
 use super::training::TrainTuning;
-use riftmesh_api::payload::Payload;
+use riftmesh_api::payload::{InitialPlayer, Payload};
 use riftmesh_node::job::fault::MachineFault;
 use riftmesh_node::job::wire::Saved;
 
@@ -298,6 +298,13 @@ fn run_on(
                 value_weight: player
                     .as_ref()
                     .map_or(1.0, |network| value_weight(&network.manifest)),
+                // A run that begins untrained is meant to learn without built-in knowledge.
+                material_share: match (&player, beginner) {
+                    (Some(network), InitialPlayer::Heuristic) => {
+                        material_share(&network.manifest, configuration.board())
+                    }
+                    _ => 0.0,
+                },
                 // A user who chooses a temperature gets only that variety.
                 random_decisions_max: match (&player, temperature) {
                     (Some(network), None) => {

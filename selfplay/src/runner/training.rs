@@ -270,11 +270,11 @@ mod tests {
         );
     }
 
-    fn some_games(folder: &Path) -> PathBuf {
-        let games = Payload::Selfplay {
-            beginner: InitialPlayer::Heuristic,
+    fn selfplay(beginner: InitialPlayer, games: u32) -> Payload {
+        Payload::Selfplay {
+            beginner,
             seed: Seed(7),
-            games: 8,
+            games,
             simulations: 4,
             full_percent: 100,
             shape: NetShape::Tiny,
@@ -282,7 +282,11 @@ mod tests {
             temperature: None,
             progress_percent: 0,
             pie_rule: false,
-        };
+        }
+    }
+
+    fn some_games(folder: &Path) -> PathBuf {
+        let games = selfplay(InitialPlayer::Heuristic, 8);
         let JobOutput::Segment { file, .. } = made(&assignment(folder, games)).unwrap() else {
             panic!("no games");
         };
@@ -301,6 +305,41 @@ mod tests {
             batch: 4,
             rows: 1,
         })
+    }
+
+    /// Trains a network, and returns true if its self-play depends on how the run began.
+    fn plays_with_material(configuration: &str, network_version: NetVersion) -> bool {
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name| folder.path().join(name);
+        let (games, model) = (BlobHash::of(b"games"), BlobHash::of(b"model"));
+        let run = |payload, champion: Option<BlobHash>| {
+            let order = Assignment {
+                configuration: configuration.parse().unwrap(),
+                network_version,
+                champion,
+                inputs: [
+                    (games, path("games.segment")),
+                    (champion.unwrap_or(model), path("weights")),
+                ]
+                .into(),
+                manifests: [(champion.unwrap_or(model), path("manifest"))].into(),
+                ..assignment(folder.path(), payload)
+            };
+            made(&order).unwrap();
+            fs::read(path("games.segment")).unwrap()
+        };
+        run(selfplay(InitialPlayer::Heuristic, 2), None);
+        run(training_on(vec![games], 1), None);
+        let trained = Some(BlobHash::of(&fs::read(path("weights")).unwrap()));
+        run(selfplay(InitialPlayer::Heuristic, 1), trained)
+            != run(selfplay(InitialPlayer::Untrained, 1), trained)
+    }
+
+    #[test]
+    fn only_version_2_on_a_large_board_plays_with_material() {
+        assert!(plays_with_material("square19_2p", NetVersion::Two));
+        assert!(!plays_with_material("square19_2p", NetVersion::One));
+        assert!(!plays_with_material("square8_2p", NetVersion::Two));
     }
 
     #[test]

@@ -41,7 +41,7 @@ pub struct SelfplayArgs {
     /// Folder or manifest of the model that plays [default: see --beginner]
     #[arg(long, value_name = "MODEL")]
     model: Option<PathBuf>,
-    /// Player to use if there is no --model
+    /// Player to use if there is no --model. With `heuristic`, a model on a large board also counts material
     #[arg(long, value_enum, default_value_t = InitialPlayer::Heuristic)]
     beginner: InitialPlayer,
     /// Shape of the untrained network
