@@ -113,8 +113,8 @@ fn budget_and_batch_rise_with_the_games_unless_they_are_set() {
 fn verdicts_get_rarer_as_a_run_ages() {
     let rows = |games| chosen(&after(games), "verdict-rows").unwrap();
     assert_eq!(
-        [1_000, 32_000, 9_000_000].map(rows),
-        ["24000", "40000", "768000"]
+        [1_000, 48_000, 9_000_000].map(rows),
+        ["24000", "60000", "768000"]
     );
 }
 

@@ -154,10 +154,12 @@ impl LearningList {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::planner::settings::Preset;
 
     fn list(settings: &[(&str, &str)]) -> LearningList {
         let mut start = StartOptions {
             configurations: "hex8_2p,square19_2p=2".parse().unwrap(),
+            preset: Preset::Gpu,
             ..StartOptions::default()
         };
         (start.tuning.batch, start.tuning.budget) = (Some(256), Some(8));
@@ -171,16 +173,16 @@ mod tests {
     fn the_most_specific_value_counts() {
         let list = list(&[
             ("shape", "small"),
-            ("square19_2p.shape", "parity"),
+            ("square19_2p.shape", "medium"),
             ("budget", "standard"),
         ]);
         let entry = list.entry(&"square19_2p".parse().unwrap()).unwrap();
         for (key, value, source) in [
-            ("shape", "parity", ValueSource::Configuration),
+            ("shape", "medium", ValueSource::Configuration),
             ("budget", "150", ValueSource::All),
             ("batch", "256", ValueSource::StartOption),
             ("weight", "2", ValueSource::StartOption),
-            ("window", "100000", ValueSource::Board),
+            ("window", "1250000", ValueSource::Board),
             ("engines", "gumbel", ValueSource::Preset),
         ] {
             let found = entry.values.iter().find(|known| known.key == key).unwrap();

@@ -213,6 +213,8 @@ fn beside_a_persons_job(gpu_memory_mib: u32) -> Vec<u32> {
         ordered_at: None,
     }));
     cluster.run(120);
+    // A job may have ended in the last step.
+    cluster.claim();
     reserved_on(&cluster, 1)
 }
 
@@ -337,16 +339,22 @@ fn a_machine_that_only_trains_adds_nothing_to_the_backlog() {
 }
 
 #[test]
-fn verdicts_on_a_large_board_are_further_apart() {
+fn verdicts_on_a_large_board_are_further_apart_unless_the_run_is_young() {
     let mut cluster = VirtualCluster::new("hex8_2p,hexagonal_2p").cpu(1, 1.0);
     cluster.run(30);
     let round = cluster.input();
-    let rows: Vec<_> = round
-        .learning()
-        .map(|input| input.sizing(&round.fleet).verdict_rows())
-        .collect();
-    assert!(rows[0].abs_diff(34_000) <= 1, "{rows:?}");
-    assert!(rows[1].abs_diff(168_000) <= 1, "{rows:?}");
+    let thousands_at = |rows: u64| {
+        let spacings = round.learning().map(|input| {
+            let mut sizing = input.sizing(&round.fleet);
+            sizing.ledger.games = sizing.ledger.games * rows / sizing.ledger.rows;
+            sizing.ledger.rows = rows;
+            (sizing.verdict_rows() + 500) / 1_000
+        });
+        spacings.collect::<Vec<_>>()
+    };
+    assert_eq!(thousands_at(30_000), [24, 24]);
+    assert_eq!(thousands_at(150_000), [85, 100]);
+    assert_eq!(thousands_at(660_000), [85, 420]);
 }
 
 #[test]

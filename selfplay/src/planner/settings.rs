@@ -40,7 +40,7 @@ pub struct LoopSettings {
     pub pie_rule: bool,
     /// The peak learning rate. `None` uses the shape's default.
     pub rate: Option<f32>,
-    /// The self-play player until there is a champion.
+    /// The self-play player until there is a champion. After the heuristic, large boards go on counting material.
     pub beginner: InitialPlayer,
     /// Games of one self-play job. `None` sizes jobs by their measured speed.
     pub games_per_job: Option<u32>,
@@ -124,10 +124,9 @@ impl LoopSettings {
             // A game takes about 50 times as long here and has five times the rows, which all share one outcome.
             settings.first_games = 1;
             settings.first_games_gpu /= 16;
-            settings.window_floor = match preset {
-                Preset::Gpu => 1_250_000,
-                _ => 100_000,
-            };
+            if preset == Preset::Gpu {
+                settings.window_floor *= 5;
+            }
         }
         settings
     }
@@ -155,7 +154,7 @@ impl LoopSettings {
         let known = configuration.as_str().parse().ok();
         let baselines =
             known.map(|known: Configuration| BaselineRequirement::defaults(known.players()));
-        // ADRs 0068, 0069 and 0075 have the trials behind these.
+        // ADRs 0068, 0069, 0075 and 0076 have the trials behind these.
         let tiny = Self {
             configuration,
             seed,

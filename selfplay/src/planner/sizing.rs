@@ -20,8 +20,10 @@ const TRAINING_ROWS_PER_SLOT: f64 = 0.1;
 const SEGMENT_BYTES_MAX: f64 = 64e6;
 /// The cost of a match game in self-play games, until it is measured. Matches search every decision fully.
 const MATCH_GAME_COST: f64 = 2.5;
-/// Self-play between two verdicts takes at least this many times as long as the longest promotion match.
-const PLAY_PER_VERDICT: f64 = 2.0;
+/// Self-play between two verdicts takes this many times as long as the longest promotion match.
+const PLAY_PER_VERDICT: f64 = 5.0;
+/// A young run is judged sooner, once this share of its rows is new. Its networks differ much, so matches end early.
+const YOUNG_SHARE_PER_VERDICT: f64 = 2.0 / 3.0;
 /// Strength grows with the logarithm of the rows, so a verdict also waits for one part in this many of all rows.
 const PARTS_PER_VERDICT: u64 = 8;
 /// That wait spans at most this many trainings, because a lineage that has gone bad is undone one network at a time.
@@ -214,7 +216,8 @@ impl Sizing<'_> {
         let costs = self.match_game_cost(device).zip(self.game_cost(device));
         let ratio = costs.map_or(MATCH_GAME_COST, |(judging, playing)| judging / playing);
         let games = PLAY_PER_VERDICT * f64::from(EVIDENCE_GAMES_MAX) * ratio;
-        let rows = (games * self.per_game(self.ledger.rows)) as u64;
+        let by_cost = games * self.per_game(self.ledger.rows);
+        let rows = by_cost.min(YOUNG_SHARE_PER_VERDICT * self.ledger.rows as f64) as u64;
         let by_age = (self.ledger.rows / PARTS_PER_VERDICT)
             .min(TRAININGS_PER_VERDICT_MAX * self.settings.rows_step);
         match self.settings.spaces_verdicts {

@@ -191,7 +191,7 @@ impl VirtualCluster {
         panic!("the planner does not come to rest");
     }
 
-    fn claim(&mut self) {
+    pub fn claim(&mut self) {
         for session in self.state.sessions().cloned().collect::<Vec<_>>() {
             let kinds = JobKind::ALL
                 .into_iter()
