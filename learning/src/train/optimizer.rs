@@ -16,6 +16,9 @@ pub(crate) const BETA_1: f32 = 0.9;
 pub(crate) const BETA_2: f32 = 0.99;
 /// Keeps Adam from dividing by zero.
 pub(crate) const EPSILON: f32 = 1e-8;
+/// Whatever the gradients, Adam's squared first moment is at most this many times its second. That bounds its steps.
+const MOMENT_RATIO_MAX: f32 =
+    (1.0 - BETA_1) * (1.0 - BETA_1) / (1.0 - BETA_2) / (1.0 - BETA_1 * BETA_1 / BETA_2);
 
 /// The numbers that all parameters share in one step, on any device.
 #[derive(Debug, Clone, Copy)]
@@ -173,7 +176,7 @@ impl OptimizerState {
             let rotated = tensor.bases.enter(own, is_observed);
             tensor.update(rotated, factors);
             if is_refreshed {
-                tensor.bases.refresh(tensor.first_moment);
+                tensor.refresh();
             }
         });
         let keep = factors.keep;
@@ -220,6 +223,15 @@ struct TensorState<'a> {
 }
 
 impl TensorState<'_> {
+    /// Updates the bases. Only the first moment turns with them, and may land where the second is still zero. The next
+    /// batch without a gradient there would then divide it by [`EPSILON`].
+    fn refresh(&mut self) {
+        self.bases.refresh(self.first_moment);
+        for (second, first) in self.second_moment.iter_mut().zip(&*self.first_moment) {
+            *second = second.max(flushed(first * first / MOMENT_RATIO_MAX));
+        }
+    }
+
     /// Takes a step of AdamW for the gradient in `values`, which is in the bases.
     fn update(&mut self, mut values: Vec<f32>, factors: StepFactors) {
         let (scale_1, scale_2) = (factors.unbias_1.recip(), factors.unbias_2.recip());
@@ -331,6 +343,23 @@ mod tests {
     fn rotated_bases_fit_correlated_inputs_far_sooner() {
         let [plain, rotated] = [0, 20].map(|refresh_steps| fit_correlated_inputs(refresh_steps).1);
         assert!(rotated < plain / 3.0, "{rotated} and {plain}");
+    }
+
+    /// The weights of a rare action have no gradient in most batches.
+    #[test]
+    fn steps_stay_small_when_gradients_are_rare() {
+        let mut weights = small();
+        let (mut state, mut rng) = (OptimizerState::fresh(&weights), Rng::seed_from_u64(1));
+        let settings = OptimizerSettings::default();
+        for step in 0..60 {
+            let before = state.live.clone();
+            let entry = |_| f32::from(step % 6 == 0 && rng.random_bool(0.1));
+            let gradient: Vec<f32> = before.iter().map(entry).collect();
+            state.step(&settings, &weights.layout, &gradient, &mut weights.values);
+            for (old, new) in before.iter().zip(&state.live) {
+                assert!((new - old).abs() < 0.1, "step {step}: {old} to {new}");
+            }
+        }
     }
 
     /// A rotation keeps the length of the first moment and the sum of the second.
