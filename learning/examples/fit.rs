@@ -1,7 +1,7 @@
 //! Trains a new tiny network on the replay segments in a folder and prints the validation losses. For tuning.
 //!
-//! `cargo run --release -p riftmesh-learning --example fit -- hex8_2p FOLDER 800 0.5 0.0001 128 3e-3` (configuration,
-//! folder with segments, steps, weight of the search value in value targets, weight decay, batch size, learning rate)
+//! `cargo run --release -p riftmesh-learning --example fit -- hex8_2p FOLDER 800 0.85 0.0001 128 3e-3` (configuration,
+//! folder with segments, steps, share of the searches in value targets, weight decay, batch size, learning rate)
 
 use std::error::Error;
 use std::io::Write;
@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicBool;
 use riftmesh_base::Seed;
 use riftmesh_learning::games::segment::Segment;
 use riftmesh_learning::net::checkpoint::NetVersion;
-use riftmesh_learning::train::{TrainJob, TrainSettings, train};
+use riftmesh_learning::train::{TrainJob, TrainSettings, ValueTarget, train};
 use riftmesh_learning::{Backend, NetShape};
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -20,7 +20,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         |index: usize, default: &str| arguments.get(index).map_or(default, |text| text).to_owned();
     let mut settings = TrainSettings {
         steps_max: argument(2, "800").parse()?,
-        search_share: argument(3, "0.5").parse()?,
+        value_target: ValueTarget {
+            search_share: argument(3, "0.85").parse()?,
+            ..ValueTarget::default()
+        },
         batch: argument(5, "128").parse()?,
         reuse_max: None,
         window: None,

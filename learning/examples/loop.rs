@@ -1,7 +1,7 @@
 //! Runs the learning loop (self-play, training, matches) in one process for a given number of minutes. For tuning.
 //!
 //! `cargo run --release -p riftmesh-learning --example loop -- hex8_2p 5 2 96 4` (configuration, minutes, self-play
-//! threads, games per round, training rows per new row, weight of the search value in value targets, value scale of the
+//! threads, games per round, training rows per new row, share of the searches in value targets, value scale of the
 //! search, initial rounds played by the heuristic, fraction of decisions with a full search, output folder for the last
 //! network)
 
@@ -20,7 +20,9 @@ use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_learning::net::evaluator::CountingEvaluator;
 use riftmesh_learning::net::heuristic_evaluator::HeuristicEvaluator;
 use riftmesh_learning::train::optimizer::OptimizerState;
-use riftmesh_learning::train::{TrainJob, TrainOutcome, TrainSettings, train, untrained};
+use riftmesh_learning::train::{
+    TrainJob, TrainOutcome, TrainSettings, ValueTarget, train, untrained,
+};
 use riftmesh_learning::{Backend, Checkpoint, NetEvaluator, NetShape};
 use riftmesh_rules::Configuration;
 use riftmesh_search::{Algorithm, GumbelSettings, SearchSettings};
@@ -32,7 +34,7 @@ struct Loop {
     threads: u64,
     games: u64,
     reuse: f64,
-    search_share: f32,
+    search_share: f64,
     search: SearchSettings,
     taught: u64,
     full_share: f64,
@@ -193,7 +195,10 @@ impl Loop {
         let begin = Instant::now();
         let settings = TrainSettings {
             reuse_max: Some(self.reuse),
-            search_share: self.search_share,
+            value_target: ValueTarget {
+                search_share: self.search_share,
+                ..ValueTarget::default()
+            },
             ..TrainSettings::default()
         };
         let job = TrainJob {

@@ -97,7 +97,8 @@ impl Targets {
         let numbers = numbers.map(|number| number.clone().without_autodiff());
         let auxiliary = owner * weights.owner + rank * weights.rank;
         let auxiliary = auxiliary + scores * weights.scores + soft * weights.soft;
-        (policy + value + auxiliary, Tensor::cat(numbers.to_vec(), 0))
+        let sum = policy + value * weights.value + auxiliary;
+        (sum, Tensor::cat(numbers.to_vec(), 0))
     }
 }
 

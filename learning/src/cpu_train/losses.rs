@@ -41,7 +41,7 @@ pub(super) fn losses(
     absent.fill(0.0);
     HeadLosses {
         policy: cross_entropy(&mut outputs.policy.logits, &policy, share),
-        value: cross_entropy(present, &row.value[..row.players], share),
+        value: cross_entropy(present, &row.value[..row.players], weights.value * share),
         owner: 0.0,
         rank: rank(&mut outputs.rank, row, weights.rank * share),
         scores: scores(&mut outputs.scores, row, weights.scores * share),

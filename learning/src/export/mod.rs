@@ -324,7 +324,7 @@ fn write_game(
     let first_row = columns.rows();
     for (number, row) in rows_as_played(game.record, &replayed) {
         let expected = expected_values(&replayed.decisions[number], &game.record.decisions[number]);
-        columns.add_row(number, &row, expected.unwrap_or_default())?;
+        columns.add_row(number, &row, expected)?;
         out(&crate::encode::planes_of(&row.squares))?;
     }
     columns.add_game(game, configuration, first_row)

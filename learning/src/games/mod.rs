@@ -8,3 +8,4 @@ pub mod replay;
 pub(crate) mod running_game;
 pub mod segment;
 pub mod selfplay;
+pub(crate) mod values;

@@ -63,7 +63,8 @@ pub struct DecisionRecord {
     /// The search's improved policy as (action index, probability), sorted by index. Empty unless the decision is a
     /// training row.
     pub policy: Vec<(u32, f32)>,
-    /// The search's value estimate for each seat; zero for empty seats.
+    /// Each seat's value if the decider follows the search's policy; zero for empty seats. riftmesh 0.1.0 stored the
+    /// mean over all visits.
     pub values: [f32; SEATS],
     /// The number of simulations run.
     pub simulations: u32,

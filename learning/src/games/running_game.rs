@@ -9,6 +9,7 @@ use riftmesh_search::{Algorithm, Evaluation, Search, SearchOutcome, Step, Temper
 use super::decision::{Choice, Decision};
 use super::record::{DecisionRecord, FLAG_ROW, FLAG_SAMPLED, GameRecord};
 use super::selfplay::{SelfPlayJob, SelfPlaySettings};
+use super::values::{mixed, under_policy};
 use crate::matches::engine::{Turn, without_noise};
 use crate::net::codec::Codec;
 use crate::net::evaluator::{BatchAnswers, CountingEvaluator};
@@ -54,8 +55,7 @@ fn resume(
     search.resume_with(room, |answer| {
         answers(answer);
         if let Some(counted) = counted.next() {
-            answer.values = answer.values.scaled(1.0 - share);
-            answer.values += counted.scaled(share);
+            answer.values = mixed(answer.values, counted, share);
         }
     });
 }
@@ -149,8 +149,8 @@ impl RunningGame {
         self.full = search.simulations > 0
             && (settings.full_share >= 1.0 || self.rng.random::<f64>() < settings.full_share);
         if !self.full && search.simulations > 0 {
-            // A reduced search affects training only through the game's result, which noise would make less
-            // informative.
+            // A reduced search affects training only through its value and the game's result, which noise would make
+            // less informative.
             search = without_noise(search);
             search.simulations = search.simulations.div_ceil(4);
         }
@@ -201,7 +201,7 @@ impl RunningGame {
         }
         let mut values = [0.0; SEATS];
         let players = self.decision.position().configuration().players();
-        for (value, seat) in values.iter_mut().zip(outcome.values.seats(players)) {
+        for (value, seat) in values.iter_mut().zip(under_policy(outcome).seats(players)) {
             *value = *seat as f32;
         }
         let row = if self.full { FLAG_ROW } else { 0 };

@@ -103,7 +103,7 @@ pub fn value_weight(network: &Manifest) -> f64 {
 /// falls as the network's window gains games. Networks of version 1 keep their games.
 pub fn material_share(network: &Manifest, board: Board) -> f64 {
     const FIRST_SHARE: f64 = 0.7;
-    const HALVING_GAMES: f64 = 20_000.0;
+    const HALVING_GAMES: f64 = 2_000.0;
     match board {
         _ if NetVersion::of(network.dims) == NetVersion::One => 0.0,
         Board::Square8 | Board::Hex8 => 0.0,

@@ -178,7 +178,7 @@ impl<'a, T: Number> GenericNet<'a, T> {
         let share = |count: usize, weight: f32| T::constant(f64::from(weight) / count as f64);
         sum([
             cross_entropy(&logits(&heads.policy), &policy),
-            cross_entropy(&heads.value[..row.players], &row.value),
+            cross_entropy(&heads.value[..row.players], &row.value) * share(1, weights.value),
             sum(owner) * share(self.frame.cells(), weights.owner),
             sum(rank) * share(row.players, weights.rank),
             sum(scores) * share(row.players * SCORES_PER_SEAT, weights.scores),

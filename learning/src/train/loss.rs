@@ -4,10 +4,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::games::running_game::PROBABILITY_MIN;
 
-/// The loss weights of the auxiliary heads. Policy and value have weight 1.
+/// The loss weights of the heads. The policy has weight 1.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LossWeights {
+    /// The weight of the value.
+    pub value: f32,
     /// The weight of the head that predicts each cell's final owner.
     pub owner: f32,
     /// The weight of the head that predicts the final ranks.
@@ -21,11 +23,21 @@ pub struct LossWeights {
 impl Default for LossWeights {
     fn default() -> Self {
         Self {
+            value: 4.0,
             owner: 0.15,
             rank: 0.2,
             scores: 0.1,
             soft: 0.5,
         }
+    }
+}
+
+impl LossWeights {
+    /// Returns the weights by which a training stops early. Against the winners of a few games, the value's loss is too
+    /// noisy for its weight in training.
+    #[must_use]
+    pub fn for_validation(self) -> Self {
+        Self { value: 1.0, ..self }
     }
 }
 
@@ -58,7 +70,7 @@ impl HeadLosses {
     /// The weighted sum that training minimises.
     pub fn total(&self, weights: &LossWeights) -> f32 {
         self.policy
-            + self.value
+            + weights.value * self.value
             + weights.owner * self.owner
             + weights.rank * self.rank
             + weights.scores * self.scores

@@ -10,6 +10,7 @@ pub mod rows;
 mod run;
 mod stream;
 pub mod trainer;
+mod value_target;
 pub mod window;
 
 use std::collections::BTreeMap;
@@ -42,6 +43,7 @@ use data::{load_data, planned_steps};
 pub use growth::trained_dims;
 use run::Run;
 pub use stream::{RowStream, RowStreamSettings};
+pub use value_target::ValueTarget;
 
 /// Settings of a training run.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -56,11 +58,10 @@ pub struct TrainSettings {
     pub reuse_max: Option<f64>,
     /// The optimiser settings; see [`OptimizerSettings::of`].
     pub optimizer: OptimizerSettings,
-    /// The loss weights of the auxiliary heads.
+    /// The loss weights of the heads.
     pub loss: LossWeights,
-    /// Share of the search's root value in the value target, 0 to 1; the rest is the winner. Validation always uses the
-    /// winner alone.
-    pub search_share: f32,
+    /// The value target of the training rows. Validation always uses the winner alone.
+    pub value_target: ValueTarget,
     /// The window size, or `None` to use all given segments.
     pub window: Option<WindowSettings>,
     /// The stored size of the games that are in memory at once, where they take up to five times as much. A run that
@@ -84,7 +85,7 @@ impl Default for TrainSettings {
             reuse_max: Some(4.0),
             optimizer: OptimizerSettings::default(),
             loss: LossWeights::default(),
-            search_share: 0.5,
+            value_target: ValueTarget::default(),
             window: Some(WindowSettings::default()),
             sample_bytes_max: 100 << 20,
             validation_share: 0.05,

@@ -4,6 +4,7 @@ use std::mem::take;
 
 use riftmesh_rules::{Configuration, Position, RuleOptions, Seat, Symmetry};
 
+use super::ValueTarget;
 use crate::encode::{Encoder, GLOBALS, PackedSquare};
 use crate::games::decision::{Choice, Decision, SlidePrefix};
 use crate::games::record::{DecisionRecord, GameRecord};
@@ -21,7 +22,7 @@ pub struct TrainingRow {
     pub globals: Vec<f32>,
     /// Every legal action's dense index with its probability in the target.
     pub policy: Vec<(u32, f32)>,
-    /// The value target: the one-hot winner, optionally blended with the search value. Sums to 1.
+    /// Each player's chance of winning, as a [`ValueTarget`] defines it. Sums to 1.
     pub value: [f32; SEATS],
     /// The final owner of each square: 0 for none, 1 + the owner's slot, or 255 off the board.
     pub owner: Vec<u8>,
@@ -38,22 +39,19 @@ pub const ABSENT: u8 = u8::MAX;
 
 /// Overwrites `rows` with a game's rows from its row `first` on, transformed by `symmetry`. A row whose choices the
 /// symmetry would change stays as it was played. `outline` must come from `game` and `options`.
-///
-/// `search_share` (0 to 1) is the weight of the search's root value in the value target; the rest is the winner. All
-/// rows of a game have the same winner, so a network can memorise a small set of games. The search value varies between
-/// rows and is less noisy, but is only as good as the network that searched.
 pub fn write_rows(
     game: &GameRecord,
     options: RuleOptions,
     outline: &GameOutline,
     symmetry: &Symmetry,
-    search_share: f32,
+    value_target: ValueTarget,
     first: usize,
     rows: &mut [TrainingRow],
 ) {
     let mut builder = RowBuilder::new(game, outline, symmetry);
     let mut position = Position::start(builder.configuration, options);
     let mut played = 0;
+    let targets = value_target.of_decisions(game, outline.before_swap);
     for (place, row) in outline.decisions[first..][..rows.len()].iter().zip(rows) {
         for &action in &game.moves[played..place.moves] {
             position.apply(action);
@@ -64,14 +62,11 @@ pub fn write_rows(
             decision.choose(Choice::Slide { from, to }, &mut |_| {});
         }
         builder.write(place.decision, &decision, row);
-        let expected = expected_values(&decision, &game.decisions[place.decision]);
-        for (value, expected) in row.value.iter_mut().zip(expected.unwrap_or_default()) {
-            *value += search_share * (expected - *value);
-        }
+        row.value = by_slot(&decision, |seat| targets[place.decision][seat] as f32);
     }
 }
 
-/// Returns the rows of a game with their decision indices, without applying a symmetry or blending in the search value.
+/// Returns the rows of a game with their decision indices, without a symmetry and with the winner as the value target.
 pub fn rows_as_played(game: &GameRecord, replayed: &ReplayedGame) -> Vec<(usize, TrainingRow)> {
     let mut builder = RowBuilder::as_played(game, replayed);
     let decisions = replayed.decisions.iter().enumerate();
@@ -82,14 +77,19 @@ pub fn rows_as_played(game: &GameRecord, replayed: &ReplayedGame) -> Vec<(usize,
 }
 
 /// The search's value of each player at the root, relative to the decider.
-pub fn expected_values(decision: &Decision, record: &DecisionRecord) -> Option<[f32; SEATS]> {
+pub fn expected_values(decision: &Decision, record: &DecisionRecord) -> [f32; SEATS] {
+    by_slot(decision, |seat| record.values[seat])
+}
+
+/// Returns the value of each seat, from the decider on.
+fn by_slot(decision: &Decision, of_seat: impl Fn(usize) -> f32) -> [f32; SEATS] {
     let players = decision.position().configuration().players();
-    let decider = decision.decider()?.index();
+    let decider = decision.decider().map_or(0, Seat::index);
     let mut values = [0.0; SEATS];
     for (slot, value) in values.iter_mut().take(players).enumerate() {
-        *value = record.values[(decider + slot) % players];
+        *value = of_seat((decider + slot) % players);
     }
-    Some(values)
+    values
 }
 
 /// True if the transformed position offers exactly the transformed choices. Only recovery slides can differ, because

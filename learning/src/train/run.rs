@@ -215,7 +215,8 @@ impl<'a> Run<'a> {
         let Some(losses) = self.validate()? else {
             return Ok(false);
         };
-        let total = |losses: &HeadLosses| losses.total(&self.job.settings.loss);
+        let weights = self.job.settings.loss.for_validation();
+        let total = |losses: &HeadLosses| losses.total(&weights);
         match &self.notes.best {
             Some(best) if total(&losses) > CLEARLY_WORSE * total(best) => self.notes.misses += 1,
             Some(best) if total(&losses) >= total(best) => self.notes.misses = 0,
@@ -289,7 +290,7 @@ fn row_stream(
     // The row order depends on the optimiser's step count at the sample's start. Use the saved count, because only one
     // of two attempts may have had the parent's optimiser state.
     let drawing = RowStreamSettings {
-        search_share: job.settings.search_share,
+        value_target: job.settings.value_target,
         start: taken.saturating_mul(notes.batch),
         ..RowStreamSettings::new(job.seed.derive("train", notes.steps - taken))
     };

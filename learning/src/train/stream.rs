@@ -19,9 +19,9 @@ use rayon::{ThreadPool, ThreadPoolBuilder};
 use riftmesh_base::Seed;
 use riftmesh_rules::Symmetry;
 
-use super::TrainError;
 use super::rows::{TrainingRow, write_rows};
 use super::window::WindowGame;
+use super::{TrainError, ValueTarget};
 
 /// The rows that are shuffled together. A longer block puts fewer rows of one game into a batch. A stream holds two
 /// blocks and a batch, and a row takes up to 3 kB on the small boards and 20 kB on the largest.
@@ -35,8 +35,8 @@ const THREADS_MAX: usize = 8;
 pub struct RowStreamSettings {
     /// The seed of the order and of the symmetries.
     pub seed: Seed,
-    /// The weight of the search value in the value targets; see [`write_rows`].
-    pub search_share: f32,
+    /// The value target of the rows.
+    pub value_target: ValueTarget,
     /// The number of rows to skip. The cost does not depend on it.
     pub start: u64,
     /// The number of drawing threads. The rows do not depend on it.
@@ -48,7 +48,7 @@ impl RowStreamSettings {
     pub fn new(seed: Seed) -> Self {
         Self {
             seed,
-            search_share: 0.0,
+            value_target: ValueTarget::WINNER,
             start: 0,
             threads: rayon::current_num_threads().min(THREADS_MAX),
         }
@@ -147,7 +147,7 @@ impl RowStream {
         let visits = self.passes.take(self.block_rows);
         let mut rng = rng_of(self.settings.seed.derive("block", self.next_block));
         self.next_block = self.next_block.wrapping_add(1);
-        let (games, search_share) = (self.passes.games.clone(), self.settings.search_share);
+        let (games, value_target) = (self.passes.games.clone(), self.settings.value_target);
         let is_dropped = self.is_dropped.clone();
         let mut block = self
             .spent
@@ -160,7 +160,7 @@ impl RowStream {
             let parts = parts.into_par_iter().with_max_len(1);
             parts
                 .filter(|_| !is_dropped.load(Ordering::Relaxed))
-                .for_each(|(rows, visit)| visit.write(&games[visit.game], search_share, rows));
+                .for_each(|(rows, visit)| visit.write(&games[visit.game], value_target, rows));
             shuffle(&mut block, &mut rng);
             block
         };
@@ -195,13 +195,13 @@ struct Visit {
 }
 
 impl Visit {
-    fn write(&self, game: &WindowGame, search_share: f32, rows: &mut [TrainingRow]) {
+    fn write(&self, game: &WindowGame, value_target: ValueTarget, rows: &mut [TrainingRow]) {
         write_rows(
             &game.record,
             game.options,
             &game.outline,
             self.symmetry,
-            search_share,
+            value_target,
             self.wanted.start,
             rows,
         );

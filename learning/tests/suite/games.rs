@@ -9,7 +9,7 @@ use riftmesh_learning::games::game_validation::GameValidator;
 use riftmesh_learning::games::record::{DecisionRecord, GameRecord};
 use riftmesh_learning::games::replay::{GameDefect, replay};
 use riftmesh_learning::games::selfplay::{
-    SelfPlayProgress, play_on_threads, play_remaining, play_single_game,
+    SelfPlayProgress, material_share, play_on_threads, play_remaining, play_single_game,
 };
 use riftmesh_learning::gpu::load_of;
 use riftmesh_learning::matches::arena::{
@@ -22,6 +22,7 @@ use riftmesh_learning::net::frame::Frame;
 use riftmesh_learning::net::heuristic_evaluator::HeuristicEvaluator;
 use riftmesh_learning::net::infer;
 use riftmesh_learning::net::load::LoadMeter;
+use riftmesh_learning::train::untrained;
 use riftmesh_learning::{Backend, NetEvaluator, NetShape, Weights};
 use riftmesh_rules::{Action, Board, RuleOptions};
 use riftmesh_search::SearchSettings;
@@ -133,6 +134,28 @@ fn heavier_values_sharpen_the_policy_target() {
             .fold(0.0, f32::max)
     };
     assert!(largest_share(3.0) > largest_share(1.0));
+}
+
+/// The mean over all visits would also count the moves that do not win.
+#[test]
+fn a_search_that_finds_the_win_records_it_as_certain() {
+    let mut spec = job(hex8(), 8, 16, 5);
+    spec.settings.value_weight = 3.0;
+    for game in games_of(&spec, HeuristicEvaluator::material()) {
+        let last = game.decisions.last().unwrap().values;
+        assert!(last[usize::from(game.winner)] > 0.99, "{last:?}");
+    }
+}
+
+#[test]
+fn the_share_of_material_falls_with_the_games() {
+    let mut network = untrained(hex8(), NetShape::Tiny, Seed(1), "test").manifest;
+    let shares = [0, 2_000, 18_000].map(|games| {
+        network.data.games = games;
+        (100.0 * material_share(&network, Board::Hexagonal)).round()
+    });
+    assert_eq!(shares, [70.0, 35.0, 7.0]);
+    assert_eq!(material_share(&network, Board::Hex8), 0.0);
 }
 
 #[test]

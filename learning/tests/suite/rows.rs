@@ -14,13 +14,16 @@ use riftmesh_learning::net::codec::Codec;
 use riftmesh_learning::net::frame::Frame;
 use riftmesh_learning::train::rows::{ABSENT, TrainingRow, rows_as_played, write_rows};
 use riftmesh_learning::train::window::WindowGame;
-use riftmesh_learning::train::{RowStream, RowStreamSettings};
+use riftmesh_learning::train::{RowStream, RowStreamSettings, ValueTarget};
 use riftmesh_rules::{Action, Configuration, Phase, Position, RuleOptions, Seat, Symmetry};
 
 use crate::common::{hex8, job, window};
 
 const SWAP: RuleOptions = RuleOptions { swap: true };
-const SEARCH_SHARE: f32 = 0.25;
+const TARGET: ValueTarget = ValueTarget {
+    search_share: 0.25,
+    lambda: 0.5,
+};
 
 /// A game of random moves with random targets. A player who may recover does not place, and with the pie rule odd seeds
 /// swap. Every decision about a recovery, a line or a region is a row, and `share` of the others.
@@ -91,7 +94,7 @@ fn plain_row(
     replayed: &ReplayedGame,
     number: usize,
     symmetry: &Symmetry,
-    search_share: f32,
+    value_target: ValueTarget,
 ) -> Option<TrainingRow> {
     let (decision, record) = (&replayed.decisions[number], &game.decisions[number]);
     let configuration = replayed.end.configuration();
@@ -144,8 +147,20 @@ fn plain_row(
         let now = (decision.decider().unwrap().index() + slot) % players;
         let moves_over = now < 2 && number < replayed.before_swap;
         let seat = Seat((if moves_over { 1 - now } else { now }) as u8);
-        let won = f32::from(seat.0 == game.winner);
-        row.value[slot] = won + search_share * (record.values[now] - won);
+        let won = f64::from(seat.0 == game.winner);
+        let ValueTarget {
+            search_share,
+            lambda,
+        } = value_target;
+        let searched = (number..game.decisions.len()).rfold(won, |later, at| {
+            let then = if at < replayed.before_swap {
+                now
+            } else {
+                seat.index()
+            };
+            (1.0 - lambda) * f64::from(game.decisions[at].values[then]) + lambda * later
+        });
+        row.value[slot] = ((1.0 - search_share) * won + search_share * searched) as f32;
         row.rank[slot] = replayed.outcome.rank(seat) - 1;
         row.scores[slot] = [
             f32::from(end.score(seat).eliminated) / configuration.elimination_threshold() as f32,
@@ -171,31 +186,26 @@ fn compare(
     let replayed = replay(configuration, SWAP, &game).unwrap();
     let outline = outline(configuration, SWAP, &game).unwrap();
     let symmetries = Symmetry::of(configuration.board());
-    let plain = |number, symmetry, share| plain_row(&game, &replayed, number, symmetry, share);
+    let plain = |number, symmetry, target| plain_row(&game, &replayed, number, symmetry, target);
     let played = rows_as_played(&game, &replayed);
     assert_eq!(played.len(), game.rows());
     for (number, row) in &played {
-        assert_eq!(plain(*number, &symmetries[0], 0.0).as_ref(), Some(row));
+        assert_eq!(
+            plain(*number, &symmetries[0], ValueTarget::WINNER).as_ref(),
+            Some(row)
+        );
     }
     for symmetry in symmetries {
         built.resize_with(played.len(), TrainingRow::default);
         built.rotate_left(1);
         let (early, late) = built.split_at_mut(played.len() / 2);
-        write_rows(&game, SWAP, &outline, symmetry, SEARCH_SHARE, 0, early);
-        write_rows(
-            &game,
-            SWAP,
-            &outline,
-            symmetry,
-            SEARCH_SHARE,
-            early.len(),
-            late,
-        );
+        write_rows(&game, SWAP, &outline, symmetry, TARGET, 0, early);
+        write_rows(&game, SWAP, &outline, symmetry, TARGET, early.len(), late);
         for (row, &(number, _)) in built.iter().zip(&played) {
             let kind = rare_kind(&replayed.decisions[number]);
             seen.insert(kind.unwrap_or("common"));
-            let expected = plain(number, symmetry, SEARCH_SHARE)
-                .or_else(|| plain(number, &symmetries[0], SEARCH_SHARE));
+            let expected =
+                plain(number, symmetry, TARGET).or_else(|| plain(number, &symmetries[0], TARGET));
             let place = format!("{configuration}, game {seed}, decision {number}");
             assert_eq!(Some(row), expected.as_ref(), "{place}");
         }
@@ -225,7 +235,7 @@ fn labelled_games(count: usize) -> (Arc<[WindowGame]>, Vec<usize>) {
     let game = |number: usize| {
         let mut game = random_game(hex8(), RuleOptions::default(), 1.0, number as u64);
         for (label, decision) in (number * LABELS_PER_GAME..).zip(&mut game.decisions) {
-            decision.values = [label as f32 / LABEL_SCALE; 4];
+            decision.values = [(label as f32 + 0.5) / LABEL_SCALE; 4];
             labels.push(label);
         }
         game
@@ -237,7 +247,10 @@ fn labelled_games(count: usize) -> (Arc<[WindowGame]>, Vec<usize>) {
 fn stream(games: &Arc<[WindowGame]>, seed: u64, start: u64, threads: usize) -> RowStream {
     let settings = RowStreamSettings {
         seed: Seed(seed),
-        search_share: 1.0,
+        value_target: ValueTarget {
+            search_share: 1.0,
+            lambda: 0.0,
+        },
         start,
         threads,
     };

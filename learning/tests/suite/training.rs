@@ -51,7 +51,7 @@ fn network_can_overfit_a_few_games() {
         vec![segment(&job(hex8(), 4, 4, 1), folder.path(), "s")],
         600,
     );
-    job.settings.search_share = 0.0;
+    job.settings.value_target.search_share = 0.0;
     job.settings.optimizer = OptimizerSettings {
         rate: 4e-3,
         warmup_steps: 10,
@@ -270,7 +270,7 @@ fn early_stopping_restores_best_weights() {
     let segments = vec![segment(&job(hex8(), 12, 2, 6), folder.path(), "s")];
     let mut spec = training(segments, 400);
     // The network soon knows the winners of so few games by heart.
-    spec.settings.search_share = 0.0;
+    spec.settings.value_target.search_share = 0.0;
     spec.settings.batch = 8;
     spec.settings.validation_share = 0.5;
     (spec.settings.validate_every, spec.settings.patience) = (4, 2);
@@ -285,7 +285,8 @@ fn early_stopping_restores_best_weights() {
     let is_earlier = (1..stopped.steps / 4 - 1).rev().any(|checks| {
         spec.settings.steps_max = 4 * checks;
         let earlier = run(&spec);
-        let loss = |losses: Option<HeadLosses>| losses.unwrap().total(&spec.settings.loss);
+        let weights = spec.settings.loss.for_validation();
+        let loss = |losses: Option<HeadLosses>| losses.unwrap().total(&weights);
         assert!(loss(stopped.validation) <= loss(earlier.validation));
         stopped.checkpoint.weights == earlier.checkpoint.weights
     });

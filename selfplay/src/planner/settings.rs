@@ -67,10 +67,10 @@ pub struct LoopSettings {
     /// True if `rows_judged` is raised where verdicts are expensive.
     pub spaces_verdicts: bool,
     /// The percentage of decisions that get the full budget and become rows; the others get a quarter of the budget.
-    /// All rows of a game share one outcome, so the value head learns more from many games with few rows each.
+    /// The rows of a game have similar values, so the value head learns more from many games with few rows each.
     pub full_percent: u32,
-    /// Rows trained on per hundred new rows. On hex8 the held-out value loss rises once a game has been sampled about
-    /// 50 times (`cargo run --example fit`).
+    /// Rows trained on per hundred new rows. With half of the value target from the winner, the held-out value loss on
+    /// hex8 rose once a game had been sampled about 50 times (`cargo run --example fit`).
     pub reuse_percent: u64,
     /// The maximum optimiser steps per training job while the window is small, which keeps rounds short.
     pub steps_max: u64,
