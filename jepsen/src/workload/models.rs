@@ -27,7 +27,7 @@ const MATCH_GAMES: i64 = 60;
 const PLAY_GAMES: u32 = 16;
 /// The number of segments needed before the first training.
 const SEGMENTS_MIN: usize = 2;
-/// The optimiser steps of the first training, enough to beat an untrained network reliably. Each later training doubles
+/// The optimiser steps of the first training, which mostly beat an untrained network. Each later training doubles
 /// the steps, so that it sometimes beats its predecessor.
 const STEPS: u64 = 10;
 /// The maximum number of times that the steps double.
