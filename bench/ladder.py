@@ -32,6 +32,7 @@ FROZEN_SIMULATIONS = 32
 CALIBRATION_ROUNDS = 3
 CHART_COLUMNS = 40
 POLL_SECONDS = 0.2
+POLL_SECONDS_MAX = 5.0
 
 
 def ask(*words: object) -> Any:
@@ -39,6 +40,12 @@ def ask(*words: object) -> Any:
     if done.returncode:
         sys.exit(f"{' '.join(done.args)}: {done.stderr.strip()}")
     return json.loads(done.stdout)
+
+
+def pause_seconds(minutes_left: float) -> float:
+    """Reading /proc five times a second takes 3 % of a core, so the ladder does that only just before an export."""
+    soonest = 60 * minutes_left / len(os.sched_getaffinity(0))
+    return min(max(soonest, POLL_SECONDS), POLL_SECONDS_MAX)
 
 
 def learn(options: argparse.Namespace) -> dict[float, Path]:
@@ -59,7 +66,7 @@ def learn(options: argparse.Namespace) -> dict[float, Path]:
                     print(f"{max(networks) - used:5.1f} minutes left", end="\r", file=sys.stderr)
                 if throttle:
                     throttle.poll()
-                time.sleep(POLL_SECONDS)
+                time.sleep(POLL_SECONDS if throttle else pause_seconds(minutes - used))
             ask(options.binary, "model", "export", "latest", "--out", folder, "--addr", f"127.0.0.1:{options.port}")
             print(f"{folder} took {processor_seconds(pid) / 60:.2f} processor minutes", file=sys.stderr)
     return networks
