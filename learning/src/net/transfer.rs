@@ -11,6 +11,7 @@ use riftmesh_rules::{Board, Configuration, Geometry, UnknownConfiguration};
 use super::checkpoint::{Checkpoint, CheckpointError, DataRange, Manifest};
 use super::codec::Codec;
 use super::evaluator::check_compatible;
+use super::frame::Frame;
 use super::weights::{Layout, NetDims, SCORES_PER_SEAT, SEATS, Weights};
 use crate::encode::{GLOBALS, SLOT_PLANES, globals};
 
@@ -81,6 +82,7 @@ pub fn transfer(
         ..parent.manifest.dims
     };
     let mut weights = with_policy_planes(&parent.weights, Layout::new(dims), &planes);
+    clear_unused_taps(&mut weights, Frame::of(from.board()));
     for slot in from.players()..to.players() {
         add_opponent(&mut weights, slot);
     }
@@ -120,6 +122,19 @@ fn with_policy_planes(parent: &Weights, layout: Layout, planes: &[usize]) -> Wei
         }
     }
     Weights { layout, values }
+}
+
+/// Zeroes the taps that `frame` leaves out of its kernels, because the other board may use them.
+fn clear_unused_taps(weights: &mut Weights, frame: &Frame) {
+    let tensors = weights.layout.tensors().iter();
+    for tensor in tensors.filter(|tensor| matches!(tensor.shape[..], [_, _, 3, 3])) {
+        let values = weights.values[tensor.range.clone()].iter_mut();
+        for (value, is_used) in values.zip(frame.taps().iter().cycle()) {
+            if !is_used {
+                *value = 0.0;
+            }
+        }
+    }
 }
 
 fn layer_of(tensor: &str) -> &str {

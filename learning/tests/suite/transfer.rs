@@ -112,10 +112,20 @@ fn a_transferred_network_rates_all_opponents_alike_and_trains() {
 }
 
 #[test]
-fn a_network_returns_unchanged_from_the_large_board() {
+fn a_network_returns_from_the_large_board_without_the_taps_that_it_lacks() {
     let large = transfer(&parent(), configuration(Board::Hexagonal, 2), "test").unwrap();
     let back = transfer(&large, hex8(), "test").unwrap();
-    assert_eq!(evaluations(&back, hex8()), evaluations(&parent(), hex8()));
+    let mut expected = parent();
+    let weights = &mut expected.weights;
+    for tensor in weights.layout.tensors() {
+        if tensor.shape.ends_with(&[3, 3]) {
+            for kernel in weights.values[tensor.range.clone()].chunks_mut(9) {
+                (kernel[0], kernel[8]) = (0.0, 0.0);
+            }
+        }
+    }
+    assert!(evaluations(&expected, hex8()) != evaluations(&parent(), hex8()));
+    assert_eq!(evaluations(&back, hex8()), evaluations(&expected, hex8()));
 }
 
 #[test]
