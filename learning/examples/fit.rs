@@ -1,6 +1,6 @@
 //! Trains a new tiny network on the replay segments in a folder and prints the validation losses. For tuning.
 //!
-//! `cargo run --release -p riftmesh-learning --example fit -- hex8_2p FOLDER 800 0.85 0.0001 128 3e-3` (configuration,
+//! `cargo run --release -p riftmesh-learning --example fit -- hex8_2p FOLDER 800 0.85 0.01 128 3e-3` (configuration,
 //! folder with segments, steps, share of the searches in value targets, weight decay, batch size, learning rate)
 
 use std::error::Error;

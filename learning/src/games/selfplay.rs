@@ -149,7 +149,7 @@ pub struct SelfPlayJob {
     pub job: JobId,
     /// Seed of the job.
     pub seed: Seed,
-    /// The model that plays, or `None` for an untrained network or the heuristic.
+    /// The model that plays, or `None` for an untrained network or the count of material.
     pub model: Option<BlobHash>,
     /// The number of games and their search settings.
     pub settings: SelfPlaySettings,

@@ -315,7 +315,7 @@ mod tests {
         pub(super) static NARROWER: Cell<Option<pulp::x86::V3>> = const { Cell::new(None) };
     }
 
-    /// Other workers replay games and resume trainings.
+    /// Other workers resume games and trainings.
     #[test]
     fn avx2_and_avx512_compute_the_same_bits() {
         if pulp::x86::V4::try_new().is_none() {

@@ -71,7 +71,7 @@ pub struct TrainSettings {
     pub validation_share: f64,
     /// The maximum number of validation rows.
     pub validation_rows_max: usize,
-    /// The number of steps between validations. The run also validates at its end.
+    /// The number of steps between validations, in a run long enough to stop early. Every run validates at its end.
     pub validate_every: u64,
     /// The run stops early after this many consecutive validations that are clearly worse than the best.
     pub patience: u32,
