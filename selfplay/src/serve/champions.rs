@@ -42,7 +42,7 @@ pub struct ChampionFollower {
     /// The configurations that have a network from the command line.
     pinned: Vec<Configuration>,
     models: ModelSet,
-    /// True once all champions have been fetched.
+    /// True once the server plays the cluster's champions.
     has_champions: bool,
     state: Arc<ServeState>,
 }
@@ -111,8 +111,9 @@ impl ChampionFollower {
                 .with_context(|| champion.configuration);
             outcome = outcome.and(updated);
         }
-        // The heuristic must not stand in for a champion whose first download failed.
-        self.has_champions |= outcome.is_ok();
+        // The heuristic must not stand in for a champion whose first download failed. A server that is ready anyway
+        // plays the champions that it has.
+        self.has_champions |= outcome.is_ok() || self.state.models.borrow().is_some();
         if self.has_champions {
             self.state
                 .models

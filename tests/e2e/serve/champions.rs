@@ -24,12 +24,13 @@ fn hash(seed: u64) -> Value {
 }
 
 /// Starts a registry whose champion is the network with the seed in `champion`. At 0 it is unavailable. A real
-/// promotion would take hundreds of games.
-fn registry(runtime: &Runtime, champion: Arc<AtomicU64>) -> String {
+/// promotion would take hundreds of games. The `broken` configurations list it too, and cannot load it.
+fn registry(runtime: &Runtime, champion: Arc<AtomicU64>, broken: &'static [&str]) -> String {
     let list = move || {
         let seed = champion.load(Ordering::Relaxed);
         let entry = json!({ "number": seed, "record": { "hash": hash(seed) } });
-        let models = json!([{ "configuration": "hex8_2p", "champion": true, "entry": entry }]);
+        let listed = |name| json!({ "configuration": name, "champion": true, "entry": entry });
+        let models: Value = broken.iter().chain(&["hex8_2p"]).map(listed).collect();
         let answer = Envelope::without_state(NodeId(1), "v", ReadMode::Linearizable, models);
         std::future::ready(
             (seed > 0)
@@ -79,7 +80,7 @@ fn a_new_champion_loses_no_request_of_64_clients() {
     let server = ServeProcess::start(&[
         "champion",
         "--addr",
-        &registry(&runtime, Arc::clone(&champion)),
+        &registry(&runtime, Arc::clone(&champion), &[]),
     ]);
     assert_eq!(server.get("/readyz").status, 503);
     champion.store(1, Ordering::Relaxed);
@@ -145,7 +146,7 @@ fn a_node_searches_in_a_child_that_ends_with_it() {
 #[test]
 fn the_built_in_networks_play_until_there_is_a_champion() {
     let (runtime, champion) = (Runtime::new().unwrap(), Arc::new(AtomicU64::new(0)));
-    let address = registry(&runtime, Arc::clone(&champion));
+    let address = registry(&runtime, Arc::clone(&champion), &["square19_4p"]);
     let server = ServeProcess::start(&["champion", "builtin", "--addr", &address]);
     let player = |configuration: &str| {
         let request = json!({ "configuration": configuration, "level": 2 });
