@@ -122,8 +122,14 @@ impl ClusterMatches {
             .get::<ModelAnswer>(&format!("/v1/models/{}", percent_encode(&name)))
         {
             Err(AskError::Refused(_)) if is_local => {
+                let command = match builtin::is_named(model) {
+                    true => format!(
+                        "transfer {text} {configuration} --out net && riftmesh model import net"
+                    ),
+                    false => format!("model import {text}"),
+                };
                 bail!(
-                    "the cluster has no such model of {configuration}: run `riftmesh model import {text}` first"
+                    "the cluster has no such model of {configuration}: run `riftmesh {command}` first"
                 )
             }
             found => found?.answer,
