@@ -75,6 +75,8 @@ def learn(options: argparse.Namespace) -> dict[float, Path]:
 def move_seconds(options: argparse.Namespace, binary: str, network: Path, simulations: int) -> float:
     """Returns the processor time of a move in self-play."""
     games = f"--games {options.calibration_games} --full-percent 100 --device cpu --simulations {simulations}"
+    # With the other beginner, self-play on a large board also counts material, which a match does not.
+    games += " --beginner untrained"
     with tempfile.TemporaryDirectory() as folder:
         before = resource.getrusage(resource.RUSAGE_CHILDREN)
         played = ask(binary, "selfplay", options.configuration, "--model", network, *games.split(), "--out", folder)
