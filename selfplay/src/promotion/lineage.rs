@@ -24,7 +24,7 @@ pub enum Ancestry {
     /// Neither the network nor any ancestor has been judged.
     Unjudged,
     /// The last judged network was clearly worse than the champion, regressed, or was rejected by an operator. Also
-    /// applies to an unjudged network with several rejected children.
+    /// applies to an unjudged network with several rejected children, and to its ancestors since the last match.
     Rejected,
 }
 
@@ -74,6 +74,8 @@ struct Member {
     lineage: Lineage,
     parent: Option<BlobHash>,
     is_judged: bool,
+    /// True if it failed a promotion match, also if that says nothing about its lineage.
+    failed_test: bool,
     rejected_children: u32,
 }
 
@@ -98,6 +100,7 @@ impl LineageBuilder<'_> {
             lineage,
             parent,
             is_judged: own_verdict.is_some(),
+            failed_test: model.rejected_for() == Some(RejectReason::FailedTest),
             rejected_children: 0,
         };
         self.members.insert(model.record.hash, member);
@@ -149,17 +152,20 @@ impl LineageBuilder<'_> {
         shape.is_some_and(|shape| *shape != model.record.shape)
     }
 
-    /// Counts a rejected child against `parent`, and propagates upwards if that rejects the parent. Otherwise training
-    /// would keep returning to a bad unjudged network instead of backing up towards the champion.
+    /// Counts a rejected child against `parent`. If that rejects the parent, all networks since the last match go with
+    /// it: the decline may have started at any of them, and asking each would take a match.
     fn count_rejected_child(&mut self, mut parent: Option<BlobHash>) {
+        let mut is_above_parent = false;
         while let Some(member) = parent.and_then(|parent| self.members.get_mut(&parent)) {
             member.rejected_children += 1;
+            let is_suspect = member.rejected_children >= REJECTED_CHILDREN_MAX
+                || (is_above_parent && !member.failed_test);
             let is_rejected = member.lineage.ancestry == Ancestry::Rejected;
-            if member.is_judged || is_rejected || member.rejected_children < REJECTED_CHILDREN_MAX {
+            if member.is_judged || is_rejected || !is_suspect {
                 return;
             }
             member.lineage.ancestry = Ancestry::Rejected;
-            parent = member.parent;
+            (parent, is_above_parent) = (member.parent, true);
         }
     }
 }
@@ -302,7 +308,7 @@ mod tests {
         let after = |failures: usize| {
             let passed =
                 format!("reject hex8_2p a2 {PASSED_OVER} ; reject hex8_2p a3 {PASSED_OVER}");
-            let failed = [lost(1, "a3"), lost(2, "a3"), lost(3, "a2")];
+            let failed = [lost(1, "a3"), lost(2, "a3")];
             let mut script = FOUNDED.to_vec();
             script.push("register hex8_2p a2:a1 ; register hex8_2p a3:a2");
             script.push(&passed);
@@ -311,8 +317,19 @@ mod tests {
             [0xa1, 0xa2, 0xa3].map(|model| found[&model] == Ancestry::Promoted)
         };
         assert_eq!(after(1), [true, true, true]);
-        assert_eq!(after(2), [true, true, false]);
-        assert_eq!(after(3), [true, false, false]);
+        assert_eq!(after(2), [true, false, false]);
+    }
+
+    #[test]
+    fn going_back_stops_at_a_narrow_loss() {
+        let mut script = FOUNDED.to_vec();
+        script.extend([
+            "register hex8_2p a2:a1 ; match hex8_2p 02 a2@16:195-205:a1@16 ; promote hex8_2p a2 over=a1",
+            "register hex8_2p a3:a2",
+            "register hex8_2p c1:a3 ; reject hex8_2p c1 bad",
+            "register hex8_2p c2:a3 ; reject hex8_2p c2 bad",
+        ]);
+        assert_eq!(players(&script).last(), Some(&Some(0xa2)));
     }
 
     /// A new shape starts from random weights, so its lineage survives losses to the champion.
