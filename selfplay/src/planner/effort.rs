@@ -75,11 +75,11 @@ impl Results {
     fn of(state: &State, settings: &LoopSettings) -> Self {
         let name = &settings.configuration;
         let champion = state.champion(name);
-        let since = champion
-            .and_then(|hash| state.model(name, hash))
-            .map(|model| model.number);
+        let reigning = champion.and_then(|hash| state.model(name, hash));
         let rejected = state.models(name).filter(|model| {
-            Some(model.number) > since
+            // A new shape starts from random weights, so its losses are no stall.
+            reigning
+                .is_none_or(|it| model.number > it.number && model.record.shape == it.record.shape)
                 && match model.rejected_for() {
                     // The test often rejects a network that is only a little better.
                     Some(RejectReason::FailedTest) => model.evidence.wins <= model.evidence.losses,

@@ -205,3 +205,29 @@ fn a_transferred_network_of_the_next_shape_is_no_stall() {
     assert_eq!(cluster.state.models(&configuration).count(), 2);
     assert_eq!(chosen(&cluster, "shape"), None);
 }
+
+#[test]
+fn losses_of_a_new_shape_do_not_halve_the_weight() {
+    for (shape, is_stalled) in [("tiny", true), ("small", false)] {
+        let mut cluster = after(1_000);
+        judge(&mut cluster, "tiny", 1_000, 300);
+        for rows in [2_000, 3_000, 4_000] {
+            judge(&mut cluster, shape, rows, 100);
+        }
+        let reason = cluster.input().loops.remove(0).effort.reason;
+        assert_eq!(reason.contains("stalled"), is_stalled, "{shape}: {reason}");
+    }
+}
+
+#[test]
+fn a_grown_budget_keeps_its_reason_until_the_load_raises_it() {
+    let mut cluster = after(40_000);
+    cluster.lose(NodeId(1));
+    let mut cluster = cluster.cpu(16, 1.0);
+    cluster.run(200);
+    let round = cluster.input();
+    assert!(round.loops[0].sizing(&round.fleet).overload().is_some());
+    assert_eq!(chosen(&cluster, "budget").unwrap(), "64; over 40000 games");
+    let reason = chosen(&cluster.cpu(20, 1.0), "budget").unwrap();
+    assert!(reason.contains("training's pace"), "{reason}");
+}

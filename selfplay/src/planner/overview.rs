@@ -58,6 +58,12 @@ fn chosen(value: &LearningValue, sizing: &Sizing<'_>) -> Option<String> {
     };
     match (value.key.as_str(), value.value.as_str()) {
         ("window", _) => Some(settings.window(sizing.ledger.rows).to_string()),
+        // The reason of a grown budget stands until the load raises it further.
+        ("budget", _)
+            if value.chosen.is_some() && sizing.budget() == settings.selfplay_simulations =>
+        {
+            None
+        }
         ("budget", _) => sizing.overload().map(|load| {
             format!(
                 "{}; play is {load:.1} times training's pace",
