@@ -25,11 +25,11 @@ const PRIORITY_BASELINE: u8 = 120;
 /// Self-play fills whatever is left.
 const PRIORITY_SELFPLAY: u8 = 100;
 
-/// The memory for the rows that one training draws. A worker of version 0.1.0 keeps them all until it ends.
+/// The memory for the rows that one training draws, on a worker of version 0.1.0, which keeps them all until it ends.
 const TRAINING_BYTES_MAX: u64 = 2_000_000_000;
 /// A row takes about 1.5 kB on the 61 cells of hex8.
 const ROW_BYTES_PER_CELL: u64 = 25;
-/// A training may always take this many times its usual steps, because games arrive in whole jobs.
+/// The time limit leaves a training this many times its usual steps, because games arrive in whole jobs.
 const LATE_TRAINING_FACTOR: u64 = 2;
 /// The number of games after which the promotion rule always reaches a verdict.
 pub const EVIDENCE_GAMES_MAX: u32 = 400;
@@ -52,6 +52,8 @@ pub struct LoopFacts {
     pub draws_in_time: Option<u64>,
     /// Replaces [`LoopSettings::reuse_percent`] while the trainer cannot keep up.
     pub lowered_reuse_percent: Option<u64>,
+    /// True if no worker of version 0.1.0 can get a training.
+    pub trainers_stream: bool,
     /// The purposes of this configuration's unfinished jobs.
     pub live: Vec<JobPurpose>,
     /// Rows accepted so far.
@@ -233,13 +235,17 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
 }
 
 /// Returns the most steps of a training. A trainer that is behind still ends each job in time, so that self-play gets
-/// its networks. Nobody waits for the first network of a shape, which may read the whole window.
+/// its networks. Nobody waits for the first network of a shape, which draws the window's rows as often as new ones.
 fn steps_max(facts: &LoopFacts, settings: &LoopSettings, has_parent: bool) -> u64 {
     let (window, batch) = (settings.window(facts.rows), u64::from(settings.batch));
     let rows_max = TRAINING_BYTES_MAX / row_bytes(&settings.configuration);
-    let by_window = match window > rows_max {
+    let wanted = match has_parent {
+        true => window,
+        false => window * settings.reuse_percent / 100,
+    };
+    let by_window = match wanted > rows_max && !facts.trainers_stream {
         true => rows_max / batch,
-        false => settings.steps_max.max(window / batch),
+        false => settings.steps_max.max(wanted / batch),
     };
     let least = LATE_TRAINING_FACTOR * settings.rows_step * settings.reuse_percent / 100;
     match facts.draws_in_time.filter(|_| has_parent) {

@@ -297,12 +297,17 @@ fn gpu_preset_trains_on_cuda() {
 #[test]
 fn steps_grow_with_the_window() {
     // The window for a million rows is 251,000 rows.
-    assert_eq!(order(&plan(&facts(1_000_000), &settings())).steps / 100, 39);
+    assert_eq!(steps_max(&facts(1_000_000), &settings(), true) / 100, 39);
+    let first = order(&plan(&facts(1_000_000), &settings()));
+    assert_eq!(first.steps / 100, 3 * 39, "the first of a shape");
+    let mut large = facts(100_000_000);
     assert_eq!(
-        steps_max(&facts(100_000_000), &settings(), false),
+        steps_max(&large, &settings(), false),
         20_491,
         "2 GB of rows"
     );
+    large.trainers_stream = true;
+    assert!(steps_max(&large, &settings(), false) > 250_000);
 }
 
 #[test]
