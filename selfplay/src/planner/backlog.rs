@@ -2,11 +2,14 @@
 
 use riftmesh_base::Millis;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase};
+use riftmesh_statemachine::models::ModelState;
 
+use super::facts::LoopSnapshot;
 use super::fleet::Fleet;
 use super::jobs::PlannedJob;
 use super::plan::{backoff_until, selfplay_job};
 use super::round::LoopInput;
+use super::sizing::Sizing;
 
 /// One more job is queued per this many slots, because several may finish within one round.
 const SLOTS_PER_SPARE_JOB: u32 = 16;
@@ -19,6 +22,7 @@ pub fn refill(input: &LoopInput, fleet: &Fleet, device: DeviceNeed) -> Vec<Plann
     let (copy, settings, sizing) = (&input.copy, input.settings(), input.sizing(fleet));
     let slots = match sizing.slots(device) {
         0 => return Vec::new(),
+        _ if awaits_given_network(copy, &sizing) => return Vec::new(),
         slots => slots + fleet.draining_jobs(device),
     };
     let unfinished_max = slots + slots.div_ceil(SLOTS_PER_SPARE_JOB);
@@ -47,8 +51,20 @@ pub fn refill(input: &LoopInput, fleet: &Fleet, device: DeviceNeed) -> Vec<Plann
         job.spec.not_before = backoff_until(&copy.deaths, copy.now, JobKind::Selfplay);
         let label = fleet.selfplay_label(settings.selfplay_device, device);
         job.labels.extend(label);
-        job.is_preemptible &= is_long;
+        // A trainer claims self-play before its next training is planned. Games are in surplus then, and steps are not.
+        job.is_preemptible = (job.is_preemptible && is_long) || sizing.has_short_jobs();
         job
     });
     jobs.collect()
+}
+
+/// True while a run without games judges a network that it was given. The beginner would play meanwhile, and that
+/// network would then be trained on a beginner's games.
+fn awaits_given_network(copy: &LoopSnapshot, sizing: &Sizing<'_>) -> bool {
+    copy.champion.is_none()
+        && copy.ledger.rows == 0
+        && (copy.models.iter()).any(|model| model.state == ModelState::Candidate)
+        // Nobody waits for a verdict that may never come.
+        && copy.deaths.get(&JobKind::Evaluate) == Some(&0)
+        && sizing.fleet.has_reliable(JobKind::Evaluate, sizing.match_device())
 }

@@ -2,8 +2,10 @@
 
 use riftmesh_api::payload::Payload;
 use riftmesh_base::Millis;
-use riftmesh_statemachine::job::JobKind;
+use riftmesh_statemachine::Body;
+use riftmesh_statemachine::job::{JobKind, JobSpec};
 
+use crate::planner::plan::selfplay_job;
 use crate::planner::virtual_cluster::VirtualCluster;
 
 fn budget(cluster: &VirtualCluster) -> u32 {
@@ -79,7 +81,8 @@ fn deeper_searches_do_not_leave_the_trainer_waiting() {
         let trainings = &cluster.of_kind(JobKind::Train)[earlier..];
         let busy: u64 = trainings.iter().map(|run| run.length.0).sum();
         assert!(budget(&cluster) > 32);
-        assert!(busy > 135_000, "{slots} slots trained for {busy} ms");
+        // Matches and preemptions take some of the players' time, which the budget does not foresee.
+        assert!(busy > 120_000, "{slots} slots trained for {busy} ms");
     }
 }
 
@@ -102,4 +105,55 @@ fn rows_go_unread_if_many_play_with_a_fixed_budget() {
     cluster.run(400);
     let share = trained(&cluster).unwrap();
     assert!((0.1..0.8).contains(&share), "{share}");
+}
+
+#[test]
+fn a_busy_trainer_keeps_its_node_and_its_slot_until_it_is_lost() {
+    let mut cluster = (0..8).fold(VirtualCluster::new("hex8_2p"), |cluster, _| {
+        cluster.cpu(1, 1.0)
+    });
+    for _ in 0..2 {
+        cluster.run(90);
+        let earlier = cluster.of_kind(JobKind::Train).len();
+        cluster.run(120);
+        let trainings = &cluster.of_kind(JobKind::Train)[earlier..];
+        let moves = trainings
+            .windows(2)
+            .filter(|two| two[0].node != two[1].node);
+        let waits = trainings.iter().filter(|run| run.waited > Millis(500));
+        let (all, moves, waits) = (trainings.len(), moves.count(), waits.count());
+        // A match does not give way.
+        assert!(
+            all > 10 && moves <= 1 && waits <= all / 4,
+            "{all} trainings, {moves} moves, {waits} waits"
+        );
+        cluster.lose(trainings[all - 1].node);
+    }
+}
+
+#[test]
+fn trainings_leave_a_node_that_a_persons_job_has_filled() {
+    let mut cluster = VirtualCluster::new("hex8_2p").cpu(1, 2.0).cpu(1, 1.0);
+    let play = selfplay_job(cluster.input().loops[0].settings(), 100_000, 32, "").spec;
+    cluster.run(120);
+    // The faster node claims first, and nothing else is queued.
+    cluster.set("hex8_2p.state", "paused");
+    cluster.run(60);
+    let spec = JobSpec::plain(play.kind, play.configuration, play.payload);
+    cluster.apply(Body::submit(vec![spec]));
+    cluster.run(1);
+    assert_eq!(cluster.runs.last().unwrap().node, riftmesh_base::NodeId(1));
+    cluster.set("hex8_2p.state", "learning");
+    let earlier = cluster.of_kind(JobKind::Train).len();
+    cluster.run(120);
+    assert!(cluster.of_kind(JobKind::Train).len() > earlier + 1);
+}
+
+#[test]
+fn configurations_that_share_one_trainer_search_deeper() {
+    let mut cluster = VirtualCluster::new("hex8_2p,hex8_3p,square8_2p,square8_3p")
+        .worker(14, 1.0, 0, &[JobKind::Selfplay, JobKind::Evaluate])
+        .worker(1, 1.0, 0, &[JobKind::Train]);
+    cluster.run(180);
+    assert!(budget(&cluster) > 48, "{}", budget(&cluster));
 }

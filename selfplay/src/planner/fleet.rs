@@ -16,8 +16,8 @@ use super::network_version;
 use super::settings::DevicePolicy;
 use riftmesh_node::worker::{DRAINING_PER_GPU, JOBS_PER_GPU, MATCHES_PER_GPU};
 
-/// A training is tied to a node only if another trainer is slower by this factor. Smaller differences may be noise, and
-/// a tied training cannot resume elsewhere.
+/// A node is chosen for its speed only if another trainer is slower by this factor. Smaller differences may be noise,
+/// and a tied training cannot resume elsewhere.
 const CLEARLY_FASTER: f64 = 1.3;
 
 /// A worker with a session.
@@ -28,6 +28,8 @@ struct FleetWorker {
     is_reliable: bool,
     /// False while the node is draining, down or in a cooldown.
     gets_jobs: bool,
+    /// True if other people's jobs fill it. They may run for hours, so no training is tied to it.
+    is_taken: bool,
     /// The trainings that it runs or that are tied to it.
     trainings: u32,
     speed: f64,
@@ -127,6 +129,7 @@ impl Fleet {
         let trainings: Vec<_> = jobs
             .filter(|job| job.spec.kind() == Some(JobKind::Train))
             .collect();
+        let planned: BTreeSet<_> = state.scheduled_jobs().map(|(job, _)| job.id).collect();
         let version = network_version::stored(state.setting(network_version::KEY));
         let needs_networks_2 = version == NetVersion::Two;
         let workers = state.roster().into_iter().filter_map(|row| {
@@ -145,6 +148,8 @@ impl Fleet {
             Some(FleetWorker {
                 is_reliable: is_present && !is_failing,
                 gets_jobs: is_present && state.node_cooldown(node).is_none(),
+                is_taken: session.slots_used >= session.record.slots
+                    && !session.jobs.iter().any(|job| planned.contains(job)),
                 trainings: own.count() as u32,
                 speed: speeds.get(&node).copied().unwrap_or(1.0),
                 session: session.record,
@@ -176,6 +181,11 @@ impl Fleet {
         self.workers
             .iter()
             .filter(move |worker| worker.is_reliable && worker.capacity(kind, device) > 0)
+    }
+
+    /// True if a worker for such jobs is neither draining, down nor failing.
+    pub fn has_reliable(&self, kind: JobKind, device: DeviceNeed) -> bool {
+        self.reliable(kind, device).next().is_some()
     }
 
     /// Returns the device for a training or a match.
@@ -229,22 +239,32 @@ impl Fleet {
 
     /// Reserves the fastest worker with room for a training and returns its label, or `None` if any worker will do.
     /// Self-play does not count as occupying a worker. One that never plays goes first, because it would be idle.
-    pub fn reserve_trainer(&mut self, device: DeviceNeed, labels: &[String]) -> Option<String> {
+    /// The `kept` one stays unless another is clearly better.
+    pub fn reserve_trainer(
+        &mut self,
+        device: DeviceNeed,
+        labels: &[String],
+        kept: Option<NodeId>,
+    ) -> Option<String> {
         let trainers = || {
             self.reliable(JobKind::Train, device)
-                .filter(|worker| worker.offers(labels))
+                .filter(|worker| worker.offers(labels) && !worker.is_taken)
         };
         let free = || {
             trainers().filter(|worker| worker.trainings < worker.capacity(JobKind::Train, device))
         };
         let by_speed = |a: &&FleetWorker, b: &&FleetWorker| a.speed.total_cmp(&b.speed);
-        let idle = free().filter(|worker| !worker.session.takes(JobKind::Selfplay));
+        let plays = |worker: &FleetWorker| worker.session.takes(JobKind::Selfplay);
+        let idle = free().filter(|worker| !plays(worker));
         let best = idle.max_by(by_speed).or_else(|| free().max_by(by_speed))?;
-        let slowest = trainers().min_by(by_speed)?;
-        if !self.has_implied_labels || best.speed < CLEARLY_FASTER * slowest.speed {
+        let is_as_fast = |worker: &FleetWorker| best.speed < CLEARLY_FASTER * worker.speed;
+        if !self.has_implied_labels || (kept.is_none() && trainers().all(is_as_fast)) {
             return None;
         }
-        let node = best.session.node;
+        let staying = free().find(|worker| {
+            Some(worker.session.node) == kept && plays(worker) == plays(best) && is_as_fast(worker)
+        });
+        let node = staying.unwrap_or(best).session.node;
         self.workers
             .iter_mut()
             .find(|worker| worker.session.node == node)?
@@ -252,7 +272,7 @@ impl Fleet {
         Some(node_label(node))
     }
 
-    /// True if a queued job waits for workers that are gone, while a job planned now would find one.
+    /// True if a queued job waits for workers that are gone or taken, while a job planned now would find one.
     pub fn is_misplaced(&self, job: &OwnJob, policy: DevicePolicy) -> bool {
         if !self.needs_networks_2 && job.labels.iter().any(|label| label == NETWORKS_2_LABEL) {
             return true;
@@ -270,7 +290,7 @@ impl Fleet {
         let is_tied =
             (job.labels.iter()).any(|label| label != LISTS_LABEL && label != NETWORKS_2_LABEL);
         (is_tied || device != job.device)
-            && !suited.any(|worker| worker.offers(&job.labels))
-            && self.reliable(job.kind, device).next().is_some()
+            && !suited.any(|worker| worker.offers(&job.labels) && !(is_tied && worker.is_taken))
+            && self.has_reliable(job.kind, device)
     }
 }

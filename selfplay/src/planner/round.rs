@@ -98,11 +98,12 @@ impl RoundInput {
         let mut jobs = Vec::new();
         let mut fleet = self.fleet.clone();
         for input in self.learning() {
-            let facts = facts::of(&input.copy, &input.sizing(&self.fleet));
+            let sizing = input.sizing(&self.fleet);
+            let facts = facts::of(&input.copy, &sizing);
             let (commands, due) = next_steps(&input.copy, facts, input.settings(), judged);
             bodies.extend(commands);
             let due = due.into_iter();
-            jobs.extend(due.map(|job| place(job, input.settings(), &mut fleet)));
+            jobs.extend(due.map(|job| place(job, &sizing, &mut fleet)));
             for device in [DeviceNeed::Cuda, DeviceNeed::Any] {
                 jobs.extend(refill(input, &self.fleet, device));
             }
@@ -208,11 +209,12 @@ fn unwanted_jobs(state: &State, efforts: &[Effort]) -> Vec<JobId> {
 }
 
 /// Chooses the device for a training or a match, and the node for a training.
-fn place(mut job: PlannedJob, settings: &LoopSettings, fleet: &mut Fleet) -> PlannedJob {
+fn place(mut job: PlannedJob, sizing: &Sizing<'_>, fleet: &mut Fleet) -> PlannedJob {
     let kind = job.spec.kind;
-    job.spec.needs.device = fleet.device(kind, settings.device(kind));
+    job.spec.needs.device = fleet.device(kind, sizing.settings.device(kind));
     if kind == JobKind::Train {
-        let trainer = fleet.reserve_trainer(job.spec.needs.device, &job.labels);
+        let trainer =
+            fleet.reserve_trainer(job.spec.needs.device, &job.labels, sizing.kept_trainer());
         job.labels.extend(trainer);
         job.labels.sort();
     }

@@ -427,3 +427,29 @@ fn a_small_board_teaches_the_large_one_by_default() {
     let [due] = <[_; 1]>::try_from(due_transfers(&cluster.input())).unwrap();
     assert_eq!(due.to.as_str(), "hexagonal_2p");
 }
+
+#[test]
+fn the_beginner_does_not_play_while_a_given_network_is_judged() {
+    let (mut cluster, hash) = (VirtualCluster::new("hex8_2p"), BlobHash::of(b"given"));
+    let name = || "hex8_2p".parse().unwrap();
+    let model = ModelRecord {
+        hash,
+        bytes: 1,
+        manifest: hash,
+        parent: None,
+        shape: "tiny".to_owned(),
+        rows: 0,
+        steps: 10_000,
+        holder: NodeId(9),
+    };
+    cluster.apply(Body::RegisterModel {
+        configuration: name(),
+        model,
+    });
+    let mut cluster = cluster.cpu(4, 1.0);
+    cluster.run(30);
+    let name = name();
+    let segments = cluster.state.segments(&name);
+    let players: BTreeSet<_> = segments.map(|entry| entry.record.model).collect();
+    assert!(players.contains(&Some(hash)) && !players.contains(&None));
+}

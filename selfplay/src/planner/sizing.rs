@@ -1,6 +1,6 @@
 //! Sizes jobs and searches, and spaces verdicts by measured speed.
 
-use riftmesh_base::Millis;
+use riftmesh_base::{Millis, NodeId};
 use riftmesh_learning::train::DRAWS_PER_NEWEST_ROW;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind};
 use riftmesh_statemachine::query::LedgerTotals;
@@ -26,12 +26,12 @@ const PLAY_PER_VERDICT: f64 = 5.0;
 const YOUNG_SHARE_PER_VERDICT: f64 = 2.0 / 3.0;
 /// Strength grows with the logarithm of the rows, so a verdict also waits for one part in this many of all rows.
 const PARTS_PER_VERDICT: u64 = 8;
-/// That wait spans at most this many trainings, because a lineage that has gone bad is undone one network at a time.
+/// That wait spans at most this many trainings, because a lineage that has gone bad loses them all.
 const TRAININGS_PER_VERDICT_MAX: u64 = 24;
 /// The budget rises to this at most, so that a stuck trainer does not make single games take hours.
 const BUDGET_MAX: u32 = 2_048;
-/// While one training follows another, a CPU plays for this part of [`JOB_TIME`] per slot of the cluster. The next
-/// training then finds a free slot within about a second.
+/// While one training follows another, a CPU plays for this part of [`JOB_TIME`] per slot of the cluster. About
+/// one job then ends each second.
 const BUSY_PART_PER_SLOT: f64 = 1.0 / 60.0;
 /// The bounds of that part. Shorter jobs spend much time on starting, and longer ones keep an outdated network.
 const BUSY_PART_MIN: f64 = 1.0 / 12.0;
@@ -62,7 +62,10 @@ impl Sizing<'_> {
         let players = (self.share * f64::from(self.slots(cpu)) - 1.0).max(0.0);
         let rows_per_ms = players * self.per_game(self.ledger.rows) / self.usual_game_cost(cpu)?;
         let draws_per_row = settings.reuse_percent as f64 / 100.0;
-        Some(rows_per_ms * draws_per_row * self.usage.unit_cost(JobKind::Train, cpu)?)
+        // Configurations take turns if few workers train.
+        let capacity = self.fleet.capacity(JobKind::Train, cpu).max(1);
+        let trainers = (self.share * f64::from(capacity)).clamp(f64::MIN_POSITIVE, 1.0);
+        Some(rows_per_ms * draws_per_row * self.usage.unit_cost(JobKind::Train, cpu)? / trainers)
     }
 
     /// Returns the load of a trainer that cannot keep up.
@@ -71,8 +74,14 @@ impl Sizing<'_> {
     }
 
     /// True if one training follows another, and no fixed number of games keeps self-play from being short.
-    fn has_short_jobs(&self) -> bool {
+    pub fn has_short_jobs(&self) -> bool {
         self.overload().is_some() && self.settings.games_per_job.is_none()
+    }
+
+    /// Returns the node on which a training that follows another should stay. Any other node would first download the
+    /// window, and start a new optimiser.
+    pub fn kept_trainer(&self) -> Option<NodeId> {
+        self.usage.last_trainer().filter(|_| self.has_short_jobs())
     }
 
     /// Returns the draws per hundred new rows of a trainer that cannot make the usual ones. They fall before the budget

@@ -100,6 +100,11 @@ impl LoopUsage {
         Some(recent.iter().map(|sample| sample.millis).sum::<f64>() / recent.len() as f64)
     }
 
+    /// Returns the node of the last training on a CPU.
+    pub fn last_trainer(&self) -> Option<NodeId> {
+        Some(self.recent(JobKind::Train, DeviceNeed::Any)?.first()?.node)
+    }
+
     /// Estimates the share of recent rows that are trained on. Most trainings read the newest rows. The rest is
     /// random: with `d` such draws for each new row, they miss one with probability `exp(-d)`. Validation rows are
     /// never drawn.

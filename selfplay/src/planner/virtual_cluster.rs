@@ -56,9 +56,10 @@ impl VirtualCluster {
 
     pub fn at_level(configurations: &str, level: u32) -> Self {
         let mut script = Script::new();
-        script
-            .line("admit n9 voter ; admit n1 worker ; admit n2 worker ; admit n3 worker")
-            .unwrap();
+        script.line("admit n9 voter").unwrap();
+        for worker in 1..=8 {
+            script.line(&format!("admit n{worker} worker")).unwrap();
+        }
         for level in 2..=level {
             script.line(&format!("upgrade {level} n9")).unwrap();
         }
