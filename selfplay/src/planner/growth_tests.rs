@@ -223,8 +223,9 @@ fn losses_of_a_new_shape_do_not_halve_the_weight() {
 fn a_grown_budget_keeps_its_reason_until_the_load_raises_it() {
     let mut cluster = after(40_000);
     cluster.lose(NodeId(1));
-    let mut cluster = cluster.cpu(16, 1.0);
-    cluster.run(200);
+    // These overload the trainer only by the 17 rows of their own games, and not by the ledger's 10.
+    let mut cluster = cluster.cpu(10, 1.0);
+    cluster.run(300);
     let round = cluster.input();
     assert!(round.loops[0].sizing(&round.fleet).overload().is_some());
     assert_eq!(chosen(&cluster, "budget").unwrap(), "64; over 40000 games");

@@ -60,7 +60,7 @@ impl Sizing<'_> {
         }
         // One slot trains.
         let players = (self.share * f64::from(self.slots(cpu)) - 1.0).max(0.0);
-        let rows_per_ms = players * self.per_game(self.ledger.rows) / self.usual_game_cost(cpu)?;
+        let rows_per_ms = players * self.rows_per_game() / self.usual_game_cost(cpu)?;
         let draws_per_row = settings.reuse_percent as f64 / 100.0;
         // Configurations take turns if few workers train.
         let capacity = self.fleet.capacity(JobKind::Train, cpu).max(1);
@@ -164,7 +164,7 @@ impl Sizing<'_> {
         };
         let measured = self.game_cost(device).map(|cost| {
             let by_time = self.job_time(device).0 as f64 / cost;
-            let by_rows = self.job_rows_max(device) / self.per_game(self.ledger.rows);
+            let by_rows = self.job_rows_max(device) / self.rows_per_game();
             let by_size = SEGMENT_BYTES_MAX / self.per_game(self.ledger.bytes);
             let games = match (settings.job_time, device) {
                 (Some(_), _) => by_time,
@@ -225,7 +225,7 @@ impl Sizing<'_> {
         let costs = self.match_game_cost(device).zip(self.game_cost(device));
         let ratio = costs.map_or(MATCH_GAME_COST, |(judging, playing)| judging / playing);
         let games = PLAY_PER_VERDICT * f64::from(EVIDENCE_GAMES_MAX) * ratio;
-        let by_cost = games * self.per_game(self.ledger.rows);
+        let by_cost = games * self.rows_per_game();
         let rows = by_cost.min(YOUNG_SHARE_PER_VERDICT * self.ledger.rows as f64) as u64;
         let by_age = (self.ledger.rows / PARTS_PER_VERDICT)
             .min(TRAININGS_PER_VERDICT_MAX * self.settings.rows_step);
@@ -245,6 +245,11 @@ impl Sizing<'_> {
         self.usage
             .unit_cost(JobKind::Evaluate, device)
             .or_else(estimate)
+    }
+
+    fn rows_per_game(&self) -> f64 {
+        let recent = self.usage.rows_per_game();
+        recent.unwrap_or_else(|| self.per_game(self.ledger.rows))
     }
 
     fn per_game(&self, total: u64) -> f64 {

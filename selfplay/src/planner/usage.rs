@@ -48,6 +48,9 @@ pub struct LoopUsage {
     samples: BTreeMap<(JobKind, DeviceNeed), Vec<Sample>>,
     /// The rows that each recent training drew, by the number of rows that existed when it was planned.
     draws: BTreeMap<u64, u64>,
+    /// The rows and the games of recent self-play.
+    rows: u64,
+    games: u64,
     /// The stored size of a row.
     row_bytes: f64,
 }
@@ -80,6 +83,10 @@ impl LoopUsage {
                     let Ok(work) = serde_json::from_str(&job.spec.payload) else {
                         continue;
                     };
+                    if let Some(Output::Segment(segment)) = job.outputs.first() {
+                        usage.rows += u64::from(segment.rows);
+                        usage.games += u64::from(segment.games);
+                    }
                     usage.draws.extend(draws(state, job, &work));
                     samples.extend(sample(state, job, &work));
                 }
@@ -98,6 +105,11 @@ impl LoopUsage {
     pub fn job_cost(&self, kind: JobKind, device: DeviceNeed) -> Option<f64> {
         let recent = self.recent(kind, device)?;
         Some(recent.iter().map(|sample| sample.millis).sum::<f64>() / recent.len() as f64)
+    }
+
+    /// Returns the rows of a recent game. They fall as a run learns to tell when a game is decided.
+    pub fn rows_per_game(&self) -> Option<f64> {
+        (self.rows > 0).then(|| self.rows as f64 / self.games.max(1) as f64)
     }
 
     /// Returns the node of the last training on a CPU.
