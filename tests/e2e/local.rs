@@ -393,8 +393,8 @@ fn invalid_arguments_are_named_in_the_error() {
 fn a_seed_gives_the_recorded_games() {
     let work_dir = WorkDir::new();
     for (configuration, expected) in [
-        ("hex8_3p", "ae2c965c5be1c75d"),
-        ("square8_2p", "8c3536d9ada5a465"),
+        ("hex8_3p", "0010f4be03dad544"),
+        ("square8_2p", "145690998603144b"),
     ] {
         let options =
             "--model builtin --games 4 --workers 1 --simulations 16 --seed 3 --device cpu";

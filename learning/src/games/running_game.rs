@@ -16,6 +16,15 @@ use crate::net::evaluator::{BatchAnswers, CountingEvaluator};
 use crate::net::material;
 use crate::net::weights::SEATS;
 
+/// A game counts as decided while a seat has a better chance than this. All moves then have nearly the same value, so a
+/// search returns little more than the policy (ADR 0079).
+const DECIDED_VALUE: f32 = 0.93;
+/// The part of its full searches that a decided game keeps, so that the network still learns to finish it.
+const DECIDED_FULL_PART: f64 = 0.2;
+/// A focused search has this many simulations for each root move. A turn has several decisions, so one visit does not
+/// reach the reply.
+const SIMULATIONS_PER_MOVE: u32 = 4;
+
 /// Gives the games the `answers` to the last batch, plays on until each waits again or is over, and replaces `answers`
 /// by those to the new batch. Returns the number of decisions made.
 ///
@@ -114,6 +123,12 @@ impl RunningGame {
         self.decision.decider().is_none()
     }
 
+    /// Judges by the values of the last decision, so a game can become open again.
+    fn is_decided(&self) -> bool {
+        let last = self.records.last();
+        last.is_some_and(|record| record.values.iter().any(|value| *value > DECIDED_VALUE))
+    }
+
     /// Plays until an evaluation is needed or the game is over. Returns the number of decisions made.
     fn advance(&mut self, job: &SelfPlayJob) -> u64 {
         let mut decisions = 0;
@@ -143,16 +158,28 @@ impl RunningGame {
                 return true;
             }
         };
-        if let Algorithm::Gumbel(gumbel) = &mut search.algorithm {
-            gumbel.transform.scale *= settings.value_weight;
-        }
-        self.full = search.simulations > 0
-            && (settings.full_share >= 1.0 || self.rng.random::<f64>() < settings.full_share);
+        // The swap matters most when the first turn seems to have decided the game.
+        let is_focused = settings.is_focused
+            && settings.full_share < 1.0
+            && !self.decision.position().swap_open();
+        let (full_share, reduced) = match is_focused && self.is_decided() {
+            true => (DECIDED_FULL_PART * settings.full_share, 0),
+            false => (settings.full_share, search.simulations.div_ceil(4)),
+        };
+        self.full =
+            search.simulations > 0 && (full_share >= 1.0 || self.rng.random::<f64>() < full_share);
         if !self.full && search.simulations > 0 {
             // A reduced search affects training only through its value and the game's result, which noise would make
             // less informative.
             search = without_noise(search);
-            search.simulations = search.simulations.div_ceil(4);
+            search.simulations = reduced;
+        }
+        if let Algorithm::Gumbel(gumbel) = &mut search.algorithm {
+            gumbel.transform.scale *= settings.value_weight;
+            if is_focused {
+                let moves = (search.simulations / SIMULATIONS_PER_MOVE).max(2);
+                gumbel.considered_max = gumbel.considered_max.min(moves);
+            }
         }
         let root = self.decision.clone();
         self.search = Some(match self.spent.take() {

@@ -23,6 +23,7 @@ use crate::gpu::networks::BatchSizes;
 use crate::matches::engine::Play;
 use crate::net::checkpoint::{Manifest, NetVersion};
 use crate::net::codec::CODEC_VERSION;
+use crate::net::device::Backend;
 use crate::net::evaluator::{BatchAnswers, CountingEvaluator, EvaluatorCounts};
 use crate::net::frame::Frame;
 
@@ -37,8 +38,11 @@ pub struct SelfPlaySettings {
     /// The engines and the budget of a full search. Decisions made without a search do not become training rows.
     pub play: Play,
     /// Share of decisions that get a full search and become training rows; the others get a quarter of the simulations
-    /// and no row. 1 searches every decision fully.
+    /// and no row. 1 searches every decision fully. [`Self::is_focused`] lowers both in decided games.
     pub full_share: f64,
+    /// True if searches go deep instead of wide, and mostly to games that are still open; see [`can_focus`]. It has no
+    /// effect while every decision gets a full search.
+    pub is_focused: bool,
     /// Multiplies the weight of values against the policy in Gumbel search; see [`value_weight`].
     pub value_weight: f64,
     /// The share of a position's value, from 0 to 1, that comes from counting material; see [`material_share`].
@@ -60,6 +64,7 @@ impl Default for SelfPlaySettings {
             concurrent: 32,
             play: SearchSettings::gumbel(16).into(),
             full_share: 1.0,
+            is_focused: false,
             value_weight: 1.0,
             material_share: 0.0,
             random_decisions_max: 0,
@@ -87,6 +92,17 @@ pub fn random_decisions_max(network: &Manifest, board: Board) -> u32 {
         Board::Square8 | Board::Hex8 => 12,
         Board::Square19 | Board::Hexagonal => 32,
     }
+}
+
+/// Returns [`SelfPlaySettings::is_focused`] for a network, whose policy and values must be worth following. A GPU needs
+/// wide searches to fill its batches. Networks of version 1 keep their games.
+pub fn can_focus(network: &Manifest, backend: Backend) -> bool {
+    const STEPS_MIN: u64 = 300;
+    matches!(backend, Backend::Cpu)
+        && NetVersion::of(network.dims) == NetVersion::Two
+        && network.steps >= STEPS_MIN
+// A transferred network has its teacher's steps, but has seen none of these games.
+&& network.data.games > 0
 }
 
 /// Returns [`SelfPlaySettings::value_weight`] for a network. A tiny network's values differ so little between moves

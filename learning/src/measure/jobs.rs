@@ -191,7 +191,7 @@ impl NetBenchmark {
             model: None,
             settings: SelfPlaySettings {
                 games,
-                // As in the learning loop.
+                // As in the preset `gpu`.
                 full_share: 0.25,
                 play: SearchSettings::gumbel(simulations).into(),
                 ..SelfPlaySettings::default()

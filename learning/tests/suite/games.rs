@@ -9,7 +9,7 @@ use riftmesh_learning::games::game_validation::GameValidator;
 use riftmesh_learning::games::record::{DecisionRecord, GameRecord};
 use riftmesh_learning::games::replay::{GameDefect, replay};
 use riftmesh_learning::games::selfplay::{
-    SelfPlayProgress, material_share, play_on_threads, play_remaining, play_single_game,
+    SelfPlayProgress, can_focus, material_share, play_on_threads, play_remaining, play_single_game,
 };
 use riftmesh_learning::gpu::load_of;
 use riftmesh_learning::matches::arena::{
@@ -410,4 +410,45 @@ fn random_openings_vary_in_length_and_make_no_rows() {
     assert!(lengths.into_iter().eq(0..=4));
     // Training accepts them.
     assert_eq!(window(&spec, games).len(), 24);
+}
+
+#[test]
+fn a_focused_game_is_hardly_searched_while_it_is_decided() {
+    let mut spec = job(hex8(), 24, 16, 3);
+    (spec.settings.is_focused, spec.settings.full_share) = (true, 0.5);
+    // Returns the simulations of the decisions in open and in decided positions.
+    let budgets = |spec: &_| {
+        let mut budgets = [Vec::new(), Vec::new()];
+        for game in games_of(spec, HeuristicEvaluator::material()) {
+            replay(hex8(), RuleOptions::default(), &game).unwrap();
+            for two in game.decisions.windows(2) {
+                let is_decided = two[0].values.iter().any(|value| *value > 0.93);
+                assert_eq!(two[1].is_row(), two[1].simulations == 16);
+                budgets[usize::from(is_decided)].push(two[1].simulations);
+            }
+        }
+        budgets
+    };
+    let percent = |budgets: &[u32], budget| {
+        100 * budgets.iter().filter(|own| **own == budget).count() / budgets.len()
+    };
+    let [open, decided] = budgets(&spec);
+    assert!((45..55).contains(&percent(&open, 4)) && !open.contains(&0));
+    assert!(
+        (75..100).contains(&percent(&decided, 0)) && !decided.contains(&4),
+        "{decided:?}"
+    );
+    spec.settings.full_share = 1.0;
+    assert_eq!(percent(&budgets(&spec)[1], 16), 100);
+}
+
+#[test]
+fn only_a_trained_network_on_a_cpu_focuses() {
+    let mut network = untrained(hex8(), NetShape::Tiny, Seed(1), "test").manifest;
+    assert!(!can_focus(&network, Backend::Cpu));
+    network.steps = 1_000;
+    assert!(!can_focus(&network, Backend::Cpu), "as after a transfer");
+    network.data.games = 500;
+    assert!(can_focus(&network, Backend::Cpu));
+    assert!(!can_focus(&network, Backend::Gpu(simulated(0))));
 }

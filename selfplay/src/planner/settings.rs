@@ -66,7 +66,7 @@ pub struct LoopSettings {
     pub rows_judged: u64,
     /// True if `rows_judged` is raised where verdicts are expensive.
     pub spaces_verdicts: bool,
-    /// The percentage of decisions that get the full budget and become rows; the others get a quarter of the budget.
+    /// The percentage of an open game's decisions that get the full budget and become rows; the others get a quarter.
     /// The rows of a game have similar values, so the value head learns more from many games with few rows each.
     pub full_percent: u32,
     /// Rows trained on per hundred new rows. With half of the value target from the winner, the held-out value loss on

@@ -11,7 +11,8 @@ use anyhow::Context;
 use riftmesh_base::build::name_and_version;
 use riftmesh_base::{BlobHash, Seed};
 use riftmesh_learning::games::selfplay::{
-    SelfPlaySettings, material_share, opening_temperature, random_decisions_max, value_weight,
+    SelfPlaySettings, can_focus, material_share, opening_temperature, random_decisions_max,
+    value_weight,
 };
 use riftmesh_learning::gpu::{DeviceFault, fault_of};
 use riftmesh_learning::matches::engine::Play;
@@ -295,6 +296,9 @@ fn run_on(
                     simulations: *simulations,
                 },
                 full_share: f64::from(*full_percent) / 100.0,
+                is_focused: player
+                    .as_ref()
+                    .is_some_and(|network| can_focus(&network.manifest, backend)),
                 value_weight: player
                     .as_ref()
                     .map_or(1.0, |network| value_weight(&network.manifest)),
