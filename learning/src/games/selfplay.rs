@@ -101,8 +101,8 @@ pub fn can_focus(network: &Manifest, backend: Backend) -> bool {
     matches!(backend, Backend::Cpu)
         && NetVersion::of(network.dims) == NetVersion::Two
         && network.steps >= STEPS_MIN
-// A transferred network has its teacher's steps, but has seen none of these games.
-&& network.data.games > 0
+        // A transferred network has its teacher's steps, but has seen none of these games.
+        && network.data.games > 0
 }
 
 /// Returns [`SelfPlaySettings::value_weight`] for a network. A tiny network's values differ so little between moves
