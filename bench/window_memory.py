@@ -3,7 +3,7 @@
 
     python3 bench/window_memory.py target/release/riftmesh
 
-To save days of self-play, the window is copies of one segment under new job ids. It takes about 10 GB of disk.
+To save days of self-play, the window is copies of one segment under new job ids. It takes over 7 GB of disk.
 The default steps read more games than a training holds at once, so the peak includes a change of the sample.
 """
 
