@@ -4,7 +4,10 @@ use riftmesh_api::payload::Payload;
 use riftmesh_base::Millis;
 use riftmesh_statemachine::Body;
 use riftmesh_statemachine::job::{JobKind, JobSpec};
+use riftmesh_statemachine::purpose::JobPurpose;
 
+use super::place;
+use crate::planner::jobs::PlannedJob;
 use crate::planner::plan::selfplay_job;
 use crate::planner::virtual_cluster::VirtualCluster;
 
@@ -112,8 +115,9 @@ fn a_busy_trainer_keeps_its_node_and_its_slot_until_it_is_lost() {
     let mut cluster = (0..8).fold(VirtualCluster::new("hex8_2p"), |cluster, _| {
         cluster.cpu(1, 1.0)
     });
+    // This ends before 40,000 games, where the budget doubles and the trainer is no longer behind.
     for _ in 0..2 {
-        cluster.run(90);
+        cluster.run(60);
         let earlier = cluster.of_kind(JobKind::Train).len();
         cluster.run(120);
         let trainings = &cluster.of_kind(JobKind::Train)[earlier..];
@@ -124,7 +128,7 @@ fn a_busy_trainer_keeps_its_node_and_its_slot_until_it_is_lost() {
         let (all, moves, waits) = (trainings.len(), moves.count(), waits.count());
         // A match does not give way.
         assert!(
-            all > 10 && moves <= 1 && waits <= all / 4,
+            all > 10 && moves == 0 && waits <= all / 4,
             "{all} trainings, {moves} moves, {waits} waits"
         );
         cluster.lose(trainings[all - 1].node);
@@ -156,4 +160,30 @@ fn configurations_that_share_one_trainer_search_deeper() {
         .worker(1, 1.0, 0, &[JobKind::Train]);
     cluster.run(180);
     assert!(budget(&cluster) > 48, "{}", budget(&cluster));
+}
+
+#[test]
+fn a_shared_trainer_counts_a_single_player_of_each_configuration() {
+    let mut cluster = VirtualCluster::new("hex8_2p,hex8_3p,square8_2p,square8_3p")
+        .worker(4, 1.0, 0, &[JobKind::Selfplay, JobKind::Evaluate])
+        .worker(1, 0.3, 0, &[JobKind::Train]);
+    cluster.run(600);
+    assert!(budget(&cluster) > 32);
+}
+
+#[test]
+fn the_first_training_of_a_shape_is_free_to_resume_on_another_node() {
+    let mut cluster = (0..8).fold(VirtualCluster::new("hex8_2p"), |cluster, _| {
+        cluster.cpu(1, 1.0)
+    });
+    cluster.run(90);
+    let round = cluster.input();
+    let sizing = round.loops[0].sizing(&round.fleet);
+    let trainings = cluster.of_kind(JobKind::Train);
+    for (run, ties) in [(trainings[0], 0), (trainings[trainings.len() - 1], 1)] {
+        let payload = Payload::from_json(&run.grant.spec.payload).unwrap();
+        let job = PlannedJob::new(sizing.settings, JobPurpose::Training, &payload, 0, 0);
+        let placed = place(job, &sizing, &mut round.fleet.clone());
+        assert_eq!(placed.labels.len(), ties);
+    }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::num::NonZeroU16;
 
 use riftmesh_api::answers::LearningState;
+use riftmesh_api::payload::Payload;
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{JobId, Millis, NodeId};
 use riftmesh_statemachine::accounts::ConfigurationWeights;
@@ -213,8 +214,11 @@ fn place(mut job: PlannedJob, sizing: &Sizing<'_>, fleet: &mut Fleet) -> Planned
     let kind = job.spec.kind;
     job.spec.needs.device = fleet.device(kind, sizing.settings.device(kind));
     if kind == JobKind::Train {
-        let trainer =
-            fleet.reserve_trainer(job.spec.needs.device, &job.labels, sizing.kept_trainer());
+        // The first training of a shape has no optimiser to keep. It is long, and if tied could not resume elsewhere.
+        let payload = Payload::from_json(&job.spec.payload);
+        let has_parent = matches!(payload, Ok(Payload::Train(order)) if order.parent.is_some());
+        let kept = sizing.kept_trainer().filter(|_| has_parent);
+        let trainer = fleet.reserve_trainer(job.spec.needs.device, &job.labels, kept);
         job.labels.extend(trainer);
         job.labels.sort();
     }

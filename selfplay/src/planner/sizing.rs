@@ -58,13 +58,12 @@ impl Sizing<'_> {
         {
             return None;
         }
-        // One slot trains.
-        let players = (self.share * f64::from(self.slots(cpu)) - 1.0).max(0.0);
-        let rows_per_ms = players * self.rows_per_game() / self.usual_game_cost(cpu)?;
-        let draws_per_row = settings.reuse_percent as f64 / 100.0;
-        // Configurations take turns if few workers train.
+        // One slot trains, or part of one if the configurations take turns on few trainers.
         let capacity = self.fleet.capacity(JobKind::Train, cpu).max(1);
         let trainers = (self.share * f64::from(capacity)).clamp(f64::MIN_POSITIVE, 1.0);
+        let players = (self.share * f64::from(self.slots(cpu)) - trainers).max(0.0);
+        let rows_per_ms = players * self.rows_per_game() / self.usual_game_cost(cpu)?;
+        let draws_per_row = settings.reuse_percent as f64 / 100.0;
         Some(rows_per_ms * draws_per_row * self.usage.unit_cost(JobKind::Train, cpu)? / trainers)
     }
 

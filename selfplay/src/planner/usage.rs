@@ -18,6 +18,8 @@ const JOBS_MAX: usize = 24;
 const FOREIGN_JOBS_MAX: usize = 256;
 /// The number of recent jobs that give a speed.
 const SAMPLES: usize = 8;
+/// A node's speed includes this many imagined jobs of the mean speed, because one job's games may be short by chance.
+const PRIOR_JOBS: f64 = 2.0;
 /// The keys whose change makes earlier speeds useless.
 const SPEED_KEYS: [&str; 4] = ["shape", "budget", "batch", "engines"];
 
@@ -184,17 +186,47 @@ fn unit_cost(samples: &[Sample]) -> f64 {
 
 /// Returns the speed of each measured node, where 1 is the mean of all nodes that did the same work.
 pub fn node_speeds<'a>(loops: impl Iterator<Item = &'a LoopUsage>) -> BTreeMap<NodeId, f64> {
-    let mut times = BTreeMap::<NodeId, (f64, f64)>::new();
+    let mut times = BTreeMap::<NodeId, (f64, f64, f64)>::new();
     for samples in loops.flat_map(|usage| usage.samples.values()) {
         let cost = unit_cost(samples);
         for sample in samples {
-            let (usual, taken) = times.entry(sample.node).or_default();
+            let (usual, taken, jobs) = times.entry(sample.node).or_default();
             *usual += cost * sample.units;
             *taken += sample.millis;
+            *jobs += 1.0;
         }
     }
     times
         .into_iter()
-        .map(|(node, (usual, taken))| (node, usual / taken))
+        .map(|(node, (usual, taken, jobs))| {
+            (node, (usual / taken).powf(jobs / (jobs + PRIOR_JOBS)))
+        })
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the speed of a node whose `jobs` each took 60 % of the time of twelve other nodes' jobs.
+    fn speed_after(jobs: usize) -> f64 {
+        let sample = |node, millis| Sample {
+            node: NodeId(node),
+            millis,
+            units: 1.0,
+        };
+        let mut samples = vec![sample(0, 60.0); jobs];
+        samples.extend((1..=12).map(|node| sample(node, 100.0)));
+        let usage = LoopUsage {
+            samples: [((JobKind::Selfplay, DeviceNeed::Any), samples)].into(),
+            ..LoopUsage::default()
+        };
+        node_speeds([&usage].into_iter())[&NodeId(0)]
+    }
+
+    #[test]
+    fn one_short_job_does_not_make_a_node_clearly_faster() {
+        assert!(speed_after(1) < 1.2);
+        assert!(speed_after(6) > 1.3);
+    }
 }
