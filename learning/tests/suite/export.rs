@@ -18,7 +18,7 @@ use riftmesh_learning::net::frame::Frame;
 use riftmesh_learning::net::infer::{Inference, PositionInput};
 use riftmesh_learning::onnx::to_onnx;
 use riftmesh_learning::train::untrained;
-use riftmesh_learning::{CpuNet, NetShape};
+use riftmesh_learning::{Checkpoint, CpuNet, NetShape, Weights};
 use riftmesh_rules::{Board, Configuration, Position, RuleOptions, notation};
 use riftmesh_userio::output::{OutputFile, Replace};
 use serde_json::{Value, json};
@@ -261,8 +261,10 @@ fn python_reads_games_without_packages() {
 }
 
 /// Returns an untrained network. Its biases and ray scores would be zero, which would hide a missing one.
-fn without_zeros(configuration: Configuration, shape: NetShape) -> riftmesh_learning::Checkpoint {
+fn without_zeros(configuration: Configuration, shape: NetShape, blocks: usize) -> Checkpoint {
     let mut model = untrained(configuration, shape, Seed(47), "test");
+    model.manifest.dims.blocks = blocks;
+    model.weights = Weights::fresh(model.manifest.dims, Seed(47));
     for (place, value) in model.weights.values.iter_mut().enumerate() {
         if *value == 0.0 {
             *value = 0.1 * (place as f32).sin();
@@ -277,13 +279,17 @@ fn pytorch_outputs_match() {
     if !has("numpy, torch") {
         return;
     }
-    for (board, players) in [(Board::Hex8, 2), (Board::Square8, 3)] {
+    for (blocks, board, players) in [
+        (1, Board::Hex8, 2),
+        (2, Board::Hexagonal, 2),
+        (3, Board::Square8, 3),
+    ] {
         let configuration = configuration(board, players);
         let folder = tempfile::tempdir().unwrap();
         let path = |name: &str| folder.path().join(name);
         let segments = [segment(&job(configuration, 1, 2, 45), folder.path(), "s")];
         let summary = write(&segments, &path("games.npz")).unwrap();
-        let model = without_zeros(configuration, NetShape::Tiny);
+        let model = without_zeros(configuration, NetShape::Tiny, blocks);
         model.write(&path("manifest"), &path("weights")).unwrap();
         expect(
             &path("games.npz"),
@@ -308,12 +314,14 @@ fn onnx_runtime_outputs_match_for_every_shape() {
         return;
     }
     let wanted = std::env::var("RIFTMESH_ONNX_ROWS").map_or(1, |rows| rows.parse().unwrap());
-    for (shape, board, players) in [
-        (NetShape::Tiny, Board::Hex8, 2),
-        (NetShape::Small, Board::Square8, 3),
-        (NetShape::Parity, Board::Hex8, 4),
-        (NetShape::Medium, Board::Hex8, 3),
-        (NetShape::Large, Board::Square8, 2),
+    for (shape, blocks, board, players) in [
+        (NetShape::Tiny, 1, Board::Hexagonal, 2),
+        (NetShape::Tiny, 2, Board::Square8, 4),
+        (NetShape::Tiny, 3, Board::Hex8, 2),
+        (NetShape::Small, 4, Board::Square8, 3),
+        (NetShape::Parity, 6, Board::Hex8, 4),
+        (NetShape::Medium, 10, Board::Hex8, 3),
+        (NetShape::Large, 12, Board::Square8, 2),
     ] {
         let configuration = configuration(board, players);
         let folder = tempfile::tempdir().unwrap();
@@ -325,7 +333,7 @@ fn onnx_runtime_outputs_match_for_every_shape() {
             segments.push(segment(&job, folder.path(), &segments.len().to_string()));
         }
         write(&segments, &path("games.npz")).unwrap();
-        let model = without_zeros(configuration, shape);
+        let model = without_zeros(configuration, shape, blocks);
         fs::write(path("model.onnx"), to_onnx(&model, configuration)).unwrap();
         expect(
             &path("games.npz"),
@@ -347,12 +355,7 @@ fn onnx_runtime_outputs_match_for_every_shape() {
 }
 
 /// Writes the CPU network's outputs for the rows of `archive` to `out`.
-fn expect(
-    archive: &Path,
-    weights: &riftmesh_learning::Weights,
-    configuration: Configuration,
-    out: &Path,
-) {
+fn expect(archive: &Path, weights: &Weights, configuration: Configuration, out: &Path) {
     let members = members(archive);
     let floats = |name: &str| numbers(&members[name], f32::from_le_bytes);
     let (planes, globals) = (floats("planes.npy"), floats("globals.npy"));

@@ -88,11 +88,13 @@ fn difference(a: NetEvaluation<'_>, b: NetEvaluation<'_>) -> f32 {
         .fold(0.0, f32::max)
 }
 
-/// Covers square and hexagonal frames, with and without the diagonal taps.
+/// Covers square and hexagonal frames, with and without the diagonal taps, and each depth of a growing network.
 #[test]
 fn cpu_network_agrees_with_the_reference_and_burn() {
-    for board in Board::ALL {
-        let weights = noisy_weights(board, NetShape::Tiny);
+    for (board, blocks) in Board::ALL.into_iter().zip([3, 1, 3, 2]) {
+        let mut dims = dims_of(NetShape::Tiny, configuration(board, 2));
+        dims.blocks = blocks;
+        let weights = with_noise(Weights::fresh(dims, Seed(5)));
         let inputs: Vec<_> = (0..11)
             .map(|seed| RandomInput::new(&weights, board, seed))
             .collect();
