@@ -30,3 +30,17 @@ fn the_released_network_plays_and_trains_on_the_released_games() {
     let child = json!({"manifest": {"parent": CHAMPION, "steps": 22}, "unfit": null});
     assert_contains(&sandbox.json("model inspect child"), &child);
 }
+
+#[test]
+fn a_network_of_da96ae3_plays_and_trains_on_games_of_that_release() {
+    let sandbox = Sandbox::with(&[include_bytes!("data/da96ae3/games.tar.gz")]);
+    let frozen = concat!(env!("CARGO_MANIFEST_DIR"), "/bench/frozen/hex8_2p-5");
+    std::os::unix::fs::symlink(frozen, sandbox.path("network")).unwrap();
+    let segments = json!([{"accepted": 2, "wins": [0, 2], "rows": 142, "moves": 372}]);
+    assert_contains(&sandbox.json("data inspect games"), &segments);
+    let played = sandbox.json("match hex8_2p network@8 random --games 20");
+    assert!(played["wins"].as_u64() >= Some(15), "{played}");
+    sandbox.text("train games --parent network --steps 2 --batch 16 --out child");
+    let child = json!({"manifest": {"steps": 1284}, "unfit": null});
+    assert_contains(&sandbox.json("model inspect child"), &child);
+}
