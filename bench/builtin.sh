@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Trains the networks of src/builtin in 147 processor minutes:  bash bench/builtin.sh target/release/riftmesh runs/builtin
+# Trains the networks of src/builtin in 267 processor minutes:  bash bench/builtin.sh target/release/riftmesh runs/builtin
 # It writes them to the folder `networks` there. Timing decides the order of jobs, so every run gives other weights.
 set -euo pipefail
 usage="usage: bash bench/builtin.sh BINARY NEW_FOLDER"
@@ -20,3 +20,5 @@ learn hex8_4p networks/hex8_3p 10
 learn square8_2p "" 40 100
 learn square8_3p square8_2p/square8_2p-40 6
 learn square8_4p networks/square8_3p 6
+learn square19_2p "" 60
+learn hexagonal_2p "" 60

@@ -23,7 +23,9 @@ const TRAINED: &[(&str, &[u8], &[u8])] = embed!(
     "square8_4p",
     "hex8_2p",
     "hex8_3p",
-    "hex8_4p"
+    "hex8_4p",
+    "square19_2p",
+    "hexagonal_2p"
 );
 
 /// True if `path` stands for these networks. A user's own model of that name comes first.
@@ -31,7 +33,7 @@ pub fn is_named(path: &Path) -> bool {
     path.as_os_str() == NAME && !path.is_file() && !path.join("manifest").exists()
 }
 
-/// Returns the network for `configuration`. A large board gets that of the small one, adapted.
+/// Returns the network for `configuration`. A large board without its own gets that of the small one, adapted.
 ///
 /// # Errors
 /// Fails if the binary is damaged.

@@ -387,14 +387,14 @@ fn invalid_arguments_are_named_in_the_error() {
     assert!(!Path::new(&work_dir.path("runs")).exists());
 }
 
-/// The hashes hold with AVX2 and with AVX-512, and with and without FMA in the C library. A change of the search or of
+/// The hashes must hold with AVX2 and with AVX-512, and with and without FMA in the C library. A change of the search or of
 /// the built-in networks changes them.
 #[test]
 fn a_seed_gives_the_recorded_games() {
     let work_dir = WorkDir::new();
     for (configuration, expected) in [
         ("hex8_3p", "0010f4be03dad544"),
-        ("square8_2p", "145690998603144b"),
+        ("square8_2p", "bb39da932a102c4c"),
     ] {
         let options =
             "--model builtin --games 4 --workers 1 --simulations 16 --seed 3 --device cpu";
