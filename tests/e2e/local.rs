@@ -387,8 +387,8 @@ fn invalid_arguments_are_named_in_the_error() {
     assert!(!Path::new(&work_dir.path("runs")).exists());
 }
 
-/// The hashes must hold with AVX2 and with AVX-512, and with and without FMA in the C library. A change of the search or of
-/// the built-in networks changes them.
+/// The hashes must hold with AVX2 and with AVX-512, and with and without FMA in the C library. A change of the search
+/// or of the built-in networks changes them.
 #[test]
 fn a_seed_gives_the_recorded_games() {
     let work_dir = WorkDir::new();
