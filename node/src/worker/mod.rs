@@ -296,7 +296,7 @@ impl WorkerAgent {
                         }
                     }
                 }
-                Some(successor) = session.next_ended() => self.launch(&mut session, successor),
+                Some(successors) = session.next_ended() => self.launch(&mut session, successors),
                 () = sleep_until(gathering.unwrap_or_else(Instant::now)), if gathering.is_some() => {}
                 () = sleep(ROOM_INTERVAL), if self.config.cuda => {}
             }
@@ -376,7 +376,7 @@ impl WorkerAgent {
         }
     }
 
-    fn launch(&self, session: &mut Session, jobs: impl IntoIterator<Item = GrantedJob>) {
+    fn launch(&self, session: &mut Session, jobs: Vec<GrantedJob>) {
         for granted in jobs {
             let (grant, is_planned) = (&granted.grant, granted.owner == JobOwner::Planner);
             let (devices, now) = (&self.config.devices, Instant::now().into_std());

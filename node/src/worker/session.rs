@@ -171,10 +171,14 @@ impl Session {
         self.jobs.spawn(async move { (token, work.await.ok()) });
     }
 
-    /// Waits for a job to end, and returns the job that takes over its slots. Returns `None` if no job runs.
-    pub async fn next_ended(&mut self) -> Option<Option<GrantedJob>> {
-        let ended = self.jobs.join_next().await?.ok();
-        Some(ended.and_then(|(token, body)| self.ended(token, body)))
+    /// Waits until some jobs have ended, and returns those that take over their slots. Returns `None` if no job runs.
+    pub async fn next_ended(&mut self) -> Option<Vec<GrantedJob>> {
+        let (mut next, mut successors) = (Some(self.jobs.join_next().await?), Vec::new());
+        while let Some(ended) = next {
+            successors.extend(ended.ok().and_then(|(token, body)| self.ended(token, body)));
+            next = self.jobs.try_join_next();
+        }
+        Some(successors)
     }
 
     fn ended(&mut self, token: FencingToken, body: Option<Body>) -> Option<GrantedJob> {
@@ -400,7 +404,7 @@ mod tests {
     }
 
     /// Runs a member until `signal`, and returns its successor.
-    async fn run_member(session: &mut Session, signal: GrantSignal) -> Option<GrantedJob> {
+    async fn run_member(session: &mut Session, signal: GrantSignal) -> Vec<GrantedJob> {
         let (granted, now) = (member(1, 1), Instant::now().into_std());
         let (devices, token) = (Arc::new(WorkerDevices::new(&[])), granted.grant.token);
         let device = devices.bind(token, &granted.grant.spec, false, now);
@@ -428,7 +432,7 @@ mod tests {
     async fn the_slot_of_a_preempted_member_is_not_inherited() {
         let mut session = Session::new(SessionId(1), Duration::MAX, Instant::now());
         session.exchanged(answer(&[member(2, 0)]));
-        assert_eq!(run_member(&mut session, GrantSignal::Preempt).await, None);
+        assert_eq!(run_member(&mut session, GrantSignal::Preempt).await, []);
         let endings = session.exchange(None).endings;
         assert!(matches!(
             endings[..],
