@@ -5,7 +5,7 @@
 //! type is recursive and nothing is skipped, so the input cannot nest deeper than the types do.
 
 use rmp::{Marker, decode};
-use serde::de::value::{BorrowedStrDeserializer, Error};
+use serde::de::value::{BorrowedBytesDeserializer, Error};
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Error as _, Visitor};
 
 /// Decodes a value that must fill `bytes` exactly.
@@ -63,9 +63,14 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    fn text(&mut self) -> Result<&'de str, Error> {
+    /// Reads a string without checking that it is UTF-8, which a name that is only compared does not need.
+    fn name(&mut self) -> Result<&'de [u8], Error> {
         let length = self.read("a string", decode::read_str_len)?;
-        str::from_utf8(self.take(length)?).map_err(Error::custom)
+        self.take(length)
+    }
+
+    fn text(&mut self) -> Result<&'de str, Error> {
+        str::from_utf8(self.name()?).map_err(Error::custom)
     }
 
     fn sequence(&mut self) -> Result<Items<'_, 'de>, Error> {
@@ -155,7 +160,7 @@ impl<'de> de::EnumAccess<'de> for Variant<'_, 'de> {
     type Variant = Self;
 
     fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), Error> {
-        let name = BorrowedStrDeserializer::new(self.decoder.text()?);
+        let name = BorrowedBytesDeserializer::new(self.decoder.name()?);
         Ok((seed.deserialize(name)?, self))
     }
 }
@@ -205,8 +210,9 @@ impl<'de> de::Deserializer<'de> for &mut Decoder<'de> {
         deserialize_f32() => |decoder, visitor| visitor.visit_f32(decoder.read("a float", decode::read_f32)?);
         deserialize_f64() => |decoder, visitor| visitor.visit_f64(decoder.read("a float", decode::read_f64)?);
         deserialize_bool() => |decoder, visitor| visitor.visit_bool(decoder.read("a boolean", decode::read_bool)?);
-        deserialize_char() | deserialize_str() | deserialize_string() | deserialize_identifier() =>
+        deserialize_char() | deserialize_str() | deserialize_string() =>
             |decoder, visitor| visitor.visit_borrowed_str(decoder.text()?);
+        deserialize_identifier() => |decoder, visitor| visitor.visit_borrowed_bytes(decoder.name()?);
         deserialize_bytes() | deserialize_byte_buf() => |decoder, visitor| {
             // A `Note` writes either, and reads both as bytes.
             let length = match decoder.is_at_binary() {
