@@ -27,7 +27,7 @@ const BACKLOG_CLASSES: usize = 1_000;
 const REST: Duration = Duration::from_millis(10);
 
 fn job() -> NewTask {
-    TaskSpec::plain(Task::Named(TASK.to_owned()), PAYLOAD).into()
+    TaskSpec::plain(Task::Named(TASK.into()), PAYLOAD).into()
 }
 
 /// Submits `count` jobs, each made from its number.

@@ -50,7 +50,7 @@ struct SubmitOnce(RaftNode);
 
 impl Planner for SubmitOnce {
     fn round<'a>(&'a mut self, proposer: &'a Proposer) -> BoxFuture<'a, ()> {
-        let job = |number: u64| TaskSpec::plain(Task::Named("log".to_owned()), number.to_string());
+        let job = |number: u64| TaskSpec::plain(Task::Named("log".into()), number.to_string());
         let (owner, jobs) = (
             JobOwner::Planner,
             (0..JOBS).map(|number| job(number).into()).collect(),

@@ -36,6 +36,11 @@ impl<T> Note<T> {
         Self::Text(truncate_note(text))
     }
 
+    /// Returns true for the default, which is no note.
+    pub fn is_empty(&self) -> bool {
+        matches!(self, Self::Text(text) if text.is_empty())
+    }
+
     /// Returns the value, or `None` for text.
     pub fn value(&self) -> Option<&T> {
         match self {

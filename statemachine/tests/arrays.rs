@@ -31,7 +31,7 @@ struct Cluster {
 }
 
 fn task(setup: TaskSetup) -> NewTask {
-    let mut spec = TaskSpec::plain(Task::Named("t".to_owned()), "{}");
+    let mut spec = TaskSpec::plain(Task::Named("t".into()), "{}");
     spec.retry.backoff = Millis(0);
     spec.after = setup.inputs.iter().filter_map(|input| input.from).collect();
     spec.setup = Some(Box::new(setup));

@@ -522,7 +522,7 @@ fn attempts() -> Vec<Body> {
         .chain([Body::SubmitTasks {
             owner: JobOwner::Planner,
             jobs: vec![
-                TaskSpec::plain(Task::Named("resize".to_owned()), "{}").into(),
+                TaskSpec::plain(Task::Named("resize".into()), "{}").into(),
                 TaskSpec::from(spec()).into(),
             ],
         }])

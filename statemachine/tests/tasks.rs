@@ -36,7 +36,7 @@ fn apply(state: &mut State, body: Body) -> Reply {
 fn submit(task: &str) -> Body {
     Body::SubmitTasks {
         owner: JobOwner::User,
-        jobs: vec![TaskSpec::plain(Task::Named(task.to_owned()), "{}").into()],
+        jobs: vec![TaskSpec::plain(Task::Named(task.into()), "{}").into()],
     }
 }
 

@@ -173,7 +173,7 @@ mod tests {
             token: riftmesh_base::FencingToken(1),
             attempt: 1,
             losses: 0,
-            spec: TaskSpec::plain(Task::Named("resize".to_owned()), ""),
+            spec: TaskSpec::plain(Task::Named("resize".into()), ""),
         };
         let jobs = vec![GrantedJob {
             grant,

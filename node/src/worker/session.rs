@@ -389,7 +389,7 @@ mod tests {
     }
 
     fn member(index: u32, slots: u16) -> GrantedJob {
-        let mut spec = TaskSpec::plain(Task::Named("t".to_owned()), "{}");
+        let mut spec = TaskSpec::plain(Task::Named("t".into()), "{}");
         let member = Some(ArrayMember {
             array: JobId(0),
             index,

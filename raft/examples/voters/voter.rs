@@ -199,7 +199,11 @@ impl Serve {
                 let jobs = state.jobs(&all).into_iter();
                 let payloads = jobs.map(|job| &job.spec.payload);
                 let wanted = payloads.filter(|payload| payload.starts_with(&prefix));
-                Response::Payloads(index, state.hash(), wanted.cloned().collect())
+                Response::Payloads(
+                    index,
+                    state.hash(),
+                    wanted.map(ToString::to_string).collect(),
+                )
             }),
         }
     }

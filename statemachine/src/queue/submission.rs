@@ -46,7 +46,7 @@ pub struct NewTask {
     /// The work to do.
     pub spec: TaskSpec,
     /// The conditions under which the job is scheduled.
-    #[serde(default, skip_serializing_if = "added::is_default")]
+    #[serde(default, skip_serializing_if = "Terms::is_default")]
     pub terms: Terms,
     /// The job's options, at most one of each kind.
     #[serde(default, skip_serializing_if = "added::is_default")]

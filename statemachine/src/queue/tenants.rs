@@ -69,7 +69,7 @@ impl State {
         let mut classes = BTreeSet::new();
         for (spec, terms) in fresh {
             *jobs.entry(&terms.tenant).or_default() += 1;
-            if spec.kind().is_none() || **terms != Terms::default() {
+            if spec.kind().is_none() || !terms.is_default() {
                 classes.insert(Class::of(spec, terms));
             }
         }

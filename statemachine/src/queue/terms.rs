@@ -125,6 +125,24 @@ impl Display for JobRequest {
     }
 }
 
+impl Terms {
+    /// Returns true for the default terms. Comparing the tenant's empty name instead would call `memcmp`, which is
+    /// slow for the dangling pointer of an empty string.
+    pub(crate) fn is_default(&self) -> bool {
+        let Self {
+            tenant,
+            labels,
+            gpu_memory_mib,
+            after,
+            scope,
+            every,
+        } = self;
+        tenant.is_empty()
+            && labels.is_empty()
+            && (*gpu_memory_mib, *after, *scope, *every) == Default::default()
+    }
+}
+
 /// Shows the terms that differ from the default, in parentheses.
 impl Display for Terms {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {

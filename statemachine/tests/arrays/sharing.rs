@@ -102,7 +102,7 @@ fn a_tenant_with_too_many_results_loses_its_own_oldest() {
     cluster.submit(task_of("modest"));
     cluster.drain(|_| done());
     let mut large = task_of("busy");
-    large.spec.payload = "1".repeat(PAYLOAD_BYTES as usize);
+    large.spec.payload = "1".repeat(PAYLOAD_BYTES as usize).into();
     let last = KEPT_BYTES_MAX / PAYLOAD_BYTES + 10;
     // A snapshot after each of these entries would take minutes.
     for job in 2..=last {

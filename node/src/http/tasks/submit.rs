@@ -329,7 +329,7 @@ fn array_of(text: &TaskText) -> Result<Option<ArraySpec>, AnswerError> {
 
 fn new_task(text: TaskText, mut setup: TaskSetup) -> Result<NewTask, AnswerError> {
     let params = text.params.as_ref().map_or("{}", |params| params.as_str());
-    let mut spec = TaskSpec::plain(Task::Named(text.task), params);
+    let mut spec = TaskSpec::plain(Task::Named(text.task.into()), params);
     // The name also makes this node's own retries safe.
     let name = text.name.filter(|name| !name.is_empty());
     spec.unique_key = Some(name.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>())));

@@ -30,7 +30,7 @@ use crate::state::{ApplyContext, State};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Attempts {
     /// The attempts of the jobs in the queue, oldest first. Shared with frozen copies.
-    jobs: OrdMap<JobId, Arc<Vec<JobAttempt>>>,
+    jobs: OrdMap<JobId, Arc<[JobAttempt]>>,
     /// Jobs that prefer another node after a fault, with the time at which the preference expires.
     preferences: OrdMap<JobId, Millis>,
     nodes: OrdMap<NodeId, WorkRecord>,
@@ -56,12 +56,12 @@ fn error_bytes(attempt: &JobAttempt) -> u64 {
 impl Attempts {
     /// Returns the last attempts at a job, the oldest first.
     pub fn of(&self, job: JobId) -> &[JobAttempt] {
-        self.jobs.get(&job).map_or(&[], |known| known.as_slice())
+        self.jobs.get(&job).map_or(&[], |known| known)
     }
 
     pub fn jobs(&self) -> impl ExactSizeIterator<Item = (JobId, &[JobAttempt])> {
         let jobs = self.jobs.iter();
-        jobs.map(|(job, attempts)| (*job, attempts.as_slice()))
+        jobs.map(|(job, attempts)| (*job, &**attempts))
     }
 
     pub fn nodes(&self) -> &OrdMap<NodeId, WorkRecord> {
@@ -102,15 +102,11 @@ impl Attempts {
             error.truncate(error.floor_char_boundary(room));
         }
         self.index.error_bytes += error_bytes(&attempt);
-        let Some(known) = self.jobs.get_mut(&job).map(Arc::make_mut) else {
-            self.jobs.insert(job, Arc::new(vec![attempt]));
-            return;
-        };
-        known.reserve_exact(1);
-        known.push(attempt);
-        if known.len() > ATTEMPTS_KEPT {
-            self.index.error_bytes -= error_bytes(&known.remove(0));
-        }
+        let known = self.of(job);
+        let (dropped, kept) = known.split_at(usize::from(known.len() >= ATTEMPTS_KEPT));
+        let attempts = kept.iter().cloned().chain([attempt]).collect();
+        self.index.error_bytes -= dropped.iter().map(error_bytes).sum::<u64>();
+        self.jobs.insert(job, attempts);
     }
 
     /// Replaces the sentences of level 8 in the stored attempts with their values.

@@ -1,10 +1,11 @@
 //! Classes of jobs, and the workers that they suit.
 
 use riftmesh_base::ConfigurationName;
+use smol_str::SmolStr;
 
 use crate::cluster::roster::table::Session;
 use crate::queue::accounts::Account;
-use crate::queue::job::{DeviceNeed, JobKind, TaskSpec};
+use crate::queue::job::{DeviceNeed, JobKind, Task, TaskSpec};
 use crate::queue::tenant_key::TenantKey;
 use crate::queue::tenants::Tenants;
 use crate::queue::terms::Terms;
@@ -15,7 +16,7 @@ pub(crate) struct Class {
     /// The kind of a built-in task.
     pub(super) kind: Option<JobKind>,
     /// The name of any other task.
-    pub(super) task: Option<String>,
+    pub(super) task: Option<SmolStr>,
     pub(super) device: DeviceNeed,
     pub(super) slots: u16,
     pub(super) gpu_memory_mib: u32,
@@ -29,7 +30,10 @@ impl Class {
     pub fn of(spec: &TaskSpec, terms: &Terms) -> Self {
         Self {
             kind: spec.kind(),
-            task: spec.task.name().map(str::to_owned),
+            task: match &spec.task {
+                Task::Named(name) => Some(name.clone()),
+                Task::BuiltIn(..) => None,
+            },
             device: spec.needs.device,
             slots: spec.needs.slots,
             gpu_memory_mib: terms.gpu_memory_mib,
@@ -82,8 +86,8 @@ impl Class {
     pub(super) fn next_candidate(&self, session: &Session) -> Option<Self> {
         let (mut next, tasks) = (self.clone(), &session.record.abilities.tasks);
         (next.tenant, next.configuration) = (TenantKey::default(), None);
-        if let Some(task) = self.task.as_ref().filter(|task| !tasks.contains(*task)) {
-            next.task = Some(name_after(task, tasks)?);
+        if let Some(task) = self.task().filter(|task| !tasks.contains(*task)) {
+            next.task = Some(name_after(task, tasks)?.into());
             (next.device, next.slots, next.gpu_memory_mib) = (DeviceNeed::Any, 0, 0);
             next.labels.clear();
         } else {
@@ -110,9 +114,8 @@ impl Class {
         device
             && self.kind.is_none_or(takes)
             && self
-                .task
-                .iter()
-                .all(|name| offer.abilities.tasks.contains(name))
+                .task()
+                .is_none_or(|name| offer.abilities.tasks.contains(name))
             && self.slots <= offer.slots
             && self.labels.iter().all(|label| session.has_label(label))
     }
@@ -135,7 +138,7 @@ mod tests {
     use crate::cluster::roster::SessionRecord;
     use crate::cluster::roster::abilities::Abilities;
     use crate::queue::job::table::Queue;
-    use crate::queue::job::{JobOwner, JobState, StoredJob, Task};
+    use crate::queue::job::{JobOwner, JobState, StoredJob};
 
     const NAME: &str = "[ab~]a?";
 
@@ -151,7 +154,7 @@ mod tests {
             let mut queue = Queue::default();
             for (task, labels, slots, tenant) in jobs {
                 let terms = Terms { tenant, labels: Vec::from_iter(labels), ..Terms::default() };
-                let spec = TaskSpec::plain(Task::Named(task), "");
+                let spec = TaskSpec::plain(Task::Named(task.into()), "");
                 let mut job = StoredJob::new(JobOwner::User, spec, terms, Millis(0));
                 (job.state, job.spec.needs.slots) = (JobState::Ready, slots);
                 queue.enter(job);

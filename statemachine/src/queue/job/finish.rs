@@ -20,8 +20,8 @@ impl State {
         end: JobState,
         note: Note<JobEvent>,
     ) {
-        let mut ends = VecDeque::from([(job, end, note)]);
-        while let Some((job, end, note)) = ends.pop_front() {
+        let (mut first, mut ends) = (Some((job, end, note)), VecDeque::new());
+        while let Some((job, end, note)) = first.take().or_else(|| ends.pop_front()) {
             // A job is queued twice if two of its dependencies end together.
             let Some(record) = self
                 .queue

@@ -156,7 +156,9 @@ impl QueueIndex {
             return;
         }
         self.live_bytes -= weight(record);
-        self.purposeful.remove(&record.id);
+        if record.purpose.is_some() {
+            self.purposeful.remove(&record.id);
+        }
         if let Some(key) = key_of(record) {
             self.keys.remove(&key);
         }

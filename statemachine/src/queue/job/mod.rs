@@ -139,7 +139,7 @@ impl JobSpec {
         payload: impl Into<String>,
     ) -> Self {
         let task = Task::BuiltIn(kind, configuration.clone());
-        TaskSpec::plain(task, payload).into_released(kind, configuration)
+        TaskSpec::plain(task, payload.into()).into_released(kind, configuration)
     }
 }
 

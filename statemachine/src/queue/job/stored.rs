@@ -33,7 +33,7 @@ pub struct StoredJob {
     /// The specification as it was submitted.
     pub spec: TaskSpec,
     /// The terms it was submitted on.
-    #[serde(default, skip_serializing_if = "added::is_default")]
+    #[serde(default, skip_serializing_if = "Terms::is_default")]
     pub terms: Terms,
     /// Its time limit and trace, in the order in which they were submitted.
     #[serde(default, skip_serializing_if = "added::is_default")]
@@ -63,7 +63,7 @@ pub struct StoredJob {
     /// Cluster time of the last change of state.
     pub changed: Millis,
     /// The last error or reason.
-    #[serde(default, skip_serializing_if = "added::is_default")]
+    #[serde(default, skip_serializing_if = "Note::is_empty")]
     pub note: Note<JobEvent>,
     /// The job's results, once it is done.
     #[serde(default, skip_serializing_if = "added::is_default")]

@@ -4,6 +4,7 @@ use std::fmt::{self, Display, Formatter};
 
 use riftmesh_base::{ConfigurationName, JobId, Millis};
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
 use crate::form::added;
 use crate::queue::job::{DeviceNeed, Grant, JobKind, JobSpec, Needs, RetryPolicy};
@@ -15,7 +16,7 @@ pub enum Task {
     /// Self-play, training or a match, whose outputs go to the configuration.
     BuiltIn(JobKind, ConfigurationName),
     /// A task that workers offer under this name. It needs level 9, and has no outputs.
-    Named(String),
+    Named(SmolStr),
 }
 
 impl Task {
@@ -43,7 +44,7 @@ pub struct TaskSpec {
     /// The program to run.
     pub task: Task,
     /// The parameters, which only the task understands.
-    pub payload: String,
+    pub payload: SmolStr,
     /// Higher is granted first.
     pub priority: u8,
     /// The deduplication key.
@@ -96,7 +97,7 @@ pub type TaskGrant = Grant<TaskSpec>;
 impl TaskSpec {
     /// Creates a job with defaults: priority 100, one slot on any device, no delay, and three attempts with a backoff
     /// that starts at one second.
-    pub fn plain(task: Task, payload: impl Into<String>) -> Self {
+    pub fn plain(task: Task, payload: impl Into<SmolStr>) -> Self {
         Self {
             task,
             payload: payload.into(),
@@ -140,7 +141,7 @@ impl TaskSpec {
         JobSpec {
             kind,
             configuration,
-            payload: self.payload,
+            payload: self.payload.into(),
             priority: self.priority,
             unique_key: self.unique_key,
             after: self.after,
@@ -155,7 +156,7 @@ impl From<JobSpec> for TaskSpec {
     fn from(spec: JobSpec) -> Self {
         Self {
             task: Task::BuiltIn(spec.kind, spec.configuration),
-            payload: spec.payload,
+            payload: spec.payload.into(),
             priority: spec.priority,
             unique_key: spec.unique_key,
             after: spec.after,
