@@ -11,8 +11,8 @@
 use std::error::Error;
 use std::io::{Write as _, stdout};
 
-use riftmesh_base::{Millis, NodeId};
-use riftmesh_membership::{MembershipSettings, MeshEvent, NodeState};
+use riftmesh_base::Millis;
+use riftmesh_membership::MembershipSettings;
 use riftmesh_tests::mesh::World;
 use riftmesh_tests::mesh::lifeguard::{Accuracy, Slowness, accuracy};
 use riftmesh_tests::mesh::plain::PlainWorld;
@@ -272,36 +272,22 @@ fn measure_idle_and_failure(world: &mut World, nodes: u64) -> Outcome {
     report_ends("silent", nodes, &seen)
 }
 
-/// Measures when one member, who stands for the leader, sees each of 400 silent hosts among 1,000 as down.
+/// Measures when the jobs of 400 silent hosts among 1,000 are ready again. The hosts are drawn at random, as ids are.
 fn mass() -> Outcome {
-    let mut world = trials::acquainted(1, 1_000);
-    (world.hosts_report_closed_ports, world.events) = (false, Vec::new());
-    let ended = world.now;
-    (601..=1_000).for_each(|node| world.kill(node));
-    world.run(LIMIT);
-    let (mut times, mut wrong) = (Vec::new(), 0);
-    for (at, _, event) in world
-        .events
-        .iter()
-        .filter(|(_, observer, _)| *observer == NodeId(1))
-    {
-        match event {
-            MeshEvent::Changed {
-                node,
-                state: NodeState::Down,
-                ..
-            } if node.0 > 600 => times.push(at.since(ended).0),
-            MeshEvent::Changed {
-                state: NodeState::Down,
-                ..
-            } => wrong += 1,
-            _ => {}
-        }
+    const NODES: u64 = 1_000;
+    for seed in 1..=SEEDS {
+        let mut world = trials::acquainted(seed, NODES);
+        let mut fleet = SimulatedFleet::new(&world, seed, NODES);
+        (0..400).for_each(|_| fleet.kill(&mut world, FailureMode::Silent));
+        fleet.run(&mut world, LIMIT);
+        let record = fleet.record();
+        let waits = Vec::from_iter(record.waits(FailureMode::Silent).iter().map(|wait| wait.0));
+        let (found, wrong, [p50, p95, worst]) =
+            (waits.len(), record.false_reclaims(), quantiles(waits));
+        writeln!(
+            stdout(),
+            "{{\"experiment\":\"mass\",\"seed\":{seed},\"found\":{found},\"wrong\":{wrong},\"p50_ms\":{p50},\"p95_ms\":{p95},\"max_ms\":{worst}}}"
+        )?;
     }
-    let (found, [p50, p95, worst]) = (times.len(), quantiles(times));
-    writeln!(
-        stdout(),
-        "{{\"experiment\":\"mass\",\"found\":{found},\"wrong\":{wrong},\"p50_ms\":{p50},\"p95_ms\":{p95},\"max_ms\":{worst}}}"
-    )?;
     Ok(())
 }
