@@ -139,6 +139,12 @@ impl Tracker {
         record.is_some_and(|r| matches!(r.state, NodeState::Alive | NodeState::Suspect))
     }
 
+    /// Counts the suspect members.
+    pub(crate) fn suspects(&self) -> usize {
+        let states = self.nodes.values().map(|record| record.state);
+        states.filter(|state| *state == NodeState::Suspect).count()
+    }
+
     /// Returns the alive members in id order, starting after `node` and wrapping around.
     pub(crate) fn living_after(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
         let after = self.nodes.range((Excluded(node), Unbounded));

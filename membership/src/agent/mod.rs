@@ -115,8 +115,8 @@ pub struct Agent {
     useless_relays: BTreeSet<SocketAddr>,
     /// The last mismatching pause tolerance that was reported.
     other_tolerance: Option<Millis>,
-    /// The neighbour with an unanswered ping.
-    asked: Option<Member<NodeIdentity>>,
+    /// The neighbours with unanswered pings.
+    asked: Vec<Member<NodeIdentity>>,
     /// Recent closed-port reports for each member.
     port_reports: BTreeMap<NodeIdentity, PortReports>,
     /// The generation and incarnation in which this node was last suspected, used to ignore repeats of that suspicion.
@@ -188,7 +188,7 @@ impl Agent {
             reached: Millis(0),
             useless_relays: BTreeSet::new(),
             other_tolerance: None,
-            asked: None,
+            asked: Vec::new(),
             port_reports: BTreeMap::new(),
             suspected: None,
             seeking: false,

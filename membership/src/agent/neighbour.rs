@@ -2,6 +2,8 @@
 //!
 //! SWIM picks probe targets at random, so about one failure in fifty goes unprobed for seconds. These pings bound the
 //! delay: a silent member is suspected within twice [`WATCH_EVERY`], unless the member that pings it has failed too.
+//! When many fail at once, their ids form runs. So a member that finds its neighbour silent next pings as many members
+//! as it knows suspects, up to [`NEIGHBOURS_MAX`].
 
 use foca::Member;
 use riftmesh_base::{Millis, encode};
@@ -16,9 +18,11 @@ pub(super) const WATCH_EVERY: Millis = Millis::from_secs(1);
 /// The neighbour's port is checked if a ping is unanswered for this long. This detects a killed process sooner, and
 /// costs only a few packets if the neighbour is just far away.
 const CHECK_PORT_AFTER: Millis = Millis(250);
+/// The most members that are pinged at once.
+const NEIGHBOURS_MAX: usize = 8;
 
 impl Agent {
-    /// Suspects the neighbour if the last ping is unanswered, then pings the current neighbour.
+    /// Suspects the neighbours whose pings are unanswered, then pings the current ones.
     pub(super) fn watch_neighbour(&mut self, now: Millis) {
         if self.left {
             return;
@@ -26,19 +30,23 @@ impl Agent {
         self.check_reachable(now);
         self.check_relay(now);
         let may_suspect = now >= self.grace_until && !self.lacks_relay() && !self.is_cut_off(now);
-        if let Some(silent) = self.asked.take()
-            && may_suspect
-            && self.member(silent.id().node).as_ref() == Some(&silent)
+        let mut wanted = 1;
+        for silent in std::mem::take(&mut self.asked)
+            .into_iter()
+            .filter(|_| may_suspect)
         {
-            self.suspect(now, &silent);
-            self.check_port(*silent.id());
+            if self.member(silent.id().node).as_ref() == Some(&silent) {
+                self.suspect(now, &silent);
+                self.check_port(*silent.id());
+            }
+            wanted = self.tracker.suspects().clamp(1, NEIGHBOURS_MAX);
         }
-        let next = self.tracker.living_after(self.identity().node).next();
-        self.asked = next.and_then(|next| self.member(next));
-        if let Some(asked) = &self.asked {
+        let next = self.tracker.living_after(self.identity().node).take(wanted);
+        self.asked = next.filter_map(|next| self.member(next)).collect();
+        for asked in self.asked.clone() {
             let to = self.target(asked.id());
             let body = encode(&MeshRequest::Ping).into();
-            let late = Alarm::NeighbourLate(asked.clone());
+            let late = Alarm::NeighbourLate(asked);
             self.effects.push(MeshEffect::Exchange { to, body });
             self.schedule(now, CHECK_PORT_AFTER, late);
         }
@@ -47,13 +55,13 @@ impl Agent {
 
     /// Checks the neighbour's port if the ping is still unanswered.
     pub(super) fn neighbour_late(&mut self, asked: &Member<NodeIdentity>) {
-        if self.asked.as_ref() == Some(asked) {
+        if self.asked.contains(asked) {
             self.check_port(*asked.id());
         }
     }
 
     /// Records the ack of a neighbour ping.
     pub(super) fn neighbour_acked(&mut self, identity: NodeIdentity) {
-        self.asked.take_if(|asked| *asked.id() == identity);
+        self.asked.retain(|asked| *asked.id() != identity);
     }
 }

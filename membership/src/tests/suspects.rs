@@ -114,3 +114,35 @@ fn many_suspects_cost_no_more_comparisons_than_one() {
     }
     assert_eq!(comparisons, 3);
 }
+
+/// Returns the number of members that an agent pings in each of its first two rounds. None of them answers.
+fn pings_beside(suspects: u64) -> Vec<usize> {
+    let mut agent = agent(1);
+    let crowd: Vec<_> = (2..=60).map(super::agent).collect();
+    agent.preload_members(Millis(0), &crowd.iter().collect());
+    let news = view_reporting(40..40 + suspects, 0, State::Suspect);
+    agent.step(Millis(0), news);
+    // The timers of the first start were dropped.
+    let (mut now, mut effects) = (0, agent.start(Millis(0)));
+    let (mut timers, mut pings) = (BTreeMap::new(), Vec::new());
+    while pings.len() < 2 {
+        let sent = requests(&effects).filter(|request| matches!(request, MeshRequest::Ping));
+        pings.extend(Some(sent.count()).filter(|count| *count > 0));
+        for effect in effects {
+            if let MeshEffect::Schedule { timer, after } = effect {
+                timers.insert((now + after.0, timer), timer);
+            }
+        }
+        let ((due, _), timer) = timers.pop_first().unwrap();
+        now = due;
+        effects = agent.step(Millis(now), Input::Timer(timer));
+    }
+    pings
+}
+
+#[test]
+fn a_silent_neighbour_widens_the_pings_only_among_other_suspects() {
+    assert_eq!(pings_beside(0), [1, 1]);
+    assert_eq!(pings_beside(3), [1, 3]);
+    assert_eq!(pings_beside(20), [1, 8]);
+}
