@@ -1,6 +1,7 @@
 //! Self-play, the records of its games, and their validation.
 
 pub mod decision;
+pub(crate) mod focus;
 pub(crate) mod game_threads;
 pub mod game_validation;
 pub mod record;

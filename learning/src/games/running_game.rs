@@ -7,23 +7,15 @@ use riftmesh_search::temperature::{relative_entropy, sample};
 use riftmesh_search::{Algorithm, Evaluation, Search, SearchOutcome, Step, TemperatureContext};
 
 use super::decision::{Choice, Decision};
+use super::focus::{GameFocus, Stage};
 use super::record::{DecisionRecord, FLAG_ROW, FLAG_SAMPLED, GameRecord};
 use super::selfplay::{SelfPlayJob, SelfPlaySettings};
 use super::values::{mixed, under_policy};
-use crate::matches::engine::{Turn, without_noise};
+use crate::matches::engine::{Turn, narrowed, without_noise};
 use crate::net::codec::Codec;
 use crate::net::evaluator::{BatchAnswers, CountingEvaluator};
 use crate::net::material;
 use crate::net::weights::SEATS;
-
-/// A game counts as decided while a seat has a better chance than this. All moves then have nearly the same value, so a
-/// search returns little more than the policy (ADR 0079).
-const DECIDED_VALUE: f32 = 0.93;
-/// The part of its full searches that a decided game keeps, so that the network still learns to finish it.
-const DECIDED_FULL_PART: f64 = 0.2;
-/// A focused search has this many simulations for each root move. A turn has several decisions, so one visit does not
-/// reach the reply.
-const SIMULATIONS_PER_MOVE: u32 = 4;
 
 /// Gives the games the `answers` to the last batch, plays on until each waits again or is over, and replaces `answers`
 /// by those to the new batch. Returns the number of decisions made.
@@ -72,6 +64,7 @@ fn resume(
 pub(crate) struct RunningGame {
     number: u64,
     decision: Decision,
+    focus: GameFocus,
     /// The search for the next decision, once it has begun.
     search: Option<Search<Decision>>,
     /// The last finished search, whose memory the next one reuses.
@@ -91,42 +84,22 @@ impl RunningGame {
         let mut moves = Vec::new();
         let start = Position::start(job.configuration, options);
         let decision = Decision::after(start, &mut |action| moves.push(action));
-        let mut game = Self {
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(job.seed.derive("game", number).0);
+        Self {
             number,
             decision,
+            focus: GameFocus::draw(job, &mut rng),
             search: None,
             spent: None,
             full: false,
             moves,
             records: Vec::new(),
-            rng: Xoshiro256PlusPlus::seed_from_u64(job.seed.derive("game", number).0),
-        };
-        if job.settings.random_decisions_max > 0 {
-            game.open_at_random(job.settings.random_decisions_max);
-        }
-        game
-    }
-
-    /// Makes up to `most` random decisions, which become no rows. The swap is left to a search, if one gets there.
-    fn open_at_random(&mut self, most: u32) {
-        for _ in 0..self.rng.random_range(0..=most) {
-            let choices = match self.decision.choices() {
-                [] => return,
-                [Choice::Act(Action::Swap), others @ ..] | others => others,
-            };
-            let choice = choices[self.rng.random_range(0..choices.len())];
-            self.choose(choice, DecisionRecord::default());
+            rng,
         }
     }
 
     pub(crate) fn is_over(&self) -> bool {
         self.decision.decider().is_none()
-    }
-
-    /// Judges by the values of the last decision, so a game can become open again.
-    fn is_decided(&self) -> bool {
-        let last = self.records.last();
-        last.is_some_and(|record| record.values.iter().any(|value| *value > DECIDED_VALUE))
     }
 
     /// Plays until an evaluation is needed or the game is over. Returns the number of decisions made.
@@ -149,8 +122,19 @@ impl RunningGame {
         decisions
     }
 
-    /// Starts the search for the next decision. If the engine needs no search, makes the decision and returns true.
+    /// Makes a random decision, which becomes no row. The swap is left to a search, if one gets there.
+    fn choose_at_random(&mut self) {
+        let ([Choice::Act(Action::Swap), choices @ ..] | choices) = self.decision.choices();
+        let choice = choices[self.rng.random_range(0..choices.len())];
+        self.choose(choice, DecisionRecord::default());
+    }
+
+    /// Starts the search for the next decision. If that needs no search, makes the decision and returns true.
     fn begin(&mut self, settings: &SelfPlaySettings) -> bool {
+        if self.focus.is_random(self.records.len()) {
+            self.choose_at_random();
+            return true;
+        }
         let mut search = match settings.play.turn(&self.decision, &mut self.rng) {
             Turn::Search(search) => search,
             Turn::Made(choice) => {
@@ -159,27 +143,28 @@ impl RunningGame {
             }
         };
         // The swap matters most when the first turn seems to have decided the game.
-        let is_focused = settings.is_focused
-            && settings.full_share < 1.0
-            && !self.decision.position().swap_open();
-        let (full_share, reduced) = match is_focused && self.is_decided() {
-            true => (DECIDED_FULL_PART * settings.full_share, 0),
-            false => (settings.full_share, search.simulations.div_ceil(4)),
+        let is_focused = settings.focuses() && !self.decision.position().swap_open();
+        let stage = match self.focus.stage(&self.records) {
+            Stage::Decided if !is_focused => Stage::Open,
+            stage => stage,
         };
+        let full_share = self.focus.full_factor(stage) * settings.full_share;
         self.full =
             search.simulations > 0 && (full_share >= 1.0 || self.rng.random::<f64>() < full_share);
         if !self.full && search.simulations > 0 {
             // A reduced search affects training only through its value and the game's result, which noise would make
             // less informative.
             search = without_noise(search);
-            search.simulations = reduced;
+            search.simulations = match stage {
+                Stage::Open => search.simulations.div_ceil(4),
+                _ => 0,
+            };
         }
         if let Algorithm::Gumbel(gumbel) = &mut search.algorithm {
             gumbel.transform.scale *= settings.value_weight;
-            if is_focused {
-                let moves = (search.simulations / SIMULATIONS_PER_MOVE).max(2);
-                gumbel.considered_max = gumbel.considered_max.min(moves);
-            }
+        }
+        if is_focused {
+            search = narrowed(search);
         }
         let root = self.decision.clone();
         self.search = Some(match self.spent.take() {
@@ -190,6 +175,16 @@ impl RunningGame {
     }
 
     fn decide(&mut self, job: &SelfPlayJob, outcome: &SearchOutcome<Choice>) {
+        let is_searched = outcome.visits.iter().any(|visits| *visits > 0);
+        if !is_searched
+            && matches!(
+                self.focus.stage(&self.records),
+                Stage::Prelude | Stage::Race
+            )
+        {
+            // The value target passes over a decision without values, and so brings the race's result to the stretch.
+            return self.choose(outcome.action(), DecisionRecord::default());
+        }
         let temperature = job.settings.temperature.at(TemperatureContext {
             decision: self.records.len() as u32,
             entropy: relative_entropy(&outcome.policy),

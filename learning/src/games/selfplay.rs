@@ -38,16 +38,16 @@ pub struct SelfPlaySettings {
     /// The engines and the budget of a full search. Decisions made without a search do not become training rows.
     pub play: Play,
     /// Share of decisions that get a full search and become training rows; the others get a quarter of the simulations
-    /// and no row. 1 searches every decision fully. [`Self::is_focused`] lowers both in decided games.
+    /// and no row. 1 searches every decision fully. [`Self::is_focused`] moves both to where they teach most.
     pub full_share: f64,
-    /// True if searches go deep instead of wide, and mostly to games that are still open; see [`can_focus`]. It has no
-    /// effect while every decision gets a full search.
+    /// True if searches go deep instead of wide, and mostly to positions that are still open; see [`can_focus`]. It
+    /// has no effect while every decision gets a full search.
     pub is_focused: bool,
     /// Multiplies the weight of values against the policy in Gumbel search; see [`value_weight`].
     pub value_weight: f64,
     /// The share of a position's value, from 0 to 1, that comes from counting material; see [`material_share`].
     pub material_share: f64,
-    /// A game begins with a random number of random decisions, up to this one; see [`random_decisions_max`].
+    /// A game has a random number of random decisions in a row, up to this one; see [`random_decisions_max`].
     pub random_decisions_max: u32,
     /// Temperature with which moves of the opening are sampled.
     pub temperature: TemperatureSchedule,
@@ -75,6 +75,13 @@ impl Default for SelfPlaySettings {
     }
 }
 
+impl SelfPlaySettings {
+    /// True if [`Self::is_focused`] has an effect.
+    pub(super) fn focuses(&self) -> bool {
+        self.is_focused && self.full_share < 1.0
+    }
+}
+
 /// The default temperature: 1 for the first 15 decisions on small boards, for the first 40 on large ones.
 pub fn opening_temperature(board: Board) -> TemperatureSchedule {
     let until = match board {
@@ -86,21 +93,25 @@ pub fn opening_temperature(board: Board) -> TemperatureSchedule {
 
 /// Returns [`SelfPlaySettings::random_decisions_max`] for a network. From the empty board, a good network always runs
 /// the same race, which the same seat wins, and forgets everything else. Networks of version 1 keep their games.
-pub fn random_decisions_max(network: &Manifest, board: Board) -> u32 {
-    match board {
-        _ if NetVersion::of(network.dims) == NetVersion::One || network.steps == 0 => 0,
-        Board::Square8 | Board::Hex8 => 12,
-        Board::Square19 | Board::Hexagonal => 32,
+pub fn random_decisions_max(network: &Manifest) -> u32 {
+    match NetVersion::of(network.dims) == NetVersion::One || network.steps == 0 {
+        true => 0,
+        false => 12,
     }
 }
 
-/// Returns [`SelfPlaySettings::is_focused`] for a network, whose policy and values must be worth following. A GPU needs
-/// wide searches to fill its batches. Networks of version 1 keep their games.
-pub fn can_focus(network: &Manifest, backend: Backend) -> bool {
+/// True if a network's policy is good enough for a search that tries only its first few moves. Networks of version 1
+/// keep the search of riftmesh 0.1.0.
+pub fn has_trusted_policy(network: &Manifest) -> bool {
     const STEPS_MIN: u64 = 300;
+    NetVersion::of(network.dims) == NetVersion::Two && network.steps >= STEPS_MIN
+}
+
+/// Returns [`SelfPlaySettings::is_focused`] for a network, whose policy and values must be worth following. A GPU needs
+/// wide searches to fill its batches.
+pub fn can_focus(network: &Manifest, backend: Backend) -> bool {
     matches!(backend, Backend::Cpu)
-        && NetVersion::of(network.dims) == NetVersion::Two
-        && network.steps >= STEPS_MIN
+        && has_trusted_policy(network)
         // A transferred network has its teacher's steps, but has seen none of these games.
         && network.data.games > 0
 }

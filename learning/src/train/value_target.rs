@@ -45,7 +45,7 @@ impl ValueTarget {
             let is_swap = number + 1 == before_swap;
             winner = winner.seats_exchanged(is_swap);
             later = later.seats_exchanged(is_swap);
-            // An engine without a network records no values.
+            // Random decisions, engines without a network and most of a long race record no values.
             if record.values.iter().any(|value| *value > 0.0) {
                 let own = SeatValues::new(&record.values.map(f64::from));
                 later = mixed(own, later, self.lambda);

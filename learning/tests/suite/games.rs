@@ -442,6 +442,63 @@ fn a_focused_game_is_hardly_searched_while_it_is_decided() {
     assert_eq!(percent(&budgets(&spec)[1], 16), 100);
 }
 
+/// Returns a few focused games, whose cheap searches have two simulations.
+fn focused_games(name: &str, games: u64) -> Vec<GameRecord> {
+    let mut spec = job(name.parse().unwrap(), games, 8, 3);
+    (spec.settings.is_focused, spec.settings.full_share) = (true, 0.125);
+    spec.settings.random_decisions_max = 4;
+    let games = games_of(&spec, HeuristicEvaluator::default());
+    assert_eq!(window(&spec, games.clone()).len(), games.len());
+    games
+}
+
+/// Returns the numbers of the decisions that got a cheap search.
+fn cheap_searches(game: &GameRecord) -> Vec<usize> {
+    let numbers = 0..game.decisions.len();
+    numbers
+        .filter(|number| game.decisions[*number].simulations == 2)
+        .collect()
+}
+
+#[test]
+fn two_players_on_a_large_board_search_one_stretch_of_the_game() {
+    let games = focused_games("square19_2p", 8);
+    let (mut late, mut rows_inside, mut rows_outside) = (0, 0, 0);
+    for game in &games {
+        let cheap = cheap_searches(game);
+        let stretch = match cheap[..] {
+            [first, .., last] => first..last + 1,
+            _ => continue,
+        };
+        assert!(stretch.len() <= 24, "{cheap:?}");
+        late += usize::from(stretch.start > 30);
+        for (number, decision) in game.decisions.iter().enumerate() {
+            if stretch.contains(&number) {
+                rows_inside += usize::from(decision.is_row());
+            } else if number.abs_diff(stretch.start) > 24 {
+                assert!(number > stretch.start || !decision.is_row());
+                rows_outside += usize::from(decision.is_row());
+                // The value target passes over these decisions, and so reaches the winner.
+                assert_eq!(decision.values == [0.0; 4], !decision.is_row());
+            }
+        }
+    }
+    assert!((1..6).contains(&late), "{late}");
+    assert!(
+        0 < rows_outside && rows_outside < rows_inside,
+        "{rows_outside} and {rows_inside}"
+    );
+}
+
+#[test]
+fn other_games_are_searched_throughout() {
+    for name in ["square8_2p", "square19_3p"] {
+        let searches = focused_games(name, 2).into_iter();
+        let most = searches.map(|game| cheap_searches(&game).len()).max();
+        assert!(most > Some(24), "{name}: {most:?}");
+    }
+}
+
 #[test]
 fn only_a_trained_network_on_a_cpu_focuses() {
     let mut network = untrained(hex8(), NetShape::Tiny, Seed(1), "test").manifest;

@@ -311,9 +311,7 @@ fn run_on(
                 },
                 // A user who chooses a temperature gets only that variety.
                 random_decisions_max: match (&player, temperature) {
-                    (Some(network), None) => {
-                        random_decisions_max(&network.manifest, configuration.board())
-                    }
+                    (Some(network), None) => random_decisions_max(&network.manifest),
                     (None, _) | (_, Some(_)) => 0,
                 },
                 temperature: temperature

@@ -51,7 +51,7 @@ pub struct SelfplayArgs {
     #[arg(long, default_value_t = 16, value_parser = parse_budget)]
     simulations: u32,
     /// Percentage of decisions that get a full search and become training rows; the others get a quarter of the
-    /// simulations. Below 100, a trained network on a CPU searches less and makes fewer rows once a game is decided
+    /// simulations. Below 100, a trained network on a CPU moves those searches to where a game is still open
     #[arg(long, default_value_t = 25, value_parser = clap::value_parser!(u32).range(1..=100))]
     full_percent: u32,
     /// Engine that chooses moves: gumbel, mcts, nnue-guided, nn-descent, policy-only, heuristic, random or mixed, or a
