@@ -11,9 +11,10 @@ use riftmesh_rules::{Action, Configuration, RuleOptions};
 use riftmesh_search::{Evaluation, Evaluator, Game, Leaf, Search, Step};
 use serde::{Deserialize, Serialize};
 
-use super::engine::{Play, Turn, without_noise};
+use super::engine::{Play, Turn, narrowed, without_noise};
 use super::stats::MatchScore;
 use crate::games::decision::{Choice, Decision};
+use crate::games::focus::ends_in_long_race;
 use crate::games::game_threads;
 use crate::net::device::Backend;
 use crate::net::evaluator::NetEvaluator;
@@ -115,6 +116,8 @@ pub struct MatchSettings {
     pub seating: Seating,
     /// True if the second player may swap seats (pie rule). The random opening is then the first turn.
     pub swap: bool,
+    /// True if Gumbel searches go deep instead of wide, as in focused self-play.
+    pub is_narrow: bool,
     /// Seed of openings and random players.
     pub seed: Seed,
 }
@@ -128,8 +131,24 @@ impl Default for MatchSettings {
             opening_max: 6,
             seating: Seating::Balanced,
             swap: false,
+            is_narrow: false,
             seed: Seed(0),
         }
+    }
+}
+
+impl MatchSettings {
+    /// Returns the defaults for two networks with a [trusted policy](crate::games::selfplay::has_trusted_policy).
+    /// Before a long race, a short opening leaves so little to play for that the same seat mostly wins (ADR 0082).
+    pub fn for_trained_networks(configuration: Configuration) -> Self {
+        let mut settings = Self {
+            is_narrow: true,
+            ..Self::default()
+        };
+        if ends_in_long_race(configuration) {
+            (settings.opening_min, settings.opening_max) = (8, 14);
+        }
+        settings
     }
 }
 
@@ -331,6 +350,7 @@ struct MatchGame {
     seats: Vec<bool>,
     decision: Decision,
     search: Option<Search<Decision>>,
+    is_narrow: bool,
     rng: Xoshiro256PlusPlus,
 }
 
@@ -361,6 +381,7 @@ impl MatchGame {
                 },
             ),
             search: None,
+            is_narrow: settings.is_narrow,
             rng: Xoshiro256PlusPlus::seed_from_u64(stream.0),
         };
         for _ in 0..length {
@@ -416,6 +437,7 @@ impl MatchGame {
             };
             let settings = match play.turn(&self.decision, &mut self.rng) {
                 Turn::Made(choice) => return Some(choice),
+                Turn::Search(settings) if self.is_narrow => without_noise(narrowed(settings)),
                 Turn::Search(settings) => without_noise(settings),
             };
             self.search = Some(Search::new(self.decision.clone(), settings, &mut self.rng));

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{NetShape, Seed};
+use riftmesh_learning::games::selfplay::has_trusted_policy;
 use riftmesh_learning::matches::arena::{
     MatchEntrant, MatchSettings, Seating, play_match_on, seatings,
 };
@@ -92,6 +93,12 @@ impl JobContext<'_> {
         };
         let swap =
             self.knows_pie_rule(pairing.candidate)? && self.knows_pie_rule(pairing.opponent)?;
+        // One rule for both sides keeps a promotion fair, and results against fixed opponents comparable.
+        let usual =
+            match self.is_trained(pairing.candidate)? && self.is_trained(pairing.opponent)? {
+                true => MatchSettings::for_trained_networks(self.configuration),
+                false => MatchSettings::default(),
+            };
         let stop = progress.stop;
         let mut played = MatchScore::default();
         for round in 0.. {
@@ -114,7 +121,7 @@ impl JobContext<'_> {
                 seating,
                 swap,
                 seed,
-                ..MatchSettings::default()
+                ..usual
             };
             let score = self.play_round(pairing, &settings, &mut report, stop)?;
             played = played.with(score);
@@ -129,6 +136,16 @@ impl JobContext<'_> {
             false => RemainingWork::Nothing,
         };
         Ok(JobOutcome { made, left })
+    }
+
+    /// True if the player is a network with a trusted policy and the default search.
+    fn is_trained(&self, player: &Player) -> Result<bool, JobError> {
+        match player {
+            Player::Model { model, .. } => {
+                Ok(has_trusted_policy(&self.checkpoint(model)?.manifest))
+            }
+            _ => Ok(false),
+        }
     }
 
     /// True if the player's network has learned mostly from games with the pie rule. The job cannot say so, because a
@@ -207,6 +224,7 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use riftmesh_base::JobId;
+    use riftmesh_learning::Manifest;
     use riftmesh_learning::train::untrained;
 
     use super::*;
@@ -281,32 +299,46 @@ mod tests {
         );
     }
 
+    /// Returns the result of a match between two networks, after `change` has seen the manifest of each side.
+    fn duel(simulations: u32, change: impl Fn(usize, &mut Manifest)) -> JobOutput {
+        let folder = tempfile::tempdir().unwrap();
+        let networks = [0, 1]
+            .map(|seed| untrained("hex8_2p".parse().unwrap(), NetShape::Tiny, Seed(seed), ""));
+        let player = |side: usize| Player::Model {
+            model: networks[side].manifest.weights,
+            simulations,
+        };
+        let mut assignment = assignment("hex8_2p", player(0), player(1), 100);
+        for (side, mut network) in networks.into_iter().enumerate() {
+            let hash = network.manifest.weights;
+            let [manifest, weights] =
+                ["m", "w"].map(|kind| folder.path().join(format!("{kind}{hash}")));
+            change(side, &mut network.manifest);
+            network.write(&manifest, &weights).unwrap();
+            assignment.manifests.insert(hash, manifest);
+            assignment.inputs.insert(hash, weights);
+        }
+        run(&assignment, &mut |_| {}, &AtomicBool::new(false))
+            .unwrap()
+            .made
+    }
+
+    #[test]
+    fn only_two_trained_networks_search_narrowly() {
+        let wins = |steps: [u64; 2]| duel(4, |side, network| network.steps = steps[side]);
+        let wide = wins([0, 0]);
+        assert_eq!(wins([300, 299]), wide);
+        assert_ne!(wins([300, 300]), wide);
+    }
+
     #[test]
     fn only_two_networks_that_know_the_pie_rule_play_with_it() {
         let wins = |shares: [f64; 2]| {
-            let folder = tempfile::tempdir().unwrap();
-            let networks = [0, 1]
-                .map(|seed| untrained("hex8_2p".parse().unwrap(), NetShape::Tiny, Seed(seed), ""));
-            let player = |side: usize| Player::Model {
-                model: networks[side].manifest.weights,
-                simulations: 0,
-            };
-            let mut assignment = assignment("hex8_2p", player(0), player(1), 100);
-            for (mut network, share) in networks.into_iter().zip(shares) {
-                let hash = network.manifest.weights;
-                let [manifest, weights] =
-                    ["m", "w"].map(|kind| folder.path().join(format!("{kind}{hash}")));
+            duel(0, |side, network| {
                 network
-                    .manifest
                     .metrics
-                    .insert(PIE_RULE_SHARE.to_owned(), share);
-                network.write(&manifest, &weights).unwrap();
-                assignment.manifests.insert(hash, manifest);
-                assignment.inputs.insert(hash, weights);
-            }
-            run(&assignment, &mut |_| {}, &AtomicBool::new(false))
-                .unwrap()
-                .made
+                    .insert(PIE_RULE_SHARE.to_owned(), shares[side]);
+            })
         };
         let without = wins([0.0, 0.0]);
         assert_eq!(wins([1.0, 0.4]), without);
