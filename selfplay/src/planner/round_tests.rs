@@ -339,7 +339,7 @@ fn a_machine_that_only_trains_adds_nothing_to_the_backlog() {
 }
 
 #[test]
-fn verdicts_on_a_large_board_are_further_apart_unless_the_run_is_young() {
+fn verdicts_on_a_large_board_are_further_apart_and_closer_in_a_young_run() {
     let mut cluster = VirtualCluster::new("hex8_2p,hexagonal_2p").cpu(1, 1.0);
     cluster.run(30);
     let round = cluster.input();
@@ -352,7 +352,7 @@ fn verdicts_on_a_large_board_are_further_apart_unless_the_run_is_young() {
         });
         spacings.collect::<Vec<_>>()
     };
-    assert_eq!(thousands_at(30_000), [24, 24]);
+    assert_eq!(thousands_at(30_000), [24, 84]);
     assert_eq!(thousands_at(150_000), [85, 100]);
     assert_eq!(thousands_at(660_000), [85, 420]);
 }

@@ -223,9 +223,14 @@ impl Sizing<'_> {
         let device = self.match_device();
         let costs = self.match_game_cost(device).zip(self.game_cost(device));
         let ratio = costs.map_or(MATCH_GAME_COST, |(judging, playing)| judging / playing);
-        let games = PLAY_PER_VERDICT * f64::from(EVIDENCE_GAMES_MAX) * ratio;
-        let by_cost = games * self.rows_per_game();
-        let rows = by_cost.min(YOUNG_SHARE_PER_VERDICT * self.ledger.rows as f64) as u64;
+        let rows_per_match = f64::from(EVIDENCE_GAMES_MAX) * ratio * self.rows_per_game();
+        let by_youth = YOUNG_SHARE_PER_VERDICT * self.ledger.rows as f64;
+        let soonest = match device {
+            // Focused self-play is so cheap that a match which does not end early would take most of the time.
+            DeviceNeed::Any => by_youth.max(rows_per_match),
+            DeviceNeed::Cuda => by_youth,
+        };
+        let rows = soonest.min(PLAY_PER_VERDICT * rows_per_match) as u64;
         let by_age = (self.ledger.rows / PARTS_PER_VERDICT)
             .min(TRAININGS_PER_VERDICT_MAX * self.settings.rows_step);
         match self.settings.spaces_verdicts {
