@@ -16,6 +16,8 @@ const DECIDED_FULL_PART: f64 = 0.2;
 /// The decisions that are searched after the random ones, in a game that ends in a long race. Most of the others only
 /// repeat one turn (ADR 0082).
 const STRETCH_DECISIONS: usize = 24;
+/// The most random decisions before a stretch, which should see positions like those of a match.
+const STRETCH_RANDOM_MAX: u32 = 12;
 /// The factors on the share of full searches in that stretch and after it.
 const STRETCH_FULL_FACTOR: f64 = 4.0;
 const RACE_FULL_FACTOR: f64 = 0.125;
@@ -46,14 +48,19 @@ pub(super) struct GameFocus {
 
 impl GameFocus {
     pub(super) fn draw(job: &SelfPlayJob, rng: &mut impl Rng) -> Self {
-        let most = job.settings.random_decisions_max;
+        let settings = &job.settings;
+        let mut most = settings.random_decisions_max;
         if most == 0 {
             return Self {
                 random: 0..0,
                 has_stretch: false,
             };
         }
-        let has_stretch = job.settings.focuses() && ends_in_long_race(job.configuration);
+        let has_stretch =
+            settings.focuses() && settings.knows_the_race && ends_in_long_race(job.configuration);
+        if has_stretch {
+            most = most.min(STRETCH_RANDOM_MAX);
+        }
         let first = match has_stretch && rng.random_bool(LATE_STRETCH_SHARE) {
             true => rng.random_range(0..RACE_DECISIONS_PER_RING * job.configuration.rings()),
             false => 0,

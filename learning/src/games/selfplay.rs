@@ -43,6 +43,8 @@ pub struct SelfPlaySettings {
     /// True if searches go deep instead of wide, and mostly to positions that are still open; see [`can_focus`]. It
     /// has no effect while every decision gets a full search.
     pub is_focused: bool,
+    /// True if a focused game may leave a long race to the bare policy; see [`knows_the_race`].
+    pub knows_the_race: bool,
     /// Multiplies the weight of values against the policy in Gumbel search; see [`value_weight`].
     pub value_weight: f64,
     /// The share of a position's value, from 0 to 1, that comes from counting material; see [`material_share`].
@@ -65,6 +67,7 @@ impl Default for SelfPlaySettings {
             play: SearchSettings::gumbel(16).into(),
             full_share: 1.0,
             is_focused: false,
+            knows_the_race: false,
             value_weight: 1.0,
             material_share: 0.0,
             random_decisions_max: 0,
@@ -93,10 +96,11 @@ pub fn opening_temperature(board: Board) -> TemperatureSchedule {
 
 /// Returns [`SelfPlaySettings::random_decisions_max`] for a network. From the empty board, a good network always runs
 /// the same race, which the same seat wins, and forgets everything else. Networks of version 1 keep their games.
-pub fn random_decisions_max(network: &Manifest) -> u32 {
-    match NetVersion::of(network.dims) == NetVersion::One || network.steps == 0 {
-        true => 0,
-        false => 12,
+pub fn random_decisions_max(network: &Manifest, board: Board) -> u32 {
+    match board {
+        _ if NetVersion::of(network.dims) == NetVersion::One || network.steps == 0 => 0,
+        Board::Square8 | Board::Hex8 => 12,
+        Board::Square19 | Board::Hexagonal => 32,
     }
 }
 
@@ -105,6 +109,13 @@ pub fn random_decisions_max(network: &Manifest) -> u32 {
 pub fn has_trusted_policy(network: &Manifest) -> bool {
     const STEPS_MIN: u64 = 300;
     NetVersion::of(network.dims) == NetVersion::Two && network.steps >= STEPS_MIN
+}
+
+/// Returns [`SelfPlaySettings::knows_the_race`] for a network. A younger one needs rows from the whole game, or it
+/// hardly beats the heuristic player (ADR 0082).
+pub fn knows_the_race(network: &Manifest) -> bool {
+    const STEPS_MIN: u64 = 3_000;
+    network.steps >= STEPS_MIN
 }
 
 /// Returns [`SelfPlaySettings::is_focused`] for a network, whose policy and values must be worth following. A GPU needs

@@ -443,8 +443,9 @@ fn a_focused_game_is_hardly_searched_while_it_is_decided() {
 }
 
 /// Returns a few focused games, whose cheap searches have two simulations.
-fn focused_games(name: &str, games: u64) -> Vec<GameRecord> {
+fn focused_games(name: &str, games: u64, knows_the_race: bool) -> Vec<GameRecord> {
     let mut spec = job(name.parse().unwrap(), games, 8, 3);
+    spec.settings.knows_the_race = knows_the_race;
     (spec.settings.is_focused, spec.settings.full_share) = (true, 0.125);
     spec.settings.random_decisions_max = 4;
     let games = games_of(&spec, HeuristicEvaluator::default());
@@ -462,7 +463,7 @@ fn cheap_searches(game: &GameRecord) -> Vec<usize> {
 
 #[test]
 fn two_players_on_a_large_board_search_one_stretch_of_the_game() {
-    let games = focused_games("square19_2p", 8);
+    let games = focused_games("square19_2p", 8, true);
     let (mut late, mut rows_inside, mut rows_outside) = (0, 0, 0);
     for game in &games {
         let cheap = cheap_searches(game);
@@ -492,8 +493,12 @@ fn two_players_on_a_large_board_search_one_stretch_of_the_game() {
 
 #[test]
 fn other_games_are_searched_throughout() {
-    for name in ["square8_2p", "square19_3p"] {
-        let searches = focused_games(name, 2).into_iter();
+    for (name, knows_the_race) in [
+        ("square8_2p", true),
+        ("square19_3p", true),
+        ("square19_2p", false),
+    ] {
+        let searches = focused_games(name, 2, knows_the_race).into_iter();
         let most = searches.map(|game| cheap_searches(&game).len()).max();
         assert!(most > Some(24), "{name}: {most:?}");
     }

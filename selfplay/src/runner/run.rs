@@ -11,8 +11,8 @@ use anyhow::Context;
 use riftmesh_base::build::name_and_version;
 use riftmesh_base::{BlobHash, Seed};
 use riftmesh_learning::games::selfplay::{
-    SelfPlaySettings, can_focus, material_share, opening_temperature, random_decisions_max,
-    value_weight,
+    SelfPlaySettings, can_focus, knows_the_race, material_share, opening_temperature,
+    random_decisions_max, value_weight,
 };
 use riftmesh_learning::gpu::{DeviceFault, fault_of};
 use riftmesh_learning::matches::engine::Play;
@@ -299,6 +299,9 @@ fn run_on(
                 is_focused: player
                     .as_ref()
                     .is_some_and(|network| can_focus(&network.manifest, backend)),
+                knows_the_race: player
+                    .as_ref()
+                    .is_some_and(|network| knows_the_race(&network.manifest)),
                 value_weight: player
                     .as_ref()
                     .map_or(1.0, |network| value_weight(&network.manifest)),
@@ -311,7 +314,9 @@ fn run_on(
                 },
                 // A user who chooses a temperature gets only that variety.
                 random_decisions_max: match (&player, temperature) {
-                    (Some(network), None) => random_decisions_max(&network.manifest),
+                    (Some(network), None) => {
+                        random_decisions_max(&network.manifest, configuration.board())
+                    }
                     (None, _) | (_, Some(_)) => 0,
                 },
                 temperature: temperature
