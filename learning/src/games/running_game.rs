@@ -144,9 +144,9 @@ impl RunningGame {
         };
         // The swap matters most when the first turn seems to have decided the game.
         let is_focused = settings.focuses() && !self.decision.position().swap_open();
-        let stage = match self.focus.stage(&self.records) {
-            Stage::Decided if !is_focused => Stage::Open,
-            stage => stage,
+        let stage = match is_focused {
+            true => self.focus.stage(&self.records),
+            false => Stage::Open,
         };
         let full_share = self.focus.full_factor(stage) * settings.full_share;
         self.full =
@@ -182,7 +182,7 @@ impl RunningGame {
                 Stage::Prelude | Stage::Race
             )
         {
-            // The value target passes over a decision without values, and so brings the race's result to the stretch.
+            // The value target passes over a decision without values, and so crosses the race in a few long steps.
             return self.choose(outcome.action(), DecisionRecord::default());
         }
         let temperature = job.settings.temperature.at(TemperatureContext {

@@ -115,7 +115,9 @@ pub fn has_trusted_policy(network: &Manifest) -> bool {
 /// hardly beats the heuristic player (ADR 0082).
 pub fn knows_the_race(network: &Manifest) -> bool {
     const STEPS_MIN: u64 = 3_000;
-    network.steps >= STEPS_MIN
+    // A transferred network has its teacher's steps, but its window has only rows of this configuration.
+    const WINDOW_ROWS_MIN: u64 = 30_000;
+    network.steps >= STEPS_MIN && network.data.rows >= WINDOW_ROWS_MIN
 }
 
 /// Returns [`SelfPlaySettings::is_focused`] for a network, whose policy and values must be worth following. A GPU needs

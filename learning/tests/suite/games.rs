@@ -9,7 +9,8 @@ use riftmesh_learning::games::game_validation::GameValidator;
 use riftmesh_learning::games::record::{DecisionRecord, GameRecord};
 use riftmesh_learning::games::replay::{GameDefect, replay};
 use riftmesh_learning::games::selfplay::{
-    SelfPlayProgress, can_focus, material_share, play_on_threads, play_remaining, play_single_game,
+    SelfPlayProgress, can_focus, knows_the_race, material_share, play_on_threads, play_remaining,
+    play_single_game,
 };
 use riftmesh_learning::gpu::load_of;
 use riftmesh_learning::matches::arena::{
@@ -502,6 +503,33 @@ fn other_games_are_searched_throughout() {
         let most = searches.map(|game| cheap_searches(&game).len()).max();
         assert!(most > Some(24), "{name}: {most:?}");
     }
+}
+
+#[test]
+fn the_swap_is_searched_before_a_late_stretch_too() {
+    let mut spec = job("square19_2p".parse().unwrap(), 8, 8, 3);
+    (spec.settings.is_focused, spec.settings.knows_the_race) = (true, true);
+    (spec.settings.full_share, spec.settings.swap) = (0.125, true);
+    spec.settings.random_decisions_max = 1;
+    let games = games_of(&spec, HeuristicEvaluator::default());
+    let late = |game: &&GameRecord| game.decisions[..2].iter().all(|d| d.simulations == 0);
+    let late: Vec<_> = games.iter().filter(late).collect();
+    assert!(!late.is_empty());
+    for game in late {
+        // The first turn is a placement and a move.
+        assert!(game.decisions[2].simulations > 0);
+    }
+}
+
+#[test]
+fn a_network_knows_the_race_after_many_steps_and_many_rows_of_its_own_board() {
+    let mut network = untrained(hex8(), NetShape::Tiny, Seed(1), "test").manifest;
+    (network.steps, network.data.rows) = (1_000, 40_000);
+    assert!(!knows_the_race(&network));
+    (network.steps, network.data.rows) = (25_000, 8_000);
+    assert!(!knows_the_race(&network), "as soon after a transfer");
+    network.data.rows = 40_000;
+    assert!(knows_the_race(&network));
 }
 
 #[test]

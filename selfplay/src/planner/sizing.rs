@@ -226,7 +226,7 @@ impl Sizing<'_> {
         let rows_per_match = f64::from(EVIDENCE_GAMES_MAX) * ratio * self.rows_per_game();
         let by_youth = YOUNG_SHARE_PER_VERDICT * self.ledger.rows as f64;
         let soonest = match device {
-            // Focused self-play is so cheap that a match which does not end early would take most of the time.
+            // Self-play on CPUs can be so cheap that a match which does not end early would take most of the time.
             DeviceNeed::Any => by_youth.max(rows_per_match),
             DeviceNeed::Cuda => by_youth,
         };

@@ -172,7 +172,7 @@ fn seated_as(player: &PlayerArg) -> anyhow::Result<Player> {
     })
 }
 
-/// Plays as many random decisions as other matches do.
+/// Plays as many random decisions as a match against the heuristic player does.
 fn opening(configuration: Configuration, seed: Seed) -> Position {
     let (mut rng, settings) = (StdRng::seed_from_u64(seed.0), MatchSettings::default());
     let mut decision = Decision::start(configuration, RuleOptions::default());
