@@ -144,9 +144,9 @@ impl RunningGame {
         };
         // The swap matters most when the first turn seems to have decided the game.
         let is_focused = settings.focuses() && !self.decision.position().swap_open();
-        let stage = match is_focused {
-            true => self.focus.stage(&self.records),
-            false => Stage::Open,
+        let stage = match self.focus.stage(&self.records) {
+            Stage::Decided if !is_focused => Stage::Open,
+            stage => stage,
         };
         let full_share = self.focus.full_factor(stage) * settings.full_share;
         self.full =
@@ -155,9 +155,9 @@ impl RunningGame {
             // A reduced search affects training only through its value and the game's result, which noise would make
             // less informative.
             search = without_noise(search);
-            search.simulations = match stage {
-                Stage::Open => search.simulations.div_ceil(4),
-                _ => 0,
+            search.simulations = match is_focused && stage != Stage::Open {
+                true => 0,
+                false => search.simulations.div_ceil(4),
             };
         }
         if let Algorithm::Gumbel(gumbel) = &mut search.algorithm {

@@ -512,12 +512,13 @@ fn the_swap_is_searched_before_a_late_stretch_too() {
     (spec.settings.full_share, spec.settings.swap) = (0.125, true);
     spec.settings.random_decisions_max = 1;
     let games = games_of(&spec, HeuristicEvaluator::default());
-    let late = |game: &&GameRecord| game.decisions[..2].iter().all(|d| d.simulations == 0);
+    let late = |game: &&GameRecord| game.decisions[3..8].iter().all(|d| d.simulations == 0);
     let late: Vec<_> = games.iter().filter(late).collect();
     assert!(!late.is_empty());
     for game in late {
-        // The first turn is a placement and a move.
-        assert!(game.decisions[2].simulations > 0);
+        // The swap follows a placement and a move.
+        let swap = &game.decisions[2];
+        assert!(swap.simulations > 0 && !swap.is_row());
     }
 }
 
