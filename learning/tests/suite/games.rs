@@ -480,7 +480,7 @@ fn two_players_on_a_large_board_search_one_stretch_of_the_game() {
             } else if number.abs_diff(stretch.start) > 24 {
                 assert!(number > stretch.start || !decision.is_row());
                 rows_outside += usize::from(decision.is_row());
-                // The value target passes over these decisions, and so reaches the winner.
+                // The value target passes over the decisions that are no rows.
                 assert_eq!(decision.values == [0.0; 4], !decision.is_row());
             }
         }
