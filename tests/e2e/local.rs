@@ -393,8 +393,8 @@ fn invalid_arguments_are_named_in_the_error() {
 fn a_seed_gives_the_recorded_games() {
     let work_dir = WorkDir::new();
     for (configuration, expected) in [
-        ("hex8_3p", "0010f4be03dad544"),
-        ("square8_2p", "bb39da932a102c4c"),
+        ("hex8_3p", "8b54d7c64a8c5a18"),
+        ("square8_2p", "75cc560062cd2a94"),
     ] {
         let options =
             "--model builtin --games 4 --workers 1 --simulations 16 --seed 3 --device cpu";

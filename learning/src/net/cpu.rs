@@ -12,7 +12,7 @@ use super::grid::Grid;
 use super::infer::{Inference, NetEvaluation, PositionInput, softmax, softmax_present};
 use super::kernels::{self, Finish, PackedConv, dispatch};
 use super::policy::{CellHead, PolicyHead, PolicyOutputs};
-use super::quantized::{Operands, QuantizedConv};
+use super::quantized::{Operands, PairedInput, QuantizedConv};
 use super::sparse;
 use super::stem::{SparseStem, StemBuffers};
 use super::weights::{NetDims, SEATS, VALUE_HIDDEN, Weights};
@@ -62,12 +62,12 @@ struct CpuLayers {
     owner_out: CellHead,
 }
 
-/// The first four are `[cell of the padded grid][group]`. Cells off the board are never written and stay zero.
+/// The first three are `[cell of the padded grid][group]`. Cells off the board are never written and stay zero.
 struct Buffers {
     trunk: AVec<Group>,
     inner: AVec<Group>,
     branch: AVec<Group>,
-    bytes: AVec<[u8; GROUP]>,
+    paired: PairedInput,
     pooled: Vec<f32>,
     hidden: Vec<Group>,
     outputs: Vec<Group>,
@@ -95,7 +95,7 @@ impl Packer<'_> {
         let spec = spec.expect("a parameter of the layout");
         let [weight, bias] = self.tensors(name);
         if self.precision == CpuPrecision::Int8 {
-            return CpuConv::Int8(QuantizedConv::new(spec, weight, bias, taps));
+            return CpuConv::Int8(QuantizedConv::new(spec, [weight, bias], self.grid, taps));
         }
         CpuConv::F32(PackedConv::new(spec, weight, bias, taps))
     }
@@ -149,7 +149,7 @@ impl CpuNet {
             trunk: zeros(size),
             inner: zeros(size),
             branch: zeros(size),
-            bytes: zeros(size),
+            paired: PairedInput::new(&layers.grid, groups),
             pooled: Vec::new(),
             hidden: Vec::new(),
             outputs: Vec::new(),
@@ -193,17 +193,17 @@ impl CpuLayers {
                 trunk,
                 inner,
                 branch,
-                bytes,
+                paired,
                 ..
             } = buffers;
-            self.convolve(simd, &block.conv1, Finish::Rectified, trunk, bytes, inner);
-            self.convolve(simd, &block.conv2, Finish::Plain, inner, bytes, branch);
+            self.convolve(simd, &block.conv1, Finish::Rectified, trunk, paired, inner);
+            self.convolve(simd, &block.conv2, Finish::Plain, inner, paired, branch);
             self.add_gated_branch(block, buffers);
         }
         let Buffers {
             trunk,
             inner,
-            bytes,
+            paired,
             ..
         } = buffers;
         self.convolve(
@@ -211,7 +211,7 @@ impl CpuLayers {
             &self.policy_hidden,
             Finish::Rectified,
             trunk,
-            bytes,
+            paired,
             inner,
         );
         let values = self.heads(position, buffers);
@@ -226,15 +226,14 @@ impl CpuLayers {
         conv: &CpuConv,
         finish: Finish,
         input: &[Group],
-        bytes: &mut [[u8; GROUP]],
+        paired: &mut PairedInput,
         output: &mut [Group],
     ) {
-        let windows = &self.grid.windows(1);
         match conv {
             CpuConv::Int8(conv) => conv.apply(Operands {
-                windows,
+                grid: &self.grid,
                 input,
-                bytes,
+                paired,
                 output,
                 floor: match finish {
                     Finish::Rectified => 0.0,
@@ -244,6 +243,7 @@ impl CpuLayers {
             }),
             CpuConv::F32(conv) => {
                 let (input, output) = (input.as_flattened(), output.as_flattened_mut());
+                let windows = &self.grid.windows(1);
                 match SKIPS_ZEROS {
                     true => sparse::convolve(simd, conv, windows, finish, input, output),
                     false => kernels::convolve(conv, windows, finish, input, output),

@@ -28,6 +28,11 @@ impl Grid {
         &self.frame
     }
 
+    /// Returns the number of grid cells per row, including the border.
+    pub(crate) fn side(&self) -> usize {
+        self.side
+    }
+
     /// Returns the number of grid cells per position, including the border.
     pub(crate) fn area(&self) -> usize {
         self.side * self.side

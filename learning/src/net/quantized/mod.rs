@@ -3,37 +3,33 @@
 //! Weights have a scale for each output channel, and inputs one for each position. Sums are exact, so every processor
 //! computes the same bits.
 
+mod pairs;
 mod products;
+mod rounding;
 
-use self::products::{ByteMatrix, ByteProducts, Portable, Sums};
-use super::channels::{GROUP, Group, larger, maxima};
-use super::kernels::Windows;
+pub(crate) use self::pairs::PairedInput;
+use self::pairs::{Bytes, TERMS};
+use self::products::{ByteProducts, Portable, Sums};
+use self::rounding::{OutputGroup, TermWeights, term_rows};
+use super::channels::{GROUP, Group, larger};
+use super::grid::Grid;
 use super::weights::TensorSpec;
 
-/// The largest input. Seven bits are the same whether an instruction takes them as signed or not.
-const INPUT_MAX: i32 = 127;
-/// Adding 2^23 leaves a small number, rounded, in the low bits. Unlike a saturating cast, this vectorises.
-const ROUNDER: f32 = 8_388_608.0;
-/// Smaller maxima are raised to this, so that a scale stays finite.
-const MAXIMUM_MIN: f32 = 1e-20;
+/// So many pairs of cells go through one term before the next, because the fastest cache may hold only one's weights.
+const BAND: usize = 16;
 
 /// A convolution whose inputs are never negative.
 pub(crate) struct QuantizedConv {
-    /// The offset of each input group of a window from its corner.
-    offsets: Vec<usize>,
-    /// `[output group][offset]`.
-    matrices: Vec<ByteMatrix>,
-    /// The worth of one unit of each output channel's weights.
-    units: Vec<Group>,
-    bias: Vec<Group>,
+    outputs: Vec<OutputGroup>,
+    /// One more than the largest offset of an input.
+    reach: usize,
 }
 
-/// The buffers of one convolution, each `[cell of the padded grid][group]`.
+/// The arguments of one convolution. Input and output are `[cell of the padded grid][group]`, and zero off the board.
 pub(crate) struct Operands<'a> {
-    pub windows: &'a Windows<'a>,
+    pub grid: &'a Grid,
     pub input: &'a [Group],
-    /// Room for the rounded input. It must be zero off the board.
-    pub bytes: &'a mut [[u8; GROUP]],
+    pub paired: &'a mut PairedInput,
     pub output: &'a mut [Group],
     /// The least output: zero for ReLU, or minus infinity.
     pub floor: f32,
@@ -44,49 +40,19 @@ impl QuantizedConv {
     /// and their offsets in grid cells.
     pub(crate) fn new(
         spec: &TensorSpec,
-        weight: &[f32],
-        bias: &[f32],
+        [weight, bias]: [&[f32]; 2],
+        grid: &Grid,
         taps: &[(usize, usize)],
     ) -> Self {
-        let (channels, groups) = (bias.len(), bias.len().div_ceil(GROUP));
-        let kernel: usize = spec.shape[2..].iter().product();
-        let span = taps.len() * groups;
-        let mut conv = Self {
-            offsets: (taps.iter())
-                .flat_map(|(_, offset)| offset * groups..(offset + 1) * groups)
+        let (channels, rows) = (bias.len(), term_rows(grid, taps));
+        let kernels: Vec<_> = weight.chunks(spec.shape[2..].iter().product()).collect();
+        let cells = rows.iter().map(|row| row.offset + 1).fold(0, usize::max);
+        Self {
+            outputs: (kernels.chunks(GROUP * channels).zip(bias.chunks(GROUP)))
+                .map(|(kernels, bias)| OutputGroup::new(kernels, bias, &rows))
                 .collect(),
-            matrices: vec![ByteMatrix::default(); groups * span],
-            units: vec![[0.0; GROUP]; groups],
-            bias: vec![[0.0; GROUP]; groups],
-        };
-        conv.bias.as_flattened_mut()[..channels].copy_from_slice(bias);
-        let mut rows = vec![[0.0; GROUP]; span];
-        for (channel, weight) in weight.chunks_exact(channels * kernel).enumerate() {
-            for ((tap, _), row) in taps.iter().zip(rows.chunks_exact_mut(groups)) {
-                for (place, kernel) in row
-                    .as_flattened_mut()
-                    .iter_mut()
-                    .zip(weight.chunks_exact(kernel))
-                {
-                    *place = kernel[*tap];
-                }
-            }
-            let unit = rows
-                .iter()
-                .map(ByteMatrix::finest_unit)
-                .fold(MAXIMUM_MIN, larger);
-            conv.units.as_flattened_mut()[channel] = unit;
-            for (matrix, row) in conv.matrices[channel / GROUP * span..]
-                .iter_mut()
-                .zip(&rows)
-            {
-                matrix.set(
-                    channel % GROUP,
-                    &row.map(|weight| (weight / unit).round() as i8),
-                );
-            }
+            reach: cells * channels.div_ceil(GROUP),
         }
-        conv
     }
 
     /// Convolves one position with the best instructions of this processor.
@@ -120,87 +86,94 @@ impl QuantizedConv {
     }
 
     #[inline(always)]
-    fn apply_with<const CELLS: usize>(
+    fn apply_with<const PAIRS: usize>(
         &self,
-        products: impl ByteProducts<CELLS>,
-        mut operands: Operands<'_>,
+        products: impl ByteProducts<PAIRS>,
+        operands: Operands<'_>,
     ) {
-        let groups = self.bias.len();
-        let reach = 1 + self.offsets.iter().copied().fold(0, usize::max);
-        let input_unit = operands.round_input(groups);
+        const { assert!(BAND.is_multiple_of(PAIRS)) };
         let Operands {
-            windows,
-            bytes,
+            grid,
+            input,
+            paired,
             output,
             floor,
-            ..
         } = operands;
-        for (group, matrices) in self.matrices.chunks_exact(self.offsets.len()).enumerate() {
-            let (mut units, bias) = (self.units[group], self.bias[group]);
+        let (groups, input_unit) = (self.outputs.len(), paired.fill(input));
+        let mut sums = [Sums([[0; GROUP]; BAND]); TERMS.len()];
+        for (group, weights) in self.outputs.iter().enumerate() {
+            let (mut units, bias) = (weights.units, weights.bias);
             for unit in &mut units {
                 *unit *= input_unit;
             }
-            for cells in windows.centres.chunks(CELLS) {
-                // A short last tile computes its last cell again.
-                let mut corners = [&bytes[..0]; CELLS];
-                for (index, corner) in corners.iter_mut().enumerate() {
-                    let first = (cells[index.min(cells.len() - 1)] - windows.corner) * groups;
-                    *corner = &bytes[first..][..reach];
+            for pairs in paired.pairs.chunks(BAND) {
+                // A short last tile also computes the first window of the grid, whose sums nobody reads.
+                let mut windows = [&paired.combined[..]; BAND];
+                for (window, pair) in windows.iter_mut().zip(pairs) {
+                    *window = &window[(pair.left - grid.corner()) * groups..];
                 }
-                let mut sums = Sums([[0; GROUP]; CELLS]);
-                let sums = products.place(&mut sums);
-                for (matrix, &offset) in matrices.iter().zip(&self.offsets) {
-                    let mut inputs = [&[0; GROUP]; CELLS];
-                    for (input, corner) in inputs.iter_mut().zip(corners) {
-                        *input = &corner[offset];
+                let tiles = &windows.as_chunks().0[..pairs.len().div_ceil(PAIRS)];
+                for (term, sums) in weights.terms.iter().zip(&mut sums) {
+                    for (windows, sums) in tiles.iter().zip(sums.0.as_chunks_mut().0) {
+                        *sums = self.term_sums(products, term, *windows);
                     }
-                    products.add(matrix, inputs, sums);
                 }
-                for (cell, sums) in cells.iter().zip(&sums.0) {
-                    let mut values = bias;
-                    for ((value, sum), unit) in values.iter_mut().zip(sums).zip(&units) {
-                        *value = larger(floor, *value + *sum as f32 * unit);
+                for (index, pair) in pairs.iter().enumerate() {
+                    let [first, second, third, fourth] = &sums;
+                    let (second, third) = (&second.0[index], &third.0[index]);
+                    let mut values = [bias; 2];
+                    for at in 0..GROUP {
+                        let left = first.0[index][at] + second[at] + third[at];
+                        let right = second[at] - third[at] + fourth.0[index][at];
+                        values[0][at] = larger(floor, bias[at] + left as f32 * units[at]);
+                        values[1][at] = larger(floor, bias[at] + right as f32 * units[at]);
                     }
-                    output[cell * groups + group] = values;
+                    output[pair.left * groups + group] = values[0];
+                    if pair.has_right {
+                        output[(pair.left + 1) * groups + group] = values[1];
+                    }
                 }
             }
         }
     }
-}
 
-impl Operands<'_> {
-    /// Fills `bytes`, and returns the worth of one unit.
     #[inline(always)]
-    fn round_input(&mut self, groups: usize) -> f32 {
-        let (cells, mut largest) = (self.windows.centres, MAXIMUM_MIN);
-        for group in 0..groups {
-            largest = maxima(cells, &self.input[group..], groups)
-                .into_iter()
-                .fold(largest, larger);
+    fn term_sums<const PAIRS: usize>(
+        &self,
+        products: impl ByteProducts<PAIRS>,
+        term: &TermWeights,
+        mut windows: [&[Bytes]; PAIRS],
+    ) -> [[i32; GROUP]; PAIRS] {
+        // With equal lengths, one check of an offset serves all windows.
+        for window in &mut windows {
+            *window = &window[..self.reach];
         }
-        let scale = INPUT_MAX as f32 / largest;
-        for group in 0..groups {
-            for cell in cells {
-                let mut bytes = [0; GROUP];
-                for (byte, value) in bytes.iter_mut().zip(&self.input[cell * groups + group]) {
-                    *byte = (value * scale + ROUNDER).to_bits() as u8;
-                }
-                self.bytes[cell * groups + group] = bytes;
+        let mut sums = Sums([term.start; PAIRS]);
+        let sums = products.place(&mut sums);
+        for (matrix, &offset) in term.matrices.iter().zip(&term.offsets) {
+            let mut inputs = [&[0; GROUP]; PAIRS];
+            for (input, window) in inputs.iter_mut().zip(windows) {
+                *input = &window[offset];
             }
+            products.add(matrix, inputs, sums);
         }
-        largest / INPUT_MAX as f32
+        sums.0
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use rand::{RngExt, SeedableRng};
+    use rand_xoshiro::Xoshiro256PlusPlus;
     use riftmesh_base::{NetShape, Seed};
-    use riftmesh_rules::Configuration;
+    use riftmesh_rules::{Board, Configuration};
 
+    use super::pairs::INPUT_MAX;
     use super::*;
+    use crate::net::channels::zeros;
     use crate::net::evaluator::dims_of;
     use crate::net::frame::Frame;
-    use crate::net::grid::Grid;
+    use crate::net::kernels::{Finish, PackedConv, convolve};
     use crate::net::weights::Weights;
 
     /// Weights of one sign and inputs at their maximum would overflow the 16-bit sums first.
@@ -216,8 +189,8 @@ mod tests {
             let weight: Vec<_> = random.iter().copied().map(change).collect();
             let conv = QuantizedConv::new(
                 weights.layout.get(name).unwrap(),
-                &weight,
-                &[0.5; 96],
+                [&weight, &[0.5; 96]],
+                &grid,
                 &grid.taps(),
             );
             for change in [f32::abs, |_| 7.0, |_| 0.0] {
@@ -225,9 +198,9 @@ mod tests {
                 let run = |apply: &dyn Fn(Operands<'_>)| {
                     let mut output = vec![[0.0; GROUP]; size];
                     apply(Operands {
-                        windows: &grid.windows(1),
+                        grid: &grid,
                         input: input.as_chunks().0,
-                        bytes: &mut vec![[0; GROUP]; size],
+                        paired: &mut PairedInput::new(&grid, 3),
                         output: &mut output,
                         floor: f32::NEG_INFINITY,
                     });
@@ -243,6 +216,58 @@ mod tests {
                 #[cfg(target_arch = "x86_64")]
                 if let Some(avx512) = pulp::x86::V4::try_new() {
                     assert!(output == run(&|operands| conv.apply_with(avx512, operands)));
+                }
+            }
+        }
+    }
+
+    /// The inputs need no rounding, so only that of the weights remains.
+    #[test]
+    fn each_cell_of_every_board_gets_the_sum_over_its_window() {
+        for board in Board::ALL {
+            let mut dims = dims_of(NetShape::Tiny, Configuration::new(board, 2).unwrap());
+            dims.channels = 45;
+            let (weights, grid) = (
+                Weights::fresh(dims, Seed(1)),
+                Grid::new(Frame::of(board), 1),
+            );
+            let (mut input, mut random) = (
+                zeros::<Group>(grid.area() * 2),
+                Xoshiro256PlusPlus::seed_from_u64(2),
+            );
+            for cell in grid.of(0) {
+                let values = &mut input[cell * 2..].as_flattened_mut()[..dims.channels];
+                values.fill_with(|| f32::from(random.random_range(0..=INPUT_MAX)));
+            }
+            for (name, taps) in [
+                ("block.0.conv1.weight", &grid.taps()[..]),
+                ("policy.conv1.weight", &grid.centre_tap()),
+            ] {
+                let (spec, weight) = (weights.layout.get(name).unwrap(), weights.tensor(name));
+                let (mut ours, mut defined) =
+                    (zeros::<Group>(input.len()), zeros::<Group>(input.len()));
+                QuantizedConv::new(spec, [weight, &[9.0; 45]], &grid, taps).apply(Operands {
+                    grid: &grid,
+                    input: &input,
+                    paired: &mut PairedInput::new(&grid, 2),
+                    output: &mut ours,
+                    floor: f32::NEG_INFINITY,
+                });
+                convolve(
+                    &PackedConv::new(spec, weight, &[9.0; 45], taps),
+                    &grid.windows(1),
+                    Finish::Plain,
+                    input.as_flattened(),
+                    defined.as_flattened_mut(),
+                );
+                for (cell, (ours, defined)) in ours.chunks(2).zip(defined.chunks(2)).enumerate() {
+                    let pairs = ours.as_flattened().iter().zip(defined.as_flattened());
+                    let error: f32 = pairs.clone().map(|(a, b)| (a - b).abs()).sum();
+                    let size: f32 = pairs.map(|(_, b)| b.abs()).sum();
+                    assert!(
+                        error <= 0.05 * size,
+                        "{board} {name} {cell}: {error} {size}"
+                    );
                 }
             }
         }

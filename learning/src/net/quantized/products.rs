@@ -3,17 +3,18 @@
 //! Without VNNI, vector kernels add all products of a matrix in 16 bits and widen once, which nearly halves their
 //! multiplications. [`ByteMatrix::finest_unit`] scales the weights so that no input can make such a sum overflow.
 
-use super::INPUT_MAX;
+use super::pairs::{Bytes, INPUT_MAX};
 use crate::net::channels::{GROUP, Group, larger};
 
 /// The inputs that fill a 32-bit lane.
 const QUAD: usize = 4;
 
-type Inputs<'a, const CELLS: usize> = [&'a [u8; GROUP]; CELLS];
+type Inputs<'a, const PAIRS: usize> = [&'a Bytes; PAIRS];
 
-/// The sums of each cell, aligned because they may not fit the registers.
+/// The sums of each pair, aligned because they may not fit the registers.
+#[derive(Clone, Copy)]
 #[repr(align(64))]
-pub(super) struct Sums<const CELLS: usize>(pub [[i32; GROUP]; CELLS]);
+pub(super) struct Sums<const PAIRS: usize>(pub [[i32; GROUP]; PAIRS]);
 
 /// The weights from one group of channels to another: `[quad of inputs][output][input in the quad]`.
 #[derive(Clone, Default)]
@@ -24,7 +25,7 @@ impl ByteMatrix {
     /// Returns the smallest unit in which one output's weights fit. A 16-bit lane sums one half of every quad.
     pub(super) fn finest_unit(row: &Group) -> f32 {
         // Rounding adds at most a half to each weight of a lane.
-        const SUM_MAX: f32 = (i16::MAX as i32 / INPUT_MAX) as f32 - 0.5 * (GROUP / 2) as f32;
+        const SUM_MAX: f32 = (i16::MAX / (2 * INPUT_MAX as i16)) as f32 - 0.5 * (GROUP / 2) as f32;
         let (mut sums, mut largest) = ([[0.0; 2]; 2], 0.0);
         for (input, weight) in row.iter().enumerate() {
             sums[input % QUAD / 2][usize::from(*weight < 0.0)] += weight.abs();
@@ -41,16 +42,16 @@ impl ByteMatrix {
     }
 }
 
-/// An instruction set, with which `CELLS` cells share each loaded weight.
-pub(super) trait ByteProducts<const CELLS: usize>: Copy {
+/// An instruction set, with which `PAIRS` pairs of cells share each loaded weight.
+pub(super) trait ByteProducts<const PAIRS: usize>: Copy {
     /// Keeps the sums in memory. With few registers, the compiler would spill the busier 16-bit sums instead.
     #[inline(always)]
-    fn place(self, sums: &mut Sums<CELLS>) -> &mut Sums<CELLS> {
+    fn place(self, sums: &mut Sums<PAIRS>) -> &mut Sums<PAIRS> {
         std::hint::black_box(sums)
     }
 
-    /// Adds the product of `matrix` and each cell's inputs to its sums.
-    fn add(self, matrix: &ByteMatrix, inputs: Inputs<'_, CELLS>, sums: &mut Sums<CELLS>);
+    /// Adds the product of `matrix` and each pair's inputs to its sums.
+    fn add(self, matrix: &ByteMatrix, inputs: Inputs<'_, PAIRS>, sums: &mut Sums<PAIRS>);
 }
 
 /// Plain integers, which define the result.
