@@ -73,7 +73,7 @@ pub struct DataRange {
     pub games: u64,
     /// Rows in the window.
     pub rows: u64,
-    /// The total number of rows, including rows older than the window.
+    /// The rows of all segments that the training was given. A cluster gives it only the window.
     pub rows_available: u64,
 }
 
