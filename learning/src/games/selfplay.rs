@@ -130,9 +130,10 @@ pub fn can_focus(network: &Manifest, backend: Backend) -> bool {
 }
 
 /// Returns [`SelfPlaySettings::value_weight`] for a network. A tiny network's values differ so little between moves
-/// that the root's noise would drown them. An untrained network's values are noise themselves.
-pub fn value_weight(network: &Manifest) -> f64 {
-    match network.shape == NetShape::Tiny && network.steps > 0 {
+/// that the root's noise would drown them. A larger one may have grown from it, so it keeps that weight on a CPU. On a
+/// GPU it has the usual weight, like the preset `gpu`. An untrained network's values are noise themselves.
+pub fn value_weight(network: &Manifest, backend: Backend) -> f64 {
+    match (network.shape == NetShape::Tiny && network.steps > 0) || can_focus(network, backend) {
         true => 3.0,
         false => 1.0,
     }

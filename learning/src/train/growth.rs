@@ -1,10 +1,12 @@
 //! Chooses the network that a training starts from. A young network is small, because early in a run many cheap games
-//! teach more than a few better ones. It grows without changing its outputs, so growth needs no promotion match.
+//! teach more than a few better ones. It gains blocks and channels without changing its outputs in 32 bits.
+
+use std::ops::Range;
 
 use super::TrainJob;
 use crate::net::checkpoint::NetVersion;
 use crate::net::evaluator::dims_of;
-use crate::net::weights::{NetDims, NetShape, Weights};
+use crate::net::weights::{NetDims, NetShape, TensorSpec, Weights};
 
 /// A tiny network gains a block at each of these numbers of training rows, counting repeats.
 const BLOCK_ROWS: [u64; 2] = [600_000, 2_400_000];
@@ -34,10 +36,12 @@ pub(super) fn first_weights(job: &TrainJob) -> Weights {
     let Some(parent) = &job.parent else {
         return weights;
     };
+    let channels = [&parent.weights, &weights].map(|weights| weights.layout.dims.channels);
     for tensor in weights.layout.tensors() {
         let values = &mut weights.values[tensor.range.clone()];
-        if parent.weights.layout.get(&tensor.name).is_some() {
-            values.copy_from_slice(parent.weights.tensor(&tensor.name));
+        if let Some(old) = parent.weights.layout.get(&tensor.name) {
+            let inherited = parent.weights.tensor(&tensor.name);
+            embed((old, inherited), (tensor, values), channels);
         } else if tensor.name.contains(".conv2.") || tensor.name.contains(".excite.") {
             // These layers end a block's branch, which then adds nothing. Ray scores always start at zero.
             values.fill(0.0);
@@ -46,16 +50,78 @@ pub(super) fn first_weights(job: &TrainJob) -> Weights {
     weights
 }
 
+/// Copies a tensor into one of a network with at least as many channels. The old outputs ignore the new inputs. The new
+/// outputs keep their random weights, because a channel whose weights are zero on both sides gets no gradient.
+fn embed(
+    (old, inherited): (&TensorSpec, &[f32]),
+    (new, values): (&TensorSpec, &mut [f32]),
+    [old_channels, new_channels]: [usize; 2],
+) {
+    let (from, to) = (Axes::of(old), Axes::of(new));
+    // An axis has at most two runs of channels, such as means and maxima, and then the globals.
+    let moved = |index: usize, has_grown: bool| match has_grown {
+        true => index + (index / old_channels).min(2) * (new_channels - old_channels),
+        false => index,
+    };
+    for output in 0..from.outputs {
+        let new_output = moved(output, to.outputs > from.outputs);
+        for input in 0..to.inputs {
+            values[to.kernel(new_output, input)].fill(0.0);
+        }
+        for input in 0..from.inputs {
+            let place = to.kernel(new_output, moved(input, to.inputs > from.inputs));
+            values[place].copy_from_slice(&inherited[from.kernel(output, input)]);
+        }
+    }
+}
+
+/// A tensor as kernels from inputs to outputs. A bias has one input.
+struct Axes {
+    outputs: usize,
+    inputs: usize,
+    taps: usize,
+    is_convolution: bool,
+}
+
+impl Axes {
+    fn of(tensor: &TensorSpec) -> Self {
+        let (outputs, inputs) = match tensor.shape[..] {
+            [outputs, inputs, ..] if tensor.is_convolution => (outputs, inputs),
+            [inputs, outputs] => (outputs, inputs),
+            _ => (tensor.range.len(), 1),
+        };
+        Self {
+            outputs,
+            inputs,
+            taps: tensor.range.len() / (outputs * inputs),
+            is_convolution: tensor.is_convolution,
+        }
+    }
+
+    fn kernel(&self, output: usize, input: usize) -> Range<usize> {
+        let index = match self.is_convolution {
+            true => output * self.inputs + input,
+            false => input * self.outputs + output,
+        };
+        index * self.taps..(index + 1) * self.taps
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use riftmesh_base::Seed;
+    use riftmesh_rules::{Board, Configuration};
 
     use super::*;
+    use crate::cpu_train::CpuGradient;
     use crate::measure::sample;
+    use crate::net::batch::NetEvaluations;
     use crate::net::checkpoint::Checkpoint;
     use crate::net::evaluator::check_compatible;
     use crate::net::frame::Frame;
     use crate::net::infer::{Inference, PositionInput};
+    use crate::train::loss::LossWeights;
+    use crate::train::rows::TrainingRow;
     use crate::train::{TrainSettings, untrained};
     use crate::{CpuNet, CpuPrecision};
 
@@ -103,24 +169,24 @@ mod tests {
         );
     }
 
-    #[test]
-    fn growth_changes_no_output() {
-        let configuration = "hex8_2p".parse().unwrap();
-        let rows = sample::rows(configuration, 8);
-        let outputs = |weights: &Weights| -> Vec<_> {
-            let frame = Frame::of(configuration.board());
-            let mut net = CpuNet::with_precision(weights, frame, CpuPrecision::Int8);
-            let infer = |row: &crate::train::rows::TrainingRow| {
-                let actions: Vec<u32> = row.policy.iter().map(|entry| entry.0).collect();
-                net.infer(&[PositionInput {
-                    squares: &row.squares,
-                    globals: &row.globals,
-                    actions: &actions,
-                    players: row.players,
-                }])
-            };
-            rows.iter().map(infer).collect()
+    fn outputs(weights: &Weights, precision: CpuPrecision) -> Vec<NetEvaluations> {
+        let configuration: Configuration = "hex8_2p".parse().unwrap();
+        let frame = Frame::of(configuration.board());
+        let mut net = CpuNet::with_precision(weights, frame, precision);
+        let infer = |row: &TrainingRow| {
+            let actions: Vec<u32> = row.policy.iter().map(|entry| entry.0).collect();
+            net.infer(&[PositionInput {
+                squares: &row.squares,
+                globals: &row.globals,
+                actions: &actions,
+                players: row.players,
+            }])
         };
+        sample::rows(configuration, 8).iter().map(infer).collect()
+    }
+
+    #[test]
+    fn a_new_block_changes_no_output() {
         for (version, rows, blocks) in [
             (NetVersion::One, 1, 3),
             (NetVersion::Two, BLOCK_ROWS[0], 2),
@@ -130,7 +196,52 @@ mod tests {
             let grown = first_weights(&job(NetShape::Tiny, NetVersion::Two, Some(&parent)));
             assert_eq!(grown.layout.dims.blocks, blocks);
             assert!(grown.values.len() > parent.weights.values.len());
-            assert_eq!(outputs(&grown), outputs(&parent.weights));
+            assert_eq!(
+                outputs(&grown, CpuPrecision::Int8),
+                outputs(&parent.weights, CpuPrecision::Int8)
+            );
+        }
+    }
+
+    /// The losses also cover the heads that only training reads. In 8 bits, new channels may change the rounding.
+    #[test]
+    fn a_larger_shape_begins_with_its_parents_outputs_and_learns_from_new_channels() {
+        let rows = sample::rows("hex8_2p".parse().unwrap(), 4);
+        let gradient = |weights: &Weights| {
+            CpuGradient::new(Frame::of(Board::Hex8)).gradient(
+                weights,
+                &rows,
+                &LossWeights::default(),
+            )
+        };
+        for (from, version, to) in [
+            (NetShape::Tiny, NetVersion::One, NetShape::Small),
+            (NetShape::Tiny, NetVersion::Two, NetShape::Large),
+            (NetShape::Small, NetVersion::Two, NetShape::Parity),
+        ] {
+            let mut parent = trained(&job(from, version, None), 1);
+            // Biases and ray scores begin at zero, where a wrong place would not show.
+            for (place, value) in parent.weights.values.iter_mut().enumerate() {
+                *value += 0.02 * (place as f32).sin();
+            }
+            let grown = first_weights(&job(to, NetVersion::Two, Some(&parent)));
+            assert_eq!(grown.layout.dims, dims_of(to, "hex8_2p".parse().unwrap()));
+            assert_eq!(
+                outputs(&grown, CpuPrecision::F32),
+                outputs(&parent.weights, CpuPrecision::F32)
+            );
+            let (losses, gradients) = gradient(&grown);
+            let before = gradient(&parent.weights).0.named();
+            for ((name, before), (_, after)) in before.into_iter().zip(losses.named()) {
+                assert!((before - after).abs() < 1e-4, "{name}: {before} {after}");
+            }
+            let hidden = grown.layout.get("policy.conv1.weight").unwrap();
+            let old = parent.weights.layout.dims.channels;
+            let old_outputs = gradients[hidden.range.clone()]
+                .chunks(hidden.shape[1])
+                .take(old);
+            let mut from_new = old_outputs.flat_map(|inputs| &inputs[old..]);
+            assert!(from_new.any(|gradient| *gradient != 0.0));
         }
     }
 }

@@ -101,7 +101,7 @@ impl Default for TrainSettings {
 pub struct TrainJob {
     /// Board and number of players.
     pub configuration: Configuration,
-    /// Shape of the network.
+    /// Shape of the network. A parent may have a smaller one.
     pub shape: NetShape,
     /// The least version of the network. A parent of a higher version keeps it.
     pub version: NetVersion,
@@ -164,6 +164,11 @@ pub enum TrainError {
     /// The parent does not fit the job.
     #[error("the parent cannot be trained on: {0}")]
     Parent(#[from] CheckpointError),
+    /// The parent has this shape, and the job a smaller one.
+    #[error(
+        "the parent is {0}, and a network cannot shrink; ask for that shape or a larger one, or name no parent"
+    )]
+    LargerParent(NetShape),
     /// A segment could not be read from disk; another worker may succeed.
     #[error("{0}")]
     Segment(SegmentError),
@@ -258,11 +263,8 @@ pub fn train_resumable(
 ) -> Result<TrainOutcome, TrainError> {
     if let Some(parent) = &job.parent {
         check_compatible(parent, job.configuration)?;
-        if parent.manifest.shape != job.shape {
-            return Err(TrainError::Parent(CheckpointError::Mismatch {
-                found: format!("a network of the shape {}", parent.manifest.shape),
-                expected: format!("one of the shape {}", job.shape),
-            }));
+        if parent.manifest.shape > job.shape {
+            return Err(TrainError::LargerParent(parent.manifest.shape));
         }
     }
     let data = load_data(job)?;

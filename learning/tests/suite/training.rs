@@ -306,7 +306,7 @@ fn a_flat_validation_loss_does_not_end_a_training() {
     assert_eq!((outcome.steps, outcome.validation.is_some()), (12, true));
 }
 
-/// A trained parent gets a short warm-up even without its optimiser state. A parent of a different shape is rejected.
+/// A trained parent gets a short warm-up even without its optimiser state. A parent of a larger shape is rejected.
 #[test]
 fn trained_parent_shortens_warm_up() {
     let folder = tempfile::tempdir().unwrap();
@@ -322,7 +322,21 @@ fn trained_parent_shortens_warm_up() {
     let mut spec = training(segments.clone(), 1);
     spec.parent = Some(untrained(hex8(), NetShape::Small, Seed(1), "test"));
     let refused = train(&spec, Backend::Cpu, &mut |_| {}, &AtomicBool::new(false));
-    assert!(matches!(refused, Err(TrainError::Parent(_))));
+    assert!(matches!(refused, Err(TrainError::LargerParent(_))));
+}
+
+/// The worker may still have the parent's optimiser, which does not fit.
+#[test]
+fn a_larger_shape_trains_on_from_a_smaller_parent() {
+    let folder = tempfile::tempdir().unwrap();
+    let segments = vec![segment(&job(hex8(), 1, 2, 7), folder.path(), "s")];
+    let first = run(&training(segments.clone(), 2));
+    let mut spec = training(segments, 1);
+    (spec.shape, spec.parent) = (NetShape::Small, Some(first.checkpoint.clone()));
+    spec.optimizer = Some(first.optimizer);
+    let manifest = run(&spec).checkpoint.manifest;
+    assert_eq!(manifest.parent, Some(first.checkpoint.manifest.weights));
+    assert_eq!((manifest.dims.channels, manifest.steps), (64, 3));
 }
 
 /// Without window settings all segments are used. With them, only the newest are.

@@ -180,10 +180,15 @@ fn the_first_training_of_a_shape_is_free_to_resume_on_another_node() {
     let round = cluster.input();
     let sizing = round.loops[0].sizing(&round.fleet);
     let trainings = cluster.of_kind(JobKind::Train);
-    for (run, ties) in [(trainings[0], 0), (trainings[trainings.len() - 1], 1)] {
-        let payload = Payload::from_json(&run.grant.spec.payload).unwrap();
+    let (first, last) = (trainings[0], trainings[trainings.len() - 1]);
+    for (run, shape, ties) in [(first, "tiny", 0), (last, "tiny", 1), (last, "small", 0)] {
+        let Ok(Payload::Train(mut order)) = Payload::from_json(&run.grant.spec.payload) else {
+            panic!("not a training");
+        };
+        order.shape = shape.parse().unwrap();
+        let payload = Payload::Train(order);
         let job = PlannedJob::new(sizing.settings, JobPurpose::Training, &payload, 0, 0);
-        let placed = place(job, &sizing, &mut round.fleet.clone());
+        let placed = place(job, &round.loops[0].copy, &sizing, &mut round.fleet.clone());
         assert_eq!(placed.labels.len(), ties);
     }
 }

@@ -77,7 +77,7 @@ impl Results {
         let champion = state.champion(name);
         let reigning = champion.and_then(|hash| state.model(name, hash));
         let rejected = state.models(name).filter(|model| {
-            // A new shape starts from random weights, so its losses are no stall.
+            // A new shape may need many trainings to pass the champion, so its losses are no stall.
             reigning
                 .is_none_or(|it| model.number > it.number && model.record.shape == it.record.shape)
                 && match model.rejected_for() {

@@ -131,10 +131,12 @@ fn the_next_shape_is_trained_when_twice_the_rows_bring_no_champion() {
         "small; tiny has stalled"
     );
 
+    cluster.set("network-version", "2");
     cluster.run(30);
+    let champion = cluster.state.champion(&"hex8_2p".parse().unwrap());
     let payload = Payload::from_json(&cluster.of_kind(JobKind::Train)[0].grant.spec.payload);
     assert!(
-        matches!(payload, Ok(Payload::Train(order)) if order.shape == NetShape::Small && order.parent.is_none())
+        matches!(payload, Ok(Payload::Train(order)) if order.shape == NetShape::Small && order.parent == champion)
     );
     judge(&mut cluster, "small", 2_100_000, 300);
     assert_eq!(chosen(&cluster, "shape").unwrap(), "small; the champion's");

@@ -53,7 +53,7 @@ pub struct LoopFacts {
     /// Replaces [`LoopSettings::reuse_percent`] while the trainer cannot keep up.
     pub lowered_reuse_percent: Option<u64>,
     /// True if no worker of version 0.1.0 can get a training.
-    pub trainers_stream: bool,
+    pub excludes_old_trainers: bool,
     /// The purposes of this configuration's unfinished jobs.
     pub live: Vec<JobPurpose>,
     /// Rows accepted so far.
@@ -188,8 +188,7 @@ pub fn selfplay_job(
     )
 }
 
-/// Returns the rows that are missing for the next training. The first network of a shape has no parent, so all rows
-/// count as new.
+/// Returns the rows that are missing for the next training. For the first network of a shape, all rows count as new.
 pub fn rows_to_training(facts: &LoopFacts, settings: &LoopSettings) -> u64 {
     let last = of_shape(facts, settings.shape).next_back();
     let needed = last.map_or(settings.rows_first, |_| settings.rows_step);
@@ -201,13 +200,16 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
     if facts.live.contains(&JobPurpose::Training) || rows_to_training(facts, settings) > 0 {
         return None;
     }
-    let parent = parent(facts, settings.shape);
-    // An older parent has not seen the rows that later networks were trained on.
-    let unseen = rows_since(facts, parent);
+    let own = parent(facts, settings.shape);
+    // An older parent has not seen the rows that later networks were trained on, and new channels have seen none.
+    let unseen = rows_since(facts, own);
+    let parent = own.or_else(|| smaller_champion(facts, settings.shape));
     let reuse_percent = facts
         .lowered_reuse_percent
-        .filter(|_| parent.is_some())
+        .filter(|_| own.is_some())
         .unwrap_or(settings.reuse_percent);
+    // Nobody waits for the first network of a shape, because the champion's shape plays on.
+    let in_time = own.and(steps_in_time(facts, settings));
     let order = TrainParameters {
         seed: settings.seed,
         shape: settings.shape,
@@ -215,6 +217,7 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
         segments: facts.window.segments.clone(),
         list: facts.window.list,
         steps: (unseen * reuse_percent / 100 / u64::from(settings.batch))
+            .min(in_time.unwrap_or(u64::MAX))
             .clamp(1, steps_max(facts, settings, parent.is_some())),
         batch: settings.batch,
         rows: facts.rows,
@@ -234,8 +237,7 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
     })
 }
 
-/// Returns the most steps of a training. A trainer that is behind still ends each job in time, so that self-play gets
-/// its networks. Nobody waits for the first network of a shape, which draws the window's rows as often as new ones.
+/// Returns the most steps of a training. Without a parent, it draws the window's rows as often as new ones.
 fn steps_max(facts: &LoopFacts, settings: &LoopSettings, has_parent: bool) -> u64 {
     let (window, batch) = (settings.window(facts.rows), u64::from(settings.batch));
     let rows_max = TRAINING_BYTES_MAX / row_bytes(&settings.configuration);
@@ -243,15 +245,21 @@ fn steps_max(facts: &LoopFacts, settings: &LoopSettings, has_parent: bool) -> u6
         true => window,
         false => window * settings.reuse_percent / 100,
     };
-    let by_window = match wanted > rows_max && !facts.trainers_stream {
+    match wanted > rows_max && !facts.excludes_old_trainers {
         true => rows_max / batch,
         false => settings.steps_max.max(wanted / batch),
-    };
-    let least = LATE_TRAINING_FACTOR * settings.rows_step * settings.reuse_percent / 100;
-    match facts.draws_in_time.filter(|_| has_parent) {
-        Some(draws) => by_window.min(draws.max(least).div_ceil(batch)),
-        None => by_window,
     }
+}
+
+/// Returns the steps with which a trainer that is behind still ends in time, so that self-play gets its network.
+fn steps_in_time(facts: &LoopFacts, settings: &LoopSettings) -> Option<u64> {
+    let least = LATE_TRAINING_FACTOR * settings.rows_step * settings.reuse_percent / 100;
+    Some(
+        facts
+            .draws_in_time?
+            .max(least)
+            .div_ceil(settings.batch.into()),
+    )
 }
 
 fn row_bytes(name: &ConfigurationName) -> u64 {
@@ -277,8 +285,7 @@ fn of_shape(facts: &LoopFacts, shape: NetShape) -> impl DoubleEndedIterator<Item
 }
 
 /// Returns the model to continue training from: the latest available model of this shape whose ancestry is not
-/// rejected. A transferred model must have won its match before it replaces any training. `None` starts from random
-/// weights.
+/// rejected. A transferred model must have won its match before it replaces any training.
 fn parent(facts: &LoopFacts, shape: NetShape) -> Option<&ModelFact> {
     let usable = || {
         of_shape(facts, shape)
@@ -287,6 +294,13 @@ fn parent(facts: &LoopFacts, shape: NetShape) -> Option<&ModelFact> {
     usable()
         .rfind(|model| model.was_promoted || !model.is_transferred)
         .or_else(|| usable().rfind(|model| model.is_candidate))
+}
+
+/// Returns the champion, if a network of `shape` can grow from it. A worker of version 0.1.0 refuses such a parent.
+fn smaller_champion(facts: &LoopFacts, shape: NetShape) -> Option<&ModelFact> {
+    let is_smaller = |model: &ModelFact| model.shape.parse().is_ok_and(|own: NetShape| own < shape);
+    champion(facts)
+        .filter(|model| facts.excludes_old_trainers && !model.is_lost && is_smaller(model))
 }
 
 fn champion(facts: &LoopFacts) -> Option<&ModelFact> {

@@ -238,8 +238,8 @@ fn order(jobs: &[PlannedJob]) -> TrainParameters {
     }
 }
 
-/// A parent of another shape would fail every training job. A new shape starts from the existing games, and the old
-/// lineage resumes if the setting is changed back.
+/// On a worker of version 0.1.0, a parent of another shape would fail every training. A new shape starts from the
+/// existing games, and the old lineage resumes if the setting is changed back.
 #[test]
 fn new_shape_starts_its_own_lineage() {
     let mut facts = facts(20_000);
@@ -266,6 +266,33 @@ fn new_shape_starts_its_own_lineage() {
     (facts.rows, facts.segments) = (40_000, segments(40_000));
     assert_eq!(order(&plan(&facts, &parity)).parent, Some(hash(4)));
     assert_eq!(order(&plan(&facts, &settings())).parent, Some(hash(1)));
+}
+
+#[test]
+fn a_larger_shape_grows_from_the_champion() {
+    let first = |shape, is_lost| {
+        let mut facts = facts(1_000_000);
+        facts.draws_in_time = Some(0);
+        (facts.champion, facts.excludes_old_trainers) = (Some(hash(1)), true);
+        facts.models = vec![ModelFact {
+            shape: "small".to_owned(),
+            rows: 999_999,
+            is_lost,
+            ..model(1, false)
+        }];
+        order(&plan(
+            &facts,
+            &LoopSettings {
+                shape,
+                ..settings()
+            },
+        ))
+    };
+    let larger = first(NetShape::Parity, false);
+    assert_eq!(larger.parent, Some(hash(1)));
+    assert_eq!(larger.steps / 100, 39, "it reads the window once");
+    assert_eq!(first(NetShape::Parity, true).parent, None);
+    assert_eq!(first(NetShape::Tiny, false).parent, None);
 }
 
 /// Games at a lower budget than the first ones do not count, so such a match would never end.
@@ -299,14 +326,14 @@ fn steps_grow_with_the_window() {
     // The window for a million rows is 251,000 rows.
     assert_eq!(steps_max(&facts(1_000_000), &settings(), true) / 100, 39);
     let first = order(&plan(&facts(1_000_000), &settings()));
-    assert_eq!(first.steps / 100, 3 * 39, "the first of a shape");
+    assert_eq!(first.steps / 100, 3 * 39, "without a parent");
     let mut large = facts(100_000_000);
     assert_eq!(
         steps_max(&large, &settings(), false),
         20_491,
         "2 GB of rows"
     );
-    large.trainers_stream = true;
+    large.excludes_old_trainers = true;
     assert!(steps_max(&large, &settings(), false) > 250_000);
 }
 
@@ -322,7 +349,7 @@ fn a_trainer_that_is_behind_publishes_in_time() {
     };
     assert_eq!(draws(64_000, vec![model(1, false)]), 64_000);
     assert_eq!(draws(0, vec![model(1, false)]), 24_000, "twice the usual");
-    assert!(draws(64_000, Vec::new()) > 250_000, "the first of a shape");
+    assert!(draws(64_000, Vec::new()) > 250_000, "without a parent");
 }
 
 /// A kind of job that always dies (a configuration that workers do not know, a damaged window) does not flood the

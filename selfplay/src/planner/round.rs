@@ -104,7 +104,7 @@ impl RoundInput {
             let (commands, due) = next_steps(&input.copy, facts, input.settings(), judged);
             bodies.extend(commands);
             let due = due.into_iter();
-            jobs.extend(due.map(|job| place(job, &sizing, &mut fleet)));
+            jobs.extend(due.map(|job| place(job, &input.copy, &sizing, &mut fleet)));
             for device in [DeviceNeed::Cuda, DeviceNeed::Any] {
                 jobs.extend(refill(input, &self.fleet, device));
             }
@@ -210,14 +210,21 @@ fn unwanted_jobs(state: &State, efforts: &[Effort]) -> Vec<JobId> {
 }
 
 /// Chooses the device for a training or a match, and the node for a training.
-fn place(mut job: PlannedJob, sizing: &Sizing<'_>, fleet: &mut Fleet) -> PlannedJob {
+fn place(
+    mut job: PlannedJob,
+    copy: &LoopSnapshot,
+    sizing: &Sizing<'_>,
+    fleet: &mut Fleet,
+) -> PlannedJob {
     let kind = job.spec.kind;
     job.spec.needs.device = fleet.device(kind, sizing.settings.device(kind));
     if kind == JobKind::Train {
         // The first training of a shape has no optimiser to keep. It is long, and if tied could not resume elsewhere.
         let payload = Payload::from_json(&job.spec.payload);
-        let has_parent = matches!(payload, Ok(Payload::Train(order)) if order.parent.is_some());
-        let kept = sizing.kept_trainer().filter(|_| has_parent);
+        let mut records = copy.models.iter().map(|model| &model.record);
+        let follows_another = matches!(payload, Ok(Payload::Train(order))
+            if records.any(|it| Some(it.hash) == order.parent && it.shape == order.shape.name()));
+        let kept = sizing.kept_trainer().filter(|_| follows_another);
         let trainer = fleet.reserve_trainer(job.spec.needs.device, &job.labels, kept);
         job.labels.extend(trainer);
         job.labels.sort();

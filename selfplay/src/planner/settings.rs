@@ -18,7 +18,7 @@ pub struct LoopSettings {
     pub configuration: ConfigurationName,
     /// The run's seed.
     pub seed: Seed,
-    /// The network architecture. A new shape starts its own lineage from random weights and the existing games.
+    /// The network architecture. A new shape starts its own lineage, from a smaller champion if it can.
     pub shape: NetShape,
     /// True if the planner raises budget, batch and shape as the run matures.
     pub grows: bool,

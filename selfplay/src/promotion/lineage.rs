@@ -142,8 +142,8 @@ impl LineageBuilder<'_> {
         (evidence.opponent.is_some() && score.wins >= score.losses).then_some(Ancestry::Promoted)
     }
 
-    /// True if a loss says nothing about the model's lineage, because that has only just started from random weights:
-    /// it has another shape than the champion, or there is no champion and it is hardly trained.
+    /// True if a loss says nothing about the model's lineage, because that may have only just started from random
+    /// weights: it has another shape than the champion, or there is no champion and it is hardly trained.
     fn is_catching_up(&self, model: &StoredModel) -> bool {
         let Some(champion) = model.evidence.opponent else {
             return model.record.steps < TRAINED_STEPS_MIN;
@@ -332,7 +332,7 @@ mod tests {
         assert_eq!(players(&script).last(), Some(&Some(0xa2)));
     }
 
-    /// A new shape starts from random weights, so its lineage survives losses to the champion.
+    /// A new shape may start from random weights, so its lineage survives losses to the champion.
     #[test]
     fn another_shape_has_time_to_learn() {
         let mut script = FOUNDED.to_vec();

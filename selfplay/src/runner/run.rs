@@ -304,7 +304,7 @@ fn run_on(
                     .is_some_and(|network| knows_the_race(&network.manifest)),
                 value_weight: player
                     .as_ref()
-                    .map_or(1.0, |network| value_weight(&network.manifest)),
+                    .map_or(1.0, |network| value_weight(&network.manifest, backend)),
                 // A run that begins untrained is meant to learn without built-in knowledge.
                 material_share: match (&player, beginner) {
                     (Some(network), InitialPlayer::Heuristic) => {

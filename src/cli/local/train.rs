@@ -57,7 +57,7 @@ pub struct TrainArgs {
     /// Board and players [default: those of the first segment]
     #[arg(long, value_parser = parse_configuration)]
     configuration: Option<ConfigurationName>,
-    /// Shape of the network [default: the parent's, or tiny]
+    /// Shape of the network, at least that of the parent [default: the parent's, or tiny]
     #[arg(long)]
     shape: Option<NetShape>,
     /// Version of the network: 1 for riftmesh 0.1.0, or 2. A parent of version 2 keeps it
