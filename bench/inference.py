@@ -2,12 +2,13 @@
 """Compares our CPU evaluator with ONNX Runtime and PyTorch on the same networks, positions and core.
 
     cargo build --release --locked -p riftmesh-learning --examples
-    python3 bench/inference.py target/release/examples/measured [--rounds 5] [--core 0] [--json FILE]
+    python3 bench/inference.py target/release/examples/measured [--rounds 40] [--core 0] [--json FILE]
 
 Needs numpy, onnx and onnxruntime. PyTorch is measured too if it is installed. Each engine must first agree with our
 `f32` in every logit and value: to 1e-4, or to 0.1 with 8 bits. The positions come from random games. For each network
 and batch size, the engines then take turns on one core with one thread. Rates are median evaluations per second of CPU
-time, which other load affects least. The ratio is that of our 8 bits to the best peer. The ONNX model is built
+time, which other load affects least. The ratios are those of our 8 bits to ONNX Runtime's `f32` and to the best peer.
+They are taken within each round, because a shared machine's speed changes within seconds. The ONNX model is built
 here from the safetensors file, without masks if the board fills its square grid.
 """
 
@@ -40,6 +41,7 @@ Frame = dict[str, Any]
 
 TOLERANCE, TOLERANCE_INT8 = 1e-4, 0.1
 BATCHES = [1, 8, 32, 128]
+ENGINE_NAMES = ("ours", "onnxruntime", "pytorch")
 PLANES, GLOBALS = 36, 66
 
 
@@ -280,13 +282,18 @@ def measure(program: str, configuration: str, shape: str, rounds: int, seconds: 
                 for engine in engines:
                     rates[engine.name].append(engine.rate(batch, seconds))
             medians = {name: statistics.median(values) for name, values in rates.items()}
-            best = max(rate for name, rate in medians.items() if not name.startswith("ours"))
+            leads = {
+                name: statistics.median(own / theirs for own, theirs in zip(rates["ours-int8"], values, strict=True))
+                for name, values in rates.items()
+                if not name.startswith("ours")
+            }
             yield {
                 "configuration": configuration,
                 "shape": shape,
                 "batch": batch,
                 **medians,
-                "ratio": medians["ours-int8"] / best,
+                "ratio_f32": leads["onnxruntime-f32"],
+                "ratio": min(leads.values()),
             }
         for server in ours:
             server.close()
@@ -295,8 +302,8 @@ def measure(program: str, configuration: str, shape: str, rounds: int, seconds: 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the example `measured`, built for release")
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=1.0, help="per engine, batch and round")
+    parser.add_argument("--rounds", type=int, default=40)
+    parser.add_argument("--seconds", type=float, default=0.05, help="per engine, batch and round")
     parser.add_argument("--core", type=int, default=0)
     parser.add_argument("--configurations", nargs="+", default=["hex8_2p", "square8_2p"])
     parser.add_argument("--shapes", nargs="+", default=["tiny", "parity"])
@@ -308,11 +315,10 @@ def main() -> None:
         for shape in args.shapes:
             for line in measure(args.program, configuration, shape, args.rounds, args.seconds):
                 lines.append(line)
-                texts = [
-                    f"{name} {rate:.0f}" for name, rate in line.items() if isinstance(rate, float) and name != "ratio"
-                ]
+                texts = [f"{name} {rate:.0f}" for name, rate in line.items() if name.startswith(ENGINE_NAMES)]
+                ratios = f"ratios {line['ratio_f32']:.2f} and {line['ratio']:.2f}"
                 case = f"{configuration} {shape} batch {line['batch']}"
-                print(f"{case}: {', '.join(texts)} per processor second; ratio {line['ratio']:.2f}")
+                print(f"{case}: {', '.join(texts)} per processor second; {ratios}")
     if args.json:
         args.json.write_text(json.dumps(lines, indent=1) + "\n")
 
