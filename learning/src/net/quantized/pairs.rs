@@ -30,9 +30,12 @@ pub(super) type Bytes = [u8; GROUP];
 /// The ways to combine a cell's input with one further right. Each fills one grid of [`PairedInput::combined`].
 #[derive(Clone, Copy)]
 pub(super) enum Combination {
-    MinusSecondNext,
-    PlusNext,
-    FromNext,
+    /// Like `a - c`.
+    Fall,
+    /// Like `b + c`.
+    Sum,
+    /// Like `c - b`.
+    Rise,
 }
 
 const COMBINATIONS: usize = 3;
@@ -41,8 +44,8 @@ impl Combination {
     /// Returns what is added, so that a difference is not negative.
     pub(super) fn shift(self) -> u8 {
         match self {
-            Self::MinusSecondNext | Self::FromNext => INPUT_MAX,
-            Self::PlusNext => 0,
+            Self::Fall | Self::Rise => INPUT_MAX,
+            Self::Sum => 0,
         }
     }
 }
@@ -58,22 +61,22 @@ pub(super) struct Term {
 
 pub(super) const TERMS: [Term; 4] = [
     Term {
-        combination: Combination::MinusSecondNext,
+        combination: Combination::Fall,
         column: 0,
         shares: [1.0, 0.0, 0.0],
     },
     Term {
-        combination: Combination::PlusNext,
+        combination: Combination::Sum,
         column: 1,
         shares: [0.5, 0.5, 0.5],
     },
     Term {
-        combination: Combination::FromNext,
+        combination: Combination::Rise,
         column: 1,
         shares: [0.5, -0.5, 0.5],
     },
     Term {
-        combination: Combination::MinusSecondNext,
+        combination: Combination::Fall,
         column: 1,
         shares: [0.0, 0.0, -1.0],
     },
@@ -131,9 +134,9 @@ impl PairedInput {
                 *byte = (value * scale + ROUNDER).to_bits() as u8;
             }
         }
-        self.combine(Combination::MinusSecondNext, 2, u8::wrapping_sub);
-        self.combine(Combination::PlusNext, 1, u8::wrapping_add);
-        self.combine(Combination::FromNext, 1, |own, next| next.wrapping_sub(own));
+        self.combine(Combination::Fall, 2, u8::wrapping_sub);
+        self.combine(Combination::Sum, 1, u8::wrapping_add);
+        self.combine(Combination::Rise, 1, |own, next| next.wrapping_sub(own));
         largest / f32::from(INPUT_MAX)
     }
 
