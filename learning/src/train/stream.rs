@@ -1,8 +1,8 @@
 //! Draws training rows on several threads, ahead of their use, in an order that depends only on a seed.
 //!
-//! Each pass visits every game once, in shuffled order and under a random symmetry. The rows of all passes form one
-//! endless sequence, which is cut into blocks of equal length, and each block is shuffled. Passes and blocks have seeds
-//! of their own, so a stream can start at any row without drawing the earlier ones.
+//! Each pass visits every game once, in shuffled order and under a random symmetry. Its rows are cut into blocks of
+//! about equal length, and each block is shuffled. No block spans two passes, so no row repeats before all were shown.
+//! Passes and blocks have seeds of their own, so a stream can start at any row without drawing the earlier ones.
 
 use std::mem::take;
 use std::ops::Range;
@@ -23,9 +23,9 @@ use super::rows::{TrainingRow, write_rows};
 use super::window::WindowGame;
 use super::{TrainError, ValueTarget};
 
-/// The rows that are shuffled together. A longer block puts fewer rows of one game into a batch. A stream holds two
-/// blocks and a batch, and a row takes up to 3 kB on the small boards and 20 kB on the largest.
-const BLOCK_ROWS: usize = 10_000;
+/// The most rows that are shuffled together. A longer block puts fewer rows of one game into a batch. A stream holds
+/// two blocks and a batch, and a row takes up to 3 kB on the small boards and 20 kB on the largest.
+const BLOCK_ROWS_MAX: usize = 10_000;
 
 /// More threads would draw faster than the one thread that takes the steps can upload.
 const THREADS_MAX: usize = 8;
@@ -63,6 +63,7 @@ pub struct RowStream {
     settings: RowStreamSettings,
     /// The threads are not those of rayon's global pool, where a step on the CPU would wait behind a whole block.
     pool: ThreadPool,
+    /// The length of a block. The last one of a pass may be a few rows shorter.
     block_rows: usize,
     /// The number of the next block to give to the threads.
     next_block: u64,
@@ -99,8 +100,7 @@ impl RowStream {
             },
             settings,
             pool,
-            // A block longer than a pass would repeat rows before it has shown all.
-            block_rows: pass_rows.min(BLOCK_ROWS),
+            block_rows: pass_rows.div_ceil(pass_rows.div_ceil(BLOCK_ROWS_MAX).max(1)),
             next_block: 0,
             skipped: 0,
             current: Vec::new().into_iter(),
@@ -136,11 +136,11 @@ impl RowStream {
 
     fn seek(&mut self, row: u64, pass_rows: u64) {
         let block_rows = self.block_rows as u64;
-        self.next_block = row / block_rows;
+        let (pass, row) = (row / pass_rows, row % pass_rows);
+        self.next_block = pass * pass_rows.div_ceil(block_rows) + row / block_rows;
         self.skipped = (row % block_rows) as usize;
-        let first = self.next_block * block_rows;
-        self.passes.next = first / pass_rows;
-        self.passes.take((first % pass_rows) as usize);
+        self.passes.next = pass;
+        self.passes.take(row as usize - self.skipped);
     }
 
     fn start_block(&mut self) {
@@ -149,10 +149,11 @@ impl RowStream {
         self.next_block = self.next_block.wrapping_add(1);
         let (games, value_target) = (self.passes.games.clone(), self.settings.value_target);
         let is_dropped = self.is_dropped.clone();
+        let length = visits.iter().map(|visit| visit.wanted.len()).sum();
         let mut block = self
             .spent
-            .split_off(self.spent.len().saturating_sub(self.block_rows));
-        block.resize_with(self.block_rows, TrainingRow::default);
+            .split_off(self.spent.len().saturating_sub(length));
+        block.resize_with(length, TrainingRow::default);
         let build = move || {
             let mut rest = &mut block[..];
             let part = |visit: Visit| Some((rest.split_off_mut(..visit.wanted.len())?, visit));
@@ -220,14 +221,15 @@ struct Passes {
 }
 
 impl Passes {
-    /// Returns the visits with the next `count` rows. The last game may be cut.
+    /// Returns the visits with the next `count` rows, or fewer at the end of a pass. The last game may be cut.
     fn take(&mut self, mut count: usize) -> Vec<Visit> {
+        if self.left.is_empty() {
+            self.start_pass();
+        }
         let mut taken = Vec::new();
-        while count > 0 {
-            let Some(mut visit) = self.left.pop() else {
-                self.start_pass();
-                continue;
-            };
+        while count > 0
+            && let Some(mut visit) = self.left.pop()
+        {
             if visit.wanted.len() > count {
                 let mut rest = visit.clone();
                 rest.wanted.start += count;
@@ -252,6 +254,8 @@ impl Passes {
             }
         };
         self.left = self.games.iter().enumerate().map(visit).collect();
+        // A game without rows could otherwise be left over, and make an empty block.
+        self.left.retain(|visit| !visit.wanted.is_empty());
         shuffle(&mut self.left, &mut rng);
     }
 }

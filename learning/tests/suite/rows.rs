@@ -298,6 +298,19 @@ fn each_pass_shows_every_row_once_in_a_new_order() {
     assert!(passes[0] != passes[1], "the symmetries are drawn anew");
 }
 
+/// A usual training draws one pass, so it would never see a row that came later.
+#[test]
+fn a_pass_of_several_blocks_shows_every_row_before_it_repeats_one() {
+    let (games, labels) = labelled_games(250);
+    assert!((11_000..19_000).contains(&labels.len()));
+    for start in [0, labels.len() as u64] {
+        let mut drawn = labels_of(stream(&games, 1, start, 2).draw(labels.len()));
+        drawn.sort_unstable();
+        drawn.dedup();
+        assert_eq!(drawn.len(), labels.len());
+    }
+}
+
 /// A batch has no more pairs of rows from one game than a shuffle buffer of 4,096 rows gives, and no row is ahead of
 /// another by more than a pass.
 #[test]
