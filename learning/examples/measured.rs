@@ -22,6 +22,7 @@ use riftmesh_learning::net::infer::{Inference, PositionInput};
 use riftmesh_learning::train::untrained;
 use riftmesh_learning::{Backend, Checkpoint, CpuNet, CpuPrecision, NetShape};
 use riftmesh_rules::Configuration;
+use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
@@ -170,9 +171,7 @@ impl Positions {
     }
 }
 
-/// Returns the CPU time of this thread, which does all the work. Linux only.
+/// Reads the same clock as Python's `process_time`, which times the peers.
 fn processor_seconds() -> Outcome<f64> {
-    let text = fs::read_to_string("/proc/thread-self/schedstat")?;
-    let nanoseconds: f64 = text.split_whitespace().next().unwrap_or_default().parse()?;
-    Ok(nanoseconds / 1e9)
+    Ok(Duration::try_from(clock_gettime(ClockId::ProcessCPUTime))?.as_secs_f64())
 }
