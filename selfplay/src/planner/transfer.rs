@@ -213,6 +213,19 @@ mod tests {
     }
 
     #[test]
+    fn a_transferred_champion_replaces_what_was_trained_during_its_match() {
+        let mut lines = vec![
+            OWN_CHAMPION,
+            TRANSFER,
+            "register hex8_3p b2:b1 ; register hex8_3p b3:b2",
+            "match hex8_3p 02 c1@16:70-24:b1@16 ; promote hex8_3p c1 over=b1",
+        ];
+        assert_eq!(parent_and_candidate(&lines).0, Some(0xc1));
+        lines.push("register hex8_3p c2:c1");
+        assert_eq!(parent_and_candidate(&lines).0, Some(0xc2));
+    }
+
+    #[test]
     fn a_transferred_candidate_is_a_better_start_than_random_weights() {
         assert_eq!(parent_and_candidate(&[TRANSFER]), (Some(0xc1), Some(0xc1)));
     }

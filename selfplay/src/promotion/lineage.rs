@@ -3,9 +3,10 @@
 //! A new network is used at once; only promotion waits for a verdict. Some networks are evaluated, and if one is worse
 //! than the champion, its descendants are abandoned with it. See `docs/adr/0041-the-newest-network-plays.md`.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use riftmesh_base::{BlobHash, NodeId};
+use riftmesh_base::{BlobHash, NetShape, NodeId};
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_statemachine::models::{ModelState, RejectReason, StoredModel};
 
@@ -24,7 +25,8 @@ pub enum Ancestry {
     /// Neither the network nor any ancestor has been judged.
     Unjudged,
     /// The last judged network was clearly worse than the champion, regressed, or was rejected by an operator. Also
-    /// applies to an unjudged network with several rejected children, and to its ancestors since the last match.
+    /// applies to an unjudged network with several rejected children, to its ancestors since the last match, and to
+    /// what was trained beside a champion that came from elsewhere.
     Rejected,
 }
 
@@ -42,13 +44,12 @@ pub struct Lineage {
 /// Returns the lineage of each model. `models` must be oldest first. Parents are reported by workers, so a parent that
 /// is newer than its child is ignored.
 pub fn lineages(models: &[StoredModel]) -> BTreeMap<BlobHash, Lineage> {
-    let champion = models.iter().find(|m| m.state == ModelState::Promoted);
     let mut builder = LineageBuilder {
         shapes: models
             .iter()
             .map(|model| (model.record.hash, model.record.shape.as_str()))
             .collect(),
-        champion_number: champion.map(|model| model.number),
+        champion: models.iter().find(|m| m.state == ModelState::Promoted),
         members: BTreeMap::new(),
     };
     let mut before = None;
@@ -65,13 +66,13 @@ pub fn lineages(models: &[StoredModel]) -> BTreeMap<BlobHash, Lineage> {
 /// The networks of a configuration that have been visited so far.
 struct LineageBuilder<'a> {
     shapes: BTreeMap<BlobHash, &'a str>,
-    /// The champion's number.
-    champion_number: Option<u32>,
+    champion: Option<&'a StoredModel>,
     members: BTreeMap<BlobHash, Member>,
 }
 
 struct Member {
     lineage: Lineage,
+    number: u32,
     parent: Option<BlobHash>,
     is_judged: bool,
     /// True if it failed a promotion match, also if that says nothing about its lineage.
@@ -81,13 +82,16 @@ struct Member {
 
 impl LineageBuilder<'_> {
     fn add(&mut self, model: &StoredModel, before: Option<BlobHash>) {
-        let own_verdict = self.own_verdict(model);
-        let parent = model.record.parent;
+        let (parent, is_bypassed) = (model.record.parent, self.is_bypassed(model));
         let inherited = parent.and_then(|parent| {
             let parent = self.members.get_mut(&parent)?;
             parent.lineage.has_successor = true;
-            Some(parent.lineage.ancestry)
+            Some(match is_bypassed {
+                true => Ancestry::Rejected,
+                false => parent.lineage.ancestry,
+            })
         });
+        let own_verdict = self.own_verdict(model, inherited);
         let lineage = Lineage {
             ancestry: own_verdict.or(inherited).unwrap_or(Ancestry::Unjudged),
             continues_parent: inherited.is_some() && parent == before,
@@ -98,6 +102,7 @@ impl LineageBuilder<'_> {
         }
         let member = Member {
             lineage,
+            number: model.number,
             parent,
             is_judged: own_verdict.is_some(),
             failed_test: model.rejected_for() == Some(RejectReason::FailedTest),
@@ -106,14 +111,30 @@ impl LineageBuilder<'_> {
         self.members.insert(model.record.hash, member);
     }
 
+    fn parent_of(&self, model: &StoredModel) -> Option<&Member> {
+        self.members.get(&model.record.parent?)
+    }
+
+    /// True if the model continues the lineage that a transferred or imported champion has beaten. Training goes on
+    /// during that match, so the model is newer than the champion and would be preferred to it.
+    fn is_bypassed(&self, model: &StoredModel) -> bool {
+        let (Some(champion), Some(parent)) = (self.champion, self.parent_of(model)) else {
+            return false;
+        };
+        self.parent_of(champion).is_none()
+            && model.record.shape == champion.record.shape
+            && parent.number < champion.number
+            && champion.number < model.number
+    }
+
     /// Returns the ancestry that follows from the model's own verdict, if that is conclusive.
-    fn own_verdict(&self, model: &StoredModel) -> Option<Ancestry> {
+    fn own_verdict(&self, model: &StoredModel, inherited: Option<Ancestry>) -> Option<Ancestry> {
         match &model.state {
             ModelState::Candidate => return None,
             ModelState::Promoted => return Some(Ancestry::Promoted),
             // A former champion that is newer than the current one was skipped by a rollback.
             ModelState::Superseded
-                if self.champion_number.is_some_and(|now| model.number > now) =>
+                if self.champion.is_some_and(|now| model.number > now.number) =>
             {
                 return Some(Ancestry::Rejected);
             }
@@ -137,19 +158,24 @@ impl LineageBuilder<'_> {
             losses: evidence.losses,
         };
         if score.wilson().1 < 0.5 {
-            return (!self.is_catching_up(model)).then_some(Ancestry::Rejected);
+            return (!self.is_catching_up(model, inherited)).then_some(Ancestry::Rejected);
         }
         (evidence.opponent.is_some() && score.wins >= score.losses).then_some(Ancestry::Promoted)
     }
 
-    /// True if a loss says nothing about the model's lineage, because that may have only just started from random
-    /// weights: it has another shape than the champion, or there is no champion and it is hardly trained.
-    fn is_catching_up(&self, model: &StoredModel) -> bool {
+    /// True if a loss says nothing about the model's lineage: its shape is smaller than the champion's, or larger and
+    /// has never kept up with a champion, or there is no champion and it is hardly trained.
+    fn is_catching_up(&self, model: &StoredModel, inherited: Option<Ancestry>) -> bool {
         let Some(champion) = model.evidence.opponent else {
             return model.record.steps < TRAINED_STEPS_MIN;
         };
-        let shape = self.shapes.get(&champion);
-        shape.is_some_and(|shape| *shape != model.record.shape)
+        let size = |shape: &str| shape.parse::<NetShape>().ok();
+        let order = (self.shapes.get(&champion)).map(|it| size(&model.record.shape).cmp(&size(it)));
+        match order {
+            Some(Ordering::Less) => true,
+            Some(Ordering::Greater) => inherited != Some(Ancestry::Promoted),
+            Some(Ordering::Equal) | None => false,
+        }
     }
 
     /// Counts a rejected child against `parent`. If that rejects the parent, all networks since the last match go with
@@ -341,6 +367,39 @@ mod tests {
         assert_eq!(ancestries(&script)[&0xb1], Ancestry::Unjudged);
         script[4] = "register hex8_2p b1";
         assert_eq!(ancestries(&script)[&0xb1], Ancestry::Rejected);
+    }
+
+    /// It began as strong as the champion, so a clear loss means that its training went wrong.
+    #[test]
+    fn a_shape_that_grew_from_the_champion_has_no_time_to_catch_up() {
+        let mut script = FOUNDED.to_vec();
+        script.extend([
+            "register hex8_2p b1:a1:small ; register hex8_2p b2:b1:small",
+            "match hex8_2p 02 b1@16:10-90:a1@16 ; promote hex8_2p b1 over=a1",
+        ]);
+        assert_eq!(ancestries(&script)[&0xb2], Ancestry::Rejected);
+    }
+
+    #[test]
+    fn a_smaller_shape_may_go_on_behind_a_larger_champion() {
+        let mut script = FOUNDED.to_vec();
+        script.extend([
+            "register hex8_2p b1:a1:small ; match hex8_2p 02 b1@16:70-24:a1@16 ; promote hex8_2p b1 over=a1",
+            "register hex8_2p a2:a1 ; match hex8_2p 03 a2@16:10-90:b1@16 ; promote hex8_2p a2 over=b1",
+        ]);
+        assert_eq!(ancestries(&script)[&0xa2], Ancestry::Promoted);
+    }
+
+    #[test]
+    fn an_imported_champion_plays_instead_of_what_was_trained_during_its_match() {
+        let mut script = FOUNDED.to_vec();
+        script.extend([
+            "register hex8_2p b1 ; register hex8_2p a2:a1",
+            "match hex8_2p 02 b1@16:70-24:a1@16 ; promote hex8_2p b1 over=a1",
+            "register hex8_2p a3:a2",
+            "register hex8_2p b2:b1",
+        ]);
+        assert_eq!(players(&script)[4..], [0xa2, 0xb1, 0xb1, 0xb2].map(Some));
     }
 
     #[test]
