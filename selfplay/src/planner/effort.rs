@@ -22,7 +22,7 @@ pub struct EffortRules {
     pub target: Option<u32>,
     /// The consequence of reaching the target.
     pub at_target: AtTarget,
-    /// The number of candidates rejected since the champion at which the weight is halved. Narrow leads do not count.
+    /// The number of candidates rejected in a row at which the weight is halved. A narrow lead ends such a row.
     pub stall_after: Option<u32>,
     /// The least share while the configuration learns, in percent.
     pub floor: Option<u32>,
@@ -76,15 +76,16 @@ impl Results {
         let name = &settings.configuration;
         let champion = state.champion(name);
         let reigning = champion.and_then(|hash| state.model(name, hash));
-        let rejected = state.models(name).filter(|model| {
-            // A new shape may need many trainings to pass the champion, so its losses are no stall.
+        // A new shape may need many trainings to pass the champion, so its losses are no stall.
+        let challengers = state.models(name).filter(|model| {
             reigning
                 .is_none_or(|it| model.number > it.number && model.record.shape == it.record.shape)
-                && match model.rejected_for() {
-                    // The test often rejects a network that is only a little better.
-                    Some(RejectReason::FailedTest) => model.evidence.wins <= model.evidence.losses,
-                    other => other == Some(RejectReason::Regressed),
-                }
+        });
+        let rejections = challengers.fold(0, |row, model| match model.rejected_for() {
+            // The test often rejects a network that is only a little better.
+            Some(RejectReason::FailedTest) if model.evidence.wins > model.evidence.losses => 0,
+            Some(RejectReason::FailedTest | RejectReason::Regressed) => row + 1,
+            _ => row,
         });
         // Copying the pairs is the expensive part, and only a target needs them.
         let measured = champion.filter(|_| settings.effort.target.is_some());
@@ -98,7 +99,7 @@ impl Results {
         });
         Self {
             against_heuristic: won.unwrap_or_default(),
-            rejections: rejected.count(),
+            rejections,
         }
     }
 }
@@ -260,6 +261,21 @@ mod tests {
         let name = "hex8_2p".parse().unwrap();
         let mut models = script.state().models(&name);
         assert!(models.any(|model| model.rejected_for() == Some(RejectReason::FailedTest)));
+    }
+
+    #[test]
+    fn a_narrow_lead_interrupts_a_row_of_rejections() {
+        let script = &mut Script::new();
+        after(script, CHAMPION);
+        after(script, "set learning.stall-after to 2");
+        let shares = [198, 207, 198, 198, 207].map(|wins| {
+            let (n, losses) = (script.state().models(&"hex8_2p".parse().unwrap()).count(), 400 - wins);
+            let verdict = format!(
+                "register hex8_2p c{n} ; match hex8_2p 1{n} c{n}@16:{wins}-{losses}:b1@16 ; promote hex8_2p c{n} over=b1"
+            );
+            after(script, &verdict).0
+        });
+        assert_eq!(shares, [50.0, 50.0, 50.0, 33.0, 50.0]);
     }
 
     #[test]

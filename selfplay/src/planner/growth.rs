@@ -84,14 +84,14 @@ fn due_shape(settings: &LoopSettings, state: &State) -> Option<(NetShape, String
     let champion = state.model(name, state.champion(name)?)?;
     let own: NetShape = champion.record.shape.parse().ok()?;
     let configuration = name.try_into().ok()?;
-    // A transferred network has its parent elsewhere, and says nothing about this run.
+    // A transferred or imported network has no parent here, and says nothing about this run.
     let is_trained_here = |model: &&StoredModel| {
-        (model.record.parent).is_none_or(|parent| state.model(name, parent).is_some())
+        (model.record.parent).is_some_and(|parent| state.model(name, parent).is_some())
     };
     let has_stalled = |next: &NetShape| {
         let newest = state
             .models(name)
-            .filter(|model| model.record.shape == own.name() || is_trained_here(model))
+            .filter(is_trained_here)
             .filter(|model| shows_stall(model, champion, *next))
             .last();
         newest.is_some_and(|model| {

@@ -36,23 +36,29 @@ fn judge(cluster: &mut VirtualCluster, shape: &str, rows: u64, wins: u32) {
     judge_in(cluster, "hex8_2p", shape, rows, wins);
 }
 
-/// Registers a network, and judges it after this many wins of 400.
+/// Registers a child of the champion, and judges it after this many wins of 400.
 fn judge_in(cluster: &mut VirtualCluster, name: &str, shape: &str, rows: u64, wins: u32) {
-    let name = || name.parse().unwrap();
-    let (hash, champion) = (
-        BlobHash::of(&rows.to_le_bytes()),
-        cluster.state.champion(&name()),
-    );
-    let model = ModelRecord {
+    let champion = cluster.state.champion(&name.parse().unwrap());
+    judge_model(cluster, name, network(champion, shape, rows), wins);
+}
+
+fn network(parent: Option<BlobHash>, shape: &str, rows: u64) -> ModelRecord {
+    let hash = BlobHash::of(&rows.to_le_bytes());
+    ModelRecord {
         hash,
         bytes: 1,
         manifest: hash,
-        parent: None,
+        parent,
         shape: shape.to_owned(),
         rows,
         steps: 1,
         holder: NodeId(1),
-    };
+    }
+}
+
+fn judge_model(cluster: &mut VirtualCluster, name: &str, model: ModelRecord, wins: u32) {
+    let name = || name.parse().unwrap();
+    let (hash, champion) = (model.hash, cluster.state.champion(&name()));
     let simulations = 16;
     let player = |model| Player::Model { model, simulations };
     let result = MatchRecord {
@@ -188,24 +194,16 @@ fn a_teacher_with_as_many_players_comes_before_one_with_two() {
 }
 
 #[test]
-fn a_transferred_network_of_the_next_shape_is_no_stall() {
-    let mut cluster = after(150_000);
-    judge(&mut cluster, "tiny", 1_000_000, 300);
-    let configuration = "hex8_2p".parse().unwrap();
-    let champion = cluster.state.models(&configuration).last().unwrap();
-    let model = ModelRecord {
-        hash: BlobHash::of(b"transferred"),
-        parent: Some(BlobHash::of(b"teacher")),
-        shape: "small".to_owned(),
-        rows: 2_050_000,
-        ..champion.record.clone()
-    };
-    cluster.apply(Body::RegisterModel {
-        configuration: configuration.clone(),
-        model,
-    });
-    assert_eq!(cluster.state.models(&configuration).count(), 2);
-    assert_eq!(chosen(&cluster, "shape"), None);
+fn a_transferred_or_imported_network_is_no_stall() {
+    let teacher = Some(BlobHash::of(b"teacher"));
+    for (parent, shape) in [(teacher, "small"), (teacher, "tiny"), (None, "tiny")] {
+        let mut cluster = after(150_000);
+        judge(&mut cluster, "tiny", 1_000_000, 300);
+        let stranger = network(parent, shape, 2_050_000);
+        judge_model(&mut cluster, "hex8_2p", stranger, 200);
+        assert_eq!(cluster.state.models(&"hex8_2p".parse().unwrap()).count(), 2);
+        assert_eq!(chosen(&cluster, "shape"), None, "{shape} from {parent:?}");
+    }
 }
 
 #[test]
