@@ -65,6 +65,28 @@ fn a_hundred_players_search_deeper_until_they_leave_or_a_budget_is_set() {
 }
 
 #[test]
+fn workers_that_are_drained_or_run_other_jobs_do_not_raise_the_budget() {
+    let busy = || {
+        let mut cluster = VirtualCluster::new("hex8_2p").cpu(2, 1.0).cpu(30, 1.0);
+        cluster.run(120);
+        assert!(budget(&cluster) > 64);
+        cluster
+    };
+    let mut cluster = busy();
+    let node = riftmesh_base::NodeId(2);
+    cluster.apply(Body::DrainNode { node, grace: None });
+    assert_eq!(budget(&cluster), 32);
+
+    let mut cluster = busy();
+    let play = selfplay_job(cluster.input().loops[0].settings(), 100_000, 32, "").spec;
+    let mut spec = JobSpec::plain(play.kind, play.configuration, play.payload);
+    spec.priority = 150;
+    cluster.apply(Body::submit(vec![spec; 28]));
+    cluster.run(60);
+    assert_eq!(budget(&cluster), 32);
+}
+
+#[test]
 fn draws_fall_before_the_budget_rises() {
     let mut cluster = VirtualCluster::new("hex8_2p").cpu(6, 1.0);
     cluster.run(60);

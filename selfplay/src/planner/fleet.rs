@@ -28,8 +28,8 @@ struct FleetWorker {
     is_reliable: bool,
     /// False while the node is draining, down or in a cooldown.
     gets_jobs: bool,
-    /// True if other people's jobs fill it. They may run for hours, so no training is tied to it.
-    is_taken: bool,
+    /// The slots that other people's jobs hold.
+    taken_slots: u32,
     /// The trainings that it runs or that are tied to it.
     trainings: u32,
     speed: f64,
@@ -50,6 +50,11 @@ impl FleetWorker {
             }
         };
         u32::from(slots) * u32::from(self.session.takes(kind))
+    }
+
+    /// True if other people's jobs fill it. They may run for hours, so no training is tied to it.
+    fn is_taken(&self) -> bool {
+        self.taken_slots >= self.session.slots.into()
     }
 
     /// True if each of its GPUs runs several jobs in one process.
@@ -83,6 +88,8 @@ struct FleetTotals {
     anywhere: u32,
     /// The part of `anywhere` that is on workers without a GPU.
     without_gpus: u32,
+    /// The part of `anywhere` that gets no jobs now, or runs other people's.
+    withheld: u32,
     on_gpus: u32,
     /// The memory of the largest GPU that gets such jobs.
     largest_gpu_mib: Option<u32>,
@@ -93,11 +100,16 @@ impl FleetTotals {
     fn of(workers: &[FleetWorker], kind: JobKind) -> Self {
         let anywhere = |worker: &FleetWorker| worker.capacity(kind, DeviceNeed::Any);
         let on_gpus = |worker: &FleetWorker| worker.capacity(kind, DeviceNeed::Cuda);
+        let withheld = |worker: &FleetWorker| match worker.gets_jobs {
+            true => anywhere(worker).min(worker.taken_slots),
+            false => anywhere(worker),
+        };
         let cpus = workers.iter().filter(|worker| !worker.session.cuda);
         let gpus = with_gpu(workers).filter(|worker| worker.session.takes(kind));
         Self {
             anywhere: workers.iter().map(anywhere).sum(),
             without_gpus: cpus.map(anywhere).sum(),
+            withheld: workers.iter().map(withheld).sum(),
             on_gpus: workers.iter().map(on_gpus).sum(),
             largest_gpu_mib: gpus.map(|worker| worker.session.gpu_memory_mib).max(),
             has_reliable_gpu: (workers.iter())
@@ -145,11 +157,11 @@ impl Fleet {
                 .iter()
                 .filter(|job| session.jobs.contains(&job.id) || job.terms.labels.contains(&label));
             let is_present = !row.node.draining && !gone.contains(&node);
+            let own_jobs = session.jobs.iter().filter(|job| planned.contains(job));
             Some(FleetWorker {
                 is_reliable: is_present && !is_failing,
                 gets_jobs: is_present && state.node_cooldown(node).is_none(),
-                is_taken: session.slots_used >= session.record.slots
-                    && !session.jobs.iter().any(|job| planned.contains(job)),
+                taken_slots: u32::from(session.slots_used).saturating_sub(own_jobs.count() as u32),
                 trainings: own.count() as u32,
                 speed: speeds.get(&node).copied().unwrap_or(1.0),
                 session: session.record,
@@ -208,6 +220,11 @@ impl Fleet {
         }
     }
 
+    /// Returns the number of slots for self-play that are drained, down, in a cooldown or used by other people's jobs.
+    pub fn withheld_players(&self) -> u32 {
+        self.totals[&JobKind::Selfplay].withheld
+    }
+
     /// Returns the number of self-play jobs that may be playing their last games beside those that fill the batches.
     pub fn draining_jobs(&self, device: DeviceNeed) -> u32 {
         let warm = self.workers.iter().filter(|worker| worker.is_warm());
@@ -248,7 +265,7 @@ impl Fleet {
     ) -> Option<String> {
         let trainers = || {
             self.reliable(JobKind::Train, device)
-                .filter(|worker| worker.offers(labels) && !worker.is_taken)
+                .filter(|worker| worker.offers(labels) && !worker.is_taken())
         };
         let free = || {
             trainers().filter(|worker| worker.trainings < worker.capacity(JobKind::Train, device))
@@ -290,7 +307,7 @@ impl Fleet {
         let is_tied =
             (job.labels.iter()).any(|label| label != LISTS_LABEL && label != NETWORKS_2_LABEL);
         (is_tied || device != job.device)
-            && !suited.any(|worker| worker.offers(&job.labels) && !(is_tied && worker.is_taken))
+            && !suited.any(|worker| worker.offers(&job.labels) && !(is_tied && worker.is_taken()))
             && self.has_reliable(job.kind, device)
     }
 }

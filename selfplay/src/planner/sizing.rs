@@ -61,7 +61,8 @@ impl Sizing<'_> {
         // One slot trains, or part of one if the configurations take turns on few trainers.
         let capacity = self.fleet.capacity(JobKind::Train, cpu).max(1);
         let trainers = (self.share * f64::from(capacity)).clamp(f64::MIN_POSITIVE, 1.0);
-        let players = (self.share * f64::from(self.slots(cpu)) - trainers).max(0.0);
+        let slots = (self.slots(cpu)).saturating_sub(self.fleet.withheld_players());
+        let players = (self.share * f64::from(slots) - trainers).max(0.0);
         let rows_per_ms = players * self.rows_per_game() / self.usual_game_cost(cpu)?;
         let draws_per_row = settings.reuse_percent as f64 / 100.0;
         Some(rows_per_ms * draws_per_row * self.usage.unit_cost(JobKind::Train, cpu)? / trainers)
