@@ -25,7 +25,6 @@ fn main() -> Result<(), Box<dyn Error>> {
             ..ValueTarget::default()
         },
         batch: argument(5, "128").parse()?,
-        reuse_max: None,
         window: None,
         validation_share: 0.2,
         validation_rows_max: 8_192,

@@ -105,7 +105,7 @@ pub fn random_decisions_max(network: &Manifest, board: Board) -> u32 {
 }
 
 /// True if a network's policy is good enough for a search that tries only its first few moves. Networks of version 1
-/// keep the search of riftmesh 0.1.0.
+/// keep the root width of riftmesh 0.1.0.
 pub fn has_trusted_policy(network: &Manifest) -> bool {
     const STEPS_MIN: u64 = 300;
     NetVersion::of(network.dims) == NetVersion::Two && network.steps >= STEPS_MIN

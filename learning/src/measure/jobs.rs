@@ -138,7 +138,6 @@ impl NetBenchmark {
             settings: TrainSettings {
                 batch,
                 steps_max: u32::MAX.into(),
-                reuse_max: None,
                 optimizer: OptimizerSettings::of(self.shape),
                 validation_share: 0.2,
                 patience: u32::MAX,

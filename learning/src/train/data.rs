@@ -5,6 +5,7 @@ use std::sync::Arc;
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rayon::prelude::*;
+use riftmesh_base::Seed;
 use riftmesh_rules::RuleOptions;
 
 use super::window::WindowGame;
@@ -96,11 +97,11 @@ impl SampledWindow {
         number: u64,
         gate: &mut GameValidator,
     ) -> Result<GameSample, TrainError> {
-        let first = number * self.segments.len() as u64;
         let segments = self.segments.par_iter().enumerate();
         let samples: Vec<_> = segments
             .map(|(place, segment)| {
-                sample_segment(job, first + place as u64, segment, self.shares[place])
+                let seed = job.seed.derive("sample", place as u64);
+                sample_segment(job, segment, game_filter(seed, self.shares[place], number))
             })
             .collect();
         let (mut training, mut validation) = (Vec::new(), Vec::new());
@@ -146,20 +147,6 @@ fn bytes(segments: &[SegmentIndex]) -> u64 {
     segments.iter().map(SegmentIndex::bytes).sum()
 }
 
-/// Returns the number of steps that the row reuse limit allows. Without a parent, all rows count as new.
-pub(super) fn planned_steps(job: &TrainJob, data: &Data) -> u64 {
-    let Some(reuse) = job.settings.reuse_max else {
-        return job.settings.steps_max;
-    };
-    let seen = job
-        .parent
-        .as_ref()
-        .map_or(0, |parent| parent.manifest.data.rows_available);
-    let fresh = data.range.rows_available.saturating_sub(seen);
-    let budget = fresh as f64 * reuse / job.settings.batch as f64;
-    (budget.ceil() as u64).clamp(1, job.settings.steps_max)
-}
-
 /// Indexes the segments that fit the job's configuration. Those found damaged take up no room in the window.
 fn index(job: &TrainJob, gate: &mut GameValidator) -> Result<Vec<SegmentIndex>, SegmentError> {
     let mut segments = Vec::new();
@@ -189,18 +176,23 @@ fn index(job: &TrainJob, gate: &mut GameValidator) -> Result<Vec<SegmentIndex>, 
 /// A game with the result of replaying it.
 type CheckedGame = (GameRecord, Result<GameOutline, GameDefect>);
 
+/// Returns a function that says of one game after another whether it is in the sample with this `number`. Each game has
+/// a random point on a circle, and the samples are consecutive arcs, so none is read twice before all were read.
+fn game_filter(seed: Seed, share: f64, number: u64) -> impl FnMut() -> bool {
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed.0);
+    move || (rng.random::<f64>() - number as f64 * share).rem_euclid(1.0) < share
+}
+
 fn sample_segment(
     job: &TrainJob,
-    draw: u64,
     segment: &SegmentIndex,
-    share: f64,
+    mut is_wanted: impl FnMut() -> bool,
 ) -> Result<Vec<CheckedGame>, SegmentError> {
-    let mut rng = Xoshiro256PlusPlus::seed_from_u64(job.seed.derive("sample", draw).0);
     let options = RuleOptions {
         swap: segment.header.swap,
     };
     let mut games = Vec::new();
-    for record in segment.read_games(|_| rng.random_bool(share))? {
+    for record in segment.read_games(|_| is_wanted())? {
         let record = record?;
         let checked = outline(job.configuration, options, &record);
         games.push((record, checked));
@@ -256,5 +248,15 @@ mod tests {
             .map(|(&size, share)| (2.0 * size as f64 * share).round() / 2.0);
         assert_eq!(rows.collect::<Vec<_>>(), [125.0, 0.0, 62.5, 62.5, 150.0]);
         assert_eq!(newest_first(&sizes, 1.0), [1.0; 5]);
+    }
+
+    #[test]
+    fn samples_cover_the_window_before_they_repeat_a_game() {
+        let mut samples: Vec<_> = (0..4).map(|n| game_filter(Seed(1), 0.3, n)).collect();
+        for _ in 0..1_000 {
+            let reads: Vec<_> = samples.iter_mut().map(|is_wanted| is_wanted()).collect();
+            assert!(reads.contains(&true));
+            assert!(reads[..3].iter().filter(|is_read| **is_read).count() <= 1);
+        }
     }
 }

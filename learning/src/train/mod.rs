@@ -38,8 +38,8 @@ use crate::net::codec::CODEC_VERSION;
 use crate::net::device::Backend;
 use crate::net::evaluator::{check_compatible, dims_of};
 use crate::net::weights::{NetShape, Weights};
+use data::load_data;
 pub use data::{DRAWS_PER_NEWEST_ROW, PIE_RULE_SHARE, reads_newest_rows};
-use data::{load_data, planned_steps};
 pub use growth::trained_dims;
 use run::Run;
 pub use stream::{RowStream, RowStreamSettings};
@@ -53,9 +53,6 @@ pub struct TrainSettings {
     pub batch: usize,
     /// The maximum number of steps.
     pub steps_max: u64,
-    /// The maximum number of rows trained on per row that is new since the parent (typically 4, or 8 in short runs).
-    /// With `None` only `steps_max` applies, for callers that have already counted the rows.
-    pub reuse_max: Option<f64>,
     /// The optimiser settings; see [`OptimizerSettings::of`].
     pub optimizer: OptimizerSettings,
     /// The loss weights of the heads.
@@ -82,7 +79,6 @@ impl Default for TrainSettings {
         Self {
             batch: 128,
             steps_max: 1_000,
-            reuse_max: Some(4.0),
             optimizer: OptimizerSettings::default(),
             loss: LossWeights::default(),
             value_target: ValueTarget::default(),
@@ -268,7 +264,7 @@ pub fn train_resumable(
         }
     }
     let data = load_data(job)?;
-    let steps = planned_steps(job, &data);
+    let steps = job.settings.steps_max;
     let run = Run::new(job, data, backend, pause)?;
     tracing::info!(%backend, steps, from = run.taken(), "training starts");
     run.finish(steps, observer)

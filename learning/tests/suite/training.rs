@@ -31,7 +31,6 @@ fn training(segments: Vec<PathBuf>, steps: u64) -> TrainJob {
         settings: TrainSettings {
             batch: 32,
             steps_max: steps,
-            reuse_max: None,
             validation_share: 0.0,
             ..TrainSettings::default()
         },
@@ -88,10 +87,8 @@ fn training_is_reproducible_and_resumes() {
         parent.manifest.weights,
     );
     let mut more = training(segments.clone(), 2);
-    more.settings.reuse_max = Some(1e6);
     more.optimizer = Some(state.unwrap());
     more.parent = Some(parent);
-    // Add a segment, because without new rows the run takes only one step.
     more.segments
         .push(segment(&job(hex8(), 1, 2, 3), folder.path(), "t"));
     let resumed = run(&more);

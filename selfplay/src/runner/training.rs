@@ -44,8 +44,6 @@ impl TrainTuning {
         TrainSettings {
             batch: order.batch as usize,
             steps_max: order.steps,
-            // The submitter has already limited row reuse through `steps`. The job sees only part of the ledger.
-            reuse_max: None,
             window: self.window_rows.map(|floor_rows| WindowSettings {
                 floor_rows,
                 power: 0.0,
