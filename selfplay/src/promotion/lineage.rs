@@ -3,10 +3,9 @@
 //! A new network is used at once; only promotion waits for a verdict. Some networks are evaluated, and if one is worse
 //! than the champion, its descendants are abandoned with it. See `docs/adr/0041-the-newest-network-plays.md`.
 
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use riftmesh_base::{BlobHash, NetShape, NodeId};
+use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_statemachine::models::{ModelState, RejectReason, StoredModel};
 
@@ -82,6 +81,7 @@ struct Member {
 
 impl LineageBuilder<'_> {
     fn add(&mut self, model: &StoredModel, before: Option<BlobHash>) {
+        let own_verdict = self.own_verdict(model);
         let (parent, is_bypassed) = (model.record.parent, self.is_bypassed(model));
         let inherited = parent.and_then(|parent| {
             let parent = self.members.get_mut(&parent)?;
@@ -91,7 +91,6 @@ impl LineageBuilder<'_> {
                 false => parent.lineage.ancestry,
             })
         });
-        let own_verdict = self.own_verdict(model, inherited);
         let lineage = Lineage {
             ancestry: own_verdict.or(inherited).unwrap_or(Ancestry::Unjudged),
             continues_parent: inherited.is_some() && parent == before,
@@ -115,8 +114,8 @@ impl LineageBuilder<'_> {
         self.members.get(&model.record.parent?)
     }
 
-    /// True if the model continues the lineage that a transferred or imported champion has beaten. Training goes on
-    /// during that match, so the model is newer than the champion and would be preferred to it.
+    /// True if the model continues the lineage that a champion without a parent here has beaten, as after a transfer.
+    /// Training goes on during that match, so the model is newer than the champion and would be preferred to it.
     fn is_bypassed(&self, model: &StoredModel) -> bool {
         let (Some(champion), Some(parent)) = (self.champion, self.parent_of(model)) else {
             return false;
@@ -128,7 +127,7 @@ impl LineageBuilder<'_> {
     }
 
     /// Returns the ancestry that follows from the model's own verdict, if that is conclusive.
-    fn own_verdict(&self, model: &StoredModel, inherited: Option<Ancestry>) -> Option<Ancestry> {
+    fn own_verdict(&self, model: &StoredModel) -> Option<Ancestry> {
         match &model.state {
             ModelState::Candidate => return None,
             ModelState::Promoted => return Some(Ancestry::Promoted),
@@ -158,24 +157,20 @@ impl LineageBuilder<'_> {
             losses: evidence.losses,
         };
         if score.wilson().1 < 0.5 {
-            return (!self.is_catching_up(model, inherited)).then_some(Ancestry::Rejected);
+            return (!self.is_catching_up(model)).then_some(Ancestry::Rejected);
         }
         (evidence.opponent.is_some() && score.wins >= score.losses).then_some(Ancestry::Promoted)
     }
 
-    /// True if a loss says nothing about the model's lineage: its shape is smaller than the champion's, or larger and
-    /// has never kept up with a champion, or there is no champion and it is hardly trained.
-    fn is_catching_up(&self, model: &StoredModel, inherited: Option<Ancestry>) -> bool {
+    /// True if a loss says nothing about the model's lineage, because that may have started far behind: it has another
+    /// shape than the champion, or there is no champion and it is hardly trained. Dropping such a lineage would only
+    /// repeat its start, while the champion's shape is not trained.
+    fn is_catching_up(&self, model: &StoredModel) -> bool {
         let Some(champion) = model.evidence.opponent else {
             return model.record.steps < TRAINED_STEPS_MIN;
         };
-        let size = |shape: &str| shape.parse::<NetShape>().ok();
-        let order = (self.shapes.get(&champion)).map(|it| size(&model.record.shape).cmp(&size(it)));
-        match order {
-            Some(Ordering::Less) => true,
-            Some(Ordering::Greater) => inherited != Some(Ancestry::Promoted),
-            Some(Ordering::Equal) | None => false,
-        }
+        let shape = self.shapes.get(&champion);
+        shape.is_some_and(|shape| *shape != model.record.shape)
     }
 
     /// Counts a rejected child against `parent`. If that rejects the parent, all networks since the last match go with
@@ -367,27 +362,6 @@ mod tests {
         assert_eq!(ancestries(&script)[&0xb1], Ancestry::Unjudged);
         script[4] = "register hex8_2p b1";
         assert_eq!(ancestries(&script)[&0xb1], Ancestry::Rejected);
-    }
-
-    /// It began as strong as the champion, so a clear loss means that its training went wrong.
-    #[test]
-    fn a_shape_that_grew_from_the_champion_has_no_time_to_catch_up() {
-        let mut script = FOUNDED.to_vec();
-        script.extend([
-            "register hex8_2p b1:a1:small ; register hex8_2p b2:b1:small",
-            "match hex8_2p 02 b1@16:10-90:a1@16 ; promote hex8_2p b1 over=a1",
-        ]);
-        assert_eq!(ancestries(&script)[&0xb2], Ancestry::Rejected);
-    }
-
-    #[test]
-    fn a_smaller_shape_may_go_on_behind_a_larger_champion() {
-        let mut script = FOUNDED.to_vec();
-        script.extend([
-            "register hex8_2p b1:a1:small ; match hex8_2p 02 b1@16:70-24:a1@16 ; promote hex8_2p b1 over=a1",
-            "register hex8_2p a2:a1 ; match hex8_2p 03 a2@16:10-90:b1@16 ; promote hex8_2p a2 over=b1",
-        ]);
-        assert_eq!(ancestries(&script)[&0xa2], Ancestry::Promoted);
     }
 
     #[test]
