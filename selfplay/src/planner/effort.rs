@@ -7,7 +7,7 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::Player;
 use riftmesh_statemachine::models::RejectReason;
 
-use super::growth::grow;
+use super::growth::{grow, is_trained_here};
 use super::keys::ListState;
 use super::list::{LearningList, ListEntry};
 use super::settings::LoopSettings;
@@ -78,8 +78,11 @@ impl Results {
         let reigning = champion.and_then(|hash| state.model(name, hash));
         // A new shape may need many trainings to pass the champion, so its losses are no stall.
         let challengers = state.models(name).filter(|model| {
-            reigning
-                .is_none_or(|it| model.number > it.number && model.record.shape == it.record.shape)
+            reigning.is_none_or(|it| {
+                model.number > it.number
+                    && model.record.shape == it.record.shape
+                    && is_trained_here(state, name, model)
+            })
         });
         let rejections = challengers.fold(0, |row, model| match model.rejected_for() {
             // The test often rejects a network that is only a little better.
@@ -241,7 +244,7 @@ mod tests {
         after(script, CHAMPION);
         let judge = |n: u8, score: &str| {
             format!(
-                "register hex8_2p c{n} ; match hex8_2p 1{n} c{n}@16:{score}:b1@16 ; promote hex8_2p c{n} over=b1"
+                "register hex8_2p c{n}:b1 ; match hex8_2p 1{n} c{n}@16:{score}:b1@16 ; promote hex8_2p c{n} over=b1"
             )
         };
         let shares = [1, 2, 3].map(|n| after(script, &judge(n, "20-80")).0);
@@ -256,7 +259,7 @@ mod tests {
         let script = &mut Script::new();
         after(script, CHAMPION);
         after(script, "set learning.stall-after to 1");
-        let close = "register hex8_2p c1 ; match hex8_2p 11 c1@16:207-193:b1@16 ; promote hex8_2p c1 over=b1";
+        let close = "register hex8_2p c1:b1 ; match hex8_2p 11 c1@16:207-193:b1@16 ; promote hex8_2p c1 over=b1";
         assert_eq!(after(script, close).0, 50.0);
         let name = "hex8_2p".parse().unwrap();
         let mut models = script.state().models(&name);
@@ -271,7 +274,7 @@ mod tests {
         let shares = [198, 207, 198, 198, 207].map(|wins| {
             let (n, losses) = (script.state().models(&"hex8_2p".parse().unwrap()).count(), 400 - wins);
             let verdict = format!(
-                "register hex8_2p c{n} ; match hex8_2p 1{n} c{n}@16:{wins}-{losses}:b1@16 ; promote hex8_2p c{n} over=b1"
+                "register hex8_2p c{n}:b1 ; match hex8_2p 1{n} c{n}@16:{wins}-{losses}:b1@16 ; promote hex8_2p c{n} over=b1"
             );
             after(script, &verdict).0
         });

@@ -5,7 +5,7 @@
 use std::fmt::Display;
 
 use riftmesh_api::answers::ValueSource;
-use riftmesh_base::NetShape;
+use riftmesh_base::{ConfigurationName, NetShape};
 use riftmesh_learning::net::evaluator::dims_of;
 use riftmesh_learning::net::weights::Layout;
 use riftmesh_statemachine::State;
@@ -84,14 +84,10 @@ fn due_shape(settings: &LoopSettings, state: &State) -> Option<(NetShape, String
     let champion = state.model(name, state.champion(name)?)?;
     let own: NetShape = champion.record.shape.parse().ok()?;
     let configuration = name.try_into().ok()?;
-    // A transferred or imported network has no parent here, and says nothing about this run.
-    let is_trained_here = |model: &&StoredModel| {
-        (model.record.parent).is_some_and(|parent| state.model(name, parent).is_some())
-    };
     let has_stalled = |next: &NetShape| {
         let newest = state
             .models(name)
-            .filter(is_trained_here)
+            .filter(|model| is_trained_here(state, name, model))
             .filter(|model| shows_stall(model, champion, *next))
             .last();
         newest.is_some_and(|model| {
@@ -107,6 +103,11 @@ fn due_shape(settings: &LoopSettings, state: &State) -> Option<(NetShape, String
         Some(next) => (next, format!("{own} has stalled")),
         None => (own, "the champion's".to_owned()),
     })
+}
+
+/// A transferred or imported network has no parent here, and says nothing about this run's progress.
+pub fn is_trained_here(state: &State, name: &ConfigurationName, model: &StoredModel) -> bool {
+    (model.record.parent).is_some_and(|parent| state.model(name, parent).is_some())
 }
 
 fn shows_stall(model: &StoredModel, champion: &StoredModel, next: NetShape) -> bool {

@@ -198,11 +198,13 @@ fn a_transferred_or_imported_network_is_no_stall() {
     let teacher = Some(BlobHash::of(b"teacher"));
     for (parent, shape) in [(teacher, "small"), (teacher, "tiny"), (None, "tiny")] {
         let mut cluster = after(150_000);
+        cluster.set("stall-after", "1");
         judge(&mut cluster, "tiny", 1_000_000, 300);
         let stranger = network(parent, shape, 2_050_000);
         judge_model(&mut cluster, "hex8_2p", stranger, 200);
         assert_eq!(cluster.state.models(&"hex8_2p".parse().unwrap()).count(), 2);
         assert_eq!(chosen(&cluster, "shape"), None, "{shape} from {parent:?}");
+        assert_eq!(cluster.input().loops[0].effort.reason, "weight 1");
     }
 }
 
