@@ -3,10 +3,11 @@
 use riftmesh_api::payload::Payload;
 use riftmesh_base::Millis;
 use riftmesh_statemachine::Body;
-use riftmesh_statemachine::job::{JobKind, JobSpec};
+use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobSpec};
 use riftmesh_statemachine::purpose::JobPurpose;
 
 use super::place;
+use crate::planner::facts;
 use crate::planner::jobs::PlannedJob;
 use crate::planner::plan::selfplay_job;
 use crate::planner::virtual_cluster::VirtualCluster;
@@ -76,6 +77,10 @@ fn workers_that_are_drained_or_run_other_jobs_do_not_raise_the_budget() {
     let node = riftmesh_base::NodeId(2);
     cluster.apply(Body::DrainNode { node, grace: None });
     assert_eq!(budget(&cluster), 32);
+    let round = cluster.input();
+    let sizing = round.loops[0].sizing(&round.fleet);
+    assert_eq!(facts::of(&round.loops[0].copy, &sizing).slots, 2);
+    assert!(sizing.selfplay_games(DeviceNeed::Any) < 50);
 
     let mut cluster = busy();
     let play = selfplay_job(cluster.input().loops[0].settings(), 100_000, 32, "").spec;

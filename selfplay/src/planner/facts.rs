@@ -165,7 +165,7 @@ const LOST_AFTER: Millis = Millis::from_secs(60);
 /// The facts of one configuration.
 pub fn of(copy: &LoopSnapshot, sizing: &Sizing<'_>) -> LoopFacts {
     let (settings, fleet) = (sizing.settings, sizing.fleet);
-    let judges = fleet.capacity(JobKind::Evaluate, sizing.match_device());
+    let judges = fleet.available(JobKind::Evaluate, sizing.match_device());
     let lineages = lineage::lineages(&copy.models);
     let models = copy.models.iter().filter_map(|entry| {
         let lineage = *lineages.get(&entry.record.hash)?;

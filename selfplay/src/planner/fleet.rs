@@ -88,7 +88,7 @@ struct FleetTotals {
     anywhere: u32,
     /// The part of `anywhere` that is on workers without a GPU.
     without_gpus: u32,
-    /// The part of `anywhere` that gets no jobs now, or runs other people's.
+    /// The part of `without_gpus` that gets no jobs now, or runs other people's.
     withheld: u32,
     on_gpus: u32,
     /// The memory of the largest GPU that gets such jobs.
@@ -108,8 +108,8 @@ impl FleetTotals {
         let gpus = with_gpu(workers).filter(|worker| worker.session.takes(kind));
         Self {
             anywhere: workers.iter().map(anywhere).sum(),
-            without_gpus: cpus.map(anywhere).sum(),
-            withheld: workers.iter().map(withheld).sum(),
+            without_gpus: cpus.clone().map(anywhere).sum(),
+            withheld: cpus.map(withheld).sum(),
             on_gpus: workers.iter().map(on_gpus).sum(),
             largest_gpu_mib: gpus.map(|worker| worker.session.gpu_memory_mib).max(),
             has_reliable_gpu: (workers.iter())
@@ -189,6 +189,19 @@ impl Fleet {
         }
     }
 
+    /// Returns the part of [`Self::capacity`] on CPUs that is drained, down, in a cooldown or used by other people.
+    pub fn withheld(&self, kind: JobKind, device: DeviceNeed) -> u32 {
+        match device {
+            DeviceNeed::Any => self.totals[&kind].withheld,
+            DeviceNeed::Cuda => 0,
+        }
+    }
+
+    /// Returns the number of such jobs that the loops can expect to run at once.
+    pub fn available(&self, kind: JobKind, device: DeviceNeed) -> u32 {
+        self.capacity(kind, device) - self.withheld(kind, device)
+    }
+
     fn reliable(&self, kind: JobKind, device: DeviceNeed) -> impl Iterator<Item = &FleetWorker> {
         self.workers
             .iter()
@@ -218,11 +231,6 @@ impl Fleet {
             (DevicePolicy::Cuda, DeviceNeed::Cuda) => all.max(u32::from(!self.is_empty())),
             (DevicePolicy::Any, DeviceNeed::Cuda) | (DevicePolicy::Cuda, DeviceNeed::Any) => 0,
         }
-    }
-
-    /// Returns the number of slots for self-play that are drained, down, in a cooldown or used by other people's jobs.
-    pub fn withheld_players(&self) -> u32 {
-        self.totals[&JobKind::Selfplay].withheld
     }
 
     /// Returns the number of self-play jobs that may be playing their last games beside those that fill the batches.

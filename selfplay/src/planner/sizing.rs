@@ -59,10 +59,9 @@ impl Sizing<'_> {
             return None;
         }
         // One slot trains, or part of one if the configurations take turns on few trainers.
-        let capacity = self.fleet.capacity(JobKind::Train, cpu).max(1);
+        let capacity = self.fleet.available(JobKind::Train, cpu).max(1);
         let trainers = (self.share * f64::from(capacity)).clamp(f64::MIN_POSITIVE, 1.0);
-        let slots = (self.slots(cpu)).saturating_sub(self.fleet.withheld_players());
-        let players = (self.share * f64::from(slots) - trainers).max(0.0);
+        let players = (self.share * f64::from(self.playing_slots(cpu)) - trainers).max(0.0);
         let rows_per_ms = players * self.rows_per_game() / self.usual_game_cost(cpu)?;
         let draws_per_row = settings.reuse_percent as f64 / 100.0;
         Some(rows_per_ms * draws_per_row * self.usage.unit_cost(JobKind::Train, cpu)? / trainers)
@@ -130,9 +129,9 @@ impl Sizing<'_> {
     pub fn job_time(&self, device: DeviceNeed) -> Millis {
         let part = match device {
             DeviceNeed::Any if self.has_short_jobs() => (BUSY_PART_PER_SLOT
-                * f64::from(self.slots(device)))
+                * f64::from(self.playing_slots(device)))
             .clamp(BUSY_PART_MIN, BUSY_PART_MAX),
-            DeviceNeed::Any => (self.share * f64::from(self.slots(device).max(1))).min(1.0),
+            DeviceNeed::Any => (self.share * f64::from(self.playing_slots(device).max(1))).min(1.0),
             DeviceNeed::Cuda => 1.0,
         };
         self.settings
@@ -151,6 +150,12 @@ impl Sizing<'_> {
     pub fn slots(&self, device: DeviceNeed) -> u32 {
         self.fleet
             .selfplay_slots(self.settings.selfplay_device, device)
+    }
+
+    /// Returns the part of [`Self::slots`] that can play now.
+    fn playing_slots(&self, device: DeviceNeed) -> u32 {
+        let withheld = self.fleet.withheld(JobKind::Selfplay, device);
+        self.slots(device).saturating_sub(withheld)
     }
 
     /// Returns the games of the next self-play job.
@@ -179,7 +184,7 @@ impl Sizing<'_> {
     }
 
     fn job_rows_max(&self, device: DeviceNeed) -> f64 {
-        let (settings, slots) = (self.settings, f64::from(self.slots(device).max(1)));
+        let (settings, slots) = (self.settings, f64::from(self.playing_slots(device).max(1)));
         // Running jobs should not hold more than half a window, or training would see only outdated play.
         let by_window =
             settings.window(self.ledger.rows).max(settings.window_floor) as f64 / 2.0 / slots;
