@@ -71,11 +71,7 @@ where
         Box::pin(async move {
             work.await;
             let outputs = Vec::new();
-            Body::Complete {
-                job,
-                token,
-                outputs,
-            }
+            Body::complete(job, token, outputs)
         })
     }
 }

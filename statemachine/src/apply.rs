@@ -1,7 +1,7 @@
 //! Applies log entries. Each handler lives beside the part of the state that it changes. This file dispatches, and
 //! hands on to `learning` what concerns it, because none of `cluster`, `files` and `queue` may use it.
 
-use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, NodeId};
+use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, Millis, NodeId};
 
 use crate::cause::Cause;
 use crate::cluster::clients::{Seen, StoredReply};
@@ -111,7 +111,8 @@ impl State {
                 job,
                 token,
                 outputs,
-            } => self.complete_and_publish(context, *job, *token, outputs),
+                processor,
+            } => self.complete_and_publish(context, *job, *token, outputs, *processor),
             Body::Fail {
                 job,
                 token,
@@ -238,8 +239,9 @@ impl State {
         job: JobId,
         token: FencingToken,
         outputs: &[Output],
+        processor: Option<Millis>,
     ) -> Result<Reply, Cause> {
-        match self.complete(context, job, token, outputs)? {
+        match self.complete(context, job, token, outputs, processor)? {
             Completion::Accepted(None) => Ok(Reply::Done),
             Completion::Accepted(Some(configuration)) => {
                 self.publish(context, &configuration, job, outputs);

@@ -44,6 +44,9 @@ impl Body {
         {
             offer.move_abilities_to_labels();
         }
+        if let (Self::Complete { processor, .. }, ..9) = (&mut self, level) {
+            *processor = None;
+        }
         if level < 9
             && let Self::ReplayDiffered {
                 job,

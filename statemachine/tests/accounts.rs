@@ -98,11 +98,7 @@ impl Cluster {
             let ended: Vec<_> = self.running.extract_if(.., |run| run.0 <= now).collect();
             for (_, TaskGrant { job, token, .. }) in ended {
                 let outputs = Vec::new();
-                self.apply(Body::Complete {
-                    job,
-                    token,
-                    outputs,
-                });
+                self.apply(Body::complete(job, token, outputs));
             }
         }
         tenants.map(|(tenant, _)| used[tenant])

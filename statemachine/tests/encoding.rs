@@ -188,11 +188,7 @@ fn bodies() -> Vec<Body> {
             done: 3,
             total: 8,
         },
-        Body::Complete {
-            job,
-            token,
-            outputs: outputs(),
-        },
+        Body::complete(job, token, outputs()),
         Body::Fail {
             job,
             token,

@@ -5,9 +5,9 @@
     reason = "a test that cannot be set up has failed"
 )]
 
-use riftmesh_base::{JobId, LogIndex, NodeId, SessionId};
+use riftmesh_base::{JobId, LogIndex, Millis, NodeId, SessionId};
 use riftmesh_statemachine::job::{
-    GrantedJob, JobKind, JobOwner, JobState, MatchRecord, Output, Player, Task, TaskSpec,
+    GrantedJob, JobKind, JobOwner, JobSpec, JobState, MatchRecord, Output, Player, Task, TaskSpec,
 };
 use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::terms::Offer;
@@ -77,11 +77,7 @@ fn a_job_waits_for_a_worker_with_its_task() {
     let granted = claim(&mut state, 2);
     assert_eq!(claim(&mut state, 2), granted, "a retry gets the same grant");
     let (job, token) = (granted[0].grant.job, granted[0].grant.token);
-    let complete = |outputs| Body::Complete {
-        job,
-        token,
-        outputs,
-    };
+    let complete = |outputs| Body::complete(job, token, outputs);
     let played = MatchRecord {
         candidate: Player::Random,
         opponent: Player::Heuristic,
@@ -109,6 +105,41 @@ fn bad_names_and_earlier_levels_are_refused() {
             let reply = apply(&mut cluster(level), body.at_level(level));
             assert!(matches!(reply, Reply::Refused(_)), "{task}: {reply}");
         }
+    }
+}
+
+#[test]
+fn processor_time_is_kept_from_level_9_on() {
+    let processor = Some(Millis(1_500));
+    for (level, kept) in [(8, None), (9, processor)] {
+        let mut state = cluster(level);
+        let (node, generation, offer) = (NodeId(1), 1, Offer::plain(1, false));
+        apply(
+            &mut state,
+            Body::OpenSession {
+                node,
+                generation,
+                offer,
+            },
+        );
+        let spec = JobSpec::plain(JobKind::Evaluate, "hex8_2p".parse().unwrap(), "{}");
+        apply(&mut state, Body::submit(vec![spec]));
+        let grant = claim(&mut state, 1).remove(0).grant;
+        let played = MatchRecord {
+            candidate: Player::Random,
+            opponent: Player::Heuristic,
+            wins: 1,
+            losses: 1,
+        };
+        let complete = Body::Complete {
+            job: grant.job,
+            token: grant.token,
+            outputs: vec![Output::Match(played)],
+            processor,
+        };
+        assert_eq!(state.check_level(&complete).is_ok(), kept.is_some());
+        assert_eq!(apply(&mut state, complete.at_level(level)), Reply::Done);
+        assert_eq!(state.job_record(grant.job).unwrap().processor, kept);
     }
 }
 

@@ -96,6 +96,13 @@ fn two_configurations_both_learn_and_show_the_time_that_they_used() {
             (used > 0.0 && used < 1.0).then_some(())
         });
     }
+    let shown = cluster.wait(MINUTE, "a job that is done", || {
+        let id = format!("j{}", cluster.jobs("&state=done").first()?["id"]);
+        let shown = cluster.riftmesh(&["job", "show", &id]);
+        shown.status.success().then_some(shown.stdout)
+    });
+    let shown = String::from_utf8(shown).unwrap();
+    assert!(shown.contains("s of processor time\n"), "{shown}");
     assert!(cluster.stop());
 }
 

@@ -65,11 +65,7 @@ pub fn marker_of(record: &StoredJob) -> Option<u64> {
 /// Returns the command that completes `job`. Its output is unique to the fencing token.
 pub fn completion(job: JobId, token: FencingToken, holder: NodeId) -> Body {
     let outputs = vec![Output::Segment(segment(job, token, holder))];
-    Body::Complete {
-        job,
-        token,
-        outputs,
-    }
+    Body::complete(job, token, outputs)
 }
 
 /// Returns the segment that `job` produces under `token`.

@@ -28,10 +28,11 @@ pub struct JobAnswer {
     /// The most recent attempts, oldest first, including the running one.
     #[serde(default)]
     pub attempts: Vec<AttemptAnswer>,
-    /// The processor time of the latest attempt in milliseconds, if it was time-sliced under release da96ae3.
+    /// The processor time of the latest attempt in milliseconds. It is known once self-play, a training or a match is
+    /// done on a CPU, until the job is archived.
     #[serde(default)]
     pub processor_ms: Option<u64>,
-    /// The milliseconds for which that attempt waited for its turns.
+    /// The milliseconds for which that attempt waited for its turns, if release da96ae3 time-sliced it.
     #[serde(default)]
     pub suspended_ms: Option<u64>,
 }

@@ -133,8 +133,10 @@ impl NodeClient {
         Ok(answer)
     }
 
-    /// Proposes an ending, which needs no origin, and returns its refusal.
+    /// Proposes an ending below level 9, which needs no origin, and returns its refusal.
     async fn report(&self, body: Body) -> Result<Option<Refusal>, CallFailure> {
+        // The leader may be an old build whose protocol gossip has not told yet.
+        let body = body.at_level(8);
         let request = Request::Propose(Command { origin: None, body });
         match self.ask_leader(request, deadlines::COMMAND).await {
             Ok(Response::Applied {

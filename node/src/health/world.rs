@@ -317,11 +317,7 @@ impl HealthWorld {
                 done,
                 total: 1_000,
             },
-            None => Body::Complete {
-                job,
-                token,
-                outputs: vec![Output::Segment(games)],
-            },
+            None => Body::complete(job, token, vec![Output::Segment(games)]),
         };
         self.apply(body);
     }

@@ -39,8 +39,10 @@ pub fn job(state: &State, record: JobRecord) -> JobAnswer {
         ended_date: None,
     });
     let time = state.attempt_time(record.id);
+    let completed = state.job_record(record.id).and_then(|job| job.processor);
+    let processor = completed.or(time.map(|time| time.processor));
     JobAnswer {
-        processor_ms: time.map(|time| time.processor.0),
+        processor_ms: processor.map(|time| time.0),
         suspended_ms: time.map(|time| time.suspended.0),
         submitted_date: date(state, record.submitted),
         changed_date: date(state, record.changed),

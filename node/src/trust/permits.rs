@@ -205,11 +205,7 @@ mod tests {
                     token,
                     checkpoint,
                 },
-                Body::Complete {
-                    job,
-                    token,
-                    outputs,
-                },
+                Body::complete(job, token, outputs),
             ] {
                 assert_eq!(asked_by(Role::Worker, body).is_ok(), holder == WORKER);
             }

@@ -243,9 +243,9 @@ impl GrantRunner {
     ) -> anyhow::Result<GrantEnd> {
         Ok(match end {
             ChildEnd::Done(made) => {
-                let outputs = self.handler.finish(job, prepared.assignment, made).await?;
+                let completed = self.handler.finish(job, prepared.assignment, made).await?;
                 self.device.worked();
-                GrantEnd::Outputs(outputs)
+                GrantEnd::Completed(completed)
             }
             ChildEnd::Stopped(saved) => GrantEnd::Preempted(match saved {
                 Some(saved) => Some(self.keep(saved).await?),

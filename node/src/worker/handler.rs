@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use riftmesh_base::{BlobHash, NodeId};
+use riftmesh_base::{BlobHash, Millis, NodeId};
 use riftmesh_statemachine::job::{Output, TaskGrant};
 use riftmesh_statemachine::terms::JobRequest;
 use riftmesh_transport::link::BoxFuture;
@@ -43,6 +43,15 @@ pub struct PreparedJob {
     pub pins: Vec<BlobPin>,
     /// Inputs that other nodes can supply again. If the job fails, those that are damaged are set aside.
     pub replaceable: Vec<BlobHash>,
+}
+
+/// The result of a job that is done.
+#[derive(Debug, Default)]
+pub struct CompletedJob {
+    /// Its outputs, whose files are stored on this node.
+    pub outputs: Vec<Output>,
+    /// The processor time of this attempt, if it is known.
+    pub processor: Option<Millis>,
 }
 
 /// The error of a job that no attempt can run.
@@ -92,8 +101,8 @@ pub trait JobHandler: Send + Sync + 'static {
         _job: LocalJob<'a>,
         _assignment: Value,
         _made: Value,
-    ) -> BoxFuture<'a, anyhow::Result<Vec<Output>>> {
-        Box::pin(std::future::ready(Ok(Vec::new())))
+    ) -> BoxFuture<'a, anyhow::Result<CompletedJob>> {
+        Box::pin(std::future::ready(Ok(CompletedJob::default())))
     }
 }
 

@@ -4,17 +4,18 @@ use riftmesh_api::client::CallFailure;
 use riftmesh_base::Millis;
 use riftmesh_statemachine::attempt::ReplayDifference;
 use riftmesh_statemachine::command::{Body, Loss};
-use riftmesh_statemachine::job::{Output, TaskGrant};
+use riftmesh_statemachine::job::TaskGrant;
 use riftmesh_statemachine::preemption::JobCheckpoint;
 use riftmesh_statemachine::reply::Reply;
 
 use super::grant::GrantRunner;
+use super::handler::CompletedJob;
 use crate::client::deadlines;
 
 /// The outcome of a grant.
 pub enum GrantEnd {
-    /// The job completed with these outputs.
-    Outputs(Vec<Output>),
+    /// The job is done.
+    Completed(CompletedJob),
     /// The attempt failed.
     Fail {
         error: String,
@@ -60,10 +61,11 @@ impl GrantRunner {
 pub fn final_command(grant: &TaskGrant, end: GrantEnd) -> Body {
     let (job, token) = (grant.job, grant.token);
     match end {
-        GrantEnd::Outputs(outputs) => Body::Complete {
+        GrantEnd::Completed(CompletedJob { outputs, processor }) => Body::Complete {
             job,
             token,
             outputs,
+            processor,
         },
         GrantEnd::Fail { error, retry } => {
             tracing::warn!(%job, error, retry, "the job failed");

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::executor::{ProcessExecutor, ProgressCell};
 use super::grant::{GrantRunner, GrantSignal};
-use super::handler::{JobHandler, LocalJob, PreparedJob};
+use super::handler::{CompletedJob, JobHandler, LocalJob, PreparedJob};
 use super::*;
 use crate::blobs::BlobAccess;
 use crate::client::{Caller, LocalService, VoterDirectory};
@@ -265,16 +265,18 @@ impl JobHandler for Matches {
         _: LocalJob<'a>,
         _: Value,
         made: Value,
-    ) -> BoxFuture<'a, anyhow::Result<Vec<Output>>> {
+    ) -> BoxFuture<'a, anyhow::Result<CompletedJob>> {
         Box::pin(async move {
             let (wins, losses) = serde_json::from_value(json!([made["wins"], made["losses"]]))?;
             let (candidate, opponent) = (Player::Heuristic, Player::Random);
-            Ok(vec![Output::Match(MatchRecord {
+            let outputs = vec![Output::Match(MatchRecord {
                 candidate,
                 opponent,
                 wins,
                 losses,
-            })])
+            })];
+            let processor = None;
+            Ok(CompletedJob { outputs, processor })
         })
     }
 }
@@ -300,11 +302,7 @@ async fn job_output_is_reported() {
     };
     let outputs = vec![Output::Match(made)];
     let (job, token) = (JobId(7), FencingToken(3));
-    let done = Body::Complete {
-        job,
-        token,
-        outputs,
-    };
+    let done = Body::complete(job, token, outputs);
     assert_eq!(proposed, done);
     assert!(!fixture.is_in_cooldown());
 }

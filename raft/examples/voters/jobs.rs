@@ -132,9 +132,5 @@ fn completion(grant: &Grant, worker: usize) -> Body {
         model: None,
         holder: node(worker),
     };
-    Body::Complete {
-        job: grant.job,
-        token: grant.token,
-        outputs: vec![Output::Segment(segment)],
-    }
+    Body::complete(grant.job, grant.token, vec![Output::Segment(segment)])
 }

@@ -83,14 +83,7 @@ fn played(level: u32, labels: Vec<String>) -> State {
         };
         let grant = apply(&mut state, claim).granted().unwrap().remove(0).grant;
         let outputs = vec![Output::Segment(segment(number))];
-        apply(
-            &mut state,
-            Body::Complete {
-                job: grant.job,
-                token: grant.token,
-                outputs,
-            },
-        );
+        apply(&mut state, Body::complete(grant.job, grant.token, outputs));
     }
     state
 }

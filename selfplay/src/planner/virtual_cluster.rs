@@ -341,11 +341,7 @@ impl VirtualCluster {
                     error: "broken".to_owned(),
                     retry: false,
                 },
-                false => Body::Complete {
-                    job,
-                    token,
-                    outputs: vec![output],
-                },
+                false => Body::complete(job, token, vec![output]),
             });
         }
         has_ended

@@ -18,7 +18,7 @@ use crate::data::fetch::{fetch_network_version, resolve_list};
 use riftmesh_node::client::deadlines;
 use riftmesh_node::protocol::{Request, Response};
 use riftmesh_node::worker::JobProgram;
-use riftmesh_node::worker::handler::{InvalidJob, JobHandler, LocalJob, PreparedJob};
+use riftmesh_node::worker::handler::{CompletedJob, InvalidJob, JobHandler, LocalJob, PreparedJob};
 
 /// The checkpoint interval, which bounds the training lost in a crash.
 const SAVE_EVERY: Millis = Millis::from_secs(120);
@@ -50,7 +50,7 @@ impl JobHandler for LearningJobs {
         job: LocalJob<'a>,
         assignment: Value,
         made: Value,
-    ) -> BoxFuture<'a, anyhow::Result<Vec<Output>>> {
+    ) -> BoxFuture<'a, anyhow::Result<CompletedJob>> {
         Box::pin(async move {
             let finished: FinishedJob =
                 serde_json::from_value(made).context("the runner's result is malformed")?;
@@ -61,9 +61,10 @@ impl JobHandler for LearningJobs {
             {
                 return Err(error.into());
             }
-            Ok(vec![
-                store(job, &serde_json::from_value(assignment)?, made).await?,
-            ])
+            Ok(CompletedJob {
+                outputs: vec![store(job, &serde_json::from_value(assignment)?, made).await?],
+                processor: finished.processor_ms.map(Millis),
+            })
         })
     }
 }

@@ -85,12 +85,10 @@ fn fields(job: &JobAnswer) -> Vec<Vec<String>> {
         _ => {}
     }
     say("progress", progress(record));
-    if let Some((processor, suspended)) = job.processor_ms.zip(job.suspended_ms) {
-        let (processor, suspended) = (Millis(processor), Millis(suspended));
-        say(
-            "time",
-            format!("{processor} of processor time, {suspended} suspended"),
-        );
+    if let Some(processor) = job.processor_ms.map(Millis) {
+        let suspended = job.suspended_ms.map(Millis);
+        let suspended = suspended.map_or_else(String::new, |time| format!(", {time} suspended"));
+        say("time", format!("{processor} of processor time{suspended}"));
     }
     let attempts_max = spec.retry.attempts_max;
     let (failures, losses) = (record.failures, record.losses);

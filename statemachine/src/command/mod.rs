@@ -112,6 +112,9 @@ pub enum Body {
         token: FencingToken,
         /// The results of the job.
         outputs: Vec<Output>,
+        /// The processor time of this attempt, if its worker knows it. Needs level 9.
+        #[serde(default, skip_serializing_if = "added::is_default")]
+        processor: Option<Millis>,
     },
     /// Reports a failed attempt. The job is retried if its policy and `retry` allow it.
     Fail {
@@ -337,12 +340,23 @@ impl Body {
         }
     }
 
+    /// Returns a completion whose processor time is unknown.
+    pub fn complete(job: JobId, token: FencingToken, outputs: Vec<Output>) -> Self {
+        Self::Complete {
+            job,
+            token,
+            outputs,
+            processor: None,
+        }
+    }
+
     /// Returns the first level that allows the command. The match names every variant, so that a new
     /// command cannot reach an old build by accident.
     pub(crate) fn first_level(&self) -> u32 {
         match self {
             Self::OpenSession { offer, .. } if !added::is_default(&offer.abilities) => 9,
             Self::Claim { ahead, .. } if !ahead.is_empty() => 9,
+            Self::Complete { processor, .. } if processor.is_some() => 9,
             Self::ReplayDiffered { .. }
             | Self::SetWeights { .. }
             | Self::SubmitTasks { .. }
@@ -441,6 +455,7 @@ impl fmt::Display for Body {
                 job,
                 token,
                 outputs,
+                ..
             } => write!(
                 f,
                 "complete {job} under {} with {}",

@@ -216,7 +216,6 @@ macro_rules! convert {
             ForgetNode { node },
             ExpireSession { session, reason },
             Progress { job, token, done, total },
-            Complete { job, token, outputs },
             Fail { job, token, error, retry },
             Release { job, token, reason },
             RegisterModel { configuration, model },
@@ -259,6 +258,11 @@ impl From<EncodedBody> for Body {
                     jobs_max,
                     ahead: BTreeMap::new(),
                 },
+                EncodedBody::Complete {
+                    job,
+                    token,
+                    outputs,
+                } => Self::complete(job, token, outputs),
                 EncodedBody::OpenSession {
                     node,
                     generation,
@@ -354,6 +358,16 @@ impl EncodedBody {
                     session,
                     kinds,
                     jobs_max,
+                },
+                Body::Complete {
+                    job,
+                    token,
+                    outputs,
+                    ..
+                } => Self::Complete {
+                    job,
+                    token,
+                    outputs,
                 },
                 Body::OpenSession {
                     node,

@@ -296,11 +296,7 @@ fn parse_held(verb: &str, words: &mut Words<'_>) -> Result<Option<Body>, String>
                 total: parse(total, "a number")?,
             }
         }
-        "complete" => Body::Complete {
-            job,
-            token,
-            outputs: parse_outputs(words)?,
-        },
+        "complete" => Body::complete(job, token, parse_outputs(words)?),
         "fail" => Body::Fail {
             job,
             token,

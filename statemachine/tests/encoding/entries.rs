@@ -51,6 +51,12 @@ fn level_9() -> Vec<Body> {
             retention,
         },
         Body::TrimArchive { through: 300 },
+        Body::Complete {
+            job: crate::JOB,
+            token: crate::token(),
+            outputs: Vec::new(),
+            processor: Some(Millis(1_500)),
+        },
     ];
     others
         .into_iter()

@@ -440,11 +440,7 @@ fn held(pick: u64, invalid: bool, verb: &Verb, reference: &Reference) -> Body {
                 Some(before) if !before.is_empty() && *hash > 4 => before.clone(),
                 _ => vec![output(kind, *odd, *hash, reference)],
             };
-            Body::Complete {
-                job,
-                token,
-                outputs,
-            }
+            Body::complete(job, token, outputs)
         }
         Verb::Fail { retry } => Body::Fail {
             job,

@@ -204,6 +204,7 @@ impl Reference {
                 job,
                 token,
                 outputs,
+                ..
             } => self.complete(*job, *token, outputs),
             Body::Fail {
                 job, token, retry, ..

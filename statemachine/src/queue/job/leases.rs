@@ -267,6 +267,7 @@ impl State {
         job: JobId,
         token: FencingToken,
         outputs: &[Output],
+        processor: Option<Millis>,
     ) -> Result<Completion, Cause> {
         if self.is_repeat(job, token, outputs) {
             return Ok(Completion::Ignored(Reply::Done));
@@ -279,9 +280,11 @@ impl State {
         }
         let configuration = record.spec.configuration().cloned();
         self.give_back(context, job, AttemptEnd::Done);
-        if !outputs.is_empty() {
-            self.queue
-                .amend(job, |record| record.outputs = outputs.to_vec());
+        if !outputs.is_empty() || processor.is_some() {
+            self.queue.amend(job, |record| {
+                record.outputs = outputs.to_vec();
+                record.processor = processor;
+            });
         }
         self.finish(context, job, JobState::Done, Note::default());
         Ok(Completion::Accepted(configuration))

@@ -68,6 +68,9 @@ pub struct StoredJob {
     /// The job's results, once it is done.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub outputs: Vec<Output>,
+    /// The processor time of the attempt that completed it, if that was reported.
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    pub processor: Option<Millis>,
     /// The last report about a user's task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ending: Option<Box<TaskEnding>>,
@@ -93,6 +96,7 @@ impl StoredJob {
             changed: now,
             note: Note::default(),
             outputs: Vec::new(),
+            processor: None,
             ending: None,
         }
     }

@@ -151,7 +151,9 @@ impl State {
             }
         });
         let reply = match result {
-            TaskResult::Done(_) => self.complete(context, job, token, &[]).map(|_| Reply::Done),
+            TaskResult::Done(_) => self
+                .complete(context, job, token, &[], None)
+                .map(|_| Reply::Done),
             TaskResult::Failed { error, retry } => {
                 // The cause of a traceback is on its last line.
                 let last = error.lines().rfind(|line| !line.trim().is_empty());
