@@ -273,8 +273,9 @@ def measure(program: str, configuration: str, shape: str, rounds: int, seconds: 
             print(f"PyTorch is not measured: {error}", file=sys.stderr)
         expected = ours[0].outputs(8)
         for engine in engines[1:]:
-            differ = max(float(numpy.abs(a - b).max()) for a, b in zip(engine.outputs(8), expected, strict=True))
-            if differ > (TOLERANCE_INT8 if engine.name.endswith("int8") else TOLERANCE):
+            # Unlike Python's, numpy's maximum keeps a NaN.
+            differ = numpy.max([numpy.abs(a - b).max() for a, b in zip(engine.outputs(8), expected, strict=True)])
+            if not differ <= (TOLERANCE_INT8 if engine.name.endswith("int8") else TOLERANCE):
                 sys.exit(f"{configuration} {shape}: {engine.name} differs from ours by {differ}")
         for batch in BATCHES:
             rates: dict[str, list[float]] = {engine.name: [] for engine in engines}

@@ -156,8 +156,7 @@ def main(weights: str, archive: str, expected: str | None = None) -> int:
             answer["logits_differ_by"] = float(numpy.abs(numpy.concatenate(logits) - file["logits"]).max())
             answer["values_differ_by"] = float(numpy.abs(values - file["values"]).max())
     print(json.dumps(answer))
-    differ = max(answer.get("logits_differ_by", 0.0), answer.get("values_differ_by", 0.0))
-    return 0 if differ <= TOLERANCE else 1
+    return 0 if all(answer.get(key, 0.0) <= TOLERANCE for key in ("logits_differ_by", "values_differ_by")) else 1
 
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ use riftmesh_learning::export::npz::NpzWriter;
 use riftmesh_learning::export::{ExportError, ExportSummary, export};
 use riftmesh_learning::games::record::GameRecord;
 use riftmesh_learning::games::replay::GameDefect;
+use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_learning::net::frame::Frame;
 use riftmesh_learning::net::infer::{Inference, PositionInput};
 use riftmesh_learning::onnx::to_onnx;
@@ -261,9 +262,16 @@ fn python_reads_games_without_packages() {
 }
 
 /// Returns an untrained network. Its biases and ray scores would be zero, which would hide a missing one.
-fn without_zeros(configuration: Configuration, shape: NetShape, blocks: usize) -> Checkpoint {
+fn without_zeros(
+    configuration: Configuration,
+    shape: NetShape,
+    blocks: usize,
+    version: NetVersion,
+) -> Checkpoint {
     let mut model = untrained(configuration, shape, Seed(47), "test");
+    model.manifest.version = version as u16;
     model.manifest.dims.blocks = blocks;
+    model.manifest.dims.has_rays = version == NetVersion::Two;
     model.weights = Weights::fresh(model.manifest.dims, Seed(47));
     for (place, value) in model.weights.values.iter_mut().enumerate() {
         if *value == 0.0 {
@@ -279,17 +287,19 @@ fn pytorch_outputs_match() {
     if !has("numpy, torch") {
         return;
     }
-    for (blocks, board, players) in [
-        (1, Board::Hex8, 2),
-        (2, Board::Hexagonal, 2),
-        (3, Board::Square8, 3),
+    for (shape, blocks, version, board, players) in [
+        (NetShape::Tiny, 3, NetVersion::One, Board::Hex8, 2),
+        (NetShape::Tiny, 1, NetVersion::Two, Board::Hex8, 2),
+        (NetShape::Tiny, 2, NetVersion::Two, Board::Hexagonal, 2),
+        (NetShape::Tiny, 3, NetVersion::Two, Board::Square8, 3),
+        (NetShape::Small, 4, NetVersion::Two, Board::Square8, 2),
     ] {
         let configuration = configuration(board, players);
         let folder = tempfile::tempdir().unwrap();
         let path = |name: &str| folder.path().join(name);
         let segments = [segment(&job(configuration, 1, 2, 45), folder.path(), "s")];
         let summary = write(&segments, &path("games.npz")).unwrap();
-        let model = without_zeros(configuration, NetShape::Tiny, blocks);
+        let model = without_zeros(configuration, shape, blocks, version);
         model.write(&path("manifest"), &path("weights")).unwrap();
         expect(
             &path("games.npz"),
@@ -314,14 +324,15 @@ fn onnx_runtime_outputs_match_for_every_shape() {
         return;
     }
     let wanted = std::env::var("RIFTMESH_ONNX_ROWS").map_or(1, |rows| rows.parse().unwrap());
-    for (shape, blocks, board, players) in [
-        (NetShape::Tiny, 1, Board::Hexagonal, 2),
-        (NetShape::Tiny, 2, Board::Square8, 4),
-        (NetShape::Tiny, 3, Board::Hex8, 2),
-        (NetShape::Small, 4, Board::Square8, 3),
-        (NetShape::Parity, 6, Board::Hex8, 4),
-        (NetShape::Medium, 10, Board::Hex8, 3),
-        (NetShape::Large, 12, Board::Square8, 2),
+    for (shape, blocks, version, board, players) in [
+        (NetShape::Tiny, 3, NetVersion::One, Board::Hex8, 2),
+        (NetShape::Tiny, 1, NetVersion::Two, Board::Hexagonal, 2),
+        (NetShape::Tiny, 2, NetVersion::Two, Board::Square8, 4),
+        (NetShape::Tiny, 3, NetVersion::Two, Board::Hex8, 2),
+        (NetShape::Small, 4, NetVersion::Two, Board::Square8, 3),
+        (NetShape::Parity, 6, NetVersion::Two, Board::Hex8, 4),
+        (NetShape::Medium, 10, NetVersion::Two, Board::Hex8, 3),
+        (NetShape::Large, 12, NetVersion::Two, Board::Square8, 2),
     ] {
         let configuration = configuration(board, players);
         let folder = tempfile::tempdir().unwrap();
@@ -333,7 +344,7 @@ fn onnx_runtime_outputs_match_for_every_shape() {
             segments.push(segment(&job, folder.path(), &segments.len().to_string()));
         }
         write(&segments, &path("games.npz")).unwrap();
-        let model = without_zeros(configuration, shape, blocks);
+        let model = without_zeros(configuration, shape, blocks, version);
         fs::write(path("model.onnx"), to_onnx(&model, configuration)).unwrap();
         expect(
             &path("games.npz"),

@@ -6,6 +6,7 @@ use riftmesh_base::Seed;
 use riftmesh_learning::net::evaluator::dims_of;
 use riftmesh_learning::net::frame::Frame;
 use riftmesh_learning::net::heuristic_evaluator::HeuristicEvaluator;
+use riftmesh_learning::net::weights::NetDims;
 use riftmesh_learning::reference::ReferenceNet;
 use riftmesh_learning::train::loss::LossWeights;
 use riftmesh_learning::train::rows::TrainingRow;
@@ -24,10 +25,14 @@ fn rows(configuration: Configuration, count: usize) -> Vec<TrainingRow> {
     stream.unwrap().draw(count).to_vec()
 }
 
-/// Returns weights with added noise, so that biases and near-zero layers also affect the result.
 fn noisy_weights(configuration: Configuration, channels: usize, blocks: usize) -> Weights {
     let mut dims = dims_of(NetShape::Tiny, configuration);
     (dims.channels, dims.blocks) = (channels, blocks);
+    with_noise(dims)
+}
+
+/// Returns weights with added noise, so that biases and near-zero layers also affect the result.
+fn with_noise(dims: NetDims) -> Weights {
     let mut weights = Weights::fresh(dims, Seed(5));
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(6);
     for value in &mut weights.values {
@@ -48,9 +53,18 @@ fn norm(values: impl Iterator<Item = f32>) -> f64 {
 #[test]
 fn gradient_agrees_with_the_reference() {
     // The kernels work on groups of 32 channels and on chunks of 8 rows.
-    for (board, players, channels, count) in [(Board::Hex8, 2, 16, 9), (Board::Square8, 3, 36, 4)] {
+    for (board, players, channels, count, has_rays) in [
+        (Board::Hex8, 2, 16, 9, true),
+        (Board::Square8, 3, 36, 4, true),
+        (Board::Hex8, 2, 16, 2, false),
+    ] {
         let configuration = configuration(board, players);
-        let weights = noisy_weights(configuration, channels, 1);
+        let weights = with_noise(NetDims {
+            channels,
+            blocks: 1,
+            has_rays,
+            ..dims_of(NetShape::Tiny, configuration)
+        });
         let (rows, loss) = (rows(configuration, count), LossWeights::default());
         let mut engine = CpuGradient::new(Frame::of(board));
         let (losses, gradient) = engine.gradient(&weights, &rows, &loss);
