@@ -35,10 +35,14 @@ impl FirstNetworks {
             let network = read_model(model, configuration)?;
             let own = network.manifest.shape;
             let usual = LoopSettings::preset(start.preset, name.clone(), start.seed).shape;
+            let change = match usual > own {
+                true => "widen it",
+                false => "train a new network on its games",
+            };
             anyhow::ensure!(
                 own == usual || start.tuning.shape.is_some(),
                 "the network is {own}, and the preset trains {usual}: add `--shape {own}` to train it further, or \
-                 `--shape {usual}` to train a new network on its games"
+                 `--shape {usual}` to {change}"
             );
             Ok(transfer(&network, configuration, &name_and_version())?)
         });
