@@ -21,4 +21,4 @@ pub use crate::net::cpu::{CpuNet, CpuPrecision};
 pub use crate::net::device::{Backend, DeviceChoice};
 pub use crate::net::evaluator::NetEvaluator;
 pub use crate::net::weights::{NetShape, Weights};
-pub use cpu_train::CpuGradient;
+pub use cpu_train::{CHUNK_ROWS, CpuGradient};

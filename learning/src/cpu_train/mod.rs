@@ -1,8 +1,8 @@
 //! Losses and gradients on the CPU, specialised for this architecture. The training counterpart of [`crate::net::cpu`].
 //!
-//! A batch is split into chunks of [`ROWS`] rows. Each chunk runs its forward and backward pass on one thread, a few
-//! rows at a time, and accumulates its own gradient. The gradients are then added in row order, so the result does not
-//! depend on the number of threads or their scheduling.
+//! A batch is split into chunks of [`CHUNK_ROWS`] rows. Each chunk runs its forward and backward pass on one thread,
+//! a few rows at a time, and accumulates its own gradient. The gradients are then added in row order, so the result does
+//! not depend on the number of threads or their scheduling.
 //!
 //! Tests check agreement with burn for every parameter tensor.
 
@@ -32,7 +32,7 @@ use crate::train::loss::{HeadLosses, LossWeights};
 use crate::train::rows::TrainingRow;
 
 /// The number of rows per chunk: enough to repay its accumulator, few enough to spread a batch over many cores.
-const ROWS: usize = 8;
+pub const CHUNK_ROWS: usize = 8;
 /// The number of chunk gradients held at once, unless there are more threads. This limits the memory.
 const CHUNKS: usize = 16;
 /// The number of gradient elements that one task sums across chunks.
@@ -53,7 +53,7 @@ impl CpuGradient {
     /// Creates an engine for `frame`.
     pub fn new(frame: &Frame) -> Self {
         Self {
-            grid: Grid::new(frame, ROWS),
+            grid: Grid::new(frame, CHUNK_ROWS),
             dims: None,
             workspaces: Mutex::default(),
             sums: Vec::new(),
@@ -165,11 +165,11 @@ impl CpuGradient {
             1 => 1,
             threads => CHUNKS.max(threads),
         };
-        for wave in rows.chunks(ROWS * chunks_at_once) {
-            let chunks = wave.len().div_ceil(ROWS);
+        for wave in rows.chunks(CHUNK_ROWS * chunks_at_once) {
+            let chunks = wave.len().div_ceil(CHUNK_ROWS);
             let missing = chunks.saturating_sub(sums.len());
             sums.extend((0..missing).map(|_| zeros(net.sums_len)));
-            let tasks = wave.par_chunks(ROWS).zip(&mut sums[..chunks]);
+            let tasks = wave.par_chunks(CHUNK_ROWS).zip(&mut sums[..chunks]);
             let task = |(rows, sums): (&[TrainingRow], &mut AVec<f32>)| {
                 sums.fill(0.0);
                 run(&net, rows, objective, workspaces, Some(sums))
@@ -195,7 +195,7 @@ impl CpuGradient {
         };
         let workspaces = &self.workspaces;
         let task = |rows: &[TrainingRow]| run(&net, rows, objective, workspaces, None);
-        let tasks = rows.par_chunks(ROWS).with_max_len(1);
+        let tasks = rows.par_chunks(CHUNK_ROWS).with_max_len(1);
         total(&tasks.map(task).collect::<Vec<_>>())
     }
 }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use aligned_vec::AVec;
 
-use super::ROWS;
+use super::CHUNK_ROWS;
 use super::layers::{ConvLayer, GradientMapping, LayerSums, Loader, MatrixLayer};
 use super::policy::PolicyLayers;
 use crate::net::channels::{GROUP, padded, zeros};
@@ -87,7 +87,7 @@ impl<'a> TrainNet<'a> {
     /// crowd the cache with their activations, so these get about as much memory as the weights and their gradients.
     pub(super) fn slots(&self) -> usize {
         let buffers = 7 + 3 * self.blocks.len();
-        (3 * self.sums_len / (buffers * self.part(0).len())).clamp(1, ROWS)
+        (3 * self.sums_len / (buffers * self.part(0).len())).clamp(1, CHUNK_ROWS)
     }
 
     /// Returns the part of a [`Workspace`]'s buffers that belongs to the position in `slot`.

@@ -92,6 +92,20 @@ fn workers_that_are_drained_or_run_other_jobs_do_not_raise_the_budget() {
 }
 
 #[test]
+fn the_slots_of_a_drained_gpu_worker_do_not_raise_the_budget() {
+    let kinds = [JobKind::Selfplay, JobKind::Evaluate];
+    let mut cluster = VirtualCluster::new("hex8_2p")
+        .cpu(2, 1.0)
+        .worker(30, 1.0, 1, &kinds);
+    cluster.set("selfplay-device", "any");
+    cluster.run(120);
+    assert!(budget(&cluster) > 64);
+    let node = riftmesh_base::NodeId(2);
+    cluster.apply(Body::DrainNode { node, grace: None });
+    assert_eq!(budget(&cluster), 32);
+}
+
+#[test]
 fn draws_fall_before_the_budget_rises() {
     let mut cluster = VirtualCluster::new("hex8_2p").cpu(6, 1.0);
     cluster.run(60);

@@ -7,7 +7,7 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::Player;
 use riftmesh_statemachine::models::RejectReason;
 
-use super::growth::{grow, is_trained_here};
+use super::growth::{grow, trained_here};
 use super::keys::ListState;
 use super::list::{LearningList, ListEntry};
 use super::settings::LoopSettings;
@@ -77,12 +77,9 @@ impl Results {
         let champion = state.champion(name);
         let reigning = champion.and_then(|hash| state.model(name, hash));
         // A new shape may need many trainings to pass the champion, so its losses are no stall.
-        let challengers = state.models(name).filter(|model| {
-            reigning.is_none_or(|it| {
-                model.number > it.number
-                    && model.record.shape == it.record.shape
-                    && is_trained_here(state, name, model)
-            })
+        let challengers = trained_here(state, name).filter(|model| {
+            reigning
+                .is_none_or(|it| model.number > it.number && model.record.shape == it.record.shape)
         });
         let rejections = challengers.fold(0, |row, model| match model.rejected_for() {
             // The test often rejects a network that is only a little better.

@@ -15,7 +15,6 @@ use riftmesh_statemachine::query::{LedgerTotals, PairView};
 use super::plan::{LoopFacts, ModelFact, SegmentFact};
 use super::settings::LoopSettings;
 use super::sizing::Sizing;
-use super::transfer::transferred_models;
 use crate::data::window::keepers;
 use crate::data::window::{TrainingInputs, UsableFiles, training_inputs};
 use crate::promotion::baseline::{BaselineStatus, score};
@@ -52,8 +51,6 @@ pub struct LoopSnapshot {
     pub window: TrainingInputs,
     /// The registered models, oldest first.
     pub models: Vec<StoredModel>,
-    /// The models that were adapted from another configuration.
-    pub transferred: BTreeSet<BlobHash>,
     /// Candidates that a verdict would promote now.
     pub favoured: BTreeSet<BlobHash>,
     /// Voters, stores, and workers with a session. Blobs on these nodes are not lost.
@@ -92,7 +89,6 @@ impl LoopSnapshot {
             window: training_inputs(state, name, settings.window(rows), gone),
             segments,
             models: state.models_with_holders(name).collect(),
-            transferred: transferred_models(state, name),
             favoured: favoured.collect(),
             pairs: state.pairs(name),
             champion: state.champion(name),
@@ -239,7 +235,6 @@ fn model(
         is_lost: !has_live_holder
             && copy.now.since(entry.registered.max(copy.voter_since)) > LOST_AFTER,
         was_promoted: matches!(entry.state, ModelState::Promoted | ModelState::Superseded),
-        is_transferred: copy.transferred.contains(&hash),
         shape: entry.record.shape.clone(),
         rows: entry.record.rows,
         lineage,

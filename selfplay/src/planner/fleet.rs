@@ -88,8 +88,9 @@ struct FleetTotals {
     anywhere: u32,
     /// The part of `anywhere` that is on workers without a GPU.
     without_gpus: u32,
-    /// The part of `without_gpus` that gets no jobs now, or runs other people's.
+    /// The parts of those two that get no jobs now, or run other people's.
     withheld: u32,
+    withheld_without_gpus: u32,
     on_gpus: u32,
     /// The memory of the largest GPU that gets such jobs.
     largest_gpu_mib: Option<u32>,
@@ -109,7 +110,8 @@ impl FleetTotals {
         Self {
             anywhere: workers.iter().map(anywhere).sum(),
             without_gpus: cpus.clone().map(anywhere).sum(),
-            withheld: cpus.map(withheld).sum(),
+            withheld: workers.iter().map(withheld).sum(),
+            withheld_without_gpus: cpus.map(withheld).sum(),
             on_gpus: workers.iter().map(on_gpus).sum(),
             largest_gpu_mib: gpus.map(|worker| worker.session.gpu_memory_mib).max(),
             has_reliable_gpu: (workers.iter())
@@ -189,17 +191,19 @@ impl Fleet {
         }
     }
 
-    /// Returns the part of [`Self::capacity`] on CPUs that is drained, down, in a cooldown or used by other people.
-    pub fn withheld(&self, kind: JobKind, device: DeviceNeed) -> u32 {
+    /// Returns the number of such jobs that the loops can expect to run at once. Slots that are drained, down, in a
+    /// cooldown or used by other people do not count, but GPUs always do.
+    pub fn available(&self, kind: JobKind, device: DeviceNeed) -> u32 {
         match device {
-            DeviceNeed::Any => self.totals[&kind].withheld,
-            DeviceNeed::Cuda => 0,
+            DeviceNeed::Any => self.capacity(kind, device) - self.totals[&kind].withheld,
+            DeviceNeed::Cuda => self.capacity(kind, device),
         }
     }
 
-    /// Returns the number of such jobs that the loops can expect to run at once.
-    pub fn available(&self, kind: JobKind, device: DeviceNeed) -> u32 {
-        self.capacity(kind, device) - self.withheld(kind, device)
+    /// Returns a worker's slots, or zero if it has no session.
+    pub fn slots_of(&self, node: NodeId) -> u32 {
+        let worker = self.workers.iter().find(|it| it.session.node == node);
+        worker.map_or(0, |worker| worker.session.slots.into())
     }
 
     fn reliable(&self, kind: JobKind, device: DeviceNeed) -> impl Iterator<Item = &FleetWorker> {
@@ -231,6 +235,17 @@ impl Fleet {
             (DevicePolicy::Cuda, DeviceNeed::Cuda) => all.max(u32::from(!self.is_empty())),
             (DevicePolicy::Any, DeviceNeed::Cuda) | (DevicePolicy::Cuda, DeviceNeed::Any) => 0,
         }
+    }
+
+    /// Returns the part of [`Self::selfplay_slots`] that is available.
+    pub fn playing_slots(&self, policy: DevicePolicy, device: DeviceNeed) -> u32 {
+        let totals = &self.totals[&JobKind::Selfplay];
+        let withheld = match (policy, device) {
+            (DevicePolicy::Auto, DeviceNeed::Any) => totals.withheld_without_gpus,
+            (DevicePolicy::Any, DeviceNeed::Any) => totals.withheld,
+            (DevicePolicy::Cuda, _) | (_, DeviceNeed::Cuda) => 0,
+        };
+        self.selfplay_slots(policy, device) - withheld
     }
 
     /// Returns the number of self-play jobs that may be playing their last games beside those that fill the batches.

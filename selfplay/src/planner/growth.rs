@@ -1,11 +1,12 @@
 //! Raises budget, batch and shape as a run matures. See `docs/adr/0070-a-loop-that-grows.md`.
 //!
-//! Nothing is stored: the values follow from the ledger and the registry, so a new leader arrives at the same ones.
+//! Nothing is stored: the values follow from the replicated state, so a new leader arrives at the same ones.
 
 use std::fmt::Display;
 
 use riftmesh_api::answers::ValueSource;
 use riftmesh_base::{ConfigurationName, NetShape};
+use riftmesh_learning::CHUNK_ROWS;
 use riftmesh_learning::net::evaluator::dims_of;
 use riftmesh_learning::net::weights::Layout;
 use riftmesh_statemachine::State;
@@ -13,9 +14,12 @@ use riftmesh_statemachine::models::{RejectReason, StoredModel};
 
 use super::list::ListEntry;
 use super::settings::LoopSettings;
+use crate::promotion::origin::{Origin, with_origins};
 
 /// Budget, batch and the rows between trainings double at each of these numbers of games.
 const DOUBLING_GAMES: [u64; 3] = [40_000, 160_000, 640_000];
+/// A trainer's cores raise the batch no further than the games do.
+const BATCH_MAX: u32 = 512;
 /// A shape has reached its limit when this many times the champion's rows do not make a better network.
 const STALL_FACTOR: u64 = 2;
 
@@ -39,23 +43,38 @@ pub fn grow(entry: &mut ListEntry, state: &State) {
         {
             entry.settings.selfplay_simulations = budget;
         }
-        if let Some(batch) = choose(entry, "batch", usual.batch * factor, &reason) {
-            entry.settings.batch = batch;
-        }
-        if let Some(rows) = choose(
-            entry,
-            "training-rows",
-            usual.rows_step * u64::from(factor),
-            &reason,
-        ) {
-            entry.settings.rows_step = rows;
-        }
+        scale_steps(entry, factor, &reason);
     }
     if let Some((shape, reason)) = due_shape(&usual, state)
         && shape > usual.shape
         && let Some(shape) = choose(entry, "shape", shape, &reason)
     {
         entry.settings.shape = shape;
+    }
+}
+
+/// Raises the batch until a step has work for `cores`, unless it is set.
+pub fn occupy_cores(entry: &mut ListEntry, cores: u32) {
+    let wanted = cores.saturating_mul(CHUNK_ROWS as u32).min(BATCH_MAX);
+    if let Some(doublings @ 1..) = (wanted / entry.settings.batch).checked_ilog2()
+        && is_free(entry, "batch")
+    {
+        scale_steps(
+            entry,
+            1 << doublings,
+            &format!("for {cores} cores of the trainer"),
+        );
+    }
+}
+
+/// Multiplies the batch, and with it the rows between trainings, so that these keep their number of steps.
+fn scale_steps(entry: &mut ListEntry, factor: u32, reason: &str) {
+    let (batch, rows) = (entry.settings.batch, entry.settings.rows_step);
+    if let Some(batch) = choose(entry, "batch", batch * factor, reason) {
+        entry.settings.batch = batch;
+    }
+    if let Some(rows) = choose(entry, "training-rows", rows * u64::from(factor), reason) {
+        entry.settings.rows_step = rows;
     }
 }
 
@@ -85,9 +104,7 @@ fn due_shape(settings: &LoopSettings, state: &State) -> Option<(NetShape, String
     let own: NetShape = champion.record.shape.parse().ok()?;
     let configuration = name.try_into().ok()?;
     let has_stalled = |next: &NetShape| {
-        let newest = state
-            .models(name)
-            .filter(|model| is_trained_here(state, name, model))
+        let newest = trained_here(state, name)
             .filter(|model| shows_stall(model, champion, *next))
             .last();
         newest.is_some_and(|model| {
@@ -105,9 +122,13 @@ fn due_shape(settings: &LoopSettings, state: &State) -> Option<(NetShape, String
     })
 }
 
-/// A transferred or imported network has no parent here, and says nothing about this run's progress.
-pub fn is_trained_here(state: &State, name: &ConfigurationName, model: &StoredModel) -> bool {
-    (model.record.parent).is_some_and(|parent| state.model(name, parent).is_some())
+/// Returns the networks that show this run's progress, oldest first.
+pub fn trained_here<'a>(
+    state: &'a State,
+    name: &'a ConfigurationName,
+) -> impl Iterator<Item = &'a StoredModel> {
+    with_origins(state.models(name))
+        .filter_map(|(model, origin)| (origin == Origin::Continued).then_some(model))
 }
 
 fn shows_stall(model: &StoredModel, champion: &StoredModel, next: NetShape) -> bool {

@@ -24,11 +24,7 @@ fn after(games: u32) -> VirtualCluster {
         model: None,
         holder: NodeId(1),
     })];
-    cluster.apply(Body::Complete {
-        job,
-        token,
-        outputs,
-    });
+    cluster.apply(Body::complete(job, token, outputs));
     cluster
 }
 
@@ -233,4 +229,31 @@ fn a_grown_budget_keeps_its_reason_until_the_load_raises_it() {
     assert_eq!(chosen(&cluster, "budget").unwrap(), "64; over 40000 games");
     let reason = chosen(&cluster.cpu(20, 1.0), "budget").unwrap();
     assert!(reason.contains("training's pace"), "{reason}");
+}
+
+#[test]
+fn the_batch_rises_for_a_large_trainer_with_many_players_unless_it_is_set() {
+    let running = |configurations, trainer, players| {
+        let mut cluster = VirtualCluster::new(configurations)
+            .worker(trainer, 1.0, 0, &[JobKind::Train])
+            .worker(players, 0.1, 0, &[JobKind::Selfplay, JobKind::Evaluate]);
+        cluster.run(90);
+        assert!(cluster.input().loops[0].usage.last_trainer().is_some());
+        cluster
+    };
+    assert_eq!(sizes(&running("hex8_2p", 8, 64)).1, 64);
+    assert_eq!(sizes(&running("hex8_2p", 64, 32)).1, 64);
+    assert_eq!(sizes(&running("hex8_2p,hex8_3p", 64, 64)).1, 64);
+    let mut cluster = running("hex8_2p", 64, 64);
+    assert_eq!(sizes(&cluster), (32, 128, 8_000));
+    let reason = chosen(&cluster, "batch").unwrap();
+    assert_eq!(reason, "128; for 16 cores of the trainer");
+    let round = cluster.input();
+    let sizing = round.loops[0].sizing(&round.fleet);
+    assert_eq!(sizing.kept_trainer(), Some(NodeId(1)));
+    let (node, grace) = (NodeId(2), None);
+    cluster.apply(Body::DrainNode { node, grace });
+    assert_eq!(sizes(&cluster), (32, 128, 8_000));
+    cluster.set("batch", "32");
+    assert_eq!(sizes(&cluster), (32, 32, 4_000));
 }

@@ -89,7 +89,7 @@ pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "batch",
         takes: "16 to 8192",
-        help: "The rows per training step. Unless it is set, it may rise with the number of games.",
+        help: "The rows per training step. Unless it is set, it may rise with the games and the trainer's cores.",
         read: |of| of.batch.to_string(),
         write: |to, text| store(&mut to.batch, rows(text)),
     },
@@ -156,7 +156,7 @@ pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "training-rows",
         takes: "1 to 1000000000",
-        help: "The new rows between trainings. Unless it is set, it may rise with the number of games.",
+        help: "The new rows between trainings. Unless it is set, it may rise with the games and the trainer's cores.",
         read: |of| of.rows_step.to_string(),
         write: |to, text| {
             let rows = within(text, 1..=ROWS_MAX)?;

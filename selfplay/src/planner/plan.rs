@@ -14,6 +14,7 @@ use super::settings::LoopSettings;
 use crate::data::window::TrainingInputs;
 use crate::promotion::baseline::BaselineStatus;
 use crate::promotion::lineage::{Ancestry, Lineage};
+use crate::promotion::origin::Origin;
 use riftmesh_api::payload::{Payload, TrainParameters};
 
 /// Training runs first, because all self-play is better after it.
@@ -93,8 +94,6 @@ pub struct ModelFact {
     pub is_lost: bool,
     /// True if the model is or was the champion.
     pub was_promoted: bool,
-    /// True if the model was adapted from another configuration, and has not been trained here.
-    pub is_transferred: bool,
     /// The network architecture.
     pub shape: String,
     /// Ledger rows when its training was planned.
@@ -285,14 +284,14 @@ fn of_shape(facts: &LoopFacts, shape: NetShape) -> impl DoubleEndedIterator<Item
 }
 
 /// Returns the model to continue training from: the latest available model of this shape whose ancestry is not
-/// rejected. A transferred model must have won its match before it replaces any training.
+/// rejected. A foreign model must have won its match before it replaces any training.
 fn parent(facts: &LoopFacts, shape: NetShape) -> Option<&ModelFact> {
     let usable = || {
         of_shape(facts, shape)
             .filter(|model| !model.is_lost && model.lineage.ancestry != Ancestry::Rejected)
     };
     usable()
-        .rfind(|model| model.was_promoted || !model.is_transferred)
+        .rfind(|model| model.was_promoted || model.lineage.origin != Origin::Foreign)
         .or_else(|| usable().rfind(|model| model.is_candidate))
 }
 
@@ -362,10 +361,10 @@ fn next_candidate(facts: &LoopFacts) -> Option<&ModelFact> {
         candidates().find(|model| !model.lineage.continues_parent || model.was_tried(facts));
     let tried = || facts.models.iter().filter(|model| model.was_tried(facts));
     let seen = tried().map(|model| model.rows).max().unwrap_or(0);
-    // A transferred champion has never seen these games, so the first training can gain as much as from nothing.
-    let is_first_training = tried()
-        .next_back()
-        .is_some_and(|last| last.is_transferred && Some(last.hash) == facts.champion);
+    // A foreign champion has never seen these games, so the first training can gain as much as from nothing.
+    let is_first_training = tried().next_back().is_some_and(|last| {
+        last.lineage.origin == Origin::Foreign && Some(last.hash) == facts.champion
+    });
     let is_due = |model: &&ModelFact| {
         facts.champion.is_none()
             || is_first_training

@@ -23,11 +23,11 @@ fn model(n: u8, is_candidate: bool) -> ModelFact {
         is_candidate,
         is_lost: false,
         was_promoted: !is_candidate,
-        is_transferred: false,
         shape: "tiny".to_owned(),
         rows: u64::from(n) * 2_000,
         lineage: Lineage {
             ancestry: Ancestry::Promoted,
+            origin: Origin::Continued,
             continues_parent: true,
             has_successor: false,
         },

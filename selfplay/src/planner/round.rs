@@ -17,6 +17,7 @@ use super::backlog::refill;
 use super::effort::{Effort, efforts};
 use super::facts::{self, LoopSnapshot, OwnJob};
 use super::fleet::Fleet;
+use super::growth::occupy_cores;
 use super::jobs::{PlannedJob, submissions};
 use super::keys::START;
 use super::settings::LoopSettings;
@@ -69,17 +70,29 @@ impl RoundInput {
     pub fn of(state: &State, gone: &BTreeSet<NodeId>) -> Self {
         let efforts = efforts(state);
         let unwanted = unwanted_jobs(state, &efforts);
-        let loops = efforts.into_iter().map(|effort| LoopInput {
-            copy: LoopSnapshot::of(state, &effort.entry.settings, gone),
-            usage: LoopUsage::of(state, &effort.name),
-            used: state.time_used(&effort.name),
-            effort,
+        let usages = efforts.iter().map(|it| LoopUsage::of(state, &it.name));
+        let usages: Vec<_> = usages.collect();
+        let fleet = Fleet::of(state, gone, &node_speeds(usages.iter()));
+        let loops = efforts.into_iter().zip(usages).map(|(mut effort, usage)| {
+            let sizing = Sizing {
+                settings: &effort.entry.settings,
+                share: effort.share,
+                usage: &usage,
+                ledger: state.ledger(&effort.name),
+                fleet: &fleet,
+            };
+            let cores = sizing.training_cores();
+            occupy_cores(&mut effort.entry, cores);
+            LoopInput {
+                copy: LoopSnapshot::of(state, &effort.entry.settings, gone),
+                usage,
+                used: state.time_used(&effort.name),
+                effort,
+            }
         });
-        let loops: Vec<_> = loops.collect();
-        let speeds = node_speeds(loops.iter().map(|input| &input.usage));
         Self {
-            loops,
-            fleet: Fleet::of(state, gone, &speeds),
+            loops: loops.collect(),
+            fleet,
             weights: (state.has_level_9()).then(|| state.configuration_weights().clone()),
             unwanted,
             level: state.level(),

@@ -1,6 +1,7 @@
 //! Sizes jobs and searches, and spaces verdicts by measured speed.
 
 use riftmesh_base::{Millis, NodeId};
+use riftmesh_learning::CHUNK_ROWS;
 use riftmesh_learning::train::DRAWS_PER_NEWEST_ROW;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind};
 use riftmesh_statemachine::query::LedgerTotals;
@@ -30,6 +31,8 @@ const PARTS_PER_VERDICT: u64 = 8;
 const TRAININGS_PER_VERDICT_MAX: u64 = 24;
 /// The budget rises to this at most, so that a stuck trainer does not make single games take hours.
 const BUDGET_MAX: u32 = 2_048;
+/// Of this many slots, one trains on the rows of the others.
+const SLOTS_PER_TRAINING_CORE: f64 = 4.0;
 /// While one training follows another, a CPU plays for this part of [`JOB_TIME`] per slot of the cluster. About
 /// one job then ends each second.
 const BUSY_PART_PER_SLOT: f64 = 1.0 / 60.0;
@@ -67,6 +70,16 @@ impl Sizing<'_> {
         Some(rows_per_ms * draws_per_row * self.usage.unit_cost(JobKind::Train, cpu)? / trainers)
     }
 
+    /// Returns the cores of the last trainer that the players could keep busy, if the loop grows. The measured load or the
+    /// free slots would make the batch swing.
+    pub fn training_cores(&self) -> u32 {
+        let slots = self.share * f64::from(self.slots(DeviceNeed::Any));
+        let trainer = (self.usage.last_trainer())
+            .filter(|_| self.settings.grows && self.trainer_load().is_some());
+        let cores = trainer.map_or(0, |node| self.fleet.slots_of(node));
+        cores.min((slots / SLOTS_PER_TRAINING_CORE) as u32)
+    }
+
     /// Returns the load of a trainer that cannot keep up.
     pub fn overload(&self) -> Option<f64> {
         self.trainer_load().filter(|load| *load > 1.0)
@@ -78,9 +91,10 @@ impl Sizing<'_> {
     }
 
     /// Returns the node on which a training that follows another should stay. Any other node would first download the
-    /// window, and start a new optimiser.
+    /// window, and start a new optimiser. It might also lack the cores for which the batch was raised.
     pub fn kept_trainer(&self) -> Option<NodeId> {
-        self.usage.last_trainer().filter(|_| self.has_short_jobs())
+        let needs_cores = self.training_cores() * CHUNK_ROWS as u32 >= self.settings.batch;
+        (self.usage.last_trainer()).filter(|_| self.has_short_jobs() || needs_cores)
     }
 
     /// Returns the draws per hundred new rows of a trainer that cannot make the usual ones. They fall before the budget
@@ -154,8 +168,8 @@ impl Sizing<'_> {
 
     /// Returns the part of [`Self::slots`] that can play now.
     fn playing_slots(&self, device: DeviceNeed) -> u32 {
-        let withheld = self.fleet.withheld(JobKind::Selfplay, device);
-        self.slots(device).saturating_sub(withheld)
+        self.fleet
+            .playing_slots(self.settings.selfplay_device, device)
     }
 
     /// Returns the games of the next self-play job.

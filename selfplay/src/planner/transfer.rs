@@ -2,7 +2,6 @@
 //!
 //! The usual promotion match then measures whether it is better than what the configuration has.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::Context;
@@ -11,8 +10,8 @@ use riftmesh_base::{BlobHash, ConfigurationName, NetShape, NodeId};
 use riftmesh_learning::net::checkpoint::Checkpoint;
 use riftmesh_learning::net::transfer::{teachers, transfer};
 use riftmesh_rules::Configuration;
+use riftmesh_statemachine::Body;
 use riftmesh_statemachine::job::{JobKind, ModelRecord};
-use riftmesh_statemachine::{Body, State};
 
 use super::growth::is_free;
 use super::round::{LoopInput, RoundInput};
@@ -31,32 +30,14 @@ pub struct DueTransfer {
     rows: u64,
 }
 
-fn source_names(name: &ConfigurationName) -> impl Iterator<Item = ConfigurationName> {
-    let known = Configuration::try_from(name).ok();
-    known.into_iter().flat_map(teachers).map(Into::into)
-}
-
 /// Returns the teachers of `input` that are on the list, the best first.
 fn sources_of<'a>(round: &'a RoundInput, input: &LoopInput) -> impl Iterator<Item = &'a LoopInput> {
-    source_names(&input.effort.name)
-        .filter_map(|name| round.loops.iter().find(|other| other.effort.name == name))
-}
-
-/// Returns the models of `name` whose parent is a teacher's network, as far as the registries remember.
-pub fn transferred_models(state: &State, name: &ConfigurationName) -> BTreeSet<BlobHash> {
-    let mut sources = BTreeSet::new();
-    for source in source_names(name) {
-        sources.extend(state.models(&source).map(|model| model.record.hash));
-    }
-    let records = state.models(name).map(|model| &model.record);
-    records
-        .filter(|record| {
-            record
-                .parent
-                .is_some_and(|parent| sources.contains(&parent))
-        })
-        .map(|record| record.hash)
-        .collect()
+    let known = Configuration::try_from(&input.effort.name).ok();
+    let names = known
+        .into_iter()
+        .flat_map(teachers)
+        .map(ConfigurationName::from);
+    names.filter_map(|name| round.loops.iter().find(|other| other.effort.name == name))
 }
 
 /// Returns the transfers that are due.
@@ -152,6 +133,8 @@ impl DueTransfer {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use riftmesh_api::payload::Payload;
     use riftmesh_base::Seed;
     use riftmesh_statemachine::job::Player;
@@ -210,6 +193,12 @@ mod tests {
         assert_eq!(after("190-210"), (Some(0xb1), None));
         assert_eq!(after("200-200"), (Some(0xb1), None));
         assert_eq!(after("70-24"), (Some(0xc1), None));
+    }
+
+    #[test]
+    fn an_import_from_another_run_must_win_like_a_transfer() {
+        let lines = [OWN_CHAMPION, "register hex8_3p c1:ff"];
+        assert_eq!(parent_and_candidate(&lines), (Some(0xb1), Some(0xc1)));
     }
 
     #[test]

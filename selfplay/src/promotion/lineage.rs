@@ -9,6 +9,8 @@ use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_statemachine::models::{ModelState, RejectReason, StoredModel};
 
+use super::origin::{Origin, with_origins};
+
 /// An unjudged network is abandoned after this many rejected children. A single rejection may be bad luck.
 const REJECTED_CHILDREN_MAX: u32 = 2;
 
@@ -25,7 +27,7 @@ pub enum Ancestry {
     Unjudged,
     /// The last judged network was clearly worse than the champion, regressed, or was rejected by an operator. Also
     /// applies to an unjudged network with several rejected children, to its ancestors since the last match, and to
-    /// what was trained beside a champion that came from elsewhere.
+    /// what was trained beside the champion, from an older network.
     Rejected,
 }
 
@@ -34,6 +36,8 @@ pub enum Ancestry {
 pub struct Lineage {
     /// The network's own or inherited verdict.
     pub ancestry: Ancestry,
+    /// Where its training began.
+    pub origin: Origin,
     /// True if the parent is the previously registered network, as is usual in the learning loop.
     pub continues_parent: bool,
     /// True if a later network was trained from this one.
@@ -52,8 +56,8 @@ pub fn lineages(models: &[StoredModel]) -> BTreeMap<BlobHash, Lineage> {
         members: BTreeMap::new(),
     };
     let mut before = None;
-    for model in models {
-        builder.add(model, before);
+    for (model, origin) in with_origins(models) {
+        builder.add(model, origin, before);
         before = Some(model.record.hash);
     }
     let members = builder.members.into_iter();
@@ -80,7 +84,7 @@ struct Member {
 }
 
 impl LineageBuilder<'_> {
-    fn add(&mut self, model: &StoredModel, before: Option<BlobHash>) {
+    fn add(&mut self, model: &StoredModel, origin: Origin, before: Option<BlobHash>) {
         let own_verdict = self.own_verdict(model);
         let (parent, is_bypassed) = (model.record.parent, self.is_bypassed(model));
         let inherited = parent.and_then(|parent| {
@@ -93,6 +97,7 @@ impl LineageBuilder<'_> {
         });
         let lineage = Lineage {
             ancestry: own_verdict.or(inherited).unwrap_or(Ancestry::Unjudged),
+            origin,
             continues_parent: inherited.is_some() && parent == before,
             has_successor: false,
         };
@@ -110,20 +115,15 @@ impl LineageBuilder<'_> {
         self.members.insert(model.record.hash, member);
     }
 
-    fn parent_of(&self, model: &StoredModel) -> Option<&Member> {
-        self.members.get(&model.record.parent?)
-    }
-
-    /// True if the model continues the lineage that a champion without a parent here has beaten, as after a transfer.
-    /// Training goes on during that match, so the model is newer than the champion and would be preferred to it.
+    /// True if the model has the champion's shape and is newer, but continues an older network. Training goes on
+    /// during the match of a transfer or import, and its result would otherwise be preferred to the winner.
     fn is_bypassed(&self, model: &StoredModel) -> bool {
-        let (Some(champion), Some(parent)) = (self.champion, self.parent_of(model)) else {
-            return false;
-        };
-        self.parent_of(champion).is_none()
-            && model.record.shape == champion.record.shape
-            && parent.number < champion.number
-            && champion.number < model.number
+        let parent = (model.record.parent).and_then(|parent| self.members.get(&parent));
+        self.champion.zip(parent).is_some_and(|(champion, parent)| {
+            model.record.shape == champion.record.shape
+                && parent.number < champion.number
+                && champion.number < model.number
+        })
     }
 
     /// Returns the ancestry that follows from the model's own verdict, if that is conclusive.
@@ -362,6 +362,29 @@ mod tests {
         assert_eq!(ancestries(&script)[&0xb1], Ancestry::Unjudged);
         script[4] = "register hex8_2p b1";
         assert_eq!(ancestries(&script)[&0xb1], Ancestry::Rejected);
+    }
+
+    /// Dropping it would repeat its first training for ever, while the champion's shape is not trained.
+    #[test]
+    fn a_shape_other_than_the_champions_goes_on_after_a_clear_loss() {
+        let mut script = FOUNDED.to_vec();
+        script.push("register hex8_2p b1:a1:small ; match hex8_2p 02 b1@16:10-90:a1@16 ; promote hex8_2p b1 over=a1");
+        assert_eq!(ancestries(&script)[&0xb1], Ancestry::Promoted);
+        script.extend([
+            "register hex8_2p b2:b1:small ; match hex8_2p 03 b2@16:70-24:a1@16 ; promote hex8_2p b2 over=a1",
+            "register hex8_2p a2:a1 ; match hex8_2p 04 a2@16:10-90:b2@16 ; promote hex8_2p a2 over=b2",
+        ]);
+        assert_eq!(ancestries(&script)[&0xa2], Ancestry::Promoted);
+    }
+
+    #[test]
+    fn an_imported_child_of_the_champion_plays_instead_of_its_sibling_once_it_has_won() {
+        let mut script = FOUNDED.to_vec();
+        script.extend([
+            "register hex8_2p c1:a1 ; register hex8_2p a2:a1",
+            "match hex8_2p 02 c1@16:70-24:a1@16 ; promote hex8_2p c1 over=a1",
+        ]);
+        assert_eq!(players(&script)[4..], [Some(0xa2), Some(0xc1)]);
     }
 
     #[test]

@@ -3,3 +3,4 @@
 pub mod baseline;
 pub mod gate;
 pub mod lineage;
+pub mod origin;

@@ -1,0 +1,58 @@
+//! Tells the networks that a run has trained from those that it was given.
+
+use std::collections::BTreeSet;
+
+use riftmesh_statemachine::models::StoredModel;
+
+/// Where a network's training began.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    /// At an earlier network of this configuration.
+    Continued,
+    /// At random weights, in this run or before an import.
+    Fresh,
+    /// At a network of another configuration or run, so it was transferred or imported.
+    Foreign,
+}
+
+/// Pairs each of a configuration's `models`, which must be oldest first, with its origin.
+pub fn with_origins<'a>(
+    models: impl IntoIterator<Item = &'a StoredModel>,
+) -> impl Iterator<Item = (&'a StoredModel, Origin)> {
+    let (mut earlier, mut last_number) = (BTreeSet::new(), 0);
+    models.into_iter().map(move |model| {
+        // The registry has dropped the network before it, which is nearly always the parent.
+        let follows_gap = model.number > last_number + 1;
+        let origin = match model.record.parent {
+            None => Origin::Fresh,
+            Some(parent) if follows_gap || earlier.contains(&parent) => Origin::Continued,
+            Some(_) => Origin::Foreign,
+        };
+        earlier.insert(model.record.hash);
+        last_number = model.number;
+        (model, origin)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_statemachine::script::Script;
+
+    use super::Origin::{Continued, Foreign, Fresh};
+    use super::*;
+
+    #[test]
+    fn an_unknown_parent_is_foreign_unless_the_registry_has_dropped_it() {
+        let mut script = Script::new();
+        let models = ["a1", "a2:a1", "c1:ff", "a3:a2"].map(|it| format!("register hex8_2p {it}"));
+        script.line("admit n1 voter").unwrap();
+        script.line(&models.join(" ; ")).unwrap();
+        let name = "hex8_2p".parse().unwrap();
+        let origins = |dropped| {
+            let models = with_origins(script.state().models(&name).skip(dropped));
+            models.map(|(_, origin)| origin).collect::<Vec<_>>()
+        };
+        assert_eq!(origins(0), [Fresh, Continued, Foreign, Continued]);
+        assert_eq!(origins(1), [Continued, Foreign, Continued]);
+    }
+}
