@@ -64,7 +64,7 @@ pub enum ValueSource {
     All,
     /// The cluster was first started with it.
     StartOption,
-    /// It is the preset's value, adjusted to the board and the number of players.
+    /// It is the preset's value, adjusted to the board.
     Board,
     /// It is the preset's value.
     Preset,

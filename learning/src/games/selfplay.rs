@@ -95,7 +95,7 @@ pub fn opening_temperature(board: Board) -> TemperatureSchedule {
 }
 
 /// Returns [`SelfPlaySettings::random_decisions_max`] for a network. From the empty board, a good network always runs
-/// the same race, which the same seat wins, and forgets everything else. Networks of version 1 keep their games.
+/// the same race, which the same seat wins, and forgets everything else. Networks of version 1 get none.
 pub fn random_decisions_max(network: &Manifest, board: Board) -> u32 {
     match board {
         _ if NetVersion::of(network.dims) == NetVersion::One || network.steps == 0 => 0,
@@ -141,7 +141,7 @@ pub fn value_weight(network: &Manifest, backend: Backend) -> f64 {
 
 /// Returns [`SelfPlaySettings::material_share`] for a network. A few thousand outcomes of long games do not show what
 /// one move is worth, and a search that follows such values trains their noise into the policy (ADR 0076). The share
-/// falls as the network's window gains games. Networks of version 1 keep their games.
+/// falls as the network's window gains games. Networks of version 1 count no material.
 pub fn material_share(network: &Manifest, board: Board) -> f64 {
     const FIRST_SHARE: f64 = 0.7;
     const HALVING_GAMES: f64 = 2_000.0;

@@ -233,7 +233,7 @@ impl TrainObserver for CallbackObserver<'_> {
     fn save(&mut self, _pause: TrainResumeState) {}
 }
 
-/// Trains until the row reuse or step limit is reached, the validation loss rises, or `stop` is set. Writes no files.
+/// Trains until the step limit is reached, the validation loss rises, or `stop` is set. Writes no files.
 ///
 /// # Errors
 /// [`TrainError`].

@@ -109,7 +109,7 @@ pub const KEYS: &[LearningKey] = &[
         name: "window",
         takes: "100 to 1000000000",
         help: "The rows above which the window grows more slowly than the data. \
-               The default depends on the configuration.",
+               In the preset gpu, the default depends on the board.",
         read: |of| of.window_floor.to_string(),
         write: |to, text| store(&mut to.window_floor, within(text, 100..=ROWS_MAX)),
     },
@@ -309,8 +309,7 @@ pub(crate) fn specs(start: &StartOptions) -> Vec<SettingSpec> {
     specs
 }
 
-/// Describes [`KEYS`] for one configuration, or for all. Those for all have the defaults of two players on a small
-/// board.
+/// Describes [`KEYS`] for one configuration, or for all. Those for all have the defaults of a small board.
 fn parameter_specs(
     configuration: Option<&ConfigurationName>,
     start: &StartOptions,
