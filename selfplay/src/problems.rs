@@ -6,10 +6,10 @@ use riftmesh_api::problem::ProblemKind as Code;
 use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
-use riftmesh_statemachine::models::RejectReason;
 use riftmesh_statemachine::query::{JobCount, JobFilter};
 
 use crate::planner::network_version::excludes_all_workers;
+use crate::promotion::lineage::losses_in_a_row;
 use riftmesh_node::health::facts::{HealthFacts, NodeFacts};
 use riftmesh_node::health::rules::time_to_find;
 use riftmesh_node::health::tracker::RuleFinding;
@@ -25,7 +25,7 @@ struct LoopProgress {
     last_done: Option<JobId>,
     /// The number of the newest model.
     last_model: Option<u32>,
-    /// The number of candidates that lost their matches since the last promotion.
+    /// The number of candidates in a row that lost their matches since the last promotion.
     rejections: usize,
 }
 
@@ -63,18 +63,10 @@ fn progress(state: &State, name: &ConfigurationName) -> LoopProgress {
         .filter(|model| champion.is_none_or(|champion| model.number > champion.number));
     LoopProgress {
         name: name.clone(),
-
         games: state.ledger(name).games,
         last_done: state.jobs(&done).first().map(|job| job.id),
         last_model: state.models(name).map(|model| model.number).max(),
-        rejections: later
-            .filter(|model| {
-                matches!(
-                    model.rejected_for(),
-                    Some(RejectReason::FailedTest | RejectReason::Regressed)
-                )
-            })
-            .count(),
+        rejections: losses_in_a_row(later),
     }
 }
 

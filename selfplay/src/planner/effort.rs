@@ -5,13 +5,13 @@ use riftmesh_base::ConfigurationName;
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::Player;
-use riftmesh_statemachine::models::RejectReason;
 
 use super::growth::{grow, trained_here};
 use super::keys::ListState;
 use super::list::{LearningList, ListEntry};
 use super::settings::LoopSettings;
 use crate::promotion::baseline::score;
+use crate::promotion::lineage::losses_in_a_row;
 
 /// A configuration's weight and the rules that adjust it. `None` switches a rule off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,12 +81,6 @@ impl Results {
             reigning
                 .is_none_or(|it| model.number > it.number && model.record.shape == it.record.shape)
         });
-        let rejections = challengers.fold(0, |row, model| match model.rejected_for() {
-            // The test often rejects a network that is only a little better.
-            Some(RejectReason::FailedTest) if model.evidence.wins > model.evidence.losses => 0,
-            Some(RejectReason::FailedTest | RejectReason::Regressed) => row + 1,
-            _ => row,
-        });
         // Copying the pairs is the expensive part, and only a target needs them.
         let measured = champion.filter(|_| settings.effort.target.is_some());
         let won = measured.map(|model| {
@@ -99,7 +93,7 @@ impl Results {
         });
         Self {
             against_heuristic: won.unwrap_or_default(),
-            rejections,
+            rejections: losses_in_a_row(challengers),
         }
     }
 }

@@ -191,6 +191,16 @@ impl LineageBuilder<'_> {
     }
 }
 
+/// Returns how many of `models`, oldest first, were rejected since the last that led in its match.
+pub fn losses_in_a_row<'a>(models: impl Iterator<Item = &'a StoredModel>) -> usize {
+    models.fold(0, |row, model| match model.rejected_for() {
+        // The test often rejects a network that is only a little better.
+        Some(RejectReason::FailedTest) if model.evidence.wins > model.evidence.losses => 0,
+        Some(RejectReason::FailedTest | RejectReason::Regressed) => row + 1,
+        _ => row,
+    })
+}
+
 /// Returns the model for self-play: the newest replicated network that has the champion's shape and promoted ancestry,
 /// or else the champion. Returns `None` without a champion. `models` must be oldest first.
 pub fn selfplay_model(
