@@ -46,7 +46,6 @@ pub fn grow(entry: &mut ListEntry, state: &State) {
         scale_steps(entry, factor, &reason);
     }
     if let Some((shape, reason)) = due_shape(&usual, state)
-        && shape > usual.shape
         && let Some(shape) = choose(entry, "shape", shape, &reason)
     {
         entry.settings.shape = shape;
@@ -97,7 +96,8 @@ fn choose<T: Display>(entry: &mut ListEntry, key: &str, value: T, reason: &str) 
     Some(value)
 }
 
-/// Returns the champion's shape, or the next one if it has stalled and the window has a row for each parameter.
+/// Returns the shape to train instead of the usual one, if any. That is the champion's, in turns with the next one if it
+/// has stalled and the window has a row for each parameter.
 fn due_shape(settings: &LoopSettings, state: &State) -> Option<(NetShape, String)> {
     let name = &settings.configuration;
     let champion = state.model(name, state.champion(name)?)?;
@@ -116,10 +116,16 @@ fn due_shape(settings: &LoopSettings, state: &State) -> Option<(NetShape, String
         .into_iter()
         .find(|shape| *shape > own)
         .filter(has_stalled);
-    Some(match next {
-        Some(next) => (next, format!("{own} has stalled")),
+    let newest = state.models(name).last()?;
+    let (shape, reason) = match next {
+        Some(next) if newest.record.shape != next.name() => {
+            (next, format!("in turns with {own}, which has stalled"))
+        }
+        // The stall may be chance, and the next shape may never win.
+        Some(next) => (own, format!("has stalled; in turns with {next}")),
         None => (own, "the champion's".to_owned()),
-    })
+    };
+    (next.unwrap_or(own) > settings.shape).then_some((shape, reason))
 }
 
 /// Returns the networks that show this run's progress, oldest first.

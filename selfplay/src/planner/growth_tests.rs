@@ -130,7 +130,7 @@ fn the_next_shape_is_trained_when_twice_the_rows_bring_no_champion() {
     judge(&mut cluster, "tiny", 2_050_000, 200);
     assert_eq!(
         chosen(&cluster, "shape").unwrap(),
-        "small; tiny has stalled"
+        "small; in turns with tiny, which has stalled"
     );
 
     cluster.set("network-version", "2");
@@ -144,6 +144,37 @@ fn the_next_shape_is_trained_when_twice_the_rows_bring_no_champion() {
     assert_eq!(chosen(&cluster, "shape").unwrap(), "small; the champion's");
     cluster.set("shape", "tiny");
     assert_eq!(cluster.input().loops[0].settings().shape, NetShape::Tiny);
+}
+
+#[test]
+fn a_stalled_shape_is_trained_beside_the_next_until_one_of_them_wins() {
+    let mut cluster = after(210_000).cpu(4, 4.0);
+    cluster.lose(NodeId(1));
+    cluster.set("network-version", "2");
+    cluster.set("budget", "32");
+    judge(&mut cluster, "tiny", 1_000_000, 300);
+    judge(&mut cluster, "tiny", 2_050_000, 200);
+    let name = "hex8_2p".parse().unwrap();
+    let champion = cluster.state.champion(&name);
+    cluster.lost_share = 0.5;
+    cluster.run(360);
+    assert_eq!(cluster.state.champion(&name), champion);
+    let models: Vec<_> = cluster.state.models(&name).skip(2).collect();
+    for three in models.windows(3) {
+        assert_ne!(three[0].record.shape, three[1].record.shape);
+        assert_eq!(three[2].record.parent, Some(three[0].record.hash));
+    }
+    for shape in ["tiny", "small"] {
+        let own = || models.iter().filter(|model| model.record.shape == shape);
+        let judged = own().filter(|model| model.evidence.wins > 0).count();
+        assert!(
+            judged >= 2 && 4 * judged < own().count(),
+            "{shape}: {judged}"
+        );
+    }
+    cluster.lost_share = 0.25;
+    cluster.run(90);
+    assert_ne!(cluster.state.champion(&name), champion);
 }
 
 #[test]

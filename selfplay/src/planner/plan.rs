@@ -353,14 +353,18 @@ fn baseline_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> 
 }
 
 /// Returns the candidate to evaluate: the oldest that has started its match or starts a new lineage, or else the newest
-/// once enough rows have arrived since the last evaluation. Not all are evaluated, because a verdict costs hundreds of
-/// games that yield no training data.
+/// once enough rows have arrived since the last evaluation of its shape. Not all are evaluated, because a verdict costs
+/// hundreds of games that yield no training data.
 fn next_candidate(facts: &LoopFacts) -> Option<&ModelFact> {
     let candidates = || facts.models.iter().filter(|model| model.is_candidate);
     let first =
         candidates().find(|model| !model.lineage.continues_parent || model.was_tried(facts));
     let tried = || facts.models.iter().filter(|model| model.was_tried(facts));
-    let seen = tried().map(|model| model.rows).max().unwrap_or(0);
+    // Of two shapes that take turns, the same one might otherwise get every verdict.
+    let seen = |shape: &str| {
+        let own = tried().filter(|model| model.shape == shape);
+        own.map(|model| model.rows).max().unwrap_or(0)
+    };
     // A foreign champion has never seen these games, so the first training can gain as much as from nothing.
     let is_first_training = tried().next_back().is_some_and(|last| {
         last.lineage.origin == Origin::Foreign && Some(last.hash) == facts.champion
@@ -368,7 +372,7 @@ fn next_candidate(facts: &LoopFacts) -> Option<&ModelFact> {
     let is_due = |model: &&ModelFact| {
         facts.champion.is_none()
             || is_first_training
-            || model.rows >= seen.saturating_add(facts.verdict_rows)
+            || model.rows >= seen(&model.shape).saturating_add(facts.verdict_rows)
     };
     first.or_else(|| candidates().next_back().filter(is_due))
 }

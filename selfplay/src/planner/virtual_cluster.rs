@@ -45,6 +45,8 @@ pub struct VirtualCluster {
     pub judged: Judged,
     /// The configuration whose jobs fail.
     pub broken: &'static str,
+    /// The part of its games that a candidate loses.
+    pub lost_share: f64,
     now: Millis,
     speeds: Vec<f64>,
 }
@@ -70,6 +72,7 @@ impl VirtualCluster {
             runs: Vec::new(),
             judged: Judged::new(),
             broken: "",
+            lost_share: 1.0 / 3.0,
             speeds: Vec::new(),
         };
         let start = StartOptions {
@@ -283,7 +286,7 @@ impl VirtualCluster {
             } => {
                 let searching =
                     u32::from(candidate.simulations() > 0) + u32::from(opponent.simulations() > 0);
-                let losses = games / 3;
+                let losses = (f64::from(games) * self.lost_share) as u32;
                 let played = MatchRecord {
                     candidate,
                     opponent,

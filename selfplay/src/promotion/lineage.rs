@@ -38,7 +38,7 @@ pub struct Lineage {
     pub ancestry: Ancestry,
     /// Where its training began.
     pub origin: Origin,
-    /// True if the parent is the previously registered network, as is usual in the learning loop.
+    /// True if the parent is the previous network of this shape, as is usual in the learning loop.
     pub continues_parent: bool,
     /// True if a later network was trained from this one.
     pub has_successor: bool,
@@ -55,10 +55,10 @@ pub fn lineages(models: &[StoredModel]) -> BTreeMap<BlobHash, Lineage> {
         champion: models.iter().find(|m| m.state == ModelState::Promoted),
         members: BTreeMap::new(),
     };
-    let mut before = None;
+    let mut newest_of_shape = BTreeMap::new();
     for (model, origin) in with_origins(models) {
+        let before = newest_of_shape.insert(&model.record.shape, model.record.hash);
         builder.add(model, origin, before);
-        before = Some(model.record.hash);
     }
     let members = builder.members.into_iter();
     members
@@ -164,7 +164,7 @@ impl LineageBuilder<'_> {
 
     /// True if a loss says nothing about the model's lineage, because that may have started far behind: it has another
     /// shape than the champion, or there is no champion and it is hardly trained. Dropping such a lineage would only
-    /// repeat its start, while the champion's shape is not trained.
+    /// repeat its start.
     fn is_catching_up(&self, model: &StoredModel) -> bool {
         let Some(champion) = model.evidence.opponent else {
             return model.record.steps < TRAINED_STEPS_MIN;
@@ -374,7 +374,7 @@ mod tests {
         assert_eq!(ancestries(&script)[&0xb1], Ancestry::Rejected);
     }
 
-    /// Dropping it would repeat its first training for ever, while the champion's shape is not trained.
+    /// Dropping it would repeat its first training for ever.
     #[test]
     fn a_shape_other_than_the_champions_goes_on_after_a_clear_loss() {
         let mut script = FOUNDED.to_vec();

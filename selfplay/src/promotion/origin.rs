@@ -19,17 +19,17 @@ pub enum Origin {
 pub fn with_origins<'a>(
     models: impl IntoIterator<Item = &'a StoredModel>,
 ) -> impl Iterator<Item = (&'a StoredModel, Origin)> {
-    let (mut earlier, mut last_number) = (BTreeSet::new(), 0);
+    let (mut earlier, mut last_numbers) = (BTreeSet::new(), [0; 2]);
     models.into_iter().map(move |model| {
-        // The registry has dropped the network before it, which is nearly always the parent.
-        let follows_gap = model.number > last_number + 1;
+        // The parent is nearly always the network before it, or the one before that while two shapes take turns.
+        let follows_gap = last_numbers != [2, 1].map(|back| model.number.saturating_sub(back));
         let origin = match model.record.parent {
             None => Origin::Fresh,
             Some(parent) if follows_gap || earlier.contains(&parent) => Origin::Continued,
             Some(_) => Origin::Foreign,
         };
         earlier.insert(model.record.hash);
-        last_number = model.number;
+        last_numbers = [last_numbers[1], model.number];
         (model, origin)
     })
 }
@@ -44,7 +44,7 @@ mod tests {
     #[test]
     fn an_unknown_parent_is_foreign_unless_the_registry_has_dropped_it() {
         let mut script = Script::new();
-        let models = ["a1", "a2:a1", "c1:ff", "a3:a2"].map(|it| format!("register hex8_2p {it}"));
+        let models = ["a1", "a2:a1", "a3:a1", "c1:ff"].map(|it| format!("register hex8_2p {it}"));
         script.line("admit n1 voter").unwrap();
         script.line(&models.join(" ; ")).unwrap();
         let name = "hex8_2p".parse().unwrap();
@@ -52,7 +52,7 @@ mod tests {
             let models = with_origins(script.state().models(&name).skip(dropped));
             models.map(|(_, origin)| origin).collect::<Vec<_>>()
         };
-        assert_eq!(origins(0), [Fresh, Continued, Foreign, Continued]);
-        assert_eq!(origins(1), [Continued, Foreign, Continued]);
+        assert_eq!(origins(0), [Fresh, Continued, Continued, Foreign]);
+        assert_eq!(origins(1), [Continued, Continued, Foreign]);
     }
 }
