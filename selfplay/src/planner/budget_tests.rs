@@ -10,7 +10,15 @@ use super::place;
 use crate::planner::facts;
 use crate::planner::jobs::PlannedJob;
 use crate::planner::plan::selfplay_job;
-use crate::planner::virtual_cluster::VirtualCluster;
+use crate::planner::virtual_cluster::{Costs, VirtualCluster};
+
+/// The processor time of the jobs in a run of `hex8_2p` on a 2.0 GHz Xeon, in its first ten minutes.
+const MEASURED: Costs = Costs {
+    game_ms: 21.0,
+    rows_per_game: 9,
+    step_ms: 20.0,
+    match_game_ms: 35.0,
+};
 
 fn budget(cluster: &VirtualCluster) -> u32 {
     let round = cluster.input();
@@ -38,6 +46,7 @@ fn draws_per_row(cluster: &mut VirtualCluster, seconds: u64) -> f64 {
 #[test]
 fn a_hundred_players_search_deeper_until_they_leave_or_a_budget_is_set() {
     let mut cluster = VirtualCluster::new("hex8_2p").cpu(2, 1.0);
+    cluster.small_board = MEASURED;
     assert_eq!(trained(&cluster), None);
     cluster.run(120);
     assert_eq!(budget(&cluster), 32);
@@ -48,8 +57,9 @@ fn a_hundred_players_search_deeper_until_they_leave_or_a_budget_is_set() {
     let jobs = cluster.of_kind(JobKind::Selfplay);
     let longest = jobs.iter().map(|run| run.length).max().unwrap();
     println!(
-        "budget {}, {draws:.2} draws per row, longest job {longest}",
-        budget(&cluster)
+        "budget {}, {draws:.2} draws per row, trained {:.2?}, longest job {longest}",
+        budget(&cluster),
+        trained(&cluster)
     );
     assert!((1.9..2.2).contains(&draws), "{draws}");
     assert!(trained(&cluster) > Some(0.9));

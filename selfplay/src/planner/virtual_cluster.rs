@@ -37,6 +37,33 @@ pub struct VirtualRun {
     output: Option<Output>,
 }
 
+/// The work of the tiny network on one core.
+#[derive(Debug, Clone, Copy)]
+pub struct Costs {
+    /// A game of self-play with 32 simulations.
+    pub game_ms: f64,
+    pub rows_per_game: u32,
+    /// A step of 64 rows.
+    pub step_ms: f64,
+    /// A match game between two searches.
+    pub match_game_ms: f64,
+}
+
+impl Costs {
+    /// Round figures, which keep long simulations short.
+    const SMALL_BOARD: Self = Self::assumed(50.0, 17, 15.0);
+    const LARGE_BOARD: Self = Self::assumed(2_000.0, 84, 90.0);
+
+    const fn assumed(game_ms: f64, rows_per_game: u32, step_ms: f64) -> Self {
+        Self {
+            game_ms,
+            rows_per_game,
+            step_ms,
+            match_game_ms: 2.5 * game_ms,
+        }
+    }
+}
+
 /// Workers are the nodes 1, 2, ... in the order in which they are added.
 pub struct VirtualCluster {
     pub state: State,
@@ -47,6 +74,7 @@ pub struct VirtualCluster {
     pub broken: &'static str,
     /// The part of its games that a candidate loses.
     pub lost_share: f64,
+    pub small_board: Costs,
     now: Millis,
     speeds: Vec<f64>,
 }
@@ -73,6 +101,7 @@ impl VirtualCluster {
             judged: Judged::new(),
             broken: "",
             lost_share: 1.0 / 3.0,
+            small_board: Costs::SMALL_BOARD,
             speeds: Vec::new(),
         };
         let start = StartOptions {
@@ -234,25 +263,24 @@ impl VirtualCluster {
         }
     }
 
-    /// Returns a job's milliseconds and result. The costs are about those of the tiny network on one core.
+    /// Returns a job's milliseconds and result.
     fn work(&self, grant: &Grant, holder: NodeId) -> (f64, Output) {
         let name = &grant.spec.configuration;
-        let (game, rows, step) = if name.as_str().contains('8') {
-            (50.0, 17, 15.0)
-        } else {
-            (2_000.0, 84, 90.0)
+        let costs = match name.as_str().contains('8') {
+            true => self.small_board,
+            false => Costs::LARGE_BOARD,
         };
         let hash = BlobHash::of(&grant.job.0.to_le_bytes());
         match Payload::from_json(&grant.spec.payload).unwrap() {
             Payload::Selfplay {
                 games, simulations, ..
             } => {
-                let game = game * f64::from(simulations) / 32.0;
+                let game = costs.game_ms * f64::from(simulations) / 32.0;
                 let segment = SegmentRecord {
                     hash,
                     bytes: 5_000 * u64::from(games),
                     games,
-                    rows: rows * games,
+                    rows: costs.rows_per_game * games,
                     model: self.state.champion(name),
                     holder,
                 };
@@ -274,7 +302,7 @@ impl VirtualCluster {
                     holder,
                 };
                 (
-                    step * order.steps as f64 * f64::from(order.batch) / 64.0,
+                    costs.step_ms * order.steps as f64 * f64::from(order.batch) / 64.0,
                     Output::Model(model),
                 )
             }
@@ -294,7 +322,7 @@ impl VirtualCluster {
                     losses,
                 };
                 (
-                    1.25 * game * f64::from(games * searching),
+                    costs.match_game_ms * f64::from(games * searching) / 2.0,
                     Output::Match(played),
                 )
             }
