@@ -67,7 +67,8 @@ Exit codes: 0 shown, 1 there is no such model, 3 no node answered")]
 Examples:
   riftmesh model import runs/net
   riftmesh model import manifest.json --weights net.safetensors
-The cluster must be training the network's configuration. If its shape fits, training continues from it: at once, or after its match if it has a parent that the cluster does not know.
+The cluster must be training the network's configuration. If its shape fits, training continues from it.
+One whose parent the cluster does not know must first win its match.
 Exit codes: 0 imported or already present, 1 something is wrong with the files, 3 no node answered, 4 outcome unknown")]
     Import {
         /// The network's folder or manifest
