@@ -187,6 +187,8 @@ fn divide(mut weighed: Vec<(Effort, f64)>) -> Vec<Effort> {
 
 #[cfg(test)]
 mod tests {
+    use riftmesh_statemachine::models::RejectReason;
+
     use super::*;
 
     use crate::planner::start::StartOptions;

@@ -45,11 +45,28 @@ pub fn grow(entry: &mut ListEntry, state: &State) {
         }
         scale_steps(entry, factor, &reason);
     }
-    if let Some((shape, reason)) = due_shape(&usual, state)
-        && let Some(shape) = choose(entry, "shape", shape, &reason)
-    {
-        entry.settings.shape = shape;
-    }
+    grow_shape(entry, state);
+}
+
+/// Trains the champion's shape, in turns with the next one if it has stalled.
+fn grow_shape(entry: &mut ListEntry, state: &State) -> Option<()> {
+    let name = &entry.settings.configuration;
+    let champion = state.model(name, state.champion(name)?)?;
+    let own: NetShape = champion.record.shape.parse().ok()?;
+    let next = shape_after_stall(&entry.settings, state, champion, own);
+    let newest = state.models(name).last()?;
+    let (shape, reason) = match next {
+        Some(next) if newest.record.shape != next.name() => {
+            (next, format!("in turns with {own}, which has stalled"))
+        }
+        // The stall may be chance, and the next shape may never win.
+        Some(next) => (own, format!("has stalled; in turns with {next}")),
+        None if own > entry.settings.shape => (own, "the champion's".to_owned()),
+        None => return None,
+    };
+    entry.settings.shape = choose(entry, "shape", shape, &reason)?;
+    entry.settings.trains_two_shapes = next.is_some();
+    Some(())
 }
 
 /// Raises the batch until a step has work for `cores`, unless it is set.
@@ -96,36 +113,19 @@ fn choose<T: Display>(entry: &mut ListEntry, key: &str, value: T, reason: &str) 
     Some(value)
 }
 
-/// Returns the shape to train instead of the usual one, if any. That is the champion's, in turns with the next one if it
-/// has stalled and the window has a row for each parameter.
-fn due_shape(settings: &LoopSettings, state: &State) -> Option<(NetShape, String)> {
+/// Returns the shape after the champion's `own`, if that has stalled and the window has a row for each parameter.
+fn shape_after_stall(
+    settings: &LoopSettings,
+    state: &State,
+    champion: &StoredModel,
+    own: NetShape,
+) -> Option<NetShape> {
     let name = &settings.configuration;
-    let champion = state.model(name, state.champion(name)?)?;
-    let own: NetShape = champion.record.shape.parse().ok()?;
-    let configuration = name.try_into().ok()?;
-    let has_stalled = |next: &NetShape| {
-        let newest = trained_here(state, name)
-            .filter(|model| shows_stall(model, champion, *next))
-            .last();
-        newest.is_some_and(|model| {
-            settings.window(model.record.rows)
-                >= Layout::new(dims_of(*next, configuration)).len() as u64
-        })
-    };
-    let next = NetShape::ALL
-        .into_iter()
-        .find(|shape| *shape > own)
-        .filter(has_stalled);
-    let newest = state.models(name).last()?;
-    let (shape, reason) = match next {
-        Some(next) if newest.record.shape != next.name() => {
-            (next, format!("in turns with {own}, which has stalled"))
-        }
-        // The stall may be chance, and the next shape may never win.
-        Some(next) => (own, format!("has stalled; in turns with {next}")),
-        None => (own, "the champion's".to_owned()),
-    };
-    (next.unwrap_or(own) > settings.shape).then_some((shape, reason))
+    let next = NetShape::ALL.into_iter().find(|shape| *shape > own)?;
+    let stalled = trained_here(state, name).filter(|model| shows_stall(model, champion, next));
+    let window = settings.window(stalled.last()?.record.rows);
+    let parameters = Layout::new(dims_of(next, name.try_into().ok()?)).len();
+    (window >= parameters as u64).then_some(next)
 }
 
 /// Returns the networks that show this run's progress, oldest first.

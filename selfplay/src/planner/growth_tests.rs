@@ -169,7 +169,8 @@ fn a_stalled_shape_is_trained_beside_the_next_until_one_of_them_wins() {
         let judged = own().filter(|model| model.evidence.wins > 0).count();
         assert!(
             judged >= 2 && 4 * judged < own().count(),
-            "{shape}: {judged}"
+            "{shape}: {judged} of {}",
+            own().count()
         );
     }
     cluster.lost_share = 0.25;

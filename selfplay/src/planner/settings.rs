@@ -22,6 +22,8 @@ pub struct LoopSettings {
     pub shape: NetShape,
     /// True if the planner raises budget, batch and shape as the run matures.
     pub grows: bool,
+    /// True while a stalled shape and the next one are trained in turns, each on all rows.
+    pub trains_two_shapes: bool,
     /// The weight, and the rules that adjust it.
     pub effort: EffortRules,
     /// The devices that play self-play games.
@@ -178,6 +180,7 @@ impl LoopSettings {
             first_games_gpu: 1_024,
             selfplay_simulations: 32,
             raises_budget: true,
+            trains_two_shapes: false,
             match_simulations: 16,
             games_per_match: 40,
             rows_first: 8_000,

@@ -66,7 +66,8 @@ impl Sizing<'_> {
         let trainers = (self.share * f64::from(capacity)).clamp(f64::MIN_POSITIVE, 1.0);
         let players = (self.share * f64::from(self.playing_slots(cpu)) - trainers).max(0.0);
         let rows_per_ms = players * self.rows_per_game() / self.usual_game_cost(cpu)?;
-        let draws_per_row = settings.reuse_percent as f64 / 100.0;
+        let shapes = if settings.trains_two_shapes { 2.0 } else { 1.0 };
+        let draws_per_row = shapes * settings.reuse_percent as f64 / 100.0;
         Some(rows_per_ms * draws_per_row * self.usage.unit_cost(JobKind::Train, cpu)? / trainers)
     }
 

@@ -140,7 +140,6 @@ mod tests {
     use riftmesh_statemachine::job::Player;
     use riftmesh_statemachine::script::Script;
 
-    use super::*;
     use crate::planner::facts::{LoopSnapshot, unmeasured};
     use crate::planner::plan::{SegmentFact, plan};
     use crate::planner::settings::{LoopSettings, Preset};
