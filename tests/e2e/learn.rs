@@ -95,6 +95,8 @@ fn two_configurations_both_learn_and_show_the_time_that_they_used() {
             models.find(|model| model["configuration"] == name)?;
             (used > 0.0 && used < 1.0).then_some(())
         });
+        let mut nodes = std::fs::read_dir(cluster.data().join("nodes")).unwrap();
+        assert!(nodes.any(|node| node.unwrap().path().join("optimizers").join(name).is_dir()));
     }
     let shown = cluster.wait(MINUTE, "a job that is done", || {
         let id = format!("j{}", cluster.jobs("&state=done").first()?["id"]);

@@ -22,7 +22,8 @@ use riftmesh_node::worker::handler::{CompletedJob, InvalidJob, JobHandler, Local
 
 /// The checkpoint interval, which bounds the training lost in a crash.
 const SAVE_EVERY: Millis = Millis::from_secs(120);
-/// The folder in the data directory that keeps optimiser states from one training to the next.
+/// The folder in the data directory that keeps optimiser states from one training to the next. Each configuration has
+/// its own in it, or the trainings of the others would push its state out.
 const OPTIMIZERS: &str = "optimizers";
 
 /// Runs self-play, training and matches in this binary.
@@ -135,7 +136,7 @@ async fn prepare(job: LocalJob<'_>, checkpoint: Option<PathBuf>) -> anyhow::Resu
         missing: obtained.missing,
         resume,
         out: job.scratch.to_owned(),
-        optimizers: job.dir.join(OPTIMIZERS),
+        optimizers: job.dir.join(OPTIMIZERS).join(configuration.as_str()),
         device: job.device.to_owned(),
         cores: job.cores,
         save_every: Some(SAVE_EVERY),

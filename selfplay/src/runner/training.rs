@@ -26,7 +26,7 @@ use super::run::{
 use super::save::Saver;
 use riftmesh_api::payload::TrainParameters;
 
-/// The number of recent optimiser states that a worker keeps.
+/// The number of recent optimiser states that a worker keeps for a configuration.
 const OPTIMIZERS_KEPT: usize = 8;
 
 /// Overrides for manual training. The learning loop uses the defaults.
