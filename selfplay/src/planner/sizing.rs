@@ -92,7 +92,7 @@ impl Sizing<'_> {
     }
 
     /// Returns the node on which a training that follows another should stay. Any other node would first download the
-    /// window, and start a new optimiser. It might also lack the cores for which the batch was raised.
+    /// window, and start a new optimiser. It might also lack the cores that the batch can use.
     pub fn kept_trainer(&self) -> Option<NodeId> {
         let needs_cores = self.training_cores() * CHUNK_ROWS as u32 >= self.settings.batch;
         (self.usage.last_trainer()).filter(|_| self.has_short_jobs() || needs_cores)
