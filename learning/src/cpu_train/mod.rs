@@ -1,8 +1,8 @@
 //! Losses and gradients on the CPU, specialised for this architecture. The training counterpart of [`crate::net::cpu`].
 //!
 //! A batch is split into chunks of [`CHUNK_ROWS`] rows. Each chunk runs its forward and backward pass on one thread,
-//! a few rows at a time, and accumulates its own gradient. The gradients are then added in row order, so the result does
-//! not depend on the number of threads or their scheduling.
+//! a few rows at a time, and accumulates its own gradient. The gradients are then added in row order, so the result
+//! does not depend on the number of threads or their scheduling.
 //!
 //! Tests check agreement with burn for every parameter tensor.
 

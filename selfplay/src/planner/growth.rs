@@ -14,7 +14,7 @@ use riftmesh_statemachine::models::{RejectReason, StoredModel};
 
 use super::list::ListEntry;
 use super::settings::LoopSettings;
-use crate::promotion::origin::{Origin, with_origins};
+use crate::promotion::origin::{NetworkOrigin, with_origins};
 
 /// Budget, batch and the rows between trainings double at each of these numbers of games.
 const DOUBLING_GAMES: [u64; 3] = [40_000, 160_000, 640_000];
@@ -134,7 +134,7 @@ pub fn trained_here<'a>(
     name: &'a ConfigurationName,
 ) -> impl Iterator<Item = &'a StoredModel> {
     with_origins(state.models(name))
-        .filter_map(|(model, origin)| (origin == Origin::Continued).then_some(model))
+        .filter_map(|(model, origin)| (origin == NetworkOrigin::Continued).then_some(model))
 }
 
 fn shows_stall(model: &StoredModel, champion: &StoredModel, next: NetShape) -> bool {

@@ -14,7 +14,7 @@ use super::settings::LoopSettings;
 use crate::data::window::TrainingInputs;
 use crate::promotion::baseline::BaselineStatus;
 use crate::promotion::lineage::{Ancestry, Lineage};
-use crate::promotion::origin::Origin;
+use crate::promotion::origin::NetworkOrigin;
 use riftmesh_api::payload::{Payload, TrainParameters};
 
 /// Training runs first, because all self-play is better after it.
@@ -291,7 +291,7 @@ fn parent(facts: &LoopFacts, shape: NetShape) -> Option<&ModelFact> {
             .filter(|model| !model.is_lost && model.lineage.ancestry != Ancestry::Rejected)
     };
     usable()
-        .rfind(|model| model.was_promoted || model.lineage.origin != Origin::Foreign)
+        .rfind(|model| model.was_promoted || model.lineage.origin != NetworkOrigin::Foreign)
         .or_else(|| usable().rfind(|model| model.is_candidate))
 }
 
@@ -367,7 +367,7 @@ fn next_candidate(facts: &LoopFacts) -> Option<&ModelFact> {
     };
     // A foreign champion has never seen these games, so the first training can gain as much as from nothing.
     let is_first_training = tried().next_back().is_some_and(|last| {
-        last.lineage.origin == Origin::Foreign && Some(last.hash) == facts.champion
+        last.lineage.origin == NetworkOrigin::Foreign && Some(last.hash) == facts.champion
     });
     let is_due = |model: &&ModelFact| {
         facts.champion.is_none()

@@ -27,7 +27,7 @@ fn model(n: u8, is_candidate: bool) -> ModelFact {
         rows: u64::from(n) * 2_000,
         lineage: Lineage {
             ancestry: Ancestry::Promoted,
-            origin: Origin::Continued,
+            origin: NetworkOrigin::Continued,
             continues_parent: true,
             has_successor: false,
         },

@@ -71,8 +71,8 @@ impl Sizing<'_> {
         Some(rows_per_ms * draws_per_row * self.usage.unit_cost(JobKind::Train, cpu)? / trainers)
     }
 
-    /// Returns the cores of the last trainer that the players could keep busy, if the loop grows. The measured load or the
-    /// free slots would make the batch swing.
+    /// Returns the cores of the last trainer that the players could keep busy, if the loop grows. The measured load
+    /// or the free slots would make the batch swing.
     pub fn training_cores(&self) -> u32 {
         let slots = self.share * f64::from(self.slots(DeviceNeed::Any));
         let trainer = (self.usage.last_trainer())

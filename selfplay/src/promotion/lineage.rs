@@ -9,7 +9,7 @@ use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_statemachine::models::{ModelState, RejectReason, StoredModel};
 
-use super::origin::{Origin, with_origins};
+use super::origin::{NetworkOrigin, with_origins};
 
 /// An unjudged network is abandoned after this many rejected children. A single rejection may be bad luck.
 const REJECTED_CHILDREN_MAX: u32 = 2;
@@ -37,7 +37,7 @@ pub struct Lineage {
     /// The network's own or inherited verdict.
     pub ancestry: Ancestry,
     /// Where its training began.
-    pub origin: Origin,
+    pub origin: NetworkOrigin,
     /// True if the parent is the previous network of this shape, as is usual in the learning loop.
     pub continues_parent: bool,
     /// True if a later network was trained from this one.
@@ -84,7 +84,7 @@ struct Member {
 }
 
 impl LineageBuilder<'_> {
-    fn add(&mut self, model: &StoredModel, origin: Origin, before: Option<BlobHash>) {
+    fn add(&mut self, model: &StoredModel, origin: NetworkOrigin, before: Option<BlobHash>) {
         let own_verdict = self.own_verdict(model);
         let (parent, is_bypassed) = (model.record.parent, self.is_bypassed(model));
         let inherited = parent.and_then(|parent| {

@@ -6,7 +6,7 @@ use riftmesh_statemachine::models::StoredModel;
 
 /// Where a network's training began.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Origin {
+pub enum NetworkOrigin {
     /// At an earlier network of this configuration.
     Continued,
     /// At random weights, in this run or before an import.
@@ -18,15 +18,15 @@ pub enum Origin {
 /// Pairs each of a configuration's `models`, which must be oldest first, with its origin.
 pub fn with_origins<'a>(
     models: impl IntoIterator<Item = &'a StoredModel>,
-) -> impl Iterator<Item = (&'a StoredModel, Origin)> {
+) -> impl Iterator<Item = (&'a StoredModel, NetworkOrigin)> {
     let (mut earlier, mut last_numbers) = (BTreeSet::new(), [0; 2]);
     models.into_iter().map(move |model| {
         // The parent is nearly always the network before it, or the one before that while two shapes take turns.
         let follows_gap = last_numbers != [2, 1].map(|back| model.number.saturating_sub(back));
         let origin = match model.record.parent {
-            None => Origin::Fresh,
-            Some(parent) if follows_gap || earlier.contains(&parent) => Origin::Continued,
-            Some(_) => Origin::Foreign,
+            None => NetworkOrigin::Fresh,
+            Some(parent) if follows_gap || earlier.contains(&parent) => NetworkOrigin::Continued,
+            Some(_) => NetworkOrigin::Foreign,
         };
         earlier.insert(model.record.hash);
         last_numbers = [last_numbers[1], model.number];
@@ -38,7 +38,7 @@ pub fn with_origins<'a>(
 mod tests {
     use riftmesh_statemachine::script::Script;
 
-    use super::Origin::{Continued, Foreign, Fresh};
+    use super::NetworkOrigin::{Continued, Foreign, Fresh};
     use super::*;
 
     #[test]
