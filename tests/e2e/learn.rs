@@ -99,8 +99,8 @@ fn two_configurations_both_learn_and_show_the_time_that_they_used() {
         assert!(nodes.any(|node| node.unwrap().path().join("optimizers").join(name).is_dir()));
     }
     let shown = cluster.wait(MINUTE, "a job that is done", || {
-        let id = format!("j{}", cluster.jobs("&state=done").first()?["id"]);
-        let shown = cluster.riftmesh(&["job", "show", &id]);
+        let done = cluster.jobs("&state=done");
+        let shown = cluster.riftmesh(&["job", "show", done.first()?["id"].as_str()?]);
         shown.status.success().then_some(shown.stdout)
     });
     let shown = String::from_utf8(shown).unwrap();
