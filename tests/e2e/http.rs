@@ -1,6 +1,7 @@
 //! Tests of a voter's HTTP server with very large requests and with idle connections.
 
 use std::net::TcpStream;
+use std::time::Duration;
 
 use riftmesh::answers::Envelope;
 use riftmesh::client::CallFailure;
@@ -66,8 +67,8 @@ fn voter_handles_idle_connections_and_large_bodies() {
         assert!(matches!(reply, Reply::Submitted { jobs } if jobs.len() == SUBMIT_JOBS_MAX));
     }
     let jobs: Vec<JobRecord> = wait("the full job list", &[&voter], || {
-        let listed = client.get("/v1/jobs?limit=1000").ok()?;
-        Some(listed.answer)
+        let listed = client.get_within("/v1/jobs?limit=1000", Duration::from_secs(30));
+        Some(listed.ok()?.answer)
     });
     assert!(jobs.len() >= 2 * SUBMIT_JOBS_MAX, "{}", jobs.len());
 
