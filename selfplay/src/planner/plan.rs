@@ -360,7 +360,7 @@ fn next_candidate(facts: &LoopFacts) -> Option<&ModelFact> {
     let first =
         candidates().find(|model| !model.lineage.continues_parent || model.was_tried(facts));
     let tried = || facts.models.iter().filter(|model| model.was_tried(facts));
-    // Of two shapes that take turns, the same one might otherwise get every verdict.
+    // Verdicts are spaced per shape, or one of two alternating shapes might get them all.
     let seen = |shape: &str| {
         let own = tried().filter(|model| model.shape == shape);
         own.map(|model| model.rows).max().unwrap_or(0)

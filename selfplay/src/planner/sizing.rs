@@ -31,7 +31,7 @@ const PARTS_PER_VERDICT: u64 = 8;
 const TRAININGS_PER_VERDICT_MAX: u64 = 24;
 /// The budget rises to this at most, so that a stuck trainer does not make single games take hours.
 const BUDGET_MAX: u32 = 2_048;
-/// Of this many slots, one trains on the rows of the others.
+/// The batch is sized for one training core per this many self-play slots.
 const SLOTS_PER_TRAINING_CORE: f64 = 4.0;
 /// While one training follows another, a CPU plays for this part of [`JOB_TIME`] per slot of the cluster. About
 /// one job then ends each second.

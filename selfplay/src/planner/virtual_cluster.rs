@@ -50,7 +50,7 @@ pub struct Costs {
 }
 
 impl Costs {
-    /// Round figures, which keep long simulations short.
+    /// These costs are assumed, not measured.
     const SMALL_BOARD: Self = Self::assumed(50.0, 17, 15.0);
     const LARGE_BOARD: Self = Self::assumed(2_000.0, 84, 90.0);
 
