@@ -95,8 +95,13 @@ fn two_configurations_both_learn_and_show_the_time_that_they_used() {
             models.find(|model| model["configuration"] == name)?;
             (used > 0.0 && used < 1.0).then_some(())
         });
-        let mut nodes = std::fs::read_dir(cluster.data().join("nodes")).unwrap();
-        assert!(nodes.any(|node| node.unwrap().path().join("optimizers").join(name).is_dir()));
+        let some_node_has = |folder: &str| {
+            let mut nodes = std::fs::read_dir(cluster.data().join("nodes")).unwrap();
+            nodes.any(|node| node.unwrap().path().join(folder).join(name).is_dir())
+        };
+        assert!(some_node_has("optimizer-states"));
+        // Version 0.1.0 expects only files there.
+        assert!(!some_node_has("optimizers"));
     }
     let shown = cluster.wait(MINUTE, "a job that is done", || {
         let done = cluster.jobs("&state=done");

@@ -24,7 +24,9 @@ use riftmesh_node::worker::handler::{CompletedJob, InvalidJob, JobHandler, Local
 const SAVE_EVERY: Millis = Millis::from_secs(120);
 /// The folder in the data directory that keeps optimiser states from one training to the next. Each configuration has
 /// its own in it, or the trainings of the others would push its state out.
-const OPTIMIZERS: &str = "optimizers";
+///
+/// Version 0.1.0 uses `optimizers`, and after a downgrade its trainings would fail on finding a folder there.
+const OPTIMIZERS: &str = "optimizer-states";
 
 /// Runs self-play, training and matches in this binary.
 pub struct LearningJobs;
