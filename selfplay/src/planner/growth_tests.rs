@@ -159,6 +159,7 @@ fn a_stalled_shape_is_trained_beside_the_next_until_one_of_them_wins() {
     cluster.lost_share = 0.5;
     cluster.run(360);
     assert_eq!(cluster.state.champion(&name), champion);
+    assert!(cluster.input().loops[0].settings().trains_two_shapes);
     let models: Vec<_> = cluster.state.models(&name).skip(2).collect();
     for three in models.windows(3) {
         assert_ne!(three[0].record.shape, three[1].record.shape);
