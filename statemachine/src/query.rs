@@ -316,13 +316,8 @@ impl State {
         self.preemptions.checkpoint(job)
     }
 
-    /// Returns true if the job is preemptible.
-    pub fn yields(&self, job: JobId) -> bool {
-        self.queue.get(job).is_some_and(|job| job.is_preemptible)
-    }
-
     /// Returns the pending preemption request, if any.
-    pub fn yielding(&self) -> Option<&PreemptionRequest> {
+    pub fn preemption_request(&self) -> Option<&PreemptionRequest> {
         self.preemptions.request()
     }
 

@@ -213,7 +213,7 @@ impl Script {
                 if let Some(from) = self.state.checkpoint(job.id) {
                     line += &format!(", from {from}");
                 }
-                if self.state.yields(job.id) {
+                if job.is_preemptible {
                     line += ", preemptible";
                 }
                 if let Some(limit) = self.state.time_limit(job.id) {

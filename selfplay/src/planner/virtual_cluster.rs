@@ -333,7 +333,7 @@ impl VirtualCluster {
     fn release_preempted(&mut self) -> bool {
         let Some((job, token)) = self
             .state
-            .yielding()
+            .preemption_request()
             .map(|request| (request.job, request.token))
         else {
             return false;

@@ -195,10 +195,12 @@ fn compare_preemptions(state: &State, reference: &Reference) {
     for job in &reference.jobs {
         let checkpoint = state.checkpoint(job.id).map(|from| from.blob);
         assert_eq!(checkpoint, job.checkpoint, "{}", job.id);
-        assert_eq!(state.yields(job.id), job.yields, "{}", job.id);
+        let record = state.job_record(job.id);
+        let is_preemptible = record.is_some_and(|record| record.is_preemptible);
+        assert_eq!(is_preemptible, job.yields, "{}", job.id);
     }
     let preemption = state
-        .yielding()
+        .preemption_request()
         .map(|preemption| (preemption.job, preemption.urgent, preemption.until.0));
     let known = reference
         .preemption
