@@ -1,11 +1,13 @@
 //! The answers of handlers: their errors, and the responses for JSON, files and streams.
 
+use axum::Json;
 use axum::body::Body;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use riftmesh_api::answers::Envelope;
+use riftmesh_api::answers::{Envelope, ReadMode};
 use riftmesh_api::client::CallFailure;
-use serde::Serialize;
+use riftmesh_base::NodeId;
+use serde::{Deserialize, Serialize};
 
 use super::route::JSON;
 
@@ -52,6 +54,39 @@ impl From<CallFailure> for AnswerError {
 /// [`AnswerError::Unavailable`] if encoding fails.
 pub fn to_json<T: Serialize>(envelope: &Envelope<T>) -> Result<String, AnswerError> {
     serde_json::to_string(envelope).map_err(|error| AnswerError::Unavailable(error.to_string()))
+}
+
+/// Decodes the answer of a query, which may come from another node.
+///
+/// # Errors
+/// [`AnswerError::Unavailable`] if it is not of that type.
+pub fn from_json<'a, T: Deserialize<'a>>(json: &'a str) -> Result<Envelope<T>, AnswerError> {
+    serde_json::from_str(json)
+        .map_err(|error| AnswerError::Unavailable(format!("malformed answer: {error}")))
+}
+
+/// The result of a route with a JSON answer.
+pub type Answer<T> = Result<Json<Envelope<T>>, AnswerError>;
+
+/// The node that answers. It puts its id and name on the answers that were not read from the replicated state.
+#[derive(Debug, Clone)]
+pub struct Responder {
+    /// The node's id.
+    pub node: NodeId,
+    /// The node's name.
+    pub name: String,
+}
+
+impl Responder {
+    /// Wraps an answer of the given consistency.
+    pub fn answer<T>(&self, mode: ReadMode, answer: T) -> Json<Envelope<T>> {
+        Json(Envelope::without_state(self.node, &self.name, mode, answer))
+    }
+
+    /// Wraps an answer that a quorum has confirmed.
+    pub fn linearizable<T>(&self, answer: T) -> Json<Envelope<T>> {
+        self.answer(ReadMode::Linearizable, answer)
+    }
 }
 
 /// The content type of streams with one JSON value per line.

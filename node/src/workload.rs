@@ -6,7 +6,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use riftmesh_base::{ConfigurationName, NodeId};
+use riftmesh_base::ConfigurationName;
 use serde_json::Value;
 
 use crate::blobs::BlobAccess;
@@ -17,6 +17,7 @@ use crate::settings::SettingSpec;
 use crate::tasks::Tasks;
 use crate::view::{VoterServices, WorkloadView};
 use crate::worker::handler::JobHandler;
+use riftmesh_httpd::answer::Responder;
 use riftmesh_httpd::route::Route;
 
 /// The work that a cluster does. All its nodes must have the same.
@@ -58,10 +59,8 @@ pub trait Workload: Send + Sync + 'static {
 
 /// The parts of any node that a workload may use.
 pub struct NodeServices {
-    /// The node's id.
-    pub node: NodeId,
-    /// The node's name.
-    pub name: String,
+    /// The node's id and name.
+    pub responder: Responder,
     /// The address of its listener without keys.
     pub http: SocketAddr,
     /// The handlers behind the cluster's own routes.

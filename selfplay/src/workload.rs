@@ -59,7 +59,7 @@ impl Workload for Selfplay {
 
     fn start(&self, node: &NodeServices) -> Vec<Route> {
         let merger = SegmentMerger {
-            node: node.node,
+            node: node.responder.node,
             blobs: Arc::clone(&node.blobs),
             client: node.clients.make(),
         };

@@ -72,8 +72,7 @@ impl Parts {
             });
         }
         let handler = Arc::new(KeyHandler {
-            node: self.node,
-            name: self.config.name.clone(),
+            responder: self.responder.clone(),
             source,
             keeper: Arc::clone(&self.keeper),
         });

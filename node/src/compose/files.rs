@@ -59,7 +59,7 @@ impl Parts {
                 .to_owned()
         });
         Arc::new(FileHandler {
-            name: self.config.name.clone(),
+            responder: self.responder.clone(),
             blobs: Arc::clone(&self.blobs),
             table: table(),
             scrubber,

@@ -66,6 +66,7 @@ use crate::tasks::Tasks;
 use crate::view::VoterServices;
 use crate::worker::executor::ProcessExecutor;
 use crate::workload::{NodeServices, Workload};
+use riftmesh_httpd::answer::Responder;
 use riftmesh_httpd::listener;
 use riftmesh_httpd::metrics::http::HttpMetrics;
 
@@ -111,6 +112,7 @@ pub(super) struct Parts {
     pub config: NodeConfig,
     pub reach: NodeAddresses,
     pub node: NodeId,
+    pub responder: Responder,
     pub cluster: ClusterId,
     pub link: SharedLink,
     pub quic: Arc<QuicLink>,
@@ -190,12 +192,14 @@ pub async fn start(
     let blobs =
         Arc::new(BlobAccess::new(store, Arc::clone(&link), node).with_mesh(Arc::clone(&mesh)));
     let mesh_log = MeshLog::default();
+    let name = config.name.clone();
+    let responder = Responder { node, name };
     let mesh_handler = {
         let (log, link) = (mesh_log.clone(), Arc::clone(&link));
         // Not one of `tasks`, because gossip goes on while the node stops.
         tokio::spawn(log.clone().follow(membership.clone()));
-        let (name, mesh) = (config.name.clone(), Arc::clone(&mesh));
-        let mesh_handler = MeshHandler::new(node, name, link, mesh, log, mesh_settings(&config));
+        let (responder, mesh) = (responder.clone(), Arc::clone(&mesh));
+        let mesh_handler = MeshHandler::new(responder, link, mesh, log, mesh_settings(&config));
         Arc::new(mesh_handler)
     };
     let keeper = {
@@ -230,6 +234,7 @@ pub async fn start(
     };
     let restarts = Restarts::new(&config, Arc::clone(&keeper), Arc::clone(&blobs))?;
     let parts = Parts {
+        responder,
         inspector: Arc::new(Inspector::new(
             config.clone(),
             workload.options(),
@@ -269,8 +274,7 @@ pub async fn start(
     } = started;
     let raft = voter.as_ref().map(|voter| voter.raft.clone());
     let services = NodeServices {
-        node,
-        name: parts.config.name.clone(),
+        responder: parts.responder.clone(),
         http: listener.local_addr()?,
         handlers: http_handlers,
         blobs: Arc::clone(&parts.blobs),
@@ -394,8 +398,7 @@ impl Parts {
         self.tasks
             .spawn(poll_authorities(Arc::clone(&self.keeper), clients.make()));
         let forwarder = QueryForwarder {
-            node: self.node,
-            name: self.config.name.clone(),
+            responder: self.responder.clone(),
             client: Arc::new(clients.make()),
             mesh: Arc::clone(&self.mesh),
         };
@@ -446,8 +449,7 @@ impl Parts {
         clients: &ClientFactory,
     ) -> HttpHandlers {
         let commands = CommandHandler {
-            node: self.node,
-            name: self.config.name.clone(),
+            responder: self.responder.clone(),
             client: Arc::new(clients.make()),
             settings: self.settings.clone(),
             raft: clients.own.as_ref().map(|(_, raft)| raft.clone()),

@@ -51,8 +51,7 @@ impl Parts {
 
     pub(super) fn task_routes(&self, services: &NodeServices) -> Vec<Route> {
         tasks::routes(&Arc::new(TaskHandler {
-            node: self.node,
-            name: self.config.name.clone(),
+            responder: self.responder.clone(),
             progress: self.progress.clone(),
             raft: services.voter.as_ref().map(|voter| voter.raft.clone()),
             client: services.clients.make(),

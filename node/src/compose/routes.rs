@@ -35,13 +35,11 @@ impl Parts {
         let mut routes = http::routes::routes(handlers);
         routes.extend(self.workload.start(services));
         routes.extend(http::webhook::seal_routes(
-            self.node,
-            &self.config.name,
+            self.responder.clone(),
             self.authority.clone(),
         ));
         routes.push(http::webhook::webhook_trial_route(
-            self.node,
-            &self.config.name,
+            self.responder.clone(),
             self.authority.clone(),
             Arc::clone(&self.inspector),
         ));

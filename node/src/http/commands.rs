@@ -2,21 +2,18 @@
 
 use std::sync::Arc;
 
-use riftmesh_base::{LogIndex, Millis, NodeId};
+use riftmesh_base::{LogIndex, Millis};
 use riftmesh_raft::{MemberProgress, RaftNode};
 use riftmesh_statemachine::reply::{Refusal, Reply};
-use serde::Serialize;
 
 use super::events::{Lines, Watchers};
 use crate::client::NodeClient;
 use crate::protocol::{Request, Response};
 use crate::settings::SettingRegistry;
 use crate::worker::handler::JobHandler;
-use riftmesh_api::answers::{
-    Envelope, MemberChangeAnswer, MemberRequest, ReadMode, SnapshotAnswer,
-};
+use riftmesh_api::answers::{Envelope, MemberChangeAnswer, MemberRequest, SnapshotAnswer};
 use riftmesh_api::orders::{Levels, Order, OrderAnswer, OrderMark, OrderRequest};
-use riftmesh_httpd::answer::{AnswerError, to_json};
+use riftmesh_httpd::answer::{Answer, AnswerError, Responder};
 use riftmesh_statemachine::level::LEVEL;
 
 /// Leaves time to answer the user within two seconds.
@@ -26,8 +23,7 @@ const SAVE_MAX: std::time::Duration = Millis::from_secs(30).duration();
 
 /// Turns HTTP requests into commands for the leader. Runs on every node.
 pub struct CommandHandler {
-    pub node: NodeId,
-    pub name: String,
+    pub responder: Responder,
     pub client: Arc<NodeClient>,
     pub settings: SettingRegistry,
     pub jobs: Arc<dyn JobHandler>,
@@ -38,12 +34,12 @@ pub struct CommandHandler {
 }
 
 impl CommandHandler {
-    /// Executes an order, deduplicating retries. The answer is an [`OrderAnswer`].
+    /// Executes an order, deduplicating retries.
     pub async fn order(
         &self,
         request: OrderRequest,
         mark: OrderMark,
-    ) -> Result<String, AnswerError> {
+    ) -> Result<Envelope<OrderAnswer>, AnswerError> {
         let is_upgrade = matches!(request.order, Order::RaiseLevel);
         let levels = match &request.order {
             Order::RaiseLevel => self.client.levels().await,
@@ -79,21 +75,18 @@ impl CommandHandler {
             } => Err(AnswerError::Refused(refusal.to_string())),
             Response::Forbidden { reason } => Err(AnswerError::Forbidden(reason)),
             Response::Applied { reply, .. } => {
-                let message = match is_upgrade && levels.at + 1 < LEVEL {
+                let said = match is_upgrade && levels.at + 1 < LEVEL {
                     true => format!("{reply}; repeat the upgrade to reach level {LEVEL}"),
                     false => reply.to_string(),
                 };
-                self.wrap(OrderAnswer {
-                    said: message,
-                    reply,
-                })
+                Ok(self.responder.linearizable(OrderAnswer { said, reply }).0)
             }
             other => Err(unexpected(&other)),
         }
     }
 
-    /// Takes the next step of a Raft membership change. The answer is a [`MemberChangeAnswer`].
-    pub async fn change_members(&self, request: MemberRequest) -> Result<String, AnswerError> {
+    /// Takes the next step of a Raft membership change.
+    pub async fn change_members(&self, request: MemberRequest) -> Answer<MemberChangeAnswer> {
         let request = Request::Members {
             order: request.order,
             expected: request.expected,
@@ -108,11 +101,11 @@ impl CommandHandler {
                     MemberProgress::Done(message) => (true, message),
                     MemberProgress::Waiting(message) => (false, message),
                 };
-                self.wrap(MemberChangeAnswer {
+                Ok(self.responder.linearizable(MemberChangeAnswer {
                     done,
                     said: message,
                     members_index,
-                })
+                }))
             }
             other => Err(unexpected(&other)),
         }
@@ -141,20 +134,13 @@ impl CommandHandler {
         Ok(saved.to_bytes())
     }
 
-    /// Makes a snapshot of this node's state. The answer is a [`SnapshotAnswer`].
-    pub async fn snapshot(&self) -> Result<String, AnswerError> {
+    /// Makes a snapshot of this node's state.
+    pub async fn snapshot(&self) -> Answer<SnapshotAnswer> {
         let raft = self.own_raft()?;
         match raft.snapshot(DEADLINE).await {
-            Ok(index) => self.wrap(SnapshotAnswer { index }),
+            Ok(index) => Ok(self.responder.linearizable(SnapshotAnswer { index })),
             Err(error) => Err(AnswerError::Unavailable(error.to_string())),
         }
-    }
-
-    fn wrap<T: Serialize>(&self, answer: T) -> Result<String, AnswerError> {
-        let mode = ReadMode::Linearizable;
-        to_json(&Envelope::without_state(
-            self.node, &self.name, mode, answer,
-        ))
     }
 }
 

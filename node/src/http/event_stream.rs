@@ -26,7 +26,7 @@ use super::events::{DatedLine, Watchers};
 use super::lists::Since;
 use super::routes::{as_lines, job_id};
 use crate::service::QueryService;
-use riftmesh_httpd::answer::{AnswerError, LINES, live_stream};
+use riftmesh_httpd::answer::{AnswerError, LINES, from_json, live_stream};
 use riftmesh_httpd::error::accepts;
 use riftmesh_httpd::route::{EVENT_STREAM, Route};
 
@@ -224,10 +224,10 @@ impl Poller {
             Some(false) | None => ReadConsistency::Linearizable,
         };
         let query = Query::Events(self.position.query.clone());
-        let malformed = |error: serde_json::Error| AnswerError::Unavailable(error.to_string());
+        let unavailable = |error: serde_json::Error| AnswerError::Unavailable(error.to_string());
         let events = match self.queries.answer(query, consistency).await {
             Ok(json) => {
-                let page: Envelope<EventPage> = serde_json::from_str(&json).map_err(malformed)?;
+                let page: Envelope<EventPage> = from_json(&json)?;
                 self.position.advance(page.answer)?
             }
             Err(error) if error == crate::service::unconfirmed() => self
@@ -238,7 +238,7 @@ impl Poller {
         };
         events
             .iter()
-            .map(|(id, event)| encode(*id, event).map_err(malformed))
+            .map(|(id, event)| encode(*id, event).map_err(unavailable))
             .collect()
     }
 }

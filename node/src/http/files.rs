@@ -11,7 +11,7 @@ use riftmesh_api::answers::{Envelope, ReadMode};
 use riftmesh_api::files::{RiskAnswer, ScrubAnswer};
 use riftmesh_base::BlobHash;
 use riftmesh_base::Scope::{Admin, Read};
-use riftmesh_httpd::answer::{AnswerError, FILE};
+use riftmesh_httpd::answer::{AnswerError, FILE, Responder};
 use riftmesh_httpd::route::Route;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -28,7 +28,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 
 /// The state of this module's routes.
 pub(crate) struct FileHandler {
-    pub name: String,
+    pub responder: Responder,
     pub blobs: Arc<BlobAccess>,
     pub table: TableClient,
     pub scrubber: Arc<Scrubber>,
@@ -41,17 +41,6 @@ type Handler = State<Arc<FileHandler>>;
 struct Without {
     /// The ids of the nodes to do without, separated by commas.
     without: Option<String>,
-}
-
-impl FileHandler {
-    fn wrap<T>(&self, mode: ReadMode, answer: T) -> Json<Envelope<T>> {
-        Json(Envelope::without_state(
-            self.table.node,
-            &self.name,
-            mode,
-            answer,
-        ))
-    }
 }
 
 /// Returns the routes of this module.
@@ -120,15 +109,17 @@ async fn risk(
         .risk(without, deadlines::QUERY)
         .await
         .map_err(unavailable)?;
-    Ok(node.wrap(ReadMode::Linearizable, answer))
+    Ok(node.responder.linearizable(answer))
 }
 
 async fn scrubbed(State(node): Handler) -> Json<Envelope<ScrubAnswer>> {
-    node.wrap(ReadMode::Stale, node.scrubber.progress())
+    node.responder
+        .answer(ReadMode::Stale, node.scrubber.progress())
 }
 
 async fn scrub(State(node): Handler, Json(()): Json<()>) -> Json<Envelope<ScrubAnswer>> {
-    node.wrap(ReadMode::Stale, node.scrubber.request())
+    node.responder
+        .answer(ReadMode::Stale, node.scrubber.request())
 }
 
 async fn download(State(node): Handler, Path(hash): Path<String>) -> Result<Response, AnswerError> {

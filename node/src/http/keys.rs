@@ -4,37 +4,24 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
-use riftmesh_api::answers::{Envelope, ReadMode};
+use riftmesh_api::answers::Envelope;
 use riftmesh_api::keys::KeyList;
-use riftmesh_base::{NodeId, Scope};
+use riftmesh_base::Scope;
 use riftmesh_statemachine::trust::keys::KeyRecord;
 
 use crate::trust::{CertificateKeeper, KeySource};
-use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::answer::{Answer, Responder};
 use riftmesh_httpd::guard::whoami_route;
 use riftmesh_httpd::route::Route;
 
 /// The state of this module's routes.
 pub struct KeyHandler {
-    pub node: NodeId,
-    pub name: String,
+    pub responder: Responder,
     pub source: KeySource,
     pub keeper: Arc<CertificateKeeper>,
 }
 
 type Handler = State<Arc<KeyHandler>>;
-type Answer<T> = Result<Json<Envelope<T>>, AnswerError>;
-
-impl KeyHandler {
-    fn wrap<T>(&self, answer: T) -> Json<Envelope<T>> {
-        Json(Envelope::without_state(
-            self.node,
-            &self.name,
-            ReadMode::Linearizable,
-            answer,
-        ))
-    }
-}
 
 /// Returns the routes of this module.
 pub fn routes(handler: &Arc<KeyHandler>) -> Vec<Route> {
@@ -70,15 +57,17 @@ pub fn routes(handler: &Arc<KeyHandler>) -> Vec<Route> {
 
 async fn list(State(handler): Handler) -> Answer<Vec<KeyRecord>> {
     let (list, _) = handler.source.current().await?;
-    Ok(handler.wrap(list.keys))
+    Ok(handler.responder.linearizable(list.keys))
 }
 
 async fn hashes(State(handler): Handler) -> Answer<KeyList> {
     let (mut list, _) = handler.source.current().await?;
     list.keys.iter_mut().for_each(|key| key.name.clear());
-    Ok(handler.wrap(list))
+    Ok(handler.responder.linearizable(list))
 }
 
 async fn authorities(State(handler): Handler) -> Json<Envelope<String>> {
-    handler.wrap(handler.keeper.authorities_pem().await)
+    handler
+        .responder
+        .linearizable(handler.keeper.authorities_pem().await)
 }

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Json;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use riftmesh_base::limits::{SESSION_GRACE, SESSION_TTL};
@@ -12,7 +13,6 @@ use riftmesh_membership::MembershipSettings;
 use riftmesh_statemachine::expiry::SILENCE_WITH_EVIDENCE;
 use riftmesh_transport::link::SharedLink;
 use riftmesh_transport::{CallError, Target};
-use serde::Serialize;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
@@ -20,7 +20,7 @@ use super::events::{Lines, as_line};
 use crate::gossip::SharedMesh;
 use crate::gossip::event_log::MeshLog;
 use riftmesh_api::answers::{Envelope, MeshLine, PingAnswer, PingRequest, ReadMode, TimingAnswer};
-use riftmesh_httpd::answer::{AnswerError, to_json};
+use riftmesh_httpd::answer::{Answer, AnswerError, Responder};
 
 /// The maximum ping timeout, which leaves time to answer the user within two seconds.
 const PING_MAX: Duration = Duration::from_millis(1_400);
@@ -33,8 +33,7 @@ const FOLLOWERS_MAX: usize = 64;
 
 /// Handles the `/v1/mesh` routes.
 pub struct MeshHandler {
-    node: NodeId,
-    name: String,
+    responder: Responder,
     link: SharedLink,
     mesh: SharedMesh,
     log: MeshLog,
@@ -47,16 +46,14 @@ pub struct MeshHandler {
 impl MeshHandler {
     /// Creates the handler for the local node.
     pub fn new(
-        node: NodeId,
-        name: String,
+        responder: Responder,
         link: SharedLink,
         mesh: SharedMesh,
         log: MeshLog,
         settings: MembershipSettings,
     ) -> Self {
         Self {
-            node,
-            name,
+            responder,
             link,
             mesh,
             log,
@@ -75,9 +72,9 @@ impl MeshHandler {
     ///
     /// # Errors
     /// [`AnswerError::NotFound`] if the node is not a member, [`AnswerError::Invalid`] if it is the local node.
-    pub async fn ping(&self, request: &PingRequest) -> Result<String, AnswerError> {
-        if request.node == self.node {
-            let reason = format!("{} is the node that was asked", self.name);
+    pub async fn ping(&self, request: &PingRequest) -> Answer<PingAnswer> {
+        if request.node == self.responder.node {
+            let reason = format!("{} is the node that was asked", self.responder.name);
             return Err(AnswerError::Invalid(reason));
         }
         let members = self.mesh.members();
@@ -95,21 +92,20 @@ impl MeshHandler {
         let took = sent.elapsed();
         let lost = answered.err().map(|error| in_short(&error));
         let rtt_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        self.wrap(PingAnswer {
+        let answer = PingAnswer {
             node: request.node,
             address: member.address.to_string(),
             rtt_us: lost.is_none().then_some(rtt_us),
             lost,
             traffic: self.mesh.traffic(request.node),
-        })
+        };
+        Ok(self.responder.answer(ReadMode::Gossip, answer))
     }
 
     /// Returns the pause tolerance and the failure detection times derived from it.
-    ///
-    /// # Errors
-    /// Only if JSON encoding fails, which it cannot for this type.
-    pub fn timing(&self) -> Result<String, AnswerError> {
-        self.wrap(timing(&self.settings))
+    pub fn timing(&self) -> Json<Envelope<TimingAnswer>> {
+        self.responder
+            .answer(ReadMode::Gossip, timing(&self.settings))
     }
 
     /// Streams the buffered mesh events and, with `follow`, future events too.
@@ -136,20 +132,10 @@ impl MeshHandler {
     }
 
     /// Asks the node to release its jobs, leave the mesh and exit.
-    ///
-    /// # Errors
-    /// Only if JSON encoding fails, which it cannot for this type.
-    pub fn leave(&self) -> Result<String, AnswerError> {
+    pub fn leave(&self) -> Json<Envelope<NodeId>> {
         tracing::info!("asked to leave");
         self.leaving.send_replace(true);
-        self.wrap(self.node)
-    }
-
-    fn wrap<T: Serialize>(&self, answer: T) -> Result<String, AnswerError> {
-        let mode = ReadMode::Gossip;
-        to_json(&Envelope::without_state(
-            self.node, &self.name, mode, answer,
-        ))
+        self.responder.answer(ReadMode::Gossip, self.responder.node)
     }
 }
 

@@ -24,7 +24,7 @@ use serde::Deserialize;
 use super::consistency::{ReadParameter, Reader};
 use super::events::Lines;
 use super::{HttpHandlers, submit};
-use riftmesh_httpd::answer::{AnswerError, FILE, LINES, file, json, live_stream};
+use riftmesh_httpd::answer::{Answer, AnswerError, FILE, LINES, file, json, live_stream};
 use riftmesh_httpd::error::accepts;
 use riftmesh_httpd::route::Route;
 
@@ -315,35 +315,32 @@ async fn order(
     State(node): Node,
     UrlQuery(mark): UrlQuery<OrderMark>,
     Json(request): Json<OrderRequest>,
-) -> Result<Response, AnswerError> {
-    Ok(json(node.commands.order(request, mark).await?))
+) -> Answer<OrderAnswer> {
+    node.commands.order(request, mark).await.map(Json)
 }
 
 async fn change_members(
     State(node): Node,
     Json(request): Json<MemberRequest>,
-) -> Result<Response, AnswerError> {
-    Ok(json(node.commands.change_members(request).await?))
+) -> Answer<MemberChangeAnswer> {
+    node.commands.change_members(request).await
 }
 
 /// Requires a JSON body, which cross-origin pages cannot send (CSRF protection).
-async fn snapshot(State(node): Node, Json(()): Json<()>) -> Result<Response, AnswerError> {
-    Ok(json(node.commands.snapshot().await?))
+async fn snapshot(State(node): Node, Json(()): Json<()>) -> Answer<SnapshotAnswer> {
+    node.commands.snapshot().await
 }
 
 async fn saved_snapshot(State(node): Node) -> Result<Response, AnswerError> {
     Ok(file(node.commands.saved_snapshot().await?))
 }
 
-async fn ping(
-    State(node): Node,
-    Json(request): Json<PingRequest>,
-) -> Result<Response, AnswerError> {
-    Ok(json(node.mesh.ping(&request).await?))
+async fn ping(State(node): Node, Json(request): Json<PingRequest>) -> Answer<PingAnswer> {
+    node.mesh.ping(&request).await
 }
 
-async fn timing(State(node): Node) -> Result<Response, AnswerError> {
-    Ok(json(node.mesh.timing()?))
+async fn timing(State(node): Node) -> Json<Envelope<TimingAnswer>> {
+    node.mesh.timing()
 }
 
 /// Query string of `/v1/mesh/events`.
@@ -366,8 +363,8 @@ async fn mesh_events(
 }
 
 /// Requires a JSON body as CSRF protection.
-async fn leave(State(node): Node, Json(()): Json<()>) -> Result<Response, AnswerError> {
-    Ok(json(node.mesh.leave()?))
+async fn leave(State(node): Node, Json(()): Json<()>) -> Json<Envelope<NodeId>> {
+    node.mesh.leave()
 }
 
 async fn own_certificate(State(node): Node) -> Result<Response, AnswerError> {

@@ -7,7 +7,7 @@ use axum::extract::{Query as UrlQuery, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use riftmesh_api::answers::{Envelope, Query, ReadConsistency};
 use riftmesh_api::job_text::{JOB_FILE_BYTES_MAX, JobText, parse_jobs, submission};
-use riftmesh_api::orders::{OrderAnswer, OrderMark, OrderRequest};
+use riftmesh_api::orders::{OrderMark, OrderRequest};
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{JobId, LogIndex, Millis, Scope, Seed};
 use riftmesh_statemachine::query::QueueView;
@@ -16,7 +16,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 
 use super::HttpHandlers;
-use riftmesh_httpd::answer::{AnswerError, LINES};
+use riftmesh_httpd::answer::{AnswerError, LINES, from_json};
 use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::{JSON, Route};
 
@@ -82,8 +82,6 @@ async fn submit(
     };
     let mark = OrderMark { after: given.after };
     let answer = node.commands.order(request, mark).await?;
-    let answer: Envelope<OrderAnswer> =
-        serde_json::from_str(&answer).map_err(|error| AnswerError::Unknown(error.to_string()))?;
     let Reply::Submitted { jobs } = answer.answer.reply.clone() else {
         let reason = "this `client` number belongs to another order; choose another one";
         return Err(AnswerError::Refused(reason.to_owned()).into());
@@ -116,7 +114,6 @@ async fn cluster_time(node: &HttpHandlers) -> Result<Millis, AnswerError> {
         .queries
         .answer(Query::Queue, ReadConsistency::default())
         .await?;
-    let queue: Envelope<QueueView> = serde_json::from_str(&queue)
-        .map_err(|error| AnswerError::Unavailable(error.to_string()))?;
+    let queue: Envelope<QueueView> = from_json(&queue)?;
     Ok(queue.answer.now + queue.answer.idle)
 }

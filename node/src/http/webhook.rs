@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use riftmesh_api::answers::{Envelope, ReadMode};
 use riftmesh_api::problem::{SealAnswer, SealRequest};
-use riftmesh_base::{NodeId, Scope};
+use riftmesh_base::Scope;
 use tokio::sync::Semaphore;
 
 use crate::health::seal;
@@ -16,12 +16,11 @@ use crate::health::settings::HealthSettings;
 use crate::health::webhook::Webhook;
 use crate::queries::inspector::Inspector;
 use crate::trust::AuthorityRing;
-use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::answer::{Answer, AnswerError, Responder};
 use riftmesh_httpd::route::Route;
 
 struct Sender {
-    node: NodeId,
-    name: String,
+    responder: Responder,
     ring: Option<AuthorityRing>,
     inspector: Arc<Inspector>,
     turn: Arc<Semaphore>,
@@ -29,14 +28,12 @@ struct Sender {
 
 /// Returns the route that tests the webhook from this node, with this node's proxy and authorities.
 pub fn webhook_trial_route(
-    node: NodeId,
-    name: &str,
+    responder: Responder,
     ring: Option<AuthorityRing>,
     inspector: Arc<Inspector>,
 ) -> Route {
     let sender = Sender {
-        node,
-        name: name.to_owned(),
+        responder,
         ring,
         inspector,
         turn: Arc::new(Semaphore::new(1)),
@@ -54,11 +51,8 @@ pub fn webhook_trial_route(
 }
 
 /// It asks for a JSON body, because a web page cannot send one to another origin without asking first.
-async fn send(
-    State(sender): State<Arc<Sender>>,
-    Json(()): Json<()>,
-) -> Result<Json<Envelope<String>>, AnswerError> {
-    let name = &sender.name;
+async fn send(State(sender): State<Arc<Sender>>, Json(()): Json<()>) -> Answer<String> {
+    let name = &sender.responder.name;
     let voter = sender.inspector.require_voter("notify the webhook")?;
     let (settings, cluster) = voter
         .raft
@@ -89,25 +83,19 @@ async fn send(
     delivered.map_err(|failure| failed(failure.reason))?;
     voter.health.memory().webhook_error = None;
     let confirmation = format!("the webhook accepted a test message from {name}");
-    Ok(Json(Envelope::without_state(
-        sender.node,
-        name,
-        ReadMode::Gossip,
-        confirmation,
-    )))
+    Ok(sender.responder.answer(ReadMode::Gossip, confirmation))
 }
 
 /// Returns the route that seals an address. It is apart from the order that stores the result, so that a node of an
 /// older build fails instead of storing the address in clear.
-pub fn seal_routes(node: NodeId, name: &str, ring: Option<AuthorityRing>) -> Vec<Route> {
-    let envelope = Envelope::without_state(node, name, ReadMode::Gossip, ());
+pub fn seal_routes(responder: Responder, ring: Option<AuthorityRing>) -> Vec<Route> {
     let summary = "Encrypts a webhook's address for the setting notify.webhook.";
     let route = Route::post(
         "/v1/webhook/seal",
         Scope::Admin,
         summary,
         answer,
-        (envelope, ring),
+        (responder, ring),
     );
     vec![
         route
@@ -117,9 +105,9 @@ pub fn seal_routes(node: NodeId, name: &str, ring: Option<AuthorityRing>) -> Vec
 }
 
 async fn answer(
-    State((envelope, ring)): State<(Envelope<()>, Option<AuthorityRing>)>,
+    State((responder, ring)): State<(Responder, Option<AuthorityRing>)>,
     request: Result<Json<SealRequest>, JsonRejection>,
-) -> Result<Json<Envelope<SealAnswer>>, AnswerError> {
+) -> Answer<SealAnswer> {
     // The parser's own error would quote the body.
     let webhook = request
         .ok()
@@ -137,5 +125,5 @@ async fn answer(
                 "this node has no credential to encrypt the address with; ask a voter".to_owned(),
             )
         })?;
-    Ok(Json(envelope.with(SealAnswer { sealed })))
+    Ok(responder.answer(ReadMode::Gossip, SealAnswer { sealed }))
 }

@@ -3,10 +3,8 @@
 use std::sync::Arc;
 
 use riftmesh_api::filter::JobListQuery;
-use riftmesh_base::NodeId;
 use riftmesh_statemachine::roster::Role;
 use riftmesh_transport::link::BoxFuture;
-use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::cluster_view::{add_metadata, from_mesh};
@@ -21,12 +19,11 @@ use riftmesh_api::answers::{
     ReadMode, VoterAnswer, is_confirmed,
 };
 use riftmesh_api::client::CallFailure;
-use riftmesh_httpd::answer::{AnswerError, to_json};
+use riftmesh_httpd::answer::{AnswerError, Responder, to_json};
 
 /// The [`QueryService`] of a node that has no replicated state.
 pub struct QueryForwarder {
-    pub node: NodeId,
-    pub name: String,
+    pub responder: Responder,
     pub client: Arc<NodeClient>,
     pub mesh: SharedMesh,
 }
@@ -104,32 +101,36 @@ impl QueryForwarder {
             quorum_ack_ms: None,
             confirmed: false,
         };
+        let (responder, mode) = (&self.responder, ReadMode::Gossip);
         match query {
-            Query::Leader => self.wrap(leader),
-            Query::Quorum => self.wrap(quorum(&members)),
+            Query::Leader => to_json(&responder.answer(mode, leader)),
+            Query::Quorum => to_json(&responder.answer(mode, quorum(&members))),
             Query::Members => {
                 let mut answers: Vec<_> = members.iter().map(from_mesh).collect();
                 add_metadata(&mut answers, self.mesh.bodies());
-                self.wrap(answers)
+                to_json(&responder.answer(mode, answers))
             }
-            Query::Status => self.wrap(ClusterStatus {
-                health: Health::NoQuorum,
-                problems: vec![no_voter_answers(why).summary],
-                problem_details: vec![no_voter_answers(why)],
-                silences: Vec::new(),
-                cluster: None,
-                leader,
-                quorum: quorum(&members),
-                members: members.len(),
-                members_up: members
-                    .iter()
-                    .filter(|member| member.state == MeshState::Up)
-                    .count(),
-                sessions: 0,
-                slots: 0,
-                jobs: JobCounts::default(),
-                progress: Vec::new(),
-            }),
+            Query::Status => {
+                let status = ClusterStatus {
+                    health: Health::NoQuorum,
+                    problems: vec![no_voter_answers(why).summary],
+                    problem_details: vec![no_voter_answers(why)],
+                    silences: Vec::new(),
+                    cluster: None,
+                    leader,
+                    quorum: quorum(&members),
+                    members: members.len(),
+                    members_up: members
+                        .iter()
+                        .filter(|member| member.state == MeshState::Up)
+                        .count(),
+                    sessions: 0,
+                    slots: 0,
+                    jobs: JobCounts::default(),
+                    progress: Vec::new(),
+                };
+                to_json(&responder.answer(mode, status))
+            }
             Query::Jobs { .. }
             | Query::JobList(_)
             | Query::FilteredHistory(..)
@@ -153,13 +154,6 @@ impl QueryForwarder {
                 "no voter answers this node, and gossip cannot answer this query: {why}"
             ))),
         }
-    }
-
-    fn wrap<T: Serialize>(&self, answer: T) -> Result<String, AnswerError> {
-        let mode = ReadMode::Gossip;
-        to_json(&Envelope::without_state(
-            self.node, &self.name, mode, answer,
-        ))
     }
 }
 

@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{BlobHash, Millis, NodeId};
+use riftmesh_base::{BlobHash, Millis};
 use riftmesh_statemachine::rotation::RotationPhase;
 use riftmesh_transport::link::BoxFuture;
 use riftmesh_transport::{NodeCredential, QuicLink, RejectedPeers};
-use serde::Serialize;
 use tokio::sync::{Mutex, watch};
 use tokio::time::sleep;
 
@@ -23,7 +22,7 @@ use crate::service::CertificateService;
 use riftmesh_api::answers::{CertificateAnswer, Envelope, ReadMode};
 use riftmesh_api::certificate::NodeCertificates;
 use riftmesh_api::client::CallFailure;
-use riftmesh_httpd::answer::AnswerError;
+use riftmesh_httpd::answer::{AnswerError, to_json};
 use riftmesh_httpd::certificate_files::ChainValidity;
 use riftmesh_httpd::tls::ServerTls;
 
@@ -274,11 +273,9 @@ impl CertificateKeeper {
             refused: self.refused(),
         };
         let api_expires = self.api_certificate().map(|validity| validity.expires);
-        wrap(
-            facts.name.node,
-            &self.name,
-            NodeCertificates::new(answer, api_expires),
-        )
+        let answer = NodeCertificates::new(answer, api_expires);
+        let (node, mode) = (facts.name.node, ReadMode::Stale);
+        to_json(&Envelope::without_state(node, &self.name, mode, answer))
     }
 }
 
@@ -299,11 +296,6 @@ async fn ask_voters(
         Err(CallFailure::Refused(refusal)) => Err(refusal.to_string()),
         Err(error) => Err(error.to_string()),
     }
-}
-
-fn wrap<T: Serialize>(node: NodeId, name: &str, answer: T) -> Result<String, AnswerError> {
-    let envelope = Envelope::without_state(node, name, ReadMode::Stale, answer);
-    serde_json::to_string(&envelope).map_err(|error| AnswerError::Unavailable(error.to_string()))
 }
 
 impl CertificateService for CertificateKeeper {
@@ -338,7 +330,7 @@ mod tests {
     use std::net::{Ipv4Addr, SocketAddr};
     use std::sync::Mutex as StdMutex;
 
-    use riftmesh_base::{ClusterId, Role};
+    use riftmesh_base::{ClusterId, NodeId, Role};
     use riftmesh_transport::link::{Link, SharedLink, Target};
     use riftmesh_transport::{ClusterAuthority, QuicSettings};
     use tokio::time::Instant;

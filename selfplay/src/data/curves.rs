@@ -4,7 +4,7 @@ use riftmesh_api::answers::Envelope;
 use riftmesh_api::data::{CurveAnswer, CurvePointAnswer};
 use riftmesh_api::dates::rfc3339;
 use riftmesh_base::{ConfigurationName, Millis};
-use riftmesh_httpd::answer::{AnswerError, to_json};
+use riftmesh_httpd::answer::{AnswerError, from_json, to_json};
 use riftmesh_raft::RaftNode;
 use riftmesh_rules::{Configuration, VictoryRule};
 use riftmesh_statemachine::curves::{CURVE_LOSSES, CurvePoint};
@@ -58,8 +58,7 @@ pub fn thinned(json: &str, count: usize) -> Result<String, AnswerError> {
         #[serde(borrow)]
         points: Vec<&'a RawValue>,
     }
-    let mut envelope: Envelope<Vec<Curve<'_>>> =
-        serde_json::from_str(json).map_err(|error| AnswerError::Unavailable(error.to_string()))?;
+    let mut envelope: Envelope<Vec<Curve<'_>>> = from_json(json)?;
     for Curve { points, .. } in &mut envelope.answer {
         if points.len() > count {
             let places = (0..count).map(|step| step * (points.len() - 1) / (count - 1));

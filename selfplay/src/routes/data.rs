@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use axum::extract::{Path, Query as UrlQuery, State};
 use axum::http::{HeaderMap, header};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use riftmesh_api::answers::{Envelope, Query, ReadMode};
+use riftmesh_api::answers::{Envelope, Query};
 use riftmesh_api::data::{
     CurveAnswer, DataQuery, DataSummary, GameFile, PUSH_BYTES_MAX, PushAnswer, RatingsAnswer,
     SegmentList,
@@ -28,7 +28,7 @@ use tokio::time::timeout;
 use super::models::ModelHandler;
 use crate::data::curves;
 use crate::data::latest_game::{GameAnswer, latest_game};
-use riftmesh_httpd::answer::{AnswerError, FILE, json, to_json};
+use riftmesh_httpd::answer::{AnswerError, FILE, json};
 use riftmesh_httpd::route::Route;
 use riftmesh_node::blobs::BorrowedBlob;
 use riftmesh_node::client::deadlines;
@@ -222,8 +222,7 @@ async fn game(
     let game = game.ok_or_else(|| {
         AnswerError::NotFound("the newest games of that file all swap seats".to_owned())
     })?;
-    let mode = ReadMode::Linearizable;
-    to_json(&Envelope::without_state(node.node, &node.name, mode, game)).map(json)
+    Ok(node.responder.linearizable(game).into_response())
 }
 
 async fn wait_for_turn(decoders: Arc<Semaphore>) -> Result<OwnedSemaphorePermit, AnswerError> {
@@ -256,7 +255,7 @@ async fn import(State((node, decoders)): Decoder, headers: HeaderMap, file: Byte
         return Err(invalid(format!("a segment is sent as {FILE}")));
     }
     let permit = wait_for_turn(decoders).await?;
-    let (bytes, holder) = (file.clone(), node.node);
+    let (bytes, holder) = (file.clone(), node.responder.node);
     let checking = spawn_blocking(move || {
         let _permit = permit;
         check(&bytes, holder)
@@ -283,13 +282,7 @@ async fn import(State((node, decoders)): Decoder, headers: HeaderMap, file: Byte
             deadlines::COMMAND,
         )
         .await?;
-    to_json(&Envelope::without_state(
-        node.node,
-        &node.name,
-        ReadMode::Linearizable,
-        answer,
-    ))
-    .map(json)
+    Ok(node.responder.linearizable(answer).into_response())
 }
 
 /// Replays every game of a segment and returns its record. One bad game refuses the segment.

@@ -1,9 +1,7 @@
 //! Submits a match that a person asks for, as jobs.
 
-use riftmesh_api::answers::{
-    Envelope, MatchRequest, Query, ReadConsistency, ReadMode, SettingAnswer,
-};
-use riftmesh_base::ConfigurationName;
+use riftmesh_api::answers::{Envelope, MatchRequest, Query, ReadConsistency, SettingAnswer};
+use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::reply::Reply;
@@ -13,7 +11,7 @@ use crate::planner::jobs::{job_spec, match_payload};
 use crate::planner::list::LearningList;
 use crate::planner::settings::LoopSettings;
 use crate::runner::judge::{job_sizes, seating};
-use riftmesh_httpd::answer::{AnswerError, to_json};
+use riftmesh_httpd::answer::{Answer, AnswerError, from_json};
 
 /// Requested matches run before the learning loop's jobs, because a user is waiting.
 const PRIORITY: u8 = 200;
@@ -35,8 +33,7 @@ impl ModelHandler {
             .queries
             .answer(Query::Settings, ReadConsistency::default())
             .await?;
-        let settings: Envelope<Vec<SettingAnswer>> = serde_json::from_str(&settings)
-            .map_err(|error| AnswerError::Unavailable(error.to_string()))?;
+        let settings: Envelope<Vec<SettingAnswer>> = from_json(&settings)?;
         let list = LearningList::new(settings.answer.iter().map(|setting| &setting.record));
         let entry = list.or_start(&self.start).entry(name);
         entry
@@ -45,7 +42,7 @@ impl ModelHandler {
     }
 
     /// Submits a match. The answer lists its jobs.
-    pub async fn submit_match(&self, request: MatchRequest) -> Result<String, AnswerError> {
+    pub async fn submit_match(&self, request: MatchRequest) -> Answer<Vec<JobId>> {
         let settings = &self.loop_settings(&request.configuration).await?;
         if request.candidate == request.opponent {
             return Err(AnswerError::Invalid(
@@ -77,12 +74,7 @@ impl ModelHandler {
         });
         let body = Body::submit(jobs.collect());
         match self.client.propose(body, DEADLINE).await? {
-            Reply::Submitted { jobs } => to_json(&Envelope::without_state(
-                self.node,
-                &self.name,
-                ReadMode::Linearizable,
-                jobs,
-            )),
+            Reply::Submitted { jobs } => Ok(self.responder.linearizable(jobs)),
             other => Err(AnswerError::Unknown(format!("unexpected answer {other:?}"))),
         }
     }

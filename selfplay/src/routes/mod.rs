@@ -18,8 +18,7 @@ use riftmesh_node::workload::NodeServices;
 /// Returns the routes that the workload adds to a node.
 pub(crate) fn all(node: &NodeServices, start: &StartOptions) -> Vec<Route> {
     let models = Arc::new(ModelHandler {
-        node: node.node,
-        name: node.name.clone(),
+        responder: node.responder.clone(),
         blobs: Arc::clone(&node.blobs),
         client: Arc::new(node.clients.make()),
         queries: Arc::clone(&node.handlers.queries),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use riftmesh_base::{BlobHash, ConfigurationName, Millis, NodeId};
+use riftmesh_base::{BlobHash, ConfigurationName, Millis};
 use riftmesh_learning::net::checkpoint::{Checkpoint, Manifest};
 use riftmesh_learning::net::evaluator::check_compatible;
 use riftmesh_rules::Configuration;
@@ -14,10 +14,10 @@ use riftmesh_statemachine::reply::Reply;
 use super::matches::not_learned;
 use crate::planner::start::StartOptions;
 use riftmesh_api::answers::{
-    Envelope, ModelAnswer, ModelEnteredAnswer, ProgressAnswer, Query, ReadConsistency, ReadMode,
+    Envelope, ModelAnswer, ModelEnteredAnswer, ProgressAnswer, Query, ReadConsistency,
 };
 use riftmesh_api::model_bundle::{BUNDLE_BYTES_MAX, pack, unpack};
-use riftmesh_httpd::answer::{AnswerError, to_json};
+use riftmesh_httpd::answer::{Answer, AnswerError, Responder, from_json};
 use riftmesh_node::blobs::BlobAccess;
 use riftmesh_node::client::{NodeClient, deadlines};
 use riftmesh_node::protocol::Holder;
@@ -28,8 +28,7 @@ pub const DEADLINE: std::time::Duration = Millis(1_550).duration();
 
 /// Handles model import and export on any node.
 pub struct ModelHandler {
-    pub node: NodeId,
-    pub name: String,
+    pub responder: Responder,
     pub blobs: Arc<BlobAccess>,
     pub client: Arc<NodeClient>,
     pub queries: Arc<dyn QueryService>,
@@ -39,8 +38,8 @@ pub struct ModelHandler {
 
 impl ModelHandler {
     /// Validates a model bundle, stores its files and registers it as a candidate. An already registered model keeps
-    /// its state. The answer is a [`ModelEnteredAnswer`].
-    pub async fn import(&self, bundle: Bytes) -> Result<String, AnswerError> {
+    /// its state.
+    pub async fn import(&self, bundle: Bytes) -> Answer<ModelEnteredAnswer> {
         let (manifest_file, weights) = unpack(&bundle).map_err(AnswerError::Invalid)?;
         let files = [manifest_file, weights].map(|file| bundle.slice_ref(file));
         let checking = tokio::task::spawn_blocking(move || check(&files[0], &files[1]));
@@ -60,23 +59,18 @@ impl ModelHandler {
             shape: manifest.shape.to_string(),
             rows,
             steps: manifest.steps,
-            holder: self.node,
+            holder: self.responder.node,
         };
         let register = Body::RegisterModel {
             configuration: configuration.clone(),
             model: record,
         };
         match self.client.propose(register, DEADLINE).await? {
-            Reply::Done => to_json(&Envelope::without_state(
-                self.node,
-                &self.name,
-                ReadMode::Linearizable,
-                ModelEnteredAnswer {
-                    model,
-                    configuration,
-                    is_new,
-                },
-            )),
+            Reply::Done => Ok(self.responder.linearizable(ModelEnteredAnswer {
+                model,
+                configuration,
+                is_new,
+            })),
             other => Err(AnswerError::Unknown(format!("unexpected answer {other:?}"))),
         }
     }
@@ -90,8 +84,7 @@ impl ModelHandler {
             .queries
             .answer(found, ReadConsistency::default())
             .await?;
-        let found: Envelope<ModelAnswer> =
-            serde_json::from_str(&found).map_err(|error| away(error.to_string()))?;
+        let found: Envelope<ModelAnswer> = from_json(&found)?;
         let (of, record) = (found.answer.configuration, found.answer.entry.record);
         if record.bytes > BUNDLE_BYTES_MAX as u64 {
             return Err(AnswerError::Invalid(format!(
@@ -134,8 +127,7 @@ impl ModelHandler {
         let progress = self
             .queries
             .answer(Query::Progress, ReadConsistency::default());
-        let progress: Envelope<Vec<ProgressAnswer>> =
-            serde_json::from_str(&progress.await?).map_err(unavailable)?;
+        let progress: Envelope<Vec<ProgressAnswer>> = from_json(&progress.await?)?;
         let is_listed = progress.answer.iter().any(|known| known.learning.is_some());
         let mut learned = progress.answer.into_iter();
         let learned = learned.find(|learned| learned.configuration == *configuration);

@@ -19,7 +19,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::models::ModelHandler;
-use riftmesh_httpd::answer::{AnswerError, FILE, file, json, to_json};
+use riftmesh_httpd::answer::{Answer, AnswerError, FILE, file, from_json, json, to_json};
 use riftmesh_httpd::route::Route;
 use riftmesh_node::http::HttpHandlers;
 use riftmesh_node::http::consistency::{ReadParameter, Reader};
@@ -114,20 +114,20 @@ async fn import_model(
     State(models): State<Arc<ModelHandler>>,
     headers: HeaderMap,
     bundle: Bytes,
-) -> Result<Response, AnswerError> {
+) -> Answer<ModelEnteredAnswer> {
     let kind = headers.get(header::CONTENT_TYPE);
     if kind.is_none_or(|kind| kind != FILE) {
         let reason = format!("a network is sent as {FILE}");
         return Err(AnswerError::Invalid(reason));
     }
-    Ok(json(models.import(bundle).await?))
+    models.import(bundle).await
 }
 
 async fn matches(
     State(models): State<Arc<ModelHandler>>,
     Json(request): Json<MatchRequest>,
-) -> Result<Response, AnswerError> {
-    Ok(json(models.submit_match(request).await?))
+) -> Answer<Vec<JobId>> {
+    models.submit_match(request).await
 }
 
 /// Unknown parameters are ignored, as in the first release.
@@ -186,8 +186,7 @@ async fn list(
     if given == ModelParameters::default() {
         return Ok(json(all));
     }
-    let mut envelope: Envelope<Vec<ModelAnswer>> =
-        serde_json::from_str(&all).map_err(|error| AnswerError::Unavailable(error.to_string()))?;
+    let mut envelope: Envelope<Vec<ModelAnswer>> = from_json(&all)?;
     let mut models = std::mem::take(&mut envelope.answer).into_iter();
     if let Some(before) = given.before
         && !models.any(|model| model.entry.record.hash == before)

@@ -62,7 +62,7 @@ async fn events(
         let page = spawn_blocking(move || log.page(after, limit, wanted)).await;
         let page = page.map_err(unavailable)?.map_err(unavailable)?;
         if !page.events.is_empty() || page.more || page.gap || began.elapsed() >= wait {
-            return node.wrap(page);
+            return Ok(node.responder.linearizable(page));
         }
         after = page.cursor;
         sleep(INTERVAL).await;

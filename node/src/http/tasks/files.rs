@@ -12,7 +12,7 @@ use riftmesh_api::answers::Envelope;
 use riftmesh_api::tasks::{FileInfo, FolderKind, LogPage, TaskRef};
 use riftmesh_base::JobId;
 use riftmesh_base::Scope::Read;
-use riftmesh_httpd::answer::{AnswerError, FILE};
+use riftmesh_httpd::answer::{AnswerError, FILE, from_json};
 use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::Route;
 use riftmesh_statemachine::job::Lease;
@@ -141,8 +141,7 @@ impl TaskHandler {
             .inspector
             .member(&lease.node.to_string(), Inspection::TaskLog { job, from })
             .await?;
-        let answer: Envelope<_> = serde_json::from_str(&json).map_err(super::unavailable)?;
-        Ok(answer.answer)
+        Ok(from_json(&json)?.answer)
     }
 
     async fn stored_log(
@@ -182,7 +181,7 @@ async fn list(
         info.sha256 = file.sha256.parse().unwrap_or_default();
         info
     });
-    node.wrap(files.collect())
+    Ok(node.responder.linearizable(files.collect()))
 }
 
 /// Returns the bytes that a `Range` header names in a file, or `None` for a form that HTTP lets a server ignore.
@@ -317,7 +316,7 @@ async fn log(
         }
         page.ended = running.is_none() && has_ended(&state, job);
         if page.ended || !page.text.is_empty() || Instant::now() >= end {
-            return node.wrap(page);
+            return Ok(node.responder.linearizable(page));
         }
         tokio::time::sleep(LOG_INTERVAL).await;
     }

@@ -172,11 +172,13 @@ async fn list(
         list.next = jobs.next().and(list.jobs.last()).map(|last| last.id);
         list
     });
-    node.wrap(listed.await.map_err(unavailable)?)
+    let list = listed.await.map_err(unavailable)?;
+    Ok(node.responder.linearizable(list))
 }
 
 async fn offers(Extract(node): Handler) -> Answer<Vec<OfferedTask>> {
-    node.wrap(views::offers(&node.confirmed().await?))
+    let offers = views::offers(&node.confirmed().await?);
+    Ok(node.responder.linearizable(offers))
 }
 
 async fn wait_any(
@@ -207,7 +209,7 @@ async fn wait_any(
             Err(_) => answer.unknown.push(*job),
         }
     }
-    node.wrap(answer)
+    Ok(node.responder.linearizable(answer))
 }
 
 /// Returns the state if this voter sees the job succeed within a moment. A success is final, so it needs no quorum,
@@ -232,7 +234,8 @@ async fn show(
         && index.is_none()
         && let Some(state) = sees_success(node.raft()?, id).await
     {
-        return node.wrap(describe(&state, &node.progress, viewer.find(&state, id)?));
+        let job = describe(&state, &node.progress, viewer.find(&state, id)?);
+        return Ok(node.responder.linearizable(job));
     }
     check_index(viewer.find(&node.confirmed().await?, id)?, index)?;
     let state = node
@@ -240,7 +243,8 @@ async fn show(
         .await?;
     let job = viewer.find(&state, id)?;
     let found = node.locate(&state, job, index).await?;
-    node.wrap(describe_found(&state, &node.progress, job, index, &found))
+    let job = describe_found(&state, &node.progress, job, index, &found);
+    Ok(node.responder.linearizable(job))
 }
 
 async fn results(
@@ -282,7 +286,7 @@ async fn results(
     page.more = page.cursor < run.results();
     page.ended = !page.more && job.state.phase().is_final();
     page.array = array_counts(&state, job).unwrap_or_default();
-    node.wrap(page)
+    Ok(node.responder.linearizable(page))
 }
 
 /// Adds the results that fit, without the failures that a retry has made obsolete.
@@ -308,7 +312,7 @@ async fn why(Extract(node): Handler, viewer: Viewer, Path(id): Path<JobId>) -> A
     let state = node.confirmed().await?;
     let built_in = state.job_record(id).filter(|job| job.spec.setup.is_none());
     let job = built_in.map_or_else(|| viewer.find(&state, id), Ok)?;
-    node.wrap(views::why(&state, job))
+    Ok(node.responder.linearizable(views::why(&state, job)))
 }
 
 async fn cancel(
@@ -344,7 +348,8 @@ async fn order(
         .await?;
     let state = node.confirmed().await;
     let state = state.map_err(|error| AnswerError::Unknown(error.to_string()))?;
-    node.wrap(describe(&state, &node.progress, viewer.find(&state, id)?))
+    let job = describe(&state, &node.progress, viewer.find(&state, id)?);
+    Ok(node.responder.linearizable(job))
 }
 
 async fn delete(
@@ -356,5 +361,5 @@ async fn delete(
     viewer.find(&node.confirmed().await?, id)?;
     node.propose(Body::Task(TaskVerb::Delete { job: id }))
         .await?;
-    node.wrap(id)
+    Ok(node.responder.linearizable(id))
 }

@@ -10,15 +10,13 @@ mod views;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Json;
 use axum::extract::{FromRequestParts, Query as UrlQuery};
 use axum::http::request::Parts;
-use riftmesh_api::answers::{Envelope, ReadMode};
 use riftmesh_api::keys::WhoAmI;
 use riftmesh_api::tasks::WAIT_MAX;
 use riftmesh_base::duration::parse_duration_or_zero;
-use riftmesh_base::{JobId, LogIndex, NodeId, Scope};
-use riftmesh_httpd::answer::AnswerError;
+use riftmesh_base::{JobId, LogIndex, Scope};
+use riftmesh_httpd::answer::{Answer, AnswerError, Responder};
 use riftmesh_httpd::route::Route;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
@@ -47,13 +45,11 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval at which a waiting request checks that this voter still hears from a leader.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(2);
 
-type Answer<T> = Result<Json<Envelope<T>>, AnswerError>;
 type Handler = axum::extract::State<Arc<TaskHandler>>;
 
 /// The state of this module's routes.
 pub struct TaskHandler {
-    pub node: NodeId,
-    pub name: String,
+    pub responder: Responder,
     /// `None` on a worker.
     pub raft: Option<RaftNode>,
     pub progress: LiveProgress,
@@ -86,7 +82,7 @@ impl TaskHandler {
         let why = || {
             unavailable(format!(
                 "{} is a worker; ask a voter about tasks",
-                self.name
+                self.responder.name
             ))
         };
         self.raft.as_ref().ok_or_else(why)
@@ -141,13 +137,6 @@ impl TaskHandler {
                 "it is done, but this voter lags behind".to_owned(),
             )),
         }
-    }
-
-    fn wrap<T>(&self, answer: T) -> Answer<T> {
-        let mode = ReadMode::Linearizable;
-        Ok(Json(Envelope::without_state(
-            self.node, &self.name, mode, answer,
-        )))
     }
 }
 

@@ -109,7 +109,7 @@ async fn status(
             let first = state.holders(file).first().copied();
             first.is_some_and(|writer| state.has_second_copy(file, writer))
         });
-    node.wrap(upload_status(sha256, stored))
+    Ok(node.responder.linearizable(upload_status(sha256, stored)))
 }
 
 async fn upload(
@@ -155,7 +155,7 @@ async fn upload(
         Ok(files.add(&piece, Some(BlobHash(sha256.0)))?)
     };
     node.publish(tenant, PIECE_PATIENCE, store).await?;
-    Ok(node.wrap(upload_status(sha256, true))?)
+    Ok(node.responder.linearizable(upload_status(sha256, true)))
 }
 
 async fn read_piece(body: HttpBody) -> Result<Vec<u8>, AnswerError> {
@@ -442,5 +442,6 @@ async fn submit(
     let state = node.until(wait, |state| has_ended(state, id.into())).await;
     let state =
         state.map_err(|error| AnswerError::Unknown(format!("{id} is submitted, but {error}")))?;
-    node.wrap(describe(&state, &node.progress, viewer.find(&state, id)?))
+    let job = describe(&state, &node.progress, viewer.find(&state, id)?);
+    Ok(node.responder.linearizable(job))
 }
