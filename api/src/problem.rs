@@ -138,9 +138,9 @@ problem_codes! { released {
     NoWorkers = "no-workers", Warning;
     /// Ready jobs fit no worker.
     JobsUnschedulable = "jobs-unschedulable", Warning;
-    /// Jobs died recently, and none of their kind has completed since.
+    /// Jobs of a built-in task died recently, and none of their kind has completed since.
     JobsDead = "jobs-dead", Warning;
-    /// A running job makes no progress.
+    /// A running job of a built-in task makes no progress.
     JobStalled = "job-stalled", Warning;
     /// The number of ready jobs only rises.
     QueueGrowing = "queue-growing", Warning;

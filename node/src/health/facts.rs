@@ -122,9 +122,12 @@ pub struct HealthFacts {
     pub settings: HealthSettings,
     pub workers_may_order: bool,
     pub nodes: Vec<NodeFacts>,
-    /// The leased jobs.
+    /// The leased jobs of built-in tasks.
     pub running: Vec<Arc<StoredJob>>,
+    /// The numbers of jobs of built-in tasks.
     pub counts: Vec<JobCount>,
+    /// The number of ready jobs of all tasks.
+    pub all_ready: u64,
     /// Dead jobs with no later success of their kind, and the cluster time at which the newest died.
     pub dead: Vec<(DeadJobs, Millis)>,
     pub unschedulable: Option<UnschedulableJobs>,
@@ -165,6 +168,7 @@ impl HealthFacts {
             nodes: nodes(state, &observed),
             running: state.shared_jobs(&leased).collect(),
             counts: state.job_counts(),
+            all_ready: state.jobs_in(JobPhase::Ready),
             dead: dead.collect(),
             unschedulable: state.stranded(),
             workload: Vec::new(),

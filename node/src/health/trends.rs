@@ -71,7 +71,7 @@ impl Trends {
             .back()
             .is_none_or(|(at, _)| now.since(*at) >= step)
         {
-            self.queue.push_back((now, facts.ready(|_| true)));
+            self.queue.push_back((now, facts.all_ready));
         }
         if self.queue.len() > QUEUE_STEPS + 1 {
             self.queue.pop_front();

@@ -10,7 +10,9 @@ use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, LogIndex, Millis, NodeId, Role, Seed};
 use riftmesh_statemachine::attempt::ReplayDifference;
 use riftmesh_statemachine::command::{Batch, Loss};
-use riftmesh_statemachine::job::{JobKind, JobPhase, JobSpec, ModelRecord, Output, SegmentRecord};
+use riftmesh_statemachine::job::{
+    JobKind, JobOwner, JobPhase, JobSpec, ModelRecord, Output, SegmentRecord, Task, TaskSpec,
+};
 use riftmesh_statemachine::query::JobFilter;
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::roster::NodeRecord;
@@ -77,8 +79,12 @@ pub fn board() -> ConfigurationName {
 impl HealthWorld {
     /// Returns a cluster that has learned for ten minutes. Nodes 11 to 99 have joined with a token.
     pub fn new(workers: u64) -> Self {
+        Self::at_level(8, workers)
+    }
+
+    pub fn at_level(level: u32, workers: u64) -> Self {
         let mut script = Script::new();
-        let levels = (2..=8).map(|level| format!("upgrade {level} n1"));
+        let levels = (2..=level).map(|level| format!("upgrade {level} n1"));
         let joins = (11..100).map(|n| format!("join 1 n{n} secret=aa key=c5 wall=1s"));
         script
             .line("found ; admit n1 voter ; token 1 secret=aa uses=99 until=90000s")
@@ -102,6 +108,10 @@ impl HealthWorld {
     }
 
     pub fn apply(&mut self, body: Body) {
+        self.reply_to(body);
+    }
+
+    fn reply_to(&mut self, body: Body) -> Reply {
         let batch = Batch::new(self.now, vec![Command { origin: None, body }]);
         let (replies, _) = self
             .state
@@ -111,6 +121,7 @@ impl HealthWorld {
             "{batch:?}: {}",
             replies[0]
         );
+        replies[0].clone()
     }
 
     pub fn set(&mut self, key: &str, value: &str) {
@@ -126,6 +137,15 @@ impl HealthWorld {
         let mut spec = JobSpec::plain(JobKind::Selfplay, board(), "{}");
         change(&mut spec);
         self.apply(Body::submit(vec![spec; jobs]));
+    }
+
+    /// Submits a job of a task that no worker offers. It needs level 9.
+    pub fn submit_named(&mut self, owner: JobOwner) -> JobId {
+        let jobs = vec![TaskSpec::plain(Task::Named("log".into()), "1").into()];
+        match self.reply_to(Body::SubmitTasks { owner, jobs }) {
+            Reply::Submitted { jobs } => jobs[0],
+            other => panic!("{other}"),
+        }
     }
 
     pub fn node(&mut self, n: u64) -> &mut SimulatedNode {

@@ -3,6 +3,7 @@
 use riftmesh_api::problem::ProblemKind as Code;
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::Body;
+use riftmesh_statemachine::job::JobOwner;
 
 use crate::gossip::MeshState;
 use crate::health::world::{HealthWorld, plant_in};
@@ -116,4 +117,14 @@ fn standing_still() {
     plant(2, (Code::QueueGrowing, "cluster"), 35, |world| {
         world.submit(2, |_| ())
     });
+}
+
+#[test]
+fn named_tasks_make_the_queue_grow() {
+    let mut world = HealthWorld::at_level(9, 2);
+    for _ in 0..45 {
+        world.submit_named(JobOwner::User);
+        world.run(1);
+    }
+    assert!(world.problem(Code::QueueGrowing).is_some());
 }
