@@ -204,19 +204,19 @@ fn assign_tenant(job: &mut JobRequest, tenant: &str) -> Result<(), String> {
 
 /// An unknown job is denied too, because another tenant's job could get its id before the command is applied.
 fn check_owner(job: JobId, tenant: &str, state: &State) -> Result<(), String> {
-    if state
-        .job_record(job)
-        .is_none_or(|job| job.terms.tenant != tenant)
-    {
+    let record = state.job_record(job);
+    let Some(record) = record.filter(|record| record.terms.tenant == tenant) else {
         return Err(format!(
             "this key is for {}, which has no job {job}",
             describe(tenant)
         ));
-    }
-    if state
-        .scheduled_jobs()
-        .any(|(scheduled, _)| scheduled.id == job)
-    {
+    };
+    // Below level 9 the owner is guessed from the unique key, which users choose.
+    let is_planned = match state.has_level_9() {
+        true => record.is_planned(),
+        false => state.scheduled_jobs().any(|(other, _)| other.id == job),
+    };
+    if is_planned {
         return Err(format!(
             "job {job} belongs to the learning loop; use an admin key"
         ));
@@ -234,11 +234,12 @@ fn describe(tenant: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::health::world::HealthWorld;
     use crate::settings::SettingRegistry;
 
     use riftmesh_base::LogIndex;
     use riftmesh_statemachine::command::Command;
-    use riftmesh_statemachine::job::{JobKind, JobSpec};
+    use riftmesh_statemachine::job::{JobKind, JobOwner, JobSpec};
     use riftmesh_statemachine::script::Script;
     use riftmesh_statemachine::terms::Terms;
 
@@ -323,6 +324,16 @@ mod tests {
             assert_eq!(allowed(2), [false, false, false, true]);
             assert_eq!(allowed(3), [false, false, false, true]);
         }
+    }
+
+    #[test]
+    fn a_submit_key_cannot_change_a_planners_named_task() {
+        let mut world = HealthWorld::at_level(9, 0);
+        let [users, planners] =
+            [JobOwner::User, JobOwner::Planner].map(|owner| world.submit_named(owner));
+        assert_eq!(check_owner(users, "", &world.state), Ok(()));
+        let refusal = check_owner(planners, "", &world.state).unwrap_err();
+        assert!(refusal.contains("use an admin key"), "{refusal}");
     }
 
     #[test]
