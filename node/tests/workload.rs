@@ -140,6 +140,19 @@ fn status_when(cluster: &ApiClient, holds: impl Fn(&ClusterStatus) -> bool) -> C
     }
 }
 
+/// Waits until a node, which is then the leader, exports this line.
+fn await_metric(nodes: &[SocketAddr], line: &str) {
+    let end = Instant::now() + Duration::from_secs(120);
+    let exports = |node: &SocketAddr| {
+        let text = ApiClient::new(&[node.to_string()]).download("/metrics", 1 << 20);
+        text.is_ok_and(|text| String::from_utf8_lossy(&text).contains(line))
+    };
+    while !nodes.iter().any(exports) {
+        assert!(Instant::now() < end, "no node exports {line}");
+        std::thread::park_timeout(Duration::from_millis(200));
+    }
+}
+
 #[test]
 fn jobs_of_another_workload_survive_the_leader() {
     if let Ok(place) = std::env::var(NODE_VARIABLE) {
@@ -166,6 +179,8 @@ fn jobs_of_another_workload_survive_the_leader() {
         )
     });
     let cluster = ApiClient::new(&http.map(|address| address.to_string()));
+    await_metric(&http, r#"riftmesh_queue_jobs{kind="task",state="ready"} 6"#);
+    await_metric(&http, r#"tenant_ready_jobs{kind="task",tenant=""} 6"#);
     let leader = status_when(&cluster, |status| status.jobs.running == 3)
         .leader
         .name

@@ -80,7 +80,8 @@ pub fn effect(
         Effect::Trust(inner) => split_variant(json!(inner)),
         _ => split_variant(json!(effect)),
     };
-    let attempt = job.and_then(|job| job.attempt.as_ref());
+    // Only its tenant may read the error of a named task.
+    let attempt = job.and_then(|job| job.kind.and(job.attempt.as_ref()));
     let text = match (effect, attempt) {
         (Effect::JobFailed { .. }, Some(attempt)) => format!("{text}: {}", attempt.end),
         _ => text,
@@ -181,7 +182,9 @@ fn kind_of(effect: &Effect, name: &str) -> EventKind {
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_base::JobId;
+    use riftmesh_base::{FencingToken, JobId};
+    use riftmesh_statemachine::attempt::{AttemptEnd, JobAttempt};
+    use riftmesh_statemachine::job::JobKind;
 
     use super::*;
 
@@ -201,5 +204,31 @@ mod tests {
             described(Effect::Trust(TrustEvent::NodeRevoked { node })),
             "trust node-revoked Some(NodeId(7))"
         );
+    }
+
+    #[test]
+    fn the_error_of_a_named_task_stays_private() {
+        let described = |kind| {
+            let attempt = JobAttempt {
+                node: NodeId(7),
+                began: Millis(0),
+                ended: Millis(0),
+                end: AttemptEnd::Failed("secret".to_owned()),
+            };
+            let context = JobContext {
+                kind,
+                tenant: String::new(),
+                is_array: false,
+                node: Some(attempt.node),
+                attempt: Some(attempt),
+                waited: None,
+            };
+            let (job, token) = (JobId(1), FencingToken(1));
+            let failed = Effect::JobFailed { job, token };
+            let event = effect(Millis(0), &failed, String::new(), Some(&context));
+            (event.node, event.text.contains("secret"))
+        };
+        assert_eq!(described(Some(JobKind::Train)), (Some(NodeId(7)), true));
+        assert_eq!(described(None), (Some(NodeId(7)), false));
     }
 }

@@ -1,6 +1,5 @@
 //! The metrics of the whole cluster. Only the leader exports them, so that sums over all targets are right.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -8,12 +7,13 @@ use std::time::Duration;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{Millis, Term};
 use riftmesh_raft::{RaftNode, RaftStatus};
-use riftmesh_statemachine::job::{JobKind, JobPhase};
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::job::JobPhase;
 use riftmesh_statemachine::query::QueueView;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::jobs::JobMetrics;
+use super::jobs::{JobMetrics, kind_label, kinds};
 use super::{consensus, files, problems};
 use crate::health::HealthMonitor;
 use crate::tasks::leadership::Leadership;
@@ -106,18 +106,19 @@ impl VoterMetrics {
     }
 
     fn write_state(&self, out: &mut Exposition, status: &RaftStatus) {
-        let (queue, ready, level) = self
-            .raft
-            .read(|_, state| (state.queue_view(), state.ready_counts(), state.level()));
         out.gauge(
             "riftmesh_cluster_sample_timestamp_seconds",
             "When the leader sampled the cluster's metrics, as Unix time.",
         )
         .value(wall_clock().duration().as_secs_f64());
-        out.gauge("riftmesh_cluster_level", "The cluster's feature level.")
-            .value(f64::from(level));
-        write_queue(out, &queue, self.raft.time_since_entry().into());
-        write_tenants(out, &queue, &ready);
+        let idle = self.raft.time_since_entry().into();
+        self.raft.read(|_, state| {
+            out.gauge("riftmesh_cluster_level", "The cluster's feature level.")
+                .value(f64::from(state.level()));
+            let queue = state.queue_view();
+            write_queue(out, state, &queue, idle);
+            write_tenants(out, state, &queue);
+        });
 
         let mut family = out.gauge(
             "riftmesh_raft_lag_entries",
@@ -135,14 +136,18 @@ impl VoterMetrics {
 }
 
 /// `idle` is the time since the last entry, in which cluster time has not advanced.
-fn write_queue(out: &mut Exposition, queue: &QueueView, idle: Millis) {
+fn write_queue(out: &mut Exposition, state: &State, queue: &QueueView, idle: Millis) {
     let mut family = out.gauge("riftmesh_queue_jobs", "Unfinished jobs.");
-    for kind in JobKind::ALL {
+    for kind in kinds() {
         for phase in JobPhase::ALL.into_iter().filter(|phase| !phase.is_final()) {
-            let counts = queue.counts.iter();
-            let counts = counts.filter(|count| count.kind == kind && count.phase == phase);
-            let jobs: u64 = counts.map(|count| count.jobs).sum();
-            let kind = kind.to_string();
+            let counts = queue.counts.iter().filter(|count| count.phase == phase);
+            let counts = counts.filter(|count| kind.is_none_or(|kind| count.kind == kind));
+            let built_in: u64 = counts.map(|count| count.jobs).sum();
+            let jobs = match kind {
+                Some(_) => built_in,
+                None => state.jobs_in(phase) - built_in,
+            };
+            let kind = kind_label(kind);
             family.sample(&[("kind", &kind), ("state", phase.as_str())], jobs as f64);
         }
     }
@@ -162,19 +167,15 @@ fn write_queue(out: &mut Exposition, queue: &QueueView, idle: Millis) {
         .value(queue.slots_used as f64);
 }
 
-fn write_tenants(
-    out: &mut Exposition,
-    queue: &QueueView,
-    ready: &BTreeMap<(String, JobKind), usize>,
-) {
+fn write_tenants(out: &mut Exposition, state: &State, queue: &QueueView) {
     let tenants = || queue.tenants.iter();
     out.gauge("riftmesh_tenant_jobs", "A tenant's unfinished jobs.")
         .by("tenant", tenants().map(|of| (&of.tenant, of.jobs as f64)));
     out.gauge("riftmesh_tenant_slots_used", "Slots that a tenant uses.")
         .by("tenant", tenants().map(|of| (&of.tenant, of.slots as f64)));
     let mut family = out.gauge("riftmesh_tenant_ready_jobs", "A tenant's ready jobs.");
-    for ((tenant, kind), jobs) in ready {
-        let kind = kind.to_string();
-        family.sample(&[("kind", &kind), ("tenant", tenant)], *jobs as f64);
+    for ((tenant, kind), jobs) in state.ready_counts() {
+        let kind = kind_label(kind);
+        family.sample(&[("kind", &kind), ("tenant", &tenant)], jobs as f64);
     }
 }

@@ -8,8 +8,11 @@ use riftmesh_statemachine::{Effect, State};
 /// A job at the time of an effect.
 #[derive(Debug)]
 pub struct JobContext {
-    pub kind: JobKind,
+    /// `None` for a named task.
+    pub kind: Option<JobKind>,
     pub tenant: String,
+    /// An array makes no attempts of its own.
+    pub is_array: bool,
     /// The node that ran the job.
     pub node: Option<NodeId>,
     /// The attempt that the effect ended. The state has none below level 8.
@@ -50,14 +53,17 @@ impl JobContext {
     }
 
     fn running(state: &State, job: JobId, at: Millis) -> Option<Self> {
-        let record = state.job_record(job)?;
-        let kind = record.spec.kind()?;
+        // The record of an array's member ends with it, so only some of its effects could be counted.
+        let record = state
+            .job_record(job)
+            .filter(|record| record.spec.member().is_none())?;
         let ended = state.attempts(job).iter().map(|one| (one.began, one.node));
         let current = record.state.lease().map(|lease| (lease.since, lease.node));
         let holder = ended.chain(current).rfind(|(began, _)| *began <= at);
         Some(Self {
-            kind,
+            kind: record.spec.kind(),
             tenant: record.terms.tenant.clone(),
+            is_array: record.spec.array().is_some(),
             node: holder.map(|(_, node)| node),
             attempt: None,
             waited: None,

@@ -44,14 +44,24 @@ const CANCELLED: AttemptLabels = ("cancelled", "");
 /// An attempt's outcome and reason.
 type AttemptLabels = (&'static str, &'static str);
 
+/// Returns the built-in kinds, and `None` for the named tasks.
+pub(super) fn kinds() -> impl Iterator<Item = Option<JobKind>> {
+    JobKind::ALL.map(Some).into_iter().chain([None])
+}
+
+/// All named tasks share a label, because users choose their names.
+pub(super) fn kind_label(kind: Option<JobKind>) -> String {
+    kind.map_or_else(|| "task".to_owned(), |kind| kind.to_string())
+}
+
 /// Job statistics for the time in which this node led.
 #[derive(Debug, Clone)]
 pub struct JobMetrics {
-    jobs: BTreeMap<(JobKind, JobPhase), u64>,
+    jobs: BTreeMap<(Option<JobKind>, JobPhase), u64>,
     /// Keyed by kind, outcome and reason.
-    attempts: BTreeMap<(JobKind, &'static str, &'static str), u64>,
-    waits: BTreeMap<(JobKind, String), DurationHistogram>,
-    runs: BTreeMap<JobKind, DurationHistogram>,
+    attempts: BTreeMap<(Option<JobKind>, &'static str, &'static str), u64>,
+    waits: BTreeMap<(Option<JobKind>, String), DurationHistogram>,
+    runs: BTreeMap<Option<JobKind>, DurationHistogram>,
 }
 
 /// Every series that is known in advance starts at zero, because `rate` does not count a series' first value.
@@ -71,7 +81,6 @@ impl Default for JobMetrics {
             .chain(losses)
             // From level 9 on these cost no loss.
             .chain([Loss::Left, Loss::Drained].map(|reason| ("returned", loss_label(reason))));
-        let kinds = || JobKind::ALL.into_iter();
         Self {
             jobs: ends
                 .flat_map(|phase| kinds().map(move |kind| ((kind, phase), 0)))
@@ -99,7 +108,7 @@ impl JobMetrics {
             *self.jobs.entry((job.kind, phase)).or_default() += 1;
         }
         let end = job.attempt.as_ref().map(|attempt| &attempt.end);
-        if let Some((outcome, reason)) = attempt_labels(effect, end) {
+        if let Some((outcome, reason)) = attempt_labels(effect, end).filter(|_| !job.is_array) {
             *self
                 .attempts
                 .entry((job.kind, outcome, reason))
@@ -111,7 +120,7 @@ impl JobMetrics {
         }
     }
 
-    fn record_wait(&mut self, kind: JobKind, tenant: &str, waited: Millis) {
+    fn record_wait(&mut self, kind: Option<JobKind>, tenant: &str, waited: Millis) {
         let mut key = (kind, tenant.to_owned());
         if self.waits.len() >= NAMED_WAITS_MAX && !self.waits.contains_key(&key) {
             key.1 = OTHER_TENANTS.to_owned();
@@ -123,12 +132,12 @@ impl JobMetrics {
     pub fn write(&self, out: &mut Exposition) {
         let mut family = out.counter("riftmesh_jobs_ended_total", "Jobs that have ended.");
         for (&(kind, phase), &count) in &self.jobs {
-            let kind = kind.to_string();
+            let kind = kind_label(kind);
             family.sample(&[("kind", &kind), ("state", phase.as_str())], count as f64);
         }
         let mut family = out.counter("riftmesh_attempts_ended_total", "Attempts that have ended.");
         for (&(kind, outcome, reason), &count) in &self.attempts {
-            let kind = kind.to_string();
+            let kind = kind_label(kind);
             let labels = [("kind", &*kind), ("outcome", outcome), ("reason", reason)];
             family.sample(&labels, count as f64);
         }
@@ -138,7 +147,7 @@ impl JobMetrics {
             JOB_TIMES,
         );
         for ((kind, tenant), waits) in &self.waits {
-            family.sample(&[("kind", &kind.to_string()), ("tenant", tenant)], waits);
+            family.sample(&[("kind", &kind_label(*kind)), ("tenant", tenant)], waits);
         }
         let mut family = out.histogram(
             "riftmesh_job_run_duration_seconds",
@@ -146,7 +155,7 @@ impl JobMetrics {
             JOB_TIMES,
         );
         for (kind, runs) in &self.runs {
-            family.sample(&[("kind", &kind.to_string())], runs);
+            family.sample(&[("kind", &kind_label(*kind))], runs);
         }
     }
 }
@@ -194,17 +203,35 @@ fn loss_label(loss: Loss) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use riftmesh_statemachine::Body;
+    use riftmesh_statemachine::job::JobOwner;
+
     use super::*;
+    use crate::health::world::HealthWorld;
 
     #[test]
     fn tenants_cannot_add_series_without_end() {
         let mut metrics = JobMetrics::default();
         for tenant in (0..1_000).chain([0]) {
-            metrics.record_wait(JobKind::Train, &tenant.to_string(), Millis(5));
+            metrics.record_wait(Some(JobKind::Train), &tenant.to_string(), Millis(5));
         }
-        let count = |tenant: &str| metrics.waits[&(JobKind::Train, tenant.to_owned())].count;
+        let count = |tenant: &str| metrics.waits[&(Some(JobKind::Train), tenant.to_owned())].count;
         assert_eq!(metrics.waits.len(), NAMED_WAITS_MAX + 1);
-        assert_eq!((count("0"), count(OTHER_TENANTS)), (2, 939));
+        assert_eq!((count("0"), count(OTHER_TENANTS)), (2, 940));
+    }
+
+    #[test]
+    fn the_end_of_a_named_task_is_counted() {
+        let mut world = HealthWorld::at_level(9, 0);
+        let job = world.submit_named(JobOwner::User);
+        world.apply(Body::cancel(job));
+        let effect = Effect::JobCancelled { job };
+        let context = JobContext::of(&world.state, &effect, world.now).unwrap();
+        let (mut metrics, mut out) = (JobMetrics::default(), Exposition::default());
+        metrics.record(&effect, &context);
+        metrics.write(&mut out);
+        let series = r#"jobs_ended_total{kind="task",state="cancelled"} 1"#;
+        assert!(out.text().unwrap().contains(series));
     }
 
     #[test]

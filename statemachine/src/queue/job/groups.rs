@@ -139,7 +139,7 @@ impl State {
         done.filter_map(|(.., job)| self.queue.get(*job))
     }
 
-    /// Counts the jobs by configuration, kind and state.
+    /// Counts the jobs of built-in tasks by configuration, kind and state.
     pub fn job_counts(&self) -> Vec<JobCount> {
         let groups = self.groups().groups.iter();
         let groups = groups.map(|((name, kind, phase), jobs)| JobCount {
@@ -151,13 +151,12 @@ impl State {
         groups.collect()
     }
 
-    /// Counts the ready jobs by tenant and kind.
-    pub fn ready_counts(&self) -> BTreeMap<(String, JobKind), usize> {
+    /// Counts the ready jobs by tenant and kind. Named tasks have no kind.
+    pub fn ready_counts(&self) -> BTreeMap<(String, Option<JobKind>), usize> {
         let mut counts = BTreeMap::new();
         for (class, jobs) in self.queue.ready_classes() {
-            if let Some(kind) = class.kind() {
-                *counts.entry((class.tenant().to_owned(), kind)).or_default() += jobs.len();
-            }
+            let key = (class.tenant().to_owned(), class.kind());
+            *counts.entry(key).or_default() += jobs.len();
         }
         counts
     }
