@@ -1,4 +1,4 @@
-//! Submissions and job options. Options extend a job, because the encodings of its specification and terms are fixed.
+//! Submissions and job options. Options are apart from the specification and the terms, which are released types.
 
 use std::fmt::{Display, Formatter, Result as Written};
 
