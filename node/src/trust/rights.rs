@@ -211,10 +211,10 @@ fn check_owner(job: JobId, tenant: &str, state: &State) -> Result<(), String> {
             describe(tenant)
         ));
     };
-    // Below level 9 the owner is guessed from the unique key, which users choose.
-    let is_planned = match state.has_level_9() {
-        true => record.is_planned(),
-        false => state.scheduled_jobs().any(|(other, _)| other.id == job),
+    let is_planned = match record.spec.kind() {
+        None => record.is_planned(),
+        // A built-in job may precede level 9, and its owner is then a guess from the unique key, which users choose.
+        Some(_) => state.scheduled_jobs().any(|(other, _)| other.id == job),
     };
     if is_planned {
         return Err(format!(
@@ -334,6 +334,19 @@ mod tests {
         assert_eq!(check_owner(users, "", &world.state), Ok(()));
         let refusal = check_owner(planners, "", &world.state).unwrap_err();
         assert!(refusal.contains("use an admin key"), "{refusal}");
+    }
+
+    #[test]
+    fn a_users_job_that_ended_before_level_9_stays_theirs() {
+        let mut script = Script::new();
+        let upgrades = (2..=8).map(|level| format!("upgrade {level} n1"));
+        let job = "submit train hex8_2p key=train/resnet/1 ; cancel j1 ; upgrade 9 n1";
+        script.line("admit n1 voter").unwrap();
+        for line in upgrades.chain([job.to_owned()]) {
+            script.line(&line).unwrap();
+        }
+        assert!(script.state().has_level_9());
+        assert_eq!(check_owner(JobId(1), "", script.state()), Ok(()));
     }
 
     #[test]
