@@ -151,6 +151,12 @@ def test_old_results_are_read_from_files(cluster):
     assert (list(array), array.member(7).result()) == (items, items[7])
 
 
+def test_the_status_of_the_queue_counts_tasks(nodes, cluster):
+    job = shell(cluster, "sleep 600")
+    assert "run users' tasks" in nodes[0].run("queue", "status")
+    job.cancel()
+
+
 def task_files(cluster):
     metrics = send(f"{cluster.url.split(',')[1]}/metrics").read().decode()
     return sum(

@@ -61,4 +61,11 @@ fn print_queue(queue: &QueueView) {
             ]
         }),
     );
+    let unfinished = queue.counts.iter().filter(|count| !count.phase.is_final());
+    let built_in = unfinished.map(|count| count.jobs).sum();
+    if let tasks @ 1.. = queue.live.saturating_sub(built_in) {
+        print_text(&format!(
+            "{tasks} unfinished job(s) run users' tasks; `riftmesh job tasks` lists them"
+        ));
+    }
 }
