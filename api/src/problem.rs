@@ -144,7 +144,7 @@ problem_codes! { released {
     JobStalled = "job-stalled", Warning;
     /// The number of ready jobs only rises.
     QueueGrowing = "queue-growing", Warning;
-    /// A GPU is idle while jobs wait.
+    /// A GPU is idle while jobs of a built-in task wait.
     GpuIdle = "gpu-idle", Warning;
     /// A node takes no jobs for a while after faults.
     NodeCooldown = "node-cooldown", Warning;

@@ -161,7 +161,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: Jobs died recently, and none of their kind has completed since.
+          summary: Jobs of a built-in task died recently, and none of their kind has completed since.
           description: Run `riftmesh status` for the subject and what to do.
 
       - alert: RiftmeshJobStalled
@@ -169,7 +169,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: A running job makes no progress.
+          summary: A running job of a built-in task makes no progress.
           description: Run `riftmesh status` for the subject and what to do.
 
       - alert: RiftmeshQueueGrowing
@@ -185,7 +185,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: A GPU is idle while jobs wait.
+          summary: A GPU is idle while jobs of a built-in task wait.
           description: Run `riftmesh status` for the subject and what to do.
 
       - alert: RiftmeshNodeCooldown
