@@ -213,7 +213,11 @@ fn check_owner(job: JobId, tenant: &str, state: &State) -> Result<(), String> {
     };
     let is_planned = match record.spec.kind() {
         None => record.is_planned(),
-        // A built-in job may precede level 9, and its owner is then a guess from the unique key, which users choose.
+        // The owner of a job from before level 9 is a guess from its unique key. A submit key can choose that, but not
+        // the planner's scope.
+        Some(_) if state.has_level_9() => {
+            record.is_planned() && record.terms.scope == KeyScope::Cluster
+        }
         Some(_) => state.scheduled_jobs().any(|(other, _)| other.id == job),
     };
     if is_planned {
@@ -337,16 +341,23 @@ mod tests {
     }
 
     #[test]
-    fn a_users_job_that_ended_before_level_9_stays_theirs() {
+    fn a_job_keeps_its_owner_through_its_end_and_a_retry() {
         let mut script = Script::new();
-        let upgrades = (2..=8).map(|level| format!("upgrade {level} n1"));
-        let job = "submit train hex8_2p key=train/resnet/1 ; cancel j1 ; upgrade 9 n1";
         script.line("admit n1 voter").unwrap();
-        for line in upgrades.chain([job.to_owned()]) {
-            script.line(&line).unwrap();
+        for level in 2..=8 {
+            script.line(&format!("upgrade {level} n1")).unwrap();
         }
-        assert!(script.state().has_level_9());
-        assert_eq!(check_owner(JobId(1), "", script.state()), Ok(()));
+        for line in [
+            "submit train hex8_2p key=train/resnet/1 scope=tenant ; cancel j1",
+            "submit train hex8_2p key=train/resnet/2 planned ; cancel j2",
+            "upgrade 9 n1",
+            "submit train hex8_2p key=train/resnet/3 planned ; cancel j3 ; requeue j3",
+        ] {
+            let output = script.line(line).unwrap().join("\n");
+            assert!(!output.contains("refused"), "{output}");
+        }
+        let may_change = |job| check_owner(JobId(job), "", script.state()).is_ok();
+        assert_eq!([1, 2, 3].map(may_change), [true, false, false]);
     }
 
     #[test]
