@@ -152,9 +152,14 @@ def test_old_results_are_read_from_files(cluster):
 
 
 def test_the_status_of_the_queue_counts_tasks(nodes, cluster):
-    job = shell(cluster, "sleep 600")
-    assert "run users' tasks" in nodes[0].run("queue", "status")
-    job.cancel()
+    wait_for("an empty queue", lambda: nodes[0].ask("/v1/queue")["live"] == 0)
+    gate = shell(cluster, "sleep 600")
+    array = cluster.map("echo", range(5), after=gate)
+    try:
+        assert "\n2 unfinished job(s) are users' tasks" in nodes[0].run("queue", "status")
+    finally:
+        array.cancel()
+        gate.cancel()
 
 
 def task_files(cluster):

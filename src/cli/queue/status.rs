@@ -65,7 +65,7 @@ fn print_queue(queue: &QueueView) {
     let built_in = unfinished.map(|count| count.jobs).sum();
     if let tasks @ 1.. = queue.live.saturating_sub(built_in) {
         print_text(&format!(
-            "{tasks} unfinished job(s) run users' tasks; `riftmesh job tasks` lists them"
+            "{tasks} unfinished job(s) are users' tasks, arrays or their started members; see `riftmesh job tasks`"
         ));
     }
 }
