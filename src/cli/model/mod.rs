@@ -68,7 +68,7 @@ Examples:
   riftmesh model import runs/net
   riftmesh model import manifest.json --weights net.safetensors
 The cluster must be training the network's configuration. If its shape fits, training continues from it.
-That waits until it has won its match if a training is under way, or if it names a parent that the cluster does not know.
+If a training is under way, or the network names a parent that the cluster does not know, it must first win its match.
 Exit codes: 0 imported or already present, 1 something is wrong with the files, 3 no node answered, 4 outcome unknown")]
     Import {
         /// The network's folder or manifest
