@@ -215,10 +215,10 @@ fn check_owner(job: JobId, tenant: &str, state: &State) -> Result<(), String> {
         None => record.is_planned(),
         // The owner of a job from before level 9 is a guess from its unique key. A submit key can choose that, but not
         // the planner's scope.
-        Some(_) if state.has_level_9() => {
-            record.is_planned() && record.terms.scope == KeyScope::Cluster
+        Some(_) => {
+            (record.is_planned() && record.terms.scope == KeyScope::Cluster)
+                || state.scheduled_jobs().any(|(other, _)| other.id == job)
         }
-        Some(_) => state.scheduled_jobs().any(|(other, _)| other.id == job),
     };
     if is_planned {
         return Err(format!(
@@ -355,6 +355,7 @@ mod tests {
         ] {
             let output = script.line(line).unwrap().join("\n");
             assert!(!output.contains("refused"), "{output}");
+            assert!(check_owner(JobId(2), "", script.state()).is_err(), "{line}");
         }
         let may_change = |job| check_owner(JobId(job), "", script.state()).is_ok();
         assert_eq!([1, 2, 3].map(may_change), [true, false, false]);
