@@ -1,5 +1,7 @@
 //! Requests that use a dedicated stream, and the conversion of responses to call results.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use quinn::{RecvStream, SendStream};
 use riftmesh_base::limits::MESSAGE_BYTES_MAX;
@@ -10,7 +12,7 @@ use crate::link::{CallError, Lane, Target};
 
 /// One request's stream and the connection it runs on.
 pub(super) struct Stream {
-    pub(super) dialled: Dialled,
+    pub(super) dialled: Arc<Dialled>,
     pub(super) send: SendStream,
     pub(super) recv: RecvStream,
 }

@@ -27,6 +27,7 @@ mod udp;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -293,7 +294,7 @@ impl QuicLink {
         to: Target,
         class: Class,
         begin: impl AsyncFn(&Dialled) -> Result<T, ConnectionError>,
-    ) -> Result<(Dialled, T), CallError> {
+    ) -> Result<(Arc<Dialled>, T), CallError> {
         let dialled = self.pool.get(to, class).await?;
         if let Ok(begun) = begin(&dialled).await {
             return Ok((dialled, begun));
@@ -315,7 +316,7 @@ impl QuicLink {
         class: Class,
         until: Until,
         begin: impl AsyncFn(&Dialled) -> Result<T, ConnectionError>,
-    ) -> Result<(Dialled, T), CallError> {
+    ) -> Result<(Arc<Dialled>, T), CallError> {
         let begun = timeout_at(until.end, self.begin(to, class, begin)).await;
         begun.unwrap_or_else(|_| {
             let reason = format!("no connection within {:?}", until.deadline);
@@ -330,7 +331,7 @@ impl QuicLink {
         class: Class,
         until: Until,
         dialled: &Dialled,
-        exchange: impl Future<Output = Result<T, CallError>>,
+        exchange: Pin<&mut impl Future<Output = Result<T, CallError>>>,
     ) -> Result<T, CallError> {
         tokio::select! {
             result = timeout_at(until.end, exchange) => result.unwrap_or_else(|_| {
@@ -370,8 +371,8 @@ impl QuicLink {
     ) -> Result<T, CallError> {
         let until = Until::now(deadline);
         let mut stream = self.open_stream(to, class, until).await?;
-        let dialled = stream.dialled.clone();
-        let exchange = exchange(&mut stream);
+        let dialled = Arc::clone(&stream.dialled);
+        let exchange = pin!(exchange(&mut stream));
         self.await_response(to, class, until, &dialled, exchange)
             .await
     }
@@ -389,7 +390,7 @@ impl QuicLink {
         let open = async |dialled: &Dialled| dialled.calls().await;
         let (dialled, calls) = self.begin_before(to, class, until, open).await?;
         may_answer(to, lane, &dialled)?;
-        let exchange = async {
+        let exchange = pin!(async {
             let asked = calls.ask(lane, request).await;
             let mut asked = asked.map_err(|NotSent| {
                 let reason = "the connection was lost".to_owned();
@@ -397,7 +398,7 @@ impl QuicLink {
             })?;
             dialled.traffic.call_made();
             call_result(to, asked.answer().await)
-        };
+        });
         self.await_response(to, class, until, &dialled, exchange)
             .await
     }
@@ -450,7 +451,7 @@ impl QuicLink {
         Ok(())
     }
 
-    async fn for_datagrams(&self, to: Target) -> Result<Dialled, CallError> {
+    async fn for_datagrams(&self, to: Target) -> Result<Arc<Dialled>, CallError> {
         let dialled = timeout(DATAGRAM_DIAL, self.pool.get(to, Class::Gossip)).await;
         dialled.unwrap_or_else(|_| {
             let reason = format!("no connection within {DATAGRAM_DIAL:?}");
@@ -507,11 +508,13 @@ impl Until {
 
 /// Completes when the peer's port is found closed. The port is probed only while the connection is silent. A connection
 /// that stays silent is removed from the pool, so that new calls redial.
+///
+/// The waits for reports are boxed, because they are large and most calls end without them.
 async fn wait_for_closed_port(pool: &Pool, class: Class, dialled: &Dialled, is_poll: bool) {
     let (mut interval, mut since) = (LIVENESS_CHECK_AFTER, Instant::now());
     if is_poll {
         // Other packets to the peer, such as gossip, must first give a reason to check.
-        pool.ports.reported(dialled.address, since).await;
+        Box::pin(pool.ports.reported(dialled.address, since)).await;
     }
     loop {
         let (before, begin) = (dialled.packets(), Instant::now());
@@ -531,7 +534,10 @@ async fn wait_for_closed_port(pool: &Pool, class: Class, dialled: &Dialled, is_p
             continue;
         }
         let refused = pool.ports.refused(dialled.address, since);
-        if timeout(LIVENESS_CHECK_AFTER, refused).await.is_ok() {
+        if Box::pin(timeout(LIVENESS_CHECK_AFTER, refused))
+            .await
+            .is_ok()
+        {
             return;
         }
         pool.suspect(class, dialled);
@@ -555,12 +561,13 @@ impl Link for QuicLink {
         request: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'_, Result<Bytes, CallError>> {
+        // Each kind has its own box, so that a small call allocates and copies less.
+        if request.len() <= CHUNK_BYTES_MAX {
+            return Box::pin(self.small_call(to, lane, request, deadline));
+        }
         Box::pin(async move {
             if request.len() > MESSAGE_BYTES_MAX {
                 return Err(too_large("request", request.len() as u64));
-            }
-            if request.len() <= CHUNK_BYTES_MAX {
-                return self.small_call(to, lane, request, deadline).await;
             }
             self.request(to, lane.into(), deadline, async |stream| {
                 may_answer(to, lane, &stream.dialled)?;

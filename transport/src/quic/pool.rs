@@ -69,7 +69,6 @@ impl Class {
 }
 
 /// A connection on which both sides accepted the other's certificate.
-#[derive(Clone)]
 pub(super) struct Dialled {
     pub(super) connection: Connection,
     /// The address that was dialled.
@@ -80,9 +79,9 @@ pub(super) struct Dialled {
     pub(super) traffic: Arc<ConnectionStats>,
     /// The end of the handshake.
     since: Instant,
-    progress: Arc<Mutex<Progress>>,
+    progress: Mutex<Progress>,
     /// The multiplexed stream for small calls, opened on first use.
-    calls: Arc<Mutex<Option<Arc<Calls>>>>,
+    calls: Mutex<Option<Arc<Calls>>>,
     /// The runtime for this connection's tasks.
     runtime: Handle,
 }
@@ -171,7 +170,7 @@ impl DialFailure {
     }
 }
 
-type Dial = Shared<BoxFuture<'static, Result<Dialled, DialFailure>>>;
+type Dial = Shared<BoxFuture<'static, Result<Arc<Dialled>, DialFailure>>>;
 
 struct Entry {
     dial: Dial,
@@ -271,21 +270,50 @@ impl Pool {
 
     /// Returns a pooled or new connection to the first address of `target` that responds. Concurrent callers share a
     /// dial, which continues if one of them is cancelled.
-    pub(super) async fn get(&self, target: Target, class: Class) -> Result<Dialled, CallError> {
-        let address_book = self.address_book.to(target).into_iter();
-        let tries = address_book.map(|address| async move {
+    pub(super) async fn get(
+        &self,
+        target: Target,
+        class: Class,
+    ) -> Result<Arc<Dialled>, CallError> {
+        let addresses = self.address_book.to(target);
+        let open = addresses.first().and_then(|at| self.open(*at, class));
+        let dialled = match open.filter(|open| target.node.is_none_or(|node| node == open.node())) {
+            Some(open) => open,
+            // Boxed, because every call would otherwise allocate and copy the room for a dial.
+            None => Box::pin(self.at_any(addresses, target, class)).await?,
+        };
+        self.address_book.answered(dialled.node(), dialled.address);
+        Ok(dialled)
+    }
+
+    /// Returns the connection to `address` if it is established and usable.
+    fn open(&self, address: SocketAddr, class: Class) -> Option<Arc<Dialled>> {
+        let mut entries = lock(&self.entries);
+        let entry = entries
+            .get_mut(&(address, class))
+            .filter(|entry| entry.is_usable())?;
+        entry.used = Instant::now();
+        entry.dial.peek()?.as_ref().ok().cloned()
+    }
+
+    /// Returns a connection to the first of the target's `addresses` that answers.
+    async fn at_any(
+        &self,
+        addresses: Vec<SocketAddr>,
+        target: Target,
+        class: Class,
+    ) -> Result<Arc<Dialled>, CallError> {
+        let tries = addresses.into_iter().map(|address| async move {
             let dialled = self.at(address, target.node, class).await;
             dialled.map_err(|failure| (address, failure))
         });
-        let dialled = first(tries).await.map_err(|mut failures| {
+        first(tries).await.map_err(|mut failures| {
             let failure = match failures.len() {
                 1 => failures.remove(0).1,
                 _ => DialFailure::of_all(failures),
             };
             failure.classify(target)
-        })?;
-        self.address_book.answered(dialled.node(), dialled.address);
-        Ok(dialled)
+        })
     }
 
     /// Returns a connection to `address`, checking that the peer is the `expected` node.
@@ -294,7 +322,7 @@ impl Pool {
         address: SocketAddr,
         expected: Option<NodeId>,
         class: Class,
-    ) -> Result<Dialled, DialFailure> {
+    ) -> Result<Arc<Dialled>, DialFailure> {
         let mut dialled = self.entry(address, class).await?;
         // The connection may have outlived a node whose address has gone to a new one.
         if expected.is_some_and(|node| node != dialled.node())
@@ -404,7 +432,7 @@ async fn establish(
     cluster: ClusterId,
     checks: &CertificateChecks,
     permit: Option<&mut DialPermit<'_>>,
-) -> Result<Dialled, DialFailure> {
+) -> Result<Arc<Dialled>, DialFailure> {
     can_dial(endpoint, address)?;
     let mut connecting = endpoint
         .connect_with(config, address, &NodeName::any_of(cluster))
@@ -424,19 +452,19 @@ async fn establish(
         None => DialFailure::Unreachable(reason),
     };
     match greet(&connection).await {
-        Ok(Outcome::Done) => Ok(Dialled {
+        Ok(Outcome::Done) => Ok(Arc::new(Dialled {
             since: Instant::now(),
-            progress: Arc::new(Mutex::new(Progress {
+            progress: Mutex::new(Progress {
                 packets: connection.stats().udp_rx.datagrams,
                 at: Instant::now(),
-            })),
-            calls: Arc::default(),
+            }),
+            calls: Mutex::default(),
             runtime: Handle::current(),
             traffic: checks.peer_stats.of(peer.name.node).open(&connection),
             connection,
             address,
             peer,
-        }),
+        })),
         Ok(outcome) => Err(DialFailure::Unreachable(format!(
             "the peer answered the greeting with {outcome:?}"
         ))),

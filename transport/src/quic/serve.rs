@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quinn::{Connection, Endpoint, Incoming, RecvStream, SendStream, ServerConfig};
 use riftmesh_base::limits::{DATAGRAM_BYTES_MAX, MESSAGE_BYTES_MAX};
 use tokio::sync::mpsc::{self, OwnedPermit};
-use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch};
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 
 use super::certificate_checks::CertificateChecks;
@@ -85,10 +85,10 @@ pub(super) struct Server {
     address_book: Arc<AddressBook>,
     relay_server: Arc<RelayServer>,
     handler: Arc<dyn Handler>,
-    raft: Semaphore,
-    client: Semaphore,
-    mesh: Semaphore,
-    blobs: Semaphore,
+    raft: Arc<Semaphore>,
+    client: Arc<Semaphore>,
+    mesh: Arc<Semaphore>,
+    blobs: Arc<Semaphore>,
     upload_pace: Option<Pace>,
     send_budget: SendBudget,
     connections: Arc<Semaphore>,
@@ -107,7 +107,7 @@ impl Server {
         handler: Arc<dyn Handler>,
         settings: &QuicSettings,
     ) -> Self {
-        let lane = || Semaphore::new(settings.calls_per_lane_max);
+        let lane = || Arc::new(Semaphore::new(settings.calls_per_lane_max));
         Self {
             checks,
             join_endpoint,
@@ -118,7 +118,7 @@ impl Server {
             raft: lane(),
             client: lane(),
             mesh: lane(),
-            blobs: Semaphore::new(settings.blobs_served_max),
+            blobs: Arc::new(Semaphore::new(settings.blobs_served_max)),
             upload_pace: settings.upload_limit.map(Pace::new),
             send_budget: SendBudget::new(),
             connections: Arc::new(Semaphore::new(settings.connections_accepted_max)),
@@ -343,16 +343,11 @@ impl Server {
         from: Peer,
         open: &PeerPermits,
         lane: Lane,
-    ) -> Result<(OwnedSemaphorePermit, SemaphorePermit<'_>), Bytes> {
+    ) -> Result<(OwnedSemaphorePermit, OwnedSemaphorePermit), Bytes> {
         if !lane.may_ask(from.role) {
             return Err(format!("a {} does not call on lane {lane}", from.role).into());
         }
-        let own = timeout(
-            self.permit_timeout,
-            Arc::clone(open.on(lane)).acquire_owned(),
-        )
-        .await;
-        let own = own.ok().and_then(Result::ok);
+        let own = self.permit(open.on(lane)).await;
         let own = own.ok_or_else(|| self.overloaded(lane))?;
         let permit = self.permit(self.permits(lane)).await;
         Ok((own, permit.ok_or_else(|| self.overloaded(lane))?))
@@ -426,7 +421,7 @@ impl Server {
         }
     }
 
-    fn permits(&self, lane: Lane) -> &Semaphore {
+    fn permits(&self, lane: Lane) -> &Arc<Semaphore> {
         match lane {
             Lane::Raft => &self.raft,
             Lane::Client | Lane::Inspect | Lane::Poll => &self.client,
@@ -434,11 +429,13 @@ impl Server {
         }
     }
 
-    async fn permit<'a>(&self, permits: &'a Semaphore) -> Option<SemaphorePermit<'a>> {
-        timeout(self.permit_timeout, permits.acquire())
-            .await
-            .ok()?
-            .ok()
+    async fn permit(&self, permits: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
+        // A permit is nearly always free, and a timer would cost more than taking it.
+        if let Ok(permit) = Arc::clone(permits).try_acquire_owned() {
+            return Some(permit);
+        }
+        let waiting = timeout(self.permit_timeout, Arc::clone(permits).acquire_owned());
+        Box::pin(waiting).await.ok()?.ok()
     }
 
     fn overloaded(&self, what: impl std::fmt::Display) -> Bytes {

@@ -120,7 +120,7 @@ impl Pair {
         }
     }
 
-    async fn dialled(&self) -> Dialled {
+    async fn dialled(&self) -> Arc<Dialled> {
         let dialled = self.alice.pool.get(self.target(), Class::General).await;
         dialled.unwrap()
     }

@@ -5,6 +5,7 @@
 
 use std::io::SeekFrom;
 use std::path::Path;
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -118,7 +119,7 @@ impl QuicLink {
                 Class::Bulk,
                 Until::now(RANGE_MAX),
                 &dialled,
-                receiving,
+                pin!(receiving),
             )
             .await?;
             if sink.length() >= length {
@@ -140,7 +141,7 @@ impl QuicLink {
         dialled.traffic.call_made();
         let asking = stream.ask(from, Kind::Blob, range.to_bytes());
         let length = self
-            .await_response(from, Class::Bulk, until, &dialled, asking)
+            .await_response(from, Class::Bulk, until, &dialled, pin!(asking))
             .await?;
         let length = <[u8; 8]>::try_from(&length[..]).map(u64::from_be_bytes);
         let malformed =

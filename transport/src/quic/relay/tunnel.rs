@@ -242,7 +242,7 @@ impl Task {
     }
 
     /// Connects to the relay at any of its addresses.
-    async fn dial(&self, pool: &Pool) -> Result<Dialled, CallError> {
+    async fn dial(&self, pool: &Pool) -> Result<Arc<Dialled>, CallError> {
         let address = self.to.address;
         for node in self.tunnels.relay_server.address_book.owners(address) {
             let node = Some(node);
