@@ -44,11 +44,16 @@ impl Settings {
 
     fn write(&mut self, change: SettingChange) {
         self.revision = change.revision;
-        match &change.value {
-            None => {
+        match (&change.value, self.records.get_mut(&change.key)) {
+            (None, _) => {
                 self.records.remove(&change.key);
             }
-            Some(value) => {
+            (Some(value), Some(record)) => {
+                record.value.clone_from(value);
+                record.author.clone_from(&change.author);
+                (record.revision, record.changed) = (change.revision, change.at);
+            }
+            (Some(value), None) => {
                 let record = SettingRecord {
                     key: change.key.clone(),
                     value: value.clone(),
