@@ -149,7 +149,7 @@ pub const RESULT_BYTES_MAX: usize = 4 << 10;
 pub const LOG_TEXT_BYTES_MAX: usize = 2 << 10;
 /// The maximum number of members of an array.
 pub const MEMBERS_MAX: u32 = 10_000_000;
-/// The most members that one claim is granted beyond its slots.
+/// The most jobs that one claim is granted beyond its slots.
 pub const AHEAD_JOBS_MAX: u16 = 192;
 /// The number of failed members beyond which any array stops.
 pub const ARRAY_FAILS_MAX: u32 = 100_000;

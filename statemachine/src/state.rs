@@ -177,9 +177,13 @@ impl State {
             configuration.registry.rebuild();
         }
         for record in self.queue.records() {
-            let session = record.state.lease().map(|lease| lease.session);
-            if let Some(session) = session.and_then(|id| self.nodes.sessions.get_mut(&id)) {
+            if let Some(lease) = record.state.lease()
+                && let Some(session) = self.nodes.sessions.get_mut(&lease.session)
+            {
                 session.reserve(record.id, record.spec.needs, &record.terms);
+                if record.spec.is_ahead() {
+                    session.ahead.insert(lease.token, record.id);
+                }
             }
         }
     }

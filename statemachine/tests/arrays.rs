@@ -17,9 +17,11 @@ use riftmesh_statemachine::task::{
     ArraySpec, EndingLog, NewUpload, Obstacle, TaskEnding, TaskInput, TaskResult, TaskSetup,
     TaskVerb, Uploader, decode_page, encode_page,
 };
-use riftmesh_statemachine::terms::Offer;
+use riftmesh_statemachine::terms::{KeyScope, Offer};
 use riftmesh_statemachine::{Batch, Body, Command, Effect, Reply, State};
 
+#[path = "arrays/ahead.rs"]
+mod ahead;
 #[path = "arrays/sharing.rs"]
 mod sharing;
 
@@ -36,6 +38,15 @@ fn task(setup: TaskSetup) -> NewTask {
     spec.after = setup.inputs.iter().filter_map(|input| input.from).collect();
     spec.setup = Some(Box::new(setup));
     spec.into()
+}
+
+fn task_of(tenant: &str) -> NewTask {
+    let mut task = task(TaskSetup {
+        tenant: tenant.to_owned(),
+        ..TaskSetup::default()
+    });
+    (task.terms.tenant, task.terms.scope) = (tenant.to_owned(), KeyScope::Tenant);
+    task
 }
 
 fn array(count: u32, max_fails: Option<u32>) -> NewTask {
@@ -229,57 +240,6 @@ fn a_long_array_lets_later_jobs_pass() {
     );
     cluster.after(Millis::from_secs(60), Body::Tick);
     assert!(ids(cluster.claim(2, 0)).eq([4, 102]));
-}
-
-#[test]
-fn claiming_ahead_does_not_begin_the_next_turn() {
-    let mut cluster = Cluster::new();
-    cluster.submit(array(100, None));
-    let first = cluster.claim(1, 0);
-    cluster.end(&first[0], done());
-    cluster.after(Millis::from_secs(2), Body::Tick);
-    assert_eq!(cluster.claim(1, 3).len(), 4, "its turn ends here");
-    cluster.after(Millis::from_secs(30), Body::Tick);
-    cluster.submit(task(TaskSetup::default()));
-    cluster.after(Millis(1), Body::Tick);
-    let is_member = |granted: &GrantedJob| granted.grant.spec.member().is_some();
-    assert_eq!(cluster.claim(2, 0).into_iter().filter(is_member).count(), 2);
-}
-
-#[test]
-fn a_member_that_was_claimed_ahead_inherits_a_slot() {
-    let mut cluster = Cluster::new();
-    cluster.submit(array(100, None));
-    let grants = cluster.claim(1, 2);
-    for granted in &grants[..2] {
-        cluster.end(granted, done());
-        assert_eq!(cluster.claim(1, 0), [], "two members still run");
-    }
-    cluster.end(&grants[3], done());
-    assert_eq!(cluster.claim(1, 0).len(), 1);
-}
-
-#[test]
-fn a_member_that_was_claimed_ahead_gives_way_once_it_runs() {
-    let mut cluster = Cluster::new();
-    cluster.submit(array(2, None));
-    cluster.claim(2, 0);
-    cluster.submit(NewTask {
-        is_preemptible: true,
-        ..array(100, None)
-    });
-    let grants = cluster.claim(1, 3);
-    for granted in &grants[..2] {
-        cluster.end(granted, done());
-    }
-    let mut urgent = task(TaskSetup::default());
-    urgent.spec.priority = 200;
-    cluster.submit(urgent);
-    let victim = cluster.effects.iter().find_map(|effect| match effect {
-        Effect::JobYielding { job, .. } => Some(*job),
-        _ => None,
-    });
-    assert_eq!(victim, Some(grants[3].grant.job));
 }
 
 #[test]

@@ -47,7 +47,7 @@ pub struct Room {
     pub slots: u16,
     /// True if it has a GPU.
     pub cuda: bool,
-    /// The number of an array's members that it takes beyond its slots, for each task whose jobs are short.
+    /// The number of jobs that it takes beyond its slots, for each task whose jobs are short.
     pub ahead: BTreeMap<String, u16>,
 }
 

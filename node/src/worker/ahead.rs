@@ -1,14 +1,14 @@
-//! Members of arrays that are claimed ahead of free slots.
+//! Jobs that are claimed ahead of free slots.
 //!
 //! A job that is shorter than a commit would leave its slot idle most of the time. So the worker measures its tasks,
-//! and claims a little work in advance for the short ones. Such a grant inherits the slot of the member before it.
+//! and claims a little work in advance for the short ones. Such a grant inherits the slot of the job before it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use riftmesh_base::JobId;
 use riftmesh_statemachine::bounds::AHEAD_JOBS_MAX;
-use riftmesh_statemachine::job::GrantedJob;
+use riftmesh_statemachine::job::{GrantedJob, SlotGroup};
 use tokio::time::Instant;
 
 /// The work that each free slot gets with one claim.
@@ -53,17 +53,13 @@ impl Lookahead {
         }
     }
 
-    /// Returns the job that takes over the slots of a member of `array`. The state passes them on in the same way.
-    pub fn successor(&mut self, array: JobId, slots: u16) -> Option<GrantedJob> {
-        let is_next = |(next, _): &(GrantedJob, _)| {
-            next.grant
-                .spec
-                .member()
-                .is_some_and(|member| member.array == array)
-        };
+    /// Returns the job that takes over the slot of an ended job of `group`. The state passes it on in the same way.
+    pub fn successor(&mut self, group: &SlotGroup) -> Option<GrantedJob> {
+        let is_next =
+            |(next, _): &(GrantedJob, _)| next.grant.spec.slot_group().as_ref() == Some(group);
         let next = self.waiting.iter().position(is_next)?;
         let (mut next, _) = self.waiting.remove(next)?;
-        next.grant.spec.needs.slots = slots;
+        next.grant.spec.needs.slots = 1;
         Some(next)
     }
 

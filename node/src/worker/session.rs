@@ -10,7 +10,7 @@ use riftmesh_api::client::CallFailure;
 use riftmesh_base::limits::KEEPALIVE_EVERY;
 use riftmesh_base::{FencingToken, JobId, SessionId};
 use riftmesh_statemachine::command::{Body, Loss};
-use riftmesh_statemachine::job::GrantedJob;
+use riftmesh_statemachine::job::{GrantedJob, SlotGroup};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -32,8 +32,8 @@ struct Running {
     job: JobId,
     /// The name of its task, unless that is built in.
     task: Option<String>,
-    /// The array of which it is a member.
-    array: Option<JobId>,
+    /// The jobs that may inherit its slot.
+    group: Option<SlotGroup>,
     slots: u16,
     device: Arc<BoundDevice>,
     since: Instant,
@@ -66,8 +66,8 @@ pub struct Session {
     running: BTreeMap<FencingToken, Running>,
     jobs: JoinSet<(FencingToken, Option<Body>)>,
     ahead: Lookahead,
-    /// The array and the slots of each member that ended without a successor since the last exchange was sent.
-    vacated: Vec<(JobId, u16)>,
+    /// The group of each job that ended without a successor since the last exchange was sent.
+    vacated: Vec<SlotGroup>,
     endings: Endings,
     /// True once the worker is stopping, and starts nothing new.
     is_closing: bool,
@@ -151,7 +151,7 @@ impl Session {
         let running = Running {
             job: grant.job,
             task: grant.spec.task.name().map(str::to_owned),
-            array: grant.spec.member().map(|member| member.array),
+            group: grant.spec.slot_group(),
             slots: grant.spec.needs.slots,
             device: Arc::new(device),
             since: Instant::now(),
@@ -185,7 +185,7 @@ impl Session {
         let ended = self.running.remove(&token)?;
         if *ended.signal.borrow() == GrantSignal::Preempt {
             ended.device.record_preemption();
-            // A waiting member would inherit the slots that are meant for the urgent job.
+            // A waiting job would inherit the slot that is meant for the urgent job.
             self.give_back_waiting(|_| true);
         }
         let (job, reason) = (ended.job, Loss::Process);
@@ -198,10 +198,9 @@ impl Session {
         }
         self.endings.push(job, token, body);
         self.ahead.record(&ended.task?, ended.since.elapsed());
-        let array = ended.array?;
-        let next = self.ahead.successor(array, ended.slots);
-        self.vacated
-            .extend(next.is_none().then_some((array, ended.slots)));
+        let group = ended.group?;
+        let next = self.ahead.successor(&group);
+        self.vacated.extend(next.is_none().then_some(group));
         next
     }
 
@@ -225,11 +224,10 @@ impl Session {
         self.endings.answered(answer.refused);
         let mut starting = Vec::new();
         for granted in answer.jobs {
-            let spec = &granted.grant.spec;
             self.seen = self.seen.max(granted.grant.token);
             if self.is_closing {
                 self.give_back(&granted);
-            } else if spec.needs.slots == 0 && spec.task.name().is_some() {
+            } else if granted.grant.spec.is_ahead() {
                 self.ahead.push(granted);
             } else {
                 starting.push(granted);
@@ -237,7 +235,7 @@ impl Session {
         }
         // The state will pass these slots on when it gets their endings, so no claim would fill them.
         let vacated = self.vacated.drain(..);
-        starting.extend(vacated.filter_map(|(array, slots)| self.ahead.successor(array, slots)));
+        starting.extend(vacated.filter_map(|group| self.ahead.successor(&group)));
         starting
     }
 

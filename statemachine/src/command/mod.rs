@@ -88,8 +88,8 @@ pub enum Body {
         kinds: Vec<JobKind>,
         /// The maximum number of jobs to grant.
         jobs_max: u16,
-        /// By task, the number of members to grant beyond `jobs_max`, from an array of which this claim gets one.
-        /// They need no slot, because the worker runs them after that one. Needs level 9.
+        /// By task, the most jobs to grant beyond `jobs_max`, of a class of which this claim gets one.
+        /// They need no slot yet, because the worker runs them after that one. Needs level 9.
         #[serde(default, skip_serializing_if = "added::is_default")]
         ahead: BTreeMap<String, u16>,
     },

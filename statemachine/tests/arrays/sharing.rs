@@ -1,19 +1,9 @@
 //! Tasks beside each other: they share workers and the room in the state.
 
 use riftmesh_statemachine::bounds::KEPT_BYTES_MAX;
-use riftmesh_statemachine::terms::KeyScope;
 use riftmesh_statemachine::waiting::IdleWorker;
 
 use super::*;
-
-fn task_of(tenant: &str) -> NewTask {
-    let mut task = task(TaskSetup {
-        tenant: tenant.to_owned(),
-        ..TaskSetup::default()
-    });
-    (task.terms.tenant, task.terms.scope) = (tenant.to_owned(), KeyScope::Tenant);
-    task
-}
 
 #[test]
 fn an_array_wakes_the_workers_that_its_members_need() {
@@ -124,7 +114,7 @@ fn large_grants_come_in_several_answers() {
     let mut cluster = Cluster::new();
     cluster.upload("", "folder", &[]);
     let (folder, path) = (Some(file("folder")), Some("a".repeat(700)));
-    let mut large = array(150, None);
+    let mut large = array(300, None);
     large.spec.setup.as_mut().unwrap().inputs = vec![
         TaskInput {
             folder,
@@ -134,7 +124,7 @@ fn large_grants_come_in_several_answers() {
         64
     ];
     cluster.submit(large);
-    let first = cluster.claim(1, 150);
+    let first = cluster.claim(1, 148);
     let seen = first.last().unwrap().grant.token;
     let rest = cluster.state.grants_after(SessionId(1), seen).unwrap();
     assert_eq!((rest.is_empty(), first.len() + rest.len()), (false, 150));

@@ -56,7 +56,7 @@ impl SlotPool {
         let task = spec.task.name().unwrap_or_default();
         let settings = self.config.offers.tasks().get(task);
         let settings = settings.context("this node does not offer the task")?;
-        let tenant = tenant_of(spec);
+        let tenant = spec.tenant();
         let device = settings.gpu.then_some(device);
         if let Some(idle) = self.idle().get_mut(task) {
             let suits =
@@ -109,7 +109,7 @@ impl SlotPool {
     /// Ends the idle programs of other tasks and tenants on a GPU, because the queue counts their memory as free.
     pub fn clear_gpu(&self, device: &str, spec: &TaskSpec) {
         let is_own = |slot: &PooledSlot| {
-            spec.task.name() == Some(&slot.task) && slot.tenant == tenant_of(spec)
+            spec.task.name() == Some(&slot.task) && slot.tenant == spec.tenant()
         };
         self.end_idle(|slot| slot.device.as_deref() == Some(device) && !is_own(slot));
     }
@@ -154,10 +154,6 @@ impl SlotPool {
     fn idle(&self) -> MutexGuard<'_, BTreeMap<String, Vec<PooledSlot>>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn tenant_of(spec: &TaskSpec) -> &str {
-    spec.setup.as_ref().map_or("", |setup| &setup.tenant)
 }
 
 /// Returns the name of the node's GPU `number` for a process that does not inherit the node's own selection.

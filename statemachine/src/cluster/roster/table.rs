@@ -1,10 +1,10 @@
 //! The roster and the sessions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::OrdMap;
 use riftmesh_base::limits::SESSION_TTL;
-use riftmesh_base::{ClusterId, JobId, Millis, NodeId, SessionId};
+use riftmesh_base::{ClusterId, FencingToken, JobId, Millis, NodeId, SessionId};
 use serde::{Deserialize, Serialize};
 
 use crate::cause::{Capacity, Cause, NameKind, Quantity};
@@ -45,6 +45,9 @@ pub(crate) struct Session {
     pub record: SessionRecord,
     #[serde(skip)]
     pub held: BTreeSet<JobId>,
+    /// Those of them that wait for a slot, in the order of their grants.
+    #[serde(skip)]
+    pub ahead: BTreeMap<FencingToken, JobId>,
     #[serde(skip)]
     pub slots_used: u16,
     #[serde(skip)]
@@ -65,6 +68,7 @@ impl Session {
         Self {
             record,
             held: BTreeSet::new(),
+            ahead: BTreeMap::new(),
             slots_used: 0,
             abilities: AbilityIndex::default(),
             cuda_jobs: 0,

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use riftmesh_base::limits::{CLAIM_JOBS_MAX, MESSAGE_BYTES_MAX};
 use riftmesh_base::{ConfigurationName, FencingToken, JobId, Millis, NodeId, SessionId};
 
-use crate::bounds::AHEAD_JOBS_MAX;
 use crate::cause::Cause;
 use crate::cluster::roster::table::Session;
 use crate::command::Loss;
@@ -19,9 +18,7 @@ use crate::queue::job::GrantedJob;
 use crate::queue::job::class::Class;
 use crate::queue::job::output::check_outputs;
 use crate::queue::job::table::{Head, weight};
-use crate::queue::job::{
-    DeviceNeed, Grant, JobKind, JobState, Lease, Output, RetryPolicy, StoredJob,
-};
+use crate::queue::job::{Grant, JobKind, JobState, Lease, Output, RetryPolicy, StoredJob};
 use crate::queue::order::Ordered;
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
@@ -62,32 +59,8 @@ impl State {
         Ok(Outcome::Granted(grants))
     }
 
-    /// Adds members that need no slot, from the first array of each task in `grants`.
-    fn grant_ahead(
-        &mut self,
-        context: &mut ApplyContext,
-        session: SessionId,
-        ahead: &BTreeMap<String, u16>,
-        grants: &mut Vec<GrantedJob>,
-    ) {
-        let mut arrays = BTreeMap::new();
-        for spec in grants.iter().map(|granted| &granted.grant.spec) {
-            if let Some((task, member)) = spec.task.name().zip(spec.member())
-                && let Some((task, jobs)) = ahead.get_key_value(task)
-                && spec.needs.device == DeviceNeed::Any
-            {
-                arrays.entry(task).or_insert((member.array, *jobs));
-            }
-        }
-        let jobs_max = usize::from(AHEAD_JOBS_MAX) / arrays.len().max(1);
-        for (array, jobs) in arrays.into_values() {
-            let more = std::iter::from_fn(|| self.grant(context, session, array, Turn::Ahead));
-            grants.extend(more.take(usize::from(jobs).min(jobs_max)));
-        }
-    }
-
     /// Grants a ready job, or the next member of a ready array.
-    fn grant(
+    pub(super) fn grant(
         &mut self,
         context: &mut ApplyContext,
         session: SessionId,
@@ -112,7 +85,12 @@ impl State {
         };
         let token = lease.token;
         let record = self.queue.get(job)?;
-        claimant.reserve(job, record.spec.needs, &record.terms);
+        let mut needs = record.spec.needs;
+        if turn == Turn::Ahead {
+            needs.slots = 0;
+            claimant.ahead.insert(token, job);
+        }
+        claimant.reserve(job, needs, &record.terms);
         if !self.has_level_9() {
             let (tenant, slots) = (record.terms.tenant.clone(), record.spec.needs.slots);
             self.advance_pass(&tenant, slots, in_turn);
@@ -121,6 +99,7 @@ impl State {
         }
         self.queue.change(job, context.now, |record| {
             record.state = JobState::Leased(lease);
+            record.spec.needs = needs;
             record.last_token = Some(token);
             record.progress = (0, 0);
         });
@@ -238,10 +217,8 @@ impl State {
             session.give_back(job, record.spec.needs, &record.terms);
         }
         self.preemptions.give_back(record);
-        if record.spec.needs.slots == 0 {
-            self.restore_slots(job);
-        } else if let Some((session, member)) = session.zip(record.spec.member()) {
-            self.pass_slots_on(session, member.array);
+        if let Some(session) = session {
+            self.pass_slot_on(session, job);
         }
     }
 
@@ -462,12 +439,12 @@ impl State {
 
 /// The reason why a job is granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Turn {
+pub(super) enum Turn {
     /// It is next by rank and share.
     Fair,
     /// A preemption has freed its slots.
     Reserved,
-    /// It follows another member of its array in the same slot.
+    /// It will follow another job in the same slot.
     Ahead,
 }
 

@@ -1,5 +1,6 @@
 //! Jobs: the specification that a client submits and the record that the cluster keeps.
 
+mod ahead;
 pub(crate) mod class;
 mod finish;
 pub(crate) mod granted;
@@ -22,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use crate::display::token_position;
 use crate::queue::terms::Terms;
 
+pub use ahead::SlotGroup;
 pub use granted::GrantedJob;
 pub use output::{MatchRecord, ModelRecord, Output, Player, SegmentRecord};
 pub use stored::{JobOwner, StoredJob};

@@ -126,6 +126,11 @@ impl TaskSpec {
         self.setup.as_ref()?.member
     }
 
+    /// Returns the tenant of a user's task.
+    pub fn tenant(&self) -> &str {
+        self.setup.as_ref().map_or("", |setup| &setup.tenant)
+    }
+
     /// Returns the configuration of a built-in task.
     pub fn configuration(&self) -> Option<&ConfigurationName> {
         Some(self.task.built_in()?.1)

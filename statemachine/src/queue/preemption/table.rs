@@ -430,8 +430,7 @@ impl State {
             let JobState::Leased(lease) = &record.state else {
                 return None;
             };
-            let is_claimed_ahead = record.spec.member().is_some() && record.spec.needs.slots == 0;
-            if is_claimed_ahead
+            if record.spec.is_ahead()
                 || (needs_priority(record) && record.spec.priority >= urgent.spec.priority)
                 || self.has_received_less(&record.terms.tenant, class.tenant())
             {

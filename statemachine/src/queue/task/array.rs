@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use imbl::{OrdSet, Vector};
-use riftmesh_base::{BlobHash, JobId, Millis, SessionId};
+use riftmesh_base::{BlobHash, JobId, Millis};
 use serde::{Deserialize, Serialize};
 
 use super::{ArrayMember, MemberEnding, TaskEnding, TaskResult};
@@ -176,7 +176,7 @@ impl State {
         })
     }
 
-    /// Enters the next member of a ready array as a ready job. One that is claimed `ahead` needs no slot.
+    /// Enters the next member of a ready array as a ready job. One that is claimed `ahead` does not end its turn.
     pub(crate) fn issue_member(&mut self, array: JobId, ahead: bool) -> Option<JobId> {
         let (record, now) = (self.queue.get(array)?, self.now());
         let (spec, waited) = (record.spec.array()?, now.since(record.changed));
@@ -205,7 +205,6 @@ impl State {
         member.id = JobId(array.0 + 1 + u64::from(index));
         member.spec.unique_key = None;
         member.spec.after.clear();
-        member.spec.needs.slots *= u16::from(!ahead);
         if let Some(setup) = &mut member.spec.setup {
             let items = spec.items;
             (setup.array, setup.member) = (
@@ -226,31 +225,6 @@ impl State {
                 .change(array, now, |record| record.spec.not_before = now);
         }
         Some(self.queue.insert(member))
-    }
-
-    /// Gives the slots that a member has just freed to the next one that its session claimed ahead, as the worker does.
-    /// That member may run long, and must then count for the session and the tenant.
-    pub(crate) fn pass_slots_on(&mut self, session: SessionId, array: JobId) -> Option<()> {
-        let spec = &self.queue.get(array)?.spec;
-        let (slots, count) = (spec.needs.slots, spec.array()?.count);
-        let session = self.nodes.sessions.get_mut(&session)?;
-        let members = session
-            .held
-            .range(array..=JobId(array.0 + u64::from(count)));
-        let mut members = members.filter_map(|job| self.queue.get(*job));
-        let next = members.find(|member| member.spec.needs.slots == 0)?.id;
-        session.slots_used += slots;
-        self.restore_slots(next);
-        Some(())
-    }
-
-    /// Makes a member that was claimed ahead need its slots again.
-    pub(crate) fn restore_slots(&mut self, job: JobId) {
-        if let Some((array, _)) = self.member_of(job) {
-            let slots = array.spec.needs.slots;
-            self.queue
-                .amend(job, |record| record.spec.needs.slots = slots);
-        }
     }
 
     /// Replaces a member's record by its result. Returns the array and its end, if that has come.

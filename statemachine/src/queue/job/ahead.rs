@@ -1,0 +1,109 @@
+//! Jobs that a session claims ahead of its free slots.
+//!
+//! A job that is shorter than a commit would leave its slot idle most of the time. So a claim may take further jobs of
+//! a short task. Their records need no slot until they inherit that of an ended job, here and at the worker alike.
+
+use std::collections::BTreeMap;
+
+use riftmesh_base::{JobId, SessionId};
+use smol_str::SmolStr;
+
+use crate::bounds::AHEAD_JOBS_MAX;
+use crate::queue::job::class::Class;
+use crate::queue::job::leases::Turn;
+use crate::queue::job::{DeviceNeed, GrantedJob, Task, TaskSpec};
+use crate::state::{ApplyContext, State};
+
+/// The jobs that inherit each other's slots: those of one task and one tenant, so that the limits of both still hold.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SlotGroup {
+    task: SmolStr,
+    tenant: SmolStr,
+}
+
+impl TaskSpec {
+    /// Returns the group of a job that may be claimed ahead. Such a job has a named task, and needs one slot and no GPU.
+    pub fn slot_group(&self) -> Option<SlotGroup> {
+        let Task::Named(task) = &self.task else {
+            return None;
+        };
+        (self.needs.slots <= 1 && self.needs.device == DeviceNeed::Any).then(|| SlotGroup {
+            task: task.clone(),
+            tenant: self.tenant().into(),
+        })
+    }
+
+    /// True while a job that was claimed ahead waits for a slot.
+    pub fn is_ahead(&self) -> bool {
+        self.needs.slots == 0 && self.task.name().is_some()
+    }
+}
+
+impl State {
+    /// Adds jobs that need no slot yet, from the class of each task's first job in `grants`.
+    pub(super) fn grant_ahead(
+        &mut self,
+        context: &mut ApplyContext,
+        session: SessionId,
+        wanted: &BTreeMap<String, u16>,
+        grants: &mut Vec<GrantedJob>,
+    ) {
+        let mut classes = BTreeMap::new();
+        for grant in grants.iter().map(|granted| &granted.grant) {
+            if let Some((task, jobs)) = grant.spec.task.name().and_then(|t| wanted.get_key_value(t))
+                && !classes.contains_key(task)
+                && grant.spec.slot_group().is_some()
+                && let Some(record) = self.queue.get(grant.job)
+            {
+                classes.insert(task, (self.queue.class(record), *jobs));
+            }
+        }
+        let jobs_max = usize::from(AHEAD_JOBS_MAX) / classes.len().max(1);
+        for (class, jobs) in classes.into_values() {
+            // The next jobs may be long after all, so the other workers keep their part of a short queue.
+            let part = self.pending_of(&class) / self.nodes.sessions.len().max(1);
+            let more = std::iter::from_fn(|| {
+                let job = self.next_ahead(&class)?;
+                self.grant(context, session, job, Turn::Ahead)
+            });
+            grants.extend(more.take(usize::from(jobs).min(jobs_max).min(part)));
+        }
+    }
+
+    /// Counts the ready jobs of a class, and the members that its next array has yet to give out.
+    fn pending_of(&self, class: &Class) -> usize {
+        let next = self.next_ahead(class).and_then(|job| self.queue.get(job));
+        let members = next.and_then(|array| self.pending_members(array));
+        self.queue.ready_of(class) + members.unwrap_or(0)
+    }
+
+    /// Returns the next job of a class, unless that was granted before. It may be the one that killed its worker, and
+    /// must not take the same jobs along until they are all quarantined.
+    fn next_ahead(&self, class: &Class) -> Option<JobId> {
+        let (_, job) = self.queue.first_of(class, |job| self.is_held_back(job))?;
+        self.queue.get(job)?.last_token.is_none().then_some(job)
+    }
+
+    /// Settles the slot of a job that `session` has just given back. A job that still waited needs a slot again.
+    /// Otherwise the first waiting job of its group inherits its slot, because that job may run long and must then count
+    /// for the session and the tenant.
+    pub(super) fn pass_slot_on(&mut self, session: SessionId, job: JobId) -> Option<()> {
+        let waiting = &self.nodes.sessions.get(&session)?.ahead;
+        waiting.first_key_value()?;
+        let group = self.queue.get(job)?.spec.slot_group()?;
+        let is_heir = |other: &JobId| {
+            let spec = self.queue.get(*other).map(|record| &record.spec);
+            spec.and_then(TaskSpec::slot_group).as_ref() == Some(&group)
+        };
+        let has_waited = self.queue.get(job)?.spec.is_ahead();
+        let (&token, &next) = waiting.iter().find(|(_, other)| match has_waited {
+            true => **other == job,
+            false => is_heir(other),
+        })?;
+        let session = self.nodes.sessions.get_mut(&session)?;
+        session.ahead.remove(&token);
+        session.slots_used += u16::from(!has_waited);
+        self.queue.amend(next, |record| record.spec.needs.slots = 1);
+        Some(())
+    }
+}
