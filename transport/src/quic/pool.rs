@@ -276,9 +276,12 @@ impl Pool {
         class: Class,
     ) -> Result<Arc<Dialled>, CallError> {
         let addresses = self.address_book.to(target);
-        let open = addresses.first().and_then(|at| self.open(*at, class));
-        let dialled = match open.filter(|open| target.node.is_none_or(|node| node == open.node())) {
-            Some(open) => open,
+        let known = addresses
+            .first()
+            .and_then(|at| self.established(*at, class));
+        let is_target = |known: &Arc<Dialled>| target.node.is_none_or(|node| node == known.node());
+        let dialled = match known.filter(is_target) {
+            Some(known) => known,
             // Boxed, because every call would otherwise allocate and copy the room for a dial.
             None => Box::pin(self.at_any(addresses, target, class)).await?,
         };
@@ -287,7 +290,7 @@ impl Pool {
     }
 
     /// Returns the connection to `address` if it is established and usable.
-    fn open(&self, address: SocketAddr, class: Class) -> Option<Arc<Dialled>> {
+    fn established(&self, address: SocketAddr, class: Class) -> Option<Arc<Dialled>> {
         let mut entries = lock(&self.entries);
         let entry = entries
             .get_mut(&(address, class))

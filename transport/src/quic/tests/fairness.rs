@@ -139,7 +139,7 @@ async fn unread_responses_hold_their_permits() {
         ..QuicSettings::default()
     });
     pair.handler.permits.add_permits(100);
-    let connection = pair.dialled().await.connection;
+    let connection = pair.dialled().await.connection.clone();
     let (mut send, unread) = connection.open_bi().await.unwrap();
     frame::write_opening(&mut send, Kind::Calls).await.unwrap();
     // The responses add up to three times the stream's receive window.
