@@ -6,9 +6,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use riftmesh_base::JobId;
-use riftmesh_statemachine::bounds::AHEAD_JOBS_MAX;
-use riftmesh_statemachine::job::{GrantedJob, SlotGroup};
+use riftmesh_statemachine::bounds::{AHEAD_JOBS_MAX, FAULTS_BEFORE_COOLDOWN};
+use riftmesh_statemachine::job::{GrantedJob, SlotGroup, TaskGrant};
 use tokio::time::Instant;
 
 /// The work that each free slot gets with one claim.
@@ -18,18 +17,24 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// The number of jobs over which a task's duration is averaged.
 const AVERAGED_JOBS: u32 = 8;
 
+/// The recent jobs of one task on this worker.
+struct TaskRuns {
+    usual: Duration,
+    failures_in_a_row: usize,
+}
+
 /// The usual duration of each named task, and the jobs that wait for a slot.
 #[derive(Default)]
 pub struct Lookahead {
-    durations: BTreeMap<String, Duration>,
+    tasks: BTreeMap<String, TaskRuns>,
     waiting: VecDeque<(GrantedJob, Instant)>,
 }
 
 impl Lookahead {
     /// Returns the number of jobs of each short task to claim beyond `slots` free slots.
     pub fn wanted(&self, slots: u16) -> BTreeMap<String, u16> {
-        let wanted = self.durations.iter().filter_map(|(task, duration)| {
-            let per_slot = WORK_PER_SLOT.as_micros() / duration.as_micros().max(1);
+        let wanted = self.tasks.iter().filter_map(|(task, runs)| {
+            let per_slot = WORK_PER_SLOT.as_micros() / runs.usual.as_micros().max(1);
             let jobs = per_slot.saturating_sub(1) * u128::from(slots);
             let jobs = u16::try_from(jobs.min(AHEAD_JOBS_MAX.into())).ok()?;
             (jobs > 0).then(|| (task.clone(), jobs))
@@ -39,18 +44,35 @@ impl Lookahead {
 
     /// True if jobs of `task` are claimed ahead.
     pub fn is_short(&self, task: Option<&str>) -> bool {
-        let usual = task.and_then(|task| self.durations.get(task));
-        usual.is_some_and(|usual| *usual * 2 <= WORK_PER_SLOT)
+        let runs = task.and_then(|task| self.tasks.get(task));
+        runs.is_some_and(|runs| runs.usual * 2 <= WORK_PER_SLOT)
     }
 
-    /// Records the duration of a job of `task`.
-    pub fn record(&mut self, task: &str, took: Duration) {
-        match self.durations.get_mut(task) {
+    /// Records the duration of a job that succeeded. A program that fails at once says nothing about its jobs' length.
+    pub fn record_success(&mut self, task: &str, took: Duration) {
+        let average = |usual: Duration| (usual * (AVERAGED_JOBS - 1) + took) / AVERAGED_JOBS;
+        let usual = match self.tasks.get(task).map(|runs| runs.usual) {
             // The first job also waited for its program to start, so a shorter one replaces it.
-            Some(usual) if took < *usual / 2 && *usual > WORK_PER_SLOT => *usual = took,
-            Some(usual) => *usual = (*usual * (AVERAGED_JOBS - 1) + took) / AVERAGED_JOBS,
-            None => drop(self.durations.insert(task.to_owned(), took)),
+            Some(usual) if took < usual / 2 && usual > WORK_PER_SLOT => took,
+            usual => usual.map_or(took, average),
+        };
+        let runs = TaskRuns {
+            usual,
+            failures_in_a_row: 0,
+        };
+        self.tasks.insert(task.to_owned(), runs);
+    }
+
+    /// Records a failure. If the task seems broken here, returns its waiting jobs, which would each lose an attempt.
+    pub fn record_failure(&mut self, task: &str) -> Vec<GrantedJob> {
+        if let Some(runs) = self.tasks.get_mut(task) {
+            runs.failures_in_a_row += 1;
+            if runs.failures_in_a_row < FAULTS_BEFORE_COOLDOWN {
+                return Vec::new();
+            }
         }
+        self.tasks.remove(task);
+        self.take(|grant| grant.spec.task.name() == Some(task))
     }
 
     /// Returns the job that takes over the slot of an ended job of `group`. The state passes it on in the same way.
@@ -72,9 +94,9 @@ impl Lookahead {
     }
 
     /// Removes the jobs that have waited too long, and those that `is_unwanted`.
-    pub fn take(&mut self, is_unwanted: impl Fn(JobId) -> bool) -> Vec<GrantedJob> {
+    pub fn take(&mut self, is_unwanted: impl Fn(&TaskGrant) -> bool) -> Vec<GrantedJob> {
         let goes = |(granted, since): &(GrantedJob, Instant)| {
-            since.elapsed() >= WAIT_MAX || is_unwanted(granted.grant.job)
+            since.elapsed() >= WAIT_MAX || is_unwanted(&granted.grant)
         };
         let (gone, kept): (VecDeque<_>, _) = self.waiting.drain(..).partition(goes);
         self.waiting = kept;
@@ -90,12 +112,12 @@ mod tests {
     fn only_short_tasks_are_claimed_ahead() {
         let mut ahead = Lookahead::default();
         for (task, micros) in [("long", 11_000), ("short", 2_000), ("empty", 0)] {
-            ahead.record(task, Duration::from_secs(1));
-            ahead.record(task, Duration::from_micros(micros));
+            ahead.record_success(task, Duration::from_secs(1));
+            ahead.record_success(task, Duration::from_micros(micros));
         }
         let wanted = [("short".to_owned(), 18), ("empty".to_owned(), 192)];
         assert_eq!(ahead.wanted(2), wanted.into());
-        ahead.record("short", Duration::from_secs(1));
+        ahead.record_success("short", Duration::from_secs(1));
         assert!(!ahead.wanted(2).contains_key("short"));
     }
 }

@@ -11,6 +11,7 @@ use riftmesh_base::limits::KEEPALIVE_EVERY;
 use riftmesh_base::{FencingToken, JobId, SessionId};
 use riftmesh_statemachine::command::{Body, Loss};
 use riftmesh_statemachine::job::{GrantedJob, SlotGroup};
+use riftmesh_statemachine::task::{TaskResult, TaskVerb};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -196,8 +197,19 @@ impl Session {
             let report = Body::progress(job, token, progress);
             self.endings.push(job, token, report);
         }
+        match &ended.task {
+            Some(task) if is_success(&body) => {
+                self.ahead.record_success(task, ended.since.elapsed())
+            }
+            // They go back before this ending, or the state would pass its slot to one of them.
+            Some(task) => {
+                for granted in self.ahead.record_failure(task) {
+                    self.give_back(&granted);
+                }
+            }
+            None => {}
+        }
         self.endings.push(job, token, body);
-        self.ahead.record(&ended.task?, ended.since.elapsed());
         let group = ended.group?;
         let next = self.ahead.successor(&group);
         self.vacated.extend(next.is_none().then_some(group));
@@ -241,7 +253,7 @@ impl Session {
 
     /// Gives back the waiting jobs that are overdue or `is_unwanted`.
     pub fn give_back_waiting(&mut self, is_unwanted: impl Fn(JobId) -> bool) {
-        for granted in self.ahead.take(is_unwanted) {
+        for granted in self.ahead.take(|grant| is_unwanted(grant.job)) {
             self.give_back(&granted);
         }
     }
@@ -339,6 +351,13 @@ impl Session {
     }
 }
 
+fn is_success(ending: &Body) -> bool {
+    match ending {
+        Body::Task(TaskVerb::End { ending, .. }) => matches!(ending.result, TaskResult::Done(_)),
+        other => matches!(other, Body::Complete { .. }),
+    }
+}
+
 /// A keep-alive and its answer.
 pub struct Beat {
     sent: Instant,
@@ -348,6 +367,7 @@ pub struct Beat {
 
 #[cfg(test)]
 mod tests {
+    use riftmesh_statemachine::bounds::FAULTS_BEFORE_COOLDOWN;
     use riftmesh_statemachine::job::{Grant, JobKind, JobOwner, Task, TaskSpec};
     use riftmesh_statemachine::roster::abilities::Abilities;
     use riftmesh_statemachine::task::{ArrayMember, TaskSetup};
@@ -365,7 +385,8 @@ mod tests {
         fn run(&self, mut job: StartedJob) -> BoxFuture<'static, Body> {
             Box::pin(async move {
                 job.signal.changed().await.unwrap();
-                Body::Tick
+                let grant = job.granted.grant;
+                Body::complete(grant.job, grant.token, Vec::new())
             })
         }
     }
@@ -427,6 +448,39 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_slot_is_inherited_only_within_its_task_and_tenant() {
+        let mut session = Session::new(SessionId(1), Duration::MAX, Instant::now());
+        let (mut other_task, mut other_tenant) = (member(2, 0), member(3, 0));
+        other_task.grant.spec.task = Task::Named("other".into());
+        other_tenant.grant.spec.setup.as_mut().unwrap().tenant = "other".to_owned();
+        session.exchanged(answer(&[other_task, other_tenant, member(4, 0)]));
+        assert_eq!(
+            run_member(&mut session, GrantSignal::Save).await,
+            [member(4, 1)]
+        );
+    }
+
+    #[tokio::test]
+    async fn a_task_that_keeps_failing_gives_its_waiting_jobs_back() {
+        let mut session = Session::new(SessionId(1), Duration::MAX, Instant::now());
+        session.ahead.record_success("t", Duration::ZERO);
+        let waiting = Vec::from_iter((2..=20).map(|index| member(index, 0)));
+        session.exchanged(answer(&waiting));
+        let (devices, now) = (Arc::new(WorkerDevices::new(&[])), Instant::now().into_std());
+        let (mut next, mut started) = (Some(member(1, 1)), 0);
+        while let Some(granted) = next {
+            let (job, token) = (granted.grant.job, granted.grant.token);
+            let device = devices.bind(token, &granted.grant.spec, false, now);
+            session.start(granted, device, &UntilSignalled);
+            next = session.ended(token, Some(Body::TimedOut { job, token }));
+            started += 1;
+        }
+        assert_eq!(started, FAULTS_BEFORE_COOLDOWN);
+        assert_eq!(session.exchange(None).endings.len(), 20);
+        assert!(session.ahead(1).is_empty());
+    }
+
+    #[tokio::test]
     async fn the_slot_of_a_preempted_member_is_not_inherited() {
         let mut session = Session::new(SessionId(1), Duration::MAX, Instant::now());
         session.exchanged(answer(&[member(2, 0)]));
@@ -434,7 +488,7 @@ mod tests {
         let endings = session.exchange(None).endings;
         assert!(matches!(
             endings[..],
-            [Body::Release { job: JobId(2), .. }, Body::Tick]
+            [Body::Release { job: JobId(2), .. }, Body::Complete { .. }]
         ));
     }
 

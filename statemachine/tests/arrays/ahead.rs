@@ -116,7 +116,25 @@ fn jobs_that_lost_their_worker_together_are_not_claimed_ahead_again() {
     assert_eq!(cluster.claim(1, 3).len(), 5);
     let (session, reason) = (SessionId(1), Loss::Down);
     cluster.apply(Body::ExpireSession { session, reason });
-    assert_eq!(ids(&cluster.claim(2, 3)), [1, 2]);
+    assert_eq!(ids(&cluster.claim(2, 3)), [1, 2, 6, 7, 8]);
+}
+
+#[test]
+fn a_node_on_trial_gets_nothing_ahead() {
+    let mut cluster = Cluster::new();
+    // Only the faults of jobs without a setup count against a node.
+    let mut plain = TaskSpec::plain(Task::Named("t".into()), "{}");
+    plain.retry.attempts_max = 1;
+    cluster.submit_many(&plain.into(), 30);
+    for _ in 0..3 {
+        for granted in cluster.claim(1, 0) {
+            let (job, token) = (granted.grant.job, granted.grant.token);
+            cluster.apply(Body::TimedOut { job, token });
+        }
+    }
+    let cooldown = cluster.state.node_cooldown(NodeId(1)).unwrap();
+    cluster.after(cooldown.left, Body::Tick);
+    assert_eq!(cluster.claim(1, 3).len(), 1);
 }
 
 proptest! {

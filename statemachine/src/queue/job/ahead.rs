@@ -11,7 +11,7 @@ use smol_str::SmolStr;
 use crate::bounds::AHEAD_JOBS_MAX;
 use crate::queue::job::class::Class;
 use crate::queue::job::leases::Turn;
-use crate::queue::job::{DeviceNeed, GrantedJob, Task, TaskSpec};
+use crate::queue::job::{DeviceNeed, GrantedJob, StoredJob, Task, TaskSpec};
 use crate::state::{ApplyContext, State};
 
 /// The jobs that inherit each other's slots: those of one task and one tenant, so that the limits of both still hold.
@@ -77,33 +77,33 @@ impl State {
         self.queue.ready_of(class) + members.unwrap_or(0)
     }
 
-    /// Returns the next job of a class, unless that was granted before. It may be the one that killed its worker, and
-    /// must not take the same jobs along until they are all quarantined.
+    /// Returns the next job of a class that may be claimed ahead.
     fn next_ahead(&self, class: &Class) -> Option<JobId> {
-        let (_, job) = self.queue.first_of(class, |job| self.is_held_back(job))?;
-        self.queue.get(job)?.last_token.is_none().then_some(job)
+        // A job that was granted before may have killed its worker, and must not take the same jobs along again.
+        // And only a user's task tells the worker its tenant.
+        let may_wait =
+            |job: &StoredJob| job.last_token.is_none() && job.spec.tenant() == class.tenant();
+        let is_skipped = |job| self.is_held_back(job) || !self.queue.get(job).is_some_and(may_wait);
+        self.queue.first_of(class, is_skipped).map(|(_, job)| job)
     }
 
-    /// Settles the slot of a job that `session` has just given back. A job that still waited needs a slot again.
-    /// Otherwise the first waiting job of its group inherits its slot, because that job may run long and must then count
-    /// for the session and the tenant.
+    /// Gives the slot that `job` has just freed to the first waiting job of its group. That one may run long, and must
+    /// then count for the session and the tenant.
     pub(super) fn pass_slot_on(&mut self, session: SessionId, job: JobId) -> Option<()> {
+        let group = |job: JobId| self.queue.get(job)?.spec.slot_group();
         let waiting = &self.nodes.sessions.get(&session)?.ahead;
         waiting.first_key_value()?;
-        let group = self.queue.get(job)?.spec.slot_group()?;
-        let is_heir = |other: &JobId| {
-            let spec = self.queue.get(*other).map(|record| &record.spec);
-            spec.and_then(TaskSpec::slot_group).as_ref() == Some(&group)
-        };
-        let has_waited = self.queue.get(job)?.spec.is_ahead();
-        let (&token, &next) = waiting.iter().find(|(_, other)| match has_waited {
-            true => **other == job,
-            false => is_heir(other),
-        })?;
-        let session = self.nodes.sessions.get_mut(&session)?;
-        session.ahead.remove(&token);
-        session.slots_used += u16::from(!has_waited);
-        self.queue.amend(next, |record| record.spec.needs.slots = 1);
-        Some(())
+        let freed = Some(group(job)?);
+        let heir = *waiting.values().find(|next| group(**next) == freed)?;
+        self.nodes.sessions.get_mut(&session)?.slots_used += 1;
+        self.end_wait(heir)
+    }
+
+    /// Makes a job that was claimed ahead need its slot again.
+    pub(super) fn end_wait(&mut self, job: JobId) -> Option<()> {
+        self.queue.amend(job, |record| record.spec.needs.slots = 1);
+        let lease = self.queue.get(job)?.state.lease()?;
+        let session = self.nodes.sessions.get_mut(&lease.session)?;
+        session.ahead.remove(&lease.token).map(drop)
     }
 }

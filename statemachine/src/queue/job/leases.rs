@@ -42,8 +42,8 @@ impl State {
         let kinds = &deduplicate(kinds);
         let node = self.nodes.roster.get(&claimant.record.node);
         let draining = node.is_none_or(|entry| entry.draining);
-        let jobs_max = usize::from(jobs_max).min(CLAIM_JOBS_MAX);
-        let jobs_max = jobs_max.min(self.claim_limit(claimant));
+        let limit = self.claim_limit(claimant);
+        let jobs_max = usize::from(jobs_max).min(CLAIM_JOBS_MAX).min(limit);
         // A grant adds no class, so one search serves the whole claim.
         let classes = self.queue.classes_for(claimant, kinds);
         let mut grants = Vec::new();
@@ -55,7 +55,10 @@ impl State {
         {
             grants.push(grant);
         }
-        self.grant_ahead(context, session, ahead, &mut grants);
+        // A node on trial gets its one job and no more.
+        if limit == usize::MAX {
+            self.grant_ahead(context, session, ahead, &mut grants);
+        }
         Ok(Outcome::Granted(grants))
     }
 
@@ -217,7 +220,9 @@ impl State {
             session.give_back(job, record.spec.needs, &record.terms);
         }
         self.preemptions.give_back(record);
-        if let Some(session) = session {
+        if record.spec.is_ahead() {
+            self.end_wait(job);
+        } else if let Some(session) = session {
             self.pass_slot_on(session, job);
         }
     }
