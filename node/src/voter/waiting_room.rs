@@ -12,7 +12,7 @@ use riftmesh_base::NodeId;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::waiting::IdleWorker;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::protocol::WORK_WAIT_MAX;
@@ -32,6 +32,8 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(500);
 pub struct WaitingRoom {
     raft: RaftNode,
     workers: Mutex<Workers>,
+    /// Tells the room's task that jobs are no longer set aside for a woken worker.
+    left: Arc<Notify>,
     opened: Instant,
 }
 
@@ -72,10 +74,11 @@ struct Waiting {
 impl WaitingRoom {
     /// Creates an empty room. Its task runs on the current runtime until the room is dropped.
     pub fn open(raft: RaftNode) -> Arc<Self> {
-        let mut applied = raft.applied();
+        let (mut applied, left) = (raft.applied(), Arc::<Notify>::default());
         let room = Arc::new(Self {
             raft,
             workers: Mutex::default(),
+            left: Arc::clone(&left),
             opened: Instant::now(),
         });
         let looking = Arc::downgrade(&room);
@@ -84,14 +87,20 @@ impl WaitingRoom {
                 applied.mark_unchanged();
                 let begin = Instant::now();
                 match looking.upgrade() {
-                    Some(room) => room.wake_for_ready_jobs(),
+                    Some(room) => room.wake(0),
                     None => return,
                 }
                 if begin.elapsed() > QUICK_CHECK_MAX {
                     sleep((begin.elapsed() * REST_PER_CHECK).min(CHECK_INTERVAL_MAX)).await;
                 }
-                if let Ok(Err(_)) = timeout(CHECK_INTERVAL_MAX, applied.changed()).await {
-                    return;
+                tokio::select! {
+                    biased;
+                    () = left.notified() => {}
+                    changed = timeout(CHECK_INTERVAL_MAX, applied.changed()) => {
+                        if let Ok(Err(_)) = changed {
+                            return;
+                        }
+                    }
                 }
             }
         });
@@ -152,12 +161,8 @@ impl WaitingRoom {
     /// Records that a worker has claimed or waits no longer, and offers the remaining jobs to others.
     pub fn leave(&self, node: NodeId) {
         if self.workers().forget(node) {
-            self.wake_for_ready_jobs();
+            self.left.notify_one();
         }
-    }
-
-    fn wake_for_ready_jobs(&self) {
-        self.wake(0);
     }
 
     /// Wakes those workers from the place `first` on that the ready jobs need.
