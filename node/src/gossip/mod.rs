@@ -89,6 +89,11 @@ impl MeshState {
 pub trait MeshView: Send + Sync + 'static {
     /// Returns all known members, including this node.
     fn members(&self) -> Vec<MeshMember>;
+    /// Returns the members that are down or have left.
+    fn gone(&self) -> Vec<MeshMember> {
+        let members = self.members().into_iter();
+        members.filter(|member| member.state.is_gone()).collect()
+    }
     /// Returns the members that announce themselves as voters.
     fn voters(&self) -> Vec<Target> {
         let members = self.members().into_iter();

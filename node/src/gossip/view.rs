@@ -26,14 +26,13 @@ impl Gossip {
     pub fn new(membership: Membership, link: Arc<QuicLink>) -> Self {
         Self { membership, link }
     }
-}
 
-impl MeshView for Gossip {
-    fn members(&self) -> Vec<MeshMember> {
+    fn members_if(&self, is_wanted: fn(NodeState) -> bool) -> Vec<MeshMember> {
         let now = self.membership.now();
         let view = self.membership.view();
         let rtts = self.link.round_trips();
-        let members = view.nodes.values().map(|node| MeshMember {
+        let wanted = view.nodes.values().filter(|node| is_wanted(node.state));
+        let members = wanted.map(|node| MeshMember {
             node: node.id,
             generation: node.generation,
             name: node.name(),
@@ -57,6 +56,17 @@ impl MeshView for Gossip {
             rtt: rtts.get(&node.id).copied(),
         });
         members.collect()
+    }
+}
+
+impl MeshView for Gossip {
+    fn members(&self) -> Vec<MeshMember> {
+        self.members_if(|_| true)
+    }
+
+    /// The leader asks four times a second, so this copies nothing of the others.
+    fn gone(&self) -> Vec<MeshMember> {
+        self.members_if(|state| matches!(state, NodeState::Down | NodeState::Left))
     }
 
     /// Every call to the leader needs this, so it copies nothing of the other members.

@@ -105,9 +105,8 @@ impl SessionKeeper {
 
     /// Returns the open sessions with their gossip state. Probes the ports of nodes that gossip reports as gone.
     async fn open_sessions(&self) -> Vec<OpenSessionFact> {
-        let members = self.mesh.members();
-        let gone = members.iter().filter(|member| member.state.is_gone());
-        let gone: BTreeMap<_, _> = gone.map(|member| (member.node, member)).collect();
+        let gone = self.mesh.gone();
+        let gone: BTreeMap<_, _> = gone.iter().map(|member| (member.node, member)).collect();
         let sessions: Vec<_> = self.raft.read(|_, state| {
             let sessions = state.sessions();
             sessions.map(|s| (s.id, end_of(s, &gone))).collect()
