@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use riftmesh_api::answers::{Envelope, LeaderAnswer, StatusAnswer};
+use riftmesh_api::answers::{Envelope, LeaderAnswer, MemberAnswer, StatusAnswer};
 use riftmesh_api::client::ApiClient;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{ClusterId, Millis, NodeId, Role};
@@ -183,6 +183,19 @@ impl BenchCluster {
             Ok(())
         };
         until("the sessions", all_open).await
+    }
+
+    /// Waits until the voters have recorded `jobs` completions. A worker only sees that a job starts.
+    pub async fn wait_for_completions(&self, jobs: u64) -> anyhow::Result<()> {
+        let all_done = async || {
+            let client = ApiClient::new(&self.addresses());
+            let members = spawn_blocking(move || client.get::<Vec<MemberAnswer>>("/v1/members"));
+            let members = members.await??.answer.into_iter();
+            let done: u64 = members.filter_map(|member| Some(member.work?.done)).sum();
+            ensure!(done == jobs, "{done} of {jobs} jobs are done");
+            Ok(())
+        };
+        until("the completions", all_done).await
     }
 
     /// Returns the leader's place among the servers, and the answer that names it.

@@ -112,13 +112,13 @@ impl QueueLoad {
         ]))
     }
 
-    /// Ends the submissions, and checks that as many jobs run as were submitted.
-    pub async fn finish(mut self) -> anyhow::Result<()> {
+    /// Ends the submissions, and checks that as many jobs run as were submitted. Returns their number.
+    pub async fn finish(mut self) -> anyhow::Result<u64> {
         self.flow.room.close();
         self.check()?;
         let all_run = async || match (self.flow.run(), self.flow.submitted.load(Ordering::Relaxed))
         {
-            (run, submitted) if run == submitted => Ok(()),
+            (run, submitted) if run == submitted => Ok(run),
             (run, submitted) => bail!("{run} of {submitted} jobs have run"),
         };
         until("the last jobs", all_run).await

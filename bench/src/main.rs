@@ -41,7 +41,7 @@ struct Plan {
     /// The number of busy workers
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..))]
     workers: u16,
-    /// The slots of each worker; each value gets its own turns
+    /// The slots of each worker, which are also a broker's prefetch; each value gets its own turns
     #[arg(long, value_delimiter = ',', default_value = "1,16", value_parser = clap::value_parser!(u16).range(1..=64))]
     slots: Vec<u16>,
     /// The number of workers in the trial `idle`

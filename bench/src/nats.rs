@@ -56,7 +56,7 @@ pub async fn rate(plan: &Plan, slots: u16, folder: &Path) -> anyhow::Result<Figu
         );
     }
     let figures = load.measure(plan.length(), &servers).await?;
-    load.finish().await.map(|()| figures)
+    load.finish().await.map(|_| figures)
 }
 
 /// Creates a stream or a consumer. Returns the port of its leader, after which that server is named.

@@ -74,7 +74,7 @@ pub async fn rate(plan: &Plan, slots: u16, folder: &Path) -> anyhow::Result<Figu
             "node {node} has no replica of the queue"
         );
     }
-    load.finish().await.map(|()| figures)
+    load.finish().await.map(|_| figures)
 }
 
 /// Starts the nodes one after the other, so that they form one cluster. Returns the port of the first.

@@ -97,7 +97,7 @@ pub async fn rate(
         try_join_all(parts).await?;
         figures.insert("seconds_to_cancel", begin.elapsed().as_secs_f64());
     }
-    load.finish().await?;
+    cluster.wait_for_completions(load.finish().await?).await?;
     figures.insert(
         "elections",
         (cluster.leader().await?.1.answer.term - term) as f64,
