@@ -15,6 +15,7 @@ use crate::queue::job::{DeviceNeed, GrantedJob, StoredJob, Task, TaskSpec};
 use crate::state::{ApplyContext, State};
 
 /// The jobs that inherit each other's slots: those of one task and one tenant, so that the limits of both still hold.
+/// A job without a setup counts as the default tenant's here, because its grant names no tenant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SlotGroup {
     task: SmolStr,
