@@ -23,7 +23,7 @@ pub struct SlotGroup {
 }
 
 impl TaskSpec {
-    /// Returns the group of a job that may be claimed ahead. Such a job has a named task, and needs one slot and no GPU.
+    /// Returns the group of a job that may be claimed ahead. It has a named task, and needs one slot and no GPU.
     pub fn slot_group(&self) -> Option<SlotGroup> {
         let Task::Named(task) = &self.task else {
             return None;
