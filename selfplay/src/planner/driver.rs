@@ -60,11 +60,7 @@ impl LoopPlanner {
     }
 
     fn gone(&self) -> BTreeSet<NodeId> {
-        let members = self.mesh.members().into_iter();
-        members
-            .filter(|member| member.state.is_gone())
-            .map(|member| member.node)
-            .collect()
+        self.mesh.gone().iter().map(|member| member.node).collect()
     }
 
     /// Returns the commands for the learning loops, if the state has changed since the last plan.
