@@ -64,7 +64,7 @@ impl MeshView for Gossip {
         self.members_if(|_| true)
     }
 
-    /// The leader asks four times a second, so this copies nothing of the others.
+    /// The leader asks four times a second, so this copies only the round-trip times of the others.
     fn gone(&self) -> Vec<MeshMember> {
         self.members_if(|state| matches!(state, NodeState::Down | NodeState::Left))
     }
