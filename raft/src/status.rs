@@ -25,6 +25,10 @@ impl RaftNode {
             openraft::ServerState::Learner => RaftRole::Learner,
             openraft::ServerState::Shutdown => RaftRole::Stopped,
         };
+        // openraft adopts a term before it has written the vote, and a crash would take that term back.
+        let term = metrics.vote.leader_id.term;
+        let leader = metrics.current_leader;
+        let leader = leader.filter(|_| term == metrics.current_term);
         let dead = self.0.death.borrow().clone();
         let quorum_ack_age = self.quorum_ack_age(&metrics);
         let fresh = quorum_ack_age.is_some_and(|age| age < self.0.timings.election_max);
@@ -34,11 +38,11 @@ impl RaftNode {
             node: self.0.node,
             role,
             epoch: self.0.epoch.get(),
-            term: Term(metrics.current_term),
-            leader: metrics.current_leader.map(NodeId),
+            term: Term(term),
+            leader: leader.map(NodeId),
             quorum_ack_age,
             has_quorum: fresh
-                && metrics.current_leader.is_some()
+                && leader.is_some()
                 && dead.is_none()
                 && !self.is_superseded(),
             // Ask the log, because the metrics are still empty right after startup.

@@ -241,10 +241,14 @@ async fn corrupt_requests_from_a_non_member_are_rejected() {
 
 /// Returns a group member with entries and a vote that cannot reach the other members.
 pub(crate) async fn member() -> RaftNode {
+    member_with(RaftStore::in_memory()).await
+}
+
+pub(crate) async fn member_with(store: RaftStore) -> RaftNode {
     let network = MemoryNetwork::new(Seed(1));
     let settings = RaftSettings {
         node: NodeId(4),
-        store: RaftStore::in_memory(),
+        store,
         timings: RaftTimings::patient(),
     };
     let link = network.link(NodeId(4), address(4));

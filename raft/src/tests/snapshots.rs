@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 
 use bytes::Bytes;
 use openraft::raft::AppendEntriesResponse;
-use riftmesh_base::{BlobHash, LogIndex, Millis, NodeId, SystemClock, decode};
+use riftmesh_base::{BlobHash, LogIndex, Millis, NodeId, SystemClock, Term, decode};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::JobPhase;
 use riftmesh_storage::{MemorySnapshots, SavedSnapshot, SnapshotSlot, StorageError};
@@ -18,9 +18,10 @@ use crate::log_bound::SPAN_BYTES;
 use crate::network::PART_BYTES;
 use crate::node::RaftNode;
 use crate::recovery;
-use crate::settings::{RaftSettings, RaftTimings};
+use crate::settings::{RaftSettings, RaftStore, RaftTimings};
 use crate::tests::cluster::{Group, SOON, address, snapshots_often, submit, until};
-use crate::tests::malformed_requests::{answer, append, member, message, request};
+use crate::tests::malformed_requests::{answer, append, member, member_with, message, request};
+use crate::types::Vote;
 use crate::wire::{Request, Response, read_request};
 
 /// The snapshot offset at which the link breaks.
@@ -155,6 +156,59 @@ async fn late_snapshot_keeps_newer_entries() {
         matches!(more, Response::Append(AppendEntriesResponse::Success)),
         "{more:?}"
     );
+}
+
+/// A snapshot slot whose saves wait until the channel closes.
+struct SlowSlot(MemorySnapshots, Mutex<mpsc::Receiver<()>>);
+
+impl SnapshotSlot for SlowSlot {
+    fn save(&self, meta: &[u8], image: &[u8]) -> Result<(), StorageError> {
+        self.1.lock().unwrap().recv().unwrap_err();
+        self.0.save(meta, image)
+    }
+
+    fn check_size(&self, image: &[u8]) -> Result<(), StorageError> {
+        self.0.check_size(image)
+    }
+
+    fn load(&self) -> Result<Option<SavedSnapshot>, StorageError> {
+        self.0.load()
+    }
+}
+
+/// openraft queues the write of a new vote behind a snapshot that it installs.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_term_is_neither_reported_nor_answered_before_its_vote_is_durable() {
+    let (slow, waiting) = mpsc::channel();
+    let mut store = RaftStore::in_memory();
+    store.snapshots = Arc::new(SlowSlot(MemorySnapshots::default(), waiting.into()));
+    let node = member_with(store).await;
+    let send = |from, request| {
+        let node = node.clone();
+        tokio::spawn(async move { answer(&node, NodeId(from), message(4, request)).await })
+    };
+    let installed = send(1, request("snapshot"));
+    until("the installation began", || {
+        (node.metrics().last_log_index == Some(9)).then_some(())
+    })
+    .await;
+    let mut next = append(10..11);
+    next.vote = Vote::new_committed(2, 3);
+    let appended = send(3, Request::Append(next));
+    until("the new leader was heard", || {
+        (node.metrics().current_term == 2).then_some(())
+    })
+    .await;
+    let status = node.status();
+    assert_eq!((status.term, status.leader), (Term(1), None));
+    assert!(!appended.is_finished());
+
+    drop(slow);
+    installed.await.unwrap().unwrap();
+    appended.await.unwrap().unwrap();
+    let reported = || Some(node.status()).filter(|status| status.term == Term(2));
+    let status = until("the term was reported", reported).await;
+    assert_eq!(status.leader, Some(NodeId(3)));
 }
 
 /// A snapshot slot with an adjustable size limit.
