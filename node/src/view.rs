@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use riftmesh_api::answers::{ProgressAnswer, Query};
 use riftmesh_api::files::ConfigurationLoss;
-use riftmesh_base::{BlobHash, ConfigurationName, SessionId};
+use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use serde_json::value::RawValue;
@@ -37,11 +37,6 @@ pub trait WorkloadView: WorkloadRules {
     /// Returns the model that new self-play jobs of a configuration use.
     fn selfplay_model(&self, _configuration: &ConfigurationName) -> Option<BlobHash> {
         None
-    }
-
-    /// False if the session's worker would only fail the built-in jobs. The leader then grants it none.
-    fn may_claim(&self, _state: &State, _session: SessionId) -> bool {
-        true
     }
 
     /// Says what the loss of these files means to each configuration.

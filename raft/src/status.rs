@@ -41,10 +41,7 @@ impl RaftNode {
             term: Term(term),
             leader: leader.map(NodeId),
             quorum_ack_age,
-            has_quorum: fresh
-                && leader.is_some()
-                && dead.is_none()
-                && !self.is_superseded(),
+            has_quorum: fresh && leader.is_some() && dead.is_none() && !self.is_superseded(),
             // Ask the log, because the metrics are still empty right after startup.
             initialised: self.0.log.has_entries(),
             members: member_statuses(&metrics),

@@ -2,9 +2,10 @@
 
 #![expect(clippy::unwrap_used, reason = "shared test code fails by panicking")]
 
-use riftmesh_base::NodeId;
+use riftmesh_base::{JobId, NodeId};
 use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::script::Script;
+use riftmesh_statemachine::task::Obstacle;
 use riftmesh_statemachine::waiting::IdleWorker;
 
 fn idle(node: u64, slots: u16, cuda: bool) -> IdleWorker {
@@ -122,4 +123,34 @@ fn draining_or_missing_labels_mean_no_work() {
         ("drain n1", false),
         ("undrain n1", true),
     ]);
+}
+
+/// Worker 2 is of the first release. Worker 3 is not, and runs a job that yields.
+#[test]
+fn a_worker_that_cannot_read_the_networks_counts_as_absent() {
+    let mut script = Script::new();
+    script.line("admit n1 voter").unwrap();
+    for level in 2..=9 {
+        script.line(&format!("upgrade {level} n1")).unwrap();
+    }
+    for line in [
+        "admit n2 worker ; open n2 slots=1",
+        "admit n3 worker ; open n3 slots=1 labels=riftmesh.networks-2",
+        "submit self-play hex8_2p prio=10 yields ; claim s2 1",
+        "set learning.network-version to 2",
+    ] {
+        script.line(line).unwrap();
+    }
+    let effects = script.line("submit self-play hex8_2p prio=200").unwrap();
+    let preempts = |effect: &String| effect.contains("s2 must release j1");
+    assert!(effects.iter().any(preempts), "{effects:?}");
+    script.line("claim s1 1").unwrap();
+    let (state, old) = (script.state(), [idle(2, 1, false)]);
+    let urgent = state.job_record(JobId(2)).unwrap();
+    assert_eq!(urgent.state.lease(), None);
+    assert_eq!(state.obstacles(urgent)[0].1, Some(Obstacle::Outdated));
+    assert!(state.workers_to_wake([].iter(), old.iter()).is_empty());
+
+    script.line("set learning.network-version to 1").unwrap();
+    assert_eq!(script.state().workers_to_wake([].iter(), old.iter()), [0]);
 }

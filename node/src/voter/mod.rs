@@ -15,11 +15,10 @@ mod waiting_room;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use riftmesh_base::{Clock, ConfigurationName, LogIndex, Millis, NodeId, SessionId};
+use riftmesh_base::{Clock, ConfigurationName, LogIndex, Millis, NodeId};
 use riftmesh_raft::{MemberError, MemberOrder, ProposeError, RaftNode, SeedFact};
 use riftmesh_statemachine::cause::Cause;
 use riftmesh_statemachine::command::{Body, Command};
-use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::level::{BASE_LEVEL, LEVEL};
 use riftmesh_statemachine::task::TaskVerb;
 use riftmesh_statemachine::waiting::IdleWorker;
@@ -116,25 +115,11 @@ impl VoterService {
         }
     }
 
-    /// Empties the kinds of a claim that the workload does not want served.
-    fn limit_kinds(&self, session: SessionId, kinds: &mut Vec<JobKind>) {
-        let workload = self.answers.workload();
-        if !self
-            .raft
-            .read(|_, state| workload.may_claim(state, session))
-        {
-            kinds.clear();
-        }
-    }
-
     /// Checks a command and completes it for the log.
     async fn prepare(&self, caller: Caller, mut command: Command) -> Result<Command, Response> {
         let error_bytes_max = || self.raft.read(|_, state| error_bytes_max(state));
         if let Err(reason) = self.admission.admit(&mut command.body, error_bytes_max) {
             return Err(Response::Invalid { reason });
-        }
-        if let Body::Claim { session, kinds, .. } = &mut command.body {
-            self.limit_kinds(*session, kinds);
         }
         // Applying an unsupported level would halt this node.
         if matches!(command.body, Body::UpgradeTo { level, .. } if level > LEVEL) {
@@ -307,13 +292,10 @@ impl VoterService {
         }
     }
 
-    async fn wait_work(&self, mut worker: IdleWorker) -> Response {
+    async fn wait_work(&self, worker: IdleWorker) -> Response {
         // The caller believes that this node is the leader. If it is not, redirect at once.
         if !self.raft.leads() {
             return self.not_leader();
-        }
-        if let Some(session) = self.raft.read(|_, state| state.node(worker.node)?.session) {
-            self.limit_kinds(session, &mut worker.kinds);
         }
         let end = self.waiting.end_of_wait();
         let ready = self.waiting.wait(worker, None, end).await;

@@ -234,7 +234,7 @@ impl Machines {
                     NodeId(i),
                 )),
             },
-            Arc::new(exchanges::ExcludesOneNode),
+            Arc::new(()),
             settings.clone(),
             watch::Sender::new(expires).subscribe(),
             watch::Sender::new(AutopilotReport::default()).subscribe(),

@@ -1,18 +1,18 @@
 //! Decides when a cluster begins to train networks of version 2, which nodes of riftmesh 0.1.0 cannot read.
 //!
-//! The decision is a setting, so that it outlasts the sessions that it was based on. An old worker that joins later
-//! gets no jobs, because those of users play the newest network too.
+//! The decision is a setting, so that it outlasts the sessions that it was based on. The state grants no jobs to an
+//! old worker that joins later.
 
-use riftmesh_base::SessionId;
 use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_node::settings::SettingSpec;
+use riftmesh_statemachine::roster::abilities::NETWORK_VERSION_KEY;
 use riftmesh_statemachine::setting::{Expected, SettingRecord, SettingWrite};
 use riftmesh_statemachine::{Body, State};
 
 use super::keys::START;
 
 /// The setting that holds the version.
-pub const KEY: &str = "learning.network-version";
+pub const KEY: &str = NETWORK_VERSION_KEY;
 
 /// Describes the setting.
 pub(super) fn spec() -> SettingSpec {
@@ -36,12 +36,6 @@ pub fn excludes_all_workers(state: &State) -> bool {
     let mut sessions = state.sessions();
     stored(state.setting(KEY)) == NetVersion::Two
         && !sessions.any(|session| session.abilities().reads_networks_2)
-}
-
-/// True if the cluster trains networks that the session's worker cannot read.
-pub fn excludes(state: &State, session: SessionId) -> bool {
-    let is_old = || Some(!state.session(session)?.record.abilities().reads_networks_2);
-    state.has_level_9() && stored(state.setting(KEY)) == NetVersion::Two && is_old() == Some(true)
 }
 
 /// Returns the command that moves a learning cluster to version 2, once that leaves no node behind.
@@ -112,16 +106,6 @@ mod tests {
         assert_eq!(old_workers_jobs(&mut cluster), 0);
         assert!(cluster.state.latest(&"hex8_2p".parse().unwrap()).is_some());
         assert!(!excludes_all_workers(&cluster.state));
-    }
-
-    #[test]
-    fn only_an_old_worker_is_excluded_and_only_at_version_2() {
-        let excluded =
-            |state: &State| Vec::from_iter(state.sessions().map(|one| excludes(state, one.id)));
-        let mut cluster = with_late_old_worker();
-        assert_eq!(excluded(&cluster.state), [false, true]);
-        cluster.set("network-version", "1");
-        assert_eq!(excluded(&cluster.state), [false, false]);
     }
 
     #[test]

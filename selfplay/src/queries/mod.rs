@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use riftmesh_api::answers::{LearningState, ModelAnswer, ProgressAnswer, ProgressDetails, Query};
 use riftmesh_api::files::ConfigurationLoss;
-use riftmesh_base::{BlobHash, ConfigurationName, SessionId};
+use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use serde_json::value::{RawValue, to_raw_value};
@@ -18,7 +18,6 @@ use self::facts::{RatingCache, StateFacts};
 use super::data::naming::named;
 use super::data::{self};
 use super::planner::effort::efforts;
-use super::planner::network_version;
 use super::planner::overview::overview;
 use super::planner::round::RoundInput;
 use super::problems;
@@ -151,10 +150,6 @@ impl WorkloadView for LearningView {
             .filter_map(|answer| answer.learning.as_mut());
         learning.for_each(|learning| learning.values.clear());
         answers
-    }
-
-    fn may_claim(&self, state: &State, session: SessionId) -> bool {
-        !network_version::excludes(state, session)
     }
 
     fn selfplay_model(&self, configuration: &ConfigurationName) -> Option<BlobHash> {

@@ -11,30 +11,15 @@ use riftmesh_statemachine::command::Loss;
 use riftmesh_statemachine::job::{GrantedJob, JobKind, JobPhase, JobSpec};
 use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::terms::Offer;
-use riftmesh_statemachine::{Body, Refusal, Reply, State};
+use riftmesh_statemachine::{Body, Refusal, Reply};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{ALL, Machines, SOON, address, config, no_blobs};
-use crate::client::{ExchangeError, NodeClient, deadlines};
-use crate::health::facts::WorkloadRules;
+use crate::client::{ExchangeError, NodeClient};
 use crate::protocol::exchange::{Exchange, Exchanged, Room};
-use crate::protocol::{Request, Response};
-use crate::view::WorkloadView;
 
 const SLOTS: u16 = 3;
-const EXCLUDED: NodeId = NodeId(77);
-
-/// A workload that wants no jobs on the node [`EXCLUDED`].
-pub struct ExcludesOneNode;
-
-impl WorkloadRules for ExcludesOneNode {}
-
-impl WorkloadView for ExcludesOneNode {
-    fn may_claim(&self, state: &State, session: SessionId) -> bool {
-        state.session_node(session) != Some(EXCLUDED)
-    }
-}
 
 pub fn client(machines: &Machines, node: u64) -> NodeClient {
     let link = machines.network.link(NodeId(node), address(node));
@@ -209,33 +194,6 @@ async fn a_job_that_is_returned_while_a_new_cluster_raises_its_level_is_not_lost
     let leader = &machines.voters[&machines.leader(&ALL).await].0.raft;
     let record = leader.read(|_, state| state.job_record(job).unwrap().clone());
     assert_eq!((record.state.lease(), record.losses), (None, 0));
-}
-
-/// It makes the separate calls of da96ae3.
-#[tokio::test(start_paused = true)]
-async fn a_worker_that_the_workload_excludes_is_neither_woken_nor_granted_a_job() {
-    let (_folder, blobs) = no_blobs();
-    let machines = Machines::all(&blobs).await;
-    submit(&at_level(&machines, 9).await, 1).await;
-    for (node, gets_job) in [(EXCLUDED.0, false), (9, true)] {
-        let (worker, kinds) = (Worker::open(&machines, node).await, JobKind::ALL.to_vec());
-        let (slots, cuda) = (SLOTS, false);
-        let wait = Request::WaitWork {
-            kinds: kinds.clone(),
-            slots,
-            cuda,
-        };
-        let woken = worker.client.ask_leader(wait, deadlines::COMMAND).await;
-        assert_eq!(woken.unwrap(), Response::Work { ready: gets_job });
-        let room = Room {
-            kinds,
-            slots,
-            cuda,
-            ahead: Default::default(),
-        };
-        let granted = worker.client.claim(room.claim(worker.session), SOON).await;
-        assert_eq!(granted.unwrap().len(), usize::from(gets_job));
-    }
 }
 
 /// Workers abandon calls at random, packets are lost, and leaders are killed.

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::roster::SessionRecord;
 use crate::form::added;
 use crate::queue::job::JobKind;
+use crate::state::State;
 
 /// A label that every session which reads segment lists implies, so that a job can require the ability.
 pub const LISTS_LABEL: &str = "riftmesh.lists";
@@ -16,6 +17,8 @@ pub const LISTS_LABEL: &str = "riftmesh.lists";
 pub const NETWORKS_2_LABEL: &str = "riftmesh.networks-2";
 /// A label that every session without a CUDA device implies from level 8 on.
 pub const CPU_LABEL: &str = "riftmesh.cpu";
+/// The setting that holds the version of new networks. From level 9 on, its value decides who is granted jobs.
+pub const NETWORK_VERSION_KEY: &str = "learning.network-version";
 const RESERVED: &str = "riftmesh.";
 
 /// Returns a label that only the sessions of `node` imply, from level 8 on.
@@ -93,6 +96,17 @@ impl SessionRecord {
             .filter(|label| !label.starts_with(RESERVED))
             .cloned()
             .collect()
+    }
+}
+
+impl State {
+    /// Returns true if the cluster trains networks that the worker cannot read. It would fail users' jobs too, because
+    /// they play the newest network.
+    pub(crate) fn is_outdated(&self, worker: &SessionRecord) -> bool {
+        let version = || self.setting(NETWORK_VERSION_KEY);
+        self.has_level_9()
+            && !worker.abilities().reads_networks_2
+            && version().is_some_and(|version| version.value == "2")
     }
 }
 

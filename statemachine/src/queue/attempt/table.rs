@@ -317,13 +317,13 @@ impl State {
         }
     }
 
-    /// Returns the sessions of nodes that are neither draining, in a cooldown nor on trial.
+    /// Returns the sessions of nodes that are neither excluded, in a cooldown nor on trial.
     fn healthy_sessions(&self) -> impl Iterator<Item = &Session> {
         let sessions = self.nodes.sessions.values();
         sessions.filter(|session| {
             let record = self.attempts.nodes.get(&session.record.node);
             record.is_none_or(|record| record.cooldown_until.is_none())
-                && !self.is_draining(session)
+                && !self.is_excluded(session)
         })
     }
 

@@ -24,7 +24,7 @@ use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 
 impl State {
-    /// Grants up to `jobs_max` jobs, and at most [`CLAIM_JOBS_MAX`]. A node that is draining or in a cooldown gets
+    /// Grants up to `jobs_max` jobs, and at most [`CLAIM_JOBS_MAX`]. A node that is excluded or in a cooldown gets
     /// none.
     ///
     /// `kinds` is deduplicated first, because it can be very long and is searched for every class and grant.
@@ -40,14 +40,13 @@ impl State {
             return Err(Cause::SessionOver(session));
         };
         let kinds = &deduplicate(kinds);
-        let node = self.nodes.roster.get(&claimant.record.node);
-        let draining = node.is_none_or(|entry| entry.draining);
+        let is_excluded = self.is_excluded(claimant);
         let limit = self.claim_limit(claimant);
         let jobs_max = usize::from(jobs_max).min(CLAIM_JOBS_MAX).min(limit);
         // A grant adds no class, so one search serves the whole claim.
         let classes = self.queue.classes_for(claimant, kinds);
         let mut grants = Vec::new();
-        while !draining
+        while !is_excluded
             && grants.len() < jobs_max
             && let Some(claimant) = self.nodes.sessions.get(&session)
             && let Some((job, turn)) = self.next_for(claimant, kinds, &classes)
@@ -186,10 +185,9 @@ impl State {
 
     /// Returns the session of `node`, unless its claims are granted nothing now.
     pub(crate) fn claimant(&self, node: NodeId) -> Option<&Session> {
-        let entry = self.nodes.roster.get(&node);
-        let session = entry.filter(|entry| !entry.draining)?.session?;
+        let session = self.nodes.roster.get(&node)?.session?;
         let session = self.nodes.sessions.get(&session)?;
-        (self.claim_limit(session) > 0).then_some(session)
+        self.gets_work(session).then_some(session)
     }
 
     /// Returns the job of one of `kinds` that `node` would be granted first if it claimed some now.

@@ -393,9 +393,14 @@ impl State {
         entry.is_none_or(|entry| entry.draining)
     }
 
-    /// Returns true if the session's node is neither draining nor blocked by a cooldown.
-    fn gets_work(&self, session: &Session) -> bool {
-        !self.is_draining(session) && self.claim_limit(session) > 0
+    /// Returns true if the session is granted no jobs until an operator acts.
+    pub(crate) fn is_excluded(&self, session: &Session) -> bool {
+        self.is_draining(session) || self.is_outdated(&session.record)
+    }
+
+    /// Returns true if the session is neither excluded nor blocked by a cooldown.
+    pub(crate) fn gets_work(&self, session: &Session) -> bool {
+        !self.is_excluded(session) && self.claim_limit(session) > 0
     }
 
     /// Returns true if an available worker could run a job of `class` when idle.

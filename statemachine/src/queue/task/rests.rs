@@ -39,7 +39,7 @@ impl State {
         let has_others = self.nodes.sessions.values().any(|other| {
             other.record.node != node
                 && class.suits(other, &JobKind::ALL)
-                && !self.is_draining(other)
+                && !self.is_excluded(other)
                 && self.rest_left(other, class).is_none()
         });
         let until = self.now() + TASK_REST;

@@ -20,6 +20,8 @@ pub enum Obstacle {
     NoGpu,
     /// It has only this many slots.
     TooSmall(u16),
+    /// Its build cannot read the cluster's networks.
+    Outdated,
     /// It is being drained.
     Draining,
     /// It is in a cooldown.
@@ -47,6 +49,7 @@ impl Display for Obstacle {
             Self::Label(label) => write!(f, "lacks the label {label}"),
             Self::NoGpu => f.write_str("has no GPU that fits"),
             Self::TooSmall(slots) => write!(f, "has too few slots ({slots})"),
+            Self::Outdated => f.write_str("cannot read networks of version 2; upgrade it"),
             Self::Draining => f.write_str("is being drained"),
             Self::Cooldown => f.write_str("is in a cooldown after several failures"),
             Self::Resting(left) => write!(f, "rests this task for {left}, after several failures"),
@@ -83,6 +86,7 @@ impl State {
             lacking.cloned().map(Obstacle::Label),
             (needs.device == DeviceNeed::Cuda && !has_gpu).then_some(Obstacle::NoGpu),
             (needs.slots > offer.slots).then_some(Obstacle::TooSmall(offer.slots)),
+            self.is_outdated(offer).then_some(Obstacle::Outdated),
             self.is_draining(session).then_some(Obstacle::Draining),
             (self.claim_limit(session) == 0).then_some(Obstacle::Cooldown),
             self.rest_left(session, &class).map(Obstacle::Resting),
