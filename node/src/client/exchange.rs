@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{NodeClient, deadlines};
 use crate::protocol::exchange::{Exchange, Exchanged};
-use crate::protocol::{Request, Response, WORK_WAIT_MAX};
+use crate::protocol::{Request, Response, WORK_WAIT};
 
 /// The backoff after a separate claim that was granted nothing.
 const CLAIM_PAUSE: Duration = Duration::from_millis(500);
@@ -113,7 +113,7 @@ impl NodeClient {
             slots: room.slots,
             cuda: room.cuda,
         };
-        let wait = self.ask_leader(wait, WORK_WAIT_MAX.duration() + Duration::from_secs(1));
+        let wait = self.ask_leader(wait, WORK_WAIT.duration() + Duration::from_secs(1));
         if hurry.run_until_cancelled(wait).await.transpose()?
             != Some(Response::Work { ready: true })
         {

@@ -21,7 +21,7 @@ use tokio::sync::{Mutex, RwLock};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 pub use self::exchange::ExchangeError;
-use self::rounds::{ATTEMPT_TIMEOUT, Attempt, Next, Rounds};
+use self::rounds::{Attempt, Next, Rounds, attempt_timeout};
 use super::gossip::metadata::TAGGED_PROTOCOL;
 use super::protocol::call::EncodedCall;
 use super::protocol::{Holder, Located, Request, Response};
@@ -325,7 +325,7 @@ impl NodeClient {
             };
         }
         let left = end.saturating_duration_since(Instant::now());
-        let left = left.min(ATTEMPT_TIMEOUT);
+        let left = left.min(attempt_timeout(request));
         let published = || self.directory.protocol_of(target.node?);
         let newest = match self.knows_level_9() && request.lane() != Lane::Inspect {
             true => Some(TAGGED_PROTOCOL),

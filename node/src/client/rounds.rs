@@ -17,7 +17,7 @@ use riftmesh_api::answers::is_confirmed;
 use riftmesh_api::client::CallFailure;
 
 /// The timeout for one attempt. Afterwards the same voter may be retried, because the request may have been lost.
-pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(2_500);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// The delay before the next voter is also tried: about the duration of an election.
 const HEDGE_DELAY: Duration = Duration::from_millis(400);
 /// The initial backoff between rounds. It doubles up to [`BACKOFF_MAX`] or an eighth of the deadline, whichever is
@@ -92,6 +92,14 @@ fn has_side_effects(request: &Request) -> bool {
     )
 }
 
+/// Returns the timeout for one attempt at this request.
+pub(super) fn attempt_timeout(request: &Request) -> Duration {
+    match request {
+        Request::Exchange(exchange) => ATTEMPT_TIMEOUT + exchange.extra_wait(),
+        _ => ATTEMPT_TIMEOUT,
+    }
+}
+
 fn hedge_delay(request: &Request) -> Duration {
     match request {
         // Do not hedge these: each voter would issue a certificate for `Renew`, and a new leader would transfer
@@ -101,7 +109,7 @@ fn hedge_delay(request: &Request) -> Duration {
             order: MemberOrder::MoveLeader { to: None },
             ..
         } => ATTEMPT_TIMEOUT,
-        _ if request.lane() == Lane::Poll => ATTEMPT_TIMEOUT,
+        _ if request.lane() == Lane::Poll => attempt_timeout(request),
         _ => HEDGE_DELAY,
     }
 }

@@ -15,8 +15,10 @@ use crate::gossip::MeshMember;
 use crate::tasks::Tasks;
 use crate::tasks::leadership::Leadership;
 
-/// The interval between checks.
+/// The interval between checks in a small cluster.
 pub const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// A check reads every node, so this many of them add another [`CHECK_EVERY`], up to [`REVIEW_EVERY`].
+const NODES_PER_INTERVAL: usize = 500;
 /// The interval between comparisons of the nodes, and between rounds of asking for their vitals.
 const REVIEW_EVERY: Duration = Duration::from_secs(5);
 /// The number of nodes that are asked at once.
@@ -47,7 +49,9 @@ impl HealthDriver {
                 // The runtime is shutting down.
                 return;
             }
-            sleep(CHECK_EVERY).await;
+            let nodes = self.monitor.raft.read(|_, state| state.nodes().count());
+            let intervals = 1 + (nodes / NODES_PER_INTERVAL) as u32;
+            sleep((CHECK_EVERY * intervals).min(REVIEW_EVERY)).await;
         }
     }
 

@@ -1,8 +1,8 @@
 //! Finds the cluster's problems, notifies a webhook of them, and drains faulty nodes.
 //!
-//! Every voter applies the same rules to its own view once a second, so a new leader already knows how old each problem
-//! is. Only the leader acts. What must outlive a leader (silences, drains, sent messages) is written like a setting,
-//! and the state keeps it in a table of its own.
+//! Every voter applies the same rules to its own view about once a second, so a new leader already knows how old each
+//! problem is. Only the leader acts. What must outlive a leader (silences, drains, sent messages) is written like a
+//! setting, and the state keeps it in a table of its own.
 
 mod actions;
 mod drains;

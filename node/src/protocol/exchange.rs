@@ -4,9 +4,10 @@
 //! The answer lists the session's leases that the worker has not seen, so a lost answer loses no grant.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use riftmesh_base::limits::BATCH_COMMANDS_MAX;
-use riftmesh_base::{FencingToken, SessionId};
+use riftmesh_base::{FencingToken, Millis, SessionId};
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::{GrantedJob, JobKind};
 use riftmesh_statemachine::reply::Refusal;
@@ -19,6 +20,9 @@ const _: () = assert!(
     "the endings and the claim share an entry"
 );
 
+/// The most by which a crowded leader lengthens a wait. A worker without jobs still counts as heard from lately.
+pub const EXTRA_WAIT_MAX: Millis = Millis(2_000);
+
 /// A worker's endings and its room for new jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exchange {
@@ -29,12 +33,23 @@ pub struct Exchange {
     pub room: Option<Room>,
     /// The newest grant that the worker has received in this session, or zero.
     pub seen: FencingToken,
+    /// The `extra_wait` of the last answer. The worker repeats it, so that both sides know how long this call may take.
+    #[serde(default)]
+    pub extra_wait: Millis,
 }
 
 impl Exchange {
     /// True if the leader keeps the call until there is work.
     pub fn may_wait(&self) -> bool {
         self.endings.is_empty()
+    }
+
+    /// Returns the time that this call may wait beyond [`WORK_WAIT`](super::WORK_WAIT).
+    pub fn extra_wait(&self) -> Duration {
+        match self.may_wait() {
+            true => self.extra_wait.min(EXTRA_WAIT_MAX).duration(),
+            false => Duration::ZERO,
+        }
     }
 }
 
@@ -71,4 +86,7 @@ pub struct Exchanged {
     pub refused: Vec<(usize, Refusal)>,
     /// The session's leases that are newer than `seen`, oldest first.
     pub jobs: Vec<GrantedJob>,
+    /// Asks the worker to wait this much longer next time, because many workers wait at the leader.
+    #[serde(default)]
+    pub extra_wait: Millis,
 }

@@ -55,7 +55,7 @@ pub enum Request {
     Progress { from: SessionId },
     /// Reports a worker's ended jobs and claims for its free slots. Needs level 9.
     Exchange(exchange::Exchange),
-    /// Waits until a job of one of these kinds is ready, at most [`WORK_WAIT_MAX`]. Grants nothing. Workers of da96ae3
+    /// Waits until a job of one of these kinds is ready, at most [`WORK_WAIT`]. Grants nothing. Workers of da96ae3
     /// send it, and others below level 9.
     WaitWork {
         /// Kinds the worker can run now.
@@ -210,8 +210,8 @@ impl<'de> Deserialize<'de> for SecretText {
     }
 }
 
-/// Longest wait of one [`Request::Exchange`] or [`Request::WaitWork`].
-pub const WORK_WAIT_MAX: Millis = Millis(2_000);
+/// The wait of one [`Request::WaitWork`], and that of a [`Request::Exchange`] without its extra wait.
+pub const WORK_WAIT: Millis = Millis(2_000);
 /// The maximum number of blobs per [`Request::Locate`] or [`Request::Referenced`].
 pub const LOCATE_BLOBS_MAX: usize = 1_024;
 

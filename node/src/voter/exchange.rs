@@ -47,8 +47,7 @@ impl VoterService {
         }
         let unseen = self.unseen_grants(&exchange).await?;
         if exchange.may_wait() && !unseen.is_empty() {
-            let (refused, jobs) = (Vec::new(), unseen);
-            return Ok(Exchanged { refused, jobs });
+            return Ok(self.exchanged(Vec::new(), unseen));
         }
         // The room does not allow for grants that the worker has yet to see.
         exchange.room.take_if(|_| !unseen.is_empty());
@@ -57,10 +56,18 @@ impl VoterService {
                 .wait_and_claim(caller, &exchange)
                 .await
                 .map(|()| Vec::new()),
-            false => self.commit_exchange(caller, &exchange).await,
+            false => Box::pin(self.commit_exchange(caller, &exchange)).await,
         }?;
         let jobs = self.unseen_grants(&exchange).await?;
-        Ok(Exchanged { refused, jobs })
+        Ok(self.exchanged(refused, jobs))
+    }
+
+    fn exchanged(&self, refused: Vec<(usize, Refusal)>, jobs: Vec<GrantedJob>) -> Exchanged {
+        Exchanged {
+            refused,
+            jobs,
+            extra_wait: self.waiting.extra_wait(),
+        }
     }
 
     async fn unseen_grants(&self, exchange: &Exchange) -> Result<Vec<GrantedJob>, Response> {
@@ -75,13 +82,13 @@ impl VoterService {
             return Ok(jobs);
         }
         // A new leader may not have applied all entries yet.
-        self.catch_up().await?;
+        Box::pin(self.catch_up()).await?;
         read().ok_or(Response::SessionOver)
     }
 
     /// Returns after a grant, at the end of the wait, or when the worker calls again.
     async fn wait_and_claim(&self, caller: Caller, exchange: &Exchange) -> Result<(), Response> {
-        let end = self.waiting.end_of_wait();
+        let end = self.waiting.end_of_wait(exchange.extra_wait());
         let node = self.node_of(caller);
         let Some(room) = &exchange.room else {
             self.waiting.leave(node);
@@ -94,10 +101,10 @@ impl VoterService {
             slots: room.slots,
             cuda: room.cuda,
         };
-        let claim = Some(self.checked(caller, room.claim(exchange.session)).await?);
+        let claim = Some(Box::pin(self.checked(caller, room.claim(exchange.session))).await?);
         let mut pause = Duration::ZERO;
         while Instant::now() < end && self.waiting.wait(worker.clone(), claim.clone(), end).await {
-            self.commit_exchange(caller, exchange).await?;
+            Box::pin(self.commit_exchange(caller, exchange)).await?;
             if !self.unseen_grants(exchange).await?.is_empty() {
                 return Ok(());
             }

@@ -297,7 +297,7 @@ impl VoterService {
         if !self.raft.leads() {
             return self.not_leader();
         }
-        let end = self.waiting.end_of_wait();
+        let end = self.waiting.end_of_wait(Duration::ZERO);
         let ready = self.waiting.wait(worker, None, end).await;
         match self.raft.leads() {
             true => Response::Work { ready },
@@ -313,101 +313,101 @@ impl VoterService {
             model: self.answers.workload().selfplay_model(configuration),
         }
     }
+
+    async fn answer(&self, caller: Caller, request: Request) -> Response {
+        if let Request::Locate { blobs, .. }
+        | Request::Referenced { blobs }
+        | Request::Files(FileRequest::Standings { blobs } | FileRequest::Uncopied { blobs }) =
+            &request
+            && blobs.len() > LOCATE_BLOBS_MAX
+        {
+            let reason = format!(
+                "{} blobs at once: {LOCATE_BLOBS_MAX} are allowed",
+                blobs.len()
+            );
+            return Response::Invalid { reason };
+        }
+        match request {
+            Request::Propose(command) => self.propose(caller, command).await,
+            Request::KeepAlive {
+                session,
+                held,
+                progress,
+            } => self.keep_alive(session, &held, &progress).await,
+            Request::Progress { from } => match self.raft.leads() {
+                true => self.answers.progress().page(from),
+                false => self.not_leader(),
+            },
+            Request::Exchange(exchange) => self.exchange(caller, exchange).await,
+            Request::WaitWork { kinds, slots, cuda } => {
+                let node = self.node_of(caller);
+                let worker = IdleWorker {
+                    node,
+                    kinds,
+                    slots,
+                    cuda,
+                };
+                self.wait_work(worker).await
+            }
+            Request::SelfplayModel { configuration } => self.selfplay_model(&configuration).await,
+            Request::Referenced { blobs } => self.referenced(&blobs).await,
+            Request::Files(request) => self.files(self.node_of(caller), request).await,
+            Request::Locate {
+                configuration,
+                blobs,
+            } => match self.is_detached() {
+                true => self.not_leader(),
+                false => self.locate(configuration.as_ref(), &blobs),
+            },
+            Request::Query(query) => to_response(self.answers.answer(query).await),
+            Request::JobPage(query) => to_response(self.answers.job_page(query).await),
+            Request::Members { order, expected } => self.change_members(order, expected).await,
+            Request::Inspect(_) => Response::Invalid {
+                reason: "an inspection must be sent directly to its node".to_owned(),
+            },
+            // `VitalsService` answers these before they get here.
+            Request::Vitals | Request::ApiCertificate => self.not_leader(),
+            Request::DialBack { address, nonce } => crate::dial_back::answer(address, nonce).await,
+            Request::Introduce => Response::Introduction((self.introduction)()),
+            Request::Level => Response::Level {
+                node: self.raft.node(),
+                known: LEVEL,
+                at: self.raft.read(|_, state| state.level()),
+            },
+            Request::Renew { request } => self.renew(caller, &request).await,
+            Request::Keyed { key, request } => self.handle_keyed(caller, &key, request).await,
+            Request::Keys => keys_response(&self.raft, self.node_of(caller))
+                .await
+                .unwrap_or_else(|| self.not_leader()),
+            Request::ServerCertificate { request } => match (caller, self.issuer.get()) {
+                (Caller::Peer(peer), Some(issuer)) => issuer.server_certificate(peer, &request),
+                _ => self.not_leader(),
+            },
+            Request::Authorities => self.authorities().await,
+            Request::AuthorityKey { authority } => match self.issuer.get() {
+                Some(issuer) => issuer.key_of(authority),
+                None => Response::Overloaded {
+                    retry_after: Millis::from_secs(1),
+                },
+            },
+            Request::Revoked if self.is_detached() => self.not_leader(),
+            Request::Revoked => Response::Revoked {
+                nodes: self
+                    .raft
+                    .read(|_, state| state.revocations().map(|known| known.node).collect()),
+            },
+        }
+    }
 }
 
 impl LocalService for VoterService {
     fn handle(&self, caller: Caller, request: Request) -> BoxFuture<'_, Response> {
         Box::pin(async move {
-            let request = match self.authorize(caller, request).await {
-                Ok(request) => request,
-                Err(denial) => return denial,
-            };
-            if let Request::Locate { blobs, .. }
-            | Request::Referenced { blobs }
-            | Request::Files(
-                FileRequest::Standings { blobs } | FileRequest::Uncopied { blobs },
-            ) = &request
-                && blobs.len() > LOCATE_BLOBS_MAX
-            {
-                let reason = format!(
-                    "{} blobs at once: {LOCATE_BLOBS_MAX} are allowed",
-                    blobs.len()
-                );
-                return Response::Invalid { reason };
-            }
-            match request {
-                Request::Propose(command) => self.propose(caller, command).await,
-                Request::KeepAlive {
-                    session,
-                    held,
-                    progress,
-                } => self.keep_alive(session, &held, &progress).await,
-                Request::Progress { from } => match self.raft.leads() {
-                    true => self.answers.progress().page(from),
-                    false => self.not_leader(),
-                },
-                Request::Exchange(exchange) => self.exchange(caller, exchange).await,
-                Request::WaitWork { kinds, slots, cuda } => {
-                    let node = self.node_of(caller);
-                    let worker = IdleWorker {
-                        node,
-                        kinds,
-                        slots,
-                        cuda,
-                    };
-                    self.wait_work(worker).await
-                }
-                Request::SelfplayModel { configuration } => {
-                    self.selfplay_model(&configuration).await
-                }
-                Request::Referenced { blobs } => self.referenced(&blobs).await,
-                Request::Files(request) => self.files(self.node_of(caller), request).await,
-                Request::Locate {
-                    configuration,
-                    blobs,
-                } => match self.is_detached() {
-                    true => self.not_leader(),
-                    false => self.locate(configuration.as_ref(), &blobs),
-                },
-                Request::Query(query) => to_response(self.answers.answer(query).await),
-                Request::JobPage(query) => to_response(self.answers.job_page(query).await),
-                Request::Members { order, expected } => self.change_members(order, expected).await,
-                Request::Inspect(_) => Response::Invalid {
-                    reason: "an inspection must be sent directly to its node".to_owned(),
-                },
-                // `VitalsService` answers these before they get here.
-                Request::Vitals | Request::ApiCertificate => self.not_leader(),
-                Request::DialBack { address, nonce } => {
-                    crate::dial_back::answer(address, nonce).await
-                }
-                Request::Introduce => Response::Introduction((self.introduction)()),
-                Request::Level => Response::Level {
-                    node: self.raft.node(),
-                    known: LEVEL,
-                    at: self.raft.read(|_, state| state.level()),
-                },
-                Request::Renew { request } => self.renew(caller, &request).await,
-                Request::Keyed { key, request } => self.handle_keyed(caller, &key, request).await,
-                Request::Keys => keys_response(&self.raft, self.node_of(caller))
-                    .await
-                    .unwrap_or_else(|| self.not_leader()),
-                Request::ServerCertificate { request } => match (caller, self.issuer.get()) {
-                    (Caller::Peer(peer), Some(issuer)) => issuer.server_certificate(peer, &request),
-                    _ => self.not_leader(),
-                },
-                Request::Authorities => self.authorities().await,
-                Request::AuthorityKey { authority } => match self.issuer.get() {
-                    Some(issuer) => issuer.key_of(authority),
-                    None => Response::Overloaded {
-                        retry_after: Millis::from_secs(1),
-                    },
-                },
-                Request::Revoked if self.is_detached() => self.not_leader(),
-                Request::Revoked => Response::Revoked {
-                    nodes: self
-                        .raft
-                        .read(|_, state| state.revocations().map(|known| known.node).collect()),
-                },
+            // A waiting worker keeps this future for seconds, so the large ones get boxes of their own.
+            match Box::pin(self.authorize(caller, request)).await {
+                Ok(Request::Exchange(exchange)) => self.exchange(caller, exchange).await,
+                Ok(request) => Box::pin(self.answer(caller, request)).await,
+                Err(denial) => denial,
             }
         })
     }

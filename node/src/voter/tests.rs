@@ -133,6 +133,7 @@ struct Voter {
     answers: Arc<QueryHandler>,
     service: VoterService,
     keep_alive_calls: AtomicU32,
+    polls: AtomicU32,
     blobs: Arc<BlobStore>,
 }
 
@@ -146,6 +147,9 @@ impl Handler for Voter {
         Box::pin(async move {
             if lane == Lane::Raft {
                 return self.raft.handle(from.node, request).await;
+            }
+            if lane == Lane::Poll {
+                self.polls.fetch_add(1, Ordering::Relaxed);
             }
             call::answer(&request, |request| {
                 if let Request::KeepAlive { .. } = request {
@@ -268,6 +272,7 @@ impl Machines {
             answers,
             service,
             keep_alive_calls: AtomicU32::new(0),
+            polls: AtomicU32::new(0),
             blobs: Arc::clone(&self.blobs),
         });
         link.serve(voter.clone());

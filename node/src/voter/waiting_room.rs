@@ -8,17 +8,22 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use riftmesh_base::NodeId;
+use riftmesh_base::{Millis, NodeId};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::waiting::IdleWorker;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::protocol::WORK_WAIT_MAX;
+use crate::protocol::WORK_WAIT;
+use crate::protocol::exchange::EXTRA_WAIT_MAX;
 
 /// Waits end at multiples of this time, because waking the threads for one answer costs more than the answer.
 const WAIT_STEP: Duration = Duration::from_millis(100);
+/// The same for the longer waits of a crowded room.
+const CROWDED_WAIT_STEP: Duration = Duration::from_millis(500);
+/// The mean time between the calls of all waiting workers, which a crowded room keeps by lengthening the waits.
+const CALL_INTERVAL: Duration = Duration::from_millis(5);
 /// The time that a woken worker has to claim.
 const CLAIMS_WITHIN: Duration = Duration::from_secs(1);
 /// A check that takes longer is followed by a rest, because with many idle workers it could fill a core.
@@ -107,10 +112,21 @@ impl WaitingRoom {
         room
     }
 
-    /// Returns the end of a wait that begins now, after at most [`WORK_WAIT_MAX`].
-    pub fn end_of_wait(&self) -> Instant {
-        let latest = Instant::now() + WORK_WAIT_MAX.duration();
-        let excess = (latest - self.opened).as_nanos() % WAIT_STEP.as_nanos();
+    /// Returns the time that workers should wait beyond [`WORK_WAIT`]. It is zero unless the room is crowded, because a
+    /// waiting worker does not notice that the leader has died.
+    pub fn extra_wait(&self) -> Millis {
+        let round = CALL_INTERVAL * self.workers().waiting.len() as u32;
+        Millis::from(round.saturating_sub(WORK_WAIT.duration())).min(EXTRA_WAIT_MAX)
+    }
+
+    /// Returns the end of a wait that begins now, after at most [`WORK_WAIT`] and `extra`.
+    pub fn end_of_wait(&self, extra: Duration) -> Instant {
+        let latest = Instant::now() + WORK_WAIT.duration() + extra;
+        let step = match extra.is_zero() {
+            true => WAIT_STEP,
+            false => CROWDED_WAIT_STEP,
+        };
+        let excess = (latest - self.opened).as_nanos() % step.as_nanos();
         latest - Duration::from_nanos(excess as u64)
     }
 

@@ -47,15 +47,15 @@ pub use self::process::JobProgram;
 use self::session::{Beat, Session};
 pub use self::warm::WarmRunner;
 use super::client::{ExchangeError, NodeClient, deadlines};
-use super::protocol::WORK_WAIT_MAX;
+use super::protocol::WORK_WAIT;
 use super::protocol::exchange::{Exchanged, Room};
 use riftmesh_api::client::CallFailure;
 
 /// The backoff after a failed exchange.
 const EXCHANGE_PAUSE: Duration = Duration::from_millis(500);
 
-/// The time within which an exchange that stands for a keep-alive is normally answered.
-const IDLE_ANSWER_MAX: Duration = Duration::from_millis(WORK_WAIT_MAX.0 + 250);
+/// The time that an exchange normally takes at most beyond its wait.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(250);
 
 /// The interval at which a waiting claim checks whether a GPU has room for other kinds of jobs.
 const ROOM_INTERVAL: Duration = Duration::from_millis(100);
@@ -105,6 +105,8 @@ struct OpenExchange {
     hurry: CancellationToken,
     /// The time at which it was sent, if it stands for a keep-alive. It does so while the session has no jobs.
     keep_alive: Option<Instant>,
+    /// The time within which it is normally answered.
+    answer_max: Duration,
 }
 
 /// The reason why a session ended.
@@ -242,8 +244,8 @@ impl WorkerAgent {
                     let room = self.room(&session);
                     let open = exchange.insert(self.exchange(&mut session, room));
                     // Exchanges that get no answer must not put off the keep-alive for ever.
-                    if open.keep_alive.is_some() && session.unacknowledged_for() < IDLE_ANSWER_MAX {
-                        beat.reset_after(IDLE_ANSWER_MAX);
+                    if open.keep_alive.is_some() && session.unacknowledged_for() < open.answer_max {
+                        beat.reset_after(open.answer_max);
                     }
                 }
                 None => {}
@@ -369,6 +371,7 @@ impl WorkerAgent {
         let (client, hurry) = (Arc::clone(&self.client), CancellationToken::new());
         let (exchange, hurried) = (session.exchange(room.clone()), hurry.clone());
         OpenExchange {
+            answer_max: WORK_WAIT.duration() + exchange.extra_wait() + ROUND_TRIP_MAX,
             answer: Box::pin(async move { client.exchange(exchange, &hurried).await }),
             room,
             hurry,
@@ -399,6 +402,7 @@ impl OpenExchange {
             room: None,
             hurry: CancellationToken::new(),
             keep_alive: None,
+            answer_max: EXCHANGE_PAUSE,
         }
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use riftmesh_api::client::CallFailure;
 use riftmesh_base::limits::KEEPALIVE_EVERY;
-use riftmesh_base::{FencingToken, JobId, SessionId};
+use riftmesh_base::{FencingToken, JobId, Millis, SessionId};
 use riftmesh_statemachine::command::{Body, Loss};
 use riftmesh_statemachine::job::{GrantedJob, SlotGroup};
 use riftmesh_statemachine::task::{TaskResult, TaskVerb};
@@ -63,6 +63,8 @@ pub struct Session {
     acked: Instant,
     /// The newest grant so far.
     seen: FencingToken,
+    /// The extra wait that the leader asked for last.
+    extra_wait: Millis,
     /// Keyed by token, because a job that was taken back may be granted here again before it has stopped.
     running: BTreeMap<FencingToken, Running>,
     jobs: JoinSet<(FencingToken, Option<Body>)>,
@@ -82,6 +84,7 @@ impl Session {
             ttl,
             acked,
             seen: FencingToken(0),
+            extra_wait: Millis(0),
             running: BTreeMap::new(),
             jobs: JoinSet::new(),
             ahead: Lookahead::default(),
@@ -224,6 +227,7 @@ impl Session {
             endings: self.endings.send(),
             room,
             seen: self.seen,
+            extra_wait: self.extra_wait,
         }
     }
 
@@ -234,6 +238,7 @@ impl Session {
     /// Takes the answer to the last exchange, and returns the jobs to start now.
     pub fn exchanged(&mut self, answer: Exchanged) -> Vec<GrantedJob> {
         self.endings.answered(answer.refused);
+        self.extra_wait = answer.extra_wait;
         let mut starting = Vec::new();
         for granted in answer.jobs {
             self.seen = self.seen.max(granted.grant.token);
@@ -434,7 +439,11 @@ mod tests {
 
     fn answer(jobs: &[GrantedJob]) -> Exchanged {
         let (refused, jobs) = (Vec::new(), jobs.to_vec());
-        Exchanged { refused, jobs }
+        Exchanged {
+            refused,
+            jobs,
+            ..Exchanged::default()
+        }
     }
 
     #[tokio::test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use rand::{RngExt, SeedableRng};
-use riftmesh_base::{FencingToken, JobId, NodeId, SessionId};
+use riftmesh_base::{FencingToken, JobId, Millis, NodeId, SessionId};
 use riftmesh_statemachine::command::Loss;
 use riftmesh_statemachine::job::{GrantedJob, JobKind, JobPhase, JobSpec};
 use riftmesh_statemachine::roster::{NodeRecord, Role};
@@ -68,6 +68,7 @@ pub struct Worker {
     pub client: NodeClient,
     pub session: SessionId,
     seen: FencingToken,
+    extra_wait: Millis,
 }
 
 impl Worker {
@@ -86,6 +87,7 @@ impl Worker {
             client,
             session,
             seen: FencingToken(0),
+            extra_wait: Millis(0),
         }
     }
 
@@ -102,6 +104,7 @@ impl Worker {
             endings,
             room: Some(room),
             seen: self.seen,
+            extra_wait: self.extra_wait,
         };
         let never = CancellationToken::new();
         self.client.exchange(exchange, &never).await
@@ -111,6 +114,7 @@ impl Worker {
         let answer = self.call(endings).await?;
         let newest = answer.jobs.last().map(|granted| granted.grant.token);
         self.seen = newest.unwrap_or(self.seen);
+        self.extra_wait = answer.extra_wait;
         Ok(answer)
     }
 }

@@ -143,3 +143,37 @@ async fn an_idle_worker_keeps_its_session_without_keep_alives() {
     sleep(Duration::from_secs(10)).await;
     assert!(calls() >= 4, "a worker with a job sends them again");
 }
+
+/// The calls are counted at all voters, because a worker that gave up too early would ask the followers.
+#[tokio::test(start_paused = true)]
+async fn idle_workers_call_less_often_only_in_a_crowd() {
+    let (_folder, blobs) = no_blobs();
+    let machines = Machines::all(&blobs).await;
+    let user = at_level(&machines, 9).await;
+    let take_calls = || -> u32 {
+        let voters = machines.voters.values();
+        let counts = voters.flat_map(|(voter, _)| [&voter.polls, &voter.keep_alive_calls]);
+        counts.map(|count| count.swap(0, Ordering::Relaxed)).sum()
+    };
+    for (joining, workers, calls_each) in [(100..110, 10, 10), (110..1_100, 1_000, 5)] {
+        for node in joining {
+            let mut config = agent_config(1);
+            config.record.id = NodeId(node);
+            config.record.name = node.to_string();
+            let agent = WorkerAgent::new(config, client(&machines, node), Stepping);
+            tokio::spawn(agent.run(CancellationToken::new()));
+        }
+        sleep(Duration::from_secs(15)).await;
+        take_calls();
+        sleep(Duration::from_secs(20)).await;
+        let calls = take_calls();
+        let expected = workers * calls_each;
+        assert!(
+            calls.abs_diff(expected) <= expected / 10,
+            "{calls} calls of {workers} workers"
+        );
+    }
+    submit(&user, 1).await;
+    let leader = &machines.voters[&machines.leader(&ALL).await].0.raft;
+    assert!(leader.read(|_, state| state.job_record(JobId(1)).unwrap().state.lease().is_some()));
+}
