@@ -175,6 +175,8 @@ impl Checker {
         for observation in observations {
             self.compare_log(observation);
             self.check_vote(observation);
+        }
+        for observation in observations {
             if let Some(status) = &observation.status {
                 self.check_growth(observation, status);
                 self.check_commits(observation, status);
@@ -334,9 +336,14 @@ impl Checker {
         let Some(committed) = status.committed else {
             return;
         };
-        // Without a known leader, assume the highest leader id of the term. That may date the commit too late, but
-        // never too early.
-        let seen_in = (status.term, status.leader.unwrap_or(NodeId(u64::MAX)));
+        // A voter without a known leader may be in a term that it has yet to write, so assume the highest leader id of
+        // the newest term. That may date the commit too late, but never too early.
+        let votes = self.memories.values().filter_map(|seen| seen.vote);
+        let newest = votes.map(|vote| vote.term).fold(status.term, Term::max);
+        let seen_in = match status.leader {
+            Some(leader) => (status.term, leader),
+            None => (newest, NodeId(u64::MAX)),
+        };
         // Earlier entries were compared when they were new, and log matching covers the rest.
         let from = self.committed().min(committed.0);
         for (&index, line) in observation.accepted.lines.range(from..=committed.0) {
