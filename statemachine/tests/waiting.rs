@@ -151,6 +151,9 @@ fn a_worker_that_cannot_read_the_networks_counts_as_absent() {
     assert_eq!(state.obstacles(urgent)[0].1, Some(Obstacle::Outdated));
     assert!(state.workers_to_wake([].iter(), old.iter()).is_empty());
 
+    script.line("expire s2 left").unwrap();
+    assert_eq!(script.state().stranded().unwrap().jobs, 2);
+
     script.line("set learning.network-version to 1").unwrap();
     assert_eq!(script.state().workers_to_wake([].iter(), old.iter()), [0]);
 }

@@ -68,6 +68,8 @@ pub struct NodeFacts {
     pub role: Role,
     pub draining: bool,
     pub session: Option<SessionView>,
+    /// True if it is granted no jobs, because it cannot read the cluster's networks.
+    pub is_outdated: bool,
     /// The number of jobs that it has completed.
     pub done: u64,
     pub cooldown: Option<NodeCooldown>,
@@ -196,6 +198,7 @@ impl HealthFacts {
     pub fn slots(&self) -> (u64, u64) {
         let working = self.nodes.iter().filter(|node| node.takes_jobs());
         working
+            .filter(|node| !node.is_outdated)
             .filter_map(|node| node.session.as_ref())
             .fold((0, 0), |(used, all), session| {
                 (
@@ -217,12 +220,16 @@ impl HealthFacts {
 fn nodes(state: &State, observed: &VoterObservations) -> Vec<NodeFacts> {
     let nodes = state.nodes().map(|entry| {
         let id = entry.record.id;
+        let session = entry.session.and_then(|session| state.session(session));
         NodeFacts {
             id,
             name: printable(&entry.record.name).into_owned(),
             role: entry.record.role,
             draining: entry.draining,
-            session: entry.session.and_then(|session| state.session(session)),
+            is_outdated: session
+                .as_ref()
+                .is_some_and(|open| state.is_outdated(&open.record)),
+            session,
             done: state.node_record(id).map_or(0, |record| record.done),
             cooldown: state.node_cooldown(id),
             certificate: state.certificate_expiry(id),

@@ -50,7 +50,9 @@ impl State {
     /// Returns true if an open session could run such a job when it is idle.
     pub(crate) fn has_worker_for(&self, class: &Class) -> bool {
         let mut sessions = self.nodes.sessions.values();
-        sessions.any(|session| class.suits(session, &JobKind::ALL))
+        sessions.any(|session| {
+            class.suits(session, &JobKind::ALL) && !self.is_outdated(&session.record)
+        })
     }
 
     /// Returns the ready jobs for which no open session offers the device, memory, labels or slots, if there are any.

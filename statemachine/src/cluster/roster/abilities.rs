@@ -102,7 +102,7 @@ impl SessionRecord {
 impl State {
     /// Returns true if the cluster trains networks that the worker cannot read. It would fail users' jobs too, because
     /// they play the newest network.
-    pub(crate) fn is_outdated(&self, worker: &SessionRecord) -> bool {
+    pub fn is_outdated(&self, worker: &SessionRecord) -> bool {
         let version = || self.setting(NETWORK_VERSION_KEY);
         self.has_level_9()
             && !worker.abilities().reads_networks_2

@@ -317,7 +317,7 @@ impl State {
         }
     }
 
-    /// Returns the sessions of nodes that are neither excluded, in a cooldown nor on trial.
+    /// Returns the sessions of nodes that are neither draining, outdated, in a cooldown nor on trial.
     fn healthy_sessions(&self) -> impl Iterator<Item = &Session> {
         let sessions = self.nodes.sessions.values();
         sessions.filter(|session| {

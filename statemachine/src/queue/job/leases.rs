@@ -24,8 +24,8 @@ use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 
 impl State {
-    /// Grants up to `jobs_max` jobs, and at most [`CLAIM_JOBS_MAX`]. A node that is excluded or in a cooldown gets
-    /// none.
+    /// Grants up to `jobs_max` jobs, and at most [`CLAIM_JOBS_MAX`]. A node that is draining, outdated or in a
+    /// cooldown gets none.
     ///
     /// `kinds` is deduplicated first, because it can be very long and is searched for every class and grant.
     pub(crate) fn claim(
