@@ -71,7 +71,7 @@ pub struct RaftStatus {
     /// The cluster's epoch, which changes with each forced recovery from a single node.
     #[serde(default)]
     pub epoch: u64,
-    /// The current term.
+    /// The newest term whose vote is durable.
     pub term: Term,
     /// The leader of this term, if known. May be stale unless `has_quorum` is true.
     pub leader: Option<NodeId>,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use riftmesh_base::limits::BATCH_COMMANDS_MAX;
+use riftmesh_base::limits::{BATCH_COMMANDS_MAX, KEEPALIVE_EVERY};
 use riftmesh_base::{FencingToken, Millis, SessionId};
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::{GrantedJob, JobKind};
@@ -20,8 +20,9 @@ const _: () = assert!(
     "the endings and the claim share an entry"
 );
 
-/// The most by which a crowded leader lengthens a wait. A worker without jobs still counts as heard from lately.
-pub const EXTRA_WAIT_MAX: Millis = Millis(2_000);
+/// The most by which a crowded leader lengthens a wait. The worker is then as silent as after one lost keep-alive,
+/// which the rule for expiry allows for.
+pub const EXTRA_WAIT_MAX: Millis = KEEPALIVE_EVERY;
 
 /// A worker's endings and its room for new jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,6 +11,9 @@
 //! - 30 s ([`SESSION_TTL`]): a live worker has abandoned the session and stopped its jobs.
 //! - 40 s (with [`SESSION_GRACE`]): the session expires regardless of gossip.
 //!
+//! A worker without jobs may be silent for 4 s at a crowded leader. False evidence can then cost it its session sooner,
+//! but no work.
+//!
 //! A leader that hears from few workers may itself be partitioned, so it rate-limits expiries that are based on gossip.
 //! If it hears from none, it waits five minutes, because no worker could take the jobs. Time during which the leader
 //! was paused does not count, and a new leader restarts all timers. The rule is in [`riftmesh_statemachine::expiry`].

@@ -278,8 +278,14 @@ impl WorkerAgent {
                     }
                 }
                 Some(answer) = async { Some((&mut exchange.as_mut()?.answer).await) } => {
+                    let open = exchange.take();
+                    let has_jobs = answer.as_ref().is_ok_and(|answer| !answer.jobs.is_empty());
+                    if let Some(sent) = open.as_ref().and_then(|open| open.keep_alive).filter(|_| has_jobs) {
+                        // A long wait has put off the keep-alive, from which the new jobs learn when to stop.
+                        beat.reset_at(sent + KEEPALIVE_EVERY.duration());
+                    }
                     // The answer to a hurried exchange may not be the leader's.
-                    let answered = exchange.take().filter(|open| !open.hurry.is_cancelled());
+                    let answered = open.filter(|open| !open.hurry.is_cancelled());
                     match answer {
                         Ok(answer) => {
                             if let Some(sent) = answered.and_then(|open| open.keep_alive) {

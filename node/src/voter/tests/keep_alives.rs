@@ -173,7 +173,14 @@ async fn idle_workers_call_less_often_only_in_a_crowd() {
             "{calls} calls of {workers} workers"
         );
     }
-    submit(&user, 1).await;
-    let leader = &machines.voters[&machines.leader(&ALL).await].0.raft;
-    assert!(leader.read(|_, state| state.job_record(JobId(1)).unwrap().state.lease().is_some()));
+    let leader = &machines.voters[&machines.leader(&ALL).await].0;
+    for _ in 0..4 {
+        submit(&user, 250).await;
+    }
+    sleep(Duration::from_millis(2_100)).await;
+    let keep_alives = leader.keep_alive_calls.load(Ordering::Relaxed);
+    assert!(
+        keep_alives >= 1_000,
+        "only {keep_alives} keep-alives for the new jobs"
+    );
 }
