@@ -1,6 +1,6 @@
 //! Checks that reads are monotonic.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::disks::FULL_DISKS;
 use crate::history::{Actor, History, Kind};
@@ -21,17 +21,20 @@ struct Shown {
 /// Also checks that a node's local state never goes back while its process runs.
 ///
 /// Any fault may restart a node, so the per-node check resets at each fault. It is suspended during power cuts,
-/// full disks, rollouts and upgrades, which restart nodes between two events.
+/// full disks, rollouts and upgrades, which restart nodes between two events. A node whose disk was full may restart
+/// seconds after the healing, so its check resumes only once it has confirmed a read again.
 pub fn never_go_back(history: &History) -> Finding {
     const PROPERTY: &str = "reads never go back";
     let (mut shown, mut begun) = (Shown::default(), BTreeMap::new());
     let (mut forgetful, mut confirmed, mut own) = (false, 0, 0);
-    let mut is_rolling = false;
+    let (mut is_rolling, mut had_full_disk, mut recovered) = (false, false, BTreeSet::new());
     for event in &history.events {
         if event.actor == Actor::Nemesis {
             let fault = Fault::parse_list(&event.f).unwrap_or_default();
             let restarts = |fault: &Fault| fault.cuts_power() || FULL_DISKS.contains(fault);
             forgetful = event.f != HEAL && fault.iter().any(restarts);
+            had_full_disk |= fault.iter().any(|fault| FULL_DISKS.contains(fault));
+            recovered.clear();
             // The nodes restart while the fault is being healed.
             let is_healed = event.f == HEAL && event.kind == Kind::Info;
             let rolls = fault.contains(&Fault::Rollout) || fault.contains(&Fault::Upgrade);
@@ -68,7 +71,11 @@ pub fn never_go_back(history: &History) -> Finding {
                 confirmed += usize::from(position.linearizable);
                 own += usize::from(!position.linearizable);
                 shown.latest = shown.latest.max(position.now);
-                if !forgetful && !is_rolling {
+                if position.linearizable {
+                    recovered.insert(position.by.clone());
+                }
+                let may_restart = had_full_disk && !recovered.contains(&position.by);
+                if !forgetful && !is_rolling && !may_restart {
                     let last = shown.by.entry(position.by).or_insert(here);
                     *last = (last.0.max(here.0), last.1.max(here.1));
                 }
@@ -111,6 +118,12 @@ mod tests {
             };
             assert_eq!(of(rolling().looked("0a", false, 55)), Validity::Valid);
             assert_eq!(of(rolling().looked("0a", true, 55)), Validity::Invalid);
+        }
+        for (has_confirmed, verdict) in [(false, Validity::Valid), (true, Validity::Invalid)] {
+            let freed = shown()
+                .fault(Fault::DiskFull)
+                .looked("0a", has_confirmed, 60);
+            assert_eq!(of(freed.looked("0a", false, 55)), verdict);
         }
         let rolled = shown().fault(Fault::Rollout).looked("0a", false, 60);
         assert_eq!(of(rolled.looked("0b", true, 55)), Validity::Invalid);
