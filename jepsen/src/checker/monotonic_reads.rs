@@ -21,22 +21,27 @@ struct Shown {
 /// Also checks that a node's local state never goes back while its process runs.
 ///
 /// Any fault may restart a node, so the per-node check resets at each fault. It is suspended during power cuts,
-/// full disks, rollouts and upgrades, which restart nodes between two events. A node whose disk was full may restart
-/// seconds after the healing, so its check resumes only once it has confirmed a read again.
+/// full disks, rollouts and upgrades, which restart nodes between two events. A restart may follow the healing of a
+/// full disk by seconds, so each node's check then resumes only once it has confirmed a read again.
 pub fn never_go_back(history: &History) -> Finding {
     const PROPERTY: &str = "reads never go back";
     let (mut shown, mut begun) = (Shown::default(), BTreeMap::new());
     let (mut forgetful, mut confirmed, mut own) = (false, 0, 0);
-    let (mut is_rolling, mut had_full_disk, mut recovered) = (false, false, BTreeSet::new());
+    let (mut is_rolling, mut is_disk_full) = (false, false);
+    // The nodes that have confirmed a read since the last full disk, if there was one.
+    let mut recovered: Option<BTreeSet<String>> = None;
     for event in &history.events {
         if event.actor == Actor::Nemesis {
             let fault = Fault::parse_list(&event.f).unwrap_or_default();
             let restarts = |fault: &Fault| fault.cuts_power() || FULL_DISKS.contains(fault);
             forgetful = event.f != HEAL && fault.iter().any(restarts);
-            had_full_disk |= fault.iter().any(|fault| FULL_DISKS.contains(fault));
-            recovered.clear();
+            let fills_disk = fault.iter().any(|fault| FULL_DISKS.contains(fault));
+            if is_disk_full || fills_disk {
+                recovered = Some(BTreeSet::new());
+            }
             // The nodes restart while the fault is being healed.
             let is_healed = event.f == HEAL && event.kind == Kind::Info;
+            is_disk_full = !is_healed && (is_disk_full || fills_disk);
             let rolls = fault.contains(&Fault::Rollout) || fault.contains(&Fault::Upgrade);
             is_rolling = !is_healed && (is_rolling || rolls);
             let known = begun.values_mut().chain([&mut shown]);
@@ -71,10 +76,12 @@ pub fn never_go_back(history: &History) -> Finding {
                 confirmed += usize::from(position.linearizable);
                 own += usize::from(!position.linearizable);
                 shown.latest = shown.latest.max(position.now);
-                if position.linearizable {
+                if let (true, Some(recovered)) = (position.linearizable, &mut recovered) {
                     recovered.insert(position.by.clone());
                 }
-                let may_restart = had_full_disk && !recovered.contains(&position.by);
+                let may_restart = recovered
+                    .as_ref()
+                    .is_some_and(|nodes| !nodes.contains(&position.by));
                 if !forgetful && !is_rolling && !may_restart {
                     let last = shown.by.entry(position.by).or_insert(here);
                     *last = (last.0.max(here.0), last.1.max(here.1));
@@ -125,6 +132,9 @@ mod tests {
                 .looked("0a", has_confirmed, 60);
             assert_eq!(of(freed.looked("0a", false, 55)), verdict);
         }
+        let recovered = shown().fault(Fault::DiskFull).looked("0a", true, 60);
+        let later = recovered.fault(Fault::KillAll).looked("0a", false, 60);
+        assert_eq!(of(later.looked("0a", false, 55)), Validity::Invalid);
         let rolled = shown().fault(Fault::Rollout).looked("0a", false, 60);
         assert_eq!(of(rolled.looked("0b", true, 55)), Validity::Invalid);
         let stale = HistoryBuilder::default().looked("0a", false, 50);
