@@ -83,7 +83,7 @@ fn nothing_done(
     are_all_too_old: bool,
 ) -> Option<RuleFinding> {
     let (name, (used, slots)) = (progress.name.to_string(), facts.slots());
-    let working = facts.nodes.iter().filter(|node| node.takes_jobs());
+    let working = facts.nodes.iter().filter(|node| node.gets_jobs());
     let has_player = working
         .flat_map(|node| &node.session)
         .any(|session| session.record.takes(JobKind::Selfplay));

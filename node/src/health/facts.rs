@@ -111,6 +111,11 @@ impl NodeFacts {
             && !waits
             && self.gossip.cooldown.is_none()
     }
+
+    /// True if it takes jobs and is also granted some.
+    pub fn gets_jobs(&self) -> bool {
+        self.takes_jobs() && !self.is_outdated
+    }
 }
 
 /// Everything that the rules know about one moment.
@@ -194,11 +199,10 @@ impl HealthFacts {
         self.jobs(|count| count.phase == JobPhase::Ready && matches(count.kind))
     }
 
-    /// Returns the used and offered slots of the nodes that take jobs.
+    /// Returns the used and offered slots of the nodes that get jobs.
     pub fn slots(&self) -> (u64, u64) {
-        let working = self.nodes.iter().filter(|node| node.takes_jobs());
+        let working = self.nodes.iter().filter(|node| node.gets_jobs());
         working
-            .filter(|node| !node.is_outdated)
             .filter_map(|node| node.session.as_ref())
             .fold((0, 0), |(used, all), session| {
                 (

@@ -56,6 +56,7 @@ impl State {
     }
 
     /// Returns the ready jobs for which no open session offers the device, memory, labels or slots, if there are any.
+    /// An outdated worker offers nothing.
     pub fn stranded(&self) -> Option<UnschedulableJobs> {
         let classes = self.queue.ready_classes();
         let unfit = classes.filter(|(class, _)| !self.has_worker_for(class));

@@ -289,7 +289,7 @@ impl NodeRules<'_> {
             .node
             .session
             .as_ref()
-            .filter(|session| session.record.cuda && self.node.takes_jobs())?;
+            .filter(|session| session.record.cuda && self.node.gets_jobs())?;
         let ready = self.facts.ready(|kind| session.record.takes(kind));
         let is_unused = self
             .node
