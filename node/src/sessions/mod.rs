@@ -12,7 +12,7 @@
 //! - 40 s (with [`SESSION_GRACE`]): the session expires regardless of gossip.
 //!
 //! A worker without jobs may be silent for 4 s at a crowded leader. False evidence can then cost it its session sooner,
-//! but no work.
+//! and with it a job that was granted just before.
 //!
 //! A leader that hears from few workers may itself be partitioned, so it rate-limits expiries that are based on gossip.
 //! If it hears from none, it waits five minutes, because no worker could take the jobs. Time during which the leader
