@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{ClusterId, Millis, NodeId, Role, decode, encode};
 use riftmesh_raft::{RaftRole, RaftStatus};
+use riftmesh_statemachine::level::LEVEL;
+use riftmesh_statemachine::roster::{self, NodeRecord};
 use riftmesh_statemachine::{Body, Command as LogCommand, Reply};
 use riftmesh_storage::LogKind;
 use riftmesh_transport::{ClusterAuthority, Lane, Link, QuicLink, QuicSettings, Target};
@@ -40,7 +42,7 @@ pub struct Clients {
 }
 
 impl Group {
-    /// Three fresh voters below `directory`, with a leader.
+    /// Three fresh voters below `directory`, with a leader and at the newest level.
     pub async fn start(directory: &Path, engine: LogKind) -> Result<Self, Box<dyn Error>> {
         std::fs::create_dir_all(directory)?;
         let authority = directory.join("authority");
@@ -77,8 +79,29 @@ impl Group {
         for number in 0..VOTERS {
             group.spawn(number)?;
         }
-        group.leader().await?;
+        group.raise_level().await?;
         Ok(group)
+    }
+
+    /// Does what a node's leader does in a new cluster. The level decides the form of the entries, and so their cost.
+    async fn raise_level(&self) -> Result<(), Box<dyn Error>> {
+        let leader = self.leader().await?;
+        let admissions = self.addresses.iter().enumerate().map(|(number, address)| {
+            Body::AdmitNode(NodeRecord {
+                id: Identity::node(number),
+                name: format!("voter-{number}"),
+                role: roster::Role::Voter,
+                address: address.to_string(),
+            })
+        });
+        let upgrades = (2..=LEVEL).map(|level| Body::UpgradeTo {
+            level,
+            advertised: (0..VOTERS).map(Identity::node).collect(),
+        });
+        for body in admissions.chain(upgrades) {
+            self.clients.propose(0, leader, body).await?;
+        }
+        Ok(())
     }
 
     pub fn spawn(&mut self, number: usize) -> io::Result<()> {

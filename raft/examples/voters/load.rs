@@ -3,9 +3,10 @@
 use std::future::Future;
 use std::time::{Duration, Instant};
 
-/// The latencies and failures of one or more runs.
+/// The latencies and failures of one run.
 #[derive(Debug, Default, Clone)]
 pub struct LoadStats {
+    /// Sorted, once the run is over.
     times: Vec<Duration>,
     seconds: f64,
     /// The CPU seconds that the server processes used.
@@ -15,10 +16,8 @@ pub struct LoadStats {
 }
 
 impl LoadStats {
-    pub fn add(&mut self, other: Self) {
+    fn add(&mut self, other: Self) {
         self.times.extend(other.times);
-        self.seconds += other.seconds;
-        self.processor_seconds += other.processor_seconds;
         self.failures += other.failures;
         self.last_failure = other.last_failure.or(self.last_failure.take());
     }
@@ -37,8 +36,7 @@ impl LoadStats {
     }
 
     /// Returns the latency in milliseconds at the quantile `share`.
-    pub fn at(&mut self, share: f64) -> f64 {
-        self.times.sort_unstable();
+    pub fn at(&self, share: f64) -> f64 {
         quantile(&self.times, share)
     }
 }
@@ -49,6 +47,13 @@ pub fn quantile(sorted: &[Duration], share: f64) -> f64 {
     sorted
         .get(index)
         .map_or(0.0, |time| time.as_secs_f64() * 1e3)
+}
+
+/// Returns the median, or the upper of the two middle values.
+pub fn median(values: impl Iterator<Item = f64>) -> f64 {
+    let mut values = Vec::from_iter(values);
+    values.sort_unstable_by(f64::total_cmp);
+    values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
 /// Runs `callers` tasks for `length`. Each calls `act(caller)` again as soon as the previous call completes.
@@ -89,5 +94,6 @@ where
         }
     }
     all.seconds = began.elapsed().as_secs_f64();
+    all.times.sort_unstable();
     all
 }

@@ -6,7 +6,7 @@
 //! same disk, alternating with the voters; see `etcd.rs` for how its client differs.
 //!
 //! `cargo run --release -p riftmesh-raft --example voters -- [--seconds S] [--rounds N] [--kills N] [--jobs N]
-//! [--commands N] [--only PART] [--engine sled|segments] [--note TEXT]`; parts are `commit`, `kill`, `restart`
+//! [--commands N] [--callers N,N] [--only PART] [--engine sled|segments] [--note TEXT]`; parts are `commit`, `kill`, `restart`
 //! and `disk`. `--engine` is the `--log-engine` of a node.
 
 mod etcd;
@@ -32,6 +32,8 @@ pub struct Plan {
     pub seconds: Duration,
     /// The number of runs per workload, alternating with etcd.
     pub rounds: usize,
+    /// The numbers of concurrent writers. One writer represents an idle group.
+    pub callers: Vec<usize>,
     /// The number of leader kills.
     pub kills: usize,
     /// Jobs in the state when everything is restarted.
@@ -49,6 +51,7 @@ impl Plan {
         let mut plan = Self {
             seconds: Duration::from_secs(5),
             rounds: 3,
+            callers: vec![1, 8, 64, 512],
             kills: 50,
             jobs: 100_000,
             commands: 1_000_000,
@@ -63,6 +66,9 @@ impl Plan {
             match name.as_str() {
                 "--seconds" => plan.seconds = Duration::from_secs_f64(value.parse()?),
                 "--rounds" => plan.rounds = value.parse()?,
+                "--callers" => {
+                    plan.callers = value.split(',').map(str::parse).collect::<Result<_, _>>()?;
+                }
                 "--kills" => plan.kills = value.parse()?,
                 "--jobs" => plan.jobs = value.parse()?,
                 "--commands" => plan.commands = value.parse()?,

@@ -1,6 +1,7 @@
 //! The benchmark's parts: commits and reads compared with etcd, leader failover, full restart and disk usage.
 
 use std::error::Error;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -13,12 +14,10 @@ use tokio::sync::mpsc;
 use crate::etcd::Etcd;
 use crate::figures::{Figures, number};
 use crate::group::{Clients, Group, VOTERS, bytes_below};
-use crate::load::{self, LoadStats, quantile};
+use crate::load::{self, LoadStats, median, quantile};
 use crate::voter::{Request, Response};
 use crate::{Plan, jobs, process};
 
-/// The numbers of concurrent writers. One writer represents an idle group.
-const CALLERS: [usize; 4] = [1, 8, 64, 512];
 /// The numbers of concurrent readers.
 const READERS: [usize; 2] = [1, 64];
 /// Workers at each voter while leaders are killed.
@@ -82,43 +81,27 @@ pub async fn commits_and_reads(
     etcd: Option<&Etcd>,
 ) -> Result<(), Box<dyn Error>> {
     for (figure, sizes, writes) in [
-        ("commit", &CALLERS[..], true),
+        ("commit", &plan.callers[..], true),
         ("read", &READERS[..], false),
     ] {
         for callers in sizes.iter().copied() {
-            let (mut ours, mut theirs) = (LoadStats::default(), LoadStats::default());
+            let (mut ours, mut theirs) = (Vec::new(), Vec::new());
             for _ in 0..plan.rounds {
                 let leader = group.settled().await?;
                 let run = match writes {
                     true => commits(&group.clients, leader, callers, plan).boxed(),
                     false => reads(&group.clients, leader, callers, plan).boxed(),
                 };
-                ours.add(with_cpu_time(&group.processes(), run).await);
+                ours.push(with_cpu_time(&group.processes(), run).await);
                 if let Some(etcd) = etcd {
                     let run = of_etcd(etcd, callers, writes, plan);
-                    theirs.add(with_cpu_time(&etcd.processes(), run).await);
+                    theirs.push(with_cpu_time(&etcd.processes(), run).await);
                 }
             }
-            print_load(figures, figure, "riftmesh", callers, &mut ours, plan)?;
+            print_load(figures, figure, "riftmesh", callers, &ours)?;
             if let Some(etcd) = etcd {
-                print_load(figures, figure, &etcd.version, callers, &mut theirs, plan)?;
-                figures.print(
-                    "ratio to etcd",
-                    [
-                        ("of", figure.into()),
-                        ("callers", callers.into()),
-                        (
-                            "per_second",
-                            number(ours.per_second() / theirs.per_second()),
-                        ),
-                        ("p50", number(ours.at(0.5) / theirs.at(0.5))),
-                        ("p99", number(ours.at(0.99) / theirs.at(0.99))),
-                        (
-                            "processor",
-                            number(ours.processor_micros() / theirs.processor_micros()),
-                        ),
-                    ],
-                )?;
+                print_load(figures, figure, &etcd.version, callers, &theirs)?;
+                print_ratios(figures, figure, callers, &ours, &theirs)?;
             }
         }
     }
@@ -147,30 +130,61 @@ async fn of_etcd(etcd: &Etcd, callers: usize, writes: bool, plan: &Plan) -> Load
     .await
 }
 
+/// Prints the medians of the rounds.
 fn print_load(
     figures: &Figures,
     figure: &str,
     system: &str,
     callers: usize,
-    seen: &mut LoadStats,
-    plan: &Plan,
-) -> Result<(), Box<dyn Error>> {
+    rounds: &[LoadStats],
+) -> io::Result<()> {
+    let of = |value: fn(&LoadStats) -> f64| number(median(rounds.iter().map(value)));
+    let count: usize = rounds.iter().map(LoadStats::count).sum();
+    let failures: usize = rounds.iter().map(|round| round.failures).sum();
+    let last_failure = rounds.iter().rev().find_map(|one| one.last_failure.clone());
     figures.print(
         figure,
         [
             ("system", system.into()),
             ("callers", callers.into()),
-            ("per_second", number(seen.per_second())),
-            ("p50_ms", number(seen.at(0.5))),
-            ("p99_ms", number(seen.at(0.99))),
-            ("count", seen.count().into()),
-            ("processor_micros_per_call", number(seen.processor_micros())),
-            ("rounds", plan.rounds.into()),
-            ("failures", seen.failures.into()),
-            ("last_failure", seen.last_failure.clone().into()),
+            ("per_second", of(LoadStats::per_second)),
+            ("p50_ms", of(|round| round.at(0.5))),
+            ("p99_ms", of(|round| round.at(0.99))),
+            ("count", count.into()),
+            ("processor_micros_per_call", of(LoadStats::processor_micros)),
+            ("rounds", rounds.len().into()),
+            ("failures", failures.into()),
+            ("last_failure", last_failure.into()),
         ],
-    )?;
-    Ok(())
+    )
+}
+
+/// Prints the medians of the ratios within each round, because a host's speed drifts between rounds.
+fn print_ratios(
+    figures: &Figures,
+    figure: &str,
+    callers: usize,
+    ours: &[LoadStats],
+    theirs: &[LoadStats],
+) -> io::Result<()> {
+    let ratios = |value: fn(&LoadStats) -> f64| {
+        let pairs = ours.iter().zip(theirs);
+        pairs.map(move |(ours, theirs)| value(ours) / value(theirs))
+    };
+    let of = |value| number(median(ratios(value)));
+    let rates = ratios(LoadStats::per_second).map(number);
+    figures.print(
+        "ratio to etcd",
+        [
+            ("of", figure.into()),
+            ("callers", callers.into()),
+            ("per_second", of(LoadStats::per_second)),
+            ("per_second_by_round", rates.collect()),
+            ("p50", of(|round| round.at(0.5))),
+            ("p99", of(|round| round.at(0.99))),
+            ("processor", of(LoadStats::processor_micros)),
+        ],
+    )
 }
 
 /// Kills the leader while workers on every voter submit, claim and complete jobs. Measures the time until a command
