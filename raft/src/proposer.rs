@@ -1,7 +1,8 @@
 //! Batches commands into log entries: one command per entry when idle, hundreds when busy.
 //!
-//! With few entries in flight, a command is proposed immediately. Otherwise commands accumulate until an entry
-//! completes or the batch is full. Slower disks thus lead to larger batches, without a timer.
+//! With no entry in flight, a command is proposed immediately. Behind one entry, commands accumulate until they are as
+//! many as it has, and behind two until one completes. A full batch never waits. Slower disks thus lead to larger
+//! batches, without a timer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -28,8 +29,6 @@ pub(crate) const COMMAND_BYTES_MAX: usize = 5 << 20;
 const QUEUE_MAX: usize = 8_192;
 /// The maximum total size of queued commands.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// With this many entries in flight, the next entry waits for more commands.
-const EAGER_ENTRIES: usize = 2;
 /// The maximum number of entries in flight. The message size limits it further.
 const ENTRIES_MAX: usize = ENTRIES_IN_FLIGHT_MAX;
 /// Cluster time moves at least this often while leading.
@@ -75,6 +74,7 @@ impl Proposer {
             finished: Arc::new(Notify::new()),
             tickets,
             held_over: None,
+            last_commands: 0,
         };
         tokio::spawn(packer.run());
         Self {
@@ -89,9 +89,13 @@ impl Proposer {
         assert!(commands.len() <= BATCH_COMMANDS_MAX);
         let until = Instant::now() + deadline;
         let form = self.applier.read(|_, state| state.form());
-        let mut bytes = Vec::new();
-        for command in commands {
-            bytes.extend(command.to_bytes(form).ok_or(ProposeError::LevelTooLow)?);
+        let mut encoded = commands
+            .iter()
+            .map(|command| command.to_bytes(form).ok_or(ProposeError::LevelTooLow));
+        // Most proposals have one command, whose bytes need no copy.
+        let mut bytes = encoded.next().transpose()?.unwrap_or_default();
+        for more in encoded {
+            bytes.extend(more?);
         }
         if bytes.len() > COMMAND_BYTES_MAX {
             return Err(ProposeError::TooLarge {
@@ -164,6 +168,8 @@ struct Packer {
     tickets: mpsc::Receiver<Ticket>,
     /// The ticket that did not fit into the last entry, and starts the next.
     held_over: Option<Ticket>,
+    /// The number of commands in the last entry.
+    last_commands: usize,
 }
 
 /// An entry being filled.
@@ -202,7 +208,7 @@ impl Packer {
             return;
         };
         self.take_waiting(&mut pending);
-        while !self.is_full(&pending) && self.entries_in_flight() > EAGER_ENTRIES {
+        while !self.is_due(&pending) {
             tokio::select! {
                 ticket = self.tickets.recv() => match ticket {
                     Some(ticket) => self.add(&mut pending, ticket),
@@ -212,12 +218,19 @@ impl Packer {
             }
             self.take_waiting(&mut pending);
         }
+        self.last_commands = pending.commands;
         self.send(pending, permit).await;
     }
 
-    /// Returns the number of entries in flight, including the one being filled.
-    fn entries_in_flight(&self) -> usize {
-        ENTRIES_MAX - self.in_flight.available_permits()
+    fn is_due(&self, pending: &PendingBatch) -> bool {
+        // The pending batch has its permit already.
+        match ENTRIES_MAX - self.in_flight.available_permits() - 1 {
+            _ if self.is_full(pending) => true,
+            0 => true,
+            // Callers return in bursts. The first of a burst would otherwise cost every voter a sync of its own.
+            1 => pending.commands >= self.last_commands,
+            _ => false,
+        }
     }
 
     fn take_waiting(&mut self, pending: &mut PendingBatch) {

@@ -2,6 +2,7 @@
 
 mod append_ordering;
 mod autopilot;
+mod batching;
 mod bootstrap;
 pub(crate) mod cluster;
 mod copy_detection;

@@ -1,0 +1,82 @@
+//! Tests of how commands are packed into entries.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use riftmesh_base::NodeId;
+use riftmesh_storage::{LogEngine, LogHead, LogOp, MemoryLog, StorageError};
+use tokio::sync::Mutex;
+
+use super::cluster::{Group, SOON, address, submit, until};
+use crate::{RaftStore, RaftTimings};
+
+/// A log whose writes wait while the test holds the gate.
+#[derive(Default)]
+struct GatedLog {
+    log: MemoryLog,
+    gate: Mutex<()>,
+}
+
+impl LogEngine for GatedLog {
+    fn head(&self) -> Result<LogHead, StorageError> {
+        self.log.head()
+    }
+    fn write(&self, ops: &[LogOp]) -> Result<(), StorageError> {
+        drop(self.gate.blocking_lock());
+        self.log.write(ops)
+    }
+    fn read(&self, from: u64, to: u64, max: usize) -> Result<Vec<(u64, Vec<u8>)>, StorageError> {
+        self.log.read(from, to, max)
+    }
+}
+
+/// Proposes `first` commands together, and three more one by one while their entry cannot commit. Returns how many
+/// entries after the first each of the three is.
+async fn entries_behind(first: usize) -> Vec<u64> {
+    let mut group = Group::empty(0, RaftTimings::default()).await;
+    let log = Arc::new(GatedLog::default());
+    let store = RaftStore {
+        log: log.clone(),
+        ..RaftStore::in_memory()
+    };
+    group.set_store(1, store);
+    group.start(1).await;
+    let voters = BTreeMap::from([(NodeId(1), address(1).to_string())]);
+    group.node(1).initialize(voters).await.unwrap();
+    let before = group.propose(submit(1, 1)).await.0;
+    let propose = |count| {
+        let (node, commands) = (group.node(1).clone(), vec![submit(1, 1); count]);
+        tokio::spawn(async move { node.propose_all(&commands, SOON).await.unwrap().0.0 })
+    };
+    let appended = |count| {
+        let last = group.node(1).status().last_log?;
+        (last.0 >= before.0 + count).then_some(())
+    };
+
+    let gate = log.gate.lock().await;
+    let first = propose(first);
+    until("the first entry", || appended(1)).await;
+    let mut later = Vec::new();
+    for _ in 0..3 {
+        later.push(propose(1));
+        // The runtime has one thread, so the command is queued before the sleep ends.
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    until("a second entry before the commit", || appended(2)).await;
+    drop(gate);
+
+    let first = first.await.unwrap();
+    let later = futures::future::try_join_all(later).await.unwrap();
+    later.into_iter().map(|index| index - first).collect()
+}
+
+#[tokio::test]
+async fn a_second_entry_waits_until_it_is_as_large_as_the_first() {
+    assert_eq!(entries_behind(3).await, [1, 1, 1]);
+}
+
+#[tokio::test]
+async fn a_lone_command_does_not_wait_for_another() {
+    assert_eq!(entries_behind(1).await[0], 1);
+}
