@@ -16,10 +16,13 @@ const SNAPSHOT_WAIT: Duration = Duration::from_secs(5);
 
 /// The smallest span. The log holds up to two.
 pub(crate) const SPAN_BYTES: u64 = 32 << 20;
+/// A span is at least this many times as large as the latest snapshot. A larger factor makes a large state cheaper
+/// under load, but lengthens the log and its replay at a start.
+const SPAN_SNAPSHOTS: u64 = 2;
 
 /// Cuts the applied entries into spans of about equal size.
 pub(crate) struct LogSpans {
-    /// The size of the latest snapshot. A span is no smaller, so that snapshots cost no more than the log does.
+    /// The size of the latest snapshot.
     snapshot_bytes: AtomicU64,
     open_bytes: AtomicU64,
     /// The last entry of the latest full span.
@@ -41,7 +44,7 @@ impl LogSpans {
 
     pub fn add_entry(&self, index: LogIndex, bytes: usize) {
         let open = self.open_bytes.fetch_add(bytes as u64, Ordering::Relaxed) + bytes as u64;
-        if open >= SPAN_BYTES.max(self.snapshot_bytes.load(Ordering::Relaxed)) {
+        if open >= SPAN_BYTES.max(SPAN_SNAPSHOTS * self.snapshot_bytes.load(Ordering::Relaxed)) {
             self.open_bytes.store(0, Ordering::Relaxed);
             self.end.send_replace(index);
         }
@@ -99,4 +102,22 @@ async fn purge(core: &Core, snapshot: u64, last: u64) {
     );
     noted.await.ok();
     core.trigger().purge_log(last).await.ok();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_snapshot_lengthens_the_span() {
+        let span_mib = |snapshot_mib: usize| {
+            let spans = LogSpans::new(LogIndex(0));
+            spans.add_snapshot(LogIndex(0), snapshot_mib << 20);
+            (1..1_000).find(|entry| {
+                spans.add_entry(LogIndex(*entry), 1 << 20);
+                spans.end.borrow().0 > 0
+            })
+        };
+        assert_eq!([1, 16, 50].map(span_mib), [32, 32, 100].map(Some));
+    }
 }
