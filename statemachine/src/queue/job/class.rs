@@ -22,7 +22,8 @@ pub(crate) struct Class {
     pub(super) gpu_memory_mib: u32,
     pub(super) labels: Vec<String>,
     pub(super) tenant: TenantKey,
-    /// The configuration whose account is charged; see `Queue::class`.
+    /// The configuration whose account is charged; see `Queue::class`. It comes last, so that the classes which differ
+    /// only in it are neighbours.
     pub(super) configuration: Option<ConfigurationName>,
 }
 
@@ -41,6 +42,12 @@ impl Class {
             tenant: TenantKey::new(&terms.tenant),
             configuration: None,
         }
+    }
+
+    /// Returns what tells classes apart for the limit on their number.
+    pub(super) fn without_configuration(&self) -> impl Ord + use<'_> {
+        let needs = (self.device, self.slots, self.gpu_memory_mib);
+        (self.kind, &self.task, needs, &self.labels, &self.tenant)
     }
 
     pub fn kind(&self) -> Option<JobKind> {
@@ -129,6 +136,8 @@ fn name_after<'a>(name: &str, offered: impl IntoIterator<Item = &'a String>) -> 
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use proptest::collection::{btree_set, vec};
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
@@ -137,8 +146,9 @@ mod tests {
     use super::*;
     use crate::cluster::roster::SessionRecord;
     use crate::cluster::roster::abilities::Abilities;
-    use crate::queue::job::table::Queue;
+    use crate::queue::job::table::{Queue, class};
     use crate::queue::job::{JobOwner, JobState, StoredJob};
+    use crate::queue::purpose::JobPurpose;
 
     const NAME: &str = "[ab~]a?";
 
@@ -174,6 +184,33 @@ mod tests {
             let all = queue.ready_classes().map(|(class, _)| class.clone());
             let suitable = Vec::from_iter(all.filter(|class| class.suits(&session, &[])));
             prop_assert_eq!(queue.classes_for(&session, &[]), suitable);
+        }
+
+        #[test]
+        fn a_class_counts_once_in_any_state_and_configuration(
+            jobs in vec(("[a-d]", "hex8_[23]p", any::<bool>(), 0..3_usize), 0..12),
+        ) {
+            let job = |label: &str, configuration: &str| {
+                let terms = Terms { labels: vec![label.to_owned()], ..Terms::default() };
+                let task = Task::BuiltIn(JobKind::Selfplay, configuration.parse().unwrap());
+                StoredJob::new(JobOwner::User, TaskSpec::plain(task, ""), terms, Millis(0))
+            };
+            let (mut queue, mut unfinished) = (Queue::default(), BTreeSet::new());
+            queue.rebuild(true);
+            for (label, configuration, is_planned, state) in jobs {
+                let mut record = job(&label, &configuration);
+                record.state = JobState::Ready;
+                record.purpose = is_planned.then_some(JobPurpose::Selfplay);
+                let state = [JobState::Ready, JobState::Waiting, JobState::Done][state].clone();
+                unfinished.extend((state != JobState::Done).then_some(label));
+                let id = queue.enter(record);
+                queue.amend(id, |record| record.state = state);
+            }
+            prop_assert_eq!(queue.classes(), unfinished.len());
+            for label in ["a", "b", "c", "d"] {
+                let has_class = queue.has_class(&class(&job(label, "hex8_2p")));
+                prop_assert_eq!(has_class, unfinished.contains(label));
+            }
         }
     }
 }

@@ -24,8 +24,8 @@ pub(crate) struct QueueIndex {
     pub(super) keys: OrdMap<Key, JobId>,
     /// The unfinished jobs that have a purpose.
     pub(super) purposeful: OrdSet<JobId>,
-    /// The number of unfinished jobs per class.
-    pub(super) classes: OrdMap<Class, u64>,
+    /// The number of the other unfinished jobs per class. Without the ready ones, a backlog does not slow its updates.
+    pub(super) unready: OrdMap<Class, u64>,
     /// The usage of each tenant with unfinished jobs.
     pub(super) tenants: OrdMap<TenantKey, QueueUse>,
     /// Maps a job to the waiting jobs that depend on it.
@@ -100,7 +100,9 @@ impl QueueIndex {
             self.keys.insert(key, record.id);
         }
         let class = class(record);
-        upsert(&mut self.classes, &class, |count| *count += 1);
+        if phase != JobPhase::Ready {
+            upsert(&mut self.unready, &class, |count| *count += 1);
+        }
         add_use(&mut self.tenants, &class.tenant, record);
         let class = self.listed_class(class, record);
         for account in class.accounts().filter(|_| is_active(record)) {
@@ -163,7 +165,9 @@ impl QueueIndex {
             self.keys.remove(&key);
         }
         let class = class(record);
-        drop_one(&mut self.classes, &class);
+        if phase != JobPhase::Ready {
+            drop_one(&mut self.unready, &class);
+        }
         drop_use(&mut self.tenants, &class.tenant, record);
         let class = self.listed_class(class, record);
         for account in class.accounts().filter(|_| is_active(record)) {

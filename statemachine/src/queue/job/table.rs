@@ -1,6 +1,6 @@
 //! The table of jobs and its indexes. All state changes go through [`Queue::amend`], which updates the indexes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet, Vector};
@@ -224,12 +224,17 @@ impl Queue {
         uses.map(|(tenant, used)| (&**tenant, *used))
     }
 
+    /// Counts the classes of the unfinished jobs, whatever their configuration.
     pub fn classes(&self) -> usize {
-        self.index.classes.len()
+        let classes = self.index.ready.keys().chain(self.index.unready.keys());
+        BTreeSet::from_iter(classes.map(Class::without_configuration)).len()
     }
 
+    /// Returns true if an unfinished job has this class, which must name no configuration.
     pub fn has_class(&self, class: &Class) -> bool {
-        self.index.classes.contains_key(class)
+        let next = self.index.ready.range::<_, Class>(class..).next();
+        next.is_some_and(|(next, _)| next.without_configuration() == class.without_configuration())
+            || self.index.unready.contains_key(class)
     }
 
     /// Returns true if `job` is known and not finished.
