@@ -1,6 +1,7 @@
 //! Opens, syncs and measures sled's directory, including cleanup after a crash.
 
 use std::fs::{self, File, TryLockError};
+use std::hint::black_box;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -89,6 +90,7 @@ impl OpenSled {
         }
         remove_partial_snapshots(path)?;
         rewrite_in_place(path)?;
+        recycle_segment_buffers();
         let tree = open_tree(path)?;
         // sled writes this file once and never syncs it, but fails to open if its content is wrong.
         let conf = path.join("conf");
@@ -207,6 +209,13 @@ fn rewrite_in_place(path: &Path) -> Result<(), StorageError> {
     }
 }
 
+/// Makes glibc reuse the buffer that sled allocates for each segment, instead of mapping fresh pages every time. glibc
+/// maps only blocks that are at least as large as the largest it has unmapped, and sled's alignment keeps its buffers
+/// just above that size.
+fn recycle_segment_buffers() {
+    drop(black_box(Vec::<u8>::with_capacity(SEGMENT_BYTES * 9 / 8)));
+}
+
 /// Opens sled at `path`, retrying while it is locked. A lock can briefly outlive its store, either in the disk thread
 /// that drops the last handle or in a child process between fork and exec.
 fn open_tree(path: &Path) -> Result<sled::Db, StorageError> {
@@ -214,7 +223,6 @@ fn open_tree(path: &Path) -> Result<sled::Db, StorageError> {
     loop {
         let opened = sled::Config::new()
             .path(path)
-            .mode(sled::Mode::LowSpace)
             .segment_size(SEGMENT_BYTES)
             .cache_capacity(CACHE_BYTES)
             .flush_every_ms(None)

@@ -3,7 +3,6 @@
 //! It works around these problems of sled 0.34, each of them measured or reproduced:
 //! - `flush` does not reach the disk on Linux (it calls `sync_file_range`), so we call `fdatasync` on our own handle to
 //!   the `db` file after every flush. The background flusher is off.
-//! - The default mode never frees space, so we use low-space mode.
 //! - sled copies a page of up to sixteen values whenever ten of them have changed, so we store each write as one value.
 //!   One value per entry would amplify writes 19 times.
 //! - Pages larger than a quarter segment go to side files that are never synced, so we split large writes into parts.
