@@ -51,11 +51,13 @@ pub enum DecodeError {
 /// # Panics
 /// Panics if `value` contains a sequence of unknown length. No type encoded in this workspace does.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+    // Room for a typical call, which would otherwise be moved four times as it grows.
+    let bytes = Vec::with_capacity(128);
     #[expect(
         clippy::expect_used,
         reason = "postcard fails only for sequences of unknown length, which no type here has"
     )]
-    postcard::to_stdvec(value).expect("every encoded type knows its length")
+    postcard::to_extend(value, bytes).expect("every encoded type knows its length")
 }
 
 /// Reads a value that must fill `bytes` exactly.
