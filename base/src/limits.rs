@@ -36,8 +36,8 @@ pub const JOB_PAYLOAD_BYTES_MAX: usize = 16 << 10;
 pub const SUBMIT_JOBS_MAX: usize = 256;
 /// Maximum jobs granted by one `Claim`.
 pub const CLAIM_JOBS_MAX: usize = 64;
-/// Maximum unfinished jobs.
-pub const JOBS_LIVE_MAX: usize = 200_000;
+/// Maximum unfinished jobs. As with [`NODES_MAX`], changing it needs a new level.
+pub const JOBS_LIVE_MAX: usize = 250_000;
 /// The number of finished jobs kept for queries.
 pub const JOBS_FINISHED_KEPT: usize = 10_000;
 /// Longest error message or note kept in the replicated state.

@@ -47,8 +47,8 @@ struct Plan {
     /// The number of workers in the trial `idle`
     #[arg(long, default_value_t = 1_000)]
     idle_workers: u16,
-    /// The number of waiting jobs in the trial `backlog`. With those that flow, the default nearly fills the queue
-    #[arg(long, default_value_t = 190_000)]
+    /// The number of waiting jobs in the trial `backlog`
+    #[arg(long, default_value_t = 200_000)]
     backlog: usize,
     /// The voters' log engine
     #[arg(long, default_value = "sled", value_parser = ["sled", "segments"])]

@@ -1,4 +1,4 @@
-//! Writes the credential and the only voter's data directory of a cluster at its limits, for `bench/dashboard.py`.
+//! Writes the credential and the only voter's data directory of a very large cluster, for `bench/dashboard.py`.
 //!
 //! It has 1,000 workers that run two jobs each, 200,000 jobs less some room for the planner's, and twelve
 //! configurations with 500 networks and a full curve each.
@@ -11,11 +11,11 @@ mod history;
 use std::path::PathBuf;
 
 use anyhow::Context;
-use riftmesh_base::limits::JOBS_LIVE_MAX;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{NodeId, Role, SessionId};
 use riftmesh_raft::{RaftStore, recovery};
 use riftmesh_statemachine::Body;
+use riftmesh_statemachine::bounds::JOBS_LIVE_MAX_BELOW_LEVEL_9;
 use riftmesh_statemachine::curves::CurveSample;
 use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::job::JobKind;
@@ -55,7 +55,7 @@ fn main() -> anyhow::Result<()> {
             });
         }
     }
-    let saved = history::saved(&names, JOBS_LIVE_MAX - PLANNER_ROOM, further)?;
+    let saved = history::saved(&names, JOBS_LIVE_MAX_BELOW_LEVEL_9 - PLANNER_ROOM, further)?;
     // `snapshot restore` would end the workers' sessions.
     let mut home = DataDir::begin(&folder.join("voter"), VOTER)?;
     home.join_cluster(history::CLUSTER)?;

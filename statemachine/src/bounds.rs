@@ -5,12 +5,14 @@
 
 use riftmesh_base::Millis;
 use riftmesh_base::limits::{
-    BATCH_COMMANDS_MAX, CLAIM_JOBS_MAX, JOBS_FINISHED_KEPT, JOBS_LIVE_MAX, LOSSES_MAX,
+    BATCH_COMMANDS_MAX, CLAIM_JOBS_MAX, JOBS_FINISHED_KEPT, JOBS_LIVE_MAX, LOSSES_MAX, NODES_MAX,
 };
 use serde::{Deserialize, Serialize};
 
 /// The size of the roster in the releases. The upgrade to level 9 raises it.
 pub const NODES_MAX_BELOW_LEVEL_9: usize = 1_024;
+/// The size of the queue in the releases. The upgrade to level 9 raises it.
+pub const JOBS_LIVE_MAX_BELOW_LEVEL_9: usize = 200_000;
 /// Waiting this long is worth one step of priority.
 pub const AGE_PER_PRIORITY: Millis = Millis(10_000);
 /// A refused submission may be repeated after this time.
@@ -204,6 +206,16 @@ pub struct Bounds {
 }
 
 impl Bounds {
+    /// Raises the bounds that still have the values of the releases.
+    pub(crate) fn raise_for_level_9(&mut self) {
+        if self.nodes_max == NODES_MAX_BELOW_LEVEL_9 {
+            self.nodes_max = NODES_MAX;
+        }
+        if self.jobs_live_max == JOBS_LIVE_MAX_BELOW_LEVEL_9 {
+            self.jobs_live_max = JOBS_LIVE_MAX;
+        }
+    }
+
     /// Returns the maximum number of recorded certificates. Those of revoked nodes stay until they expire.
     pub(crate) fn certificates_max(&self) -> usize {
         CERTIFICATES_MAX.max(self.nodes_max.saturating_mul(2))
@@ -215,7 +227,7 @@ impl Default for Bounds {
         Self {
             nodes_max: NODES_MAX_BELOW_LEVEL_9,
             clients_max: 4_096,
-            jobs_live_max: JOBS_LIVE_MAX,
+            jobs_live_max: JOBS_LIVE_MAX_BELOW_LEVEL_9,
             jobs_live_bytes_max: 64 << 20,
             jobs_finished_kept: JOBS_FINISHED_KEPT,
             jobs_finished_bytes_kept: 32 << 20,

@@ -12,10 +12,8 @@
 //!   [table](crate::files) lists all files, and a node that leaves or is drained costs its jobs no loss.
 
 use riftmesh_base::NodeId;
-use riftmesh_base::limits::NODES_MAX;
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::NODES_MAX_BELOW_LEVEL_9;
 use crate::cause::Cause;
 use crate::cluster::roster::Role;
 use crate::command::{Batch, BatchError, Body, Loss};
@@ -211,9 +209,7 @@ impl State {
             }
         }
         if level == 9 {
-            if self.head.bounds.nodes_max == NODES_MAX_BELOW_LEVEL_9 {
-                self.head.bounds.nodes_max = NODES_MAX;
-            }
+            self.head.bounds.raise_for_level_9();
             self.move_leader_records();
             level8::holders::convert(self);
             level8::settle_owners(self);

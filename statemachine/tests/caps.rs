@@ -261,29 +261,41 @@ fn jobs_that_are_found_by_their_keys_create_no_configuration() {
     assert_eq!(outcome(9), (false, 1));
 }
 
+fn admit(node: u64) -> Body {
+    let role = if node == 0 { Role::Voter } else { Role::Worker };
+    Body::AdmitNode(NodeRecord {
+        id: NodeId(node),
+        name: format!("n{node}"),
+        role,
+        address: String::new(),
+    })
+}
+
+/// Returns the state of a cluster with one voter.
+fn at_level(level: u32) -> State {
+    let mut state = State::new();
+    apply(&mut state, admit(0));
+    for level in 2..=level {
+        let advertised = vec![NodeId(0)];
+        apply(&mut state, Body::UpgradeTo { level, advertised });
+    }
+    state
+}
+
 #[test]
 fn level_9_makes_room_for_5_120_nodes() {
-    let admit = |node| {
-        let role = if node == 0 { Role::Voter } else { Role::Worker };
-        Body::AdmitNode(NodeRecord {
-            id: NodeId(node),
-            name: format!("n{node}"),
-            role,
-            address: String::new(),
-        })
-    };
     let admitted = |level| {
-        let raise = |level| Body::UpgradeTo {
-            level,
-            advertised: vec![NodeId(0)],
-        };
-        let bodies = [admit(0)].into_iter().chain((2..=level).map(raise));
-        let commands = bodies
-            .chain((1..6_000).map(admit))
-            .map(|body| Command { origin: None, body });
-        let mut state = State::new();
-        state.apply(LogIndex(1), &Batch::new(Millis(1), commands.collect()));
+        let mut state = at_level(level);
+        for node in 1..6_000 {
+            apply(&mut state, admit(node));
+        }
         State::restore(&state.snapshot()).unwrap().nodes().len()
     };
     assert_eq!([8, 9].map(admitted), [1_024, 5_120]);
+}
+
+#[test]
+fn level_9_makes_room_for_250_000_jobs() {
+    let limits = [8, 9].map(|level| at_level(level).queue_view().live_max);
+    assert_eq!(limits, [200_000, 250_000]);
 }

@@ -1,4 +1,4 @@
-// The list of jobs. The voter filters it and cuts it into pages, because it may have 200,000.
+// The list of jobs. The voter filters it and cuts it into pages, because it may have 250,000.
 
 /** @import { Options } from "./address.js" */
 /** @import { Source } from "./sources.js" */

@@ -1,6 +1,6 @@
 //! An index of the jobs of built-in tasks by configuration, kind and state.
 //!
-//! Queries use it to avoid scanning the queue, which may hold 200,000 jobs.
+//! Queries use it to avoid scanning the queue, which may hold 250,000 jobs.
 
 use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::Bound;
