@@ -227,6 +227,8 @@ impl Packer {
         match ENTRIES_MAX - self.in_flight.available_permits() - 1 {
             _ if self.is_full(pending) => true,
             0 => true,
+            // A deposed leader's entries may stay in flight for long, and its callers should go elsewhere at once.
+            _ if self.leading_term().is_none() => true,
             // Callers return in bursts. The first of a burst would otherwise cost every voter a sync of its own.
             1 => pending.commands >= self.last_commands,
             _ => false,
@@ -257,16 +259,16 @@ impl Packer {
             || pending.bytes >= BATCH_BYTES_MAX
     }
 
+    fn leading_term(&self) -> Option<Term> {
+        let metrics = self.core.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let term = Term(metrics.vote.leader_id().term);
+        metrics.state.is_leader().then_some(term)
+    }
+
     /// Returns the cluster time, and true if the state supports wall-clock dates in entries.
     fn cluster_time(&mut self) -> (Millis, bool) {
-        let metrics = self.core.server_metrics();
-        let leading = {
-            let metrics = metrics.borrow_watched();
-            metrics
-                .state
-                .is_leader()
-                .then(|| Term(metrics.vote.leader_id().term))
-        };
+        let leading = self.leading_term();
         let (replicated, has_dates) = self
             .applier
             .read(|_, state| (state.now(), state.has_dates()));

@@ -9,7 +9,7 @@ use riftmesh_storage::{LogEngine, LogHead, LogOp, MemoryLog, StorageError};
 use tokio::sync::Mutex;
 
 use super::cluster::{Group, SOON, address, submit, until};
-use crate::{RaftStore, RaftTimings};
+use crate::{ProposeError, RaftStore, RaftTimings};
 
 /// A log whose writes wait while the test holds the gate.
 #[derive(Default)]
@@ -79,4 +79,32 @@ async fn a_second_entry_waits_until_it_is_as_large_as_the_first() {
 #[tokio::test]
 async fn a_lone_command_does_not_wait_for_another() {
     assert_eq!(entries_behind(1).await[0], 1);
+}
+
+#[tokio::test]
+async fn a_deposed_leader_redirects_although_its_entry_is_undecided() {
+    let group = Group::of(3, RaftTimings::patient()).await;
+    let (before, _) = group.propose(submit(1, 1)).await;
+    group.all_agree_at(before).await;
+    let old = group.leader().await;
+    let node = group.node(old).clone();
+    group.lose_entries(true);
+    let proposer = node.clone();
+    tokio::spawn(async move { proposer.propose_all(&vec![submit(1, 1); 3], SOON).await });
+    until("the entry", || {
+        node.status().last_log.filter(|last| *last > before)
+    })
+    .await;
+
+    // A higher term deposes it, and no entry of that term arrives to replace its own.
+    node.0.core.runtime_config().elect(false);
+    let rival = group.node(group.followers(old)[0]);
+    rival.0.core.trigger().elect(false).await.unwrap();
+    until("its fall", || (!node.status().leads()).then_some(())).await;
+
+    let outcome = node.propose(submit(1, 1), SOON).await;
+    assert!(
+        matches!(outcome, Err(ProposeError::NotLeader { .. })),
+        "{outcome:?}"
+    );
 }
