@@ -42,7 +42,7 @@ const LOAD_SPREAD_MS: u64 = 900;
 const CONVERGE_MAX: Duration = Duration::from_secs(30);
 /// The number of rounds between checks of all earlier payloads. They are also checked at the end.
 const ALL_EVERY: u64 = 25;
-/// The job count above which the next round starts a new group, because the queue holds 200,000 below level 9.
+/// The job count above which the next round starts a new group, because the queue holds at most 250,000.
 const JOBS_MAX: usize = 150_000;
 
 struct Plan {

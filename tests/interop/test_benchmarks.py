@@ -1,4 +1,4 @@
-"""Runs the benchmarks for a moment, so that none breaks unseen. No figure is judged."""
+"""Runs the programs of `cargo xtask bench` and the ladder for a moment. No figure is judged."""
 
 import json
 import os

@@ -24,7 +24,7 @@ pub(crate) struct QueueIndex {
     pub(super) keys: OrdMap<Key, JobId>,
     /// The unfinished jobs that have a purpose.
     pub(super) purposeful: OrdSet<JobId>,
-    /// The number of the other unfinished jobs per class. Without the ready ones, a backlog does not slow its updates.
+    /// The number of unfinished jobs per class that are not ready. A backlog thus does not slow its updates.
     pub(super) unready: OrdMap<Class, u64>,
     /// The usage of each tenant with unfinished jobs.
     pub(super) tenants: OrdMap<TenantKey, QueueUse>,
