@@ -153,6 +153,9 @@ pub const LOG_TEXT_BYTES_MAX: usize = 2 << 10;
 pub const MEMBERS_MAX: u32 = 10_000_000;
 /// The most jobs that one claim is granted beyond its slots.
 pub const AHEAD_JOBS_MAX: u16 = 192;
+/// A worker's endings in one call, and its grants in one answer, stop at this size. The call's timeout is fixed, so a
+/// larger one might fail on a slow link every time.
+pub const EXCHANGE_BYTES: usize = 256 << 10;
 /// The number of failed members beyond which any array stops.
 pub const ARRAY_FAILS_MAX: u32 = 100_000;
 /// The shortest turn of an array, after which it goes behind the jobs of its priority that have come since.

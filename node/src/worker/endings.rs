@@ -3,6 +3,8 @@
 use std::collections::VecDeque;
 
 use riftmesh_base::{FencingToken, JobId};
+use riftmesh_statemachine::Form;
+use riftmesh_statemachine::bounds::EXCHANGE_BYTES;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::reply::Refusal;
 use tokio::time::Instant;
@@ -50,9 +52,21 @@ impl Endings {
 
     /// Returns the endings for the next exchange.
     pub fn send(&mut self) -> Vec<Body> {
-        self.sent = self.queue.len().min(ENDINGS_MAX);
-        let sent = self.queue.iter().take(self.sent);
-        sent.map(|ending| ending.body.clone()).collect()
+        let (mut bodies, mut bytes) = (Vec::new(), 0);
+        for ending in self.queue.iter().take(ENDINGS_MAX) {
+            bodies.push(ending.body.clone());
+            bytes += Form::Tagged.encode(&ending.body).len();
+            if bytes >= EXCHANGE_BYTES {
+                break;
+            }
+        }
+        self.sent = bodies.len();
+        bodies
+    }
+
+    /// True if the open exchange has every ending.
+    pub fn are_all_sent(&self) -> bool {
+        self.sent == self.queue.len()
     }
 
     /// Keeps the endings of a failed exchange for the next.
@@ -70,7 +84,7 @@ impl Endings {
             let (job, token) = (ending.job, ending.token);
             let is_over = matches!(refusal, Refusal::Fenced { .. } | Refusal::SessionOver(_));
             if is_over || ending.is_substitute {
-                tracing::info!(%job, %refusal, "the job's outcome was not recorded");
+                tracing::info!(%job, %refusal, "the job's outcome came too late, or was recorded already");
                 continue;
             }
             let retry = !matches!(refusal, Refusal::Invalid(_) | Refusal::Conflict(_));

@@ -222,10 +222,12 @@ impl Session {
     /// Returns the next exchange, with the endings so far.
     pub fn exchange(&mut self, room: Option<Room>) -> Exchange {
         self.vacated.clear();
+        let endings = self.endings.send();
         Exchange {
             session: self.id,
-            endings: self.endings.send(),
-            room,
+            endings,
+            // On a slow link, new jobs would add endings faster than they leave.
+            room: room.filter(|_| self.endings.are_all_sent()),
             seen: self.seen,
             extra_wait: self.extra_wait,
         }
@@ -487,6 +489,29 @@ mod tests {
         assert_eq!(started, FAULTS_BEFORE_COOLDOWN);
         assert_eq!(session.exchange(None).endings.len(), 20);
         assert!(session.ahead(1).is_empty());
+    }
+
+    #[tokio::test]
+    async fn large_endings_go_in_several_exchanges_of_which_the_last_claims() {
+        let mut session = Session::new(SessionId(1), Duration::MAX, Instant::now());
+        for number in 0..100 {
+            let (job, token) = (JobId(number), FencingToken(number));
+            let ending = TaskResult::Done("1".repeat(4_096)).into();
+            let body = Body::Task(TaskVerb::End { job, token, ending });
+            session.endings.push(job, token, body);
+        }
+        let room = Room {
+            kinds: Vec::new(),
+            slots: 1,
+            cuda: false,
+            ahead: BTreeMap::new(),
+        };
+        let calls = [(); 2].map(|()| {
+            let call = session.exchange(Some(room.clone()));
+            session.exchanged(answer(&[]));
+            (call.endings.len(), call.room.is_some())
+        });
+        assert_eq!(calls, [(64, false), (36, true)]);
     }
 
     #[tokio::test]

@@ -109,8 +109,8 @@ fn a_tenant_with_too_many_results_loses_its_own_oldest() {
     assert_eq!(kept, [true, false, true]);
 }
 
-#[test]
-fn large_grants_come_in_several_answers() {
+/// Returns a cluster with an array whose members have 49 kB each.
+fn with_large_members() -> Cluster {
     let mut cluster = Cluster::new();
     cluster.upload("", "folder", &[]);
     let (folder, path) = (Some(file("folder")), Some("a".repeat(700)));
@@ -124,8 +124,33 @@ fn large_grants_come_in_several_answers() {
         64
     ];
     cluster.submit(large);
-    let first = cluster.claim(1, 148);
-    let seen = first.last().unwrap().grant.token;
-    let rest = cluster.state.grants_after(SessionId(1), seen).unwrap();
-    assert_eq!((rest.is_empty(), first.len() + rest.len()), (false, 150));
+    cluster
+}
+
+#[test]
+fn large_jobs_are_claimed_ahead_only_up_to_one_answer() {
+    let mut cluster = with_large_members();
+    let answered = cluster.claim(1, 148).len();
+    assert_eq!((answered, cluster.state.jobs_in(JobPhase::Leased)), (6, 6));
+}
+
+#[test]
+fn large_grants_come_in_several_answers() {
+    let mut cluster = with_large_members();
+    let mut offer = Offer::plain(10, false);
+    offer.abilities.tasks.insert("t".to_owned());
+    let (node, generation) = (NodeId(1), 2);
+    cluster.apply(Body::OpenSession {
+        node,
+        generation,
+        offer,
+    });
+    for _ in 0..5 {
+        cluster.claim(1, 0);
+    }
+    let session = cluster.state.node(node).unwrap().session.unwrap();
+    let after = |seen| cluster.state.grants_after(session, seen).unwrap();
+    let first = after(FencingToken(0));
+    let rest = after(first.last().unwrap().grant.token);
+    assert_eq!((first.len(), rest.len()), (6, 4));
 }

@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use riftmesh_base::{JobId, SessionId};
 use smol_str::SmolStr;
 
-use crate::bounds::AHEAD_JOBS_MAX;
+use crate::bounds::{AHEAD_JOBS_MAX, EXCHANGE_BYTES};
 use crate::queue::job::class::Class;
 use crate::queue::job::leases::Turn;
+use crate::queue::job::table::spec_bytes;
 use crate::queue::job::{DeviceNeed, GrantedJob, StoredJob, Task, TaskSpec};
 use crate::state::{ApplyContext, State};
 
@@ -60,12 +61,16 @@ impl State {
             }
         }
         let jobs_max = usize::from(AHEAD_JOBS_MAX) / classes.len().max(1);
+        // They must fit one answer, because a worker whose slots are full would not ask for the rest.
+        let mut bytes: usize = grants.iter().map(|one| spec_bytes(&one.grant.spec)).sum();
         for (class, jobs) in classes.into_values() {
             // The next jobs may be long after all, so the other workers keep their part of a short queue.
             let part = self.pending_of(&class) / self.nodes.sessions.len().max(1);
             let more = std::iter::from_fn(|| {
-                let job = self.next_ahead(&class)?;
-                self.grant(context, session, job, Turn::Ahead)
+                let job = self.next_ahead(&class).filter(|_| bytes < EXCHANGE_BYTES)?;
+                let granted = self.grant(context, session, job, Turn::Ahead)?;
+                bytes += spec_bytes(&granted.grant.spec);
+                Some(granted)
             });
             grants.extend(more.take(usize::from(jobs).min(jobs_max).min(part)));
         }

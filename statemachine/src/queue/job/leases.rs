@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_base::limits::{CLAIM_JOBS_MAX, MESSAGE_BYTES_MAX};
+use riftmesh_base::limits::CLAIM_JOBS_MAX;
 use riftmesh_base::{ConfigurationName, FencingToken, JobId, Millis, NodeId, SessionId};
 
+use crate::bounds::EXCHANGE_BYTES;
 use crate::cause::Cause;
 use crate::cluster::roster::table::Session;
 use crate::command::Loss;
@@ -17,7 +18,7 @@ use crate::queue::attempt::AttemptEnd;
 use crate::queue::job::GrantedJob;
 use crate::queue::job::class::Class;
 use crate::queue::job::output::check_outputs;
-use crate::queue::job::table::{Head, weight};
+use crate::queue::job::table::{Head, spec_bytes};
 use crate::queue::job::{Grant, JobKind, JobState, Lease, Output, RetryPolicy, StoredJob};
 use crate::queue::order::Ordered;
 use crate::reply::Reply;
@@ -134,7 +135,7 @@ impl State {
 
     /// Returns the grants of a session whose token is later than `seen`, in the order of their tokens, or `None` if the
     /// session is over. Jobs that are being cancelled are among them, because only their worker frees their slots.
-    /// The list ends where it would no longer fit a message.
+    /// The list ends with the grant that reaches [`EXCHANGE_BYTES`].
     pub fn grants_after(&self, session: SessionId, seen: FencingToken) -> Option<Vec<GrantedJob>> {
         let held = self.nodes.sessions.get(&session)?.held.iter();
         let records = held.filter_map(|job| self.queue.get(*job));
@@ -146,8 +147,8 @@ impl State {
         unseen.sort_unstable_by_key(|(token, _)| *token);
         let fitting = unseen.into_iter().take_while(|(_, record)| {
             let before = bytes;
-            bytes += weight(record);
-            before < MESSAGE_BYTES_MAX as u64 / 2
+            bytes += spec_bytes(&record.spec);
+            before < EXCHANGE_BYTES
         });
         Some(Vec::from_iter(
             fitting.map(|(token, record)| self.granted(record, token)),

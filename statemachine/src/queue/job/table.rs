@@ -74,12 +74,17 @@ pub(crate) fn class(record: &StoredJob) -> Class {
 
 /// Estimates the size of a job in bytes. The estimate decides refusals, so changing it needs a new level.
 pub(crate) fn estimated_bytes(spec: &TaskSpec, terms: &Terms) -> u64 {
-    let key = spec.unique_key.as_ref().map_or(0, String::len);
     let labels: usize = terms.labels.iter().map(|label| 24 + label.len()).sum();
+    (spec_bytes(spec) + labels + terms.tenant.len()) as u64
+}
+
+/// Estimates the part of a job that its worker receives.
+pub(super) fn spec_bytes(spec: &TaskSpec) -> usize {
+    let key = spec.unique_key.as_ref().map_or(0, String::len);
     let inputs = spec.setup.iter().flat_map(|setup| &setup.inputs);
     let inputs = inputs.map(|input| 64 + input.path.as_ref().map_or(0, String::len));
     let text = spec.payload.len() + spec.task.name().map_or(0, str::len) + inputs.sum::<usize>();
-    (200 + text + key + 8 * spec.after.len() + labels + terms.tenant.len()) as u64
+    200 + text + key + 8 * spec.after.len()
 }
 
 pub(crate) fn weight(record: &StoredJob) -> u64 {
