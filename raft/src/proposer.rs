@@ -208,6 +208,7 @@ impl Packer {
             return;
         };
         self.take_waiting(&mut pending);
+        let mut role = self.core.server_metrics();
         while !self.is_due(&pending) {
             tokio::select! {
                 ticket = self.tickets.recv() => match ticket {
@@ -215,6 +216,7 @@ impl Packer {
                     None => break,
                 },
                 () = self.finished.notified() => {}
+                Ok(()) = role.changed() => {}
             }
             self.take_waiting(&mut pending);
         }

@@ -96,13 +96,15 @@ async fn a_deposed_leader_redirects_although_its_entry_is_undecided() {
     })
     .await;
 
+    let waiting = node.propose(submit(1, 1), SOON);
     // A higher term deposes it, and no entry of that term arrives to replace its own.
-    node.0.core.runtime_config().elect(false);
-    let rival = group.node(group.followers(old)[0]);
-    rival.0.core.trigger().elect(false).await.unwrap();
-    until("its fall", || (!node.status().leads()).then_some(())).await;
+    let fall = async {
+        node.0.core.runtime_config().elect(false);
+        let rival = group.node(group.followers(old)[0]);
+        rival.0.core.trigger().elect(false).await.unwrap();
+    };
 
-    let outcome = node.propose(submit(1, 1), SOON).await;
+    let (outcome, ()) = tokio::join!(waiting, fall);
     assert!(
         matches!(outcome, Err(ProposeError::NotLeader { .. })),
         "{outcome:?}"
