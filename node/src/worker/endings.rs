@@ -28,6 +28,8 @@ pub struct Endings {
     queue: VecDeque<Ending>,
     /// The number of those at the front that are in the open exchange.
     sent: usize,
+    /// Their encoded size.
+    sent_bytes: usize,
 }
 
 impl Endings {
@@ -60,13 +62,13 @@ impl Endings {
                 break;
             }
         }
-        self.sent = bodies.len();
+        (self.sent, self.sent_bytes) = (bodies.len(), bytes);
         bodies
     }
 
-    /// True if the open exchange has every ending.
-    pub fn are_all_sent(&self) -> bool {
-        self.sent == self.queue.len()
+    /// True if the last endings that were sent filled their exchange.
+    pub fn filled_exchange(&self) -> bool {
+        self.sent_bytes >= EXCHANGE_BYTES
     }
 
     /// Keeps the endings of a failed exchange for the next.

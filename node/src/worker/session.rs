@@ -227,7 +227,7 @@ impl Session {
             session: self.id,
             endings,
             // On a slow link, new jobs would add endings faster than they leave.
-            room: room.filter(|_| self.endings.are_all_sent()),
+            room: room.filter(|_| !self.endings.filled_exchange()),
             seen: self.seen,
             extra_wait: self.extra_wait,
         }
