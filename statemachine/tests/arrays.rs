@@ -371,7 +371,7 @@ fn results_move_to_pages_whose_bytes_are_pinned() {
         (2, 3, (0, 1))
     );
     let hashes = [BlobHash::of(&bytes).short(), cluster.state.hash().short()];
-    assert_eq!(hashes, ["395929e6", "38ee1e4b"]);
+    assert_eq!(hashes, ["395929e6", "3d5e4972"]);
 }
 
 proptest! {
