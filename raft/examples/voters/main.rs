@@ -6,8 +6,8 @@
 //! same disk, alternating with the voters; see `etcd.rs` for how its client differs.
 //!
 //! `cargo run --release -p riftmesh-raft --example voters -- [--seconds S] [--rounds N] [--kills N] [--jobs N]
-//! [--commands N] [--callers N,N] [--only PART] [--engine sled|segments] [--note TEXT]`; parts are `commit`, `kill`, `restart`
-//! and `disk`. `--engine` is the `--log-engine` of a node.
+//! [--commands N] [--callers N,N] [--only PART] [--engine sled|segments] [--note TEXT]`; parts are `commit`, `kill`,
+//! `restart` and `disk`. `--engine` is the `--log-engine` of a node.
 
 mod etcd;
 mod figures;
