@@ -17,13 +17,15 @@ pub fn two_copies_survive(history: &History) -> Finding {
     };
     // The disks that had been lost when the count began in which each file last had two copies.
     let mut doubled = BTreeMap::new();
-    let (mut disks_lost, mut before_count) = (0, 0);
+    let (mut disks_lost, mut disks_gone, mut before_count) = (0, 0, 0);
     for event in &history.events {
         match (event.actor, event.kind) {
             (Actor::Nemesis, Kind::Invoke) if loses_a_disk(&event.f) => disks_lost += 1,
             // The fault was skipped.
             (Actor::Nemesis, Kind::Fail) if loses_a_disk(&event.f) => disks_lost -= 1,
-            (_, Kind::Invoke) if event.f == "copies" => before_count = disks_lost,
+            // Until the fault is installed, a count may still find the disk's files.
+            (Actor::Nemesis, Kind::Info) if loses_a_disk(&event.f) => disks_gone = disks_lost,
+            (_, Kind::Invoke) if event.f == "copies" => before_count = disks_gone,
             (_, Kind::Ok) if event.f == "copies" => {
                 for copies in event.value.items().unwrap_or_default() {
                     let file = copies.get("file").and_then(Edn::text).unwrap_or_default();
@@ -56,14 +58,15 @@ mod tests {
     use crate::nemesis::Fault;
     use crate::verdict::Validity;
 
+    fn seen(voters: i64) -> Edn {
+        Edn::Vector(vec![Edn::map([
+            ("file", Edn::from("ab")),
+            ("voters", Edn::Int(voters)),
+        ])])
+    }
+
     #[test]
     fn only_two_lost_disks_excuse_a_lost_file() {
-        let seen = |voters| {
-            Edn::Vector(vec![Edn::map([
-                ("file", Edn::from("ab")),
-                ("voters", Edn::Int(voters)),
-            ])])
-        };
         let verdict = |first, faults: &[Fault]| {
             let mut history = HistoryBuilder::default().ok("copies", seen(first));
             for fault in faults {
@@ -79,6 +82,27 @@ mod tests {
         assert_eq!(
             verdict(2, &[Fault::Wipe, Fault::WipeLeader]),
             Validity::Valid
+        );
+    }
+
+    #[test]
+    fn a_count_may_include_the_disk_that_is_being_wiped() {
+        let wipe = Fault::Wipe.to_string();
+        let verdict = |is_wiped: bool| {
+            let mut history =
+                HistoryBuilder::default().event(Actor::Nemesis, Kind::Invoke, &wipe, Edn::Nil);
+            if is_wiped {
+                history = history.event(Actor::Nemesis, Kind::Info, &wipe, Edn::Nil);
+            }
+            let history = history
+                .ok("copies", seen(2))
+                .event(Actor::Nemesis, Kind::Invoke, &wipe, Edn::Nil)
+                .ok("copies", seen(0));
+            two_copies_survive(&history.0).validity
+        };
+        assert_eq!(
+            [false, true].map(verdict),
+            [Validity::Valid, Validity::Invalid]
         );
     }
 }
