@@ -84,7 +84,9 @@ pub async fn commits_and_reads(
         ("commit", &plan.callers[..], true),
         ("read", &READERS[..], false),
     ] {
-        for callers in sizes.iter().copied() {
+        // Each reader needs the key of a writer.
+        let has_keys = |callers: &usize| plan.callers.iter().any(|writers| writers >= callers);
+        for callers in sizes.iter().copied().filter(has_keys) {
             let (mut ours, mut theirs) = (Vec::new(), Vec::new());
             for _ in 0..plan.rounds {
                 let leader = group.settled().await?;
