@@ -39,6 +39,28 @@ pub fn copy_directory(from: &Path, to: &Path) {
     }
 }
 
+/// A sync that changes a file's length must also write the inode.
+#[cfg(target_os = "linux")]
+#[test]
+fn small_writes_keep_the_length_of_the_files() {
+    for (name, open) in ENGINES {
+        let dir = tempfile::tempdir().unwrap();
+        let length_after = |log: &dyn LogEngine, index| -> u64 {
+            let bytes = vec![7; 100];
+            log.write(&[LogOp::Append { index, bytes }]).unwrap();
+            let files = fs::read_dir(dir.path()).unwrap();
+            let lengths = files.map(|file| file.unwrap().metadata().unwrap().len());
+            lengths.sum()
+        };
+        // The second round reopens the log.
+        for first in [1, 3] {
+            let log = open(dir.path());
+            let lengths = [first, first + 1].map(|index| length_after(&*log, index));
+            assert_eq!(lengths[0], lengths[1], "{name}, entry {first}");
+        }
+    }
+}
+
 /// A copy of the files taken after each write holds exactly the acknowledged appends, votes, truncations and purges.
 #[test]
 fn stopping_after_any_write_loses_nothing() {

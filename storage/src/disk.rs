@@ -46,8 +46,8 @@ pub trait DiskFile: Debug + Send + Sync {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
     /// Writes at `offset` and returns the number of bytes written, which may be fewer than given.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize>;
-    /// Truncates the file to `len` bytes.
-    fn cut(&self, len: u64) -> io::Result<()>;
+    /// Truncates the file to `len` bytes, or extends it with zeros.
+    fn set_length(&self, len: u64) -> io::Result<()>;
     /// Makes the content and length durable. Do not retry after an error: the content on disk is then unknown, even if
     /// a later call succeeds.
     fn sync(&self) -> io::Result<()>;
@@ -192,7 +192,7 @@ impl DiskFile for File {
         std::os::unix::fs::FileExt::write_at(self, bytes, offset)
     }
 
-    fn cut(&self, len: u64) -> io::Result<()> {
+    fn set_length(&self, len: u64) -> io::Result<()> {
         self.set_len(len)
     }
 

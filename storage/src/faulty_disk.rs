@@ -64,7 +64,7 @@ enum Effect {
         offset: usize,
         bytes: Vec<u8>,
     },
-    Cut {
+    SetLength {
         inode: usize,
         len: usize,
     },
@@ -181,7 +181,7 @@ impl Content {
                 offset,
                 bytes,
             } => self.write(*inode, *offset, bytes),
-            Effect::Cut { inode, len } => self.inodes[*inode].truncate(*len),
+            Effect::SetLength { inode, len } => self.inodes[*inode].resize(*len, 0),
             Effect::Rename { from, to, inode } => {
                 // The new name may be durable although the old one never was.
                 self.names.remove(from);
@@ -236,7 +236,7 @@ fn durable(trace: &[Effect]) -> Vec<bool> {
                 good: true,
             } => directories.insert(directory.clone()),
             Effect::SyncNames { good: false, .. } => false,
-            Effect::Write { inode, .. } | Effect::Cut { inode, .. } => inodes.contains(inode),
+            Effect::Write { inode, .. } | Effect::SetLength { inode, .. } => inodes.contains(inode),
             Effect::Create { path, .. }
             | Effect::Directory { path }
             | Effect::Rename { to: path, .. }
@@ -404,7 +404,7 @@ impl FileSystem for FaultyDisk {
         }
         let there = self.world().inode(path);
         let effect = match there {
-            Ok(inode) => Effect::Cut { inode, len: 0 },
+            Ok(inode) => Effect::SetLength { inode, len: 0 },
             Err(_) => Effect::Create {
                 path: path.to_owned(),
                 inode: self.world().now.inodes.len(),
@@ -518,8 +518,8 @@ impl DiskFile for OpenFile {
         Ok(len)
     }
 
-    fn cut(&self, len: u64) -> io::Result<()> {
-        self.disk.act(Effect::Cut {
+    fn set_length(&self, len: u64) -> io::Result<()> {
+        self.disk.act(Effect::SetLength {
             inode: self.inode,
             len: len as usize,
         })

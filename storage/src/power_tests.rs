@@ -171,7 +171,7 @@ fn offset_named(error: &StorageError) -> Option<u64> {
         .ok()
 }
 
-/// A single flipped bit in any file makes opening fail with an error that names the file and the sector.
+/// A single flipped bit in any written sector makes opening fail with an error that names the file and the sector.
 #[test]
 fn the_log_refuses_a_flipped_bit() {
     for seed in 0..6 {
@@ -179,8 +179,9 @@ fn the_log_refuses_a_flipped_bit() {
         let image = run.disk.image();
         let mut rng = TestRng(!seed);
         for (path, bytes) in &image.files {
+            let written = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
             for _ in 0..400 {
-                let bit = rng.below(bytes.len() * 8);
+                let bit = rng.below(written * 8);
                 let mut damaged = image.clone();
                 damaged.files.get_mut(path).unwrap()[bit / 8] ^= 1 << (bit % 8);
                 let context = format!("seed {seed}, {} bit {bit}", path.display());

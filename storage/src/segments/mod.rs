@@ -6,6 +6,8 @@
 //! ```
 //!
 //! - Each write is one atomic batch. `sector` detects incomplete sectors, and `replay` recovers after a crash.
+//! - A file gets its full length at once, because a sync that changes the length must also write the inode. Only the
+//!   last file has unwritten sectors at its end.
 //! - The first batch of a file repeats the vote, commit mark, purge point and entry range, so the oldest file can be
 //!   removed once all its entries are purged. Each removal is synced before the next.
 //! - Opening rewrites and syncs the last batch. After a failed fsync, the batch may exist only in the page cache, where
@@ -133,13 +135,12 @@ impl SegmentLog {
         let segment = self.segment(last.place.segment)?;
         let path = &segment.path;
         let failed = |doing| move |e: io::Error| StorageError::io(doing, path, &e);
-        if last.file_len > last.end {
-            tracing::warn!(
-                file = %segment.path.display(), offset = last.end, bytes = last.file_len - last.end,
-                "truncating a write torn by a crash"
-            );
-            segment.file.cut(last.end).map_err(failed("cut"))?;
+        if last.precedes_torn_write {
+            tracing::warn!(file = %path.display(), offset = last.end, "truncating a write torn by a crash");
         }
+        segment.file.set_length(last.end).map_err(failed("cut"))?;
+        let length = last.end.max(self.segment_bytes);
+        segment.file.set_length(length).map_err(failed("extend"))?;
         // The size is bounded, because the process that wrote the batch also held it in memory.
         let mut batch = vec![0; (last.end - last.place.start) as usize];
         let read = segment
@@ -173,6 +174,8 @@ impl SegmentLog {
             move |e: io::Error| StorageError::io(doing, path, &e)
         };
         let file = self.disk.create(&path).map_err(failed("create"))?;
+        file.set_length(self.segment_bytes)
+            .map_err(failed("extend"))?;
         let opening = record::opening(number, &lock(&self.index).head);
         let sectors = sector::frame(writer.batch, &opening);
         file.write_all_at(&sectors, 0).map_err(failed("write"))?;

@@ -33,8 +33,8 @@ pub struct LastBatch {
     pub place: BatchLocation,
     /// The file offset just past the batch.
     pub end: u64,
-    /// The length of the file. Any bytes after `end` belong to an incomplete batch.
-    pub file_len: u64,
+    /// True if the file has more than zeros after `end`.
+    pub precedes_torn_write: bool,
 }
 
 /// Replays the files with the given numbers, which must be ascending.
@@ -85,7 +85,6 @@ impl Replayed {
         only: bool,
     ) -> Result<(), StorageError> {
         let read = |e| StorageError::io("read", &segment.path, &e);
-        let file_len = segment.file.length().map_err(read)?;
         let mut scan = Scan::new(segment, number, self.last.map(|last| last.place.batch + 1));
         let mut buffer = vec![0; READ_SECTORS * SECTOR_BYTES];
         let mut offset = 0;
@@ -99,9 +98,14 @@ impl Replayed {
                     self.last = Some(LastBatch {
                         place,
                         end: offset,
-                        file_len,
+                        precedes_torn_write: false,
                     });
                 } else {
+                    if let Some(last) = &mut self.last
+                        && last.place.segment == number
+                    {
+                        last.precedes_torn_write |= sector.iter().any(|byte| *byte != 0);
+                    }
                     offset += sector.len() as u64;
                 }
             }

@@ -132,6 +132,8 @@ impl OpenSled {
         self.tree
             .flush()
             .map_err(|e| engine_error("flush", &self.path, &e))?;
+        #[cfg(target_os = "linux")]
+        preallocate_segment(&self.file);
         self.file
             .sync_data()
             .map_err(|e| StorageError::io("sync", &self.path.join("db"), &e))
@@ -164,6 +166,19 @@ pub fn wait_for_release(path: &Path) -> Result<(), StorageError> {
 fn open_to_lock(db: &Path) -> Result<File, StorageError> {
     let opened = File::options().read(true).write(true).open(db);
     opened.map_err(|e| StorageError::io("open", db, &e))
+}
+
+/// Extends sled's file to the end of its last segment, because a sync that changes the length must also write the inode.
+/// Unlike `ftruncate`, `fallocate` cannot cut off what one of sled's threads writes meanwhile.
+#[cfg(target_os = "linux")]
+fn preallocate_segment(file: &File) {
+    use rustix::fs::{FallocateFlags, SeekFrom, fallocate, seek};
+    if let Ok(length) = seek(file, SeekFrom::End(0))
+        && let missing @ 1.. = length.next_multiple_of(SEGMENT_BYTES as u64) - length
+    {
+        // On a full disk, or a file system without this call, the file grows with each write.
+        fallocate(file, FallocateFlags::empty(), length, missing).ok();
+    }
 }
 
 /// Locks sled's file, waiting up to [`LOCK_WAIT`] for another holder to release it.
