@@ -7,7 +7,7 @@ use crate::error::StorageError;
 use crate::log::LogHead;
 
 use super::directory::engine_error;
-use super::writes::{Span, is_torn, split_key, unpack};
+use super::writes::{Span, split_key, unpack};
 
 /// The location of an entry.
 #[derive(Debug, Clone, Copy)]
@@ -38,7 +38,7 @@ pub struct SledIndex {
 }
 
 impl SledIndex {
-    /// Builds the index from `tree`, without a last write that a crash has torn. `path` is used in errors.
+    /// Builds the index from `tree`. `path` is used in errors.
     ///
     /// # Errors
     /// [`StorageError::Damaged`] if data is missing or corrupt.
@@ -61,9 +61,7 @@ impl SledIndex {
                 }
             }
         }
-        let next = index.last_write() + 1;
-        let whole = open.filter(|(number, _, bytes)| *number != next || !is_torn(bytes));
-        index.replay(whole, path)?;
+        index.replay(open, path)?;
         index.check_entries(path)?;
         Ok(index)
     }

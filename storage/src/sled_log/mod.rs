@@ -6,8 +6,6 @@
 //! - sled copies a page of up to sixteen values whenever ten of them have changed, so we store each write as one value.
 //!   One value per entry would amplify writes 19 times.
 //! - Pages larger than a quarter segment go to side files that are never synced, so we split large writes into parts.
-//! - An atomic batch costs two more writes in sequence, so we insert the parts one by one. A crash keeps a prefix of
-//!   them, which we remove at opening.
 //! - A leftover `snap.*.generating` file makes opening fail, so we remove such files first.
 //! - sled treats corruption as the end of its log and silently drops the rest, so we count writes both in the tree and
 //!   in a separate file, and fail to open if any are missing.
@@ -85,7 +83,6 @@ impl SledLog {
             reject_prerelease_layout(&sled.tree, path)?;
             let index = SledIndex::read(&sled.tree, path)?;
             sled.check_watermark(index.last_write())?;
-            remove_torn_write(&sled, index.last_write() + 1, path)?;
             Ok((sled, index))
         })?;
         Ok(Self {
@@ -191,11 +188,10 @@ impl SledLog {
         let (bytes, spans) = pack(&head, ops);
         let added: Vec<_> = parts(number, &bytes).collect();
         self.with_sled(|sled| {
-            let insert = |(key, value): &([u8; 11], &[u8])| sled.tree.insert(key, *value).map(drop);
-            // Removals need the batch, because a write that lacks its first part counts as damage.
-            let applied = match garbage.is_empty() {
-                true => added.iter().try_for_each(insert),
-                false => sled.tree.apply_batch(batch(&added, &garbage)),
+            let applied = match &added[..] {
+                // A batch costs sled two extra sequential writes, which adds noticeable latency under low load.
+                [(key, value)] if garbage.is_empty() => sled.tree.insert(key, *value).map(drop),
+                _ => sled.tree.apply_batch(batch(&added, &garbage)),
             };
             applied.map_err(|e| engine_error("write", &self.path, &e))?;
             sled.sync()?;
@@ -262,16 +258,6 @@ fn batch(added: &[([u8; 11], &[u8])], garbage: &[(u64, u16)]) -> sled::Batch {
         batch.remove(&key(*write, *part));
     }
     batch
-}
-
-/// Removes any parts of write `number`, which was never acknowledged. They would be mixed with its successor's.
-fn remove_torn_write(sled: &OpenSled, number: u64, path: &Path) -> Result<(), StorageError> {
-    let failed = |e| engine_error("repair", path, &e);
-    // The last part goes first, so that another crash leaves a prefix again.
-    for key in sled.tree.range(key(number, 0)..).keys().rev() {
-        sled.tree.remove(key.map_err(failed)?).map_err(failed)?;
-    }
-    Ok(())
 }
 
 /// Fails if `tree` has the layout of pre-release builds, which would otherwise be reported as damage.

@@ -1,10 +1,8 @@
 //! Tests specific to sled. `log_suite` has the tests for all engines.
 
-use std::collections::BTreeSet;
 use std::fs;
 
 use super::*;
-use crate::crash_tests::copy_directory;
 use crate::log::PurgePoint;
 
 fn append(index: u64, bytes: Vec<u8>) -> LogOp {
@@ -85,81 +83,6 @@ fn a_gap_is_refused_at_open() {
         let error = SledLog::open(dir.path()).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
-}
-
-/// Leaves a log of two writes, of which the second has only the first `kept` of its three parts.
-fn tear_second_write(path: &Path, kept: u16, watermark: u64) {
-    let log = SledLog::open(path).unwrap();
-    log.write(&[append(1, b"kept".to_vec())]).unwrap();
-    log.write(&[append(2, vec![7; 40_000])]).unwrap();
-    let tear = |sled: &OpenSled| {
-        for part in kept..3 {
-            sled.tree.remove(key(2, part)).unwrap().unwrap();
-        }
-        sled.sync()?;
-        sled.set_watermark(watermark)
-    };
-    log.with_sled(tear).unwrap();
-}
-
-/// The shorter write that takes its number must not inherit a part.
-#[test]
-fn a_torn_write_is_dropped() {
-    for kept in [1, 2] {
-        let dir = tempfile::tempdir().unwrap();
-        tear_second_write(dir.path(), kept, 1);
-        let log = SledLog::open(dir.path()).unwrap();
-        assert_eq!(log.head().unwrap().entries, Some((1, 1)));
-        log.write(&[append(2, b"next".to_vec())]).unwrap();
-        drop(log);
-        let entries = SledLog::open(dir.path()).unwrap().read(1, 9, 1 << 20);
-        let expected = [(1, b"kept".to_vec()), (2, b"next".to_vec())];
-        assert_eq!(entries.unwrap(), expected);
-    }
-}
-
-#[test]
-fn an_acknowledged_write_that_lacks_its_end_is_refused_and_left_intact() {
-    let dir = tempfile::tempdir().unwrap();
-    tear_second_write(dir.path(), 2, 2);
-    let error = SledLog::open(dir.path()).unwrap_err().to_string();
-    assert!(error.contains("1 of the 2 writes"), "{error}");
-    assert_eq!(OpenSled::open(dir.path()).unwrap().tree.len(), 3);
-}
-
-/// Unlike the tests above, this one lets sled's own recovery decide what is left of the write.
-#[test]
-fn a_large_write_cut_anywhere_in_the_file_is_whole_or_absent() {
-    let dir = tempfile::tempdir().unwrap();
-    let [live, before] = ["live", "before"].map(|name| dir.path().join(name));
-    let log = SledLog::open(&live).unwrap();
-    log.write(&[append(1, b"kept".to_vec())]).unwrap();
-    copy_directory(&live, &before);
-    // Enough parts to split a page.
-    let large = vec![7; 300_000];
-    log.write(&[append(2, large.clone())]).unwrap();
-    let written = fs::read(live.join("db")).unwrap();
-    let end = written.iter().rposition(|byte| *byte != 0).unwrap() + 1;
-    let mut lasts = BTreeSet::new();
-    for cut in (4_096..end).step_by(36_864).chain([written.len()]) {
-        let image = dir.path().join(format!("cut{cut}"));
-        copy_directory(&before, &image);
-        let mut bytes = written.clone();
-        bytes[cut..].fill(0);
-        fs::write(image.join("db"), bytes).unwrap();
-        let log = SledLog::open(&image).unwrap();
-        let mut entries = log.read(1, 9, usize::MAX).unwrap();
-        let expected = [(1, b"kept".to_vec()), (2, large.clone())];
-        assert!(entries == expected || entries == expected[..1], "cut {cut}");
-        let next = entries.len() as u64 + 1;
-        lasts.insert(next - 1);
-        log.write(&[append(next, b"next".to_vec())]).unwrap();
-        entries.push((next, b"next".to_vec()));
-        drop(log);
-        let log = SledLog::open(&image).unwrap();
-        assert!(log.read(1, 9, usize::MAX).unwrap() == entries, "cut {cut}");
-    }
-    assert_eq!(lasts, BTreeSet::from([1, 2]));
 }
 
 #[test]

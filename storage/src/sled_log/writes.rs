@@ -132,11 +132,6 @@ pub fn unpack(write: &[u8]) -> Result<(LogHead, Vec<Span>), String> {
     Ok((head, spans))
 }
 
-/// Returns true if `write` consists of full parts, and lacks the parts after them.
-pub fn is_torn(write: &[u8]) -> bool {
-    write.len().is_multiple_of(PART_BYTES) && unpack(write).is_err()
-}
-
 /// Returns the entry at the start of `bytes` and its stored checksum.
 fn read_entry(bytes: &[u8]) -> Option<(&[u8], u32)> {
     let (length, rest) = bytes.split_first_chunk()?;
