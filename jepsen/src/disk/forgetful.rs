@@ -212,7 +212,9 @@ impl Shared {
                 Ok(Vec::new())
             }
             (Verb::Write | Verb::Sync | Verb::Create | Verb::Read, Mode::Off)
-            | (Verb::Rename | Verb::Unlink | Verb::SetAttributes, Mode::Off) => Err(Errno::IO),
+            | (Verb::Rename | Verb::Unlink | Verb::SetAttributes | Verb::Allocate, Mode::Off) => {
+                Err(Errno::IO)
+            }
             _ => request.execute(&mut state.volume, time),
         };
         drop(state);

@@ -46,6 +46,7 @@ pub enum Verb {
     Create,
     Interrupt,
     ForgetMany,
+    Allocate,
     /// An unsupported operation, answered with `ENOSYS`.
     Other,
 }
@@ -76,6 +77,7 @@ impl Verb {
             35 => Self::Create,
             36 => Self::Interrupt,
             42 => Self::ForgetMany,
+            43 => Self::Allocate,
             _ => Self::Other,
         }
     }
@@ -183,6 +185,12 @@ impl<'a> DiskRequest<'a> {
                 let bytes = body.get(40..40 + length as usize).ok_or(Errno::INVAL)?;
                 volume.write(entry, u64_at(body, 8)?, bytes, time)?;
                 Ok(fields(&[length, 0]))
+            }
+            // The other modes keep the length or punch holes.
+            Verb::Allocate if u32_at(body, 24)? != 0 => Err(Errno::OPNOTSUPP),
+            Verb::Allocate => {
+                let end = u64_at(body, 8)?.saturating_add(u64_at(body, 16)?);
+                volume.allocate(entry, end).and(empty)
             }
             Verb::Space => Ok(space(volume)),
             Verb::Sync => volume.sync(entry).and(empty),

@@ -47,6 +47,8 @@ struct FileData {
     synced: Vec<u8>,
     /// Sectors in which `now` and `synced` may differ.
     dirty: BTreeSet<usize>,
+    /// The length without a hole at the end, which takes no space.
+    allocated: usize,
 }
 
 #[derive(Debug, Clone)]
@@ -115,6 +117,7 @@ impl FileData {
             }
         }
         self.now.clone_from(&left);
+        self.allocated = left.len();
         self.synced = left;
         lost
     }
@@ -209,7 +212,7 @@ impl Volume {
             && let Some(entry) = self.entries.remove(&id)
             && let Content::File(data) = entry.content
         {
-            self.used -= data.now.len();
+            self.used -= data.allocated;
         }
     }
 
@@ -319,25 +322,38 @@ impl Volume {
         Ok(())
     }
 
-    /// Truncates a file or extends it with zeros.
+    /// Truncates a file or extends it with a hole.
     pub fn set_length(&mut self, id: u64, length: u64, time: u64) -> Result<(), Errno> {
         let length = usize::try_from(length).map_err(|_| Errno::FBIG)?;
-        self.make_room(id, length)?;
+        if length > self.size {
+            return Err(Errno::FBIG);
+        }
         let data = self.file(id)?;
-        let freed = data.now.len().saturating_sub(length);
+        let freed = data.allocated.saturating_sub(length);
+        data.allocated -= freed;
         data.set_length(length);
         self.used -= freed;
         self.entry(id)?.modified = time;
         Ok(())
     }
 
+    /// Reserves space up to `end`, and extends a shorter file with zeros.
+    pub fn allocate(&mut self, id: u64, end: u64) -> Result<(), Errno> {
+        let end = usize::try_from(end).map_err(|_| Errno::FBIG)?;
+        self.make_room(id, end)?;
+        let data = self.file(id)?;
+        data.set_length(end.max(data.now.len()));
+        Ok(())
+    }
+
     /// Reserves the space that a file needs to grow to `length`.
     fn make_room(&mut self, id: u64, length: usize) -> Result<(), Errno> {
-        let more = length.saturating_sub(self.file(id)?.now.len());
+        let more = length.saturating_sub(self.file(id)?.allocated);
         if more > self.free() {
             return Err(Errno::NOSPC);
         }
         self.used += more;
+        self.file(id)?.allocated += more;
         Ok(())
     }
 
@@ -458,6 +474,22 @@ mod tests {
         assert_eq!(volume.free(), 0);
         volume.forget(id, 1);
         assert_eq!(volume.free(), 1_000);
+    }
+
+    /// A write into a hole can find the disk full, and a write into allocated space cannot.
+    #[test]
+    fn only_a_hole_takes_no_space() {
+        let mut volume = Volume::new(1_000);
+        let (sparse, solid) = (file(&mut volume, b"a"), file(&mut volume, b"b"));
+        volume.set_length(sparse, 900, 0).unwrap();
+        volume.allocate(solid, 800).unwrap();
+        volume.allocate(solid, 100).unwrap();
+        assert_eq!(volume.attributes(solid).unwrap().bytes, 800);
+        volume.write(sparse, 0, &[1; 200], 0).unwrap();
+        assert_eq!(volume.write(sparse, 200, &[1], 0), Err(Errno::NOSPC));
+        volume.write(solid, 0, &[1; 800], 0).unwrap();
+        volume.set_length(sparse, 50, 0).unwrap();
+        assert_eq!(volume.free(), 150);
     }
 
     /// A rename replaces its target even if the target is still open.
