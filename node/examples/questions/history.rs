@@ -78,7 +78,9 @@ pub fn saved(
 }
 
 async fn enter(raft: &RaftNode, bodies: Vec<Body>) -> anyhow::Result<()> {
-    for some in bodies.chunks(TOGETHER) {
+    // An upgrade can change the form of entries, and commands that are under way in the old form are then turned away.
+    let levels = bodies.split_inclusive(|body| matches!(body, Body::UpgradeTo { .. }));
+    for some in levels.flat_map(|level| level.chunks(TOGETHER)) {
         let proposals = some.iter().map(|body| {
             let body = body.clone();
             raft.propose(Command { origin: None, body }, DEADLINE)
