@@ -31,6 +31,8 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 HOST = "127.0.0.1"
 NGINX_CONFIG = """
+# When root starts it, its workers would otherwise be a user who cannot read the folder.
+user root;
 daemon off; worker_processes 2; pid nginx.pid;
 events {{}}
 http {{
@@ -91,8 +93,6 @@ class Processes(ExitStack):
     def __init__(self) -> None:
         super().__init__()
         self.folder = Path(self.enter_context(tempfile.TemporaryDirectory()))
-        # The workers of nginx run as another user when root starts it.
-        self.folder.chmod(0o755)
 
     def run(self, program: str, line: str) -> str:
         command = [program, *line.split()]
