@@ -7,6 +7,7 @@ use riftmesh_api::problem::{ProblemKind as Code, Silence};
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_statemachine::Body;
+use riftmesh_statemachine::roster::abilities::NETWORK_VERSION_KEY;
 
 use super::{ExcludedGames, drain_reason};
 use crate::gossip::MeshState;
@@ -66,6 +67,18 @@ fn time_without_a_quorum_is_not_standing_still() {
     world.node(11).hangs = true;
     world.run(5);
     assert_eq!(world.messages, []);
+}
+
+#[test]
+fn a_worker_that_is_too_old_for_jobs_offers_no_slot_and_no_idle_gpu() {
+    for (version, slots) in [("1", 2), ("2", 0)] {
+        let mut world = HealthWorld::at_level(9, 2);
+        world.set(NETWORK_VERSION_KEY, version);
+        world.node(11).gossip.gpu_percent = Some(0);
+        world.run(15);
+        assert_eq!(world.facts(world.now).slots().1, slots);
+        assert_eq!(world.problem(Code::GpuIdle).is_some(), slots > 0);
+    }
 }
 
 fn drained(world: &HealthWorld) -> Vec<u64> {
