@@ -19,7 +19,6 @@ from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
 
-POSITIONS = 50_000
 WRK_SCRIPT = """
 local requests, sent = {}, 0
 function init(args)
@@ -60,20 +59,20 @@ def run(*command: str | Path) -> str:
     return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
-def random_positions(port: int, configuration: str) -> list[str]:
+def random_positions(port: int, configuration: str, count: int) -> list[str]:
     """Returns distinct positions with a choice, in random order."""
     chance = random.Random(1)
     found: set[str] = set()
     moves: list[str] = []
     with closing(http.client.HTTPConnection("127.0.0.1", port)) as server:
-        while len(found) < POSITIONS:
+        while len(found) < count:
             body = json.dumps({"configuration": configuration, "moves": moves}).encode()
             server.request("POST", "/v1/board", body, {"Content-Type": "application/json"})
             board = json.load(server.getresponse())
             if len(board["choices"]) > 1:
                 found.add(board["position"])
             moves = [*moves, chance.choice(board["choices"])["move"]] if board["choices"] else []
-    return chance.sample(sorted(found), POSITIONS)
+    return chance.sample(sorted(found), count)
 
 
 def compare(targets: list[Target], script: Path, clients: int, rounds: int, seconds: int) -> None:
@@ -93,6 +92,7 @@ def main() -> None:
     parser.add_argument("--clients", type=int, nargs="+", default=[1, 8, 64])
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=3)
+    parser.add_argument("--positions", type=int, default=50_000, help="fewer are answered from the cache")
     args = parser.parse_args()
     network = args.network.resolve()
     configuration = json.loads((network / "manifest").read_text())["configuration"]
@@ -111,7 +111,7 @@ def main() -> None:
         run(args.binary, "data", "export", folder / "games", "--out", games)
         start(sys.executable, Path(__file__).with_name("onnx_server.py"), model, games, str(args.port + 1))
         script.write_text(WRK_SCRIPT)
-        positions = random_positions(args.port, configuration)
+        positions = random_positions(args.port, configuration, args.positions)
         for route, simulations in (("/v1/predict", 0), ("/v1/move", 16)):
             print(f"{route}, {simulations} simulations")
             ours = Target("riftmesh", f"http://127.0.0.1:{args.port}{route}", folder / "ours")

@@ -79,7 +79,7 @@ class Cluster:
     def __init__(self, args: argparse.Namespace, stack: ExitStack) -> None:
         self.args = args
         self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        self.run("selfplay hex8_2p --games 1280 --workers 40 --out played")
+        self.run(f"selfplay hex8_2p --games {32 * args.segments} --workers {args.segments} --out played")
         self.segments = copies([path.read_bytes() for path in sorted(self.folder.rglob("*.segment"))])
         self.holders = itertools.cycle(range(2, 2 + args.workers))
         self.run("cluster create --out credential")
@@ -137,6 +137,7 @@ def main() -> None:
     parser.add_argument("binary", type=os.path.abspath)
     parser.add_argument("--rows", type=int, default=5_000_000)
     parser.add_argument("--workers", type=int, default=50)
+    parser.add_argument("--segments", type=int, default=40, help="the number that are played")
     parser.add_argument("--steps", type=int, default=3_000)
     parser.add_argument("--pairs", type=int, default=3)
     parser.add_argument("--port", type=int, default=9300, help="the first of WORKERS + 2 free ports")

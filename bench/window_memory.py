@@ -20,15 +20,13 @@ from typing import Any
 
 from window import copies
 
-# These make a file of the size that a cluster merges its segments to.
-SEGMENT_GAMES = 600
-
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=os.path.abspath)
     parser.add_argument("--rows", type=int, default=20_000_000)
     parser.add_argument("--steps", type=int, default=2_000, help="of 256 rows each")
+    parser.add_argument("--games", type=int, default=600, help="of each file; the default makes a merged segment")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
 
@@ -36,7 +34,7 @@ def main() -> None:
             words = [args.binary, *line.split(), "--device", "cpu", "--json"]
             return json.loads(subprocess.check_output(words, cwd=folder))
 
-        played = ask(f"selfplay hex8_2p --model builtin --games {SEGMENT_GAMES} --workers 1 --out played")
+        played = ask(f"selfplay hex8_2p --model builtin --games {args.games} --workers 1 --out played")
         segment = Path(folder, played["segments"][0]).read_bytes()
         Path(folder, "window").mkdir()
         for number, copy in enumerate(itertools.islice(copies([segment]), math.ceil(args.rows / played["rows"]))):

@@ -69,6 +69,15 @@ def riftmesh(*args: str | Path) -> str:
     return done.stdout
 
 
+def benchmark_result(script: str, options: list[str | Path], folder: Path) -> str:
+    """Returns the last line of a script of `bench/`. Its exit code may only say that a short run missed a limit."""
+    command = [sys.executable, ROOT / "bench" / script, *options]
+    environment = {**os.environ, "TMPDIR": str(folder)}
+    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=600)
+    assert done.stdout and "Traceback" not in done.stderr, done.stderr
+    return done.stdout.splitlines()[-1]
+
+
 def task_options(directory: Path) -> tuple[str, Path]:
     """Returns the options with which a node offers the tasks of the tests."""
     tables = ['shell = { command = ["sh", "input/run.sh"], disk-limit = "64MiB" }', 'quiet.command = ["true"]']

@@ -14,7 +14,17 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from harness import ROOT, Launcher, Server, accessibility_findings, free_port, riftmesh, wait_for
+from harness import (
+    BINARY,
+    ROOT,
+    Launcher,
+    Server,
+    accessibility_findings,
+    benchmark_result,
+    free_port,
+    riftmesh,
+    wait_for,
+)
 from playwright.sync_api import Browser, Page, expect
 
 XTASK = Path(os.environ.get("RIFTMESH_XTASK", ROOT / "target/debug/riftmesh-xtask"))
@@ -286,3 +296,8 @@ def test_bad_input_is_refused_before_anything_is_written(networks: list[Path], t
     ]:
         assert done.returncode == 1 and reason in done.stderr, done.stderr
     assert not out.exists()
+
+
+def test_the_benchmark_of_the_site_prints_a_ratio(folder, networks, tmp_path):
+    options = [BINARY, folder, *networks, "--rounds=1", "--simulations=100"]
+    assert benchmark_result("site_speed.py", options, tmp_path).startswith("| hex8_2p |")
