@@ -168,8 +168,8 @@ fn open_to_lock(db: &Path) -> Result<File, StorageError> {
     opened.map_err(|e| StorageError::io("open", db, &e))
 }
 
-/// Extends sled's file to the end of its last segment, because a sync that changes the length must also write the inode.
-/// Unlike `ftruncate`, `fallocate` cannot cut off what one of sled's threads writes meanwhile.
+/// Extends sled's file to the end of its last segment, because a sync that changes the length must also write the
+/// inode. Unlike `ftruncate`, `fallocate` cannot cut off what one of sled's threads writes meanwhile.
 #[cfg(target_os = "linux")]
 fn preallocate_segment(file: &File) {
     use rustix::fs::{FallocateFlags, SeekFrom, fallocate, seek};
