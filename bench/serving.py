@@ -11,11 +11,13 @@ import argparse
 import http.client
 import json
 import random
+import socket
 import statistics
 import subprocess
 import sys
 import tempfile
-from contextlib import ExitStack, closing
+import time
+from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -57,6 +59,15 @@ class Target:
 
 def run(*command: str | Path) -> str:
     return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+def wait_for_port(port: int) -> None:
+    for _ in range(600):
+        with suppress(ConnectionRefusedError):
+            socket.create_connection(("127.0.0.1", port)).close()
+            return
+        time.sleep(0.2)
+    sys.exit(f"no server listens on port {port}")
 
 
 def random_positions(port: int, configuration: str, count: int) -> list[str]:
@@ -111,6 +122,8 @@ def main() -> None:
         run(args.binary, "data", "export", folder / "games", "--out", games)
         start(sys.executable, Path(__file__).with_name("onnx_server.py"), model, games, str(args.port + 1))
         script.write_text(WRK_SCRIPT)
+        wait_for_port(args.port)
+        wait_for_port(args.port + 1)
         positions = random_positions(args.port, configuration, args.positions)
         for route, simulations in (("/v1/predict", 0), ("/v1/move", 16)):
             print(f"{route}, {simulations} simulations")

@@ -110,6 +110,7 @@ def million(site: Site, count: int = 1_000_000) -> dict[str, object]:
     results = site.run(f"job results {array}").count("\n")
     return {
         "passed": accepted < 2 and waiting < 20 and results == count,
+        "results": results,
         "accepted after seconds": round(accepted, 2),
         "MB more while it waits": waiting,
         "most MB more while it runs": growth("VmHWM"),

@@ -4,12 +4,15 @@ import json
 import os
 import random
 import shutil
+import signal
 import socket
 import subprocess
 import sys
+import tempfile
 import time
 import urllib.request
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
@@ -69,11 +72,23 @@ def riftmesh(*args: str | Path) -> str:
     return done.stdout
 
 
+def run_benchmark(command: list[str | Path], folder: Path) -> subprocess.CompletedProcess[str]:
+    """Runs a program in `folder`, and afterwards kills whatever it has left running."""
+    # The test's own folder has too long a path for Chromium's socket.
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as scratch:
+        options = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True, "start_new_session": True}
+        with subprocess.Popen(command, cwd=folder, env={**os.environ, "TMPDIR": scratch}, **options) as process:
+            try:
+                output, errors = process.communicate(timeout=600)
+            finally:
+                with suppress(ProcessLookupError):
+                    os.killpg(process.pid, signal.SIGKILL)
+    return subprocess.CompletedProcess(command, process.returncode, output, errors)
+
+
 def benchmark_result(script: str, options: list[str | Path], folder: Path) -> str:
     """Returns the last line of a script of `bench/`. Its exit code may only say that a short run missed a limit."""
-    command = [sys.executable, ROOT / "bench" / script, *options]
-    environment = {**os.environ, "TMPDIR": str(folder)}
-    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=600)
+    done = run_benchmark([sys.executable, ROOT / "bench" / script, *options], folder)
     assert done.stdout and "Traceback" not in done.stderr, done.stderr
     return done.stdout.splitlines()[-1]
 

@@ -1,4 +1,8 @@
-"""Runs the benchmarks for a moment: the crates' examples and the scripts of `bench/`. No figure is judged."""
+"""Runs the benchmarks for a moment: the crates' examples and the scripts of `bench/`. No figure is judged.
+
+Left out are those without a short form: `plugs.py`, `builtin.sh`, `build_times.sh`, all trials but one, all troubles
+but one, the peers of `task_speed.py`, and the example `rates`, which needs a build with burn.
+"""
 
 import json
 import os
@@ -9,10 +13,11 @@ import sys
 from pathlib import Path
 
 import pytest
-from harness import BINARY, ROOT, benchmark_result, free_port, program, wait_for
+from harness import BINARY, ROOT, benchmark_result, free_port, program, riftmesh, run_benchmark, wait_for
 from learning_run import children
 from throttle import Throttle
 
+NETWORK = ROOT / "bench/frozen/hex8_2p-5"
 SHORT_RUNS = {
     "playouts": "0.1 hex8_2p",
     "mesh_simulation": "10",
@@ -37,8 +42,12 @@ SHORT_SCRIPTS = {
         "unshare ip",
         "riftmesh: .* ms alone",
     ),
-    "cluster/trials.py": ("{binary} million --size 100", "unshare ip", '"trial": "million"'),
-    "inference.py": ("{examples}/measured --rounds 1 --configurations hex8_2p --shapes tiny", "", r"ratios \d"),
+    "cluster/trials.py": ("{binary} million --size 100", "unshare ip", '"results": 100,'),
+    "inference.py": (
+        "{examples}/measured --core {core} --rounds 1 --configurations hex8_2p --shapes tiny",
+        "",
+        r"ratios \d",
+    ),
     "levels.py": ("{binary} hex8_2p=heuristic --games 2 --levels 2", "", r"\| 2 \| \d"),
     "serving.py": (
         "{binary} {network} --port {port} --clients 1 --rounds 1 --seconds 1 --positions 100",
@@ -46,15 +55,15 @@ SHORT_SCRIPTS = {
         r"ratio \d",
     ),
     "shares.py": ("{binary} alone --dir run --seconds 1 --port {port}", "", '"result": "(alone|strength)"'),
-    "troubles/run.py": ("{binary} --only voter-down --notify-after 1", "cc", "voter-down"),
-    "troubles/slow_disks.py": ("{binary} 1 --seconds 1", "cc", "writes confirmed"),
+    "troubles/run.py": ("{binary} --only voter-down --notify-after 1", "cc", '"notified": 1,'),
+    "troubles/slow_disks.py": ("{binary} 1 --seconds 1", "cc", r" [1-9]\d* of \d+ writes confirmed"),
     "window.py": ("{binary} --port {port} --rows 1 --workers 1 --segments 1 --steps 5 --pairs 1", "", '"ratio"'),
     "window_memory.py": ("{binary} --rows 1000 --games 4 --steps 2", "", '"peak_megabytes"'),
 }
 
 
 def lines(path, options, folder):
-    done = subprocess.run([path, *options.split()], cwd=folder, capture_output=True, text=True, timeout=600)
+    done = run_benchmark([path, *options.split()], folder)
     assert done.returncode == 0, done.stderr
     return done.stdout.splitlines()
 
@@ -74,6 +83,12 @@ def test_a_benchmark_prints_text(name, tmp_path):
     assert re.search(result, lines(BINARY.parent / "examples" / name, options.format(binary=BINARY), tmp_path)[-1])
 
 
+def test_the_examples_for_tuning_train_and_play(tmp_path):
+    riftmesh("selfplay", "hex8_2p", "--games", "20", "--simulations", "4", "--out", tmp_path)
+    assert lines(BINARY.parent / "examples/fit", "hex8_2p . 2", tmp_path)
+    assert lines(BINARY.parent / "examples/duel", "hex8_2p 2" + " manifest weights 4 1" * 2, NETWORK)
+
+
 @pytest.mark.parametrize("script", SHORT_SCRIPTS)
 def test_a_script_prints_its_result(script, tmp_path):
     options, programs, result = SHORT_SCRIPTS[script]
@@ -81,8 +96,8 @@ def test_a_script_prints_its_result(script, tmp_path):
         program(name)
     if "unshare" in programs and subprocess.run(["unshare", "--mount", "--net", "true"]).returncode != 0:
         pytest.skip("this user may not make namespaces")
-    network = ROOT / "bench/frozen/hex8_2p-5"
-    values = {"binary": BINARY, "examples": BINARY.parent / "examples", "network": network, "port": free_port(4)}
+    values = {"binary": BINARY, "examples": BINARY.parent / "examples", "network": NETWORK, "port": free_port(4)}
+    values["core"] = min(os.sched_getaffinity(0))
     assert re.search(result, benchmark_result(script, [word.format(**values) for word in options.split()], tmp_path))
 
 
@@ -104,7 +119,7 @@ def test_a_peer_of_the_queue_runs_jobs(peer, tmp_path):
 def test_the_ladder_places_a_run_among_frozen_players(tmp_path):
     options = f"builtin --minutes 0.05 --games 4 --calibration-games 1 --dir run --port {free_port(2)}".split()
     command = [sys.executable, ROOT / "bench/ladder.py", BINARY, *options, "--up=--preset smoke --from builtin"]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=600)
+    done = run_benchmark(command, tmp_path)
     assert done.returncode == 0, done.stderr
     score = json.loads(done.stdout)
     assert score["wins"] + score["losses"] == 4
