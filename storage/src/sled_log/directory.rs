@@ -90,8 +90,9 @@ impl OpenSled {
         }
         remove_partial_snapshots(path)?;
         rewrite_in_place(path)?;
-        recycle_segment_buffers();
         let tree = open_tree(path)?;
+        // Not earlier, because glibc would then clear 5 MB of sled's unused histograms instead of mapping them.
+        recycle_segment_buffers();
         // sled writes this file once and never syncs it, but fails to open if its content is wrong.
         let conf = path.join("conf");
         File::open(&conf)
