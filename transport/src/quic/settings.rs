@@ -82,10 +82,10 @@ impl Default for QuicSettings {
 }
 
 /// Maximum open bidirectional streams per connection. Small calls share one; each of the others may buffer a large
-/// message.
-const STREAMS_MAX: u32 = 64;
+/// message. quinn reserves a table entry for every possible stream, and its tables would be twice as large with 64.
+const STREAMS_MAX: u32 = 48;
 /// Maximum open unidirectional streams. They carry only datagrams that do not fit a packet.
-const UNI_STREAMS_MAX: u32 = 64;
+const UNI_STREAMS_MAX: u32 = 48;
 /// The flow control windows of a stream and a connection. For comparison, 1 Gbit/s at a 100 ms RTT needs 12 MB.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
