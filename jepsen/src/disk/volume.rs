@@ -45,7 +45,7 @@ pub struct Attributes {
 struct FileData {
     now: Vec<u8>,
     synced: Vec<u8>,
-    /// Sectors in which `now` and `synced` may differ.
+    /// Sectors in which `now` and `synced` may differ, apart from zeros at the end.
     dirty: BTreeSet<usize>,
     /// The length without a hole at the end, which takes no space.
     allocated: usize,
@@ -84,8 +84,10 @@ impl FileData {
     }
 
     fn set_length(&mut self, length: usize) {
-        let before = self.now.len();
-        self.touch(before.min(length), before.max(length));
+        // Appended zeros hold no data that a power cut could lose.
+        if length < self.now.len() {
+            self.touch(length, self.now.len());
+        }
         self.now.resize(length, 0);
     }
 
@@ -490,6 +492,20 @@ mod tests {
         volume.write(solid, 0, &[1; 800], 0).unwrap();
         volume.set_length(sparse, 50, 0).unwrap();
         assert_eq!(volume.free(), 150);
+    }
+
+    /// Otherwise, a cut that hits only a voter's ballast would count as a loss of data.
+    #[test]
+    fn appended_zeros_are_not_unsynced_data() {
+        let mut volume = Volume::new(10_000);
+        let (sparse, solid) = (file(&mut volume, b"a"), file(&mut volume, b"b"));
+        volume.set_length(sparse, 4_000, 0).unwrap();
+        volume.allocate(solid, 4_000).unwrap();
+        assert_eq!(volume.unsynced(), 0);
+        volume.write(sparse, 0, b"data", 0).unwrap();
+        let mut rng = StdRng::seed_from_u64(0);
+        assert_eq!(volume.lose_power(SectorLoss::Some, &mut rng), 1);
+        assert_eq!(volume.attributes(solid).unwrap().bytes, 0);
     }
 
     /// A rename replaces its target even if the target is still open.
