@@ -73,7 +73,7 @@ def riftmesh(*args: str | Path) -> str:
 
 
 def run_benchmark(command: list[str | Path], folder: Path) -> subprocess.CompletedProcess[str]:
-    """Runs a program in `folder`, and afterwards kills whatever it has left running."""
+    """Runs a program in `folder`, and afterwards kills what is left of its process group."""
     # The test's own folder has too long a path for Chromium's socket.
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as scratch:
         options = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True, "start_new_session": True}
