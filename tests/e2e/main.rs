@@ -152,8 +152,8 @@ fn loses_a_job_process(cluster: &Cluster) {
     });
 }
 
-/// Kills the worker. Its jobs' processes must end, and it must restart, open a new session and resume self-play. The
-/// other nodes see it die before it returns, sooner than SWIM could detect, because `up` reports the exit.
+/// Kills the worker. Its jobs' processes must end, and it must restart, open a new session and resume self-play.
+/// Voters see it die before it returns, sooner than SWIM could detect, because `up` reports the exit.
 fn loses_its_worker(cluster: &Cluster) {
     let session = |cluster: &Cluster| {
         let members = cluster.ask("/v1/members")?;
@@ -176,21 +176,31 @@ fn loses_its_worker(cluster: &Cluster) {
     cluster.wait(MINUTE, "a new session", || {
         session(cluster).filter(|new| Some(new) != old.as_ref())
     });
-    let seen = cluster.riftmesh(&["mesh", "events", "--node", "w1", "--json"]);
-    let seen = String::from_utf8(seen.stdout).expect("text");
-    let what = seen.lines().map(|line| {
-        let line: Value = serde_json::from_str(line).expect("an event");
-        line["seen"]["what"].clone()
-    });
-    let what: Vec<_> = what.collect();
-    let died = what.iter().position(|what| what == "died");
-    let back = what.iter().position(|what| what.get("returned").is_some());
-    let in_order = died.is_some_and(|died| back.is_none_or(|back| died < back));
-    assert!(in_order, "{what:?}");
+    let voters = &cluster.addresses()[..3];
+    let seen = Vec::from_iter(voters.iter().map(|voter| worker_events(cluster, voter)));
+    let dies_first = |events: &&Vec<Value>| {
+        let mut before_return = events.iter().take_while(|what| what["returned"].is_null());
+        before_return.any(|what| what == "died")
+    };
+    // `up` waits for two members. The third may hear of the return before gossip tells it of the death.
+    assert!(seen.iter().filter(dies_first).count() >= 2, "{seen:?}");
     let games = cluster.games();
     cluster.wait(2 * MINUTE, "games after the worker was killed", || {
         (cluster.games() > games).then_some(())
     });
+}
+
+/// Returns what the node at `address` has seen happen to the worker, oldest first.
+fn worker_events(cluster: &Cluster, address: &str) -> Vec<Value> {
+    let events = ["mesh", "events", "--node", "w1", "--json"];
+    let output = cluster.riftmesh(&[&events[..], &["--addr", address]].concat());
+    assert!(output.status.success(), "{output:?}");
+    let lines = String::from_utf8(output.stdout).expect("text");
+    let what = lines.lines().map(|line| {
+        let line: Value = serde_json::from_str(line).expect("an event");
+        line["seen"]["what"].clone()
+    });
+    what.collect()
 }
 
 /// Asserts that the cluster's game count equals the number of distinct games in the accepted segments.
