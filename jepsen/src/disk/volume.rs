@@ -45,7 +45,7 @@ pub struct Attributes {
 struct FileData {
     now: Vec<u8>,
     synced: Vec<u8>,
-    /// Sectors in which `now` and `synced` may differ, apart from zeros at the end.
+    /// Sectors in which `now` and `synced` may differ, apart from appended zeros.
     dirty: BTreeSet<usize>,
     /// The length without a hole at the end, which takes no space.
     allocated: usize,
@@ -107,8 +107,9 @@ impl FileData {
         }
     }
 
-    /// Reverts all dirty sectors that are not `spared`, and returns the number whose contents changed.
-    fn lose(&mut self, mut spared: impl FnMut(usize) -> bool) -> usize {
+    /// Reverts all dirty sectors that are not `spared`, and returns the number whose contents changed. With
+    /// `keeps_growth`, the file keeps a greater length that was not synced.
+    fn lose(&mut self, keeps_growth: bool, mut spared: impl FnMut(usize) -> bool) -> usize {
         let mut left = std::mem::take(&mut self.synced);
         let mut lost = 0;
         for sector in std::mem::take(&mut self.dirty) {
@@ -117,6 +118,9 @@ impl FileData {
             } else {
                 lost += usize::from(sector_of(&self.now, sector) != sector_of(&left, sector));
             }
+        }
+        if keeps_growth && left.len() < self.now.len() {
+            left.resize(self.now.len(), 0);
         }
         self.now.clone_from(&left);
         self.allocated = left.len();
@@ -394,7 +398,8 @@ impl Volume {
         let (mut at, mut lost) = (0, 0);
         for entry in self.entries.values_mut() {
             if let Content::File(data) = &mut entry.content {
-                lost += data.lose(|_| {
+                let keeps_growth = rng.random_range(0..1_000) < survivors;
+                lost += data.lose(keeps_growth, |_| {
                     at += 1;
                     at - 1 != victim && rng.random_range(0..1_000) < survivors
                 });
@@ -494,18 +499,22 @@ mod tests {
         assert_eq!(volume.free(), 150);
     }
 
-    /// Otherwise, a cut that hits only a voter's ballast would count as a loss of data.
+    /// A cut may keep or lose appended zeros, such as a voter's ballast, but they never count as lost data.
     #[test]
     fn appended_zeros_are_not_unsynced_data() {
-        let mut volume = Volume::new(10_000);
-        let (sparse, solid) = (file(&mut volume, b"a"), file(&mut volume, b"b"));
-        volume.set_length(sparse, 4_000, 0).unwrap();
-        volume.allocate(solid, 4_000).unwrap();
-        assert_eq!(volume.unsynced(), 0);
-        volume.write(sparse, 0, b"data", 0).unwrap();
-        let mut rng = StdRng::seed_from_u64(0);
-        assert_eq!(volume.lose_power(SectorLoss::Some, &mut rng), 1);
-        assert_eq!(volume.attributes(solid).unwrap().bytes, 0);
+        let mut lengths = BTreeSet::new();
+        for seed in 0..20 {
+            let mut volume = Volume::new(10_000);
+            let (sparse, solid) = (file(&mut volume, b"a"), file(&mut volume, b"b"));
+            volume.set_length(sparse, 4_000, 0).unwrap();
+            volume.allocate(solid, 4_000).unwrap();
+            assert_eq!(volume.unsynced(), 0);
+            volume.write(sparse, 0, b"data", 0).unwrap();
+            let mut rng = StdRng::seed_from_u64(seed);
+            assert_eq!(volume.lose_power(SectorLoss::Some, &mut rng), 1);
+            lengths.insert(volume.attributes(solid).unwrap().bytes);
+        }
+        assert_eq!(lengths, [0, 4_000].into());
     }
 
     /// A rename replaces its target even if the target is still open.
