@@ -6,7 +6,7 @@ mod volume;
 
 use std::ffi::CString;
 use std::fs::{File, OpenOptions};
-use std::io::{ErrorKind, Write as _};
+use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -69,25 +69,12 @@ impl NodeDisk {
         &self.at
     }
 
-    /// Fills the disk completely.
+    /// Fills the disk, except for a ballast that its voter releases meanwhile.
     ///
     /// # Errors
     /// Fails if a write fails with an error other than `ENOSPC`.
     pub fn fill(&self) -> anyhow::Result<()> {
-        let path = self.at.join(FILLER);
-        let mut file = File::create(&path)?;
-        for length in [1 << 20, 4_096, 1] {
-            let block = vec![0_u8; length];
-            // Bound the loop by the disk size, so that it always terminates.
-            for _ in 0..=(u64::from(MIB) << 20) / length as u64 {
-                match file.write_all(&block) {
-                    Ok(()) => {}
-                    Err(error) if error.kind() == ErrorKind::StorageFull => break,
-                    Err(error) => return Err(error).context("filling a disk"),
-                }
-            }
-        }
-        Ok(())
+        write_until_full(File::create(self.at.join(FILLER))?).context("filling a disk")
     }
 
     /// True if appending to the filler file fails for lack of space.
@@ -112,6 +99,66 @@ impl NodeDisk {
         match std::fs::remove_file(self.at.join(FILLER)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             other => other,
+        }
+    }
+}
+
+/// Writes zeros in ever smaller blocks until none fits.
+fn write_until_full(mut file: impl Write) -> std::io::Result<()> {
+    // Each size fills only what the one before can leave. A voter may release its ballast meanwhile, and to fill that
+    // byte by byte would take over a minute.
+    let mut room = (MIB as usize) << 20;
+    for length in [1 << 20, 4_096, 1] {
+        let block = vec![0_u8; length];
+        for _ in 0..room / length {
+            match file.write_all(&block) {
+                Err(error) if error.kind() == ErrorKind::StorageFull => break,
+                written => written?,
+            }
+        }
+        room = length;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A disk on which `ballast` bytes become free at the first write of a single byte.
+    struct Disk {
+        free: usize,
+        ballast: usize,
+        writes: usize,
+    }
+
+    impl Write for Disk {
+        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+            self.writes += 1;
+            if bytes.len() == 1 {
+                self.free += std::mem::take(&mut self.ballast);
+            }
+            let left = self.free.checked_sub(bytes.len());
+            self.free = left.ok_or(ErrorKind::StorageFull)?;
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn filling_takes_few_writes_even_if_a_ballast_is_released() {
+        for ballast in [0, 10 << 20] {
+            let mut disk = Disk {
+                free: (100 << 20) - 1,
+                ballast,
+                writes: 0,
+            };
+            write_until_full(&mut disk).unwrap();
+            assert!(disk.free <= ballast);
+            assert!(disk.writes < 5_000, "{} writes", disk.writes);
         }
     }
 }
