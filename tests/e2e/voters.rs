@@ -170,6 +170,10 @@ fn a_dead_voter_is_replaced_without_an_operator() {
         members.find(|member| member["name"] == "late" && member["state"] == "up")?;
         Some(())
     });
+    cluster.wait("the standby passes on that a job does not exist", || {
+        let (status, text) = cluster.late.reply("/v1/jobs/j9999")?;
+        (status == 404 && text.contains("no job j9999")).then_some(())
+    });
     let names = |cluster: &ManualCluster| {
         let quorum = cluster.ask("/v1/quorum")?;
         quorum["confirmed"].as_bool()?.then_some(())?;
@@ -219,6 +223,40 @@ fn check_read_consistency_modes(cluster: &mut ManualCluster) {
     for how in ["bounded:1", "linearizable"] {
         let (status, text) = read(cluster, how);
         assert!(status == 503 && text.contains("no quorum"), "{how}: {text}");
+    }
+}
+
+/// A restarted voter lacks the newest jobs until a quorum is back, so only a quorum can say that one does not exist.
+#[test]
+fn only_a_quorum_says_that_something_does_not_exist() {
+    let mut cluster = ManualCluster::start();
+    let (seeds, token) = (cluster.seeds.clone(), cluster.token(&[]));
+    cluster
+        .worker
+        .start(&seeds, &["--join", &token, "--slots", "0"]);
+    let paths = ["/v1/jobs/j9999", "/v1/models/9", "/v1/models/9/lineage"];
+    for path in paths {
+        for machine in [&cluster.voters[0], &cluster.worker] {
+            cluster.wait(path, || {
+                let (status, text) = machine.reply(path)?;
+                (status == 404 && text.contains("no ")).then_some(())
+            });
+        }
+    }
+    cluster.voters[1].kill();
+    cluster.voters[2].kill();
+    cluster.wait("the quorum is lost", || {
+        let confirmed = cluster.ask("/v1/quorum")?["confirmed"].as_bool()?;
+        (!confirmed).then_some(())
+    });
+    for path in paths {
+        for machine in [&cluster.voters[0], &cluster.worker] {
+            let (status, text) = cluster.wait(path, || machine.reply(path));
+            assert_eq!(status, 503, "{path} at {}: {text}", machine.name);
+        }
+        let stale = format!("{path}?read=stale");
+        let (status, text) = cluster.wait(&stale, || cluster.voters[0].reply(&stale));
+        assert_eq!(status, 404, "{stale}: {text}");
     }
 }
 

@@ -282,7 +282,7 @@ pub enum Response {
         /// The time to wait before retrying.
         retry_after: Millis,
     },
-    /// The command may or may not be applied. Retry with the same origin.
+    /// The command may or may not be applied: retry with the same origin. For a query, this voter cannot tell.
     Unknown { reason: String },
     /// The request is invalid and had no effect. Retrying will not help.
     Invalid { reason: String },

@@ -8,6 +8,7 @@ use riftmesh_transport::link::BoxFuture;
 use serde_json::value::RawValue;
 
 use super::cluster_view::{add_metadata, from_mesh};
+use super::is_lookup;
 use super::job_page::{JobPage, unfiltered_query};
 use crate::client::{NodeClient, deadlines};
 use crate::gossip::{MeshMember, MeshState, SharedMesh};
@@ -43,12 +44,9 @@ impl QueryForwarder {
         };
         match answer {
             Ok(json) => json,
-            // The protocol has one kind of refusal. Lookups fail only if the item is missing, other queries if invalid.
-            Err(CallFailure::Refused(refusal)) => Err(match query {
-                Query::Job(_) | Query::Model(_) | Query::Lineage(_) => {
-                    AnswerError::NotFound(refusal.to_string())
-                }
-                _ => AnswerError::Invalid(refusal.to_string()),
+            Err(CallFailure::Refused(refusal)) => Err(match is_lookup(&query) {
+                true => AnswerError::NotFound(refusal.to_string()),
+                false => AnswerError::Invalid(refusal.to_string()),
             }),
             Err(error) => self.by_gossip(&query, &error.to_string()),
         }

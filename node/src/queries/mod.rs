@@ -121,9 +121,12 @@ impl QueryHandler {
     /// Answers a query from another node, as a JSON envelope.
     ///
     /// # Errors
-    /// Fails if the item does not exist or the query is invalid.
+    /// Fails if the item does not exist or the query is invalid, or if only a quorum could tell.
     pub async fn answer(&self, query: Query) -> Result<String, AnswerError> {
-        self.answer_locally(query, self.read_mode().await).await
+        match self.read_mode().await {
+            ReadMode::Stale => self.answer_unconfirmed(query).await,
+            mode => self.answer_locally(query, mode).await,
+        }
     }
 
     /// Answers a worker's request for a page of jobs, as a JSON envelope.
@@ -183,18 +186,30 @@ impl QueryHandler {
             return self.answer_locally(query, ReadMode::Linearizable).await;
         }
         if query != Query::Raft
-            && let Some(json) = self.ask_voters(&query).await
+            && let Some(answer) = self.ask_voters(&query).await
         {
-            return Ok(json);
+            return answer;
         }
         match consistency {
             ReadConsistency::Newest | ReadConsistency::Stale => {
-                self.answer_locally(query, ReadMode::Stale).await
+                self.answer_unconfirmed(query).await
             }
             ReadConsistency::Bounded(age) if self.is_within(age) => {
                 self.answer_locally(query, ReadMode::Bounded).await
             }
             ReadConsistency::Linearizable | ReadConsistency::Bounded(_) => Err(unconfirmed()),
+        }
+    }
+
+    /// Answers from a state that may be old. An error has no `mode` to say so, and callers take "not found" as final.
+    async fn answer_unconfirmed(&self, query: Query) -> Answer {
+        let is_lookup = is_lookup(&query);
+        match self.answer_locally(query, ReadMode::Stale).await {
+            Err(AnswerError::NotFound(_)) if is_lookup => Err(AnswerError::Unavailable(format!(
+                "{} does not know it, but may be behind: no quorum confirms its state now",
+                self.sources.name
+            ))),
+            answer => answer,
         }
     }
 
@@ -206,12 +221,17 @@ impl QueryHandler {
             .is_some_and(|most| most <= age)
     }
 
-    /// The first confirmed answer of the voters.
-    async fn ask_voters(&self, query: &Query) -> Option<String> {
+    /// The first confirmed answer of the voters, which may be that the item does not exist.
+    async fn ask_voters(&self, query: &Query) -> Option<Answer> {
         let request = Request::Query(query.clone());
         let answers = self.client.get()?.ask_each(&request, FORWARD_TIMEOUT).await;
         answers
-            .map(confirmed)
+            .map(|answer| match answer {
+                Response::Invalid { reason } if is_lookup(query) => {
+                    Some(Err(AnswerError::NotFound(reason)))
+                }
+                answer => confirmed(answer).map(Ok),
+            })
             .filter_map(std::future::ready)
             .next()
             .await
@@ -267,6 +287,11 @@ impl crate::service::QueryService for QueryHandler {
     ) -> BoxFuture<'_, Result<String, AnswerError>> {
         Box::pin(self.answer_http(query, consistency))
     }
+}
+
+/// True if the query names one item. The protocol has one kind of refusal, which then means that the item is missing.
+fn is_lookup(query: &Query) -> bool {
+    matches!(query, Query::Job(_) | Query::Model(_) | Query::Lineage(_))
 }
 
 fn unavailable(error: impl std::fmt::Display) -> AnswerError {

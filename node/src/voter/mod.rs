@@ -38,6 +38,7 @@ use crate::event_history::key_uses::KeyUses;
 use crate::protocol::files::FileRequest;
 use crate::queries::to_response;
 use crate::sessions::KeepAlives;
+use riftmesh_httpd::answer::AnswerError;
 use riftmesh_httpd::context::{current_trace, is_requested};
 
 /// The timeout for committing a command. The client then retries.
@@ -359,7 +360,11 @@ impl VoterService {
                 true => self.not_leader(),
                 false => self.locate(configuration.as_ref(), &blobs),
             },
-            Request::Query(query) => to_response(self.answers.answer(query).await),
+            Request::Query(query) => match self.answers.answer(query).await {
+                // Unlike a refusal, this makes the caller ask the other voters.
+                Err(AnswerError::Unavailable(reason)) => Response::Unknown { reason },
+                answer => to_response(answer),
+            },
             Request::JobPage(query) => to_response(self.answers.job_page(query).await),
             Request::Members { order, expected } => self.change_members(order, expected).await,
             Request::Inspect(_) => Response::Invalid {
