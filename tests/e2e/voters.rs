@@ -3,7 +3,7 @@
 use std::process::Output;
 
 use riftmesh::answers::ReadMode;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::MINUTE;
 use crate::cluster::Cluster;
@@ -230,12 +230,19 @@ fn check_read_consistency_modes(cluster: &mut ManualCluster) {
 #[test]
 fn only_a_quorum_says_that_something_does_not_exist() {
     let mut cluster = ManualCluster::start();
+    cluster.wait("learning stops, so that no model appears", || {
+        let removed = cluster.voters[0].riftmesh(&["learn", "remove", "hex8_2p"]);
+        removed.status.success().then_some(())
+    });
     let (seeds, token) = (cluster.seeds.clone(), cluster.token(&[]));
     cluster
         .worker
         .start(&seeds, &["--join", &token, "--slots", "0"]);
-    let paths = ["/v1/jobs/j9999", "/v1/models/9", "/v1/models/9/lineage"];
-    for path in paths {
+    let games = format!("/v1/data/hex8_2p/{}", "a".repeat(64));
+    let lookups = ["/v1/jobs/j9999", "/v1/models/9", "/v1/models/9/lineage"];
+    let paths = [&lookups[..], &[&games]].concat();
+    let commands = [["job", "history", "j9999"], ["model", "show", "latest"]];
+    for path in &paths {
         for machine in [&cluster.voters[0], &cluster.worker] {
             cluster.wait(path, || {
                 let (status, text) = machine.reply(path)?;
@@ -243,20 +250,44 @@ fn only_a_quorum_says_that_something_does_not_exist() {
             });
         }
     }
+    for command in &commands {
+        cluster.wait(command[0], || {
+            (cluster.voters[0].riftmesh(command).status.code() == Some(1)).then_some(())
+        });
+    }
+    let task = cluster.wait("a task is submitted", || {
+        let (client, task) = (
+            cluster.voters[0].client(),
+            json!({"task": "words", "name": "one"}),
+        );
+        let submitted = client.post::<Value>("/v1/tasks", &task).ok()?;
+        Some(format!("/v1/jobs/{}", submitted.answer["id"].as_str()?))
+    });
+    // `job show` and `job watch` need this refusal to go on to the routes for tasks.
+    let is_task = |cluster: &ManualCluster| {
+        let (status, text) = cluster.voters[0].reply(&task)?;
+        (status == 404 && text.contains("is a task")).then_some(())
+    };
+    cluster.wait("the voter has the task", || is_task(&cluster));
     cluster.voters[1].kill();
     cluster.voters[2].kill();
     cluster.wait("the quorum is lost", || {
         let confirmed = cluster.ask("/v1/quorum")?["confirmed"].as_bool()?;
         (!confirmed).then_some(())
     });
-    for path in paths {
-        for machine in [&cluster.voters[0], &cluster.worker] {
+    cluster.wait("the voter still has the task", || is_task(&cluster));
+    for machine in [&cluster.voters[0], &cluster.worker] {
+        for path in &paths {
             let (status, text) = cluster.wait(path, || machine.reply(path));
             assert_eq!(status, 503, "{path} at {}: {text}", machine.name);
         }
-        let stale = format!("{path}?read=stale");
-        let (status, text) = cluster.wait(&stale, || cluster.voters[0].reply(&stale));
-        assert_eq!(status, 404, "{stale}: {text}");
+        for stale in lookups.map(|path| format!("{path}?read=stale")) {
+            cluster.wait(&stale, || (machine.reply(&stale)?.0 == 404).then_some(()));
+        }
+    }
+    for command in &commands {
+        let output = cluster.voters[0].riftmesh(command);
+        assert_eq!(output.status.code(), Some(3), "{output:?}");
     }
 }
 

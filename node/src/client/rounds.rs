@@ -12,7 +12,7 @@ use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_transport::link::{Lane, Target};
 use tokio::time::Instant;
 
-use crate::protocol::{Request, Response};
+use crate::protocol::{Request, Response, is_lookup};
 use riftmesh_api::answers::is_confirmed;
 use riftmesh_api::client::CallFailure;
 
@@ -56,6 +56,8 @@ pub(super) enum Next {
 pub(super) struct Rounds {
     /// True if the request has side effects.
     has_side_effects: bool,
+    /// True if the request names one item, of which a voter without a quorum cannot tell that it is missing.
+    is_lookup: bool,
     hedge_delay: Duration,
     end: Instant,
     /// The voters left in this round, as a stack.
@@ -78,6 +80,8 @@ pub(super) struct Rounds {
     refused: Option<String>,
     /// An answer that no quorum confirmed, kept as a fallback.
     unconfirmed: Option<Response>,
+    /// The response of a voter that cannot tell whether the item exists, kept as the last fallback.
+    undecided: Option<Response>,
     why: String,
 }
 
@@ -123,6 +127,7 @@ impl Rounds {
     pub fn new(request: &Request, now: Instant, end: Instant) -> Self {
         Self {
             has_side_effects: has_side_effects(request),
+            is_lookup: matches!(request, Request::Query(query) if is_lookup(query)),
             hedge_delay: hedge_delay(request),
             end,
             queue: Vec::new(),
@@ -136,6 +141,7 @@ impl Rounds {
             doubt: None,
             refused: None,
             unconfirmed: None,
+            undecided: None,
             why: "no voter is known".to_owned(),
         }
     }
@@ -172,7 +178,7 @@ impl Rounds {
                 return Next::Ask(target);
             }
         }
-        if self.unconfirmed.is_some() {
+        if self.unconfirmed.is_some() || self.undecided.is_some() {
             // Only an attempt in flight can still produce a confirmed answer.
             return match self.in_flight.is_empty() {
                 true => Next::Finish(self.outcome()),
@@ -215,6 +221,9 @@ impl Rounds {
                 let delay = retry_after.duration().min(BACKOFF_MAX);
                 self.pause = self.pause.max(delay);
                 self.back_off(target, now, delay);
+            }
+            Attempt::Answer(answer @ Response::Unknown { .. }) if self.is_lookup => {
+                self.undecided = Some(answer);
             }
             Attempt::Answer(Response::Unknown { reason }) => self.lost(reason),
             Attempt::Answer(Response::Invalid { reason }) => self.refused = Some(reason),
@@ -272,8 +281,9 @@ impl Rounds {
 
     /// Returns the result when no more attempts will be made.
     fn outcome(&mut self) -> Result<Response, CallFailure> {
-        if let Some(unconfirmed) = self.unconfirmed.take() {
-            return Ok(unconfirmed);
+        let undecided = self.undecided.take().filter(|_| self.refused.is_none());
+        if let Some(fallback) = self.unconfirmed.take().or(undecided) {
+            return Ok(fallback);
         }
         let in_flight = self.in_flight.first();
         let in_flight = in_flight.map(|target| format!("{} has not answered", target.address));

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Mutex as StdMutex;
 
 use bytes::Bytes;
+use riftmesh_api::answers::Query;
 use riftmesh_base::{LogIndex, Seed, Term};
 use riftmesh_raft::MemberOrder;
 use riftmesh_statemachine::reply::Refusal;
@@ -144,6 +145,36 @@ async fn refusal_after_a_lost_attempt_has_an_unknown_outcome() {
     let outcome = world.client.ask_any(Request::Level, LONG).await;
     let refused = matches!(outcome, Err(CallFailure::Refused(Refusal::Invalid(_))));
     assert!(refused, "{outcome:?}");
+}
+
+fn cannot_tell(_: usize) -> Option<(u64, Response)> {
+    let reason = "no quorum".to_owned();
+    Some((0, Response::Unknown { reason }))
+}
+
+#[tokio::test(start_paused = true)]
+async fn any_answer_to_a_lookup_beats_a_voter_that_cannot_tell() {
+    let ask = async |second: Script| {
+        let world = World::new([cannot_tell, second, cannot_tell]);
+        let lookup = Request::Query(Query::Model("9".to_owned()));
+        world.client.ask_any(lookup, LONG).await
+    };
+    let unknown = ask(cannot_tell).await;
+    assert!(
+        matches!(unknown, Ok(Response::Unknown { .. })),
+        "{unknown:?}"
+    );
+    let missing = ask(|_| objects()).await;
+    assert!(
+        matches!(missing, Err(CallFailure::Refused(_))),
+        "{missing:?}"
+    );
+    let stale = ask(|_| {
+        let json = r#"{"mode":"stale"}"#.to_owned();
+        Some((0, Response::Answer { json }))
+    });
+    let stale = stale.await;
+    assert!(matches!(stale, Ok(Response::Answer { .. })), "{stale:?}");
 }
 
 #[tokio::test(start_paused = true)]

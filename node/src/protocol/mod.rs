@@ -215,6 +215,11 @@ pub const WORK_WAIT: Millis = Millis(2_000);
 /// The maximum number of blobs per [`Request::Locate`] or [`Request::Referenced`].
 pub const LOCATE_BLOBS_MAX: usize = 1_024;
 
+/// True if the query names one item. The protocol has one kind of refusal, which then counts as "not found".
+pub(crate) fn is_lookup(query: &Query) -> bool {
+    matches!(query, Query::Job(_) | Query::Model(_) | Query::Lineage(_))
+}
+
 /// The answer to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {

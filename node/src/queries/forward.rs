@@ -8,12 +8,11 @@ use riftmesh_transport::link::BoxFuture;
 use serde_json::value::RawValue;
 
 use super::cluster_view::{add_metadata, from_mesh};
-use super::is_lookup;
 use super::job_page::{JobPage, unfiltered_query};
 use crate::client::{NodeClient, deadlines};
 use crate::gossip::{MeshMember, MeshState, SharedMesh};
 use crate::health::no_voter_answers;
-use crate::protocol::{Request, Response};
+use crate::protocol::{Request, Response, is_lookup};
 use crate::service::{QueryService, unconfirmed};
 use riftmesh_api::answers::{
     ClusterStatus, Envelope, Health, JobCounts, LeaderAnswer, Query, QuorumAnswer, ReadConsistency,
@@ -30,7 +29,11 @@ pub struct QueryForwarder {
 }
 
 impl QueryForwarder {
-    async fn forward(&self, query: Query) -> Result<String, AnswerError> {
+    async fn forward(
+        &self,
+        query: Query,
+        consistency: ReadConsistency,
+    ) -> Result<String, AnswerError> {
         let list = match &query {
             Query::Jobs { kind, state, limit } => {
                 Some(unfiltered_query(*kind, state.as_deref(), *limit)?)
@@ -40,7 +43,13 @@ impl QueryForwarder {
         };
         let answer = match list {
             Some(list) => self.list_jobs(list).await.map(|jobs| to_json(&jobs)),
-            None => self.ask(Request::Query(query.clone())).await.map(Ok),
+            None => match self.ask(Request::Query(query.clone())).await {
+                Ok(Response::Unknown { reason }) => Ok(Err(match consistency {
+                    ReadConsistency::Stale => AnswerError::NotFound(reason),
+                    _ => AnswerError::Unavailable(reason),
+                })),
+                response => response.and_then(json_of).map(Ok),
+            },
         };
         match answer {
             Ok(json) => json,
@@ -52,13 +61,8 @@ impl QueryForwarder {
         }
     }
 
-    async fn ask(&self, request: Request) -> Result<String, CallFailure> {
-        match self.client.ask_any(request, deadlines::QUERY).await? {
-            Response::Answer { json } => Ok(json),
-            other => Err(CallFailure::Unavailable(format!(
-                "unexpected answer {other:?}"
-            ))),
-        }
+    async fn ask(&self, request: Request) -> Result<Response, CallFailure> {
+        self.client.ask_any(request, deadlines::QUERY).await
     }
 
     /// Joins the pages of a job list. Each page is a separate read, and the list is stale if any page is.
@@ -83,7 +87,7 @@ impl QueryForwarder {
     }
 
     async fn job_page(&self, query: &JobListQuery) -> Result<Envelope<JobPage>, CallFailure> {
-        let json = self.ask(Request::JobPage(query.clone())).await?;
+        let json = json_of(self.ask(Request::JobPage(query.clone())).await?)?;
         serde_json::from_str(&json)
             .map_err(|error| CallFailure::Unavailable(format!("malformed job list: {error}")))
     }
@@ -155,6 +159,15 @@ impl QueryForwarder {
     }
 }
 
+fn json_of(response: Response) -> Result<String, CallFailure> {
+    match response {
+        Response::Answer { json } => Ok(json),
+        other => Err(CallFailure::Unavailable(format!(
+            "unexpected answer {other:?}"
+        ))),
+    }
+}
+
 fn quorum(members: &[MeshMember]) -> QuorumAnswer {
     let voters: Vec<_> = members
         .iter()
@@ -184,7 +197,7 @@ impl QueryService for QueryForwarder {
         consistency: ReadConsistency,
     ) -> BoxFuture<'_, Result<String, AnswerError>> {
         Box::pin(async move {
-            let json = self.forward(query).await?;
+            let json = self.forward(query, consistency).await?;
             match consistency {
                 ReadConsistency::Newest | ReadConsistency::Stale => Ok(json),
                 // A worker cannot tell how stale a voter is, so bounded reads need a confirmed answer too.

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use futures::StreamExt;
+use futures::{Stream, StreamExt};
 use riftmesh_api::filter::JobListQuery;
 use riftmesh_base::{Millis, NodeId};
 use riftmesh_raft::AutopilotReport;
@@ -30,7 +30,7 @@ use self::coalescer::Coalescer;
 use self::sources::Sources;
 use super::client::NodeClient;
 use super::health::HealthMonitor;
-use super::protocol::{Request, Response};
+use super::protocol::{Request, Response, is_lookup};
 use super::trust::Expiries;
 use crate::service::unconfirmed;
 use crate::sessions::LiveProgress;
@@ -187,6 +187,7 @@ impl QueryHandler {
         }
         if query != Query::Raft
             && let Some(answer) = self.ask_voters(&query).await
+            && (answer.is_ok() || consistency == ReadConsistency::Newest)
         {
             return answer;
         }
@@ -203,12 +204,21 @@ impl QueryHandler {
 
     /// Answers from a state that may be old. An error has no `mode` to say so, and callers take "not found" as final.
     async fn answer_unconfirmed(&self, query: Query) -> Answer {
-        let is_lookup = is_lookup(&query);
+        let needs_quorum = match query {
+            // A task is "not found" too, which sends the caller to the routes for tasks.
+            Query::Job(job) => self
+                .sources
+                .raft
+                .read(|_, state| state.job_record(job).is_none()),
+            _ => is_lookup(&query),
+        };
         match self.answer_locally(query, ReadMode::Stale).await {
-            Err(AnswerError::NotFound(_)) if is_lookup => Err(AnswerError::Unavailable(format!(
-                "{} does not know it, but may be behind: no quorum confirms its state now",
-                self.sources.name
-            ))),
+            Err(AnswerError::NotFound(why)) if needs_quorum => {
+                Err(AnswerError::Unavailable(format!(
+                    "{} has no quorum and may be behind: {why}",
+                    self.sources.name
+                )))
+            }
             answer => answer,
         }
     }
@@ -221,20 +231,20 @@ impl QueryHandler {
             .is_some_and(|most| most <= age)
     }
 
-    /// The first confirmed answer of the voters, which may be that the item does not exist.
+    /// The first confirmed answer of the voters, or else their refusal, which a quorum may not have confirmed.
     async fn ask_voters(&self, query: &Query) -> Option<Answer> {
         let request = Request::Query(query.clone());
         let answers = self.client.get()?.ask_each(&request, FORWARD_TIMEOUT).await;
-        answers
-            .map(|answer| match answer {
-                Response::Invalid { reason } if is_lookup(query) => {
-                    Some(Err(AnswerError::NotFound(reason)))
-                }
-                answer => confirmed(answer).map(Ok),
-            })
-            .filter_map(std::future::ready)
-            .next()
-            .await
+        match first_confirmed(answers).await {
+            Ok(json) => Some(Ok(json)),
+            Err(Some(refusal)) if is_lookup(query) => {
+                // A voter of da96ae3 also refuses without a quorum, so this node's copy must agree.
+                let own = self.answer_locally(query.clone(), ReadMode::Stale).await;
+                let agrees = matches!(own, Err(AnswerError::NotFound(_)));
+                agrees.then_some(Err(AnswerError::NotFound(refusal)))
+            }
+            Err(_) => None,
+        }
     }
 
     /// The confirmed answer of the leader, if another voter leads.
@@ -289,11 +299,6 @@ impl crate::service::QueryService for QueryHandler {
     }
 }
 
-/// True if the query names one item. The protocol has one kind of refusal, which then means that the item is missing.
-fn is_lookup(query: &Query) -> bool {
-    matches!(query, Query::Job(_) | Query::Model(_) | Query::Lineage(_))
-}
-
 fn unavailable(error: impl std::fmt::Display) -> AnswerError {
     AnswerError::Unavailable(error.to_string())
 }
@@ -316,10 +321,42 @@ fn confirmed(answer: Response) -> Option<String> {
     }
 }
 
+/// Returns the first answer that a quorum confirmed, or else the reason of a refusal, if there is one.
+async fn first_confirmed(
+    mut answers: impl Stream<Item = Response> + Unpin,
+) -> Result<String, Option<String>> {
+    let mut refusal = None;
+    while let Some(answer) = answers.next().await {
+        if let Response::Invalid { reason } = answer {
+            refusal = Some(reason);
+        } else if let Some(json) = confirmed(answer) {
+            return Ok(json);
+        }
+    }
+    Err(refusal)
+}
+
 /// The name of a node in the roster.
 pub fn name_of(roster: &[RosterRow], node: NodeId) -> Option<String> {
     roster
         .iter()
         .find(|row| row.node.record.id == node)
         .map(|row| row.node.record.name.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::stream::iter;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_confirmed_answer_beats_an_earlier_refusal() {
+        let (reason, json) = ("no job", r#"{"mode":"linearizable"}"#);
+        let refusal = || to_response(Err(AnswerError::NotFound(reason.to_owned())));
+        let both = iter([refusal(), to_response(Ok(json.to_owned()))]);
+        assert_eq!(first_confirmed(both).await, Ok(json.to_owned()));
+        let alone = first_confirmed(iter([refusal()])).await;
+        assert_eq!(alone, Err(Some(reason.to_owned())));
+    }
 }

@@ -149,7 +149,8 @@ impl ModelHandler {
         let query = Query::Model(model.to_string());
         match self.queries.answer(query, ReadConsistency::default()).await {
             Ok(_) => Ok(false),
-            Err(AnswerError::NotFound(_)) => Ok(true),
+            // An election must not end the import: its proposal waits for the leader.
+            Err(AnswerError::NotFound(_) | AnswerError::Unavailable(_)) => Ok(true),
             Err(error) => Err(error),
         }
     }

@@ -1,8 +1,8 @@
 //! Sends a query to a node and prints the response.
 
 use clap::Args;
-use riftmesh_api::answers::Envelope;
-use riftmesh_api::client::ApiClient;
+use riftmesh_api::answers::{Envelope, ReadMode};
+use riftmesh_api::client::{ApiClient, AskError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -30,6 +30,17 @@ impl AskArgs {
     /// Returns a client for the nodes at `--addr`.
     pub fn client(&self) -> ApiClient {
         self.access.client(&self.addr)
+    }
+}
+
+/// Returns the error for an item that `envelope` lacks. It is final only if a quorum confirmed the answer.
+pub fn missing<T>(envelope: &Envelope<T>, why: String) -> AskError {
+    match envelope.mode {
+        ReadMode::Linearizable => AskError::Refused(why),
+        _ => AskError::Unavailable(format!(
+            "{} has no quorum and may be behind: {why}",
+            envelope.name
+        )),
     }
 }
 

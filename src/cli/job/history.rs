@@ -14,7 +14,7 @@ use super::show::node_name;
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::order::report_failure;
-use crate::cli::common::query::AskArgs;
+use crate::cli::common::query::{AskArgs, missing};
 use crate::cli::common::values::parse_configuration;
 use crate::output::Column::{Cut, Spare, Whole, Wide};
 use crate::output::{
@@ -100,10 +100,8 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<Exit> {
     }
     match args.id {
         Some(job) if answer.jobs.is_empty() && answer.broken.is_none() => {
-            eprint_line(&format!(
-                "error: no job {job} has ended; `job show {job}` shows unfinished jobs"
-            ));
-            Ok(Exit::Failed)
+            let why = format!("no job {job} has ended; `job show {job}` shows unfinished jobs");
+            Ok(report_failure(&missing(&envelope, why)))
         }
         _ => Ok(Exit::of(answer.broken.is_none())),
     }

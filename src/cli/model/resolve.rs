@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use riftmesh_api::answers::ModelAnswer;
 use riftmesh_api::client::{ApiClient, AskError};
 
-use crate::cli::common::query::percent_encode;
+use crate::cli::common::query::{missing, percent_encode};
 
 /// Returns the API path of the model `wanted`. The bare aliases `champion` and `latest` are resolved here, because
 /// nodes of the first release accept only numbers and hashes.
@@ -15,8 +15,10 @@ use crate::cli::common::query::percent_encode;
 pub fn model_path(client: &ApiClient, wanted: &str) -> Result<String, AskError> {
     let known = match wanted {
         "champion" | "latest" => {
-            let models = client.get::<Vec<ModelAnswer>>("/v1/models")?.answer;
-            resolve_alias(&models, wanted).map_err(AskError::Refused)?
+            let models = client.get::<Vec<ModelAnswer>>("/v1/models")?;
+            let found = resolve_alias(&models.answer, wanted).map_err(AskError::Refused)?;
+            let why = format!("no model is the {wanted} yet; `model list` shows all models");
+            found.ok_or_else(|| missing(&models, why))?
         }
         _ => percent_encode(wanted),
     };
@@ -24,7 +26,7 @@ pub fn model_path(client: &ApiClient, wanted: &str) -> Result<String, AskError> 
 }
 
 /// Resolves `champion` or `latest` to a hash. Each configuration has its own, so the alias may be ambiguous.
-fn resolve_alias(models: &[ModelAnswer], wanted: &str) -> Result<String, String> {
+fn resolve_alias(models: &[ModelAnswer], wanted: &str) -> Result<Option<String>, String> {
     let mut found = BTreeMap::new();
     // Each configuration's models are listed newest first.
     for model in models {
@@ -35,11 +37,8 @@ fn resolve_alias(models: &[ModelAnswer], wanted: &str) -> Result<String, String>
     }
     let mut hashes = found.values();
     match (hashes.next(), hashes.next()) {
-        (None, _) => Err(format!(
-            "no model is the {wanted} yet; `model list` shows all models"
-        )),
-        (Some(hash), None) => Ok(hash.to_string()),
-        (Some(_), Some(_)) => {
+        (only, None) => Ok(only.map(ToString::to_string)),
+        (_, Some(_)) => {
             let each = found
                 .iter()
                 .map(|(of, hash)| format!("{} of {of}", hash.short()));
@@ -79,14 +78,14 @@ mod tests {
     fn alias_must_match_exactly_one_model() {
         let (newer, older) = (model("hex8_2p", "b", false), model("hex8_2p", "a", true));
         let mut models = vec![newer, older];
-        assert_eq!(resolve_alias(&models, "latest"), Ok("b".repeat(64)));
-        assert_eq!(resolve_alias(&models, "champion"), Ok("a".repeat(64)));
+        assert_eq!(resolve_alias(&models, "latest"), Ok(Some("b".repeat(64))));
+        assert_eq!(resolve_alias(&models, "champion"), Ok(Some("a".repeat(64))));
         models.push(model("square8_2p", "c", true));
         let several = resolve_alias(&models, "champion").unwrap_err();
         assert!(
             several.ends_with("aaaaaaaa of hex8_2p, cccccccc of square8_2p"),
             "{several}"
         );
-        assert!(resolve_alias(&[], "latest").is_err());
+        assert_eq!(resolve_alias(&[], "latest"), Ok(None));
     }
 }
