@@ -300,6 +300,8 @@ def test_it_survives_the_leader_the_quorum_and_its_own_node(page: Page, launcher
     leader.process.kill()
     expect(health).to_contain_text(re.compile(f"({own.name}|{other.name}) leads"))
     job = submit_long_job(own)
+    # A follower learns of a commit after the caller does, and only while the leader lives.
+    wait_for("the job in its own copy", lambda: own.ask(f"/v1/jobs/{job}?read=stale"))
 
     other.process.kill()
     expect(health).to_contain_text("No quorum")
