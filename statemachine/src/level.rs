@@ -7,9 +7,10 @@
 //!   entries, because that release expects it; the lower levels behave like level 7.
 //! - Level 8 adds the history of attempts, cooldowns of nodes, time limits, dates, API keys, purposes of jobs and time
 //!   slicing. Notes, verdicts and refusals are stored as values instead of sentences. It is the behaviour of da96ae3.
-//! - Level 9 is that of this build, and may change until a release has it. Its entries and snapshots are
-//!   [tagged](crate::form), and the abilities of workers are fields instead of labels. One
-//!   [table](crate::files) lists all files, and a node that leaves or is drained costs its jobs no loss.
+//! - Level 9 is the behaviour of 47a9616. Its entries and snapshots are [tagged](crate::form), and the abilities of
+//!   workers are fields instead of labels. One [table](crate::files) lists all files, and a node that leaves or is
+//!   drained costs its jobs no loss.
+//! - Level 10 is that of this build, and may change until a release has it.
 
 use riftmesh_base::NodeId;
 use serde::{Deserialize, Serialize};
@@ -27,7 +28,7 @@ use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 
 /// The highest level that this build knows.
-pub const LEVEL: u32 = 9;
+pub const LEVEL: u32 = 10;
 
 /// The level of the first release, which every build supports.
 pub const BASE_LEVEL: u32 = 7;
@@ -130,9 +131,14 @@ impl State {
         self.level.0 > BASE_LEVEL
     }
 
-    /// Returns true if the cluster has the behaviour of level 9, which no released build knows.
+    /// Returns true if the cluster has the behaviour of level 9.
     pub fn has_level_9(&self) -> bool {
         self.level.0 >= 9
+    }
+
+    /// Returns true if the cluster has the behaviour of level 10, which no released build knows.
+    pub fn has_level_10(&self) -> bool {
+        self.level.0 >= 10
     }
 
     /// Returns the form in which the cluster writes entries and snapshots.
