@@ -6,7 +6,7 @@ print(cluster.submit("resize", {"width": 800}, files=["photo.jpg"]).result())
 
 from .array import Array
 from .cluster import Cluster, Options
-from .errors import Refused, RiftmeshError, TaskError, Unavailable
+from .errors import InTheWay, Refused, RiftmeshError, TaskError, Unavailable
 from .job import Job
 from .node import local
 from .worker import Fatal, RunningJob, Stopping, current_job, task
@@ -15,6 +15,7 @@ __all__ = [
     "Array",
     "Cluster",
     "Fatal",
+    "InTheWay",
     "Job",
     "Options",
     "Refused",

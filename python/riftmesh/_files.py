@@ -7,8 +7,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path, PurePosixPath
 from typing import Any
 
-from ._http import Query, Transport, encode
-from .errors import RiftmeshError
+from ._http import Query, Transport
+from ._json import encode
+from .errors import InTheWay, RiftmeshError
 
 PathLike = str | os.PathLike[str]
 # Paths, whose last parts become the names, or names with a path or the contents.
@@ -93,20 +94,29 @@ def upload_items(transport: Transport, tenant: str | None, items: Iterable[objec
     def lines() -> Iterator[bytes]:
         nonlocal count
         for item in items:
+            yield encode(item, f"items[{count}]") + b"\n"
             count += 1
-            yield encode(item) + b"\n"
 
     return {**pieces.add(lines()), "count": count, "pieces": pieces.finish()}
 
 
-def download(transport: Transport, path: str, query: Query, file: Mapping[str, Any], folder: Path) -> Path:
-    """Downloads a listed file. Until its digest is right it has another name, under which a later call finds it."""
+def is_there(file: Mapping[str, Any], folder: Path, force: bool) -> bool:
+    """True if the folder has a listed file already. Without `force`, anything else of its name is an error."""
     name = PurePosixPath(file["name"])
     if name.is_absolute() or ".." in name.parts:
         raise RiftmeshError(f"the file name {file['name']!r} leaves its folder")
     target = folder / name
     if target.is_file() and target.stat().st_size == file["bytes"] and _digest(target) == file["sha256"]:
-        return target
+        return True
+    if os.path.lexists(target) and not force:
+        raise InTheWay(f"{target} exists, with other contents; give another folder, or `force=True`")
+    return False
+
+
+def download(transport: Transport, path: str, query: Query, file: Mapping[str, Any], folder: Path, force: bool) -> None:
+    """Downloads a listed file. Until its digest is right it has another name, under which a later call finds it."""
+    name = file["name"]
+    target = folder / name
     target.parent.mkdir(parents=True, exist_ok=True)
     partial = target.with_name(f".riftmesh-{file['sha256'][:16]}.part")
     with partial.open("ab", buffering=0) as output:
@@ -123,14 +133,17 @@ def download(transport: Transport, path: str, query: Query, file: Mapping[str, A
                 raise http.client.IncompleteRead(b"")
 
         while output.tell() < file["bytes"]:
-            where = {**query, "name": file["name"]}
+            where = {**query, "name": name}
             transport.request("GET", path, where, headers=lambda: {"Range": f"bytes={output.tell()}-"}, read=receive)
     if _digest(partial) != file["sha256"]:
         partial.unlink()
         raise RiftmeshError(f"the download of {name} has a wrong SHA-256, and was deleted; fetch it again")
     if file["executable"]:
         partial.chmod(partial.stat().st_mode | 0o100)
-    return partial.replace(target)
+    if not force:
+        # A file may have appeared during a long download.
+        is_there(file, folder, force)
+    partial.replace(target)
 
 
 def _read(response: http.client.HTTPResponse) -> bytes:

@@ -3,7 +3,7 @@
 import contextlib
 import http.client
 import ipaddress
-import json
+import math
 import os
 import ssl
 import threading
@@ -13,7 +13,9 @@ from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import urlencode, urlsplit
 
+from ._json import decode, encode
 from ._logins import resolve
+from ._process import PerProcess
 from .errors import Refused, RiftmeshError, Unavailable
 
 T = TypeVar("T")
@@ -23,23 +25,8 @@ Query = Mapping[str, object]
 ANSWER_SECONDS = 20.0
 CONNECT_SECONDS = 5.0
 PAUSE_SECONDS = 0.2
-
-
-def _plain(other: Any) -> object:
-    if hasattr(other, "tolist"):
-        return other.tolist()
-    if isinstance(other, os.PathLike):
-        return os.fspath(other)
-    raise TypeError(f"{type(other).__name__} is not JSON; convert it, or send it as a file")
-
-
-_ENCODER = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_plain)
-
-
-def encode(value: object) -> bytes:
-    """Returns compact JSON. The numbers and arrays of numpy become plain ones."""
-    # Half of a surrogate pair has no UTF-8, and this writes it as JSON's own escape.
-    return _ENCODER.encode(value).encode(errors="backslashreplace")
+# The time by which an answer may miss the caller's own timeout, since the node holds it until then.
+LATE_SECONDS = 0.5
 
 
 def _is_loopback(host: str) -> bool:
@@ -61,7 +48,8 @@ class _Node:
         if has_key and not self.is_tls and not _is_loopback(self.host):
             raise ValueError(f"a key goes only over HTTPS or loopback; write https://{url.netloc}")
         self.address = f"{url.scheme}://{url.netloc}"
-        self.idle: list[http.client.HTTPConnection] = []
+        # Two processes on one connection would read each other's answers.
+        self.idle = PerProcess[list[http.client.HTTPConnection]](list)
 
 
 class Transport:
@@ -86,13 +74,20 @@ class Transport:
         self.is_gone: Callable[[], bool] = lambda: False
 
     @contextlib.contextmanager
-    def without_patience(self) -> Iterator[None]:
-        """Makes this thread's requests give up after one round of the nodes."""
-        self._thread.patience = 0
+    def limited(self, *, patience: float | None = None, end: float = math.inf) -> Iterator[None]:
+        """Gives this thread's requests another patience, or makes them raise `TimeoutError` from the time `end`."""
+        before = self._limits()
+        self._thread.limits = (self._patience if patience is None else patience, end)
         try:
             yield
         finally:
-            del self._thread.patience
+            self._thread.limits = before
+
+    def _limits(self) -> tuple[float, float]:
+        return getattr(self._thread, "limits", (self._patience, math.inf))
+
+    def _at_most(self, seconds: float) -> float:
+        return min(seconds, max(0, self._limits()[1] - time.monotonic()) + LATE_SECONDS)
 
     def get(self, path: str, query: Query | None = None, wait: float = 0) -> Any:
         """Returns the answer to a GET. The node holds it for up to `wait` seconds until there is news."""
@@ -118,6 +113,7 @@ class Transport:
         """Tries the nodes in turn. A cluster that has never been reached is reported after one round."""
         target = f"{path}?{urlencode({name: value for name, value in query.items() if value is not None})}"
         deadline, tries, reasons = None, 0, {}
+        patience, end = self._limits()
         while True:
             turn = self._turn
             node = self.nodes[turn % len(self.nodes)]
@@ -134,7 +130,9 @@ class Transport:
             except (OSError, http.client.HTTPException) as error:
                 reasons[node.address] = str(error) or type(error).__name__
             self._turn, tries = turn + 1, tries + 1
-            deadline = deadline or time.monotonic() + getattr(self._thread, "patience", self._patience)
+            deadline = deadline or time.monotonic() + patience
+            if time.monotonic() >= end:
+                raise TimeoutError(f"{node.address}: {reasons[node.address]}")
             if tries % len(self.nodes) == 0:
                 if self.is_gone():
                     raise RiftmeshError("the local node has ended, and its jobs with it")
@@ -155,13 +153,13 @@ class Transport:
     ) -> T:
         connection = self._connection(node)
         try:
-            connection.sock.settimeout(wait + ANSWER_SECONDS)
+            connection.sock.settimeout(self._at_most(wait + ANSWER_SECONDS))
             key = {"Authorization": f"Bearer {self.key}"} if self.key else {}
             connection.request(method, target, body, {**headers, **key})
             response = connection.getresponse()
             if response.status >= 300:
                 message = response.read().decode(errors="replace").strip()
-                time.sleep(min(float(response.headers.get("Retry-After", 0)), self._patience))
+                time.sleep(self._at_most(min(float(response.headers.get("Retry-After", 0)), self._patience)))
                 raise Refused(message or response.reason, response.status)
             self._has_answered = True
             answer = read(response)
@@ -169,18 +167,19 @@ class Transport:
             connection.close()
             raise
         if connection.sock is not None:
-            node.idle.append(connection)
+            node.idle.get().append(connection)
         return answer
 
     def _connection(self, node: _Node) -> http.client.HTTPConnection:
         try:
-            return node.idle.pop()
+            return node.idle.get().pop()
         except IndexError:
             pass
+        seconds = self._at_most(CONNECT_SECONDS)
         connection = (
-            http.client.HTTPSConnection(node.host, node.port, timeout=CONNECT_SECONDS, context=self._tls)
+            http.client.HTTPSConnection(node.host, node.port, timeout=seconds, context=self._tls)
             if node.is_tls
-            else http.client.HTTPConnection(node.host, node.port, timeout=CONNECT_SECONDS)
+            else http.client.HTTPConnection(node.host, node.port, timeout=seconds)
         )
         connection.connect()
         return connection
@@ -188,9 +187,9 @@ class Transport:
     def close(self) -> None:
         """Closes the idle connections."""
         for node in self.nodes:
-            while node.idle:
-                node.idle.pop().close()
+            while idle := node.idle.get():
+                idle.pop().close()
 
 
 def _answer(response: http.client.HTTPResponse) -> Any:
-    return json.loads(response.read())["answer"]
+    return decode(response.read())["answer"]

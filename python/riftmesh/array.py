@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from ._files import PathLike
-from .errors import TaskError
+from .errors import RiftmeshError, TaskError, Unavailable
 from .job import Job, Remote, Watcher
 from .worker import LARGE_RESULT
 
@@ -72,24 +72,25 @@ class Array(Remote):
         ended = self._endings()
         for member in _in_order(ended) if self._ordered else ended:
             index = member["index"]
-            if member["status"] != "completed":
-                error = TaskError(f"{self}.{index}", member["error"])
-                if not self._return_exceptions:
-                    raise error
-                yield index, error
-            elif member.get("has_files"):
-                yield index, Remote(self._transport, self.id, index)._value(member.get("result"))
-            else:
-                yield index, member.get("result")
+            try:
+                if member["status"] != "completed":
+                    raise TaskError(f"{self}.{index}", member["error"])
+                value = Remote(self._transport, self.id, index)._value(member)
+            except RiftmeshError as error:
+                if isinstance(error, Unavailable) or not self._return_exceptions:
+                    raise
+                value = error
+            yield index, value
 
     def member(self, index: int) -> Job:
         """Returns one member, for its files and its log."""
         return Job(self._watcher, self._transport.get(self._path, {"index": index}))
 
-    def fetch(self, out: PathLike = ".") -> list[Path]:
+    def fetch(self, out: PathLike = ".", *, force: bool = False) -> list[Path]:
         """Downloads the output files of each member as it ends, into a subfolder that is named by its index.
 
         If a member has failed, it raises that error at the end, unless the array returns its exceptions.
+        Only with `force` does it replace files that have other contents.
         """
         paths, failure = [], None
         for member in self._endings():
@@ -98,7 +99,7 @@ class Array(Remote):
             if member.get("has_files"):
                 folder = Path(out).expanduser() / str(member["index"])
                 remote = Remote(self._transport, self.id, member["index"])
-                paths += remote._download(folder, lambda name: name != LARGE_RESULT)
+                paths += remote._download(folder, lambda name: name != LARGE_RESULT, force)
         if failure and not self._return_exceptions:
             raise failure
         return paths

@@ -45,7 +45,7 @@ def record(job: Remote) -> dict[str, Any]:
     """Returns a job with the fields and the four states of the old record."""
     info = job.info()
     same = ("params", "status", "progress", "created_at", "started_at", "completed_at")
-    output = job._value(info["result"])
+    output = job._value(info)
     return {
         "job_id": str(job),
         "task_type": info["task"],

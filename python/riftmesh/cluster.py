@@ -13,6 +13,7 @@ from urllib.parse import quote
 
 from ._files import Files, PathLike, named, upload, upload_items
 from ._http import Transport
+from ._json import encode
 from .array import Array
 from .errors import RiftmeshError
 from .job import Job, Remote, Watcher
@@ -87,6 +88,7 @@ class Cluster:
 
     def submit(self, task: str, params: object = None, *, files: Files = (), **options: Unpack[Options]) -> Job:
         """Submits one job. `files` go to its input folder."""
+        encode(params, "params")
         return Job(self._watcher, self._submit(task, params, files, options))
 
     def map(
@@ -109,6 +111,7 @@ class Cluster:
         All members get `params` and `files`, and each gets `item_files(item)`. With a `name`, the same call in a later
         run attaches to the same array.
         """
+        encode(params, "params")
         tenant, array = options.get("tenant"), dict[str, Any](max_fails=max_fails, member_events=member_events)
         if item_files is not None:
             items = list(items)

@@ -17,6 +17,10 @@ class Refused(RiftmeshError):
         self.status = status
 
 
+class InTheWay(RiftmeshError, FileExistsError):
+    """`fetch` has found a file with other contents where one of the job's belongs."""
+
+
 class TaskError(RiftmeshError):
     """A job has failed for good. `traceback` is the end of its error on the worker."""
 

@@ -4,13 +4,13 @@ import base64
 import contextlib
 import pickle
 import sys
-import threading
 import traceback
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from concurrent.futures import wait as wait_for
 from typing import Any, ParamSpec, TypeVar
 
+from ._process import PerProcess
 from .cluster import Cluster, Options
 from .errors import Refused, TaskError
 from .job import Job
@@ -57,15 +57,22 @@ def run(python: str, call: str | None = None) -> dict[str, str]:
         return raised
 
 
-def _decode(result: dict[str, str]) -> Any:
-    if "returned" in result:
-        return pickle.loads(base64.b64decode(result["returned"]))
-    remote = TaskError("the function", result["traceback"])
-    try:
-        error = pickle.loads(base64.b64decode(result["raised"]))
-    except Exception:
-        raise remote from None
-    raise error from remote
+class Call(Job):
+    """The job of one call."""
+
+    def _outcome(self, record: dict[str, Any]) -> tuple[Any, BaseException | None]:
+        result, failure = super()._outcome(record)
+        if failure is not None:
+            return None, failure
+        if "returned" in result:
+            return pickle.loads(base64.b64decode(result["returned"])), None
+        remote = TaskError("the function", result["traceback"])
+        try:
+            error = pickle.loads(base64.b64decode(result["raised"]))
+        except Exception:
+            return None, remote
+        error.__cause__ = remote
+        return None, error
 
 
 class FunctionExecutor(Executor):
@@ -78,8 +85,8 @@ class FunctionExecutor(Executor):
             raise Refused("no worker offers the task `python`; add [task.python] to its node.toml")
         self._cluster = cluster
         self._options: Options = {"keep": "1h", **options}
-        self._open: set[Job] = set()
-        self._lock = threading.Lock()
+        # A forked child neither waits for its parent's calls nor cancels them.
+        self._open = PerProcess[dict[Job, None]](dict)
         self._is_shut_down = False
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
@@ -89,20 +96,20 @@ class FunctionExecutor(Executor):
         is_small = len(call) <= INLINE_BYTES_MAX
         params = {"python": VERSION, "call": _text(call) if is_small else None}
         record = self._cluster._submit(TASK, params, {} if is_small else {CALL_FILE: call}, self._options)
-        job = Job(self._cluster._watcher, record, _decode)
-        with self._lock:
-            self._open.add(job)
-        job.add_done_callback(lambda _: self._forget(job))
+        job, calls = Call(self._cluster._watcher, record), self._open.get()
+        calls[job] = None
+        job.add_done_callback(calls.pop)
         return job
 
-    def _forget(self, job: Job) -> None:
-        with self._lock:
-            self._open.discard(job)
+    def cancel_calls(self, *, spare_running: bool) -> None:
+        """Cancels the open calls. The newest go first, so that none of them takes a slot that an older one frees."""
+        for job in reversed(self._open.get().copy()):
+            if not (spare_running and job.running()):
+                job.cancel()
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
-        with self._lock:
-            self._is_shut_down, jobs = True, list(self._open)
-        for job in jobs if cancel_futures else ():
-            job.cancel()
+        self._is_shut_down = True
+        if cancel_futures:
+            self.cancel_calls(spare_running=True)
         if wait:
-            wait_for(jobs)
+            wait_for(self._open.get().copy())

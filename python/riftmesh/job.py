@@ -1,7 +1,9 @@
 """A job as a future."""
 
 import contextlib
-import json
+import logging
+import math
+import os
 import random
 import tempfile
 import threading
@@ -9,10 +11,12 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, InvalidStateError
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
-from ._files import PathLike, download
+from ._files import PathLike, download, is_there
 from ._http import Transport
+from ._json import decode, readable
+from ._process import PerProcess
 from .errors import Refused, RiftmeshError, TaskError, Unavailable
 from .worker import LARGE_RESULT
 
@@ -23,6 +27,7 @@ WATCH_SECONDS_MIN, WATCH_SECONDS_MAX = 0.1, 2.0
 WATCHED_MAX = 1000
 REST_SECONDS_MIN = 0.5
 REST_SECONDS_MAX = 60.0
+WATCHER_THREAD = "riftmesh-watcher"
 
 
 class Remote:
@@ -68,30 +73,30 @@ class Remote:
             raise RiftmeshError(f"{self} is a member; {verb} its array")
         return self._transport.post(f"{self._path}/{verb}", {"client": random.SystemRandom().getrandbits(63)})
 
-    def _download(self, folder: Path, is_wanted: Callable[[str], bool]) -> list[Path]:
+    def _download(self, folder: Path, is_wanted: Callable[[str], bool], force: bool = False) -> list[Path]:
         wanted = [file for file in self.files() if is_wanted(file["name"])]
-        return [download(self._transport, f"{self._path}/file", self._query, file, folder) for file in wanted]
+        # All places are checked first, so that a refusal leaves the folder as it was.
+        for file in [file for file in wanted if not is_there(file, folder, force)]:
+            download(self._transport, f"{self._path}/file", self._query, file, folder, force)
+        return [folder / file["name"] for file in wanted]
 
-    def _value(self, result: Any) -> Any:
-        """Fetches a result that was too large for the log."""
-        if result != {"$file": LARGE_RESULT}:
-            return result
+    def _value(self, record: dict[str, Any]) -> Any:
+        """Returns the result in a record, or fetches one that was too large for the log."""
+        if record.get("result") != {"$file": LARGE_RESULT}:
+            return readable(record.get("result"))
         with tempfile.TemporaryDirectory() as folder:
             (path,) = self._download(Path(folder), lambda name: name == LARGE_RESULT)
-            return json.loads(path.read_bytes())
+            return readable(decode(b'{"result":%s}' % path.read_bytes())["result"])
 
 
 class Job(Remote, Future[Any]):
     """A submitted job. It runs on if this program ends."""
 
-    def __init__(
-        self, watcher: "Watcher", record: dict[str, Any], decode: Callable[[Any], Any] = lambda value: value
-    ) -> None:
+    def __init__(self, watcher: "Watcher", record: dict[str, Any]) -> None:
         Remote.__init__(self, watcher.transport, record["id"], record["index"])
         Future.__init__(self)
-        self._watcher, self._decode = watcher, decode
-        self._ending = threading.Lock()
-        self._is_awaited, self._rests_until, self._next_rest = False, 0.0, REST_SECONDS_MIN
+        self._watcher = watcher
+        self._rests_until, self._next_rest = 0.0, REST_SECONDS_MIN
         self._settle(record)
         if not self.done():
             watcher.add(self)
@@ -99,17 +104,65 @@ class Job(Remote, Future[Any]):
     def __repr__(self) -> str:
         return f"<Job {self}{', ended' if self.done() else ''}>"
 
+    @property
+    def _condition(self) -> threading.Condition:
+        """Every use of a future begins here, also in `wait`. So here a forked child makes the future its own."""
+        if self._process != os.getpid():
+            with self._watcher.lock():
+                if self._process != os.getpid():
+                    # The waiters and callbacks are the parent's, and must not run twice.
+                    self._waiters.clear()
+                    self._done_callbacks: list[Callable[[Self], object]] = []
+                    self._condition = threading.Condition()
+            self._watcher.add(self)
+        return self._own_condition
+
+    @_condition.setter
+    def _condition(self, condition: threading.Condition) -> None:
+        self._own_condition, self._ending, self._is_awaited = condition, threading.Lock(), False
+        self._process = os.getpid()
+
     def result(self, timeout: float | None = None) -> Any:
         """Waits for the job, and returns its result or raises a `TaskError`."""
-        end = float("inf") if timeout is None else time.monotonic() + timeout
-        # Asking here is quicker than the watcher.
-        self._is_awaited = True
+        self._await(timeout)
+        return super().result(0)
+
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        """Waits for the job, and returns what `result` would raise."""
+        end = None if timeout is None else time.monotonic() + timeout
+        # The watcher outlasts an outage, but cannot end a future while it runs the callback that asks.
+        if threading.current_thread().name == WATCHER_THREAD:
+            self._await(timeout)
+        return super().exception(None if end is None else max(0, end - time.monotonic()))
+
+    def running(self) -> bool:
+        """Asks the cluster whether a worker runs the job."""
+        return not self.done() and self.info()["status"] == "processing"
+
+    def add_done_callback(self, fn: Callable[[Self], object]) -> None:
+        """Calls `fn` with the job when it has ended. An exception in it is logged."""
+
+        def guarded(_: object) -> None:
+            try:
+                fn(self)
+            except BaseException as error:
+                if _is_interrupt(error):
+                    raise
+                logging.getLogger("concurrent.futures").exception("exception calling callback for %r", self)
+
+        super().add_done_callback(guarded)
+
+    def _await(self, timeout: float | None) -> None:
+        """Asks until the job has ended or the time is over, which is quicker than the watcher."""
+        end = math.inf if timeout is None else time.monotonic() + timeout
         try:
             while not self.done() and (left := end - time.monotonic()) > 0:
-                self._settle(self.info(min(left, WAIT_SECONDS)))
+                self._is_awaited = True
+                with self._transport.limited(end=end):
+                    record = self.info(min(left, WAIT_SECONDS))
+                self._settle(record, end=end)
         finally:
             self._is_awaited = False
-        return super().result(0)
 
     def cancel(self) -> bool:
         """Cancels the job, also while it runs. Returns False if it has ended otherwise."""
@@ -125,14 +178,20 @@ class Job(Remote, Future[Any]):
 
     def retry(self) -> "Job":
         """Runs a failed or cancelled job again, and returns a new future for it."""
-        return Job(self._watcher, self._change("retry"), self._decode)
+        return type(self)(self._watcher, self._change("retry"))
 
-    def fetch(self, out: PathLike = ".") -> list[Path]:
-        """Waits for the job, and downloads its output files. It replaces files of the same names."""
+    def fetch(self, out: PathLike = ".", *, force: bool = False) -> list[Path]:
+        """Waits for the job, and downloads its output files. Only `force` replaces files that have other contents."""
         self.result()
-        return self._download(Path(out).expanduser(), lambda name: name != LARGE_RESULT)
+        return self._download(Path(out).expanduser(), lambda name: name != LARGE_RESULT, force)
 
-    def _settle(self, record: dict[str, Any], may_wait: bool = True) -> None:
+    def _outcome(self, record: dict[str, Any]) -> tuple[Any, BaseException | None]:
+        """Returns the result and the exception of a job that has ended."""
+        if record["status"] == "error":
+            return None, TaskError(str(self), record["error"] or record["note"])
+        return self._value(record), None
+
+    def _settle(self, record: dict[str, Any], patience: float | None = None, end: float = math.inf) -> None:
         if record["status"] not in ("completed", "error"):
             return
         if record["state"] == "cancelled":
@@ -141,20 +200,16 @@ class Job(Remote, Future[Any]):
                 self.set_running_or_notify_cancel()
             return
         try:
-            if record["status"] == "error":
-                raise TaskError(str(self), record["error"] or record["note"])
-            with contextlib.nullcontext() if may_wait else self._transport.without_patience():
-                value = self._value(record["result"])
-        except Unavailable:
-            # The result is still there, so the future stays open.
-            raise
-        except Exception as error:
-            self._fail(error)
-            return
-        try:
-            value = self._decode(value)
-        except Exception as error:
-            self._fail(error)
+            with self._transport.limited(patience=patience, end=end):
+                value, failure = self._outcome(record)
+        except BaseException as error:
+            is_late = isinstance(error, TimeoutError) and time.monotonic() >= end
+            if is_late or isinstance(error, Unavailable) or _is_interrupt(error):
+                # The result is still there, so the future stays open.
+                raise
+            value, failure = None, error
+        if failure is not None:
+            self._fail(failure)
             return
         with contextlib.suppress(InvalidStateError):
             self.set_result(value)
@@ -164,39 +219,61 @@ class Job(Remote, Future[Any]):
             self.set_exception(error)
 
 
+def _is_interrupt(error: BaseException) -> bool:
+    """True for Ctrl-C, which only the main thread gets."""
+    return isinstance(error, KeyboardInterrupt) and threading.current_thread() is threading.main_thread()
+
+
+class _Watched:
+    """The open futures of one process."""
+
+    def __init__(self) -> None:
+        self.lock = threading.Lock()
+        self.jobs: dict[Job, None] = {}
+        self.is_running = False
+
+
 class Watcher:
     """Ends the futures of a cluster from one thread, which runs only while some are open."""
 
     def __init__(self, transport: Transport) -> None:
         self.transport = transport
-        self._lock = threading.Lock()
-        self._jobs: list[Job] = []
-        self._is_running = False
+        self._watched = PerProcess(_Watched)
         self._added = 0.0
+
+    def lock(self) -> contextlib.AbstractContextManager[bool]:
+        """Returns this process's lock. Its holder must not use a future, because `wait` takes their locks first."""
+        return self._watched.get().lock
 
     def close(self) -> None:
         """Fails the open futures, which nothing would end any more. Their jobs run on."""
-        with self._lock:
-            jobs, self._jobs = self._jobs, []
+        watched = self._watched.get()
+        with watched.lock:
+            jobs, watched.jobs = watched.jobs, {}
         for job in jobs:
             job._fail(RiftmeshError(f"the client was closed before {job} had ended"))
 
     def add(self, job: Job) -> None:
-        with self._lock:
-            self._jobs.append(job)
+        watched = self._watched.get()
+        with watched.lock:
+            watched.jobs[job] = None
             self._added = time.monotonic()
-            if not self._is_running:
-                self._is_running = True
-                threading.Thread(target=self._run, name="riftmesh-watcher", daemon=True).start()
+            if not watched.is_running:
+                threading.Thread(target=self._run, args=[watched], name=WATCHER_THREAD, daemon=True).start()
+                watched.is_running = True
 
-    def _run(self) -> None:
+    def _run(self, watched: _Watched) -> None:
         while True:
             time.sleep(0.01)
-            with self._lock:
-                self._jobs = [job for job in self._jobs if not job.done()]
-                self._is_running = bool(self._jobs)
-                jobs = [job for job in self._jobs if not job._is_awaited and job._rests_until <= time.monotonic()]
-                if not self._is_running:
+            with watched.lock:
+                jobs = list(watched.jobs)
+            ended = [job for job in jobs if job.done()]
+            with watched.lock:
+                for job in ended:
+                    watched.jobs.pop(job, None)
+                watched.is_running = bool(watched.jobs)
+                jobs = [job for job in watched.jobs if not job._is_awaited and job._rests_until <= time.monotonic()]
+                if not watched.is_running:
                     return
             wait = min(WATCH_SECONDS_MIN + (time.monotonic() - self._added) / 4, WATCH_SECONDS_MAX)
             for start in range(0, len(jobs), WATCHED_MAX):
@@ -218,12 +295,12 @@ class Watcher:
             if job.index is not None or job.id in ended:
                 try:
                     record = ended[job.id] if job.index is None else job.info(0 if ids else wait / len(jobs))
-                    job._settle(record, may_wait=False)
+                    job._settle(record, patience=0)
                 except Unavailable:
                     # Its result may be on stores that are down, and the other jobs must not wait for that.
                     job._rests_until = time.monotonic() + job._next_rest
                     job._next_rest = min(2 * job._next_rest, REST_SECONDS_MAX)
-                except Refused as error:
+                except Exception as error:
                     job._fail(error)
             elif job.id in unknown:
                 job._fail(Refused(f"{job} is no longer kept", 404))

@@ -5,28 +5,34 @@ with joblib.parallel_config(backend=ClusterBackend(cluster), n_jobs=-1):
 """
 
 from collections.abc import Callable
-from concurrent.futures import Executor, Future
+from concurrent.futures import Future
 from typing import Any, Unpack
 
 from joblib.parallel import AutoBatchingMixin, ParallelBackendBase, SequentialBackend
 
 from .cluster import Cluster, Options
-from .functions import TASK
+from .functions import TASK, FunctionExecutor
 
 
 class ClusterBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc]
     """Sends joblib's batches to the task `python`."""
 
     supports_retrieve_callback = True
+    # Whoever names this backend and no number wants the cluster.
+    default_n_jobs = -1
 
     def __init__(self, cluster: Cluster | None = None, **options: Unpack[Options]) -> None:
         super().__init__(nesting_level=0)
-        self._cluster, self._options = cluster or Cluster(), options
-        self._executor: Executor = self._cluster.executor(**options)
+        self._cluster = cluster or Cluster()
+        self._executor = FunctionExecutor(self._cluster, options)
 
     def effective_n_jobs(self, n_jobs: int | None) -> int:
-        # With one job, joblib would run everything here.
-        return max(2, n_jobs if n_jobs is not None and n_jobs > 0 else self._cluster.offers().get(TASK, 0))
+        if n_jobs == 0:
+            raise ValueError("n_jobs == 0 in Parallel has no meaning")
+        if n_jobs is not None and n_jobs > 0:
+            return n_jobs
+        # With one job joblib runs everything here, which only `n_jobs=1` asks for.
+        return max(2, self._cluster.offers().get(TASK, 0))
 
     def configure(self, n_jobs: int | None = 1, parallel: Any = None, **_: Any) -> int:
         self.parallel = parallel
@@ -45,9 +51,7 @@ class ClusterBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[mi
         return out.result()
 
     def abort_everything(self, ensure_ready: bool = True) -> None:
-        self._executor.shutdown(wait=False, cancel_futures=True)
-        if ensure_ready:
-            self._executor = self._cluster.executor(**self._options)
+        self._executor.cancel_calls(spare_running=False)
 
     def terminate(self) -> None:
         self.reset_batch_stats()

@@ -1,5 +1,6 @@
 """A cluster of one node on this machine, for trying tasks."""
 
+import functools
 import json
 import os
 import shutil
@@ -67,6 +68,17 @@ def _stop(process: subprocess.Popen[bytes], folder: Path, owner: int) -> None:
     shutil.rmtree(folder, ignore_errors=True)
 
 
+def _has_ended(process: subprocess.Popen[bytes], owner: int) -> bool:
+    if os.getpid() == owner:
+        return process.poll() is not None
+    # In a forked child, `poll` takes the node for ended, because it is not that process's child.
+    try:
+        os.kill(process.pid, 0)
+    except ProcessLookupError:
+        return True
+    return False
+
+
 class LocalCluster(Cluster):
     """A node that ends with this object or this program. Its data ends with it."""
 
@@ -90,7 +102,7 @@ class LocalCluster(Cluster):
                 self.close()
                 raise RiftmeshError(f"the node does not start:\n{printed}")
             time.sleep(0.05)
-        self._transport.is_gone = lambda: process.poll() is not None
+        self._transport.is_gone = functools.partial(_has_ended, process, os.getpid())
 
     def _offers_all(self, names: set[str]) -> bool:
         try:

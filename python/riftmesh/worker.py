@@ -15,7 +15,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Any, NoReturn, TypeVar
 
-from ._http import encode
+from ._json import encode
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -116,9 +116,9 @@ def _answer(function: Callable[..., Any], job: RunningJob, description: dict[str
     try:
         value = _call(function, description)
         try:
-            result = encode(value)
+            result = encode(value, "result")
         except (TypeError, ValueError) as error:
-            raise Fatal(f"cannot send the result: {error}") from None
+            raise Fatal(f"cannot send the {error}") from None
         if len(result) > RESULT_BYTES_MAX:
             (job.output / LARGE_RESULT).write_bytes(result)
             result = encode({"$file": LARGE_RESULT})
