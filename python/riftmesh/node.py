@@ -54,9 +54,9 @@ def _tables(sources: list[str]) -> dict[str, str]:
         raise RiftmeshError(f"cannot load the tasks:\n{listed.stderr}")
     words, path = json.dumps(command, ensure_ascii=False), json.dumps(path, ensure_ascii=False)
     names = [*listed.stdout.rpartition("tasks:")[2].split(), TASK]
-    return {
-        name: f"[task.{json.dumps(name)}]\ncommand = {words}\nwarm = true\nenv.PYTHONPATH = {path}\n" for name in names
-    }
+    # The code is the caller's own, and so are the files that it uses.
+    table = f"command = {words}\nwarm = true\nconfine = false\nenv.PYTHONPATH = {path}\n"
+    return {name: f"[task.{json.dumps(name)}]\n{table}" for name in names}
 
 
 def _stop(process: subprocess.Popen[bytes], folder: Path, owner: int) -> None:

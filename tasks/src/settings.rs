@@ -37,6 +37,8 @@ pub struct TaskSettings {
     /// The most bytes in a job's folder.
     #[serde(default, deserialize_with = "size")]
     pub disk_limit: Option<u64>,
+    /// `false` leaves the confinement to the command, such as a container.
+    pub confine: Option<bool>,
     /// Further paths that the program cannot use.
     #[serde(default)]
     pub hide: Vec<PathBuf>,

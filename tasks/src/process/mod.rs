@@ -38,6 +38,8 @@ pub struct Launch {
     pub env: BTreeMap<String, String>,
     /// The folder of its [`Workspace`], which it may use even inside a hidden one.
     pub folder: PathBuf,
+    /// False if it may use all that its user may.
+    pub is_confined: bool,
     /// The paths that it cannot read or change.
     pub hide: Vec<PathBuf>,
     /// The TCP ports to which it cannot connect.

@@ -68,7 +68,7 @@ async fn serve() -> io::Result<()> {
         return Ok(());
     };
     let launch: Launch = serde_json::from_str(&launch)?;
-    let confined: Result<(), String> = match uses_linux() {
+    let confined: Result<(), String> = match uses_linux() && launch.is_confined {
         #[cfg(target_os = "linux")]
         true => super::confine::confine(&launch)
             .map_err(|error| format!("cannot confine the program: {error}")),

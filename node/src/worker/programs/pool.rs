@@ -146,6 +146,7 @@ impl SlotPool {
             command: settings.command.clone(),
             env,
             folder: config.dir.join(WORK_DIR).join(format!("program-{number}")),
+            is_confined: settings.confine != Some(false),
             hide: hide.cloned().collect(),
             closed_ports: [&settings.closed_ports[..], &[config.keyless_port]].concat(),
         }
