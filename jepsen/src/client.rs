@@ -64,6 +64,31 @@ impl Api {
 }
 
 impl Api {
+    /// Sends a file to `node`.
+    ///
+    /// # Errors
+    /// Returns [`RequestFailure`] unless the node responds with success and valid JSON.
+    pub fn upload(
+        &self,
+        node: &NodePlan,
+        path: &str,
+        file: &[u8],
+    ) -> Result<Value, RequestFailure> {
+        let request = self.agent.post(format!("http://{}{path}", node.http));
+        within(node, || {
+            read(request.content_type("application/octet-stream").send(file))
+        })
+    }
+
+    /// Fetches a file from `node`.
+    ///
+    /// # Errors
+    /// Returns [`RequestFailure`] unless the node responds with success and the whole file.
+    pub fn download(&self, node: &NodePlan, path: &str) -> Result<Vec<u8>, RequestFailure> {
+        let address = format!("http://{}{path}", node.http);
+        within(node, || read_bytes(self.agent.get(address).call()))
+    }
+
     /// Passes each line of a streamed response to `take`, until `time` elapses or the stream ends or breaks.
     ///
     /// # Errors
@@ -118,12 +143,19 @@ fn within<T: Send>(
 fn read(
     outcome: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
 ) -> Result<Value, RequestFailure> {
+    serde_json::from_slice(&read_bytes(outcome)?)
+        .map_err(|error| RequestFailure::Unknown(error.to_string()))
+}
+
+fn read_bytes(
+    outcome: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
+) -> Result<Vec<u8>, RequestFailure> {
     let mut response = outcome.map_err(|error| trouble(&error))?;
     let status = response.status().as_u16();
     let body = response.body_mut().with_config().limit(BODY_BYTES_MAX);
     if (200..300).contains(&status) {
         return body
-            .read_json()
+            .read_to_vec()
             .map_err(|error| RequestFailure::Unknown(error.to_string()));
     }
     let response_text = body.read_to_string().unwrap_or_default();

@@ -89,6 +89,8 @@ pub struct Cluster {
     wiped: Mutex<BTreeSet<usize>>,
     /// The voters' `--store`, if the run limits it.
     pub store: Option<&'static str>,
+    /// The workers' `--config`, if they offer tasks.
+    pub tasks: Option<PathBuf>,
 }
 
 impl Cluster {
@@ -125,6 +127,7 @@ impl Cluster {
             launch_modes: Mutex::new(launch_modes),
             wiped: Mutex::default(),
             store: None,
+            tasks: None,
         })
     }
 
@@ -241,6 +244,9 @@ impl Cluster {
             option("role", "worker".to_owned());
             option("slots", "1".to_owned());
             option("job-silence", JOB_SILENCE.to_owned());
+            if let Some(tasks) = &self.tasks {
+                option("config", tasks.display().to_string());
+            }
         }
         arguments
     }

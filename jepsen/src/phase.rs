@@ -40,3 +40,12 @@ impl RunPhase {
         }
     }
 }
+
+/// Waits for a thread of a phase, and returns its outcome.
+pub(crate) fn join(
+    thread: std::thread::ScopedJoinHandle<'_, anyhow::Result<()>>,
+) -> anyhow::Result<()> {
+    thread
+        .join()
+        .unwrap_or_else(|_| anyhow::bail!("a thread of the harness panicked"))
+}

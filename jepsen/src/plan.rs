@@ -104,12 +104,7 @@ impl RunPlan {
             (1..=86_400).contains(&self.time.as_secs()),
             "--time takes 1 to 86400 seconds"
         );
-        let works = |of: &&WorkloadKind| {
-            matches!(
-                of,
-                WorkloadKind::Queue | WorkloadKind::Model | WorkloadKind::Files
-            )
-        };
+        let works = |of: &&WorkloadKind| of.learns() || **of == WorkloadKind::Tasks;
         if let Some(workload) = self.workloads.iter().find(works) {
             ensure!(
                 self.layout.workers > 0,

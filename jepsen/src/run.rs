@@ -14,12 +14,12 @@ use crate::launch_mode::LaunchMode;
 use crate::nemesis::{Fault, Nemesis, old_commands_still_read};
 use crate::net::frame_log::FrameLog;
 use crate::node_logs;
-use crate::phase::RunPhase;
+use crate::phase::{RunPhase, join};
 use crate::plan::RunPlan;
 use crate::report;
 use crate::site;
 use crate::verdict::Finding;
-use crate::workload::{Clients, Process, STORE, WorkloadKind};
+use crate::workload::{Clients, Process, STORE, WorkloadKind, offer_tasks};
 
 /// The time allowed for the cluster to form.
 const FORM_MAX: Duration = Duration::from_secs(90);
@@ -57,6 +57,8 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
         .workloads
         .contains(&WorkloadKind::Files)
         .then_some(STORE);
+    let has_tasks = plan.workloads.contains(&WorkloadKind::Tasks);
+    cluster.tasks = has_tasks.then(|| offer_tasks(&folder, false)).transpose()?;
     let cluster = Arc::new(cluster);
     let upgrades = plan.faults.contains(&Fault::Upgrade);
     let old = binaries.old.as_deref().filter(|_| upgrades);
@@ -83,6 +85,9 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
         );
     }
     tracing::info!(leader = admin.leader(), folder = %folder.display(), "the cluster has formed");
+    if has_tasks {
+        admin.prepare_for_tasks(&plan.workloads)?;
+    }
     chaos(plan, &cluster, &recorder, &clients)?;
 
     tracing::info!("healing");
@@ -107,7 +112,12 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
         let worker = &cluster.nodes()[last_worker];
         settled.push(node_logs::old_worker_got_jobs(&folder, worker)?);
     }
+    let backed_up = has_tasks.then(|| last.back_up(&folder)).transpose()?;
     last.examine_states()?;
+    if let Some(voters) = backed_up.flatten() {
+        tracing::info!("losing all disks");
+        last.lose_all_and_restore(&folder, &voters)?;
+    }
     // Check the logs last, because the final job or read may cause a panic.
     settled.extend(node_logs::check(&folder, &cluster)?);
     let history = recorder.history();
@@ -233,10 +243,4 @@ fn chaos(
         let ended = workers.into_iter().map(join);
         ended.chain([broken, started]).collect()
     })
-}
-
-fn join(thread: std::thread::ScopedJoinHandle<'_, anyhow::Result<()>>) -> anyhow::Result<()> {
-    thread
-        .join()
-        .unwrap_or_else(|_| bail!("a thread of the harness panicked"))
 }

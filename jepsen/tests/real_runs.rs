@@ -145,6 +145,20 @@ fn voters_survive_power_cuts() {
     assert_eq!(output.status.code(), Some(0), "{}", text(&output));
 }
 
+/// Users' results and files survive a killed leader, and then the loss of all disks. No job id repeats.
+#[test]
+fn tasks_survive_a_restore_from_a_default_backup() {
+    let Some(binary) = binary() else {
+        return skip("the riftmesh binary is not built");
+    };
+    let store = tempfile::tempdir().unwrap();
+    let arguments = "--net loopback --workload tasks --workers 1 --time 11 --port 17840 \
+        --schedule 3000:kill-leader:8000:1";
+    let arguments: Vec<_> = arguments.split(' ').collect();
+    let output = harness(&binary, store.path(), &arguments).output().unwrap();
+    assert_eq!(output.status.code(), Some(0), "{}", text(&output));
+}
+
 /// `disk-full` is skipped on loopback, so the run must not pass.
 #[test]
 fn skipped_fault_makes_the_verdict_unknown() {

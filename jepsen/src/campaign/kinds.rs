@@ -19,7 +19,7 @@ pub struct RunKind {
     disks: bool,
 }
 
-use WorkloadKind::{Files, Lock, Members, Model, Queue, Register, Repeat, Watch};
+use WorkloadKind::{Files, Lock, Members, Model, Queue, Register, Repeat, Tasks, Watch};
 
 const fn kind(
     voters: u16,
@@ -92,6 +92,20 @@ const KINDS: &[RunKind] = &[
     ),
     kind(3, 2, &[Queue], "jobs", false),
     kind(3, 2, &[Files], "wipe-worker,wipe,kill-leader", false),
+    kind(
+        3,
+        2,
+        &[Tasks],
+        "kill-leader,kill-all,kill-worker,wipe-worker,wipe",
+        false,
+    ),
+    kind(
+        3,
+        2,
+        &[Tasks, Queue],
+        "halves,isolate-leader,loss,pause-worker,drain",
+        false,
+    ),
     kind(3, 1, &[Queue], "trust,kill-leader", false),
     kind(
         3,

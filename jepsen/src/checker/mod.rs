@@ -18,6 +18,7 @@ mod packets;
 mod repeats;
 mod replicas;
 mod submissions;
+mod tasks;
 mod tokens;
 mod watched_log;
 mod watches;
@@ -108,6 +109,12 @@ pub fn judge(history: &History, faults: &[Fault], workloads: &[WorkloadKind]) ->
             WorkloadKind::Members => findings.push(members::follow_orders(history)),
             WorkloadKind::Watch => findings.push(watches::deliver_each_event_once(history)),
             WorkloadKind::Files => findings.push(copies::two_copies_survive(history)),
+            WorkloadKind::Tasks => findings.extend([
+                tasks::results_are_right(history),
+                tasks::backup_has_everything(history),
+                tasks::accepted_tasks_finish(history),
+                tasks::ids_never_repeat(history),
+            ]),
             WorkloadKind::Model => findings.extend([
                 models::champions_follow_each_other(history),
                 models::promotions_have_evidence(history),

@@ -26,6 +26,7 @@ pub use clocks::RATE_OFF_MAX;
 pub use fault::{FAULTS, Fault};
 use injector::{FaultInjector, FaultStart};
 pub use prerequisites::missing;
+pub use replace::replace;
 pub use schedule::{Planned, Schedule, length};
 pub use upgrade::old_commands_still_read;
 

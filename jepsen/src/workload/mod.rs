@@ -11,7 +11,9 @@ mod probe;
 mod queue;
 mod registers;
 mod repeats;
+mod restore;
 mod states;
+mod tasks;
 mod watches;
 
 use std::sync::Arc;
@@ -32,6 +34,7 @@ use crate::phase::RunPhase;
 pub use files::STORE;
 use locks::Counters;
 pub use queue::{JOBS_LISTED, KEY_PREFIX};
+pub use tasks::{TaskSubmission, offer_tasks, sha256};
 
 /// A client workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -52,6 +55,8 @@ pub enum WorkloadKind {
     Model,
     /// Count the copies of games and networks on the disks, while small stores must make room.
     Files,
+    /// Run users' tasks and arrays with files; then back up, lose all disks and restore.
+    Tasks,
 }
 
 impl std::fmt::Display for WorkloadKind {
@@ -65,6 +70,7 @@ impl std::fmt::Display for WorkloadKind {
             Self::Watch => "watch",
             Self::Model => "model",
             Self::Files => "files",
+            Self::Tasks => "tasks",
         })
     }
 }
@@ -81,7 +87,13 @@ impl WorkloadKind {
             Self::Watch => &["watch"],
             Self::Model => &["lesson", "judge", "models", "watch"],
             Self::Files => &["copies"],
+            Self::Tasks => &["task", "result"],
         }
+    }
+
+    /// True if the workload needs the jobs of the learning loop.
+    pub fn learns(self) -> bool {
+        matches!(self, Self::Queue | Self::Model | Self::Files)
     }
 
     /// Returns the fault time usually needed for all of [`Self::operations`] to succeed.
@@ -91,7 +103,12 @@ impl WorkloadKind {
             Self::Members => 150,
             // The first champion needs self-play, training and a few hundred games.
             Self::Model | Self::Files => 90,
-            Self::Queue | Self::Register | Self::Lock | Self::Repeat | Self::Watch => 0,
+            Self::Queue
+            | Self::Register
+            | Self::Lock
+            | Self::Repeat
+            | Self::Watch
+            | Self::Tasks => 0,
         })
     }
 }
@@ -182,6 +199,10 @@ impl Clients {
                 }
                 WorkloadKind::Files => {
                     work.push(|process, phase| process.count_copies_until(phase))
+                }
+                WorkloadKind::Tasks => {
+                    let one: Work = |process, phase| process.run_tasks_until(phase);
+                    work.extend(vec![one; threads.div_ceil(2)]);
                 }
                 // Two clients judge concurrently, so that either may act on a stale champion.
                 WorkloadKind::Model => {
