@@ -1,5 +1,6 @@
 //! The files that the cluster keeps: their sizes, their owners and the nodes that hold them. The bytes stay outside.
 
+mod loss;
 pub(crate) mod table;
 
 use std::fmt;
@@ -7,6 +8,7 @@ use std::fmt;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
+pub use self::loss::{FileLoss, Loser, LossPart};
 pub use self::table::FileTable;
 
 /// A reason to keep a file. A file leaves the table with its last owner.

@@ -9,6 +9,7 @@ use crate::cause::{Capacity, Cause, NameKind, Quantity};
 use crate::files::FileOwner;
 use crate::files::table::OwnedFile;
 use crate::form::added;
+use crate::queue::job::StoredJob;
 use crate::queue::job::lifecycle::check_full;
 use crate::queue::tenants::check_label;
 use crate::reply::Reply;
@@ -285,6 +286,17 @@ impl State {
     /// Looks up a tenant's file.
     pub fn upload(&self, tenant: &str, file: BlobHash) -> Option<&Upload> {
         self.tasks.uploads.files.get(&(tenant.to_owned(), file))
+    }
+
+    /// Returns the files that a job or an array keeps, and the pieces of its folders.
+    pub fn uploads_of<'a>(&'a self, job: &'a StoredJob) -> impl Iterator<Item = BlobHash> + 'a {
+        let of_members = self.array(job.id).into_iter().flat_map(|run| &run.files);
+        let named = job.files().into_iter().chain(of_members.copied());
+        named.flat_map(|file| {
+            let upload = self.upload(&job.terms.tenant, file).into_iter();
+            let parts = upload.flat_map(|upload| upload.parts.iter().copied());
+            [file].into_iter().chain(parts)
+        })
     }
 
     /// Returns the hash of the piece that a tenant has uploaded under this SHA-256.
