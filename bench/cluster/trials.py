@@ -326,7 +326,7 @@ def restore(site: Site) -> dict[str, object]:
     server = start_garage(site)
     learn(site, 20)
     folder = site.folder / "backups"
-    first, second = (json.loads(site.run(f"backup create {folder} --games --json")) for _ in range(2))
+    first, second = (json.loads(site.run(f"backup create {folder} --json")) for _ in range(2))
     site.offline(f"backup verify {folder} --drill --credential credential")
     shell(f"restic -q init >/dev/null && restic -q backup {folder}")
     champion, networks = site.champion(), site.networks()
@@ -336,9 +336,9 @@ def restore(site: Site) -> dict[str, object]:
     shutil.rmtree(os.environ["RESTIC_CACHE_DIR"])
 
     begin, site.asked = time.monotonic(), "n1"
-    shell(f"restic -q restore latest:{folder} --target {site.folder}/restored")
+    shell(f"restic -q restore latest --target {site.folder}/restored")
     site.seeds = [site.add(name, "").address for name in ("n1", "n2", "n3")]
-    site.offline(f"backup restore restored --dir n1/data --listen {site['n1'].address}")
+    site.offline(f"backup restore restored{folder} --dir n1/data --listen {site['n1'].address}")
     for name in ("n1", "n2", "n3"):
         site.start(name)
     site.worker("rental")
