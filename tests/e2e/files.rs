@@ -244,7 +244,8 @@ fn backs_up(site: &Site, backups: &Path, files: &[String]) {
         (&pruned["deleted"][0], &pruned["deleted_files"]),
         (&first["backup"], &1.into())
     );
-    let plain = json(&site.voter.riftmesh(&["backup", "create", folder, "--json"]));
+    let plain = ["backup", "create", folder, "--without-games", "--json"];
+    let plain = json(&site.voter.riftmesh(&plain));
     let pruned = json(&offline(&[
         "backup", "prune", folder, "--keep", "1", "--json",
     ]));

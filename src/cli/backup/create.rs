@@ -5,51 +5,56 @@ use std::fs::File;
 use std::io::Read;
 use std::path::PathBuf;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use clap::Args;
 use riftmesh_api::client::{ApiClient, AskError};
-use riftmesh_api::files::{BACKUP_RECORD, RiskAnswer};
+use riftmesh_api::files::BACKUP_RECORD;
 use riftmesh_api::orders::Order;
 use riftmesh_base::limits::BLOB_BYTES_MAX;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{BlobHash, NodeId};
+use riftmesh_base::{BlobHash, Millis, NodeId};
 use riftmesh_raft::snapshot_file::FILE_BYTES_MAX;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::archive::{ArchiveBatch, walk};
-use riftmesh_statemachine::files::FileClass;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use serde::Serialize;
+use serde::de::IgnoredAny;
 
-use super::folder::{BackupFolder, BackupManifest, VERSION};
+use super::folder::{BackupFolder, BackupManifest, VERSION, lacking};
 use crate::cli::Exit;
 use crate::cli::common::nodes::{fetch_members, is_running};
 use crate::cli::common::order::send_order;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::remote::progress_bar;
 use crate::cli::common::units::megabytes;
-use crate::cli::data::risk_path;
 use crate::cli::snapshot::SavedState;
 use crate::output::{count, eprint_line, json, print_line};
 
 /// The backup gives up after this many failed downloads in a row.
 const FAILURES_MAX: usize = 5;
+/// The most states that it tries. A file that the cluster deletes during the download is not in the next state.
+const STATES_MAX: usize = 4;
 
 /// Options of `backup create`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples, on a voter's machine:
   riftmesh backup create /var/backups/riftmesh
-  riftmesh backup create /var/backups/riftmesh --games
-Only files that the folder lacks are copied. The credential is not part of a
-backup, and a restore needs it: keep it somewhere else.
+  riftmesh backup create /var/backups/riftmesh --without-games
+A backup holds the state and every file; only those that the folder lacks are
+copied. The credential is not part of a backup, and a restore needs it: keep it
+somewhere else.
 Exit codes: 0 complete, 1 incomplete or refused, 3 no node answered")]
 pub struct CreateArgs {
     /// Folder of the backups; it is made if it is missing
     #[arg(value_name = "DIR")]
     folder: PathBuf,
-    /// Also save the games and the checkpoints of unfinished jobs
+    /// Leave out the recorded games. A restore then forgets them
     #[arg(long)]
-    games: bool,
+    without_games: bool,
+    /// Has no effect
+    #[arg(long = "games", hide = true, conflicts_with = "without_games")]
+    _games: bool,
     #[command(flatten)]
     ask: AskArgs,
 }
@@ -62,7 +67,7 @@ struct CreateAnswer {
     /// The files that the folder did not have, with the state.
     copied: usize,
     copied_bytes: u64,
-    /// The files that no running node has.
+    /// The files that the backup lacks.
     lost: usize,
     /// The reasons why the backup is incomplete.
     failures: Vec<String>,
@@ -73,69 +78,67 @@ struct Download<'a> {
     folder: &'a BackupFolder,
     files: BTreeSet<BlobHash>,
     failures_in_a_row: usize,
+    /// The error of the latest download that failed.
+    error: Option<String>,
     answer: CreateAnswer,
 }
 
 /// Runs `backup create`.
 pub fn run(args: &CreateArgs) -> anyhow::Result<Exit> {
-    let (client, created) = (args.ask.client(), wall_clock());
-    let snapshot = client.download("/v1/raft/snapshot", FILE_BYTES_MAX as u64)?;
-    // The refusals of an older node would look like lost files.
-    let probe = client.get::<RiskAnswer>(&risk_path(&[]));
-    probe.context(
-        "cannot ask for the files; a node of an earlier release can only `snapshot save`",
-    )?;
-    let SavedState { file, state } = SavedState::read(&snapshot)?;
+    let (client, has_games) = (args.ask.client(), !args.without_games);
+    let mut current = CurrentState::fetch(&client)?;
     let folder = BackupFolder::create(&args.folder)?;
+    let cluster = current.saved.file.origin.cluster;
     if let Some(newest) = folder.names()?.pop() {
         ensure!(
-            folder.manifest(&newest)?.cluster == file.origin.cluster,
+            folder.manifest(&newest)?.cluster == cluster,
             "{} has the backups of another cluster; give each its own folder",
             args.folder.display()
         );
     }
-    let members = fetch_members(&args.ask)?.answer.into_iter();
-    let running = members.filter(is_running).map(|member| member.node);
     let mut download = Download {
         client,
         folder: &folder,
         files: BTreeSet::new(),
         failures_in_a_row: 0,
+        error: None,
         answer: CreateAnswer::default(),
     };
-    download.table(&state, &running.collect(), args.games)?;
-    download.archive(&state)?;
-    download.store(&snapshot)?;
+    let mut lacked = BTreeSet::new();
+    for states_left in (0..STATES_MAX).rev() {
+        let members = fetch_members(&args.ask)?.answer.into_iter();
+        let running = members.filter(is_running).map(|member| member.node);
+        let lacks = download.table(&current.saved.state, &running.collect(), has_games)?;
+        if lacks.is_empty() || lacks == lacked || states_left == 0 {
+            break;
+        }
+        (lacked, current) = (lacks, CurrentState::fetch(&download.client)?);
+    }
+    let (state, created) = (&current.saved.state, current.date);
+    download.archive(state)?;
+    download.store(&current.bytes)?;
     let Download {
         mut files,
         mut answer,
+        error,
         ..
     } = download;
-    files.remove(&BlobHash::of(&snapshot));
-    for name in state.configurations() {
-        let champion = state
-            .champion(name)
-            .and_then(|champion| state.model(name, champion));
-        for (role, model) in [
-            ("champion", champion),
-            ("latest network", state.models(name).last()),
-        ] {
-            if model.is_some_and(|model| {
-                !files.contains(&model.record.hash) || !files.contains(&model.record.manifest)
-            }) {
-                answer
-                    .failures
-                    .push(format!("the {role} of {name} could not be saved"));
-            }
-        }
-    }
+    let snapshot = BlobHash::of(&current.bytes);
+    files.remove(&snapshot);
+    let loss = lacking(state, &files, has_games);
+    answer.lost = loss.files.len();
+    let parts = loss.parts.iter().map(|part| format!("it lacks {part}"));
+    answer.failures.extend(parts);
     (answer.files, answer.is_complete) = (files.len() + 1, answer.failures.is_empty());
+    answer
+        .failures
+        .extend(error.filter(|_| !answer.is_complete));
     answer.backup = folder.commit(&BackupManifest {
         version: VERSION,
         created,
-        cluster: file.origin.cluster,
-        snapshot: BlobHash::of(&snapshot),
-        has_games: args.games,
+        cluster,
+        snapshot,
+        has_games,
         is_complete: answer.is_complete,
         files,
     })?;
@@ -146,52 +149,53 @@ pub fn run(args: &CreateArgs) -> anyhow::Result<Exit> {
     Ok(Exit::of(answer.is_complete))
 }
 
+/// A state that has everything that was acknowledged before `date`.
+struct CurrentState {
+    date: Millis,
+    bytes: Vec<u8>,
+    saved: SavedState,
+}
+
+impl CurrentState {
+    fn fetch(client: &ApiClient) -> anyhow::Result<Self> {
+        let date = wall_clock();
+        // A voter that is cut off would hand out its old state.
+        let confirmed = client.get::<IgnoredAny>("/v1/locks?read=linearizable")?;
+        let bytes = client.download("/v1/raft/snapshot", FILE_BYTES_MAX as u64)?;
+        let saved = SavedState::read(&bytes)?;
+        ensure!(
+            Some(saved.state.applied().0) >= confirmed.applied_index,
+            "this voter's state is behind the cluster's; run this again, or ask another voter with --addr"
+        );
+        Ok(Self { date, bytes, saved })
+    }
+}
+
 impl Download<'_> {
-    /// Saves the files of the table, the most valuable first.
+    /// Saves the files of the table, the most valuable first. Returns those that it could not get.
     fn table(
         &mut self,
         state: &State,
         running: &BTreeSet<NodeId>,
         has_games: bool,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<BTreeSet<BlobHash>> {
         let table = state.file_table();
-        let is_wanted =
-            |class| class == FileClass::Network || (has_games && class != FileClass::Merge);
-        let mut wanted: Vec<_> = table
-            .iter()
-            .filter(|(_, record)| is_wanted(record.class()))
+        self.files.retain(|file| table.get(*file).is_some());
+        let wanted = lacking(state, &self.files, has_games).files.into_iter();
+        let mut wanted: Vec<_> = wanted
+            .filter_map(|file| Some((file, table.get(file)?)))
             .collect();
         wanted.sort_by_key(|(_, record)| std::cmp::Reverse((record.class(), record.made)));
         let bar = progress_bar(wanted.len() as u64, "files")?;
-        let mut on_stopped_stores = 0;
         for (file, record) in bar.wrap_iter(wanted.into_iter()) {
             // Reading it finds damage in time to mend it.
             if self.folder.read(file).is_ok() {
                 self.files.insert(file);
             } else if record.holders.iter().any(|holder| running.contains(holder)) {
-                // A checkpoint is replaced every few minutes.
-                self.fetch(
-                    file,
-                    record.class().is_protected() && record.class() != FileClass::Checkpoint,
-                )?;
-            } else if record.class().is_protected()
-                && record
-                    .holders
-                    .iter()
-                    .any(|holder| table.store(*holder).is_some())
-            {
-                on_stopped_stores += 1;
-            } else {
-                self.answer.lost += 1;
+                self.fetch(file)?;
             }
         }
-        if on_stopped_stores > 0 {
-            self.answer.failures.push(format!(
-                "only stores that are down have {}",
-                count(on_stopped_stores, "file")
-            ));
-        }
-        Ok(())
+        Ok(lacking(state, &self.files, has_games).files)
     }
 
     fn archive(&mut self, state: &State) -> anyhow::Result<()> {
@@ -201,9 +205,13 @@ impl Download<'_> {
             let bytes = match (self.folder.read(link.hash), in_state) {
                 (Ok(bytes), _) => Some(bytes),
                 (Err(_), Some((_, bytes, _))) => Some(self.store(bytes).map(|()| bytes.to_vec())?),
-                (Err(_), None) => self.fetch(link.hash, false)?,
+                (Err(_), None) => self.fetch(link.hash)?,
             };
             let Some(bytes) = bytes else {
+                self.answer.failures.push(format!(
+                    "it lacks batch {} of the archive of ended jobs",
+                    link.number
+                ));
                 return self.keep_older_batches(state.archive_trimmed());
             };
             self.files.insert(link.hash);
@@ -236,7 +244,7 @@ impl Download<'_> {
     }
 
     /// Downloads and stores a file. Returns `None` if it has to be left out.
-    fn fetch(&mut self, file: BlobHash, is_needed: bool) -> anyhow::Result<Option<Vec<u8>>> {
+    fn fetch(&mut self, file: BlobHash) -> anyhow::Result<Option<Vec<u8>>> {
         let download = || match self
             .client
             .download(&format!("/v1/files/{file}"), BLOB_BYTES_MAX)
@@ -251,14 +259,11 @@ impl Download<'_> {
                 self.failures_in_a_row = 0;
                 return self.store(&bytes).map(|()| Some(bytes));
             }
-            Err(AskError::Refused(_)) if !is_needed => self.answer.lost += 1,
-            Err(AskError::Refused(reason)) => self.answer.failures.push(reason),
+            Err(AskError::Refused(reason)) => self.error = Some(reason),
             Err(error) if self.failures_in_a_row + 1 == FAILURES_MAX => return Err(error.into()),
             Err(error) => {
                 self.failures_in_a_row += 1;
-                self.answer
-                    .failures
-                    .push(format!("file {}: {error}", file.short()));
+                self.error = Some(format!("file {}: {error}", file.short()));
             }
         }
         Ok(None)
@@ -292,17 +297,11 @@ fn print(answer: &CreateAnswer, as_json: bool) -> anyhow::Result<()> {
         answer.copied,
         megabytes(answer.copied_bytes)
     ));
-    if answer.lost > 0 {
-        eprint_line(&format!(
-            "warning: it lacks {} that no running node has",
-            count(answer.lost, "file")
-        ));
-    }
     for failure in &answer.failures {
         eprint_line(&format!("error: {failure}"));
     }
     if !answer.is_complete {
-        eprint_line("the backup is incomplete; see `riftmesh status`, and run this again");
+        eprint_line("the backup is incomplete; see `riftmesh data risk`, and run this again");
     }
     Ok(())
 }

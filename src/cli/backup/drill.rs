@@ -1,10 +1,13 @@
-//! The drill of `backup verify`: a real restore into a scratch folder, whose champions then play.
+//! The drill of `backup verify`: a real restore into a scratch folder, whose results are then fetched and whose
+//! champions play.
 
+use std::collections::BTreeSet;
+use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::AtomicBool;
 
 use anyhow::Context;
-use riftmesh_base::{BlobHash, ConfigurationName, EngineMix};
+use riftmesh_base::{BlobHash, ConfigurationName, EngineMix, JobId};
 use riftmesh_learning::matches::arena::{MatchPlayer, MatchSettings, play_match};
 use riftmesh_learning::matches::engine::Play;
 use riftmesh_learning::net::checkpoint::Checkpoint;
@@ -13,8 +16,12 @@ use riftmesh_learning::net::evaluator::NetEvaluator;
 use riftmesh_raft::{RaftStore, inspect};
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::State;
+use riftmesh_statemachine::job::StoredJob;
 use riftmesh_statemachine::models::StoredModel;
+use riftmesh_statemachine::task::{EndingLog, TaskEnding, decode_page};
 use riftmesh_storage::BlobStore;
+use riftmesh_tasks::folder::{FolderManifest, FolderPiece, copy_file};
+use riftmesh_tasks::log::TaskLog;
 use serde::Serialize;
 
 use super::folder::BackupFolder;
@@ -39,8 +46,9 @@ fn champions(state: &State) -> impl Iterator<Item = (&ConfigurationName, &Stored
         .filter_map(|name| Some((name, state.model(name, state.champion(name)?)?)))
 }
 
-/// Restores only the champions' files, because the scratch folder may be too small for the games.
-pub fn drill(folder: &BackupFolder, saved: SavedState) -> anyhow::Result<Vec<ChampionGame>> {
+/// Returns the champions' games and the number of results. It restores only the champions' files and reads the others
+/// in place, because the scratch folder may be too small for them.
+pub fn drill(folder: &BackupFolder, saved: SavedState) -> anyhow::Result<(Vec<ChampionGame>, u64)> {
     let scratch = tempfile::tempdir().context("cannot make a scratch folder")?;
     let node = RestoredNode::begin(&scratch.path().join("node"))?;
     let (blobs, raft) = (BlobStore::open(&node.home.blobs())?, node.home.raft());
@@ -61,7 +69,54 @@ pub fn drill(folder: &BackupFolder, saved: SavedState) -> anyhow::Result<Vec<Cha
             Checkpoint::from_bytes(&read(model.record.manifest)?, &read(model.record.hash)?)?;
         play(name, model.number, &checkpoint).with_context(|| format!("the champion of {name}"))
     });
-    games.collect()
+    let mut fetch = ResultFetch {
+        folder,
+        outputs: BTreeSet::new(),
+        results: 0,
+    };
+    for job in state.kept_tasks(JobId(u64::MAX)) {
+        let fetched = fetch.job(&state, job);
+        fetched.with_context(|| format!("the results of {}", job.id))?;
+    }
+    Ok((games.collect::<anyhow::Result<_>>()?, fetch.results))
+}
+
+/// Reads results as `job results`, `job fetch` and `job logs` do.
+struct ResultFetch<'a> {
+    folder: &'a BackupFolder,
+    /// The output folders that have been read. Many members of an array may have the same.
+    outputs: BTreeSet<BlobHash>,
+    results: u64,
+}
+
+impl ResultFetch<'_> {
+    fn job(&mut self, state: &State, job: &StoredJob) -> anyhow::Result<()> {
+        let Some(array) = state.array(job.id) else {
+            return job.ending.iter().try_for_each(|ending| self.ending(ending));
+        };
+        for page in &array.pages {
+            for member in decode_page(&self.folder.read(page.file)?)? {
+                self.ending(&member.ending)?;
+            }
+        }
+        let mut newest = array.unpaged.iter();
+        newest.try_for_each(|member| self.ending(&member.ending))
+    }
+
+    fn ending(&mut self, ending: &TaskEnding) -> anyhow::Result<()> {
+        if let Some(output) = ending.output.filter(|output| self.outputs.insert(*output)) {
+            let manifest = FolderManifest::decode(&self.folder.read(output)?)?;
+            let open = |piece: &FolderPiece| File::open(self.folder.path(piece.hash));
+            for file in manifest.files() {
+                copy_file(&manifest, file, open, &mut std::io::sink())?;
+            }
+        }
+        if let Some(EndingLog::File(log)) = ending.log {
+            TaskLog::decode(&self.folder.read(log)?).map_err(anyhow::Error::msg)?;
+        }
+        self.results += 1;
+        Ok(())
+    }
 }
 
 fn play(

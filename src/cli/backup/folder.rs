@@ -12,6 +12,8 @@ use chrono::{DateTime, NaiveDateTime, Utc};
 use clap::Args;
 use riftmesh_base::limits::BLOB_BYTES_MAX;
 use riftmesh_base::{BlobHash, ClusterId, Millis};
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::files::{FileLoss, FileOwner};
 use riftmesh_storage::format::is_user_file;
 use riftmesh_userio::output::{Replace, write_file};
 use serde::{Deserialize, Serialize};
@@ -34,11 +36,21 @@ pub struct BackupManifest {
     pub cluster: Option<ClusterId>,
     /// The file that `snapshot save` would have written.
     pub snapshot: BlobHash,
+    /// False if the games were left out on purpose.
     pub has_games: bool,
     /// False if a file is missing that should have been there.
     pub is_complete: bool,
     /// All other files.
     pub files: BTreeSet<BlobHash>,
+}
+
+/// Returns what a cluster loses that is restored from `state` and `files`, apart from games that were left out.
+pub fn lacking(state: &State, files: &BTreeSet<BlobHash>, has_games: bool) -> FileLoss {
+    let is_games =
+        |owner: &FileOwner| matches!(owner, FileOwner::Games(_) | FileOwner::OldGames(_));
+    state.loss(|file, record| {
+        files.contains(&file) || (!has_games && record.owners.iter().all(is_games))
+    })
 }
 
 /// The options that name one backup.
@@ -262,6 +274,17 @@ impl BackupFolder {
 }
 
 impl BackupManifest {
+    /// Says what the backup lacks. An earlier release called backups complete that lack the files of tasks.
+    pub fn faults(&self, loss: &FileLoss) -> Vec<String> {
+        if loss.is_empty() && !self.is_complete {
+            return vec!["the backup was incomplete when it was made".to_owned()];
+        }
+        let parts = loss.parts.iter();
+        parts
+            .map(|part| format!("the backup lacks {part}"))
+            .collect()
+    }
+
     fn from_bytes(bytes: &[u8]) -> anyhow::Result<Self> {
         #[derive(Deserialize)]
         struct Versioned {

@@ -15,9 +15,9 @@ use crate::cli::common::remote::with_request_exit;
 /// The `backup` family.
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
-    /// Add a backup to a folder: the state, all networks, the job archive and optionally the games
+    /// Add a backup to a folder: the state and every file
     Create(create::CreateArgs),
-    /// Check that a backup is whole, and optionally that its champions play
+    /// Check that a backup is whole, and optionally that its results can be fetched and its champions play
     Verify(verify::VerifyArgs),
     /// Delete old backups, and the files that only they need
     Prune(prune::PruneArgs),

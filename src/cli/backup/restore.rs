@@ -9,7 +9,7 @@ use riftmesh_node::config::reach::own_address;
 use riftmesh_storage::BlobStore;
 use serde::Serialize;
 
-use super::folder::ChosenBackup;
+use super::folder::{ChosenBackup, lacking};
 use crate::cli::Exit;
 use crate::cli::common::remote::progress_bar;
 use crate::cli::snapshot::{RestoreAnswer, RestoredNode, SavedState};
@@ -44,7 +44,7 @@ struct BackupRestoreAnswer {
     #[serde(flatten)]
     node: RestoreAnswer,
     files: usize,
-    /// The `--store` in MiB with which the node keeps all of them.
+    /// The `--store` in MiB with which the node has room for more.
     store_mib: u64,
     /// The rows of the games that the backup does not have.
     rows_left_out: u64,
@@ -67,6 +67,7 @@ pub fn run(args: &RestoreArgs) -> anyhow::Result<Exit> {
         .read(manifest.snapshot)
         .context("choose an older backup with --backup")?;
     let saved = SavedState::read(&snapshot)?;
+    let loss = lacking(&saved.state, &manifest.files, manifest.has_games);
     let node = RestoredNode::begin(&args.dir)?;
     let (blobs, mut faults) = (BlobStore::open(&node.home.blobs())?, Vec::new());
     let mut bytes = 0;
@@ -87,17 +88,12 @@ pub fn run(args: &RestoreArgs) -> anyhow::Result<Exit> {
         rows_left_out = state.retire_lost_games();
     })?;
     let files = manifest.files.len() - faults.len();
-    if !manifest.is_complete {
-        faults.push(
-            "the backup was incomplete when it was made; `riftmesh status` will name what is lost"
-                .to_owned(),
-        );
-    }
+    faults.extend(manifest.faults(&loss));
     let answer = BackupRestoreAnswer {
         backup,
         node,
         files,
-        // A store makes room when it is 80 % full.
+        // This leaves room for new files, which a store takes until it is 90 % full.
         store_mib: (bytes * 3 / 2).div_ceil(1 << 20),
         rows_left_out,
         faults,
@@ -122,7 +118,7 @@ pub fn run(args: &RestoreArgs) -> anyhow::Result<Exit> {
         answer.node.print(&args.listen);
         if answer.store_mib > 1_024 {
             eprint_line(&format!(
-                "add --store {}MiB or more, or the node may delete old games before others have them",
+                "add --store {}MiB or more, or the node may have no room for new files",
                 answer.store_mib
             ));
         }

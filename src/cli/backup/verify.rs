@@ -9,7 +9,7 @@ use riftmesh_transport::ClusterAuthority;
 use serde::Serialize;
 
 use super::drill::{ChampionGame, drill};
-use super::folder::ChosenBackup;
+use super::folder::{ChosenBackup, lacking};
 use crate::cli::Exit;
 use crate::cli::common::remote::progress_bar;
 use crate::cli::common::units::megabytes;
@@ -26,7 +26,7 @@ Exit codes: 0 the backup is whole, 1 it is not")]
 pub struct VerifyArgs {
     #[command(flatten)]
     chosen: ChosenBackup,
-    /// Also restore the state and the champions into a scratch folder, and let each champion play
+    /// Also restore the state into a scratch folder, fetch every task's results, and let each champion play
     #[arg(long)]
     drill: bool,
     /// Also check that a restored cluster would accept this credential file
@@ -47,6 +47,8 @@ struct VerifyAnswer {
     bytes: u64,
     /// The games of the drill.
     games: Vec<ChampionGame>,
+    /// The tasks and members of arrays whose results, outputs and logs the drill has fetched.
+    results: u64,
     faults: Vec<String>,
 }
 
@@ -71,13 +73,10 @@ pub fn run(args: &VerifyArgs) -> anyhow::Result<Exit> {
     }
     bar.finish_and_clear();
     let has_damage = !answer.faults.is_empty();
-    if !manifest.is_complete {
-        answer
-            .faults
-            .push("it was incomplete when it was made".to_owned());
-    }
     if let Ok(snapshot) = folder.read(manifest.snapshot) {
         let saved = SavedState::read(&snapshot)?;
+        let loss = lacking(&saved.state, &manifest.files, has_games);
+        answer.faults.extend(manifest.faults(&loss));
         if let Some(path) = &args.credential {
             let authority = ClusterAuthority::read(path).context("--credential")?;
             let fault = credential_fault(&authority, &saved);
@@ -87,7 +86,7 @@ pub fn run(args: &VerifyArgs) -> anyhow::Result<Exit> {
         }
         if args.drill {
             match drill(&folder, saved) {
-                Ok(games) => answer.games = games,
+                Ok(done) => (answer.games, answer.results) = done,
                 Err(error) => answer.faults.push(format!("the drill failed: {error:#}")),
             }
         }
@@ -120,6 +119,12 @@ fn print(answer: &VerifyAnswer, is_drill: bool, has_damage: bool) {
         "backup {}, {games} games: {files}, {size}",
         answer.backup
     ));
+    if answer.results > 0 {
+        let results = count(answer.results as usize, "result");
+        print_line(&format!(
+            "fetched {results} of tasks, with outputs and logs"
+        ));
+    }
     for game in &answer.games {
         let ChampionGame {
             configuration,
