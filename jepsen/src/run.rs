@@ -11,7 +11,7 @@ use crate::checker;
 use crate::cluster::{Binaries, Cluster};
 use crate::history::Recorder;
 use crate::launch_mode::LaunchMode;
-use crate::nemesis::{Fault, Nemesis, old_commands_still_read};
+use crate::nemesis::{Fault, Nemesis, old_commands_still_read, reach_own_level};
 use crate::net::frame_log::FrameLog;
 use crate::node_logs;
 use crate::phase::{RunPhase, join};
@@ -86,6 +86,7 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
     }
     tracing::info!(leader = admin.leader(), folder = %folder.display(), "the cluster has formed");
     if has_tasks {
+        reach_own_level(&cluster, &admin)?;
         admin.prepare_for_tasks(&plan.workloads)?;
     }
     chaos(plan, &cluster, &recorder, &clients)?;

@@ -28,7 +28,7 @@ use injector::{FaultInjector, FaultStart};
 pub use prerequisites::missing;
 pub use replace::replace;
 pub use schedule::{Planned, Schedule, length};
-pub use upgrade::old_commands_still_read;
+pub use upgrade::{old_commands_still_read, reach_own_level};
 
 /// Name of the event that ends a fault.
 pub const HEAL: &str = "heal";

@@ -104,6 +104,21 @@ fn take_steps(cluster: &Cluster, admin: &Process<'_>) -> anyhow::Result<String> 
     ))
 }
 
+/// Brings a new cluster to the level of its build. Its first leader does that too, but only while it leads.
+///
+/// # Errors
+/// Fails if the cluster stays below that level.
+pub fn reach_own_level(cluster: &Cluster, admin: &Process<'_>) -> anyhow::Result<()> {
+    eventually(|| {
+        let (level, own) = (cluster_level(cluster)?, build_level(&cluster.nodes()[0])?);
+        if level < own {
+            admin.send_order(&json!("raise-level"));
+            bail!("the new cluster stays at level {level} of {own}");
+        }
+        Ok(())
+    })
+}
+
 /// Starts a node and waits for the voters, so that the next step never takes away a majority.
 fn restart(cluster: &Cluster, admin: &Process<'_>, number: usize) -> anyhow::Result<()> {
     cluster.start(number)?;
