@@ -28,6 +28,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
+from local_http import owner_headers
+
 T = TypeVar("T")
 HOST = "127.0.0.1"
 NGINX_CONFIG = """
@@ -67,7 +69,7 @@ class Server:
 def raft_status(port: int) -> dict[str, Any]:
     """Reads a voter's status without a read barrier, which would send heartbeats of its own."""
     with closing(http.client.HTTPConnection(HOST, port, timeout=10)) as connection:
-        connection.request("GET", "/v1/raft?read=stale")
+        connection.request("GET", "/v1/raft?read=stale", headers=owner_headers(f"http://{HOST}:{port}"))
         return dict(json.load(connection.getresponse())["answer"]["status"])
 
 

@@ -22,13 +22,13 @@ import subprocess
 import sys
 import tempfile
 import time
-import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
 
+from local_http import OPENER, owner_key
 from playwright.sync_api import Browser, sync_playwright
 
 # The address of each view, and an element that shows that it can be used.
@@ -53,7 +53,6 @@ STOPWATCH = """window.usable = new Promise((resolve) => new MutationObserver((_,
   observer.disconnect();
   requestAnimationFrame(() => setTimeout(() => resolve(performance.now())));
 }).observe(document, { childList: true, subtree: true }));"""
-OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 def status(url: str) -> Any:
@@ -116,6 +115,7 @@ def measure(browser: Browser, url: str, pid: int, view: str, seconds: float) -> 
             page = context.new_page()
             page.set_default_timeout(120_000)
             page.add_init_script(STOPWATCH % json.dumps(VIEWS[view]))
+            page.add_init_script(f"sessionStorage.setItem('riftmesh-key', '{owner_key(url)}')")
             page.goto(f"{url}/#{view}")
             page.wait_for_selector(VIEWS[view])
             loads.append(page.evaluate("window.usable"))

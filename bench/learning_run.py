@@ -9,11 +9,12 @@ import signal
 import statistics
 import subprocess
 import time
-import urllib.request
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+
+from local_http import OPENER
 
 POLL_SECONDS = 0.05
 TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
@@ -81,11 +82,10 @@ class Run:
 
     def get(self, path: str) -> Any:
         """Asks the first voter, and retries for a minute while there is no leader."""
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         deadline = time.monotonic() + 60
         while True:
             try:
-                with opener.open(f"http://{self.address}{path}", timeout=10) as response:
+                with OPENER.open(f"http://{self.address}{path}", timeout=10) as response:
                     return json.load(response)["answer"]
             except OSError:
                 if time.monotonic() > deadline:

@@ -19,10 +19,11 @@ import subprocess
 import sys
 import tempfile
 import time
-import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar
+
+from local_http import OPENER
 
 T = TypeVar("T")
 
@@ -33,7 +34,7 @@ NAMES = ("v1", "v2", "v3", "w1")  # node i answers HTTP on PORT + i
 def envelope(path: str, port: int) -> Any:
     """Returns one node's response with its envelope, or None."""
     try:
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=2) as answer:
+        with OPENER.open(f"http://127.0.0.1:{port}{path}", timeout=2) as answer:
             return json.load(answer)
     except OSError:
         return None

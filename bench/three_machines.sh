@@ -13,7 +13,7 @@ fi
 work=$(mktemp -d)
 mapfile -t lines < <(sed -n '/^## Four machines/,/^```$/s/^sudo riftmesh service install \([^#]*\).*/\1/p' "$(dirname "$0")/../docs/start/setup.md")
 [ "${#lines[@]}" = 4 ] || { echo "FAILED  the page does not have four commands"; exit 1; }
-export XDG_CONFIG_HOME="$work"
+export XDG_CONFIG_HOME="$work" XDG_STATE_HOME="$work"
 # A running node would write into the folder while it is removed.
 trap 'kill -9 $(for m in m1 m2 m3 m9; do ip netns pids $m; done) 2>/dev/null; wait 2>/dev/null; rm -rf "$work"' EXIT
 # Keep the names that `ip netns` creates out of the host's /run.

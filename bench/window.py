@@ -27,6 +27,7 @@ from pathlib import Path
 from typing import Any
 
 from blake3 import blake3
+from local_http import OPENER
 
 SEAL = 14
 TRAILER = 14
@@ -35,7 +36,6 @@ BATCH = 64
 SMALL_ROWS = 20_000
 # The default preset trains after this many new rows in most configurations.
 STEP_ROWS = 12_000
-HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 def reseal(data: bytearray, at: int) -> None:
@@ -104,7 +104,7 @@ class Cluster:
 
     def ask(self, path: str, node: int = 0, body: bytes | None = None) -> Any:
         headers = {"Content-Type": "application/octet-stream"}
-        with HTTP.open(
+        with OPENER.open(
             urllib.request.Request(f"http://{self.address(node)}{path}", body, headers), timeout=60
         ) as reply:
             return json.load(reply)["answer"]

@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 /// The start of every key, by which servers and secret scanners recognize it.
 pub const KEY_PREFIX: &str = "rmk_";
 
+/// The id of every node's owner's key. Other ids are random.
+const OWNER_ID: ApiKeyId = ApiKeyId(0);
+
 /// An API key: `rmk_`, a public id, `_` and a secret of 256 random bits. Debug output shows only the id.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiKey {
@@ -32,6 +35,19 @@ impl ApiKey {
             id: ApiKeyId(rand::random()),
             secret: rand::random(),
         }
+    }
+
+    /// Generates a key for [a node's owner](crate::owner_key).
+    pub fn generate_for_owner() -> Self {
+        Self {
+            id: OWNER_ID,
+            ..Self::generate()
+        }
+    }
+
+    /// True if some node has made this key for its owner. The cluster does not know such keys.
+    pub fn is_for_owner(&self) -> bool {
+        self.id == OWNER_ID
     }
 
     /// Returns the public id.
@@ -76,9 +92,9 @@ impl FromStr for ApiKey {
 /// The rights of a request's sender: the response to `GET /v1/whoami`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WhoAmI {
-    /// The sender's scope. `None` if the listener asks for a key and none was sent.
+    /// The sender's scope. Without a key it is `play` at `--http`, and `None` at `--api`.
     pub scope: Option<Scope>,
-    /// The id of the key that was sent.
+    /// The id of the key that was sent, unless it is that of the node's owner.
     pub key: Option<ApiKeyId>,
     /// The key's tenant.
     pub tenant: Option<String>,
@@ -102,6 +118,6 @@ impl From<&KeyRecord> for WhoAmI {
 pub struct KeyList {
     /// The keys, oldest first.
     pub keys: Vec<KeyRecord>,
-    /// The setting `keys.strict`: true if a server that cannot confirm this list must refuse even reads and moves.
+    /// Always true: a server that cannot confirm this list must refuse all keys.
     pub strict: bool,
 }

@@ -17,6 +17,7 @@ pub mod job_text;
 pub mod keys;
 pub mod model_bundle;
 pub mod orders;
+pub mod owner_key;
 pub mod payload;
 pub mod problem;
 pub mod restart;

@@ -7,14 +7,16 @@ import shutil
 import subprocess
 import sys
 import time
-import urllib.request
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+sys.path.append(str(Path(__file__).resolve().parent.parent))
+
+from local_http import OPENER
+
 VOTERS = ("v1", "v2", "v3")
 
 
@@ -154,7 +156,7 @@ class Site:
         return self.offline(f"{line} --addr {self[self.asked].http}")
 
     def ask(self, route: str) -> Any:
-        with HTTP.open(f"http://{self[self.asked].http}/v1/{route}", timeout=10) as answer:
+        with OPENER.open(f"http://{self[self.asked].http}/v1/{route}", timeout=10) as answer:
             return json.load(answer)["answer"]
 
     def stores(self) -> list[Any]:

@@ -5,18 +5,21 @@ import os
 import signal
 import socket
 import subprocess
+import sys
 import threading
 import time
-import urllib.request
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
 
+sys.path.append(str(Path(__file__).resolve().parent.parent))
+
+from local_http import OPENER
+
 SECRET = "s3cret-of-the-hook"
 GAME = '{"do":"selfplay","beginner":"heuristic","seed":7,"games":1,"simulations":2,"shape":"tiny"}'
-OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 def free_address() -> str:

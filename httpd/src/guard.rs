@@ -1,19 +1,22 @@
 //! Checks a request's API key, scope and limits before its handler runs. Nodes and `riftmesh serve` share it.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
+use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
 use axum::{Extension, Json};
 use futures::{StreamExt, stream};
+use riftmesh_api::client::policy::is_loopback_host;
 use riftmesh_api::keys::{ApiKey, KEY_PREFIX, WhoAmI};
-use riftmesh_base::Scope;
+use riftmesh_base::{BlobHash, Scope};
 use riftmesh_statemachine::trust::keys::KeyFault;
 use riftmesh_transport::RejectedPeers;
 use riftmesh_transport::link::BoxFuture;
@@ -22,7 +25,6 @@ use tokio::time::{Instant, sleep};
 
 use super::context::with_key;
 use super::error::ApiError;
-use super::keyless::Outsider;
 use super::keys::ring::{KeyRefusal, KeyRing};
 use super::limits::KeyLimits;
 use super::route::{Access, Route, RouteSpec};
@@ -35,6 +37,26 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// its own machine, or send an order that the leader checks.
 const CLUSTER_RIGHTS: [&str; 3] = ["/v1/whoami", "/v1/keys", "/v1/tokens"];
 
+/// The routes that the machine's own listener answers without a key, beside the public ones and those for moves.
+const OPEN_READS: [&str; 7] = [
+    "/metrics",
+    "/v1/metrics/targets",
+    "/v1/nodes/{node}/metrics",
+    "/v1/leader",
+    "/v1/quorum",
+    "/v1/members",
+    "/v1/status",
+];
+
+/// The rules of the machine's own listener.
+#[derive(Clone, Copy)]
+struct LocalRules {
+    /// The hash of the owner's key, if the server has routes that need one.
+    owner: Option<BlobHash>,
+    /// True if the operator has opened it to other machines, which may know it under any name.
+    is_open: bool,
+}
+
 type NeedsKey = Arc<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>;
 
 /// The access rules of a listener. Clones share keys, limits and counters.
@@ -43,8 +65,7 @@ pub struct Guard {
     keys: KeyRing,
     limits: Arc<KeyLimits>,
     refusals: Arc<RejectedPeers>,
-    /// The scope of requests without a key.
-    anonymous: Option<Scope>,
+    local: Option<LocalRules>,
     /// Tells whether the cluster asks this server itself for a key.
     needs_key: Option<NeedsKey>,
 }
@@ -61,12 +82,12 @@ impl Guard {
             keys,
             limits: Arc::default(),
             refusals,
-            anonymous: None,
+            local: None,
             needs_key: None,
         }
     }
 
-    /// Limits requests without a key to the rights of a worker, which may only read while it `needs_key`.
+    /// Limits the owner to the rights of a worker, which may only read while it `needs_key`.
     #[must_use]
     pub fn with_worker_rights(
         self,
@@ -78,11 +99,13 @@ impl Guard {
         }
     }
 
-    /// Returns a guard that gives `scope` to requests without a key. A key that is sent still applies.
+    /// Returns the guard of the machine's own listener. It answers moves and a few reads without a key, and takes
+    /// `owner` as an admin's key, also without a quorum.
     #[must_use]
-    pub fn with_anonymous(&self, scope: Scope) -> Self {
+    pub fn for_this_machine(&self, owner: Option<&ApiKey>, is_open: bool) -> Self {
+        let owner = owner.map(ApiKey::hash);
         Self {
-            anonymous: Some(scope),
+            local: Some(LocalRules { owner, is_open }),
             ..self.clone()
         }
     }
@@ -98,11 +121,12 @@ impl Guard {
         guard.needs_key = guard
             .needs_key
             .filter(|_| CLUSTER_RIGHTS.contains(&spec.path));
+        let is_open_read = spec.method.is_safe() && OPEN_READS.contains(&spec.path);
         let (guard, access) = (Arc::new(guard), spec.access);
         handler.route_layer(middleware::from_fn(move |request: Request, next: Next| {
             let guard = Arc::clone(&guard);
             async move {
-                let outcome = guard.run(access, request, next).await;
+                let outcome = guard.run(access, is_open_read, request, next).await;
                 outcome.unwrap_or_else(|error| guard.refuse(error))
             }
         }))
@@ -111,22 +135,32 @@ impl Guard {
     async fn run(
         &self,
         access: Access,
+        is_open_read: bool,
         mut request: Request,
         next: Next,
     ) -> Result<Response, ApiError> {
-        let Some(key) = self.key_in(request.headers())? else {
-            let outsider = request.extensions_mut().remove::<Outsider>();
-            let caller = self.keyless_caller(access, outsider).await?;
-            request.extensions_mut().insert(caller);
-            return run_with_body_deadline(request, next).await;
+        let key = match self.key_in(request.headers())? {
+            Some(key) if !key.is_for_owner() => key,
+            // The leader does not know the owner's key, so these orders go out with the node's own rights.
+            key => {
+                let scope = match key {
+                    Some(key) => Some(self.scope_of_owner(&key).await?),
+                    None => self.scope_without_key(request.headers()),
+                };
+                let caller = WhoAmI {
+                    scope,
+                    ..WhoAmI::default()
+                };
+                if !(is_open_read && scope.is_some()) {
+                    self.check_scope(&caller, access)?;
+                }
+                request.extensions_mut().insert(caller);
+                return run_with_body_deadline(request, next).await;
+            }
         };
-        let needed = match access {
-            Access::Key(scope) => scope,
-            Access::Public => Scope::Read,
-        };
-        let record = self.keys.verify(&key, needed).await?;
+        let record = self.keys.verify(&key).await?;
         let caller = WhoAmI::from(&record);
-        check_scope(&caller, access)?;
+        self.check_scope(&caller, access)?;
         let permit = self.limits.admit(&record, Instant::now())?;
         request.extensions_mut().insert(caller);
         let is_read = request.method().is_safe();
@@ -135,61 +169,58 @@ impl Guard {
             true => running.await?,
             false => with_key(key.clone(), running).await?,
         };
-        Ok(response.map(|body| self.while_valid(body, key, needed, permit)))
+        Ok(response.map(|body| self.while_valid(body, key, permit)))
     }
 
-    async fn keyless_caller(
-        &self,
-        access: Access,
-        outsider: Option<Outsider>,
-    ) -> Result<WhoAmI, ApiError> {
-        let mut caller = WhoAmI::default();
-        let is_harmless = matches!(
-            access,
-            Access::Public | Access::Key(Scope::Read | Scope::Play)
-        );
-        match outsider {
-            Some(outsider) if outsider.may_read_and_play && is_harmless => {
-                caller.scope = self.anonymous.and(Some(Scope::Read));
-                return Ok(caller);
-            }
-            Some(_) if access == Access::Public => return Ok(caller),
-            Some(Outsider { reason, .. }) => {
-                return Err(ApiError::new(
-                    StatusCode::UNAUTHORIZED,
-                    "key-missing",
-                    reason,
-                ));
-            }
-            None => caller.scope = self.anonymous,
+    async fn scope_of_owner(&self, key: &ApiKey) -> Result<Scope, ApiError> {
+        if self.local.and_then(|rules| rules.owner) != Some(key.hash()) {
+            let message = "an owner's key works only at the --http address of its own node, and until that node restarts; `riftmesh key owner` prints the current one";
+            return Err(unauthorized("key-unknown", message));
         }
-        if let Some(needs_key) = self.needs_key.as_ref().filter(|_| caller.scope.is_some())
-            && needs_key().await
-        {
-            caller.scope = Some(Scope::Read);
-        }
-        check_scope(&caller, access)?;
-        Ok(caller)
+        Ok(match &self.needs_key {
+            Some(needs_key) if needs_key().await => Scope::Read,
+            _ => Scope::Admin,
+        })
+    }
+
+    /// A page of any site can point its own domain at loopback and then read the answers, so a domain opens nothing.
+    fn scope_without_key(&self, headers: &HeaderMap) -> Option<Scope> {
+        let is_domain = headers.get(header::HOST).is_some_and(is_domain);
+        (self.local?.is_open || !is_domain).then_some(Scope::Play)
+    }
+
+    fn check_scope(&self, caller: &WhoAmI, access: Access) -> Result<(), ApiError> {
+        let Access::Key(needed) = access else {
+            return Ok(());
+        };
+        let cure = match (caller.scope, caller.key) {
+            (Some(scope), _) if scope.allows(needed) => return Ok(()),
+            (Some(scope), Some(id)) => {
+                let message = format!("key {id} has the scope {scope}, and this needs {needed}");
+                return Err(ApiError::new(StatusCode::FORBIDDEN, "forbidden", message));
+            }
+            (Some(Scope::Play), None) => {
+                "the node's user finds one by itself, and so do root and the group riftmesh for the service. Others give --key or RIFTMESH_KEY. For curl, add -H @<(riftmesh key owner --header)"
+            }
+            (None, _) if self.local.is_some() => {
+                "ask by address or as `localhost`, or send `Authorization: Bearer KEY`"
+            }
+            _ => "give --key, RIFTMESH_KEY or `Authorization: Bearer KEY`",
+        };
+        let message = format!("this needs a key with the scope {needed}: {cure}");
+        Err(unauthorized("key-missing", message))
     }
 
     fn key_in(&self, headers: &HeaderMap) -> Result<Option<ApiKey>, ApiError> {
         let sent = headers.get(header::AUTHORIZATION).and_then(secret_in);
-        // A proxy in front of an open listener may pass on credentials of its own.
-        let own = sent.filter(|text| self.anonymous.is_none() || text.starts_with(KEY_PREFIX));
+        // A proxy in front of the machine's own listener may pass on credentials of its own.
+        let own = sent.filter(|text| self.local.is_none() || text.starts_with(KEY_PREFIX));
         let key = own.map(|text| text.parse::<ApiKey>()).transpose();
-        key.map_err(|error| {
-            ApiError::new(StatusCode::UNAUTHORIZED, "key-unknown", error.to_string())
-        })
+        key.map_err(|error| unauthorized("key-unknown", error.to_string()))
     }
 
     /// Makes a streamed body hold its permit, and break off when its key is no longer accepted.
-    fn while_valid(
-        &self,
-        body: Body,
-        key: ApiKey,
-        needed: Scope,
-        permit: OwnedSemaphorePermit,
-    ) -> Body {
+    fn while_valid(&self, body: Body, key: ApiKey, permit: OwnedSemaphorePermit) -> Body {
         if HttpBody::size_hint(&body).exact().is_some() {
             return body;
         }
@@ -198,7 +229,7 @@ impl Guard {
             let _running = permit;
             loop {
                 sleep(RECHECK_INTERVAL).await;
-                if let Err(refusal) = keys.verify(&key, needed).await {
+                if let Err(refusal) = keys.verify(&key).await {
                     return axum::Error::new(ApiError::from(refusal));
                 }
             }
@@ -243,33 +274,24 @@ fn secret_in(authorization: &HeaderValue) -> Option<String> {
         .then(|| text.trim().to_owned())
 }
 
-fn check_scope(caller: &WhoAmI, access: Access) -> Result<(), ApiError> {
-    let Access::Key(needed) = access else {
-        return Ok(());
+/// True if a `Host` is malformed, or a name that somebody can own in the DNS.
+fn is_domain(host: &HeaderValue) -> bool {
+    let Ok(host) = Authority::try_from(host.as_bytes()) else {
+        return true;
     };
-    match (caller.scope, caller.key) {
-        (Some(scope), _) if scope.allows(needed) => Ok(()),
-        (Some(scope), Some(id)) => {
-            let message = format!("key {id} has the scope {scope}, and this needs {needed}");
-            Err(ApiError::new(StatusCode::FORBIDDEN, "forbidden", message))
-        }
-        _ => {
-            let message = format!(
-                "this needs a key with the scope {needed}: give --key, RIFTMESH_KEY or `Authorization: Bearer KEY`"
-            );
-            Err(ApiError::new(
-                StatusCode::UNAUTHORIZED,
-                "key-missing",
-                message,
-            ))
-        }
-    }
+    let name = host.host().trim_end_matches('.');
+    let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+    name.contains('.') && !is_address && !is_loopback_host(name)
+}
+
+fn unauthorized(code: &'static str, message: impl Into<String>) -> ApiError {
+    ApiError::new(StatusCode::UNAUTHORIZED, code, message)
 }
 
 impl From<KeyRefusal> for ApiError {
     fn from(refusal: KeyRefusal) -> Self {
         let KeyRefusal::Fault(fault) = refusal else {
-            let message = "this server cannot fetch the current keys, so it cannot check yours; its log says why. Without a quorum, run the command on a voter's machine, with no key";
+            let message = "this server cannot fetch the current keys, so it cannot check yours; its log says why. Without a quorum, run the command on a voter's machine as the node's user, without --key";
             return Self::new(StatusCode::SERVICE_UNAVAILABLE, "keys-unconfirmed", message)
                 .retry_after(RECHECK_INTERVAL);
         };
@@ -278,7 +300,7 @@ impl From<KeyRefusal> for ApiError {
             KeyFault::Revoked(_) => "key-revoked",
             _ => "key-unknown",
         };
-        Self::new(StatusCode::UNAUTHORIZED, code, fault.to_string())
+        unauthorized(code, fault.to_string())
     }
 }
 

@@ -157,9 +157,9 @@ async fn a_stream_ends_with_its_key() {
 }
 
 #[tokio::test]
-async fn an_open_listener_ignores_only_foreign_credentials() {
+async fn the_machines_own_listener_ignores_only_foreign_credentials() {
     let (guard, key) = (Guard::new(KeyRing::empty()), ApiKey::generate());
-    let open = guard.with_anonymous(Scope::Admin);
+    let open = guard.for_this_machine(None, false);
     let headers =
         |value: &str| HeaderMap::from_iter([(header::AUTHORIZATION, value.parse().unwrap())]);
     let basic = data_encoding::BASE64.encode(format!("x:{}", key.to_text()).as_bytes());
@@ -208,17 +208,35 @@ fn damaged_keys_and_rates_are_rejected_or_read_as_written() {
 }
 
 #[tokio::test]
-async fn a_web_servers_account_may_only_read_and_play() {
-    let (ring, _source) = test_keys::ring(true, Vec::new());
-    let guard = Guard::new(ring).with_anonymous(Scope::Admin);
-    for (may_read_and_play, allowed) in [(true, &[Scope::Read, Scope::Play][..]), (false, &[])] {
-        for scope in Scope::ALL {
-            let outsider = Outsider {
-                reason: String::new(),
-                may_read_and_play,
-            };
-            let caller = guard.keyless_caller(scope.into(), Some(outsider)).await;
-            assert_eq!(caller.is_ok(), allowed.contains(&scope), "{scope}");
-        }
+async fn a_domain_in_host_opens_nothing_unless_the_listener_is_open() {
+    let scope = |is_open, host: &str| {
+        let guard = Guard::new(KeyRing::empty()).for_this_machine(None, is_open);
+        guard.scope_without_key(&HeaderMap::from_iter([(
+            header::HOST,
+            host.parse().unwrap(),
+        )]))
+    };
+    for host in ["a.example", "localhost.example:1", "a.notlocalhost", "a b"] {
+        assert_eq!(scope(false, host), None, "{host}");
+        assert_eq!(scope(true, host), Some(Scope::Play), "{host}");
     }
+    for host in [
+        "localhost.:1",
+        "a.localhost",
+        "gpu-7",
+        "10.0.0.1:1",
+        "[::1]",
+    ] {
+        assert_eq!(scope(false, host), Some(Scope::Play), "{host}");
+    }
+}
+
+#[tokio::test]
+async fn an_owners_key_works_only_at_its_own_listener() {
+    let [own, other] = [(); 2].map(|()| ApiKey::generate_for_owner());
+    let api = Guard::new(KeyRing::empty());
+    let local = api.for_this_machine(Some(&own), false);
+    assert_eq!(local.scope_of_owner(&own).await, Ok(Scope::Admin));
+    assert!(local.scope_of_owner(&other).await.is_err());
+    assert!(api.scope_of_owner(&own).await.is_err());
 }

@@ -6,17 +6,13 @@ pub mod connections;
 pub mod context;
 pub mod error;
 pub mod guard;
-mod keyless;
 pub mod keys;
 mod limits;
 pub mod listener;
 pub mod metrics;
 pub mod open_files;
 pub mod openapi;
-mod peer_account;
 mod request_log;
 pub mod route;
 mod slow_clients;
-#[cfg(target_os = "linux")]
-mod socket_owner;
 pub mod tls;

@@ -17,7 +17,7 @@ pub const EVENT_STREAM: &str = "text/event-stream";
 /// The content type of JSON bodies.
 pub const JSON: &str = "application/json";
 
-/// The right that a route needs on a listener that asks for keys.
+/// The right that a route needs. The guard lists the few routes that the machine's own listener opens beyond this.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
     /// The route needs no key, because it tells nothing about the cluster.

@@ -36,6 +36,7 @@ impl Default for Api {
             .timeout_global(Some(DEADLINE))
             .http_status_as_error(false)
             .max_idle_connections(0)
+            .middleware(crate::owner_key::attach)
             .build();
         Self {
             agent: config.into(),

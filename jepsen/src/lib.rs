@@ -21,6 +21,7 @@ pub mod net;
 mod node_logs;
 pub mod objects;
 pub mod observed;
+mod owner_key;
 pub mod phase;
 pub mod plan;
 pub mod reaper;

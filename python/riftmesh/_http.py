@@ -10,9 +10,10 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 from urllib.parse import urlencode, urlsplit
 
+from . import _owner
 from ._json import decode, encode
 from ._logins import resolve
 from ._process import PerProcess
@@ -36,6 +37,16 @@ def _is_loopback(host: str) -> bool:
         return host == "localhost"
 
 
+class _Connection(NamedTuple):
+    """A connection with the key that was current when it was opened.
+
+    A newer owner's key must not travel on it: it may lead to another account, which had the port of a stopped node.
+    """
+
+    channel: http.client.HTTPConnection
+    key: str
+
+
 class _Node:
     """One address with its idle connections."""
 
@@ -49,7 +60,7 @@ class _Node:
             raise ValueError(f"a key goes only over HTTPS or loopback; write https://{url.netloc}")
         self.address = f"{url.scheme}://{url.netloc}"
         # Two processes on one connection would read each other's answers.
-        self.idle = PerProcess[list[http.client.HTTPConnection]](list)
+        self.idle = PerProcess[list[_Connection]](list)
 
 
 class Transport:
@@ -151,12 +162,14 @@ class Transport:
         wait: float,
         read: Callable[[http.client.HTTPResponse], T],
     ) -> T:
-        connection = self._connection(node)
+        connection, key = opened = self._connection(node)
         try:
             connection.sock.settimeout(self._at_most(wait + ANSWER_SECONDS))
-            key = {"Authorization": f"Bearer {self.key}"} if self.key else {}
-            connection.request(method, target, body, {**headers, **key})
+            access = {"Authorization": f"Bearer {key}"} if key else {}
+            connection.request(method, target, body, {**headers, **access})
             response = connection.getresponse()
+            if response.status == 401 and self._way_in(node)[1] != key:
+                raise ConnectionResetError("the node has started again")
             if response.status >= 300:
                 message = response.read().decode(errors="replace").strip()
                 time.sleep(self._at_most(min(float(response.headers.get("Retry-After", 0)), self._patience)))
@@ -167,28 +180,33 @@ class Transport:
             connection.close()
             raise
         if connection.sock is not None:
-            node.idle.get().append(connection)
+            node.idle.get().append(opened)
         return answer
 
-    def _connection(self, node: _Node) -> http.client.HTTPConnection:
+    def _way_in(self, node: _Node) -> tuple[str, str]:
+        """Returns the host to dial, and the key that was given or else that of the node's owner."""
+        owner = None if self.key or node.is_tls else _owner.find(node.host, node.port)
+        return owner or (node.host, self.key)
+
+    def _connection(self, node: _Node) -> _Connection:
         try:
             return node.idle.get().pop()
         except IndexError:
             pass
-        seconds = self._at_most(CONNECT_SECONDS)
+        seconds, (host, key) = self._at_most(CONNECT_SECONDS), self._way_in(node)
         connection = (
-            http.client.HTTPSConnection(node.host, node.port, timeout=seconds, context=self._tls)
+            http.client.HTTPSConnection(host, node.port, timeout=seconds, context=self._tls)
             if node.is_tls
-            else http.client.HTTPConnection(node.host, node.port, timeout=seconds)
+            else http.client.HTTPConnection(host, node.port, timeout=seconds)
         )
         connection.connect()
-        return connection
+        return _Connection(connection, key)
 
     def close(self) -> None:
         """Closes the idle connections."""
         for node in self.nodes:
             while idle := node.idle.get():
-                idle.pop().close()
+                idle.pop().channel.close()
 
 
 def _answer(response: http.client.HTTPResponse) -> Any:

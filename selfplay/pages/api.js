@@ -2,6 +2,8 @@
 
 const TIMEOUT_MS = 30_000;
 const KEY_ITEM = "riftmesh-key";
+/** The start of the key that a node makes for its owner. It ends when the node does. */
+const OWNER_KEY = "rmk_0000000000000000_";
 
 export class ApiError extends Error {
   /**
@@ -28,6 +30,7 @@ export const storedKey = {
  * Sends a GET, or a POST if there is a body. Throws an `ApiError` unless it succeeds.
  * @param {string} path relative, so that the pages also work under a proxy's prefix
  * @param {{body?: object, accept?: string, key?: string | null, signal?: AbortSignal}} options
+ * @returns {Promise<Response>}
  */
 export async function send(path, { body, accept = "application/json", key = storedKey.get(), signal }) {
   const response = await fetch(path, {
@@ -43,6 +46,12 @@ export async function send(path, { body, accept = "application/json", key = stor
     throw new ApiError(`no answer from ${location.host}`, 0);
   });
   if (response.ok) return response;
+  if (response.status === 401 && key?.startsWith(OWNER_KEY) && key === storedKey.get()) {
+    // The node has restarted. A game goes on without a key.
+    storedKey.clear();
+    dispatchEvent(new Event("keyended"));
+    return send(path, { body, accept, signal });
+  }
   const isJson = response.headers.get("Content-Type")?.startsWith("application/json");
   const message = isJson ? (await response.json()).error.message : await response.text();
   const retryMs = 1000 * Number(response.headers.get("Retry-After"));

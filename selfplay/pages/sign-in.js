@@ -5,6 +5,18 @@ import { button, byId, html, messageOf, openDialog, render } from "./dom.js";
 
 /** @typedef {{scope: "read" | "play" | "submit" | "admin" | null, tenant: string | null}} Caller */
 
+/** Takes the key from a link such as `/#key=rmk_...`, and removes it from the address and the history. */
+function takeKeyOfLink() {
+  const key = location.hash.match(/^#key=(\w+)$/)?.[1];
+  if (!key) return false;
+  storedKey.set(key);
+  history.replaceState(null, "", location.pathname + location.search);
+  return true;
+}
+
+takeKeyOfLink();
+addEventListener("hashchange", () => takeKeyOfLink() && location.reload());
+
 /**
  * Shows the key's button in the header, and returns the visitor's rights. Without any, it says why and returns null.
  * @param {string} scope the scope to suggest for a new key
@@ -15,9 +27,10 @@ export async function signIn(scope) {
   try {
     /** @type {Caller} */
     const caller = await call("v1/whoami");
-    byId("key").hidden = caller.scope === "admin" && !storedKey.get();
-    if (caller.scope) return caller;
-    render(byId("notice"), "This address needs a key.");
+    const isKeyless = caller.scope === "play" && !storedKey.get();
+    byId("key").hidden = isKeyless && scope === "play";
+    if (caller.scope && !(isKeyless && scope !== "play")) return caller;
+    render(byId("notice"), "This page needs a key.");
     askForKey(scope);
   } catch (error) {
     render(
@@ -37,8 +50,14 @@ function forgetKey() {
 /** @param {string} scope */
 function askForKey(scope) {
   const input = html("input", { name: "key", type: "password", required: true, pattern: "[ -~]+" });
-  const command = html("code", {}, `riftmesh key create --scope ${scope}`);
-  const help = html("p", { class: "muted" }, "Create one with ", command, ". It is kept until you close this tab.");
+  const code = (/** @type {string} */ text) => html("code", {}, text);
+  // The owner's key works only at the listener without TLS.
+  const owner =
+    location.protocol === "http:"
+      ? ["On the node's machine, ", code("riftmesh key owner --link"), " prints a link that lets its owner in. "]
+      : [];
+  const create = ["Create a key with ", code(`riftmesh key create --scope ${scope}`)];
+  const help = html("p", { class: "muted" }, ...owner, ...create, ". It is kept until you close this tab.");
   openDialog("Use a key", [html("label", {}, "Key", input), help], "Sign in", async (fields) => {
     const key = String(fields.get("key")).trim();
     await send("v1/whoami", { key });

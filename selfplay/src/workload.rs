@@ -133,7 +133,7 @@ mod tests {
             ("blobs.keep-unamed", "blobs.keep-unnamed"),
             ("health.drian", "health.drain"),
             ("notify.stalled-after", "health.stalled-after"),
-            ("keys.Strict", "keys.strict"),
+            ("keys.Python", "keys.python"),
             ("workers.may_order", "workers.may-order"),
             ("learning.shapes", "learning.shape"),
             ("learning.hex8_2p.wieght", "learning.hex8_2p.weight"),

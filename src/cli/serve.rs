@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use clap::{Args, value_parser};
-use riftmesh_base::Scope;
 use riftmesh_httpd::connections;
 use riftmesh_httpd::guard::Guard;
 use riftmesh_httpd::keys::ring::KeyRing;
@@ -59,7 +58,7 @@ pub struct ServeArgs {
     /// `builtin` or `heuristic` [default: champion; with the default --addr also builtin]
     #[arg(value_name = "MODEL")]
     models: Vec<PathBuf>,
-    /// Address for HTTP without keys; port 0 picks a free port
+    /// Address for HTTP, where moves and metrics need no key; port 0 picks a free port
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8001")]
     listen: SocketAddr,
     /// Let anyone who can reach --listen play without a key, under any host name
@@ -249,10 +248,8 @@ async fn listen(args: &ServeArgs, state: &Arc<ServeState>) -> anyhow::Result<Lis
     }
     let listener = bind(args.listen, "--listen").await?;
     let url = format!("http://{}", listener.local_addr()?);
-    let router = http::router(state, &metrics, &guard.with_anonymous(Scope::Admin));
-    tokio::spawn(riftmesh_httpd::listener::serve(
-        listener, router, args.open, "--open",
-    ));
+    let router = http::router(state, &metrics, &guard.for_this_machine(None, args.open));
+    tokio::spawn(riftmesh_httpd::listener::serve(listener, router));
     Ok(Listeners { url, api_url })
 }
 

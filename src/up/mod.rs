@@ -5,6 +5,7 @@
 mod block;
 mod first_networks;
 mod layout;
+mod link;
 mod logs;
 mod matches;
 mod options;
@@ -31,6 +32,7 @@ use riftmesh_selfplay::planner::start::WeightedConfigurations;
 use riftmesh_selfplay::planner::tuning::Tuning;
 
 use self::layout::{NodeLayout, Prepared};
+use self::link::DashboardLink;
 use self::report::Report;
 use self::supervise::{NodeCommandLine, Notice, Supervised};
 use self::view::View;
@@ -235,9 +237,7 @@ fn welcome(prepared: &Prepared) {
     }
     let first = prepared.nodes.first().map(|node| node.address);
     if let Some(first) = first {
-        eprint_line(&format!(
-            "in a browser: http://{first}/ to watch, /play to play"
-        ));
+        eprint_line(&format!("to play in a browser: http://{first}/play"));
     }
     eprint_line("from another terminal:");
     let columns = console::Term::stderr().size().1;
@@ -276,7 +276,7 @@ fn hints(first: SocketAddr, columns: usize) -> Vec<String> {
         true => format!("  {command:<widest$}   {what}"),
         false => format!("  {command}"),
     });
-    let curl = format!("  curl http://{first}/v1/progress");
+    let curl = format!("  curl http://{first}/v1/status");
     lines.chain([curl]).collect()
 }
 
@@ -295,6 +295,7 @@ fn watch(
     let client = ApiClient::new(&addresses);
     let mut view = View::new(is_ansi_terminal());
     let mut report = Report::new(&client, prepared.layout.start());
+    let mut link = DashboardLink::default();
     let mut has_options = !prepared.resumed;
     let begin = Instant::now();
     let mut verdicts_before = BTreeMap::new();
@@ -303,6 +304,9 @@ fn watch(
         notices
             .try_iter()
             .for_each(|notice| view.event(&format!("{}: {}", notice.node, notice.text)));
+        if let Some(line) = addresses.first().and_then(|first| link.news(first)) {
+            view.event(&line);
+        }
         view.show(
             begin.elapsed(),
             status

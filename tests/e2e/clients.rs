@@ -1,8 +1,8 @@
-//! Requests into and out of a voter: through a reverse proxy, with the system's authorities, and to the webhook.
+//! Requests into and out of a voter: with the system's authorities, and to the webhook.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -55,48 +55,6 @@ pub fn run(node: &Machine, line: &str, code: i32) -> String {
 #[track_caller]
 pub fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "no {part:?} in: {text}");
-}
-
-#[test]
-fn requests_through_a_proxy_or_from_other_sites_need_a_key() {
-    let folder = tempfile::tempdir().unwrap();
-    let voter = lone_voter(folder.path(), &[]);
-    let key = run(&voter, "key create --scope read", 0);
-    let key = key.lines().next().unwrap();
-    let send = |head: &str| {
-        let (mut stream, mut answer) =
-            (TcpStream::connect(voter.address()).unwrap(), String::new());
-        let head = head.replace('|', "\r\n").replace("OWN", &voter.address());
-        write!(stream, "{head}\r\nConnection: close\r\n\r\n").unwrap();
-        stream.read_to_string(&mut answer).unwrap();
-        answer
-    };
-    for (head, expected) in [
-        ("GET /v1/whoami HTTP/1.1|Host: OWN", r#""scope":"admin""#),
-        ("GET /v1/whoami HTTP/1.0|Host: OWN", r#""scope":null"#),
-        ("GET /v1/keys HTTP/1.0|Host: OWN", "at --api"),
-        ("GET /healthz HTTP/1.0", " 200 "),
-        (
-            "GET /metrics HTTP/1.1|Host: OWN|X-Forwarded-For: 127.0.0.1",
-            " 401 ",
-        ),
-        (
-            "HEAD /v1/raft/snapshot HTTP/1.1|Host: OWN|Sec-Fetch-Site: cross-site",
-            " 401 ",
-        ),
-        (
-            "GET / HTTP/1.1|Host: OWN|Sec-Fetch-Site: cross-site",
-            " 200 ",
-        ),
-        ("GET /v1/keys HTTP/1.1|Host: rift.localhost:9000", " 200 "),
-        ("GET /v1/keys HTTP/1.1|Host: rift.example", "at --api"),
-        (
-            &format!("GET /v1/whoami HTTP/1.0|Host: OWN|Authorization: Bearer {key}"),
-            r#""scope":"read""#,
-        ),
-    ] {
-        assert_has(&send(head), expected);
-    }
 }
 
 /// Starts a proxy that forwards nothing. It accepts plain requests, refuses tunnels, and reports each request.

@@ -294,6 +294,7 @@ fn every_stream_asks_proxies_not_to_buffer_it() {
         let response = node
             .agent
             .get(node.url(path))
+            .header("authorization", format!("Bearer {}", node.key))
             .header("accept", accept)
             .call()
             .unwrap();

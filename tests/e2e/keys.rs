@@ -330,7 +330,8 @@ fn other_orders_need_an_admin_key(cluster: &Fixture) {
         let body = json!({"client": client, "order": order}).to_string();
         let send =
             |url: &str, key: &str| cluster.call("POST", &format!("{url}/v1/orders"), key, &body);
-        let message = send(&format!("http://{}", cluster.worker.address()), "")
+        let owner = cluster.worker.owner_key().unwrap();
+        let message = send(&format!("http://{}", cluster.worker.address()), &owner)
             .body_mut()
             .read_to_string()
             .unwrap();

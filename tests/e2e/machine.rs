@@ -6,6 +6,7 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use riftmesh::client::ApiClient;
+use riftmesh_api::owner_key::OwnerKey;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -193,6 +194,11 @@ impl Machine {
         ApiClient::new(&[self.address()])
     }
 
+    /// The key that the running node has made for its owner.
+    pub fn owner_key(&self) -> Option<String> {
+        Some(OwnerKey::find(&self.address())?.key.to_text())
+    }
+
     /// Sends `GET path` and returns the status and the body, even for an error status.
     pub fn reply(&self, path: &str) -> Option<(u16, String)> {
         let config = ureq::Agent::config_builder()
@@ -201,7 +207,9 @@ impl Machine {
             .proxy(None)
             .build();
         let url = format!("http://{}{path}", self.address());
-        let mut response = ureq::Agent::from(config).get(url).call().ok()?;
+        let request = ureq::Agent::from(config).get(url);
+        let request = request.header("authorization", format!("Bearer {}", self.owner_key()?));
+        let mut response = request.call().ok()?;
         let text = response.body_mut().read_to_string().ok()?;
         Some((response.status().as_u16(), text))
     }

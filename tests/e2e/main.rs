@@ -22,6 +22,7 @@ mod metadata;
 mod monitoring;
 mod operating;
 mod output;
+mod owner;
 mod python;
 mod queue;
 mod reference;

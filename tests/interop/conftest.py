@@ -3,9 +3,12 @@
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
 
 import pytest
 from harness import TIMEOUT_SECONDS, Launcher, Server, program
+from local_http import owner_key
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 
@@ -40,6 +43,23 @@ def chromium() -> Iterator[Browser]:
         yield playwright.chromium.launch(executable_path=path, args=options)
 
 
+def sign_in_by_itself(tab: Page) -> None:
+    """Makes `goto` follow the owner's link first, when it opens a node's dashboard for the first time."""
+    goto, known = tab.goto, set()
+
+    def with_key(url: str, **options: Any) -> Any:
+        parts = urlsplit(url)
+        key = owner_key(url) if parts.scheme == "http" and parts.path in ("", "/") else None
+        if key and key not in known:
+            known.add(key)
+            goto(f"http://{parts.netloc}/#key={key}")
+            tab.wait_for_function("() => !location.hash")
+            goto("about:blank")
+        return goto(url, **options)
+
+    tab.goto = with_key
+
+
 @pytest.fixture
 def page(chromium: Browser) -> Iterator[Page]:
     """A tab that fails the test on an uncaught exception or a violation of the content security policy."""
@@ -50,5 +70,6 @@ def page(chromium: Browser) -> Iterator[Page]:
         tab.set_default_timeout(TIMEOUT_SECONDS * 1000)
         tab.on("pageerror", lambda error: errors.append(str(error)))
         tab.on("console", lambda line: errors.append(line.text) if "Content Security Policy" in line.text else None)
+        sign_in_by_itself(tab)
         yield tab
     assert not errors

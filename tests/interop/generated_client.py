@@ -12,6 +12,7 @@ from typing import Any
 import attrs
 import httpx
 from harness import TIMEOUT_SECONDS, Server, program
+from local_http import owner_headers
 
 # These routes need a task or an upload, and have a test of their own.
 TASK_ROUTES = ("/v1/tasks", "/v1/uploads")
@@ -60,7 +61,7 @@ class GeneratedClient:
         sys.path.remove(os.fspath(folder))
         self.client = self.module("client").Client(
             server.url,
-            headers={"Accept": "application/json"},
+            headers={"Accept": "application/json", **owner_headers(server.url)},
             timeout=TIMEOUT_SECONDS,
             httpx_args={"transport": FirstChunk()},
         )

@@ -18,14 +18,13 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import pytest
+from local_http import OPENER
 from playwright.sync_api import Page
 
 ROOT = Path(__file__).resolve().parents[2]
 BINARY = Path(os.environ.get("RIFTMESH_BINARY", ROOT / "target/debug/riftmesh")).resolve()
 AXE = Path(os.environ.get("RIFTMESH_AXE", ROOT / "target/tools/lib/node_modules/axe-core/axe.min.js"))
 TIMEOUT_SECONDS = 120
-# Ignores proxy variables, which would divert requests to loopback.
-OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 T = TypeVar("T")
 

@@ -1,7 +1,9 @@
 """Drives the dashboard with Chromium."""
 
 import json
+import os
 import re
+import signal
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -9,7 +11,8 @@ from typing import Any
 import pytest
 from api_client import wait_for_dates
 from harness import BINARY, Launcher, Server, accessibility_findings, free_port, program, riftmesh, wait_for
-from playwright.sync_api import Locator, Page, Route, expect
+from learning_run import children
+from playwright.sync_api import Browser, Locator, Page, Route, expect
 
 from riftmesh import Cluster
 
@@ -51,7 +54,6 @@ def learned(module_launcher: Launcher) -> Server:
 
 def test_two_clicks_say_why_a_job_died_and_where(page: Page, learned: Server) -> None:
     job = learned.ask("/v1/jobs?state=dead")[0]["id"]
-    assert f"{learned.url}/ " in learned.log.read_text()
     page.goto(learned.url)
     page.locator("#health dl div", has_text="Dead jobs").get_by_role("link").click()
     follow(page, job)
@@ -399,3 +401,25 @@ def test_a_notebook_reads_what_the_dashboard_shows(learned: Server, monkeypatch:
             )
             >= 100
         )
+
+
+def test_the_link_that_up_prints_signs_in_until_the_node_restarts(chromium: Browser, launcher: Launcher) -> None:
+    up = launcher.up("--voters", "1")
+
+    def links() -> list[str]:
+        return re.findall(r"http://\S+/#key=\w+", up.log.read_text())
+
+    (link,) = wait_for("the link", links)
+    assert up.log.stat().st_mode & 0o077 == 0
+    with chromium.new_page() as page:
+        page.goto(up.url)
+        expect(page.get_by_role("dialog")).to_contain_text("riftmesh key owner --link")
+        page.goto(link)
+        expect(card(page, "Nodes")).to_contain_text("v1")
+        assert page.url == f"{up.url}/"
+
+        for node in children(up.process.pid):
+            os.kill(node, signal.SIGKILL)
+        expect(page.get_by_role("dialog")).to_contain_text("riftmesh key owner --link")
+        page.goto(wait_for("the next link", lambda: links()[1:])[0])
+        expect(card(page, "Nodes")).to_contain_text("v1")

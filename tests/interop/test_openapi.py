@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from api_client import Api, send, submit, until, wait_for_dates
 from generated_client import TASK_ROUTES, GeneratedClient
-from harness import ROOT, TIMEOUT_SECONDS, Launcher, Server, free_port, program, wait_for
+from harness import BINARY, ROOT, TIMEOUT_SECONDS, Launcher, Server, free_port, program, wait_for
 
 CONFIGURATION = "hex8_2p"
 # Starts the generator sooner.
@@ -147,7 +147,7 @@ def test_the_documented_program_submits_and_waits(launcher: Launcher) -> None:
         r"## Submitting jobs.*?```python\n(.*?)```", (ROOT / "docs/programming/api.md").read_text(), re.DOTALL
     )
     command = [sys.executable, "-c", code.replace("http://127.0.0.1:7700", node.url)]
-    environment = {**os.environ, "no_proxy": "127.0.0.1"}
+    environment = {**os.environ, "no_proxy": "127.0.0.1", "PATH": str(BINARY.parent)}
     assert "done" in subprocess.check_output(command, env=environment, text=True, timeout=TIMEOUT_SECONDS)
 
 

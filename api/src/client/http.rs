@@ -1,6 +1,9 @@
 //! The HTTP client. It tries nodes in turn under one overall deadline.
 
+use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Read};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use riftmesh_base::TraceId;
@@ -19,6 +22,7 @@ use super::{
 use crate::answers::Envelope;
 use crate::keys::ApiKey;
 use crate::orders::{Order, OrderAnswer, OrderId, OrderMark, OrderRequest};
+use crate::owner_key::OwnerKey;
 use crate::trace::{inherited_or_new, traceparent};
 
 /// The overall deadline of a call, across all nodes.
@@ -43,20 +47,23 @@ struct Call<'a, T> {
     changes: bool,
     /// The time for all nodes together. Without it, `send` sets its own limits.
     deadline: Option<Duration>,
-    /// Sends the request to a URL, within the time that is left.
-    send: &'a dyn Fn(&str, Duration) -> HttpResult,
+    /// Sends the request through a client to a URL, within the time that is left.
+    send: &'a dyn Fn(&ApiClient, &str, Duration) -> HttpResult,
     /// Reads a successful response.
     read: &'a dyn Fn(HttpResponse) -> Result<T, ureq::Error>,
 }
 
 /// A client of the HTTP API that every node serves. Queries and orders return or fail within two seconds, unless the
-/// client [waits at rate limits](ApiClient::with_patience).
+/// client [waits at rate limits](ApiClient::with_patience). Without a key of its own, it shows a node of this machine
+/// [its owner's key](crate::owner_key), if the user may read that.
 #[derive(Debug, Clone)]
 pub struct ApiClient {
     /// The `host:port` of each node, or the error from parsing the addresses.
     addresses: Result<Vec<String>, String>,
     agent: ureq::Agent,
     key: Option<ApiKey>,
+    /// The connections to each node of this machine, with the owner's key for which they were opened.
+    owner_agents: Arc<Mutex<HashMap<SocketAddr, (ApiKey, ureq::Agent)>>>,
     trace: TraceId,
     patience: Option<RatePatience>,
 }
@@ -69,6 +76,7 @@ impl ApiClient {
             addresses: parse_addresses(&addresses.join(",")),
             agent: direct_agent(None),
             key: None,
+            owner_agents: Arc::default(),
             trace: inherited_or_new(),
             patience: None,
         }
@@ -181,7 +189,7 @@ impl ApiClient {
             path,
             changes: false,
             deadline: Some(deadline),
-            send: &|url, left| self.prepare(self.agent.get(url), left).call(),
+            send: &|client, url, left| client.prepare(client.agent.get(url), left).call(),
             read: &read_answer,
         })
     }
@@ -229,7 +237,7 @@ impl ApiClient {
             path,
             changes: true,
             deadline: Some(deadline),
-            send: &|url, left| self.prepare(self.agent.post(url), left).send_json(body),
+            send: &|client, url, left| client.prepare(client.agent.post(url), left).send_json(body),
             read: &read_answer,
         };
         Ok(self.call(&call)?.0)
@@ -271,14 +279,14 @@ impl ApiClient {
             path,
             changes: true,
             deadline: Some(deadline),
-            send: &|url, left| {
-                let request = self
+            send: &|client, url, left| {
+                let request = client
                     .agent
                     .post(url)
                     .content_type("application/octet-stream");
                 // A node that refuses the key hangs up without reading the body, and its answer would be lost.
                 let request = request.header("expect", "100-continue");
-                self.prepare(request, left).send(bytes)
+                client.prepare(request, left).send(bytes)
             },
             read: &read_answer,
         };
@@ -303,7 +311,7 @@ impl ApiClient {
             path,
             changes: false,
             deadline: None,
-            send: &|url, _| self.prepare(self.agent.get(url), FILE_DEADLINE).call(),
+            send: &|client, url, _| client.prepare(client.agent.get(url), FILE_DEADLINE).call(),
             read: &|mut response| response.body_mut().with_config().limit(max).read_to_vec(),
         };
         Ok(self.call(&call)?.0)
@@ -319,12 +327,12 @@ impl ApiClient {
             path,
             changes: false,
             deadline: None,
-            send: &|url, _| {
-                let request = self
+            send: &|client, url, _| {
+                let request = client
                     .agent
                     .get(url)
                     .header("range", format!("bytes={offset}-"));
-                self.prepare(request, FILE_DEADLINE).call()
+                client.prepare(request, FILE_DEADLINE).call()
             },
             read: &|response| match response.status() {
                 // A proxy that ignores the range would send the file's beginning.
@@ -358,10 +366,10 @@ impl ApiClient {
             path,
             changes: false,
             deadline: None,
-            send: &|url, _| {
-                let request = self.agent.get(url);
+            send: &|client, url, _| {
+                let request = client.agent.get(url);
                 let connect = connect_timeout(&request);
-                let config = self.with_headers(request).config();
+                let config = client.with_headers(request).config();
                 config.timeout_connect(Some(connect)).build().call()
             },
             read: &|response| Ok(BufReader::new(response.into_body().into_reader())),
@@ -388,6 +396,45 @@ impl ApiClient {
         }
     }
 
+    /// Sends a request to one node, with its owner's key unless this client has a key.
+    fn send<T>(&self, call: &Call<'_, T>, address: &str, left: Duration) -> HttpResult {
+        let find = || OwnerKey::find(address).filter(|_| self.key.is_none());
+        let send_with = |owner: &Option<OwnerKey>, left| match owner {
+            Some(owner) => {
+                let url = url(&owner.address.to_string(), call.path);
+                (call.send)(&self.as_owner(owner), &url, left)
+            }
+            None => (call.send)(self, &url(address, call.path), left),
+        };
+        let (began, owner) = (Instant::now(), find());
+        let response = send_with(&owner, left)?;
+        if response.status() == StatusCode::UNAUTHORIZED {
+            // The node may have started between the lookup and the request.
+            let newer = find();
+            if newer != owner {
+                return send_with(&newer, left.saturating_sub(began.elapsed()));
+            }
+        }
+        Ok(response)
+    }
+
+    /// A connection that is older than the key may lead to another account, which had the port while the node was
+    /// down. So each key gets connections of its own.
+    fn as_owner(&self, owner: &OwnerKey) -> Self {
+        let agents = self.owner_agents.lock();
+        let mut agents = agents.unwrap_or_else(PoisonError::into_inner);
+        let fresh = || (owner.key.clone(), direct_agent(None));
+        let known = agents.entry(owner.address).or_insert_with(fresh);
+        if known.0 != owner.key {
+            *known = fresh();
+        }
+        Self {
+            agent: known.1.clone(),
+            key: Some(owner.key.clone()),
+            ..self.clone()
+        }
+    }
+
     /// Tries each node once, until one succeeds or refuses for good.
     fn try_nodes<T>(
         &self,
@@ -408,7 +455,7 @@ impl ApiClient {
                 failures.note(address, &"not asked, no time left");
                 continue;
             }
-            let mut response = match (call.send)(&url(address, call.path), left) {
+            let mut response = match self.send(call, address, left) {
                 Ok(response) => response,
                 Err(error) => {
                     let failure = HttpFailure::from(error);

@@ -83,7 +83,7 @@ mod tests {
             }
         });
         for (key, record) in keys {
-            assert_eq!(ring.verify(&key, Scope::Play).await, Ok(record));
+            assert_eq!(ring.verify(&key).await, Ok(record));
         }
     }
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use riftmesh_api::keys::{ApiKey, KeyList};
-use riftmesh_base::Scope;
 use riftmesh_base::time::wall_clock;
 use riftmesh_statemachine::trust::keys::{KeyFault, KeyRecord, KeyTable};
 use tokio::sync::{Notify, watch};
@@ -25,13 +24,8 @@ const CURRENT_FOR: Duration = Duration::from_secs(12);
 pub enum Fetched {
     /// The keys that are in force.
     Current(KeyList),
-    /// The source is away.
-    Failed {
-        /// The reason, for the log.
-        reason: String,
-        /// A list of unknown age, for a server that has had no current one yet.
-        stored: Option<KeyList>,
-    },
+    /// The source is away, for this reason.
+    Failed(String),
     /// The source will not tell of revocations until someone repairs it, so the copy must go.
     Denied(String),
 }
@@ -48,7 +42,6 @@ pub enum KeyRefusal {
 #[derive(Default)]
 struct Held {
     table: KeyTable,
-    is_strict: bool,
     /// The start of the last fetch that has ended.
     attempted: Option<Instant>,
     /// The start of the last fetch that succeeded.
@@ -57,7 +50,7 @@ struct Held {
 
 impl Held {
     fn take(&mut self, fetched: Fetched, began: Instant) {
-        if let Fetched::Failed { reason, .. } | Fetched::Denied(reason) = &fetched
+        if let Fetched::Failed(reason) | Fetched::Denied(reason) = &fetched
             && self.attempted == self.confirmed
         {
             tracing::warn!(reason, "cannot fetch the API keys; retrying");
@@ -65,23 +58,17 @@ impl Held {
         self.attempted = Some(began);
         let (list, confirmed) = match fetched {
             Fetched::Current(list) => (list, Some(began)),
-            Fetched::Failed {
-                stored: Some(list), ..
-            } if self.confirmed.is_none() => (list, None),
-            Fetched::Failed { .. } => return,
+            Fetched::Failed(_) => return,
             Fetched::Denied(_) => (KeyList::default(), None),
         };
         self.table = list.keys.into();
-        self.is_strict = list.strict;
         self.confirmed = confirmed;
     }
 
-    fn verify(&self, key: &ApiKey, needed: Scope) -> Result<KeyRecord, KeyRefusal> {
+    fn verify(&self, key: &ApiKey) -> Result<KeyRecord, KeyRefusal> {
         let is_current = self.confirmed.is_some_and(|at| at.elapsed() < CURRENT_FOR);
-        // Operators must be able to look at a cluster that has lost its quorum, and players to finish their games.
-        let may_be_old = !self.is_strict && matches!(needed, Scope::Read | Scope::Play);
         match self.table.verify(key.id(), key.hash(), wall_clock()) {
-            Ok(record) if is_current || may_be_old => Ok(record.clone()),
+            Ok(record) if is_current => Ok(record.clone()),
             Ok(_) => Err(KeyRefusal::Unconfirmed),
             Err(KeyFault::Unknown(_)) if !is_current => Err(KeyRefusal::Unconfirmed),
             Err(fault) => Err(KeyRefusal::Fault(fault)),
@@ -128,12 +115,12 @@ impl KeyRing {
         ring
     }
 
-    /// Returns the record of a key that is in force, for a request that needs the scope `needed`. An unknown key causes
-    /// a fetch, so that a new key works everywhere at once.
-    pub async fn verify(&self, key: &ApiKey, needed: Scope) -> Result<KeyRecord, KeyRefusal> {
+    /// Returns the record of a key that is in force. An unknown key causes a fetch, so that a new key works everywhere
+    /// at once.
+    pub async fn verify(&self, key: &ApiKey) -> Result<KeyRecord, KeyRefusal> {
         let attempted = self.held.borrow().attempted;
         if attempted.is_some_and(|at| at.elapsed() < IDLE_AFTER) {
-            match self.held.borrow().verify(key, needed) {
+            match self.held.borrow().verify(key) {
                 Err(KeyRefusal::Unconfirmed | KeyRefusal::Fault(KeyFault::Unknown(_))) => {}
                 verdict => return verdict,
             }
@@ -146,12 +133,14 @@ impl KeyRing {
         {
             tracing::debug!("the API keys were not fetched in time");
         }
-        self.held.borrow().verify(key, needed)
+        self.held.borrow().verify(key)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use riftmesh_base::Scope;
+
     use super::*;
 
     use crate::keys::test_keys::{key, ring};
@@ -164,38 +153,29 @@ mod tests {
             let (ring, source) = ring(polls, Vec::new());
             let (key, record) = key(Scope::Read);
             assert_eq!(
-                ring.verify(&key, Scope::Read).await,
+                ring.verify(&key).await,
                 Err(KeyRefusal::Fault(KeyFault::Unknown(key.id())))
             );
             source.send_modify(|list| list.keys.push(record.clone()));
             sleep(Duration::from_millis(1)).await;
-            assert_eq!(ring.verify(&key, Scope::Read).await, Ok(record));
+            assert_eq!(ring.verify(&key).await, Ok(record));
             source.send_modify(|list| list.keys[0].revoked = true);
             sleep(PROMISED).await;
             assert_eq!(
-                ring.verify(&key, Scope::Read).await,
+                ring.verify(&key).await,
                 Err(KeyRefusal::Fault(KeyFault::Revoked(key.id())))
             );
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_server_that_is_cut_off_at_most_reads_and_plays() {
-        for (strict, expected) in [(false, [true, true, false, false]), (true, [false; 4])] {
-            let (key, record) = key(Scope::Admin);
-            let (ring, source) = ring(true, vec![record]);
-            source.send_modify(|list| list.strict = strict);
-            ring.verify(&key, Scope::Admin).await.unwrap();
-            drop(source);
-            sleep(PROMISED).await;
-            for (needed, expected) in Scope::ALL.into_iter().zip(expected) {
-                assert_eq!(
-                    ring.verify(&key, needed).await.is_ok(),
-                    expected,
-                    "{needed}"
-                );
-            }
-        }
+    async fn a_server_that_is_cut_off_accepts_no_key() {
+        let (key, record) = key(Scope::Read);
+        let (ring, source) = ring(true, vec![record]);
+        ring.verify(&key).await.unwrap();
+        drop(source);
+        sleep(PROMISED).await;
+        assert_eq!(ring.verify(&key).await, Err(KeyRefusal::Unconfirmed));
     }
 
     #[test]
@@ -205,11 +185,11 @@ mod tests {
         held.take(
             Fetched::Current(KeyList {
                 keys: vec![record],
-                strict: false,
+                strict: true,
             }),
             Instant::now(),
         );
         held.take(Fetched::Denied(String::new()), Instant::now());
-        assert_eq!(held.verify(&key, Scope::Play), Err(KeyRefusal::Unconfirmed));
+        assert_eq!(held.verify(&key), Err(KeyRefusal::Unconfirmed));
     }
 }

@@ -22,10 +22,7 @@ impl KeyRing {
         Self::follow_blocking(move || match client.get("/v1/keys/hashes") {
             Ok(envelope) => Fetched::Current(envelope.answer),
             Err(CallFailure::Refused(reason)) => Fetched::Denied(reason),
-            Err(error) => Fetched::Failed {
-                reason: error.to_string(),
-                stored: None,
-            },
+            Err(error) => Fetched::Failed(error.to_string()),
         })
     }
 

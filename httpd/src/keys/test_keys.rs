@@ -27,17 +27,11 @@ pub fn key(scope: Scope) -> (ApiKey, KeyRecord) {
 
 /// Returns a ring and its source. The source is away once it is dropped.
 pub fn ring(polls: bool, keys: Vec<KeyRecord>) -> (KeyRing, watch::Sender<KeyList>) {
-    let (source, list) = watch::channel(KeyList {
-        keys,
-        strict: false,
-    });
+    let (source, list) = watch::channel(KeyList { keys, strict: true });
     let fetch = move || {
         std::future::ready(match list.has_changed() {
             Ok(_) => Fetched::Current(list.borrow().clone()),
-            Err(error) => Fetched::Failed {
-                reason: error.to_string(),
-                stored: None,
-            },
+            Err(error) => Fetched::Failed(error.to_string()),
         })
     };
     (KeyRing::follow(polls, fetch), source)

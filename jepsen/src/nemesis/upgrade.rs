@@ -201,7 +201,11 @@ fn run_old(cluster: &Cluster, arguments: &str) -> anyhow::Result<Vec<u8>> {
         .args(arguments.split(' '))
         .args(["--addr", &voter.http.to_string()])
         .stdin(Stdio::null());
-    let output = voter.within(|| command.output())??;
+    let output = voter.within(|| {
+        // An old build does not look for the owner's key.
+        let key = crate::owner_key::find(voter.http).unwrap_or_default();
+        command.env("RIFTMESH_KEY", key).output()
+    })??;
     // `status` prints a degraded cluster and exits with 1. A busy machine or the restarts can cause that.
     let is_degraded = arguments.starts_with("status")
         && output.status.code() == Some(1)

@@ -30,7 +30,11 @@ pub fn enter() -> anyhow::Result<Infallible> {
     // when it exits.
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "--", "unshare"]);
-    if !rustix::process::geteuid().is_root() {
+    let user = rustix::process::geteuid();
+    // Killed nodes would leave their keys in the home folder.
+    let state = format!("riftmesh-jepsen-{}", user.as_raw());
+    command.env("XDG_STATE_HOME", std::env::temp_dir().join(state));
+    if !user.is_root() {
         command.args(["--user", "--map-root-user"]);
     }
     command

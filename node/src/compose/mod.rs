@@ -67,7 +67,7 @@ use crate::view::VoterServices;
 use crate::worker::executor::ProcessExecutor;
 use crate::workload::{NodeServices, Workload};
 use riftmesh_httpd::answer::Responder;
-use riftmesh_httpd::listener;
+use riftmesh_httpd::listener::OwnedListener;
 use riftmesh_httpd::metrics::http::HttpMetrics;
 
 /// The file in the data directory that holds the restart counter.
@@ -177,7 +177,7 @@ pub async fn start(
     let quic = QuicLink::bind(reach.listen, &identity.credential, settings).context("--listen")?;
     let link: SharedLink = Arc::clone(&quic) as SharedLink;
     let store = Arc::new(BlobStore::open(&data.blobs())?);
-    let listener = work.spawn(listener::bind(config.http)).await??;
+    let listener = work.spawn(OwnedListener::bind(config.http)).await??;
     let tasks = Tasks::on(work.clone());
     duplicates::ensure_duplicate_gone(data.path(), &link, node, reach.address).await?;
     let membership = start_membership(&config, &reach, &data, &link)?;
@@ -275,7 +275,7 @@ pub async fn start(
     let raft = voter.as_ref().map(|voter| voter.raft.clone());
     let services = NodeServices {
         responder: parts.responder.clone(),
-        http: listener.local_addr()?,
+        http: listener.address,
         handlers: http_handlers,
         blobs: Arc::clone(&parts.blobs),
         clients: clients.clone(),

@@ -3,8 +3,6 @@
 use std::sync::Arc;
 
 use axum::middleware::from_fn_with_state;
-use riftmesh_base::Scope;
-use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::Parts;
@@ -13,8 +11,9 @@ use crate::http::files::FileHandler;
 use crate::http::{self, HttpHandlers};
 use crate::workload::NodeServices;
 use riftmesh_httpd::guard::Guard;
+use riftmesh_httpd::listener::OwnedListener;
 use riftmesh_httpd::route::Route;
-use riftmesh_httpd::{listener, openapi, route};
+use riftmesh_httpd::{openapi, route};
 
 /// All routes of a node, with the guard that its listeners share.
 pub(super) struct GuardedRoutes {
@@ -55,12 +54,12 @@ impl Parts {
         Ok(GuardedRoutes { routes, guard })
     }
 
-    /// Serves the routes on the `--http` listener, which needs no key, and on the `--api` listener if there is one.
+    /// Serves the routes on the `--http` listener, and on the `--api` listener if there is one.
     /// Cancelling the returned token ends the unanswered requests.
     pub(super) fn serve_http(
         &self,
         routes: GuardedRoutes,
-        listener: TcpListener,
+        listener: OwnedListener,
         api: Option<BoundApi>,
     ) -> CancellationToken {
         let departure = CancellationToken::new();
@@ -75,14 +74,9 @@ impl Parts {
         if let Some(api) = api {
             self.serve_api(api, mount(&guard));
         }
-        let router = mount(&guard.with_anonymous(Scope::Admin));
-        let (tasks, is_open) = (self.tasks.clone(), self.config.http_open);
+        let router = mount(&guard.for_this_machine(Some(&listener.key), self.config.http_open));
         // The listener outlives the stop signal, so that `/readyz` can say that the node is stopping.
-        self.work.spawn(async move {
-            if let Err(error) = listener::serve(listener, router, is_open, "--http-open").await {
-                tasks.fail(format!("HTTP: {error}"));
-            }
-        });
+        self.work.spawn(listener.serve(router));
         departure
     }
 

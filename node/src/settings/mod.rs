@@ -161,6 +161,10 @@ impl SettingRegistry {
         match self.get(key) {
             Some(spec) => (spec.check)(key, value).err(),
             None if self.is_free(key) => None,
+            // Stored settings may have it, and `true` is what holds.
+            None if key == "keys.strict" => (value != "true").then(|| {
+                "a server that cannot confirm its keys always refuses them; the node's owner needs no quorum".to_owned()
+            }),
             None => {
                 let (nearest, _) = nearest(key, self.keys())?;
                 Some(format!(

@@ -9,7 +9,7 @@ use riftmesh_base::NodeId;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 
-use super::rights::{keys_are_strict, needs_key};
+use super::rights::needs_key;
 use crate::client::NodeClient;
 use crate::protocol::{Request, Response};
 use riftmesh_httpd::keys::ring::{Fetched, KeyRing};
@@ -20,7 +20,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(1);
 fn key_list(state: &State) -> KeyList {
     KeyList {
         keys: state.api_keys().clone().into(),
-        strict: keys_are_strict(state),
+        strict: true,
     }
 }
 
@@ -63,10 +63,7 @@ impl KeySource {
     async fn fetch(self) -> Fetched {
         match self.current().await {
             Ok((list, _)) => Fetched::Current(list),
-            Err(error) => Fetched::Failed {
-                reason: error.to_string(),
-                stored: self.raft.map(|raft| raft.read(|_, state| key_list(state))),
-            },
+            Err(error) => Fetched::Failed(error.to_string()),
         }
     }
 }

@@ -321,7 +321,7 @@ mod tests {
             set("autopilot.enabled", None),
             set("blobs.keep-unnamed", Some("1s")),
             set("health.silence.no-quorum", None),
-            set("keys.strict", None),
+            set("keys.python", None),
             set("notify.unknown", Some("x")),
             set("workers.may-order", Some("true")),
         ] {

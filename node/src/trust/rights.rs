@@ -18,8 +18,6 @@ declare! {
     /// Lets workers that joined with a token give orders without a key. A new
     /// cluster sets it to `false`. It cannot be deleted.
     const MAY_ORDER: Setting<bool> = Setting::new("workers.may-order", true).kept_because("would let workers order");
-    /// Makes a server that cannot confirm its API keys refuse all of them, also for reads and moves.
-    const STRICT: Setting<bool> = Setting::new("keys.strict", false);
     /// Lets keys with the scope `submit` use the task `python`, and so run any code on the workers that offer it.
     const MAY_RUN_PYTHON: Setting<bool> = Setting::new("keys.python", false);
     /// The size of the inputs, outputs and logs of each tenant's tasks. Copies do not count. Until it is set, a tenant
@@ -46,11 +44,6 @@ pub fn task_quota(state: &State) -> u64 {
 /// True if workers that joined with a token may give orders without a key. An invalid value denies it.
 pub fn workers_may_order(state: &State) -> bool {
     MAY_ORDER.read(state).unwrap_or(false)
-}
-
-/// True if a server that cannot confirm its keys must refuse all of them. An invalid value demands it.
-pub fn keys_are_strict(state: &State) -> bool {
-    STRICT.read(state).unwrap_or(true)
 }
 
 /// Returns the command with which a new cluster takes the right to give orders from its workers.
@@ -399,11 +392,9 @@ mod tests {
     #[test]
     fn invalid_stored_values_give_the_fewest_rights() {
         let mut script = Script::new();
-        assert!(workers_may_order(script.state()) && !keys_are_strict(script.state()));
-        script
-            .line("set workers.may-order to True ; set keys.strict to no")
-            .unwrap();
-        assert!(!workers_may_order(script.state()) && keys_are_strict(script.state()));
+        assert!(workers_may_order(script.state()));
+        script.line("set workers.may-order to True").unwrap();
+        assert!(!workers_may_order(script.state()));
     }
 
     #[test]

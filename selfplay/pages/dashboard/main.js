@@ -87,6 +87,7 @@ const caller = await signIn("read");
 if (caller) {
   const redraw = keepDrawn(() => draw(caller));
   addEventListener("optionschange", redraw);
+  addEventListener("keyended", () => location.reload());
   addEventListener("hashchange", () => {
     // Fields keep what was typed into them, so another address gets new ones.
     byId("main").replaceChildren();

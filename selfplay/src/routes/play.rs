@@ -1,7 +1,7 @@
 //! The routes for moves and predictions. A search must not compete with consensus, so a node forwards them to a
 //! `riftmesh serve` child process, which it starts on demand at low priority.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::process::Stdio;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -15,6 +15,7 @@ use axum::http::{Method, Request, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
 use riftmesh_api::keys::WhoAmI;
+use riftmesh_api::owner_key::{HOME_VARIABLES, local_address};
 use riftmesh_api::play::{
     AnalysisAnswer, AnalysisRequest, PlayersAnswer, PredictAnswer, PredictRequest,
 };
@@ -84,14 +85,7 @@ pub fn routes_with<A: 'static, B: 'static, C: 'static, S: Clone + Send + Sync + 
 }
 
 /// Returns a node's routes. The child asks for champions at `node`, the address of the node's HTTP listener.
-pub fn routes(mut node: SocketAddr) -> Vec<Route> {
-    if node.ip().is_unspecified() {
-        node.set_ip(if node.is_ipv4() {
-            Ipv4Addr::LOCALHOST.into()
-        } else {
-            Ipv6Addr::LOCALHOST.into()
-        });
-    }
+pub fn routes(node: SocketAddr) -> Vec<Route> {
     // The child closes idle connections, and a request sent at that moment would be lost.
     let config = ureq::Agent::config_builder()
         .max_idle_age(Duration::from_secs(1))
@@ -99,7 +93,7 @@ pub fn routes(mut node: SocketAddr) -> Vec<Route> {
         .proxy(None)
         .timeout_global(Some(ANSWER_DEADLINE));
     let forwarder = Forwarder {
-        node,
+        node: local_address(node),
         agent: config.build().into(),
         permits: Arc::new(Semaphore::new(FORWARDED_MAX)),
         child: Mutex::new(None),
@@ -240,14 +234,17 @@ async fn stop_when_idle(forwarder: Weak<Forwarder>) {
 impl ServeChild {
     async fn start(node: SocketAddr) -> anyhow::Result<Self> {
         // The node's environment may hold a join token or a key, which the child must not use.
-        let log_settings = std::env::vars_os()
-            .filter(|(name, _)| name.to_string_lossy().starts_with("RIFTMESH_LOG"));
+        // It finds the owner's key by itself.
+        let variables = std::env::vars_os().filter(|(name, _)| {
+            let name = name.to_string_lossy();
+            name.starts_with("RIFTMESH_LOG") || HOME_VARIABLES.contains(&&*name)
+        });
         let mut process = Command::new(riftmesh_node::executable::running())
             .arg0("riftmesh")
             .args(["serve", "champion", "--node-child", "--json", "--threads=1"])
             .args(["--listen=127.0.0.1:0", "--addr", &node.to_string()])
             .env_clear()
-            .envs(log_settings)
+            .envs(variables)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true)

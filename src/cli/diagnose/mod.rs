@@ -28,7 +28,7 @@ const MISSING_SHOWN: usize = 10;
 #[command(after_help = "\
 Example:
   riftmesh diagnose --out diagnosis.tar.gz
-Ask a voter. Without a quorum, run it on that voter's machine, with no key. Nodes that do not answer are listed with the reason. The archive has names and addresses, but no keys, tokens, URLs or job payloads.
+Ask a voter. Without a quorum, run it on that voter's machine, without --key. Nodes that do not answer are listed with the reason. The archive has names and addresses, but no keys, tokens, URLs or job payloads.
 Exit codes: 0 written, 1 the file cannot be written, 3 no node answered")]
 pub struct DiagnoseArgs {
     /// New file for the archive (.tar.gz)

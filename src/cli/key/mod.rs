@@ -2,6 +2,7 @@
 
 mod create;
 mod list;
+mod owner;
 mod revoke;
 mod rotate;
 mod store;
@@ -10,6 +11,7 @@ use clap::Subcommand;
 use riftmesh_api::client::AskError;
 
 use self::create::NewKeyArgs;
+use self::owner::OwnerArgs;
 use self::rotate::RotateKeyArgs;
 use self::store::KeyStore;
 use crate::cli::Exit;
@@ -34,6 +36,14 @@ Example:
   riftmesh key list --json
 Exit codes: 0 shown, 1 refused, 3 no node answered")]
     List(KeyStore),
+    /// Print the owner's key of a node on this machine, or a link to its dashboard
+    #[command(after_help = "\
+Examples:
+  riftmesh key owner --link
+  curl -H @<(riftmesh key owner --header) 127.0.0.1:7700/v1/jobs
+Commands and Python find this key by themselves. It works until its node stops.
+Exit codes: 0 printed, 1 no such node runs, or this user may not read its key")]
+    Owner(OwnerArgs),
     /// Revoke an API key and end its open streams
     #[command(after_help = "\
 Example:
@@ -58,6 +68,7 @@ pub fn run(command: KeyCommand) -> anyhow::Result<Exit> {
     let outcome = match command {
         KeyCommand::Create(args) => create::run(args),
         KeyCommand::List(store) => list::run(&store),
+        KeyCommand::Owner(args) => owner::run(&args),
         KeyCommand::Revoke { id, store } => revoke::run(&id, &store),
         KeyCommand::Rotate(args) => rotate::run(&args),
     };

@@ -89,9 +89,8 @@ pub struct RunArgs {
     /// Address of the HTTP API, which this command line and other programs use
     #[arg(long, default_value = "127.0.0.1:7700")]
     http: SocketAddr,
-    /// Allow --http on an address that other machines can reach. The API has no authentication or encryption: anyone
-    /// who reaches it can read everything, change the cluster and, on a voter, create join tokens. Use only behind a
-    /// firewall or an authenticating proxy
+    /// Allow --http on an address that other machines can reach, and under any host name. They then get status,
+    /// members, metrics and moves without a key, and keys travel unencrypted
     #[arg(long)]
     http_open: bool,
     /// Also answer health checks at this address, and nothing else: /readyz, and /healthz under any other path
@@ -248,7 +247,7 @@ impl RunArgs {
         };
         anyhow::ensure!(
             self.http_open || self.http.ip().to_canonical().is_loopback(),
-            "--http {} can be reached by other machines, and has no authentication: use --api for them, or add \
+            "--http {} can be reached by other machines, and has no encryption: use --api for them, or add \
              --http-open if a firewall or a proxy guards it",
             self.http
         );

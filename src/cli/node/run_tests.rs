@@ -15,7 +15,7 @@ fn run(options: &str) -> anyhow::Result<NodeConfig> {
     }
 }
 
-/// The HTTP API has no authentication, so exposing it requires `--http-open`.
+/// The HTTP API has no encryption, so exposing it requires `--http-open`.
 #[test]
 fn non_loopback_http_requires_http_open() {
     for own in [

@@ -108,6 +108,7 @@ pub fn run(args: &InstallArgs) -> anyhow::Result<()> {
     std::net::TcpListener::bind(http).with_context(|| {
         format!("the service cannot listen at {http}; stop what uses it, or give --http")
     })?;
+    super::operator::admit_caller();
     system("systemctl start riftmesh")?;
     let client = ApiClient::new(&[http.to_string()]);
     wait_until_running(&client, &config)?;

@@ -1,6 +1,7 @@
 //! `service`: runs this machine's node under systemd.
 
 mod install;
+mod operator;
 mod options;
 
 use std::path::Path;

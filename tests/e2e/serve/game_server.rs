@@ -79,7 +79,7 @@ fn a_refused_body_is_read_to_its_end() {
             "host: localhost\r\nauthorization: Bearer rmk_wrong",
             401,
         ),
-        ("/ai/move", "host: games.example", 421),
+        ("/ai/move", "host: games.example", 401),
     ] {
         let mut stream = TcpStream::connect(server.url.trim_start_matches("http://")).unwrap();
         stream.set_read_timeout(Some(crate::MINUTE)).unwrap();

@@ -21,6 +21,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The binary, with a working directory and environment variables.
+#[derive(Clone)]
 pub struct Riftmesh {
     binary: PathBuf,
     /// The working directory.
@@ -39,6 +40,7 @@ impl Riftmesh {
             binary: binary.to_owned(),
             variables: vec![
                 ("XDG_CACHE_HOME", folder.join("cache").into()),
+                ("XDG_STATE_HOME", folder.join("state").into()),
                 ("XDG_RUNTIME_DIR", folder.clone().into()),
             ],
             folder,
@@ -93,6 +95,7 @@ pub struct DeviceReading {
 
 /// A node that is killed on drop.
 pub struct CheckedNode {
+    program: Riftmesh,
     process: RefCell<Child>,
     log: PathBuf,
     /// The longest wait for one result.
@@ -122,6 +125,7 @@ impl CheckedNode {
             .spawn()
             .context("cannot start a node")?;
         Ok(Self {
+            program: program.clone(),
             process: process.into(),
             log,
             timeout: NODE_TIMEOUT,
@@ -140,6 +144,7 @@ impl CheckedNode {
         let process = command.stdout(file.try_clone()?).stderr(file).spawn();
         let process = process.context("cannot start the cluster")?;
         Ok(Self {
+            program: program.clone(),
             process: process.into(),
             log,
             timeout: CLUSTER_TIMEOUT,
@@ -170,12 +175,16 @@ impl CheckedNode {
         }
     }
 
-    /// Returns the body of the answer to a request.
+    /// Returns the body of the answer to a request that needs no key.
     pub fn get(&self, path: &str) -> anyhow::Result<String> {
+        self.get_with(path, "")
+    }
+
+    fn get_with(&self, path: &str, headers: &str) -> anyhow::Result<String> {
         let mut stream = TcpStream::connect(self.address)?;
         stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
         let request = format!(
-            "GET {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n",
+            "GET {path} HTTP/1.1\r\nHost: {}\r\n{headers}Connection: close\r\n\r\n",
             self.address
         );
         stream.write_all(request.as_bytes())?;
@@ -205,7 +214,10 @@ impl CheckedNode {
 
     /// Returns the list with which the node answers a request.
     pub fn list(&self, path: &str) -> anyhow::Result<Vec<Value>> {
-        let mut envelope: Value = serde_json::from_str(&self.get(path)?)?;
+        let line = format!("key owner --header --addr {}", self.address);
+        let header = String::from_utf8(self.program.command(&line).output()?.stdout)?;
+        let answer = self.get_with(path, &header.replace('\n', "\r\n"))?;
+        let mut envelope: Value = serde_json::from_str(&answer)?;
         let list = envelope["answer"].as_array_mut().map(std::mem::take);
         list.with_context(|| format!("{path} answered {envelope}"))
     }
