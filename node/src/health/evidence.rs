@@ -181,7 +181,7 @@ fn fails_sound_jobs(
         .take(ATTEMPTS_JUDGED)
         .filter(|(_, attempt)| attempt.end.is_failure());
     let failed: BTreeMap<_, _> = failed
-        .map(|(job, attempt)| (job.id, &attempt.end))
+        .map(|(job, attempt)| (job.id, cause(job, attempt)))
         .collect();
     let (job, end) = failed
         .last_key_value()
@@ -227,9 +227,19 @@ fn fails_everything(
             "it failed {} jobs in a row while other nodes completed {successes} like them, last {}: {}",
             failed.len(),
             job.id,
-            last.end
+            cause(job, last)
         ),
     })
+}
+
+/// The status needs no key, so it must not quote the error of a user's task.
+fn cause(job: &StoredJob, attempt: &JobAttempt) -> String {
+    match attempt.end {
+        AttemptEnd::Failed(_) if job.spec.kind().is_none() => {
+            format!("`riftmesh job show {}` says why", job.id)
+        }
+        _ => attempt.end.to_string(),
+    }
 }
 
 fn is_similar(one: &StoredJob, other: &StoredJob) -> bool {
