@@ -4,3 +4,4 @@ pub mod folder;
 pub mod log;
 pub mod process;
 pub mod settings;
+pub mod survey;

@@ -5,12 +5,13 @@ use std::num::{NonZeroU16, NonZeroU64};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use riftmesh_userio::path::folder_of;
+use riftmesh_userio::path::{folder_of, parse_path};
 use riftmesh_userio::size::parse_mebibytes;
 use serde::{Deserialize, Deserializer};
 
 /// The variables that every task takes from the node's environment.
 const INHERITED: [&str; 3] = ["PATH", "LANG", "TZ"];
+const USER_BASE: &str = "PYTHONUSERBASE";
 
 /// How a node runs one task.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -39,12 +40,15 @@ pub struct TaskSettings {
     pub disk_limit: Option<u64>,
     /// `false` leaves the confinement to the command, such as a container.
     pub confine: Option<bool>,
-    /// Further paths that the program cannot use.
+    /// Further paths that the program may read and run.
+    #[serde(default)]
+    pub allow_read: Vec<PathBuf>,
+    /// Further paths that it may also change.
+    #[serde(default)]
+    pub allow_write: Vec<PathBuf>,
+    /// Paths that it cannot use, even inside those that it may.
     #[serde(default)]
     pub hide: Vec<PathBuf>,
-    /// Further TCP ports to which it cannot connect.
-    #[serde(default)]
-    pub closed_ports: Vec<u16>,
 }
 
 fn size<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
@@ -79,6 +83,12 @@ impl TaskOffers {
         self.0.is_empty()
     }
 
+    /// Keeps only the tasks with `confine = false`, and returns the names of the others.
+    pub fn withdraw_confined(&mut self) -> Vec<String> {
+        let confined = self.0.extract_if(.., |_, task| task.is_confined());
+        confined.map(|(name, _)| name).collect()
+    }
+
     /// Returns the tasks by name.
     pub fn tasks(&self) -> &BTreeMap<String, TaskSettings> {
         &self.0
@@ -94,6 +104,11 @@ fn check_task_name(name: &str) -> Result<(), String> {
 }
 
 impl TaskSettings {
+    /// True unless the table leaves the confinement to the command.
+    pub fn is_confined(&self) -> bool {
+        self.confine != Some(false)
+    }
+
     fn resolve(&mut self, config_file: &Path) -> Result<(), String> {
         let config_file = std::path::absolute(config_file).map_err(|error| error.to_string())?;
         let base = folder_of(&config_file);
@@ -114,6 +129,10 @@ impl TaskSettings {
                 self.env.entry(name.to_owned()).or_insert(value);
             }
         }
+        // Python would look for the packages of `pip install --user` in the task's own HOME.
+        if let Some(base) = python_user_base().filter(|_| !self.env.contains_key("HOME")) {
+            self.env.entry(USER_BASE.to_owned()).or_insert(base);
+        }
         let Some(program) = self.command.first_mut() else {
             return Err(
                 r#"command is empty; write for example command = ["python3", "./resize.py"]"#
@@ -125,18 +144,40 @@ impl TaskSettings {
             base,
             self.env.get("PATH").map_or("", String::as_str),
         )?;
-        for path in &mut self.hide {
-            *path = base.join(&*path);
-            if !path.exists() {
+        let is_confined = self.is_confined();
+        for (key, paths) in [
+            ("allow-read", &mut self.allow_read),
+            ("allow-write", &mut self.allow_write),
+            ("hide", &mut self.hide),
+        ] {
+            if !is_confined && !paths.is_empty() {
                 return Err(format!(
-                    "hide names {}, which does not exist",
-                    path.display()
+                    "{key} has no effect with confine = false; remove one of them"
                 ));
+            }
+            for path in paths {
+                *path = base.join(parse_path(&*path).map_err(|why| format!("{key}: {why}"))?);
+                if !path.exists() {
+                    return Err(format!(
+                        "{key} names {}, which does not exist",
+                        path.display()
+                    ));
+                }
             }
         }
         self.hide.push(config_file);
         Ok(())
     }
+}
+
+/// Returns the folder in which this user has Python packages of its own, if it has any.
+fn python_user_base() -> Option<String> {
+    std::env::var(USER_BASE).ok().or_else(|| {
+        let base = std::env::home_dir()?.join(".local");
+        let mut libraries = base.join("lib").read_dir().ok()?.flatten();
+        let has_packages = libraries.any(|entry| entry.path().join("site-packages").is_dir());
+        text_of(&base).ok().filter(|_| has_packages)
+    })
 }
 
 fn text_of(path: &Path) -> Result<String, String> {
@@ -145,7 +186,7 @@ fn text_of(path: &Path) -> Result<String, String> {
 }
 
 /// Finds a program as a shell in the folder `base` would. Links stay, because a virtual environment's Python is one.
-fn find_program(program: &str, base: &Path, search: &str) -> Result<String, String> {
+pub(crate) fn find_program(program: &str, base: &Path, search: &str) -> Result<String, String> {
     let can_run = |path: &PathBuf| {
         let metadata = path.metadata();
         metadata
@@ -185,7 +226,7 @@ mod tests {
         assert!(
             task.env
                 .keys()
-                .all(|name| INHERITED.contains(&name.as_str()))
+                .all(|name| INHERITED.contains(&name.as_str()) || name == USER_BASE)
         );
         for (text, why) in [
             ("a.command = []", "[task.a]: command is empty"),
@@ -200,6 +241,14 @@ mod tests {
             (
                 "a = { command = ['sh'], hide = ['absent'] }",
                 "does not exist",
+            ),
+            (
+                "a = { command = ['sh'], allow-write = ['absent'] }",
+                "allow-write names",
+            ),
+            (
+                "a = { command = ['sh'], hide = ['/'], confine = false }",
+                "no effect",
             ),
             ("a = { command = ['sh'], worm = true }", "unknown field"),
         ] {

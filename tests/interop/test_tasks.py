@@ -275,7 +275,8 @@ def test_a_job_for_the_gpu_ends_the_idle_programs_of_other_tenants(launcher, tmp
         until [ $(ls {started} | wc -l) -ge 2 ]; do sleep 0.05; done
         printf '{{"result": %s}}\\n' $$ >&3
     done"""
-    config.write_text(f"task.pid = {{ command = {json.dumps(['sh', '-c', script])}, warm = true, gpu = true }}")
+    keys = f"warm = true, gpu = true, allow-write = ['{started}']"
+    config.write_text(f"task.pid = {{ command = {json.dumps(['sh', '-c', script])}, {keys} }}")
     (voter,) = launcher.voters()
     stop_learning(voter)
     launcher.node("w", [voter], "--role", "worker", "--kinds", "evaluate", "--gpu", "simulated", "--config", config)
@@ -318,14 +319,11 @@ def test_a_tenant_sees_only_its_own(nodes, cluster):
         nodes[0].run("config", "unset", "tasks.quota-mib")
 
 
-def test_a_task_has_neither_the_nodes_keys_nor_its_port(nodes, cluster, module_launcher):
+def test_a_task_has_neither_the_nodes_keys_nor_its_variables(nodes, cluster, module_launcher):
     port, folder = nodes[1].address.split(":")[1], module_launcher.directory
     paths = [module_launcher.credential, *(path for path in (folder / port).iterdir() if path.is_file())]
-    seen = cluster.submit("snoop", {"paths": paths, "port": int(port)}).result()
-    assert "A_SECRET" not in seen["variables"]
-    if "on this system a task can" in nodes[1].log.read_text():
-        pytest.skip("this kernel has no Landlock, or an old one, and the node has said so")
-    assert (len(paths) > 1, seen["read"], seen["connected"]) == (True, [], False)
+    seen = cluster.submit("snoop", {"paths": paths}).result()
+    assert (len(paths) > 1, seen["read"], "A_SECRET" in seen["variables"]) == (True, [], False)
 
 
 def test_a_voter_offers_no_task_unless_it_is_told_to(launcher):

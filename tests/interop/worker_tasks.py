@@ -2,7 +2,6 @@
 
 import multiprocessing
 import os
-import socket
 import time
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
@@ -51,7 +50,7 @@ def resume(within=None):
 
 
 @riftmesh.task("snoop")
-def snoop(paths, port):
+def snoop(paths):
     def works(action, *arguments):
         try:
             action(*arguments)
@@ -61,7 +60,6 @@ def snoop(paths, port):
 
     return {
         "read": [path for path in paths if works(Path(path).read_bytes)],
-        "connected": works(socket.create_connection, ("127.0.0.1", port)),
         "variables": sorted(os.environ),
     }
 

@@ -1,6 +1,6 @@
 //! Assembles the parts that run users' programs and answer about them.
 
-use std::path::absolute;
+use std::path::{PathBuf, absolute};
 use std::sync::Arc;
 
 use riftmesh_httpd::route::Route;
@@ -33,11 +33,11 @@ impl Parts {
             .iter()
             .chain(api_key)
             .chain(&config.join_file);
+        let secrets = secrets.map(PathBuf::as_path).chain([self.data.path()]);
         let config = ProgramConfig {
             offers: config.tasks.clone(),
             dir: absolute(self.data.path())?,
-            hide: secrets.map(absolute).collect::<Result<_, _>>()?,
-            keyless_port: config.http.port(),
+            secrets: secrets.map(absolute).collect::<Result<_, _>>()?,
             policy: self.file_policy.subscribe(),
         };
         let (blobs, logs) = (Arc::clone(&self.blobs), self.inspector.task_logs.clone());

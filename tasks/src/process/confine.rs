@@ -1,101 +1,101 @@
-//! Keeps a program from the node's files, ports and processes, with Landlock.
-//!
-//! Landlock only allows. So a path is hidden by allowing everything beside it and beside each folder above it, and
-//! nothing new can be made directly in those folders.
+//! Keeps a program to its list of paths, and from other processes, with Landlock.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use landlock::{
-    ABI, Access, AccessFs, AccessNet, CompatLevel, Compatible, NetPort, Ruleset, RulesetAttr,
+    ABI, Access, AccessFs, BitFlags, CompatLevel, Compatible, Ruleset, RulesetAttr, RulesetCreated,
     RulesetCreatedAttr, RulesetError, Scope, path_beneath_rules,
 };
+use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 
-use super::Launch;
+use crate::survey::AllowedPaths;
 
-/// The first version that controls truncation. Later ones add rights that GPUs need anyway.
-const FILES_ABI: ABI = ABI::V3;
+/// The first version that controls connections to sockets in the file system, such as Docker's.
+const FILES_ABI: ABI = ABI::V9;
+/// What a task of root keeps. With the rest it could read other processes' memory, or load code into the kernel.
+const KEPT: CapabilitySet = CapabilitySet::CHOWN
+    .union(CapabilitySet::DAC_OVERRIDE)
+    .union(CapabilitySet::FOWNER)
+    .union(CapabilitySet::KILL)
+    .union(CapabilitySet::SETGID)
+    .union(CapabilitySet::SETUID)
+    .union(CapabilitySet::NET_BIND_SERVICE)
+    .union(CapabilitySet::IPC_LOCK);
 
-/// Says what this kernel cannot prevent.
+fn required() -> Ruleset {
+    Ruleset::default().set_compatibility(CompatLevel::HardRequirement)
+}
+
+/// True if the kernel has Landlock, and no filter of system calls forbids it.
+pub(super) fn is_possible() -> bool {
+    let files = required().handle_access(AccessFs::from_all(ABI::V1));
+    files.and_then(Ruleset::create).is_ok()
+}
+
+/// Says what this kernel's Landlock cannot prevent.
 pub(super) fn unenforced() -> Option<&'static str> {
-    let required = || Ruleset::default().set_compatibility(CompatLevel::HardRequirement);
-    let files = required().handle_access(AccessFs::from_all(FILES_ABI));
-    if files.and_then(Ruleset::create).is_err() {
-        Some(
-            "reach the node's key and its port without keys; Linux 6.7 with Landlock prevents both, unless a filter of system calls forbids it",
-        )
-    } else if required().handle_access(AccessNet::ConnectTcp).is_err() {
-        Some("use the node's port without keys; Linux 6.7 prevents that")
+    if required().handle_access(AccessFs::Truncate).is_err() {
+        Some("empty the files of the node's user; Linux 6.2 prevents that")
     } else if required().scope(Scope::Signal).is_err() {
         Some("send signals to the node; Linux 6.12 prevents that")
+    } else if required().handle_access(AccessFs::ResolveUnix).is_err() {
+        Some("connect to the Unix sockets of the node's user; Landlock's version 9 prevents that")
     } else {
         None
     }
 }
 
-/// Confines this thread and its later children, as far as the system can.
-pub(super) fn confine(launch: &Launch) -> io::Result<()> {
-    let hidden = launch
-        .hide
-        .iter()
-        .filter_map(|path| path.canonicalize().ok());
-    let mut allowed = vec![launch.folder.clone()];
-    list_allowed(Path::new("/"), &Vec::from_iter(hidden), &mut allowed);
-    restrict(&allowed, &launch.closed_ports).map_err(io::Error::other)
-}
+/// The rules of one program.
+pub(super) struct Confinement(RulesetCreated);
 
-fn list_allowed(path: &Path, hidden: &[PathBuf], allowed: &mut Vec<PathBuf>) {
-    if !hidden.iter().any(|hidden| hidden.starts_with(path)) {
-        allowed.push(path.to_owned());
-    } else if !hidden.iter().any(|hidden| hidden == path) {
-        // A link is judged by where it leads. A rule for a disconnected mount would fail, and with it every task.
-        let takes_rule =
-            |path: &PathBuf| path.symlink_metadata().is_ok_and(|own| !own.is_symlink());
-        let entries = path.read_dir().into_iter().flatten().flatten();
-        for entry in entries.map(|entry| entry.path()).filter(takes_rule) {
-            list_allowed(&entry, hidden, allowed);
-        }
+impl Confinement {
+    /// Prepares the rules for a program that may also use all of `workspace`.
+    pub(super) fn new(allowed: &AllowedPaths, workspace: &Path) -> io::Result<Self> {
+        rules(allowed, workspace)
+            .map(Self)
+            .map_err(io::Error::other)
+    }
+
+    /// Runs `start` on a confined thread, whose children inherit that. The reaper itself stays out of their reach.
+    pub(super) fn run<T: Send>(&self, start: impl FnOnce() -> T + Send) -> io::Result<T> {
+        let rules = self.0.try_clone()?;
+        let confined = move || -> io::Result<T> {
+            // This also keeps the program from regaining capabilities.
+            rules.restrict_self().map_err(io::Error::other)?;
+            let mut own = capabilities(None)?;
+            if !KEPT.contains(own.permitted) {
+                own.effective &= KEPT;
+                own.permitted &= KEPT;
+                own.inheritable &= KEPT;
+                set_capabilities(None, own)?;
+            }
+            Ok(start())
+        };
+        std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().spawn_scoped(scope, confined)?;
+            let ended = thread.join();
+            ended.map_err(|_| io::Error::other("the thread that starts it has panicked"))?
+        })
     }
 }
 
-fn restrict(allowed: &[PathBuf], closed_ports: &[u16]) -> Result<(), RulesetError> {
+fn rules(allowed: &AllowedPaths, workspace: &Path) -> Result<RulesetCreated, RulesetError> {
     let all = AccessFs::from_all(FILES_ABI);
-    let open = (0..=u16::MAX).filter(|port| !closed_ports.contains(port));
-    Ruleset::default()
+    // A device file of its own would open the whole disk to a task of root.
+    let write = all & !(AccessFs::MakeBlock | AccessFs::MakeChar);
+    let read = AccessFs::from_read(FILES_ABI);
+    let connect = BitFlags::from(AccessFs::ResolveUnix);
+    let mut rules = Ruleset::default()
         .handle_access(all)?
-        .handle_access(AccessNet::ConnectTcp)?
-        .scope(Scope::Signal)?
+        .scope(Scope::Signal | Scope::AbstractUnixSocket)?
         .create()?
-        .add_rules(path_beneath_rules(["/"], AccessFs::ReadDir))?
-        .add_rules(path_beneath_rules(allowed, all))?
-        .add_rules(
-            open.map(|port| Ok::<_, RulesetError>(NetPort::new(port, AccessNet::ConnectTcp))),
-        )?
-        .restrict_self()
-        .map(drop)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::fs;
-
-    use super::*;
-
-    /// A path beyond the system's limit stands in for a disconnected mount: it is listed, but has no metadata.
-    #[test]
-    fn an_unreachable_neighbour_gets_no_rule() {
-        let scratch = tempfile::tempdir().unwrap();
-        let (shallow, mut deep) = (scratch.path().join("shallow"), scratch.path().to_owned());
-        for name in ["hidden", "open", &"long".repeat(60)] {
-            fs::create_dir_all(shallow.join(name)).unwrap();
-        }
-        while deep.as_os_str().len() < 3_900 {
-            deep.push("deep".repeat(25));
-        }
-        fs::create_dir_all(&deep).unwrap();
-        fs::rename(shallow, &deep).unwrap();
-        let mut allowed = Vec::new();
-        list_allowed(&deep, &[deep.join("hidden")], &mut allowed);
-        assert_eq!(allowed, [deep.join("open")]);
+        .add_rules(path_beneath_rules(&allowed.list, AccessFs::ReadDir))?
+        .add_rules(path_beneath_rules(&allowed.read, read))?
+        .add_rules(path_beneath_rules(&allowed.write, write))?
+        .add_rules(path_beneath_rules([workspace], write))?;
+    if required().handle_access(connect).is_ok() {
+        rules = rules.add_rules(path_beneath_rules(&allowed.connect, connect))?;
     }
+    Ok(rules)
 }

@@ -8,6 +8,7 @@
 mod confine;
 pub mod reaper;
 mod slot;
+mod starter;
 mod workspace;
 
 use std::collections::BTreeMap;
@@ -17,33 +18,37 @@ use serde::{Deserialize, Serialize};
 
 pub use self::slot::{ProgramEnd, ProgramEvent, ProgramSlot};
 pub use self::workspace::Workspace;
+use crate::survey::AllowedPaths;
 
-/// Says what a program can do to its node on this system, if there is anything.
+/// True if this system can keep a program to a list of paths.
+pub fn can_confine() -> bool {
+    #[cfg(target_os = "linux")]
+    if riftmesh_base::build::uses_linux() {
+        return confine::is_possible();
+    }
+    false
+}
+
+/// Says what even a confined program can do on this system, if there is anything.
 pub fn unenforced() -> Option<&'static str> {
     #[cfg(target_os = "linux")]
     if riftmesh_base::build::uses_linux() {
         return confine::unenforced();
     }
-    Some(
-        "reach the node's key and its port without keys, and outlive its job by calling setsid; only Linux prevents that",
-    )
+    Some("do all that its user may")
 }
 
-/// A program, and what it may not touch.
+/// A program, and what it may use.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Launch {
     /// The program's path and its arguments.
     pub command: Vec<String>,
     /// Its whole environment, apart from `HOME` and `TMPDIR`.
     pub env: BTreeMap<String, String>,
-    /// The folder of its [`Workspace`], which it may use even inside a hidden one.
+    /// The folder of its [`Workspace`], which it may always use.
     pub folder: PathBuf,
-    /// False if it may use all that its user may.
-    pub is_confined: bool,
-    /// The paths that it cannot read or change.
-    pub hide: Vec<PathBuf>,
-    /// The TCP ports to which it cannot connect.
-    pub closed_ports: Vec<u16>,
+    /// What else it may use. With `None` that is all that its user may.
+    pub allowed: Option<AllowedPaths>,
 }
 
 /// A line from the node to the reaper, after the [`Launch`].

@@ -3,8 +3,6 @@
 use std::ffi::CStr;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
-use std::os::unix::process::CommandExt;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use riftmesh_base::build::uses_linux;
@@ -17,6 +15,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::starter::Starter;
 use super::{Launch, Order, Report, Workspace, line};
 
 /// The reaper's name among the processes. `pkill -9 riftmesh` must leave it to clean up.
@@ -68,12 +67,8 @@ async fn serve() -> io::Result<()> {
         return Ok(());
     };
     let launch: Launch = serde_json::from_str(&launch)?;
-    let confined: Result<(), String> = match uses_linux() && launch.is_confined {
-        #[cfg(target_os = "linux")]
-        true => super::confine::confine(&launch)
-            .map_err(|error| format!("cannot confine the program: {error}")),
-        _ => Ok(()),
-    };
+    let workspace = Workspace::at(launch.folder.clone());
+    let mut starter = Starter::new(&launch);
     let mut program: Option<Program> = None;
     loop {
         // Without a subreaper, the end of a shell's command sends no signal to this process.
@@ -84,7 +79,8 @@ async fn serve() -> io::Result<()> {
                 None => return Ok(()),
                 Some(order) => match serde_json::from_str(&order)? {
                     Order::Start => {
-                        let started = confined.clone().and_then(|()| start(&launch));
+                        let started = starter.as_mut().map_err(|why| why.clone());
+                        let started = started.and_then(|it| it.start(&launch, &workspace));
                         program = started.as_ref().ok().copied().map(Program::new);
                         started.err().map(Report::CannotStart)
                     }
@@ -98,24 +94,6 @@ async fn serve() -> io::Result<()> {
             reports.write_all(&line(&report)?).await?;
         }
     }
-}
-
-fn start(launch: &Launch) -> Result<Pid, String> {
-    let (program, arguments) = launch.command.split_first().ok_or("the command is empty")?;
-    let workspace = Workspace::at(launch.folder.clone());
-    let child = Command::new(program)
-        .args(arguments)
-        .env_clear()
-        .env("HOME", workspace.home())
-        .env("TMPDIR", workspace.home())
-        .envs(&launch.env)
-        .current_dir(workspace.job())
-        .stdin(Stdio::null())
-        .stdout(io::stderr())
-        .process_group(0)
-        .spawn();
-    let child = child.map_err(|error| format!("cannot start {program}: {error}"))?;
-    Ok(Pid::from_child(&child))
 }
 
 /// A program whose end has not been reported.

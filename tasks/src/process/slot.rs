@@ -64,6 +64,12 @@ fn even_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>
 
 /// Returns the news in a line, or why it is invalid.
 fn parse_message(line: &[u8]) -> Result<Option<ProgramEvent>, String> {
+    if line.len() > LINE_BYTES_MAX {
+        return Err(
+            "a line on descriptor 3 is longer than 1 MiB; write a large result to output/"
+                .to_owned(),
+        );
+    }
     if line.trim_ascii().is_empty() {
         return Ok(None);
     }
@@ -365,6 +371,13 @@ mod tests {
         );
         let wrong = parse_message(b"{\"reslut\": 1}").unwrap_err();
         assert!(wrong.contains("unknown field `reslut`"), "{wrong}");
+    }
+
+    #[test]
+    fn a_line_that_was_cut_off_names_the_limit() {
+        let line = format!("{{\"result\": \"{}", "a".repeat(LINE_BYTES_MAX));
+        let error = parse_message(line.as_bytes()).unwrap_err();
+        assert!(error.contains("longer than 1 MiB"), "{error}");
     }
 
     proptest! {

@@ -26,6 +26,23 @@ const BLAMELESS_BYTES: u64 = 16 << 20;
 const REST_FACTOR: u32 = 20;
 /// The end of the log that stands in the error of a crash.
 const QUOTED_BYTES: u64 = 1_000;
+/// How programs word a refusal by Landlock, which tells the node nothing, and the keys of the table that lift it.
+const HINTS: [(&[&str], &str); 2] = [
+    (
+        &[
+            "ermission denied",
+            "PermissionError",
+            "PermissionDenied",
+            "EACCES",
+            "AccessDenied",
+            "No module named",
+            "cannot open shared object",
+            "unable to open database",
+        ],
+        "allow-read and allow-write",
+    ),
+    (&["Operation not permitted"], "confine = false"),
+];
 
 /// One attempt at a job.
 pub struct ProgramAttempt<'a> {
@@ -33,6 +50,7 @@ pub struct ProgramAttempt<'a> {
     pub progress: &'a ProgressCell,
     pub config: &'a ProgramConfig,
     pub disk_limit: Option<u64>,
+    pub is_confined: bool,
     pub log: &'a OpenLog,
 }
 
@@ -148,16 +166,32 @@ impl ProgramAttempt<'_> {
     }
 
     fn result(&self, end: ProgramEnd) -> TaskResult {
-        match end {
-            ProgramEnd::Done(json) => TaskResult::Done(json),
-            ProgramEnd::Failed { error, retry } => TaskResult::failed(error, retry),
+        let tail = || {
+            let log = self.log.copy();
+            let tail = log.read(log.end().saturating_sub(QUOTED_BYTES)).bytes;
+            String::from_utf8_lossy(&tail).trim_end().to_owned()
+        };
+        let (error, retry) = match end {
+            ProgramEnd::Done(json) => return TaskResult::Done(json),
+            ProgramEnd::Failed { error, retry } => (error, retry),
             ProgramEnd::Crashed(how) => {
-                let log = self.log.copy();
-                let tail = log.read(log.end().saturating_sub(QUOTED_BYTES)).bytes;
-                let error = format!("{}\n{how}", String::from_utf8_lossy(&tail).trim_end());
-                TaskResult::failed(error.trim_start(), true)
+                (format!("{}\n{how}", tail()).trim_start().to_owned(), true)
             }
-        }
+        };
+        let shows = |sign: &&str| error.contains(sign) || tail().contains(sign);
+        let hint = HINTS
+            .iter()
+            .find(|(signs, _)| self.is_confined && signs.iter().any(shows));
+        let Some((_, keys)) = hint else {
+            return TaskResult::failed(error, retry);
+        };
+        // Lists show only the last line of an error, so the hint shares it with the cause.
+        let task = self.granted.grant.spec.task.name().unwrap_or_default();
+        let error = format!(
+            "{} (the task is confined; see {keys} in [task.{task}])",
+            error.trim_end()
+        );
+        TaskResult::failed(error, retry)
     }
 }
 

@@ -16,10 +16,11 @@ use riftmesh_statemachine::roster::abilities::Abilities;
 use riftmesh_statemachine::task::{EndingLog, TaskEnding, TaskResult, TaskVerb, Uploader};
 use riftmesh_tasks::folder::FolderError;
 use riftmesh_tasks::log::{OpenLog, RunningLogs};
-use riftmesh_tasks::process::{Workspace, unenforced};
+use riftmesh_tasks::process::{Workspace, can_confine, unenforced};
 use riftmesh_tasks::settings::TaskOffers;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
+use tokio::time::Instant;
 
 use self::attempt::ProgramAttempt;
 use self::inputs::InputCache;
@@ -34,16 +35,14 @@ use crate::protocol::files::FilePolicy;
 /// The time after which a job gives up waiting for the next of its files to be copied.
 const COPY_PATIENCE: Duration = Duration::from_secs(300);
 
-/// The programs of a node, and the paths and the port that they may not use.
+/// The programs of a node, and the paths that they may never use.
 pub struct ProgramConfig {
     /// The programs.
     pub offers: TaskOffers,
     /// The node's data directory, as an absolute path.
     pub dir: PathBuf,
-    /// The node's secrets outside that directory.
-    pub hide: Vec<PathBuf>,
-    /// The port that needs no key.
-    pub keyless_port: u16,
+    /// That directory, and the node's secrets outside it.
+    pub secrets: Vec<PathBuf>,
     /// The settings with the disk's reserve.
     pub policy: watch::Receiver<Option<FilePolicy>>,
 }
@@ -58,14 +57,21 @@ pub struct Programs {
 }
 
 impl Programs {
-    /// Creates the runner, and says in the log what this system cannot keep the programs from.
+    /// Creates the runner, without the programs that this system cannot confine as their tables ask.
     pub fn new(
-        config: ProgramConfig,
+        mut config: ProgramConfig,
         blobs: Arc<BlobAccess>,
         logs: RunningLogs,
         client: NodeClient,
     ) -> Self {
-        if let Some(what) = unenforced() {
+        if !can_confine() {
+            for name in config.offers.withdraw_confined() {
+                tracing::error!(
+                    "the task {name} is not offered, because confining it needs Linux with Landlock; \
+                     to run it with all rights of this user, add `confine = false` to [task.{name}]"
+                );
+            }
+        } else if let Some(what) = unenforced() {
             tracing::warn!("on this system a task can {what}");
         }
         Self {
@@ -121,16 +127,32 @@ impl Programs {
             prepared = self.inputs.prepare(&self.blobs, &self.client, grant, &workspace) => prepared?,
             _ = signal.changed() => return Ok(TaskResult::Cancelled.into()),
         };
+        let modes = slot.survey.secret_modes();
         slot.program.begin(prepared.job).await?;
         let attempt = ProgramAttempt {
             granted,
             progress: &job.progress,
             config: &self.pool.config,
             disk_limit: slot.disk_limit,
+            is_confined: slot.is_confined,
             log,
         };
         let (result, saves) = attempt.supervise(&mut slot.program, signal).await;
+        for (path, outcome) in modes.restore() {
+            let (job, path) = (grant.job, path.display());
+            match outcome {
+                Ok(()) => {
+                    tracing::warn!(%job, "the mode of {path} changed during the job, and was restored")
+                }
+                Err(error) => {
+                    tracing::error!(%job, "the mode of {path} changed during the job: {error}")
+                }
+            }
+        }
         let is_done = matches!(result, TaskResult::Done(_));
+        if !is_done {
+            slot.keeps_list_until = Instant::now();
+        }
         let part = |name: &str, is_wanted: bool| {
             (is_wanted && workspace.has_files(name)).then(|| workspace.part(name))
         };

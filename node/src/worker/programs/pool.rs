@@ -2,30 +2,37 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context;
 use riftmesh_statemachine::job::TaskSpec;
 use riftmesh_tasks::process::{Launch, ProgramSlot, reaper};
 use riftmesh_tasks::settings::TaskSettings;
+use riftmesh_tasks::survey::TaskSurvey;
 use tokio::process::Command;
+use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::ProgramConfig;
 use crate::worker::grant::WORK_DIR;
 
-/// The age at which the reaper of a cold program is replaced. Beside a hidden path, it can use only the files that
-/// existed at its start, and people edit their scripts beside `node.toml`.
-const COLD_LIFE: Duration = Duration::from_secs(3);
-/// The time for which a warm program stays without a job.
+/// The time for which a warm program is not replaced again for new files beside it, unless a job fails. Otherwise a
+/// script that saves each result there would make every job start a process.
+const LIST_REST: Duration = Duration::from_secs(10);
+/// The time for which a reaper and its warm program stay without a job.
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
 /// A reaper for one task, tenant and device.
 pub struct PooledSlot {
     pub program: ProgramSlot,
     pub is_warm: bool,
+    pub is_confined: bool,
     pub disk_limit: Option<u64>,
+    /// What the program may use, and the code that it has started with.
+    pub survey: Arc<TaskSurvey>,
+    /// The time before which it keeps an outdated list.
+    pub keeps_list_until: Instant,
     task: String,
     /// Tenants share no process, because it remembers their data.
     tenant: String,
@@ -51,51 +58,82 @@ impl SlotPool {
         }
     }
 
-    /// Returns an idle slot that suits the job, or else a new one in place of one that does not.
+    /// Returns an idle slot that suits the job and whose files are unchanged, or else a new one in its place.
     pub async fn take(&self, spec: &TaskSpec, device: &str) -> anyhow::Result<PooledSlot> {
         let task = spec.task.name().unwrap_or_default();
         let settings = self.config.offers.tasks().get(task);
         let settings = settings.context("this node does not offer the task")?;
         let tenant = spec.tenant();
         let device = settings.gpu.then_some(device);
-        if let Some(idle) = self.idle().get_mut(task) {
+        let idle = self.idle().get_mut(task).and_then(|idle| {
             let suits =
                 |slot: &PooledSlot| slot.tenant == tenant && slot.device.as_deref() == device;
-            let taken = match idle.iter().rposition(suits) {
+            match idle.iter().rposition(suits) {
                 Some(place) => Some(idle.remove(place)),
                 None => idle.pop().filter(suits),
+            }
+        });
+        let mut keeps_list_until = Instant::now();
+        if let Some(mut slot) = idle
+            && Instant::now() < slot.expires
+        {
+            let (known, minds_list) = (
+                Arc::clone(&slot.survey),
+                slot.keeps_list_until <= Instant::now(),
+            );
+            let look = move || {
+                (
+                    known.has_code_changed(),
+                    minds_list && known.may_be_outdated(),
+                )
             };
-            if let Some(mut slot) = taken
-                && Instant::now() < slot.expires
-                && slot.program.is_usable()
-            {
+            let (has_new_code, may_be_outdated) = spawn_blocking(look).await?;
+            let mut is_current = !has_new_code;
+            if is_current && may_be_outdated {
+                let survey = self.survey(settings).await?;
+                let known = std::mem::replace(&mut slot.survey, survey);
+                is_current = known.allows_the_same(&slot.survey);
+                if settings.warm {
+                    keeps_list_until += LIST_REST;
+                }
+                // The new survey takes an edit that was made meanwhile for the program's own code.
+                is_current &= !spawn_blocking(move || known.has_code_changed()).await?;
+            }
+            if is_current && slot.program.is_usable() {
                 return Ok(slot);
             }
         }
+        let survey = self.survey(settings).await?;
         let mut reaper = Command::new(crate::executable::running());
         reaper
             .arg0(&*reaper::NAME.to_string_lossy())
             .args(["job", "reap"]);
-        let launch = self.launch(task, settings, device);
+        let launch = self.launch(task, settings, device, &survey);
         let program = ProgramSlot::open(reaper, &launch, settings.warm).await;
         Ok(PooledSlot {
             program: program.context("cannot prepare the program's process")?,
             is_warm: settings.warm,
+            is_confined: settings.is_confined(),
             disk_limit: settings.disk_limit,
+            survey,
+            keeps_list_until,
             task: task.to_owned(),
             tenant: tenant.to_owned(),
             device: device.map(str::to_owned),
-            expires: Instant::now() + COLD_LIFE,
+            expires: Instant::now() + IDLE_MAX,
             jobs_left: settings.jobs_per_process.map_or(u64::MAX, u64::from),
         })
+    }
+
+    async fn survey(&self, settings: &TaskSettings) -> anyhow::Result<Arc<TaskSurvey>> {
+        let (settings, secrets) = (settings.clone(), self.config.secrets.clone());
+        Ok(spawn_blocking(move || Arc::new(TaskSurvey::of(&settings, &secrets))).await?)
     }
 
     /// Keeps a slot whose job has ended, unless it has run its number of jobs.
     pub fn put_back(&self, mut slot: PooledSlot) {
         slot.jobs_left -= 1;
-        if slot.is_warm {
-            slot.expires = Instant::now() + IDLE_MAX;
-        }
+        slot.expires = Instant::now() + IDLE_MAX;
         if slot.jobs_left > 0 {
             self.idle().entry(slot.task.clone()).or_default().push(slot);
         }
@@ -120,7 +158,13 @@ impl SlotPool {
         }
     }
 
-    fn launch(&self, task: &str, settings: &TaskSettings, device: Option<&str>) -> Launch {
+    fn launch(
+        &self,
+        task: &str,
+        settings: &TaskSettings,
+        device: Option<&str>,
+        survey: &TaskSurvey,
+    ) -> Launch {
         let (config, mut env) = (&self.config, settings.env.clone());
         let gpu = device.and_then(|device| device.strip_prefix("cuda:")?.split(':').next());
         if gpu.is_some() || device.is_none() {
@@ -137,18 +181,11 @@ impl SlotPool {
             u8::from(settings.warm).to_string(),
         );
         let number = self.opened.fetch_add(1, Ordering::Relaxed);
-        let hide = config
-            .hide
-            .iter()
-            .chain([&config.dir])
-            .chain(&settings.hide);
         Launch {
             command: settings.command.clone(),
             env,
             folder: config.dir.join(WORK_DIR).join(format!("program-{number}")),
-            is_confined: settings.confine != Some(false),
-            hide: hide.cloned().collect(),
-            closed_ports: [&settings.closed_ports[..], &[config.keyless_port]].concat(),
+            allowed: settings.is_confined().then(|| survey.allowed().clone()),
         }
     }
 

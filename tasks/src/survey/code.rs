@@ -1,0 +1,123 @@
+//! Tells the code in a folder from the secrets that people keep beside it.
+
+use std::collections::VecDeque;
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Access, access};
+
+use super::command::Needs;
+use super::entries;
+
+/// The endings of files that programs load.
+const CODE: [&str; 20] = [
+    "sh", "bash", "py", "js", "mjs", "cjs", "ts", "rb", "pl", "pm", "php", "lua", "r", "R", "jl",
+    "tcl", "awk", "jq", "so", "jar",
+];
+/// The endings of the names under which the manual keeps secrets.
+const SECRET: [&str; 5] = [".credential", ".key", ".token", ".env", "node.toml"];
+/// The file that marks the directory of a node.
+const NODE_MARKER: &str = "riftmesh.node";
+/// The entries that are looked at below one folder, the nearest first.
+const ENTRIES_MAX: usize = 5_000;
+/// The most files of code that are looked at before each job.
+const CODE_FILES_MAX: usize = 200;
+
+/// Returns the last part of a path, or nothing if that is not UTF-8.
+pub(super) fn name_of(path: &Path) -> &str {
+    let name = path.file_name().and_then(|name| name.to_str());
+    name.unwrap_or_default()
+}
+
+pub(super) fn is_code(path: &Path) -> bool {
+    let ending = name_of(path).rsplit_once('.');
+    ending.is_some_and(|(_, ending)| CODE.contains(&ending))
+}
+
+/// True for a key, a node's directory, and what fewer people may read than the code, whose mode is `usual`.
+fn is_suspect(path: &Path, metadata: &Metadata, usual: u32) -> bool {
+    let readers = [0o004, 0o040].into_iter().find(|bit| usual & bit != 0);
+    let is_private = readers.is_some_and(|bit| metadata.mode() & bit == 0) && !is_code(path);
+    let is_secret = if metadata.is_dir() {
+        path.join(NODE_MARKER).exists()
+    } else {
+        SECRET.iter().any(|ending| name_of(path).ends_with(ending))
+    };
+    // What this user cannot read anyway needs no rule.
+    (is_private || is_secret) && access(path, Access::READ_OK).is_ok()
+}
+
+impl Needs {
+    pub(super) fn is_shared(&self, folder: &Path) -> bool {
+        self.shared.iter().any(|shared| shared.starts_with(folder))
+    }
+
+    /// Adds a folder with code, whose mode is `usual`. Of a home folder and its like, it adds only the code.
+    pub(super) fn code_folder(&mut self, folder: &Path, usual: u32) {
+        let Ok(folder) = folder.canonicalize() else {
+            return;
+        };
+        if !self.scanned.insert(folder.clone()) {
+            return;
+        }
+        self.folders.add(&folder);
+        let visible = entries(&folder).filter(|entry| !name_of(entry).starts_with('.'));
+        if !self.is_shared(&folder) {
+            let dotted = entries(&folder).filter(|entry| name_of(entry).starts_with('.'));
+            self.suspects.extend(dotted);
+            let code = self.scan(&folder, usual);
+            return self.watch(code);
+        }
+        for entry in visible.filter(|entry| !entry.is_symlink()) {
+            if entry.join("__init__.py").is_file() {
+                self.code_folder(&entry, usual);
+            } else if name_of(&entry) == "node_modules" {
+                self.read.insert(entry);
+            } else if is_code(&entry) && entry.is_file() {
+                self.watch([entry.clone()]);
+                self.read.insert(entry);
+            }
+        }
+        self.listed.insert(folder);
+    }
+
+    /// Adds a folder of the system, except for what not everybody may read.
+    pub(super) fn without_secrets(&mut self, folder: &Path) {
+        if let Ok(folder) = folder.canonicalize() {
+            self.scan(&folder, 0o444);
+        }
+    }
+
+    fn watch(&mut self, code: impl IntoIterator<Item = PathBuf>) {
+        let room = CODE_FILES_MAX.saturating_sub(self.code.len());
+        self.code.extend(code.into_iter().take(room));
+    }
+
+    /// Adds a folder and notes what looks like a secret in it. Returns its files of code, the nearest first.
+    fn scan(&mut self, top: &Path, usual: u32) -> Vec<PathBuf> {
+        self.read.insert(top.to_owned());
+        let (mut open, mut code, mut seen) = (VecDeque::from([top.to_owned()]), Vec::new(), 0);
+        while let Some(folder) = open.pop_front().filter(|_| seen < ENTRIES_MAX) {
+            for path in entries(&folder) {
+                seen += 1;
+                let Ok(metadata) = path.symlink_metadata() else {
+                    continue;
+                };
+                if self.suspects.contains(&path) {
+                    continue;
+                }
+                if !metadata.is_symlink() && is_suspect(&path, &metadata, usual) {
+                    self.suspects.insert(path);
+                } else if !metadata.is_dir() {
+                    code.extend(Some(path).filter(|path| is_code(path)));
+                } else if !["node_modules", "site-packages", "__pycache__"]
+                    .contains(&name_of(&path))
+                {
+                    open.push_back(path);
+                }
+            }
+        }
+        code
+    }
+}
