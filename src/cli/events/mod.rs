@@ -1,6 +1,7 @@
 //! `events`: streams changes of the replicated state, and searches past events.
 
 mod history;
+mod mqtt;
 mod publish;
 mod receivers;
 mod tail;

@@ -16,7 +16,8 @@ use riftmesh_userio::output::{Replace, write_file};
 use riftmesh_userio::text::read_ascii;
 use serde_json::json;
 
-use super::receivers::{Broker, Receiver, WebhookUrl};
+use super::mqtt::MqttVersion;
+use super::receivers::{Broker, DeliveryFailure, Receiver, WebhookUrl};
 use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
@@ -29,7 +30,8 @@ Examples:
   riftmesh events publish --webhook @hook.url --task resize
   riftmesh events publish --jsonl events.jsonl --all --once
 It goes on where the same command stopped, and waits for a receiver that is down. An event may arrive twice.
-Exit codes: 0 --once has sent all, 1 refused, or a file cannot be written, 3 no voter answered at the start";
+Exit codes: 0 --once has sent all, 1 refused, denied by the broker, or a file cannot be written,
+3 no voter answered at the start";
 
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -44,6 +46,9 @@ pub struct PublishArgs {
     /// MQTT topic
     #[arg(long, default_value = "riftmesh/events", conflicts_with_all = ["webhook", "jsonl"])]
     topic: String,
+    /// Version of MQTT
+    #[arg(long, value_name = "VERSION", default_value = "5", conflicts_with_all = ["webhook", "jsonl"])]
+    mqtt_version: MqttVersion,
     /// URL that gets one POST for each event, or @FILE to read it from a file
     #[arg(long, value_name = "URL", group = "receiver", value_parser = SecretParser("--webhook"))]
     webhook: Option<SecretOrFile>,
@@ -97,7 +102,7 @@ impl PublishArgs {
         Ok(match (&self.mqtt, &self.webhook) {
             (Some(url), _) => {
                 let broker = url.parse::<Broker>().map_err(|why| wrong("--mqtt", why))?;
-                Receiver::mqtt(broker, &self.topic)?
+                Receiver::mqtt(broker, &self.topic, self.mqtt_version)?
             }
             (_, Some(url)) => Receiver::Webhook(
                 url.parse::<WebhookUrl>()
@@ -120,12 +125,18 @@ fn read_position(path: &Path) -> anyhow::Result<Option<EventId>> {
     }
 }
 
-/// Repeats a step until it succeeds, and reports the first failure.
-fn insist(what: &str, mut step: impl FnMut() -> Result<(), String>) {
-    let mut pause = PAUSE_MIN;
-    while let Err(why) = step() {
-        if pause == PAUSE_MIN {
-            eprint_line(&format!("{what}: {why}; trying again"));
+/// Repeats a delivery until it succeeds or is denied, and reports each new kind of failure.
+fn insist(mut deliver: impl FnMut() -> Result<(), DeliveryFailure>) -> anyhow::Result<()> {
+    let (mut pause, mut reported) = (PAUSE_MIN, String::new());
+    loop {
+        match deliver() {
+            Ok(()) => return Ok(()),
+            Err(DeliveryFailure::Denied(why)) => anyhow::bail!(why),
+            Err(DeliveryFailure::Passing(why)) if why == reported => {}
+            Err(DeliveryFailure::Passing(why)) => {
+                eprint_line(&format!("cannot deliver: {why}; trying again"));
+                reported = why;
+            }
         }
         std::thread::park_timeout(pause);
         pause = PAUSE_MAX.min(pause * 2);
@@ -170,7 +181,7 @@ pub fn run(args: &PublishArgs) -> anyhow::Result<Exit> {
         }
         let texts = page.events.iter().map(|event| args.form.text(event));
         let mut texts = texts.collect::<Result<_, _>>()?;
-        insist("cannot deliver", || receiver.deliver(&mut texts));
+        insist(|| receiver.deliver(&mut texts))?;
         if filter.after.replace(page.cursor) != Some(page.cursor) {
             write_file(
                 &path,

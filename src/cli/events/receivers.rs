@@ -9,14 +9,20 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use percent_encoding::percent_decode_str;
 use riftmesh_api::client::policy;
-use rumqttc::{Client, Connection, Event, MqttOptions, Packet, PublishOptions, QoS, Transport};
 use ureq::http::Uri;
 
-const DEADLINE: Duration = Duration::from_secs(15);
-/// The number of messages that a broker gets before it has confirmed any.
-const IN_FLIGHT_MAX: usize = 16;
+use super::mqtt::{MqttPublisher, MqttVersion};
+
+pub const DEADLINE: Duration = Duration::from_secs(15);
+
+/// The reason why a receiver has not taken an event.
+pub enum DeliveryFailure {
+    /// Another try may work.
+    Passing(String),
+    /// Somebody has to change the receiver or the command.
+    Denied(String),
+}
 
 /// The address of a webhook. Errors do not quote it, because it often holds a secret.
 pub struct WebhookUrl(Uri);
@@ -55,59 +61,21 @@ impl FromStr for Broker {
     }
 }
 
-impl Broker {
-    fn connect(&self) -> Result<(Client, Connection), String> {
-        let (url, is_tls) = (&self.0, self.0.scheme_str() == Some("mqtts"));
-        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-        let port = url.port_u16().unwrap_or(if is_tls { 8_883 } else { 1_883 });
-        let id = format!("riftmesh{:08x}", rand::random::<u32>());
-        let mut options = MqttOptions::new(id, rumqttc::Broker::tcp(host, port));
-        // Between pages nothing answers the broker's timer.
-        options.set_keep_alive(0);
-        if let Some((user, _)) = url
-            .authority()
-            .and_then(|authority| authority.as_str().rsplit_once('@'))
-        {
-            let (name, password) = user.split_once(':').unwrap_or((user, ""));
-            let decoded = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
-            options.set_credentials(decoded(name), decoded(password));
-        }
-        if is_tls {
-            options.set_transport(
-                Transport::try_tls_with_default_config().map_err(|error| error.to_string())?,
-            );
-        }
-        Client::builder(options)
-            .capacity(IN_FLIGHT_MAX)
-            .try_build()
-            .map_err(|error| error.to_string())
-    }
-}
-
 /// Where events go.
 pub enum Receiver {
-    Mqtt {
-        broker: Broker,
-        topic: String,
-        connection: Option<Box<(Client, Connection)>>,
-    },
+    Mqtt(MqttPublisher),
     Webhook(WebhookUrl),
     File(File, PathBuf),
 }
 
 impl Receiver {
-    pub fn mqtt(broker: Broker, topic: &str) -> anyhow::Result<Self> {
+    pub fn mqtt(broker: Broker, topic: &str, version: MqttVersion) -> anyhow::Result<Self> {
         let is_valid = !topic.is_empty() && !topic.contains(['+', '#', '\0']);
         ensure!(
             is_valid,
             "--topic: a topic is not empty, and has neither + nor #"
         );
-        let (topic, connection) = (topic.to_owned(), None);
-        Ok(Self::Mqtt {
-            broker,
-            topic,
-            connection,
-        })
+        Ok(Self::Mqtt(MqttPublisher::new(broker.0, topic, version)))
     }
 
     pub fn file(path: &Path) -> anyhow::Result<Self> {
@@ -123,8 +91,8 @@ impl Receiver {
     /// Returns a text that tells this receiver from others.
     pub fn identity(&self) -> String {
         match self {
-            Self::Mqtt { broker, topic, .. } => {
-                format!("{:?} {:?} {topic}", broker.0.host(), broker.0.port_u16())
+            Self::Mqtt(MqttPublisher { url, topic, .. }) => {
+                format!("{:?} {:?} {topic}", url.host(), url.port_u16())
             }
             Self::Webhook(url) => url.0.to_string(),
             Self::File(_, path) => path.display().to_string(),
@@ -132,64 +100,29 @@ impl Receiver {
     }
 
     /// Sends the events, and removes each when it is confirmed.
-    pub fn deliver(&mut self, events: &mut VecDeque<String>) -> Result<(), String> {
+    pub fn deliver(&mut self, events: &mut VecDeque<String>) -> Result<(), DeliveryFailure> {
         while let Some(first) = events.front() {
             match self {
-                Self::Mqtt {
-                    broker,
-                    topic,
-                    connection,
-                } => {
-                    // A connection that fails is dropped, and the next one sends what it has not confirmed.
-                    let mut open = connection
-                        .take()
-                        .map_or_else(|| broker.connect().map(Box::new), Ok)?;
-                    publish(&mut open, topic, events)?;
-                    *connection = Some(open);
-                }
+                Self::Mqtt(publisher) => publisher.publish(events)?,
                 Self::Webhook(url) => {
                     let json = [("content-type", "application/json")];
                     let receipt = policy::post(&url.0, &json, first, DEADLINE)
-                        .map_err(|error| error.to_string())?;
+                        .map_err(|error| DeliveryFailure::Passing(error.to_string()))?;
                     if !receipt.status.is_success() {
-                        return Err(format!("the webhook answered {}", receipt.status));
+                        let why = format!("the webhook answered {}", receipt.status);
+                        return Err(DeliveryFailure::Passing(why));
                     }
                     events.pop_front();
                 }
                 Self::File(file, _) => {
-                    append(file, events).map_err(|error| error.to_string())?;
+                    append(file, events)
+                        .map_err(|error| DeliveryFailure::Passing(error.to_string()))?;
                     events.clear();
                 }
             }
         }
         Ok(())
     }
-}
-
-fn publish(
-    (client, connection): &mut (Client, Connection),
-    topic: &str,
-    events: &mut VecDeque<String>,
-) -> Result<(), String> {
-    let mut unconfirmed = events.len().min(IN_FLIGHT_MAX);
-    for event in events.iter().take(unconfirmed) {
-        let sent = client.try_publish(
-            topic,
-            event.clone().into_bytes(),
-            PublishOptions::new(QoS::AtLeastOnce),
-        );
-        sent.map_err(|error| error.to_string())?;
-    }
-    while unconfirmed > 0 {
-        let heard = connection
-            .recv_timeout(DEADLINE)
-            .map_err(|_| "the broker does not answer")?;
-        if let Event::Incoming(Packet::PubAck(_)) = heard.map_err(|error| error.to_string())? {
-            events.pop_front();
-            unconfirmed -= 1;
-        }
-    }
-    Ok(())
 }
 
 fn append(file: &mut File, events: &VecDeque<String>) -> std::io::Result<()> {
