@@ -280,7 +280,7 @@ fn files_stay_for_as_long_as_a_job_names_them() {
             vec![TaskInput {
                 folder,
                 from,
-                path: None,
+                ..TaskInput::default()
             }],
             Millis(5_000),
         );

@@ -104,6 +104,8 @@ pub enum FolderKind {
     Output,
     /// The files that were uploaded for it.
     Input,
+    /// The one file with a result of more than 4 KiB.
+    Result,
 }
 
 /// A file of a folder.

@@ -140,6 +140,9 @@ pub struct TaskJob {
     pub progress: u8,
     /// The result of a completed job.
     pub result: Option<JsonText>,
+    /// True if `result` is left out because of its size. It is then the one file of the folder `result`.
+    #[serde(default)]
+    pub result_in_file: bool,
     /// The end of its last error.
     pub error: Option<String>,
     /// The last thing that happened to it.
@@ -179,6 +182,7 @@ impl TaskJob {
             state,
             progress: 0,
             result: None,
+            result_in_file: false,
             error: None,
             note: String::new(),
             node: None,
@@ -263,6 +267,9 @@ pub struct MemberResult {
     /// The result of a completed member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<JsonText>,
+    /// True if `result` is left out because of its size. It is then the one file of the folder `result`.
+    #[serde(default)]
+    pub result_in_file: bool,
     /// The end of a failed member's error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,

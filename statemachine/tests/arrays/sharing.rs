@@ -118,8 +118,8 @@ fn with_large_members() -> Cluster {
     large.spec.setup.as_mut().unwrap().inputs = vec![
         TaskInput {
             folder,
-            from: None,
-            path
+            path,
+            ..TaskInput::default()
         };
         64
     ];

@@ -4,6 +4,7 @@
 //! and a large file moves in parts of bounded size.
 
 mod pack;
+mod result;
 #[cfg(test)]
 mod tests;
 

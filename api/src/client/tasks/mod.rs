@@ -1,5 +1,6 @@
 //! The client of `/v1/tasks`.
 
+mod results;
 mod transfer;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -78,16 +79,16 @@ impl TaskClient {
         text.name
             .get_or_insert_with(|| format!("{:032x}", rand::random::<u128>()));
         text.tenant = text.tenant.or_else(|| self.tenant.clone());
-        self.post(&url("/v1/tasks", json!({}), wait), &text, wait)
+        self.with_result(self.post(&url("/v1/tasks", json!({}), wait), &text, wait)?)
     }
 
     /// Returns a job, an array or a member, and waits for its end.
     pub fn show(&self, job: TaskRef, wait: Duration) -> Result<TaskJob, AskError> {
         let path = format!("/v1/tasks/{}", job.id);
-        self.get(&path, json!({"index": job.index}), wait)
+        self.with_result(self.get(&path, json!({"index": job.index}), wait)?)
     }
 
-    /// Returns a page of jobs and arrays.
+    /// Returns a page of jobs and arrays. Those with `result_in_file` get their result from [`Self::show`].
     pub fn list(&self, filter: &TaskFilter) -> Result<TaskList, AskError> {
         self.get("/v1/tasks", json!(filter), Duration::ZERO)
     }
@@ -98,13 +99,20 @@ impl TaskClient {
             ids: ids.to_vec(),
             wait: Some(wait.min(WAIT_MAX)),
         };
-        self.post("/v1/tasks/wait", &request, wait)
+        let mut answer: EndedTasks = self.post("/v1/tasks/wait", &request, wait)?;
+        let ended = answer.ended.into_iter().map(|job| self.with_result(job));
+        answer.ended = ended.collect::<Result<_, _>>()?;
+        Ok(answer)
     }
 
     /// Returns an array's results from `cursor` on, which is 0 at first, and waits for at least one.
     pub fn results(&self, id: JobId, cursor: u64, wait: Duration) -> Result<ResultPage, AskError> {
         let path = format!("/v1/tasks/{id}/results");
-        self.get(&path, json!({"cursor": cursor}), wait)
+        let mut page: ResultPage = self.get(&path, json!({"cursor": cursor}), wait)?;
+        for member in &mut page.results {
+            self.fill_member(id, member)?;
+        }
+        Ok(page)
     }
 
     /// Cancels a job or an array.

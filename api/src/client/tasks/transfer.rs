@@ -146,31 +146,13 @@ impl TaskClient {
         let mut output = options.open(&partial).map_err(unwritable)?;
         let mut digest = ChecksumWriter::default();
         let mut have = io::copy(&mut output, &mut digest).map_err(unwritable)?;
-        let query = json!({"index": job.index, "folder": folder, "name": file.name});
-        let path = url(&format!("/v1/tasks/{}/file", job.id), query, Duration::ZERO);
-        let mut chunk = vec![0; CHUNK_BYTES];
-        while have < file.bytes {
-            self.persist(|client| {
-                let before = have;
-                let mut body = client.download_from(&path, have)?.take(file.bytes - have);
-                let broken = loop {
-                    match body.read(&mut chunk) {
-                        Ok(0) => break "it ended early".to_owned(),
-                        Err(error) => break error.to_string(),
-                        Ok(length) => {
-                            output.write_all(&chunk[..length]).map_err(unwritable)?;
-                            digest.update(&chunk[..length]);
-                            have += length as u64;
-                            progress(have);
-                        }
-                    }
-                };
-                // Any progress renews the patience.
-                (have > before).then_some(()).ok_or_else(|| {
-                    CallFailure::Unavailable(format!("cannot fetch {}: {broken}", file.name))
-                })
-            })?;
-        }
+        self.receive(job, folder, file, have, &mut |chunk| {
+            output.write_all(chunk).map_err(unwritable)?;
+            digest.update(chunk);
+            have += chunk.len() as u64;
+            progress(have);
+            Ok(())
+        })?;
         if digest.finish() != file.sha256 {
             fs::remove_file(&partial).map_err(unwritable)?;
             return Err(CallFailure::Refused(format!(
@@ -184,6 +166,41 @@ impl TaskClient {
             output.set_permissions(runnable).map_err(unwritable)?;
         }
         fs::rename(&partial, to).map_err(unwritable)
+    }
+
+    /// Hands a file's bytes after the first `have` to `take`.
+    pub(super) fn receive(
+        &self,
+        job: TaskRef,
+        folder: FolderKind,
+        file: &FileInfo,
+        mut have: u64,
+        take: &mut impl FnMut(&[u8]) -> Result<(), AskError>,
+    ) -> Result<(), AskError> {
+        let query = json!({"index": job.index, "folder": folder, "name": file.name});
+        let path = url(&format!("/v1/tasks/{}/file", job.id), query, Duration::ZERO);
+        let mut chunk = vec![0; CHUNK_BYTES];
+        while have < file.bytes {
+            self.persist(|client| {
+                let before = have;
+                let mut body = client.download_from(&path, have)?.take(file.bytes - have);
+                let broken = loop {
+                    match body.read(&mut chunk) {
+                        Ok(0) => break "it ended early".to_owned(),
+                        Err(error) => break error.to_string(),
+                        Ok(length) => {
+                            take(&chunk[..length])?;
+                            have += length as u64;
+                        }
+                    }
+                };
+                // Any progress renews the patience.
+                (have > before).then_some(()).ok_or_else(|| {
+                    CallFailure::Unavailable(format!("cannot fetch {}: {broken}", file.name))
+                })
+            })?;
+        }
+        Ok(())
     }
 }
 

@@ -15,6 +15,7 @@ use riftmesh_base::Scope::Read;
 use riftmesh_httpd::answer::{AnswerError, FILE, from_json};
 use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::Route;
+use riftmesh_statemachine::bounds::RESULT_BYTES_MAX;
 use riftmesh_statemachine::job::Lease;
 use riftmesh_statemachine::task::{EndingLog, TaskEnding};
 use riftmesh_tasks::folder::{FolderManifest, PieceRange};
@@ -25,7 +26,7 @@ use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio::time::{Duration, Instant};
 
 use super::views::{Found, has_ended};
-use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid};
+use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable};
 use crate::protocol::Inspection;
 
 const CHUNK_BYTES: usize = 256 << 10;
@@ -98,12 +99,13 @@ pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
 }
 
 impl TaskHandler {
+    /// Returns a stored folder, and the name of the file in it that may hold the job's result.
     async fn folder(
         &self,
         viewer: &Viewer,
         job: TaskRef,
         kind: Option<FolderKind>,
-    ) -> Result<Arc<FolderManifest>, AnswerError> {
+    ) -> Result<(Arc<FolderManifest>, Option<String>), AnswerError> {
         let state = self.confirmed().await?;
         let record = viewer.find(&state, job.id)?;
         let found = self.locate(&state, record, job.index).await?;
@@ -124,9 +126,12 @@ impl TaskHandler {
             }
             _ => found.ending().and_then(|ending| ending.output),
         };
+        let ending = found.ending().filter(|_| kind != Some(FolderKind::Input));
+        let result = ending.and_then(TaskEnding::result_file);
+        let result = result.map(|(_, name)| name.to_owned());
         match folder {
-            Some(folder) => self.manifest(folder).await,
-            None => Ok(Arc::default()),
+            Some(folder) => Ok((self.manifest(folder).await?, result)),
+            None => Ok((Arc::default(), None)),
         }
     }
 
@@ -172,9 +177,19 @@ async fn list(
     Path(id): Path<JobId>,
     Query(query): Query<InFolder>,
 ) -> Answer<Vec<FileInfo>> {
-    let manifest = node
+    let (stored, result) = node
         .folder(&viewer, TaskRef::new(id, query.index), query.folder)
         .await?;
+    let split = result.map(|name| stored.split_result(&name, RESULT_BYTES_MAX));
+    let manifest = match (
+        query.folder,
+        split.transpose().map_err(unavailable)?.flatten(),
+    ) {
+        (Some(FolderKind::Result), Some((result, _))) => Arc::new(result),
+        (Some(FolderKind::Result), None) => Arc::default(),
+        (_, Some((_, others))) => Arc::new(others),
+        (_, None) => stored,
+    };
     let files = manifest.files().iter().map(|file| {
         let mut info = FileInfo::default();
         (info.name, info.bytes, info.executable) = (file.name.clone(), file.bytes, file.executable);
@@ -202,7 +217,7 @@ async fn download(
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let job = TaskRef::new(id, query.index);
-    let manifest = node.folder(&viewer, job, query.folder).await?;
+    let (manifest, _) = node.folder(&viewer, job, query.folder).await?;
     let missing = || AnswerError::NotFound(format!("{job} has no file {:?}", query.name));
     let file = manifest.file(&query.name).ok_or_else(missing)?;
     let asked = headers

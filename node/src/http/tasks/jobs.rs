@@ -8,8 +8,8 @@ use axum::extract::{Path, Query, State as Extract};
 use riftmesh_api::answers::Envelope;
 use riftmesh_api::orders::{Order, OrderMark, OrderRequest};
 use riftmesh_api::tasks::{
-    EndedTasks, OfferedTask, PAGE_RESULTS_MAX, ResultPage, TASKS_NAMED_MAX, TaskFilter, TaskJob,
-    TaskList, TaskRef, WAIT_MAX, WaitRequest, WhyAnswer,
+    EndedTasks, OfferedTask, ResultPage, TASKS_NAMED_MAX, TaskFilter, TaskJob, TaskList, TaskRef,
+    WAIT_MAX, WaitRequest, WhyAnswer,
 };
 use riftmesh_base::Scope::{Read, Submit};
 use riftmesh_base::{JobId, Seed};
@@ -19,19 +19,17 @@ use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::JobPhase;
-use riftmesh_statemachine::task::{ArrayRun, MemberEnding, TaskVerb};
+use riftmesh_statemachine::task::TaskVerb;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::task::spawn_blocking;
 
-use super::views::{check_index, describe, describe_found, describe_result, has_ended};
+use super::views::{check_index, describe, describe_found, has_ended};
 use super::{
     Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable, views,
 };
 use crate::event_history::task_events::array_counts;
 
-/// The estimated size after which a page of results ends.
-const PAGE_BYTES: u64 = 2 << 20;
 /// The time for which a waiting request watches a job before it asks a quorum.
 const WATCH_FIRST: Duration = Duration::from_millis(20);
 const LISTED_DEFAULT: usize = 100;
@@ -152,7 +150,7 @@ async fn list(
         return Err(invalid(format!("`limit` is 1 to {TASKS_NAMED_MAX}")));
     }
     let state = node.confirmed().await?;
-    let progress = node.progress.clone();
+    let (progress, whole) = (node.progress.clone(), state.clone());
     let listed = spawn_blocking(move || {
         let meets = |wanted: &Option<String>, found: Option<&str>| {
             wanted.is_none() || wanted.as_deref() == found
@@ -172,7 +170,8 @@ async fn list(
         list.next = jobs.next().and(list.jobs.last()).map(|last| last.id);
         list
     });
-    let list = listed.await.map_err(unavailable)?;
+    let mut list = listed.await.map_err(unavailable)?;
+    node.fill_list(&whole, &mut list.jobs).await;
     Ok(node.responder.linearizable(list))
 }
 
@@ -198,17 +197,14 @@ async fn wait_any(
         request.ids.is_empty() || request.ids.iter().any(|job| is_over(state, *job))
     };
     let state = node.until(wait, is_news).await?;
-    let (mut answer, mut bytes) = (EndedTasks::default(), 0);
+    let (mut answer, mut ended) = (EndedTasks::default(), Vec::new());
     for job in request.ids.iter().filter(|job| is_over(&state, **job)) {
         match viewer.find(&state, *job) {
-            Ok(record) if bytes < PAGE_BYTES => {
-                bytes += record.spec.payload.len() as u64;
-                answer.ended.push(describe(&state, &node.progress, record));
-            }
-            Ok(_) => {}
+            Ok(record) => ended.push(record),
             Err(_) => answer.unknown.push(*job),
         }
     }
+    answer.ended = node.describe_ended(&state, &ended).await;
     Ok(node.responder.linearizable(answer))
 }
 
@@ -234,7 +230,7 @@ async fn show(
         && index.is_none()
         && let Some(state) = sees_success(node.raft()?, id).await
     {
-        let job = describe(&state, &node.progress, viewer.find(&state, id)?);
+        let job = node.described(&state, viewer.find(&state, id)?).await?;
         return Ok(node.responder.linearizable(job));
     }
     check_index(viewer.find(&node.confirmed().await?, id)?, index)?;
@@ -244,6 +240,7 @@ async fn show(
     let job = viewer.find(&state, id)?;
     let found = node.locate(&state, job, index).await?;
     let job = describe_found(&state, &node.progress, job, index, &found);
+    let job = node.with_result(job, found.ending()).await?;
     Ok(node.responder.linearizable(job))
 }
 
@@ -271,40 +268,18 @@ async fn results(
     match run.pages.iter().find(|page| page.end > cursor) {
         Some(stored) => {
             let results = node.page(stored.file).await?;
-            add_results(
-                &mut page,
-                run,
-                results.iter().skip_while(|result| result.seq < cursor),
-            );
+            let rest = &results[results.partition_point(|result| result.seq < cursor)..];
+            node.add_results(&mut page, run, rest.iter()).await?;
         }
-        None => add_results(
-            &mut page,
-            run,
-            run.unpaged.skip((cursor - run.paged()) as usize).iter(),
-        ),
+        None => {
+            let rest = run.unpaged.skip((cursor - run.paged()) as usize);
+            node.add_results(&mut page, run, rest.iter()).await?;
+        }
     }
     page.more = page.cursor < run.results();
     page.ended = !page.more && job.state.phase().is_final();
     page.array = array_counts(&state, job).unwrap_or_default();
     Ok(node.responder.linearizable(page))
-}
-
-/// Adds the results that fit, without the failures that a retry has made obsolete.
-fn add_results<'a>(
-    page: &mut ResultPage,
-    run: &ArrayRun,
-    results: impl Iterator<Item = &'a MemberEnding>,
-) {
-    let mut bytes = 0;
-    for result in results.take(PAGE_RESULTS_MAX) {
-        if result.phase == JobPhase::Done || result.seq >= run.retried_at {
-            page.results.push(describe_result(result));
-        }
-        (page.cursor, bytes) = (result.seq + 1, bytes + result.bytes());
-        if bytes >= PAGE_BYTES {
-            return;
-        }
-    }
 }
 
 /// It also answers for self-play, training and matches, which are no secret.
@@ -348,7 +323,7 @@ async fn order(
         .await?;
     let state = node.confirmed().await;
     let state = state.map_err(|error| AnswerError::Unknown(error.to_string()))?;
-    let job = describe(&state, &node.progress, viewer.find(&state, id)?);
+    let job = node.described(&state, viewer.find(&state, id)?).await?;
     Ok(node.responder.linearizable(job))
 }
 

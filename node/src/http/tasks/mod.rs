@@ -3,6 +3,7 @@
 mod events;
 mod files;
 mod jobs;
+mod results;
 mod stored;
 mod submit;
 mod views;

@@ -30,7 +30,7 @@ use riftmesh_tasks::folder::{
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::views::{describe, has_ended};
+use super::views::has_ended;
 use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable};
 use crate::blobs::NewFiles;
 use crate::job::fault::MachineFault;
@@ -342,9 +342,9 @@ fn new_task(text: TaskText, mut setup: TaskSetup) -> Result<NewTask, AnswerError
             .map_err(invalid)?;
         spec.after.push(output.job);
         setup.inputs.push(TaskInput {
-            folder: None,
             from: Some(output.job),
             path: output.name,
+            ..TaskInput::default()
         });
     }
     spec.after.sort_unstable();
@@ -442,6 +442,8 @@ async fn submit(
     let state = node.until(wait, |state| has_ended(state, id.into())).await;
     let state =
         state.map_err(|error| AnswerError::Unknown(format!("{id} is submitted, but {error}")))?;
-    let job = describe(&state, &node.progress, viewer.find(&state, id)?);
+    let job = node.described(&state, viewer.find(&state, id)?).await;
+    let job =
+        job.map_err(|error| AnswerError::Unknown(format!("{id} is submitted, but {error}")))?;
     Ok(node.responder.linearizable(job))
 }

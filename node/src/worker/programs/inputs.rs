@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use riftmesh_base::{BlobHash, FencingToken, JobId};
+use riftmesh_statemachine::bounds::RESULT_BYTES_MAX;
 use riftmesh_statemachine::job::TaskGrant;
 use riftmesh_statemachine::task::{ArrayMember, TaskInput};
 use riftmesh_tasks::folder::{
@@ -187,11 +188,17 @@ type Open<'a> = &'a dyn Fn(&FolderPiece) -> io::Result<File>;
 
 impl Source<'_> {
     async fn part(self, input: &TaskInput) -> anyhow::Result<FolderManifest> {
-        let manifest = match (input.folder, input.from) {
+        let mut manifest = match (input.folder, input.from) {
             (Some(folder), _) => self.manifest(folder).await?,
             (None, Some(job)) => bail!("{job} has left no output files"),
             (None, None) => FolderManifest::default(),
         };
+        if let (Some(name), Some(job)) = (&input.result_file, input.from)
+            && let Some((_, others)) = manifest.split_result(name, RESULT_BYTES_MAX)?
+        {
+            ensure!(!others.files().is_empty(), "{job} has left no output files");
+            manifest = others;
+        }
         let Some(path) = &input.path else {
             return Ok(manifest);
         };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use riftmesh_api::dates::rfc3339;
-use riftmesh_api::tasks::{ArrayCounts, TASKS_NAMED_MAX, TaskJob, TaskRef, TaskStatus};
+use riftmesh_api::tasks::{ArrayCounts, JsonText, TASKS_NAMED_MAX, TaskJob, TaskRef, TaskStatus};
 use riftmesh_base::{JobId, Millis};
 
 use super::results::last_line;
@@ -16,6 +16,8 @@ use crate::output::Column::{Cut, Whole};
 use crate::output::{is_open, job_state, json, print_line, print_text, table, wrapped};
 
 const WIDTH: usize = 80;
+/// The characters of the parameters and the result that are shown.
+const SHOWN_MAX: usize = 200;
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
 /// Returns a job's state in the words of other jobs.
@@ -47,6 +49,14 @@ fn members(counts: ArrayCounts) -> String {
     format!("{}: {}", counts.count, parts.join(", "))
 }
 
+/// Returns the start of a long value.
+fn shortened(json: &JsonText) -> String {
+    match json.as_str().char_indices().nth(SHOWN_MAX) {
+        Some((end, _)) => format!("{}... (--json has all)", &json.as_str()[..end]),
+        None => json.to_string(),
+    }
+}
+
 /// Prints a task's details.
 pub fn print(job: &TaskJob, ask: &AskArgs) -> anyhow::Result<Exit> {
     if ask.json {
@@ -61,7 +71,7 @@ pub fn print(job: &TaskJob, ask: &AskArgs) -> anyhow::Result<Exit> {
             "tenant",
             Some(job.tenant.clone()).filter(|tenant| !tenant.is_empty()),
         ),
-        ("parameters", Some(job.params.to_string())),
+        ("parameters", Some(shortened(&job.params))),
         ("submitted", Some(date(job.created_at))),
         ("started", job.started_at.map(date)),
         ("ended", job.completed_at.map(date)),
@@ -69,7 +79,7 @@ pub fn print(job: &TaskJob, ask: &AskArgs) -> anyhow::Result<Exit> {
         ("members", job.array.map(members)),
         ("progress", progress(job).filter(|_| job.array.is_none())),
         ("retries", (job.retry_count > 0).then_some(retries)),
-        ("result", job.result.as_ref().map(ToString::to_string)),
+        ("result", job.result.as_ref().map(shortened)),
         (
             "files",
             job.has_files.then(|| format!("riftmesh job fetch {id}")),

@@ -5,7 +5,7 @@ use std::fmt::{self, Display, Formatter};
 use riftmesh_base::{BlobHash, DecodeError, FencingToken, Millis, NodeId, codec};
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::{LOG_TEXT_BYTES_MAX, RESULT_BYTES_MAX};
+use crate::bounds::{LOG_TEXT_BYTES_MAX, NAME_BYTES_MAX, RESULT_BYTES_MAX};
 use crate::cause::{Cause, Quantity};
 use crate::form::{Form, added};
 use crate::note::JobEvent;
@@ -80,6 +80,19 @@ impl TaskEnding {
             _ => None,
         };
         self.output.into_iter().chain(log)
+    }
+
+    /// Returns the output folder and the name of the file in it that the result stands for, if it has that form.
+    ///
+    /// The name is `.result.json`, with more dots in front if the program has a file of its own by that name.
+    pub fn result_file(&self) -> Option<(BlobHash, &str)> {
+        let TaskResult::Done(json) = &self.result else {
+            return None;
+        };
+        let name = json.strip_prefix(r#"{"$file":""#)?.strip_suffix(r#""}"#)?;
+        let dots = name.strip_suffix(".result.json")?;
+        let is_stand_in = name.len() <= NAME_BYTES_MAX && dots.bytes().all(|byte| byte == b'.');
+        self.output.filter(|_| is_stand_in).zip(Some(name))
     }
 
     /// Estimates its size in the state.

@@ -118,9 +118,12 @@ impl State {
         for input in &mut setup.inputs {
             let source = input.from.and_then(|from| self.queue.get(from));
             let done = source.filter(|source| source.state == JobState::Done);
-            input.folder = input
-                .folder
-                .or(done.and_then(|done| done.ending.as_ref()?.output));
+            let ending = done.and_then(|done| done.ending.as_deref());
+            if input.folder.is_none() && self.has_level_10() {
+                let file = ending.and_then(TaskEnding::result_file);
+                input.result_file = file.map(|(_, name)| name.to_owned());
+            }
+            input.folder = input.folder.or(ending.and_then(|ending| ending.output));
         }
         self.amend_task(job, |record| record.spec.setup = Some(setup));
     }

@@ -50,6 +50,9 @@ pub struct TaskInput {
     pub from: Option<JobId>,
     /// The only file or subfolder to take. `None` takes all.
     pub path: Option<String>,
+    /// The file that holds the result of `from`, and is no input. The state fills it in, from level 10.
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    pub result_file: Option<String>,
 }
 
 /// Many runs of one task. Member `i` of the array `A` has the id `A + 1 + i`, and is a job only while it is unfinished.
