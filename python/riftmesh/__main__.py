@@ -12,6 +12,7 @@ import sys
 from pathlib import Path
 
 from . import cl, functions
+from ._sources import Sources
 from .worker import TASKS, serve
 
 
@@ -43,6 +44,7 @@ def main(arguments: list[str]) -> str | None:
     # `job logs --follow` should show each line when it is printed.
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)
+    sources = Sources()
     for source in arguments:
         if source != "--list":
             load(source)
@@ -52,7 +54,7 @@ def main(arguments: list[str]) -> str | None:
     function = TASKS.get(name, functions.run if name == functions.TASK else None)
     if function is None:
         return f"there is no @task({name!r}) in {' '.join(arguments)}; there are: {', '.join(TASKS) or 'none'}"
-    serve(function)
+    serve(function, sources)
     return None
 
 

@@ -9,7 +9,6 @@ from typing import Any
 from ._files import PathLike
 from .errors import RiftmeshError, TaskError, Unavailable
 from .job import Job, Remote, Watcher
-from .worker import LARGE_RESULT
 
 # The longest wait for results, after which the progress line is drawn again.
 WAIT_SECONDS = 2.0
@@ -99,7 +98,7 @@ class Array(Remote):
             if member.get("has_files"):
                 folder = Path(out).expanduser() / str(member["index"])
                 remote = Remote(self._transport, self.id, member["index"])
-                paths += remote._download(folder, lambda name: name != LARGE_RESULT, force)
+                paths += remote._download(folder, force)
         if failure and not self._return_exceptions:
             raise failure
         return paths

@@ -136,8 +136,12 @@ class Cluster:
         return Array(self._watcher, record, ordered, return_exceptions)
 
     def jobs(self, task: str | None = None, status: str | None = None, limit: int = 100) -> list[dict[str, Any]]:
-        """Returns the records of the newest jobs and arrays."""
-        return list(self._transport.get("/v1/tasks", {"task": task, "status": status, "limit": limit})["jobs"])
+        """Returns the records of the newest jobs and arrays. One with `result_in_file` has no `result`; ask its job."""
+        records = self._transport.get("/v1/tasks", {"task": task, "status": status, "limit": limit})["jobs"]
+        for record in records:
+            if record.get("result_in_file"):
+                del record["result"]
+        return list(records)
 
     def offers(self) -> dict[str, int]:
         """Returns the slots that workers offer for each task."""

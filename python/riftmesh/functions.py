@@ -2,9 +2,13 @@
 
 import base64
 import contextlib
+import functools
+import os
 import pickle
+import re
 import sys
 import traceback
+import uuid
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from concurrent.futures import wait as wait_for
@@ -12,9 +16,9 @@ from typing import Any, ParamSpec, TypeVar
 
 from ._process import PerProcess
 from .cluster import Cluster, Options
-from .errors import Refused, TaskError
+from .errors import Refused, TaskError, Unavailable
 from .job import Job
-from .worker import Fatal, current_job
+from .worker import FAILURE_FOLDER, Failure, Fatal, Stopping, current_job, is_stopping
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -24,6 +28,8 @@ VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 # A larger call travels as a file.
 INLINE_BYTES_MAX = 11 << 10
 CALL_FILE = "call.pickle"
+# The output of a call that has raised.
+EXCEPTION_FILE = "exception.pickle"
 
 
 def _dumps(value: object) -> bytes:
@@ -39,6 +45,15 @@ def _text(data: bytes) -> str:
     return base64.b64encode(data).decode()
 
 
+def _name(function: object) -> str:
+    while isinstance(function, functools.partial):
+        function = function.func
+    if type(function).__name__ == "BatchedCalls" and (calls := getattr(function, "items", None)):
+        # That is how joblib wraps its users' functions.
+        return _name(calls[0][0])
+    return str(getattr(function, "__name__", type(function).__name__))
+
+
 def run(python: str, call: str | None = None) -> dict[str, str]:
     """The worker's side."""
     if python != VERSION:
@@ -48,13 +63,22 @@ def run(python: str, call: str | None = None) -> dict[str, str]:
         function, arguments, keywords = pickle.loads(data)
     except (ImportError, AttributeError) as error:
         raise Fatal(f"cannot load the function: {error}; install its module and cloudpickle on both sides") from None
+    process = os.getpid()
     try:
         return {"returned": _text(_dumps(function(*arguments, **keywords)))}
-    except Exception as error:
-        raised = {"traceback": traceback.format_exc()}
+    except BaseException as error:
+        if isinstance(error, Stopping) or is_stopping() or os.getpid() != process:
+            raise
+        # The caller gets the traceback even of an exception that has no pickle.
         with contextlib.suppress(Exception):
-            raised["raised"] = _text(_dumps(error))
-        return raised
+            pickled, folder = _dumps(error), current_job().output / FAILURE_FOLDER
+            folder.mkdir(exist_ok=True)
+            (folder / EXCEPTION_FILE).write_bytes(pickled)
+        frames = error.__traceback__ and error.__traceback__.tb_next
+        text = "".join(traceback.format_exception(type(error), error, frames))
+        # Lists of jobs show an error's last line.
+        cause = traceback.format_exception_only(error)[-1 if isinstance(error, SyntaxError) else 0].splitlines()[0]
+        raise Failure(f"{text}{_name(function)} raised {cause:.120}") from None
 
 
 class Call(Job):
@@ -62,16 +86,19 @@ class Call(Job):
 
     def _outcome(self, record: dict[str, Any]) -> tuple[Any, BaseException | None]:
         result, failure = super()._outcome(record)
-        if failure is not None:
-            return None, failure
-        if "returned" in result:
+        if failure is None and "returned" in result:
             return pickle.loads(base64.b64decode(result["returned"])), None
-        remote = TaskError("the function", result["traceback"])
+        # The package of the last release answers an exception as a result.
+        failure = failure or TaskError(str(self), result["traceback"])
+        if not result and not record["has_files"]:
+            return None, failure
         try:
-            error = pickle.loads(base64.b64decode(result["raised"]))
+            error = pickle.loads(base64.b64decode(result["raised"]) if result else self._read("output", EXCEPTION_FILE))
+        except (Unavailable, TimeoutError):
+            raise
         except Exception:
-            return None, remote
-        error.__cause__ = remote
+            return None, failure
+        error.__cause__ = failure
         return None, error
 
 
@@ -95,7 +122,9 @@ class FunctionExecutor(Executor):
         call = _dumps((fn, args, kwargs))
         is_small = len(call) <= INLINE_BYTES_MAX
         params = {"python": VERSION, "call": _text(call) if is_small else None}
-        record = self._cluster._submit(TASK, params, {} if is_small else {CALL_FILE: call}, self._options)
+        name = re.sub(r"[^\w.]", "", _name(fn), flags=re.ASCII)
+        options: Options = {**self._options, "name": f"{name:.40}-{uuid.uuid4().hex}"}
+        record = self._cluster._submit(TASK, params, {} if is_small else {CALL_FILE: call}, options)
         job, calls = Call(self._cluster._watcher, record), self._open.get()
         calls[job] = None
         job.add_done_callback(calls.pop)

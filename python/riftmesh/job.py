@@ -1,6 +1,7 @@
 """A job as a future."""
 
 import contextlib
+import json
 import logging
 import math
 import os
@@ -15,7 +16,7 @@ from typing import Any, Self
 
 from ._files import PathLike, download, is_there
 from ._http import Transport
-from ._json import decode, readable
+from ._json import readable
 from ._process import PerProcess
 from .errors import Refused, RiftmeshError, TaskError, Unavailable
 from .worker import LARGE_RESULT
@@ -27,6 +28,7 @@ WATCH_SECONDS_MIN, WATCH_SECONDS_MAX = 0.1, 2.0
 WATCHED_MAX = 1000
 REST_SECONDS_MIN = 0.5
 REST_SECONDS_MAX = 60.0
+STAND_IN = {"$file": LARGE_RESULT}
 WATCHER_THREAD = "riftmesh-watcher"
 
 
@@ -73,20 +75,36 @@ class Remote:
             raise RiftmeshError(f"{self} is a member; {verb} its array")
         return self._transport.post(f"{self._path}/{verb}", {"client": random.SystemRandom().getrandbits(63)})
 
-    def _download(self, folder: Path, is_wanted: Callable[[str], bool], force: bool = False) -> list[Path]:
-        wanted = [file for file in self.files() if is_wanted(file["name"])]
+    def _download(self, folder: Path, force: bool) -> list[Path]:
+        files = self.files()
         # All places are checked first, so that a refusal leaves the folder as it was.
-        for file in [file for file in wanted if not is_there(file, folder, force)]:
+        for file in [file for file in files if not is_there(file, folder, force)]:
             download(self._transport, f"{self._path}/file", self._query, file, folder, force)
-        return [folder / file["name"] for file in wanted]
+        return [folder / file["name"] for file in files]
+
+    def _read(self, kind: str, name: str | None = None) -> bytes:
+        """Returns the contents of a file in one of the job's folders. Without a name, that is its only file."""
+        query = {**self._query, "folder": kind}
+        for file in self._transport.get(f"{self._path}/files", query):
+            if name in (None, file["name"]):
+                with tempfile.TemporaryDirectory() as folder:
+                    download(self._transport, f"{self._path}/file", query, file, Path(folder), force=True)
+                    return Path(folder, file["name"]).read_bytes()
+        raise RiftmeshError(f"{self} has no {name or kind}")
 
     def _value(self, record: dict[str, Any]) -> Any:
-        """Returns the result in a record, or fetches one that was too large for the log."""
-        if record.get("result") != {"$file": LARGE_RESULT}:
+        """Returns the result in a record, or downloads one that was too large for it."""
+        if record.get("result_in_file"):
+            stored = self._read("result")
+        elif "result_in_file" not in record and record.get("has_files") and record.get("result") == STAND_IN:
+            # During a rollout, a voter of the last release answers with what stands for the result.
+            stored = self._read("output", LARGE_RESULT)
+        else:
             return readable(record.get("result"))
-        with tempfile.TemporaryDirectory() as folder:
-            (path,) = self._download(Path(folder), lambda name: name == LARGE_RESULT)
-            return readable(decode(b'{"result":%s}' % path.read_bytes())["result"])
+        try:
+            return json.loads(stored)
+        except (RecursionError, ValueError) as error:
+            raise RiftmeshError(f"Python cannot read the result of {self}: {error}") from None
 
 
 class Job(Remote, Future[Any]):
@@ -181,9 +199,15 @@ class Job(Remote, Future[Any]):
         return type(self)(self._watcher, self._change("retry"))
 
     def fetch(self, out: PathLike = ".", *, force: bool = False) -> list[Path]:
-        """Waits for the job, and downloads its output files. Only `force` replaces files that have other contents."""
+        """Waits for the job, and downloads its output files. Only `force` replaces files that have other contents.
+
+        If the job has failed, it raises that error after it has downloaded what the job has left.
+        """
+        self._await(None)
+        has_files = not self.cancelled() and (self.exception() is None or self.info()["has_files"])
+        paths = self._download(Path(out).expanduser(), force) if has_files else []
         self.result()
-        return self._download(Path(out).expanduser(), lambda name: name != LARGE_RESULT, force)
+        return paths
 
     def _outcome(self, record: dict[str, Any]) -> tuple[Any, BaseException | None]:
         """Returns the result and the exception of a job that has ended."""

@@ -2,20 +2,28 @@
 
 import asyncio
 import contextlib
+import contextvars
+import ctypes
 import inspect
-import json
 import os
+import re
+import reprlib
+import select
 import signal
 import sys
 import threading
 import time
 import traceback
-from collections.abc import Callable
+import types
+from collections.abc import Callable, Coroutine, Generator
 from pathlib import Path
 from types import FrameType
-from typing import Any, NoReturn, TypeVar
+from typing import Any, TypeVar
 
-from ._json import encode
+from ._json import decode, encode, readable
+from ._process import PerProcess
+from ._sources import Sources
+from .errors import RiftmeshError
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -23,11 +31,16 @@ CHANNEL = 3
 RESULT_BYTES_MAX = 4096
 # The output file for a result that is too large for the log.
 LARGE_RESULT = ".result.json"
+# The folder in `output` that is kept when an attempt fails.
+FAILURE_FOLDER = ".failure"
 PROGRESS_SECONDS = 0.1
 
 TASKS: dict[str, Callable[..., Any]] = {}
 _current: "RunningJob | None" = None
-_writing = threading.Lock()
+_writing = PerProcess(threading.Lock)
+# Locks and connections belong to the loop that first uses them, so all jobs of a process share one.
+_runner = asyncio.Runner()
+_awaited: "tuple[asyncio.Task[Any], Any] | None" = None
 
 
 class Stopping(BaseException):
@@ -36,6 +49,14 @@ class Stopping(BaseException):
 
 class Fatal(Exception):
     """Raise it for an error that another attempt would not mend."""
+
+
+class Failure(Fatal):
+    """Fails the job for good, with exactly this text."""
+
+
+class _StoppingCoroutine(Stopping, asyncio.CancelledError):
+    """A stop that arrives at an `await`, where libraries expect a cancellation."""
 
 
 class RunningJob:
@@ -94,43 +115,103 @@ def task(name: str) -> Callable[[F], F]:
 
 
 def _say(line: bytes) -> None:
-    with _writing:
+    with _writing.get():
         rest = memoryview(line + b"\n")
         while rest:
             rest = rest[os.write(CHANNEL, rest) :]
+
+
+def is_stopping() -> bool:
+    """True once the job has been told to stop."""
+    return signal.getsignal(signal.SIGTERM) == signal.SIG_IGN
+
+
+@types.coroutine
+def _stoppable(coroutine: Coroutine[Any, Any, Any]) -> Generator[Any, Any, Any]:
+    """Runs a coroutine, and hands it the cancellation that a stop causes as `Stopping`."""
+    thrown: BaseException | None = None
+    while True:
+        try:
+            waited = coroutine.send(None) if thrown is None else coroutine.throw(thrown)
+        except StopIteration as end:
+            return end.value
+        try:
+            thrown = yield waited
+        except BaseException as error:
+            thrown = _StoppingCoroutine() if isinstance(error, asyncio.CancelledError) and is_stopping() else error
+
+
+async def _await(coroutine: Coroutine[Any, Any, Any]) -> Any:
+    global _awaited
+    if own := asyncio.current_task():
+        _awaited = own, coroutine
+    try:
+        return await _stoppable(coroutine)
+    finally:
+        _awaited = None
 
 
 def _call(function: Callable[..., Any], description: dict[str, Any]) -> Any:
     positional: list[Any] = []
     keywords = {}
     for given in (description[part] for part in ("params", "item") if part in description):
+        try:
+            readable(given)
+        except RiftmeshError as error:
+            raise Fatal(str(error)) from None
         if isinstance(given, dict):
             keywords.update(given)
         else:
             positional.insert(0, given)
     value = function(*positional, **keywords)
-    return asyncio.run(value) if inspect.iscoroutine(value) else value
+    if not inspect.iscoroutine(value):
+        return value
+    try:
+        return _runner.run(_await(value), context=contextvars.copy_context())
+    except asyncio.CancelledError:
+        if is_stopping():
+            raise Stopping from None
+        raise
+
+
+def _result(job: RunningJob, value: object) -> bytes:
+    try:
+        result = encode(value, "result")
+    except (TypeError, ValueError) as error:
+        # The work is done, so its files and a picture of its value stay.
+        made = [path for path in job.output.iterdir() if path.name != FAILURE_FOLDER]
+        (job.output / FAILURE_FOLDER).mkdir(exist_ok=True)
+        for path in made:
+            path.rename(job.output / FAILURE_FOLDER / path.name)
+        picture = reprlib.Repr()
+        picture.maxdict = picture.maxlist = picture.maxtuple = 100
+        picture.maxstring = picture.maxother = 1000
+        print("the task has returned", picture.repr(value), file=sys.stderr)
+        raise Fatal(f"cannot send the {error}") from None
+    if len(result) <= RESULT_BYTES_MAX:
+        # The task's own result may look like one that stands for a file, but that has no space.
+        return result.replace(b":", b": ", 1) if re.fullmatch(rb'{"\$file":"\.+result\.json"}', result) else result
+    name = LARGE_RESULT
+    while os.path.lexists(job.output / name):
+        name = f".{name}"
+    (job.output / name).write_bytes(result)
+    return encode({"$file": name})
 
 
 def _answer(function: Callable[..., Any], job: RunningJob, description: dict[str, Any]) -> bytes:
     try:
-        value = _call(function, description)
-        try:
-            result = encode(value, "result")
-        except (TypeError, ValueError) as error:
-            raise Fatal(f"cannot send the {error}") from None
-        if len(result) > RESULT_BYTES_MAX:
-            (job.output / LARGE_RESULT).write_bytes(result)
-            result = encode({"$file": LARGE_RESULT})
-        return b'{"result":%s}' % result
+        return b'{"result":%s}' % _result(job, _call(function, description))
     except Exception as error:
         frames = error.__traceback__
         while frames is not None and frames.tb_frame.f_code.co_filename == __file__:
             frames = frames.tb_next
         text = "".join(traceback.format_exception(type(error), error, frames))
-        text = text[-RESULT_BYTES_MAX:].encode(errors="backslashreplace").decode()
+        text = (str(error) if isinstance(error, Failure) else text).encode(errors="backslashreplace").decode()
+        # The log has room for all of it.
+        with contextlib.suppress(OSError, ValueError):
+            print(text.rstrip(), file=sys.__stderr__)
         # Without a frame of the user's, the arguments are wrong, and will be again.
-        return encode({"error": text, "retry": frames is not None and not isinstance(error, Fatal)})
+        return encode({"error": text[-RESULT_BYTES_MAX:], "retry": frames is not None and not isinstance(error, Fatal)})
 
 
 def _release_interrupted_lock(frame: FrameType | None) -> None:
@@ -142,28 +223,53 @@ def _release_interrupted_lock(frame: FrameType | None) -> None:
         lock.release()
 
 
-def _stop(_: int, interrupted: FrameType | None) -> NoReturn:
+def _stop(_: int, interrupted: FrameType | None) -> None:
     # A forked child of a ProcessPoolExecutor would take `Stopping` for its item's error, and begin the next item.
     if any(frame.name == "_process_worker" for frame in traceback.extract_stack()):
         os._exit(1)
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    if _awaited is not None and not _awaited[1].cr_running:
+        # An exception from here would end the event loop, and never reach the coroutine.
+        _awaited[0].get_loop().call_soon_threadsafe(_awaited[0].cancel)
+        return
     _release_interrupted_lock(interrupted)
     raise Stopping
 
 
-def serve(function: Callable[..., Any]) -> None:
+def _flush(libc: ctypes.CDLL) -> None:
+    """Writes out what Python and compiled code have buffered, which would otherwise go to a later job's log."""
+    for stream in (sys.stdout, sys.stderr, sys.__stdout__, sys.__stderr__):
+        if stream is not None and not getattr(stream, "closed", False):
+            stream.flush()
+    libc.fflush(None)
+
+
+def serve(function: Callable[..., Any], sources: Sources) -> None:
     """Runs the one job of a cold task, or those of a warm one until the node closes the channel."""
     global _current
     folder, is_warm = Path.cwd(), os.environ.get("RIFTMESH_WARM") == "1"
+    process, libc = os.getpid(), ctypes.CDLL(None)
     os.set_inheritable(CHANNEL, False)
     signal.signal(signal.SIGTERM, _stop)
+    sources.forget_deleted()
     with contextlib.suppress(Stopping), open(CHANNEL if is_warm else "job.json", "rb") as jobs:
         for line in jobs:
-            description = json.loads(line.decode())
+            description = decode(line)
             _current = RunningJob(description, folder)
             answer = _answer(function, _current, description)
             _current = None
             os.chdir(folder)
-            sys.stdout.flush()
-            sys.stderr.flush()
+            _flush(libc)
+            if os.getpid() != process:
+                # A forked child has left the function too, and must not answer for its parent.
+                os._exit(int(answer.startswith(b'{"error"')))
             _say(answer)
+            if not is_warm or is_stopping():
+                return
+            sources.note_modules()
+            # The next job stays in the channel until it is clear which process runs it.
+            select.select([CHANNEL], [], [])
+            if sources.have_changed():
+                signal.signal(signal.SIGTERM, signal.SIG_DFL)
+                os.set_inheritable(CHANNEL, True)
+                sources.restart()

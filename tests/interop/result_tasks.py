@@ -1,10 +1,13 @@
 """The tasks that test_right_results.py offers."""
 
-import os
+import asyncio
+import ctypes
 import time
 from pathlib import Path
 
 import riftmesh
+
+ONE_AT_A_TIME = asyncio.Semaphore()
 
 
 @riftmesh.task("same")
@@ -27,11 +30,60 @@ def write(files, value=None):
 
 @riftmesh.task("diverge")
 def diverge():
+    (riftmesh.current_job().output / "weights").write_text("hours of work")
     return {"accuracy": 0.5, "loss": float("nan")}
+
+
+@riftmesh.task("count")
+def count(length):
+    return "x" * length
+
+
+@riftmesh.task("inputs")
+def inputs():
+    return sorted(path.name for path in riftmesh.current_job().input.iterdir())
+
+
+@riftmesh.task("puts")
+def puts(text):
+    ctypes.CDLL(None).puts(text.encode())
+
+
+@riftmesh.task("contend")
+async def contend():
+    async def hold():
+        async with ONE_AT_A_TIME:
+            await asyncio.sleep(0)
+
+    await asyncio.gather(hold(), hold())
+
+
+@riftmesh.task("resume")
+async def resume():
+    saved = riftmesh.current_job().state / "saved"
+    if saved.exists():
+        return saved.read_text()
+    try:
+        print("waiting")
+        await asyncio.sleep(600)
+    except riftmesh.Stopping:
+        await asyncio.sleep(0)
+        saved.write_text("half")
+        raise
+
+
+@riftmesh.task("raw")
+def raw(result, files):
+    """Answers as a program in another language would."""
+
+    def once(_):
+        riftmesh.worker._say = say
+        say(b'{"result":%s}' % result.encode())
+
+    write(files)
+    say, riftmesh.worker._say = riftmesh.worker._say, once
 
 
 @riftmesh.task("nested")
 def nested(depth):
-    """Answers as a program in another language would."""
-    os.write(3, b'{"result":%s%s}\n' % (b"[" * depth, b"]" * depth))
-    os._exit(0)
+    raw("[" * depth + "]" * depth, {})

@@ -1,11 +1,17 @@
 """A client gets its own job's result, unchanged and from the present code, or else an error."""
 
 import array
+import asyncio
 import collections
 import concurrent.futures
+import getpass
 import json
 import multiprocessing
+import os
 import signal
+import socket
+import socketserver
+import subprocess
 import sys
 import threading
 import time
@@ -14,7 +20,7 @@ from pathlib import Path
 import joblib
 import numpy
 import pytest
-from harness import BINARY, TIMEOUT_SECONDS, wait_for
+from harness import BINARY, TIMEOUT_SECONDS, free_port, program, wait_for
 
 import riftmesh
 from riftmesh.joblib import ClusterBackend
@@ -44,6 +50,17 @@ def in_children(*works):
     for child in children:
         child.join(TIMEOUT_SECONDS)
     assert [child.exitcode for child in children] == [0] * len(children)
+
+
+def access(cluster):
+    return os.environ | {"RIFTMESH_ADDR": cluster.url, "RIFTMESH_KEY": cluster._transport.key}
+
+
+def run(cluster, *words, code=0):
+    """Returns what a command prints."""
+    done = subprocess.run([BINARY, *map(str, words)], env=access(cluster), capture_output=True, text=True)
+    assert done.returncode == code, done.stderr
+    return done.stdout + done.stderr
 
 
 def gated(cluster, gate):
@@ -160,8 +177,12 @@ def test_plain_numbers_and_arrays_arrive_equal(cluster):
     assert repr(cluster.submit("same", {"value": value}).result()) == repr(expected)
 
 
-def test_a_result_that_is_no_json_names_its_field(cluster):
-    assert "result['loss']: nan is not JSON" in str(cluster.submit("diverge").exception(TIMEOUT_SECONDS))
+def test_a_result_that_is_no_json_names_its_field_and_keeps_the_work(cluster, tmp_path):
+    job = cluster.submit("diverge")
+    with pytest.raises(riftmesh.TaskError, match=r"result\['loss'\]: nan is not JSON"):
+        job.fetch(tmp_path)
+    assert (tmp_path / "weights").read_text() == "hours of work"
+    assert "{'accuracy': 0.5, 'loss': nan}" in "".join(job.logs())
 
 
 def test_an_unreadable_result_fails_only_its_own_future(cluster, tmp_path):
@@ -239,3 +260,191 @@ def test_joblib_runs_one_job_in_the_caller(cluster):
     with joblib.parallel_config(backend=ClusterBackend(cluster)):
         joblib.Parallel(n_jobs=1)(joblib.delayed(seen.append)(number) for number in range(2))
     assert seen == [0, 1]
+
+
+@pytest.mark.parametrize("edit", ["in place", "renamed", "during the job"])
+def test_the_job_after_an_edit_runs_the_new_code(edit, tmp_path, monkeypatch):
+    def version(edits):
+        import edited
+
+        if edits:
+            Path(edited.__file__).write_text("VERSION = 2")
+        return edited.VERSION, riftmesh.current_job().attempt, os.getpid()
+
+    (tmp_path / "edited.py").write_text("VERSION = 1")
+    monkeypatch.syspath_prepend(tmp_path)
+    with riftmesh.local(slots=1) as local, local.executor(attempts=1) as executor:
+        old, _, process = executor.submit(version, edit == "during the job").result()
+        if edit == "in place":
+            (tmp_path / "edited.py").write_text("VERSION = 2")
+        if edit == "renamed":
+            (tmp_path / "new").write_text("VERSION = 2")
+            (tmp_path / "new").replace(tmp_path / "edited.py")
+        assert (old, list(executor.map(version, [False] * 3))) == (1, [(2, 1, process)] * 3)
+
+
+def test_a_process_stays_warm_while_its_code_is_the_same(cluster):
+    def jobs_so_far():
+        sys.jobs = getattr(sys, "jobs", 0) + 1
+        return sys.jobs
+
+    with cluster.executor() as executor:
+        assert max(executor.submit(jobs_so_far).result() for _ in range(3)) > 1
+
+
+def test_what_compiled_code_prints_is_in_its_own_log(cluster):
+    for text in ("first", "second"):
+        job = cluster.submit("puts", {"text": text})
+        job.result()
+        assert "".join(job.logs()) == f"{text}\n"
+
+
+def test_async_jobs_share_their_event_loop(cluster):
+    assert [cluster.submit("contend", attempts=1).result() for _ in range(3)] == [None] * 3
+
+
+def test_an_async_job_saves_its_state_when_it_is_preempted(cluster, request):
+    job = cluster.submit("resume", gives_way=True, slots=2)
+    request.addfinalizer(job.cancel)
+    next(text for text in job.logs(follow=True) if text)
+    cluster.submit("same", {"value": 1}, priority=200).result(TIMEOUT_SECONDS)
+    assert job.result(TIMEOUT_SECONDS) == "half"
+
+
+def test_a_function_that_raises_is_a_failed_job_that_can_be_retried(cluster, tmp_path):
+    def fit():
+        return (tmp_path / "data").read_text()
+
+    call = cluster.executor().submit(fit)
+    assert call.exception(TIMEOUT_SECONDS).filename == str(tmp_path / "data")
+    assert "fit raised FileNotFound" in run(cluster, "job", "tasks", "python", "--status", "error", "--limit", 1)
+    for command in ("show", "logs"):
+        printed = run(cluster, "job", command, call)
+        assert "in fit\n" in printed and "fit raised FileNotFoundError" in printed
+    (tmp_path / "data").write_text("there")
+    run(cluster, "job", "retry", call)
+    assert cluster.job(call.id).exception(TIMEOUT_SECONDS) is None
+
+
+@pytest.mark.parametrize(
+    "error", [SystemExit(3), KeyboardInterrupt(), asyncio.CancelledError(), TimeoutError(), ValueError("x" * 10_000)]
+)
+def test_any_exception_comes_back_as_itself_after_one_run(cluster, error):
+    def throw():
+        print("attempt", riftmesh.current_job().attempt)
+        raise error
+
+    call = cluster.executor().submit(throw)
+    with pytest.raises(type(error)) as caught:
+        call.result(TIMEOUT_SECONDS)
+    assert (caught.value.args, call.info()["state"]) == (error.args, "dead")
+    assert next(call.logs()).startswith("attempt 1\n")
+
+
+def test_an_exception_without_a_pickle_comes_back_as_its_traceback(cluster):
+    def throw():
+        raise ValueError(threading.Lock())
+
+    assert "throw raised ValueError" in cluster.executor().submit(throw).exception(TIMEOUT_SECONDS).traceback
+
+
+@pytest.mark.parametrize("length", [5000, 17 << 20])
+def test_every_client_gets_a_large_result(cluster, length):
+    value, text = "x" * length, f'"{"x" * length}"\n'
+    job, members = cluster.submit("count", {"length": length}), cluster.map("count", [1, length])
+    assert concurrent.futures.wait([job], TIMEOUT_SECONDS).done
+    assert (job.result(), list(members), members.member(1).result()) == (value, ["x", value], value)
+    assert run(cluster, "job", "results", job) == text
+    assert run(cluster, "job", "submit", "--task", "count", "--param", f"length={length}", "--wait").startswith(text)
+    assert f"1\t{text}" in run(cluster, "job", "results", members)
+    assert json.loads(run(cluster, "job", "show", f"{members}.1", "--json"))["result"] == value
+    assert len(run(cluster, "job", "show", job)) < 1000
+    listed = cluster.jobs("count", limit=1)[0]
+    for record in (job.info(), listed):
+        assert (record.get("result"), record["result_in_file"]) == (
+            (value, False) if length < 1 << 20 else (None, True)
+        )
+        assert not record["has_files"]
+
+
+def test_a_large_result_is_none_of_the_jobs_files(cluster, tmp_path):
+    jobs = [cluster.submit("write", {"files": {name: ""}, "value": name * 5000}) for name in "ab"]
+    assert cluster.submit("inputs", input_from=jobs).result() == ["a", "b"]
+    run(cluster, "job", "fetch", jobs[0], "--out", tmp_path)
+    assert jobs[0].fetch(tmp_path) == list(tmp_path.iterdir()) == [tmp_path / "a"]
+
+
+STAND_IN = {"$file": ".result.json"}
+
+
+@pytest.mark.parametrize("value", [STAND_IN, "x" * 5000], ids=["like a stand-in", "large"])
+def test_a_tasks_own_result_and_file_stay_its_own(cluster, value, tmp_path):
+    own = json.dumps("o" * 5000)
+    job = cluster.submit("write", {"files": {".result.json": own}, "value": value})
+    assert job.result() == value
+    assert [path.read_text() for path in job.fetch(tmp_path)] == [own]
+    assert cluster.submit("inputs", input_from=job).result() == [".result.json"]
+
+
+@pytest.mark.parametrize("files", [{}, {"a": ""}, {".result.json": "1"}])
+def test_another_programs_result_that_looks_like_a_stand_in_is_unchanged(cluster, files):
+    job = cluster.submit("raw", {"result": json.dumps(STAND_IN, separators=",:"), "files": files})
+    assert (job.result(), [file["name"] for file in job.files()]) == (STAND_IN, list(files))
+
+
+def test_a_large_result_that_is_no_json_fails_alone(cluster):
+    broken = {"result": json.dumps(STAND_IN, separators=",:"), "files": {".result.json": "}" * 5000}}
+    members = cluster.map("raw", [broken, {"result": "1", "files": {}}], return_exceptions=True, slots=2)
+    error, other = members
+    assert ("cannot read the result" in str(error), other) == (True, 1)
+    assert "0\tfailed: its result is not JSON" in run(cluster, "job", "results", members)
+
+
+@pytest.fixture
+def broker(tmp_path):
+    """The address of a Mosquitto that takes only the topic `allowed`, and no keep-alive of 0."""
+    port = free_port()
+    (tmp_path / "acl").write_text("topic readwrite allowed\n")
+    settings = [f"listener {port} 127.0.0.1", "allow_anonymous true", f"acl_file {tmp_path}/acl", "max_keepalive 600"]
+    # As root it would change to a user who cannot read the access list.
+    (tmp_path / "broker.conf").write_text("\n".join([*settings, f"user {getpass.getuser()}", ""]))
+    with subprocess.Popen([program("mosquitto"), "-c", tmp_path / "broker.conf"]) as process:
+        try:
+            wait_for("the broker", lambda: socket.create_connection(("127.0.0.1", port))).close()
+            yield f"mqtt://127.0.0.1:{port}"
+        finally:
+            process.kill()
+
+
+def publish(cluster, tmp_path, *options, code=0):
+    cluster.submit("same", {"value": 1}).result()
+    position = ("--position", tmp_path / "position")
+    return run(cluster, "events", "publish", "--all", "--once", "--json", *position, *options, code=code)
+
+
+def test_events_that_a_broker_denies_are_not_sent(cluster, broker, tmp_path):
+    printed = publish(cluster, tmp_path, "--mqtt", broker, "--topic", "other", code=1)
+    assert "denies events on other" in printed and '"sent"' not in printed
+    assert not (tmp_path / "position").exists()
+
+
+@pytest.mark.parametrize("version", ["5", "3.1.1"])
+def test_a_broker_takes_events_in_both_versions(cluster, broker, version, tmp_path):
+    printed = publish(cluster, tmp_path, "--mqtt", broker, "--topic", "allowed", "--mqtt-version", version)
+    assert json.loads(printed.splitlines()[0])["sent"] > 0
+
+
+def test_a_broker_without_version_5_leads_to_the_option(cluster, tmp_path):
+    class OldBroker(socketserver.BaseRequestHandler):
+        def handle(self):
+            self.request.recv(1000)
+            self.request.sendall(bytes([0x20, 2, 0, 1]))
+
+    with socketserver.TCPServer(("127.0.0.1", 0), OldBroker) as old:
+        threading.Thread(target=old.handle_request, daemon=True).start()
+        cluster.submit("same", {"value": 1}).result()
+        command = [BINARY, "events", "publish", "--all", "--mqtt", f"mqtt://127.0.0.1:{old.server_address[1]}"]
+        with subprocess.Popen(command, env=access(cluster), cwd=tmp_path, stderr=subprocess.PIPE) as publisher:
+            printed = publisher.stderr.readline()
+            publisher.kill()
+    assert b"--mqtt-version 3.1.1" in printed

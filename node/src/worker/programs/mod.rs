@@ -34,6 +34,8 @@ use crate::protocol::files::FilePolicy;
 
 /// The time after which a job gives up waiting for the next of its files to be copied.
 const COPY_PATIENCE: Duration = Duration::from_secs(300);
+/// The folder that is kept as the output of an attempt that has failed.
+const FAILURE_FOLDER: &str = "output/.failure";
 
 /// The programs of a node, and the paths that they may never use.
 pub struct ProgramConfig {
@@ -156,7 +158,10 @@ impl Programs {
         let part = |name: &str, is_wanted: bool| {
             (is_wanted && workspace.has_files(name)).then(|| workspace.part(name))
         };
-        let (output, state) = (part("output", is_done), part("state", saves));
+        let is_failed = matches!(result, TaskResult::Failed { .. });
+        let has_evidence = is_failed && !workspace.part("output").is_symlink();
+        let output = part("output", is_done).or_else(|| part(FAILURE_FOLDER, has_evidence));
+        let state = part("state", saves);
         let has_used_files = prepared.has_files || output.is_some() || !is_done;
         let is_leaving = |signal: &GrantSignal| matches!(signal, GrantSignal::Leaving(_));
         let ending = tokio::select! {
