@@ -331,9 +331,10 @@ pub fn steps() -> impl Strategy<Value = Vec<(u64, Vec<Step>)>> {
         prop_oneof![30 => Just(0u64), 30 => 0u64..2_000, 10 => 0u64..50_000, 1 => Just(700_000u64)];
     let commands = prop_oneof![5 => prop::collection::vec(step.clone(), 1), 1 => prop::collection::vec(step, 2..6)];
     let entries = prop::collection::vec((wait, commands), 1..200);
-    // Prefer the newest level, which has the most features. The one before it is the start of every rolling upgrade.
+    // Prefer the newest level, which has the most features. Only level 8 has time slicing.
     let newest = LEVEL as usize - 1;
-    let upgrades = prop_oneof![1 => 0usize..2, 1 => Just(newest - 1), 2 => Just(newest)];
+    let upgrades =
+        prop_oneof![2 => 0usize..2, 2 => Just(7), 1 => Just(newest - 1), 3 => Just(newest)];
     let crowded = prop::bool::weighted(0.2);
     let (unlucky, broken) = (prop::bool::weighted(0.2), prop::bool::weighted(0.2));
     let kind = (upgrades, crowded, unlucky, broken);
