@@ -60,7 +60,15 @@ fn main() -> anyhow::Result<()> {
     let mut home = DataDir::begin(&folder.join("voter"), VOTER)?;
     home.join_cluster(history::CLUSTER)?;
     let store = RaftStore::on_disk(&home.raft(), None)?;
-    recovery::restore(&store, &saved.snapshot, 0, VOTER, NOWHERE.to_owned(), 1)?;
+    recovery::restore(
+        &store,
+        &saved.snapshot,
+        0,
+        VOTER,
+        NOWHERE.to_owned(),
+        1,
+        wall_clock(),
+    )?;
     home.finish()?;
     ClusterAuthority::create(history::CLUSTER, wall_clock())?.write(&folder.join("credential"))?;
     Ok(())

@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_base::{LogIndex, NodeId, Term, decode, encode};
+use riftmesh_base::{LogIndex, Millis, NodeId, Term, decode, encode};
+use riftmesh_statemachine::State;
 use riftmesh_storage::{LogOp, PurgePoint, SavedSnapshot};
 
 use crate::applier::Replica;
@@ -16,13 +17,37 @@ use crate::inspect;
 use crate::settings::RaftStore;
 use crate::types::{Address, LogId, Membership, Vote};
 
-/// The number of log indexes that a new epoch skips.
+/// The numbers that a new epoch skips, because the old cluster may have given them out in entries that the survivor or
+/// the backup lacks.
 ///
-/// Fencing tokens derive from log indexes and must keep rising. The old cluster may have granted tokens in entries that
-/// the survivor or the backup lacks, so the new log starts after any index it can have reached: 2^32 entries last
-/// sixteen months at 100 per second. Command numbers store indexes in 40 bits, which leaves room for 250 successive
-/// recoveries.
-const SKIPPED: u64 = 1 << 32;
+/// The gap grows with the age of the state. So a backup that is restored twice does not repeat the numbers of its first
+/// restore either.
+struct Gap {
+    least: u64,
+    per_millisecond: u64,
+}
+
+impl Gap {
+    fn after(&self, age: Millis) -> u64 {
+        self.least + self.per_millisecond * age.min(AGE_MAX).0
+    }
+}
+
+/// Fencing tokens derive from log indexes and must keep rising. Command numbers store indexes in 40 bits, which leaves
+/// room for 100 recoveries in 20 years.
+const INDEXES: Gap = Gap {
+    least: 1 << 32,
+    per_millisecond: 1,
+};
+/// Each member of an array takes an id, so this allows for the largest array in every second.
+const JOB_IDS: Gap = Gap {
+    least: 1_000_000_000,
+    per_millisecond: 10_000,
+};
+/// Ten years. A clock that is far ahead must not use up the indexes.
+const AGE_MAX: Millis = Millis::from_secs(10 * 365 * 86_400);
+/// The start of 2026, before the first release. It stands in for the date of a state whose entries had none.
+const EARLIEST_DATE: Millis = Millis::from_secs(1_767_225_600);
 
 /// A summary of a node's stored log and membership.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -63,7 +88,7 @@ pub fn holdings(store: &RaftStore) -> Result<StoreSummary, RecoverError> {
 
 /// Makes `node`, the owner of `store`, the only voter of a new epoch, at `address`. All its entries count as committed.
 /// Acknowledged entries that it lacks are lost. `random` must be fresh, so that two recovered survivors get different
-/// epochs.
+/// epochs. `now` is the wall-clock time.
 ///
 /// After a crash during recovery, the node has either its old membership or the new one. Repeating the call is safe.
 ///
@@ -74,10 +99,12 @@ pub fn recover(
     node: NodeId,
     address: String,
     random: u64,
+    now: Millis,
 ) -> Result<StoreSummary, RecoverError> {
     let before = holdings(store)?;
-    let replica = replay(store)?;
+    let mut replica = replay(store)?;
     let last = replica.last.ok_or(RecoverError::Empty)?;
+    let last = skip_numbers(&mut replica.state, last, now);
     let image = replica.state.snapshot();
     // Check before changing anything, so that the other voters can still return if recovery is impossible.
     store.snapshots.check_size(&image)?;
@@ -92,7 +119,7 @@ pub fn recover(
 }
 
 /// Restores `saved` into an empty store, with `node` as the only voter of a new epoch after `epoch`. `random` must be
-/// fresh, because a snapshot may be restored twice.
+/// fresh, because a snapshot may be restored twice. `now` is the wall-clock time.
 ///
 /// # Errors
 /// [`RecoverError::NotEmpty`] if the store holds any data, [`RecoverError::Open`] if the snapshot cannot be read.
@@ -103,20 +130,32 @@ pub fn restore(
     node: NodeId,
     address: String,
     random: u64,
+    now: Millis,
 ) -> Result<LogIndex, RecoverError> {
     let head = store.log.head()?;
     if head.entries.is_some() || head.purged.is_some() || store.snapshots.load()?.is_some() {
         return Err(RecoverError::NotEmpty);
     }
-    let replica = Replica::of(saved)?;
+    let mut replica = Replica::of(saved)?;
     let last = replica.last.ok_or(RecoverError::Empty)?;
     store.epoch.raise(epoch::next(epoch, random))?;
     // Store a vote so that the next term exceeds that of the last entry. Without one the node would start at the first
     // term, and its new log ids would sort before the snapshot's.
     let past = Vote::new(last.leader_id.term, last.leader_id.node_id);
     store.log.write(&[LogOp::Vote(encode(&past))])?;
-    begin_from(store, last, &saved.image, node, address)?;
+    let first = skip_numbers(&mut replica.state, last, now);
+    begin_from(store, first, &replica.state.snapshot(), node, address)?;
     Ok(LogIndex(last.index))
+}
+
+/// Skips job ids in `state`, whose last entry is `last`. Returns the entry after which the new log begins.
+fn skip_numbers(state: &mut State, last: LogId, now: Millis) -> LogId {
+    let age = now.since(state.date_of(state.now()).unwrap_or(EARLIEST_DATE));
+    state.skip_job_ids(JOB_IDS.after(age));
+    LogId {
+        index: last.index.saturating_add(INDEXES.after(age)),
+        ..last
+    }
 }
 
 /// Saves the state at `last` as the snapshot that starts a new log with `node` as the only voter.
@@ -127,10 +166,6 @@ fn begin_from(
     node: NodeId,
     address: String,
 ) -> Result<(), RecoverError> {
-    let last = LogId {
-        index: last.index.saturating_add(SKIPPED),
-        ..last
-    };
     let members = alone(last, node, Address(address));
     store
         .snapshots

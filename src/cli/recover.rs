@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::Args;
 use rand::RngExt;
+use riftmesh_base::time::wall_clock;
 use riftmesh_base::{HostAddress, NodeId};
 use riftmesh_node::config::reach::own_address;
 use riftmesh_raft::recovery::{self, StoreSummary};
@@ -62,7 +63,8 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<Exit> {
     let store = RaftStore::on_disk(&home.raft(), None)?;
     let node = home.node();
     let holdings = if args.yes {
-        recovery::recover(&store, node, address.to_string(), rand::rng().random())
+        let random = rand::rng().random();
+        recovery::recover(&store, node, address.to_string(), random, wall_clock())
     } else {
         recovery::holdings(&store)
     };

@@ -45,6 +45,11 @@ impl State {
         self.finish_merges();
     }
 
+    /// Leaves the next `count` job ids unused.
+    pub fn skip_job_ids(&mut self, count: u64) {
+        self.queue.entered += count;
+    }
+
     /// Takes all voters but `kept` off the roster. Call it after [`Self::restart_on`].
     pub fn forget_other_voters(&mut self, kept: NodeId) {
         let mut context = self.outside_the_log();

@@ -50,7 +50,7 @@ impl Voters {
             if seed == listen {
                 let store = RaftStore::on_disk(&home.raft(), None)?;
                 let address = listen.to_string();
-                recovery::restore(&store, &saved.snapshot, 0, node, address, 1)?;
+                recovery::restore(&store, &saved.snapshot, 0, node, address, 1, wall_clock())?;
             }
             home.finish()?;
             drop(home);

@@ -213,7 +213,7 @@ async fn forced_recovery_fences_off_the_lost_voters() {
         (1..=3).all(have).then_some(())
     })
     .await;
-    let jobs = group.node(1).read(|_, state| state.hash());
+    let jobs = group.node(1).read(|_, state| state.summary().jobs);
     for i in 1..=3 {
         group.crash(i).await;
     }
@@ -221,13 +221,13 @@ async fn forced_recovery_fences_off_the_lost_voters() {
     let before = recovery::holdings(&store).unwrap();
     assert_eq!(before.voters.len(), 3);
     assert!(before.last >= index, "{before:?}");
-    let after = recovery::recover(&store, NodeId(1), address(1).to_string(), 7).unwrap();
+    let after = recovery::recover(&store, NodeId(1), address(1).to_string(), 7, Millis(0)).unwrap();
     let alone = BTreeMap::from([(NodeId(1), address(1).to_string())]);
     assert_eq!((epoch::count(after.epoch), after.voters), (1, alone));
 
     group.start(1).await;
     assert_eq!(group.leader_among(&[1]).await, 1);
-    assert_eq!(group.node(1).read(|_, state| state.hash()), jobs);
+    assert_eq!(group.node(1).read(|_, state| state.summary().jobs), jobs);
     let (index, _) = group.node(1).propose(submit(1, 1), SOON).await.unwrap();
 
     // The lost voters return and elect their own leader. It learns from node 1 that its epoch is superseded and rejects
@@ -275,6 +275,7 @@ async fn forced_recovery_fences_off_the_lost_voters() {
         NodeId(9),
         String::new(),
         7,
+        Millis(0),
     );
     assert_eq!(again, Err(RecoverError::NotEmpty));
 }
@@ -291,7 +292,7 @@ async fn two_recoveries_of_one_cluster_do_not_mix() {
     }
     for i in 1..=2 {
         let (store, random) = (group.store(i), i << 60);
-        recovery::recover(&store, NodeId(i), address(i).to_string(), random).unwrap();
+        recovery::recover(&store, NodeId(i), address(i).to_string(), random, Millis(0)).unwrap();
         group.start(i).await;
         group.leader_among(&[i]).await;
     }
@@ -336,7 +337,15 @@ async fn a_snapshot_is_restored_into_an_empty_store() {
         group.crash(i).await;
     }
     let store = RaftStore::in_memory();
-    let restored = recovery::restore(&store, &saved, 0, NodeId(5), address(5).to_string(), 7);
+    let restored = recovery::restore(
+        &store,
+        &saved,
+        0,
+        NodeId(5),
+        address(5).to_string(),
+        7,
+        Millis(0),
+    );
     assert_eq!(restored, Ok(index));
     group.set_store(5, store);
     group.start(5).await;
@@ -394,14 +403,23 @@ async fn tokens_rise_over_a_recovery_and_a_restored_backup() {
     }
 
     let own = address(survivor).to_string();
-    recovery::recover(&group.store(survivor), NodeId(survivor), own, 7).unwrap();
+    recovery::recover(&group.store(survivor), NodeId(survivor), own, 7, Millis(0)).unwrap();
     group.start(survivor).await;
     let recovered = locked(&group, "recovered").await;
     assert!(recovered > before, "{recovered} after {before}");
     group.crash(survivor).await;
 
     let store = RaftStore::in_memory();
-    recovery::restore(&store, &backup, 0, NodeId(5), address(5).to_string(), 7).unwrap();
+    recovery::restore(
+        &store,
+        &backup,
+        0,
+        NodeId(5),
+        address(5).to_string(),
+        7,
+        Millis(0),
+    )
+    .unwrap();
     group.set_store(5, store);
     group.start(5).await;
     let restored = locked(&group, "restored").await;

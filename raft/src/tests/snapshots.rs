@@ -282,7 +282,7 @@ async fn recovery_with_oversized_state_changes_nothing() {
     let mut store = group.store(1);
     store.snapshots = Arc::new(LimitedSlot::default());
     let before = recovery::holdings(&store).unwrap();
-    recovery::recover(&store, NodeId(1), String::new(), 7).unwrap_err();
+    recovery::recover(&store, NodeId(1), String::new(), 7, Millis(0)).unwrap_err();
     assert_eq!(recovery::holdings(&store).unwrap(), before);
 }
 

@@ -4,17 +4,19 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use rand::RngExt;
+use riftmesh_base::time::wall_clock;
 use riftmesh_base::{HostAddress, LogIndex, NodeId, Role};
 use riftmesh_raft::snapshot_file::SnapshotFile;
 use riftmesh_raft::{RaftStore, epoch, inspect, recovery};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::roster::NodeRecord;
+use riftmesh_statemachine::trust::keys::KeyRecord;
 use riftmesh_storage::DataDir;
 use riftmesh_storage::format::is_user_file;
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
-use crate::output::{eprint_line, print_line};
+use crate::output::{eprint_line, print_line, print_text};
 
 /// A saved snapshot that has been decoded and validated.
 pub struct SavedState {
@@ -44,6 +46,8 @@ pub struct RestoreAnswer {
     dir: PathBuf,
     epoch: u64,
     last: LogIndex,
+    /// The keys and join tokens that work. Some may have been revoked after the state was saved.
+    in_force: Vec<String>,
 }
 
 impl RestoredNode {
@@ -91,6 +95,7 @@ impl RestoredNode {
             node,
             address,
             rand::rng().random(),
+            wall_clock(),
         )?;
         self.home.finish()?;
         Ok(RestoreAnswer {
@@ -98,6 +103,7 @@ impl RestoredNode {
             dir: self.dir,
             epoch: store.epoch.get(),
             last,
+            in_force: secrets_in_force(&state),
         })
     }
 }
@@ -110,15 +116,35 @@ impl RestoreAnswer {
             dir,
             epoch,
             last,
+            in_force,
         } = self;
         let (dir, epoch) = (dir.display(), epoch::name(*epoch));
         print_line(&format!(
             "{dir} is node {node}, the only voter of epoch {epoch} with the state after entry {last}"
         ));
+        if !in_force.is_empty() {
+            print_text("these work again; revoke those that you revoked after this was saved:");
+            for secret in in_force {
+                print_line(&format!("  {secret}"));
+            }
+        }
         eprint_line(&format!(
             "next: riftmesh node run --dir {dir} --name NAME --credential FILE --listen {listen} --seeds {listen}"
         ));
     }
+}
+
+fn secrets_in_force(state: &State) -> Vec<String> {
+    let now = wall_clock();
+    let keys = Vec::<KeyRecord>::from(state.api_keys().clone());
+    let keys = keys.iter().filter(|key| key.check_active(now).is_ok());
+    let keys = keys.map(|key| format!("{} key {} {}", key.scope, key.id, key.name));
+    let tokens = state.join_tokens().into_iter().filter(|token| {
+        !token.revoked && now < token.expires && token.nodes.len() < token.uses as usize
+    });
+    let tokens = tokens.map(|token| format!("{} token {}", token.role, token.id));
+    let lines = keys.chain(tokens);
+    lines.map(|line| line.trim_end().to_owned()).collect()
 }
 
 fn has_content(dir: &Path) -> std::io::Result<bool> {
