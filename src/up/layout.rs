@@ -12,7 +12,7 @@ use riftmesh_node::JOBS_PER_GPU;
 use riftmesh_selfplay::planner::settings::Preset;
 use riftmesh_selfplay::planner::start::{StartOptions, WeightedConfigurations};
 use riftmesh_selfplay::planner::tuning::Tuning;
-use riftmesh_storage::format::is_user_file;
+use riftmesh_storage::format::{is_user_file, make_private};
 use serde::{Deserialize, Serialize};
 
 use super::first_networks::FirstNetworks;
@@ -126,6 +126,7 @@ pub fn prepare(options: &UpOptions) -> anyhow::Result<Prepared> {
     let dir = std::path::absolute(&options.dir)?;
     let saved = read_marker(&dir)?;
     std::fs::create_dir_all(&dir).with_context(|| unwritable(&dir))?;
+    make_private(&dir)?;
     let lock = lock(&dir)?;
     check_disk(&dir)?;
     let mut layout = merge(saved.as_ref(), options)?;

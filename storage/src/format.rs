@@ -1,11 +1,14 @@
 //! The data directory: its owner, its format version and the lock that limits it to one process.
 
 use std::ffi::OsStr;
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use riftmesh_base::codec::{open, seal};
 use riftmesh_base::{ClusterId, DecodeError, NodeId, decode, encode};
+use rustix::fs::Mode;
 use serde::{Deserialize, Serialize};
 
 use crate::disk::HostDisk;
@@ -18,6 +21,8 @@ const VERSION: u16 = 1;
 const MARKER: &str = "riftmesh.node";
 /// The marker file that exists while a restore is in progress.
 const UNFINISHED: &str = "riftmesh.unfinished";
+/// The bits of a mode that concern the group and everybody else.
+const OTHER_ACCOUNTS: u32 = 0o077;
 pub(crate) const LOCK: &str = "lock";
 /// The subdirectory for the Raft log and the snapshot.
 pub(crate) const RAFT: &str = "raft";
@@ -46,7 +51,7 @@ pub struct DataDir {
 
 impl DataDir {
     /// Opens the data directory at `path`. If it is missing or empty, it is initialized with the node id from
-    /// `new_id()`, which is not called otherwise.
+    /// `new_id()`, which is not called otherwise. Every opening makes the directory [private](make_private).
     ///
     /// # Errors
     /// [`StorageError::InUse`] when another process holds it, [`StorageError::Foreign`] when it holds other files or
@@ -54,6 +59,7 @@ impl DataDir {
     pub fn open(path: &Path, new_id: impl FnOnce() -> NodeId) -> Result<Self, StorageError> {
         durable::create_directory(&HostDisk, path)?;
         refuse_foreign_files(path)?;
+        make_private(path)?;
         let lock = lock(path)?;
         if Self::is_unfinished(path) {
             return Err(StorageError::Foreign {
@@ -88,6 +94,7 @@ impl DataDir {
         durable::create_directory(&HostDisk, path)?;
         let ours = [MARKER, RAFT, BLOBS];
         refuse_others(path, &ours)?;
+        make_private(path)?;
         let lock = lock(path)?;
         // Check under the lock, because another process might otherwise be about to finish its restore.
         let left = &ours[..if Self::is_unfinished(path) { 3 } else { 0 }];
@@ -171,6 +178,37 @@ impl DataDir {
             }
         }
     }
+}
+
+/// Closes a directory to other accounts, because it holds users' files and parameters in clear.
+///
+/// The root of a container's volume often belongs to another account, so that its mode cannot be changed. Then its
+/// entries are closed instead, and the umask of this process closes those that are made later.
+///
+/// # Errors
+/// [`StorageError::Io`].
+pub fn make_private(path: &Path) -> Result<(), StorageError> {
+    let close = |path: &Path| {
+        let mode = fs::metadata(path)?.permissions().mode();
+        if mode & OTHER_ACCOUNTS == 0 {
+            return Ok(());
+        }
+        fs::set_permissions(path, Permissions::from_mode(mode & !OTHER_ACCOUNTS))
+    };
+    let is_not_ours = |error: &io::Error| error.kind() == ErrorKind::PermissionDenied;
+    let closed = match close(path) {
+        Err(error) if is_not_ours(&error) => {
+            rustix::process::umask(Mode::RWXG | Mode::RWXO);
+            fs::read_dir(path).and_then(|mut entries| {
+                entries.try_for_each(|entry| match close(&entry?.path()) {
+                    Err(error) if is_not_ours(&error) => Ok(()),
+                    closed => closed,
+                })
+            })
+        }
+        closed => closed,
+    };
+    closed.map_err(|e| StorageError::io("restrict", path, &e))
 }
 
 fn remove(path: &Path) -> Result<(), StorageError> {
@@ -302,6 +340,20 @@ mod tests {
             DataDir::open(&path, || NodeId(8)).unwrap().node(),
             NodeId(7)
         );
+    }
+
+    #[test]
+    fn every_opening_closes_the_directory_to_other_accounts() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = |path: &Path| DataDir::open(path, || NodeId(7));
+        let begin =
+            |path: &Path| DataDir::begin(path, NodeId(7)).inspect(|it| it.finish().unwrap());
+        for start in [begin, open] {
+            fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
+            start(dir.path()).unwrap();
+            let mode = fs::metadata(dir.path()).unwrap().permissions().mode();
+            assert_eq!(mode & 0o777, 0o700);
+        }
     }
 
     /// The root of a dedicated disk always contains some system files.

@@ -26,7 +26,7 @@ pub fn run(file: &Path, dir: &Path, listen: &HostAddress, as_json: bool) -> anyh
     } else {
         answer.print(listen);
         eprint_line(
-            "a snapshot holds no weights and no games: copy an old `blobs` folder into it, if there is one",
+            "a snapshot holds no games, networks or files of jobs: copy an old `blobs` folder into it, if there is one",
         );
     }
     Ok(Exit::Ok)

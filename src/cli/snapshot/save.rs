@@ -1,9 +1,10 @@
 //! `snapshot save`: downloads a voter's state to a file.
 
+use std::io::Write;
 use std::path::Path;
 
 use riftmesh_raft::snapshot_file::FILE_BYTES_MAX;
-use riftmesh_userio::output::{Replace, check_output, write_file};
+use riftmesh_userio::output::{OutputFile, Replace};
 
 use super::file::FileAnswer;
 use crate::cli::Exit;
@@ -13,7 +14,8 @@ use crate::output::eprint_line;
 
 /// Runs `snapshot save`.
 pub fn run(file: &Path, ask: &AskArgs) -> anyhow::Result<Exit> {
-    check_output(file, Replace::Nothing)?;
+    // The state has the parameters of users' jobs in clear.
+    let mut output = OutputFile::create_private(file, Replace::Nothing)?;
     let bytes = match ask
         .client()
         .download("/v1/raft/snapshot", FILE_BYTES_MAX as u64)
@@ -23,11 +25,12 @@ pub fn run(file: &Path, ask: &AskArgs) -> anyhow::Result<Exit> {
     };
     // Validate the download as a restore would, before saving it as a backup.
     let answer = FileAnswer::of(file, &bytes)?;
-    write_file(file, &bytes, Replace::Nothing)?;
+    output.write_all(&bytes)?;
+    output.finish()?;
     answer.print(ask.json)?;
     if !ask.json {
         eprint_line(
-            "a snapshot holds no weights and no games; `riftmesh backup create` saves them",
+            "a snapshot holds no games, networks or files of jobs; `riftmesh backup create` saves them",
         );
     }
     Ok(Exit::Ok)
