@@ -13,6 +13,7 @@ mod dial_back;
 pub mod disk;
 mod event_history;
 pub mod executable;
+pub mod founding;
 pub mod gossip;
 pub mod hardware;
 pub mod health;

@@ -46,6 +46,7 @@ use super::{dial_back, executable, hardware};
 use crate::client::factory::ClientFactory;
 use crate::config::NodeConfig;
 use crate::config::reach::NodeAddresses;
+use crate::founding;
 use crate::gossip::event_log::MeshLog;
 use crate::gossip::metadata::{MetadataBody, PROTOCOLS};
 use crate::gossip::view::Gossip;
@@ -152,7 +153,10 @@ pub async fn start(
     if !config.is_trial {
         executable::keep_in(data.path()).context("cannot keep a copy of the running binary")?;
     }
-    if config.found.is_some() {
+    if let Some(name) = &config.found {
+        if data.cluster().is_none() && name != founding::ALONE {
+            founding::ensure_first(reach.listen).await?;
+        }
         config.seeds = vec![reach.address].into();
         // A founder that has lost its log must not begin a second one beside the voters that it has met.
         config.bootstrap_expect = (!data.path().join(PEERS_FILE).exists()).then_some(1);

@@ -203,7 +203,7 @@ impl RunArgs {
     fn found_alone(&mut self) {
         let own = SocketAddr::from((Ipv4Addr::LOCALHOST, self.http.port()));
         self.listen.get_or_insert(HostAddress::Ip(own));
-        self.found = Some("alone".to_owned());
+        self.found = Some(riftmesh_node::founding::ALONE.to_owned());
         self.slots.get_or_insert_with(cores);
         self.configuration.clear();
     }

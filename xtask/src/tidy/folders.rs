@@ -41,6 +41,7 @@ const CRATES: &[Layers] = &[
             "config",
             "protocol",
             "dial_back",
+            "founding",
             "client",
             "blobs",
             "trust",
