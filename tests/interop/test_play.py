@@ -394,6 +394,7 @@ def test_zoom_goes_where_the_play_is(page: Page, heuristic: Server) -> None:
 
 def test_arrows_move_over_the_board(page: Page, heuristic: Server) -> None:
     page.goto(f"{heuristic.url}/play#hex8_2p")
+    expect(page).to_have_url(f"{heuristic.url}/play#hex8_2p/person/level7")
     expect(page.locator(OFFERED)).to_have_count(61)
     for key in ("n", "ArrowRight", "ArrowDown", "ArrowDown"):
         page.keyboard.press(key)

@@ -10,7 +10,7 @@ import { Lesson, lessonGame } from "./lessons.js";
 import { showRules } from "./panels.js";
 import { Review } from "./review.js";
 import { showProgress } from "./review-panels.js";
-import { firstGame, openNewGameDialog, openSaveDialog, parsePlace, toLink } from "./saved.js";
+import { openNewGameDialog, openSaveDialog, parseGame, parsePlace, toLink } from "./saved.js";
 import { showBoard, showTable } from "./view.js";
 import { isTooSmallToTouch, toggleZoom } from "./zoom.js";
 
@@ -113,7 +113,7 @@ async function firstConfiguration() {
 /** @param {string} hash */
 async function openAddress(hash) {
   try {
-    await open(hash ? parsePlace(hash) : firstGame(await firstConfiguration()), { partial: true });
+    await open(hash ? parsePlace(hash) : parseGame(await firstConfiguration()), { partial: true });
   } catch (error) {
     showFailure(error);
   }
@@ -121,7 +121,7 @@ async function openAddress(hash) {
 
 function connectControls() {
   const rules = typedById("rules", HTMLDialogElement);
-  byId("new").onclick = () => openNewGameDialog(lastGame ?? firstGame(DEFAULT_CONFIGURATION), start);
+  byId("new").onclick = () => openNewGameDialog(lastGame ?? parseGame(DEFAULT_CONFIGURATION), start);
   byId("learn").onclick = () => {
     byId("learn").blur();
     host.start({ lesson: 1 });

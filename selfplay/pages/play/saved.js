@@ -4,10 +4,8 @@
 import { html, openDialog } from "../dom.js";
 import { seatName } from "./pieces.js";
 
-/** The players of a saved game that names none. */
-const DEFAULT_LEVELS = [0, 3, 3, 3];
-/** The opponent of a first visit: the lowest level that makes no mistakes on purpose. */
-const FIRST_LEVEL = 7;
+/** The players of a game that names none: a person, and the lowest level that makes no mistakes on purpose. */
+const DEFAULT_LEVELS = [0, 7, 7, 7];
 const BOARDS = {
   hex8: "Small hexagon, 61 cells",
   square8: "Small square, 8 by 8",
@@ -28,12 +26,6 @@ const toWords = ({ configuration, levels, moves, review }) => [
 /** @param {Place} place */
 export const toLink = (place) =>
   new URL(`#${"lesson" in place ? `lesson${place.lesson}` : toWords(place).join("/")}`, location.href).href;
-
-/** @type {(configuration: string) => SavedGame} */
-export function firstGame(configuration) {
-  const game = parseGame(configuration);
-  return { ...game, levels: game.levels.map((level) => level && FIRST_LEVEL) };
-}
 
 /** @type {(hash: string) => Place} */
 export function parsePlace(hash) {
