@@ -30,3 +30,9 @@ pub fn unconfirmed() -> AnswerError {
     let reason = "no quorum confirms an answer now, and this node's own state may be too old; `read=stale` returns it anyway";
     AnswerError::Unavailable(reason.to_owned())
 }
+
+/// Returns the error for an item that the node `name` lacks while it has no quorum. Callers take "not found" as final,
+/// so only a quorum may say that.
+pub fn may_be_behind(name: &str, missing: &str) -> AnswerError {
+    AnswerError::Unavailable(format!("{name} has no quorum and may be behind: {missing}"))
+}

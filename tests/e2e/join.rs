@@ -30,6 +30,11 @@ pub struct ManualCluster {
 
 impl ManualCluster {
     pub fn start() -> Self {
+        Self::start_with(&[])
+    }
+
+    /// Starts the voters with further options.
+    pub fn start_with(options: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let credential = folder.path().join("cluster.credential");
         make_credential(&credential);
@@ -42,10 +47,8 @@ impl ManualCluster {
         let seeds = seeds.join(",");
         let credential = credential.to_str().unwrap().to_owned();
         for voter in &mut voters {
-            voter.start(
-                &seeds,
-                &["--credential", &credential, "--bootstrap-expect", "3"],
-            );
+            let founding = ["--credential", &credential, "--bootstrap-expect", "3"];
+            voter.start(&seeds, &[&founding, options].concat());
         }
         let cluster = Self {
             worker: machine("w", VOTERS),

@@ -53,7 +53,8 @@ impl Machine {
         let mut command = Command::new(&self.program);
         command
             .current_dir(&self.dir)
-            .args(["node", "run", "--dir", "data", "--seeds", seeds])
+            .args(["node", "run", "--dir", "data"])
+            .args(["--seeds", seeds].iter().filter(|_| !seeds.is_empty()))
             .args(["--listen", &self.address(), "--http", &self.address()])
             .args(["--name", &self.name, "--preset", "smoke"])
             .args(options)
@@ -144,6 +145,11 @@ impl Machine {
             node.kill().ok();
             node.wait().ok();
         }
+    }
+
+    /// Sends SIGSTOP to the node.
+    pub fn freeze(&self) {
+        Process::of(self.node.as_ref().unwrap()).freeze();
     }
 
     /// Sends SIGTERM to the node, as `kill` and `docker stop` do.

@@ -20,6 +20,7 @@ mod local;
 mod machine;
 mod metadata;
 mod monitoring;
+mod old_state;
 mod operating;
 mod output;
 mod owner;

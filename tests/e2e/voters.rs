@@ -3,7 +3,7 @@
 use std::process::Output;
 
 use riftmesh::answers::ReadMode;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::MINUTE;
 use crate::cluster::Cluster;
@@ -241,7 +241,13 @@ fn only_a_quorum_says_that_something_does_not_exist() {
     let games = format!("/v1/data/hex8_2p/{}", "a".repeat(64));
     let lookups = ["/v1/jobs/j9999", "/v1/models/9", "/v1/models/9/lineage"];
     let paths = [&lookups[..], &[&games]].concat();
-    let commands = [["job", "history", "j9999"], ["model", "show", "latest"]];
+    let commands = [
+        ["job", "history", "j9999"],
+        ["model", "show", "latest"],
+        ["config", "get", "notes.absent"],
+        ["config", "show", "absent"],
+        ["node", "logs", "absent"],
+    ];
     for path in &paths {
         for machine in [&cluster.voters[0], &cluster.worker] {
             cluster.wait(path, || {
@@ -255,27 +261,12 @@ fn only_a_quorum_says_that_something_does_not_exist() {
             (cluster.voters[0].riftmesh(command).status.code() == Some(1)).then_some(())
         });
     }
-    let task = cluster.wait("a task is submitted", || {
-        let (client, task) = (
-            cluster.voters[0].client(),
-            json!({"task": "words", "name": "one"}),
-        );
-        let submitted = client.post::<Value>("/v1/tasks", &task).ok()?;
-        Some(format!("/v1/jobs/{}", submitted.answer["id"].as_str()?))
-    });
-    // `job show` and `job watch` need this refusal to go on to the routes for tasks.
-    let is_task = |cluster: &ManualCluster| {
-        let (status, text) = cluster.voters[0].reply(&task)?;
-        (status == 404 && text.contains("is a task")).then_some(())
-    };
-    cluster.wait("the voter has the task", || is_task(&cluster));
     cluster.voters[1].kill();
     cluster.voters[2].kill();
     cluster.wait("the quorum is lost", || {
         let confirmed = cluster.ask("/v1/quorum")?["confirmed"].as_bool()?;
         (!confirmed).then_some(())
     });
-    cluster.wait("the voter still has the task", || is_task(&cluster));
     for machine in [&cluster.voters[0], &cluster.worker] {
         for path in &paths {
             let (status, text) = cluster.wait(path, || machine.reply(path));

@@ -18,11 +18,24 @@ use riftmesh_api::answers::{
     VoterAnswer,
 };
 
+/// A voter that has not answered the leader for this long does not count as one more that may fail. Gossip takes far
+/// longer to declare it down.
+const SILENCE_MAX: Millis = Millis::from_secs(2);
+
 /// Replaces the addresses in the Raft membership with those from gossip, because a member may have moved.
 pub fn locate(members: &mut [MemberStatus], mesh: &[MeshMember]) {
     for member in members {
         if let Some(known) = mesh.iter().find(|known| known.node == member.node) {
             member.address = known.address.to_string();
+        }
+    }
+}
+
+/// Adds to a follower's list of members what only the leader knows.
+pub fn add_contacts(members: &mut [MemberStatus], at_leader: &[VoterAnswer]) {
+    for member in members {
+        if let Some(voter) = at_leader.iter().find(|voter| voter.node == member.node) {
+            (member.lag, member.contact_age) = (voter.lag, voter.contact_ms.map(Millis));
         }
     }
 }
@@ -70,13 +83,14 @@ pub fn quorum(
         })
         .collect();
     let needed = voters.len() / 2 + 1;
-    let up = voters
+    let answering = voters
         .iter()
         .filter(|voter| voter.up != Some(false))
+        .filter(|voter| voter.contact_ms.is_some_and(|age| age < SILENCE_MAX.0))
         .count();
     QuorumAnswer {
         confirmed,
-        failure_tolerance: confirmed.then(|| up.saturating_sub(needed)),
+        failure_tolerance: confirmed.then(|| answering.saturating_sub(needed)),
         needed,
         voters,
     }

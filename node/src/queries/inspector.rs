@@ -35,6 +35,7 @@ use crate::protocol::call::EncodedCall;
 use crate::protocol::{Inspection, Request, Response};
 use crate::queries::to_response;
 use crate::restart::Restarts;
+use crate::service::may_be_behind;
 use riftmesh_httpd::answer::{AnswerError, to_json};
 use riftmesh_httpd::metrics::exposition::Exposition;
 
@@ -149,7 +150,15 @@ impl Inspector {
 
     /// Inspects the member with this name or id.
     pub async fn member(self: &Arc<Self>, wanted: &str, what: Inspection) -> Answer {
-        let member = find_member(self.mesh.members(), wanted)?;
+        let member = match (find_member(self.mesh.members(), wanted), self.voter.get()) {
+            // A voter that is cut off, or has just started, does not know all members.
+            (Err(AnswerError::NotFound(why)), Some(voter))
+                if voter.raft.linearizable(BARRIER_WAIT).await.is_err() =>
+            {
+                return Err(may_be_behind(&self.config.name, &why));
+            }
+            (found, _) => found?,
+        };
         if member.node == self.node {
             return self.local(what).await;
         }

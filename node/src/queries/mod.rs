@@ -32,12 +32,14 @@ use super::client::NodeClient;
 use super::health::HealthMonitor;
 use super::protocol::{Request, Response, is_lookup};
 use super::trust::Expiries;
-use crate::service::unconfirmed;
+use crate::service::{may_be_behind, unconfirmed};
 use crate::sessions::LiveProgress;
 use crate::settings::SettingRegistry;
 use crate::view::{VoterServices, WorkloadView};
-use riftmesh_api::answers::{Query, ReadConsistency, ReadMode, is_confirmed};
-use riftmesh_httpd::answer::AnswerError;
+use riftmesh_api::answers::{
+    Query, QuorumAnswer, ReadConsistency, ReadMode, VoterAnswer, is_confirmed,
+};
+use riftmesh_httpd::answer::{AnswerError, from_json};
 
 /// The timeout for the linearizable read barrier.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(700);
@@ -177,12 +179,6 @@ impl QueryHandler {
             .await
             .is_ok()
         {
-            // Only the leader knows the voters' replication lag.
-            if query == Query::Quorum
-                && let Some(json) = self.ask_leader(&query).await
-            {
-                return Ok(json);
-            }
             return self.answer_locally(query, ReadMode::Linearizable).await;
         }
         if query != Query::Raft
@@ -204,21 +200,8 @@ impl QueryHandler {
 
     /// Answers from a state that may be old. An error has no `mode` to say so, and callers take "not found" as final.
     async fn answer_unconfirmed(&self, query: Query) -> Answer {
-        let needs_quorum = match query {
-            // A task is "not found" too, which sends the caller to the routes for tasks.
-            Query::Job(job) => self
-                .sources
-                .raft
-                .read(|_, state| state.job_record(job).is_none()),
-            _ => is_lookup(&query),
-        };
         match self.answer_locally(query, ReadMode::Stale).await {
-            Err(AnswerError::NotFound(why)) if needs_quorum => {
-                Err(AnswerError::Unavailable(format!(
-                    "{} has no quorum and may be behind: {why}",
-                    self.sources.name
-                )))
-            }
+            Err(AnswerError::NotFound(why)) => Err(may_be_behind(&self.sources.name, &why)),
             answer => answer,
         }
     }
@@ -247,17 +230,17 @@ impl QueryHandler {
         }
     }
 
-    /// The confirmed answer of the leader, if another voter leads.
-    async fn ask_leader(&self, query: &Query) -> Option<String> {
+    /// Asks the leader, if another voter leads, how well the voters follow it. Only the leader knows that.
+    async fn voters_at_leader(&self) -> Option<Vec<VoterAnswer>> {
         let status = self.sources.raft.status();
         let leader = status.leader.filter(|leader| *leader != status.node)?;
         let target = Target {
             node: Some(leader),
             address: self.sources.mesh.address_of(leader)?,
         };
-        let request = Request::Query(query.clone());
-        let client = self.client.get()?;
-        confirmed(client.ask_one(target, &request, FORWARD_TIMEOUT).await?)
+        let (client, request) = (self.client.get()?, Request::Query(Query::Quorum));
+        let json = confirmed(client.ask_one(target, &request, FORWARD_TIMEOUT).await?)?;
+        Some(from_json::<QuorumAnswer>(&json).ok()?.answer.voters)
     }
 
     async fn answer_locally(&self, query: Query, mode: ReadMode) -> Answer {
@@ -283,8 +266,14 @@ impl QueryHandler {
     }
 
     async fn build(&self, query: Query, mode: ReadMode) -> Answer {
+        let at_leader = match (&query, mode) {
+            (Query::Status | Query::Quorum, ReadMode::Linearizable) => {
+                self.voters_at_leader().await.unwrap_or_default()
+            }
+            _ => Vec::new(),
+        };
         let sources = self.sources.clone();
-        let build = spawn_blocking(move || sources.answer(&query, mode)).await;
+        let build = spawn_blocking(move || sources.answer(&query, mode, &at_leader)).await;
         build.map_err(unavailable)?
     }
 }

@@ -21,7 +21,7 @@ use crate::sessions::LiveProgress;
 use crate::view::WorkloadView;
 use riftmesh_api::answers::{
     AuthorityAnswer, CertificatesAnswer, Envelope, JobAnswer, LockAnswer, MemberAnswer, Query,
-    RaftAnswer, ReadMode, RotationAnswer, SettingAnswer, SettingChangeAnswer,
+    RaftAnswer, ReadMode, RotationAnswer, SettingAnswer, SettingChangeAnswer, VoterAnswer,
 };
 use riftmesh_api::filter::{JobListQuery, ListFilter};
 use riftmesh_api::orders::OrderMark;
@@ -42,17 +42,24 @@ pub struct Sources {
 }
 
 impl Sources {
-    /// Answers from the current local state, as a JSON envelope.
+    /// Answers from the current local state, as a JSON envelope. `at_leader` has the voters as another node, the
+    /// leader, sees them.
     ///
     /// # Errors
     /// Fails if the item does not exist or the query is invalid.
-    pub fn answer(&self, query: &Query, mode: ReadMode) -> Result<String, AnswerError> {
+    pub fn answer(
+        &self,
+        query: &Query,
+        mode: ReadMode,
+        at_leader: &[VoterAnswer],
+    ) -> Result<String, AnswerError> {
         let (mut status, confirmed) = (self.raft.status(), mode == ReadMode::Linearizable);
         if matches!(
             query,
             Query::Status | Query::Leader | Query::Quorum | Query::Raft
         ) {
             cluster_view::locate(&mut status.members, &self.mesh.members());
+            cluster_view::add_contacts(&mut status.members, at_leader);
         }
         match query {
             Query::Status => {
@@ -83,7 +90,7 @@ impl Sources {
             Query::Members => self.wrap(&status, mode, self.members()),
             Query::Jobs { kind, state, limit } => {
                 let query = job_page::unfiltered_query(*kind, state.as_deref(), *limit)?;
-                self.answer(&Query::JobList(query), mode)
+                self.answer(&Query::JobList(query), mode, at_leader)
             }
             Query::JobList(query) => self.wrap(
                 &status,

@@ -15,14 +15,14 @@ mod waiting_room;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use riftmesh_base::{Clock, ConfigurationName, LogIndex, Millis, NodeId};
+use riftmesh_base::{BlobHash, Clock, ConfigurationName, LogIndex, Millis, NodeId};
 use riftmesh_raft::{MemberError, MemberOrder, ProposeError, RaftNode, SeedFact};
 use riftmesh_statemachine::cause::Cause;
 use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::level::{BASE_LEVEL, LEVEL};
 use riftmesh_statemachine::task::TaskVerb;
 use riftmesh_statemachine::waiting::IdleWorker;
-use riftmesh_statemachine::{Origin, Reply};
+use riftmesh_statemachine::{Origin, Reply, State};
 use riftmesh_transport::link::BoxFuture;
 use tokio::sync::Semaphore;
 
@@ -315,6 +315,23 @@ impl VoterService {
         }
     }
 
+    /// An old state may name holders, but only a quorum can say that a file has none.
+    async fn holders(
+        &self,
+        configuration: Option<&ConfigurationName>,
+        blobs: &[BlobHash],
+    ) -> Response {
+        let is_held = |state: &State| blobs.iter().all(|blob| !state.holders(*blob).is_empty());
+        let is_usable = !self.is_detached()
+            && (self.raft.read(|_, state| is_held(state))
+                || self.raft.linearizable(READ_TIMEOUT).await.is_ok());
+        if is_usable {
+            self.locate(configuration, blobs)
+        } else {
+            self.not_leader()
+        }
+    }
+
     async fn answer(&self, caller: Caller, request: Request) -> Response {
         if let Request::Locate { blobs, .. }
         | Request::Referenced { blobs }
@@ -356,10 +373,7 @@ impl VoterService {
             Request::Locate {
                 configuration,
                 blobs,
-            } => match self.is_detached() {
-                true => self.not_leader(),
-                false => self.locate(configuration.as_ref(), &blobs),
-            },
+            } => self.holders(configuration.as_ref(), &blobs).await,
             Request::Query(query) => match self.answers.answer(query).await {
                 // Unlike a refusal, this makes the caller ask the other voters.
                 Err(AnswerError::Unavailable(reason)) => Response::Unknown { reason },

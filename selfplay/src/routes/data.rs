@@ -6,7 +6,7 @@ use axum::extract::{Path, Query as UrlQuery, State};
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use riftmesh_api::answers::{Envelope, Query, ReadConsistency};
+use riftmesh_api::answers::{Envelope, Query};
 use riftmesh_api::data::{
     CurveAnswer, DataQuery, DataSummary, GameFile, PUSH_BYTES_MAX, PushAnswer, RatingsAnswer,
     SegmentList,
@@ -192,7 +192,7 @@ async fn locate(
 ) -> Result<Option<Located>, AnswerError> {
     let mut places = node
         .client
-        .locate(Some(name), vec![hash], deadlines::COMMAND)
+        .locate(Some(name), vec![hash], deadlines::QUERY)
         .await
         .map_err(unavailable)?;
     Ok(places
@@ -236,15 +236,7 @@ async fn borrow(node: &ModelHandler, name: &str, hash: &str) -> Result<BorrowedB
         configuration(name)?,
         hash.parse::<BlobHash>().map_err(invalid)?,
     );
-    let mut place = locate(node, &name, hash).await?;
-    if place.is_none() {
-        // The voter that answered may be behind, and callers take "not found" as final.
-        let barrier = node
-            .queries
-            .answer(Query::Leader, ReadConsistency::Linearizable);
-        barrier.await?;
-        place = locate(node, &name, hash).await?;
-    }
+    let place = locate(node, &name, hash).await?;
     let place = place.ok_or_else(|| {
         AnswerError::NotFound(format!(
             "{name} has no file {}; if it was merged, list the files again",

@@ -9,9 +9,9 @@ use riftmesh_statemachine::setting::is_leader_record;
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::order::report_failure;
-use crate::cli::common::query::{AskArgs, ask_and_print};
+use crate::cli::common::query::{AskArgs, ask_and_print, missing};
 use crate::output::Column::{Cut, Spare, Whole};
-use crate::output::{eprint_line, json, print_line, staleness, table};
+use crate::output::{json, print_line, table};
 
 /// The text in place of a secret value.
 pub const SECRET: &str = "(secret)";
@@ -25,17 +25,14 @@ pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
     let mut settings = envelope.answer.iter();
     let found = settings.find(|setting| setting.record.key == key);
     let Some(setting) = found.cloned() else {
-        eprint_line(&if is_leader_record(key) {
-            format!("error: `{key}` is a record of the leader; `config history {key}` shows it")
+        let why = if is_leader_record(key) {
+            format!("`{key}` is a record of the leader; `config history {key}` shows it")
         } else if workload::settings().get(key).is_some() {
-            format!("error: `{key}` is not set; `config show {key}` gives its default")
+            format!("`{key}` is not set; `config show {key}` gives its default")
         } else {
-            format!("error: there is no setting `{key}`; `config list` lists them")
-        });
-        if let Some(line) = staleness(&envelope) {
-            eprint_line(&line);
-        }
-        return Ok(Exit::Failed);
+            format!("there is no setting `{key}`; `config list` lists them")
+        };
+        return Ok(report_failure(&missing(&envelope, why)));
     };
     if ask.json {
         json(&envelope.with(setting))?;

@@ -1,6 +1,6 @@
 //! `config show`: explains one setting.
 
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use riftmesh_api::answers::SettingAnswer;
 use riftmesh_base::text::printable;
 use riftmesh_statemachine::setting::is_leader_record;
@@ -10,7 +10,7 @@ use super::describe::{DescribedSetting, SettingCatalogue};
 use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::order::report_failure;
-use crate::cli::common::query::AskArgs;
+use crate::cli::common::query::{AskArgs, missing};
 use crate::output::{Colour, json, paint, print_freshness, print_line, wrapped};
 
 /// The output width, that of a standard terminal.
@@ -30,7 +30,8 @@ pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
     let Some(setting) = catalogue.describe(key) else {
         let hint =
             nearest(key, catalogue.keys()).map(|(near, _)| format!("; the nearest is {near}"));
-        bail!("there is no setting {key}{}", hint.unwrap_or_default());
+        let why = format!("there is no setting {key}{}", hint.unwrap_or_default());
+        return Ok(report_failure(&missing(&envelope, why)));
     };
     if ask.json {
         return json(&envelope.with(setting)).map(|()| Exit::Ok);

@@ -103,16 +103,14 @@ fn print_autopilot(report: &AutopilotReport, role: RaftRole) {
     }
 }
 
-/// Formats a line such as `leader of term 12 with 3 voters (1 may fail), members of entry 40`.
+/// Formats a line such as `leader of term 12 with 3 voters, members of entry 40`.
 fn headline(status: &RaftStatus) -> String {
     let voters = status.members.iter().filter(|member| member.voter).count();
     let members = status
         .members_index
         .map_or_else(|| "none yet".to_owned(), |index| format!("entry {index}"));
     format!(
-        "{} of term {} with {voters} voters ({} may fail), members of {members}",
-        status.role,
-        status.term,
-        status.failure_tolerance()
+        "{} of term {} with {voters} voters, members of {members}",
+        status.role, status.term
     )
 }

@@ -1,0 +1,97 @@
+//! An old state never passes for the present: after a restore, with an empty disk, and while a voter is silent.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::{Command, Output};
+
+use riftmesh_base::JobId;
+use serde_json::{Value, json};
+
+use crate::cluster::free_ports;
+use crate::join::{ManualCluster, make_credential};
+use crate::machine::{Machine, wait};
+
+fn submit(voter: &Machine) -> JobId {
+    wait("a task is submitted", &[voter], || {
+        let task = json!({"task": "words"});
+        let submitted = voter.client().post::<Value>("/v1/tasks", &task).ok()?;
+        submitted.answer["id"].as_str()?.parse().ok()
+    })
+}
+
+fn text(output: &Output) -> &str {
+    assert!(output.status.success(), "{output:?}");
+    str::from_utf8(&output.stdout).unwrap()
+}
+
+fn mode(path: &Path) -> u32 {
+    path.metadata().unwrap().permissions().mode() & 0o777
+}
+
+#[test]
+fn no_restore_of_a_snapshot_repeats_a_job_id() {
+    let folder = tempfile::tempdir().unwrap();
+    let (credential, snapshot) = (
+        folder.path().join("credential"),
+        folder.path().join("saved"),
+    );
+    make_credential(&credential);
+    let credential = ["--credential", credential.to_str().unwrap()];
+    let mut voter = Machine::new(folder.path(), "v", free_ports(1));
+    let (address, data) = (voter.address(), voter.dir.join("data"));
+    let founding = [&credential[..], &["--bootstrap-expect", "1"]].concat();
+    voter.start(&address, &founding);
+    submit(&voter);
+    text(&voter.riftmesh(&["key", "create", "--scope", "read", "--name", "bob"]));
+    text(&voter.riftmesh(&["snapshot", "save", snapshot.to_str().unwrap()]));
+    assert_eq!((mode(&data), mode(&snapshot)), (0o700, 0o600));
+    let mut newest = submit(&voter);
+    for _ in 0..2 {
+        voter.kill();
+        std::fs::remove_dir_all(&data).unwrap();
+        let restore = Command::new(&voter.program)
+            .args(["snapshot", "restore", "--listen", &address, "--dir"])
+            .args([&data, &snapshot])
+            .output()
+            .unwrap();
+        let is_listed = |line: &str| line.starts_with("  read key") && line.ends_with("bob");
+        assert!(text(&restore).lines().any(is_listed), "{restore:?}");
+        voter.start(&address, &credential);
+        let next = submit(&voter);
+        assert!(next > newest, "{next} after {newest}");
+        newest = next;
+    }
+}
+
+#[test]
+fn a_founder_with_an_empty_disk_founds_no_second_cluster() {
+    let mut cluster = ManualCluster::start();
+    cluster.wait("all voters know each other", || {
+        (cluster.ask("/v1/quorum")?["failure_tolerance"] == 1).then_some(())
+    });
+    let founder = &mut cluster.voters[0];
+    founder.kill();
+    std::fs::remove_dir_all(founder.dir.join("data")).unwrap();
+    let refusal = founder.refused("", &["--found", "lab"]);
+    assert!(refusal.contains("a cluster exists already"), "{refusal}");
+}
+
+#[test]
+fn a_silent_voter_does_not_count_as_one_that_may_fail() {
+    let cluster = ManualCluster::start_with(&["--pause-tolerance", "30s"]);
+    let quorum_with = |voter: &Machine, tolerance: u64| {
+        cluster.wait("the voters that may fail", || {
+            let quorum = voter.ask("/v1/status")?["quorum"].take();
+            (quorum["failure_tolerance"] == tolerance).then_some(quorum)
+        })
+    };
+    for voter in &cluster.voters {
+        quorum_with(voter, 1);
+    }
+    cluster.voters[2].freeze();
+    for voter in &cluster.voters[..2] {
+        let quorum = quorum_with(voter, 0);
+        let mut voters = quorum["voters"].as_array().unwrap().iter();
+        assert!(voters.all(|it| it["up"] == true), "gossip knew: {quorum}");
+    }
+}
