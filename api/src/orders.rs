@@ -18,6 +18,7 @@ use riftmesh_statemachine::setting::SettingWrite;
 use riftmesh_statemachine::submission::{NewJob, Submission};
 use riftmesh_statemachine::terms::{JobRequest, TenantShare};
 use riftmesh_statemachine::trust::keys::KeyVerb;
+use riftmesh_statemachine::trust::rights::NodeRights;
 use riftmesh_statemachine::trust::{NewToken, TrustVerb};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -232,6 +233,13 @@ pub enum Order {
     },
     /// Creates, revokes or rotates an API key. Its secret stays with the caller. Only accepted on a voter's machine.
     Key(KeyVerb),
+    /// Replaces the rights of a worker that joined with a token. Only accepted on a voter's machine.
+    AllowNode {
+        /// The worker.
+        node: NodeId,
+        /// All its rights.
+        rights: NodeRights,
+    },
 }
 
 /// The result of an order.
@@ -369,6 +377,7 @@ impl Order {
             Self::SetTenant { tenant, share } => Body::SetTenant { tenant, share },
             Self::CreateToken(new) => Body::Trust(TrustVerb::CreateToken(new)),
             Self::Key(verb) => Body::Trust(TrustVerb::Key(verb)),
+            Self::AllowNode { node, rights } => Body::Trust(TrustVerb::Allow { node, rights }),
             Self::RevokeToken(id) => Body::Trust(TrustVerb::RevokeToken { id }),
             Self::DrainNode { node, within } => Body::DrainNode {
                 node,

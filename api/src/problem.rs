@@ -164,7 +164,7 @@ problem_codes! { released {
     WebhookFailing = "webhook-failing", Warning;
     /// A worker does not respond or has left. With the subject `cluster`, a warning that most slots have vanished.
     WorkerGone = "worker-gone", Note;
-    /// Workers have an operator's rights.
+    /// Workers of a cluster of an older build have an operator's rights.
     WorkersMayOrder = "workers-may-order", Note;
 } added {
     /// No running node has a champion. With a lower severity, some other networks or games of a training window.
@@ -173,6 +173,8 @@ problem_codes! { released {
     DataAtRisk = "data-at-risk", Warning;
     /// The newest backup is too old.
     BackupOld = "backup-old", Warning;
+    /// A worker offers tasks that its token does not allow. As a note, a store may keep no tenant's files.
+    NotAllowed = "not-allowed", Warning;
 } }
 
 /// Something that is wrong, identified by its code and subject.

@@ -46,7 +46,8 @@ fn structs_have_exactly_their_released_fields() {
         api::answers::LockAnswer => record since_date until_date;
         api::answers::MatchRequest => configuration candidate opponent games key;
         api::answers::MemberAnswer => node name role address advertised relay http state generation version rtt_us
-            draining drained_in_ms labels zone protocols report told_ms since_ms session slots jobs work resting;
+            draining drained_in_ms labels zone protocols report told_ms since_ms session slots jobs work resting
+            rights withheld;
         api::answers::MemberChangeAnswer => done said members_index;
         api::answers::MemberRequest => order expected;
         api::answers::ModelAnswer => configuration entry rating_milli_elo champion registered_date changed_date;
@@ -146,7 +147,7 @@ fn structs_have_exactly_their_released_fields() {
         state::terms::TenantShare => weight jobs_live_max slots_max;
         state::terms::Terms => tenant labels gpu_memory_mib after scope every;
         state::trust::CertificateRecord => node role key token issued expires;
-        state::trust::NewToken => id secret role uses expires at;
+        state::trust::NewToken => id secret role uses expires at rights;
         state::trust::Revocation => node at until reason;
         state::trust::Spend => token secret node key at;
         state::trust::keys::KeyRecord => id hash name scope tenant rate simulations created expires revoked;
@@ -180,7 +181,7 @@ fn enums_have_exactly_their_released_variants() {
             reason }, WriteSetting(_), Lock(_), RaiseLevel, SetTenant { tenant, share }, CreateToken(_),
             RevokeToken(_), RevokeCertificate { node, reason }, DrainNode { node, within }, UndrainNode(_),
             ForgetNode(_), ForceRotation(_), AbortRotation, SubmitJobs { jobs, give_way }, SubmitJobsWith { jobs,
-            give_way }, Key(_);
+            give_way }, Key(_), AllowNode { node, rights };
         api::payload::InitialPlayer => Untrained, Heuristic;
         api::payload::Payload => Selfplay { beginner, seed, games, simulations, full_percent, shape, engine,
             temperature, progress_percent, pie_rule }, Train(_), Evaluate { seed, shape, candidate, opponent, games };
@@ -241,7 +242,7 @@ fn enums_have_exactly_their_released_variants() {
             CertificateRenewed { node }, NodeRevoked { node }, Rotation(_), KeyCreated { id }, KeyRevoked { id },
             KeyRotated { old, new };
         state::trust::TrustVerb => CreateToken(_), RevokeToken { id }, SpendToken(_), RenewCertificate { node, key,
-            at }, RevokeCertificate { node, reason, at }, Rotate(_), Key(_);
+            at }, RevokeCertificate { node, reason, at }, Rotate(_), Key(_), Allow { node, rights };
         state::trust::keys::KeyVerb => Create(_), Revoke(_), Rotate { old, new, grace };
     }
 }

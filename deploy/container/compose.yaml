@@ -3,11 +3,6 @@ x-node: &node
   image: ${RIFTMESH_IMAGE:-riftmesh}
   restart: on-failure
 
-x-voter: &voter
-  <<: *node
-  environment:
-    RIFTMESH_JOIN: ${VOTER_TOKEN:-}
-
 services:
   a:
     <<: *node
@@ -15,12 +10,16 @@ services:
     ports: ["127.0.0.1:7443:7443"]
     volumes: ["a:/data"]
   b:
-    <<: *voter
+    <<: *node
     command: [node, run, --name, b, --role, voter, --seeds, "a,b,c"]
+    environment:
+      RIFTMESH_JOIN: ${B_TOKEN:-}
     volumes: ["b:/data"]
   c:
-    <<: *voter
+    <<: *node
     command: [node, run, --name, c, --role, voter, --seeds, "a,b,c"]
+    environment:
+      RIFTMESH_JOIN: ${C_TOKEN:-}
     volumes: ["c:/data"]
   worker:
     <<: *node

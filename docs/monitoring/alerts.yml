@@ -105,6 +105,16 @@ groups:
           summary: The newest backup is too old.
           description: Run `riftmesh status` for the subject and what to do.
 
+      - alert: RiftmeshNotAllowed
+        expr: >-
+          max by (job, code) (riftmesh_problems{code="not-allowed", severity="warning"}
+          or last_over_time(riftmesh_problems{code="not-allowed", severity="warning"}[1m])) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: A worker offers tasks that its token does not allow.
+          description: Run `riftmesh status` for the subject and what to do.
+
       - alert: RiftmeshDiskSlow
         expr: job_code:riftmesh_problems:max{code="disk-slow"} > 0
         for: 2m

@@ -31,6 +31,11 @@ pub trait Workload: Send + Sync + 'static {
     /// Returns the worker's part of each job.
     fn jobs(&self) -> Arc<dyn JobHandler>;
 
+    /// True if every worker may have a blob that begins with these bytes, although the state does not name it.
+    fn is_public(&self, _start: &[u8]) -> bool {
+        false
+    }
+
     /// Returns the settings that the workload reads.
     fn settings(&self) -> Vec<SettingSpec> {
         Vec::new()

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use riftmesh_base::ConfigurationName;
+use riftmesh_learning::games::segment::{MERGED_MAGIC, SEGMENT_MAGIC};
 use riftmesh_rules::Configuration;
 use serde_json::{Value, json};
 
@@ -39,6 +40,11 @@ impl Workload for Selfplay {
 
     fn jobs(&self) -> Arc<dyn JobHandler> {
         Arc::new(LearningJobs)
+    }
+
+    /// A training that has begun still fetches games that were merged or retired since.
+    fn is_public(&self, start: &[u8]) -> bool {
+        start.starts_with(&SEGMENT_MAGIC) || start.starts_with(&MERGED_MAGIC)
     }
 
     fn settings(&self) -> Vec<SettingSpec> {
@@ -134,7 +140,6 @@ mod tests {
             ("health.drian", "health.drain"),
             ("notify.stalled-after", "health.stalled-after"),
             ("keys.Python", "keys.python"),
-            ("workers.may_order", "workers.may-order"),
             ("learning.shapes", "learning.shape"),
             ("learning.hex8_2p.wieght", "learning.hex8_2p.weight"),
         ] {

@@ -309,6 +309,8 @@ mod tests {
             jobs: 2,
             work: None,
             resting: None,
+            rights: None,
+            withheld: None,
         }
     }
 

@@ -226,6 +226,9 @@ impl State {
         }
         *self.level = Level(level);
         self.derive_abilities();
+        if level == 10 {
+            self.narrow_rights();
+        }
         context.emit(Effect::LevelRaised { level });
 
         Ok(Reply::Done)

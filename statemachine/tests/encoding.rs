@@ -377,6 +377,7 @@ fn trust() -> Vec<Body> {
             uses: 300,
             expires: at + Millis::from_secs(3_600),
             at,
+            rights: Default::default(),
         }),
         TrustVerb::SpendToken(Spend {
             token: id,

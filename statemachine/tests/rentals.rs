@@ -76,6 +76,7 @@ impl Cluster {
             uses,
             expires: TODAY + CERTIFICATE_LIFETIME + CERTIFICATE_LIFETIME,
             at: TODAY,
+            rights: Default::default(),
         })));
     }
 
@@ -209,6 +210,7 @@ fn a_voters_token_admits_each_id_with_one_key_and_records_no_certificate() {
         uses: 2,
         expires,
         at: TODAY,
+        rights: Default::default(),
     };
     cluster.apply(Body::Trust(TrustVerb::CreateToken(token)));
     let mut admits = |node, key| {

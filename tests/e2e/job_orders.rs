@@ -21,8 +21,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 fn job(more: Value) -> Value {
-    let payload =
-        json!({"do": "selfplay", "seed": 7, "games": 1, "simulations": 2, "shape": "tiny"});
+    let payload = json!({"do": "evaluate", "seed": 7, "games": 2, "candidate": "heuristic", "opponent": "random", "shape": "tiny"});
     let mut job = more;
     (job["configuration"], job["payload"]) = (json!("hex8_2p"), payload);
     job
@@ -202,7 +201,7 @@ fn filters_and_long_lists_change_many_jobs() {
         stderr.contains("8 waiting, 300 ready") && stderr.contains("--yes"),
         "{stderr}"
     );
-    assert!(stderr.contains("308 self-play\n  308 of lab"), "{stderr}");
+    assert!(stderr.contains("308 evaluate\n  308 of lab"), "{stderr}");
     assert_eq!(node.count("state=cancelled"), 0);
     for wrong in [
         "job cancel --yes",
@@ -243,7 +242,10 @@ fn filters_and_long_lists_change_many_jobs() {
 #[test]
 fn printed_names_of_states_and_kinds_are_read() {
     let node = Fixture::start();
-    let id = &node.submit("", &node.key, &job(json!({})))[0];
+    let mut games = job(json!({"tenant": "lab"}));
+    games["payload"] =
+        json!({"do": "selfplay", "seed": 7, "games": 1, "simulations": 2, "shape": "tiny"});
+    let id = &node.submit("", "", &games)[0];
     assert!(
         node.printed("job list --tenant lab --kind self-play")
             .contains(id)

@@ -12,7 +12,7 @@ use crate::cluster::free_ports;
 use crate::join::make_credential;
 use crate::machine::{Machine, wait};
 
-const SUBMIT: &str = r#"job submit --configuration hex8_2p --payload {"do":"selfplay","seed":7,"games":1,"simulations":2,"shape":"tiny"}"#;
+const SUBMIT: &str = r#"job submit --configuration hex8_2p --payload {"do":"evaluate","seed":7,"games":2,"candidate":"heuristic","opponent":"random","shape":"tiny"}"#;
 
 struct Fixture {
     voter: Machine,
@@ -218,8 +218,10 @@ fn every_route_answers_only_the_keys_that_it_should() {
     cluster.at_voter("key revoke old");
     cluster.wait_until_refused(&expired);
     cluster.wait_until_refused(&revoked);
+    // Without a tenant, the routes of tasks would refuse the reader.
+    let tenant = |scope| if scope == "read" { " --tenant a" } else { "" };
     let mut callers = ["admin", "submit", "play", "read"]
-        .map(|scope| (scope, cluster.key(scope)))
+        .map(|scope| (scope, cluster.key(&format!("{scope}{}", tenant(scope)))))
         .to_vec();
     let wrong = format!(
         "{}_{}",
@@ -281,8 +283,8 @@ fn orders_have_the_rights_of_their_key_or_node() {
 }
 
 fn tenants_touch_only_their_jobs(cluster: &Fixture) {
-    let [own, other, default] =
-        ["submit --tenant a", "submit --tenant b", "submit"].map(|options| cluster.key(options));
+    let [own, other, named] = ["submit --tenant a", "submit --tenant b", "submit --name c"]
+        .map(|options| cluster.key(options));
     fs::write(
         cluster.folder.path().join("a.key"),
         format!("\u{feff}{own}\r\n\r\n"),
@@ -305,9 +307,9 @@ fn tenants_touch_only_their_jobs(cluster: &Fixture) {
             "has no job",
         );
         assert_fails(
-            &cluster.run(url, &default, &format!("job cancel {job}")),
+            &cluster.run(url, &named, &format!("job cancel {job}")),
             1,
-            "default tenant",
+            "tenant `c`",
         );
         printed(cluster.run(url, "", &format!("job cancel {job} --key @a.key")));
     }
@@ -323,7 +325,7 @@ fn other_orders_need_an_admin_key(cluster: &Fixture) {
         {"lock": {"release": {"name": "l", "token": "t1"}}}, {"set-tenant": {"tenant": "a"}},
         {"create-token": {"id": id, "secret": hash, "role": "worker", "uses": 0, "expires": 0, "at": 0}},
         {"revoke-token": id}, {"revoke-certificate": {"node": id, "reason": "r"}}, {"key": {"revoke": id}},
-        {"drain-node": {"node": id}}, {"undrain-node": id}, {"forget-node": id},
+        {"allow-node": {"node": id, "rights": {"store": true}}}, {"drain-node": {"node": id}}, {"undrain-node": id}, {"forget-node": id},
         {"force-rotation": "trusting"}, "abort-rotation", "raise-level",
     ]);
     for (client, order) in (1..).zip(orders.as_array().unwrap()) {
@@ -363,14 +365,7 @@ fn a_worker_needs_a_key(cluster: &Fixture) {
         printed(at_worker(&admin, list));
     }
     printed(at_worker("", "node logs w"));
-    assert_fails(
-        &at_worker(&admin, "config set workers.may-order yes"),
-        1,
-        "true or false",
-    );
-    printed(at_worker(&admin, "config set workers.may-order true"));
-    printed(at_worker("", &cancel));
-    assert_eq!(scope(), "admin");
+    printed(at_worker(&admin, &cancel));
     assert_fails(
         &at_worker("", "key create --scope admin"),
         1,

@@ -87,7 +87,7 @@ fn an_old_certificate_lost_workers_and_a_deleted_directory_are_reported() {
 
     wait_for_metric(&voter, r#"code="no-workers",severity="warning"} 1"#);
     let command =
-        format!("reaches {seeds} by UDP, run: riftmesh node run --join TOKEN or the same");
+        format!("reaches {seeds} by UDP, run: RIFTMESH_JOIN=TOKEN riftmesh node run or, for");
     assert!(run(&voter, "token create").contains(&command));
     let mut workers = [(1, "3"), (2, "1"), (3, "1")].map(|(n, slots)| {
         let mut worker = Machine::new(folder.path(), &format!("w{n}"), port + n);

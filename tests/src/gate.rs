@@ -72,6 +72,10 @@ impl Handler for GatedHandler {
         self.handler.datagram(from, payload);
     }
 
+    fn permit_blob(&self, from: Peer, hash: BlobHash) -> BoxFuture<'_, Result<(), Refused>> {
+        self.handler.permit_blob(from, hash)
+    }
+
     fn blob(&self, from: Peer, hash: BlobHash) -> Option<PathBuf> {
         self.handler.blob(from, hash)
     }

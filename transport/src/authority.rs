@@ -84,7 +84,8 @@ impl ClusterAuthority {
         now: Millis,
     ) -> Result<NodeCredential, CredentialError> {
         let key = NodeKey::generate()?;
-        let certificate = self.sign(key.public(), node, role, lifetime, now)?;
+        let certificate =
+            self.sign_params(self.node_params(node, role)?, key.public(), lifetime, now)?;
         key.certified(&certificate, &self.certificate, now)
     }
 
@@ -101,17 +102,13 @@ impl ClusterAuthority {
         lifetime: Millis,
         now: Millis,
     ) -> Result<Vec<u8>, CredentialError> {
-        self.sign(request.public(), node, role, lifetime, now)
+        let mut params = self.node_params(node, role)?;
+        let subject = &mut params.distinguished_name;
+        subject.push(DnType::OrganizationalUnitName, crate::identity::TOKEN_UNIT);
+        self.sign_params(params, request.public(), lifetime, now)
     }
 
-    fn sign(
-        &self,
-        key: &impl PublicKeyData,
-        node: NodeId,
-        role: Role,
-        lifetime: Millis,
-        now: Millis,
-    ) -> Result<Vec<u8>, CredentialError> {
+    fn node_params(&self, node: NodeId, role: Role) -> Result<CertificateParams, CredentialError> {
         let cluster = self.cluster;
         let names = [
             NodeName { node, cluster }.to_string(),
@@ -127,7 +124,7 @@ impl ClusterAuthority {
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
-        self.sign_params(params, key, lifetime, now)
+        Ok(params)
     }
 
     pub(crate) fn sign_params(

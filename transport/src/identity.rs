@@ -113,6 +113,9 @@ fn labels(name: &str) -> Option<(&str, ClusterId)> {
     ours.then_some((first, cluster.parse().ok()?))
 }
 
+/// The organizational unit of a certificate that a voter has issued for a join token.
+pub(crate) const TOKEN_UNIT: &str = "joined with a token";
+
 /// The fields of a node certificate that riftmesh uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CertificateFacts {
@@ -120,6 +123,8 @@ pub struct CertificateFacts {
     pub name: NodeName,
     /// The holder's role.
     pub role: Role,
+    /// True if it says that its holder joined with a token. Those of earlier builds never do.
+    pub has_token: bool,
     /// The hash of the holder's public key.
     pub key: BlobHash,
     /// The start of the validity period, in milliseconds since the Unix epoch.
@@ -157,10 +162,14 @@ impl CertificateFacts {
             names.clone().any(|name| name == wanted)
         };
         let role = only(roles.filter(has)).ok_or_else(|| not_a_node("role"))?;
-        let validity = parsed.validity();
+        let (validity, mut units) = (
+            parsed.validity(),
+            parsed.subject().iter_organizational_unit(),
+        );
         Ok(Self {
             name,
             role,
+            has_token: units.any(|unit| unit.as_str().is_ok_and(|unit| unit == TOKEN_UNIT)),
             key: BlobHash::of(parsed.public_key().raw),
             begins: date(validity.not_before),
             expires: date(validity.not_after),

@@ -53,6 +53,8 @@ pub struct Peer {
     pub node: NodeId,
     /// The role in the peer's certificate.
     pub role: Role,
+    /// True if that certificate says that the peer joined with a token.
+    pub has_token: bool,
     /// The peer's source address.
     pub address: SocketAddr,
 }
@@ -170,6 +172,11 @@ pub trait Handler: Send + Sync + 'static {
 
     /// Handles a gossip datagram. Must not block. Datagrams may be lost, duplicated and reordered.
     fn datagram(&self, from: Peer, payload: Bytes);
+
+    /// Decides whether a peer may have a blob, before [`Self::blob`] is asked for it.
+    fn permit_blob(&self, _from: Peer, _hash: BlobHash) -> BoxFuture<'_, Result<(), Refused>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
 
     /// Returns the path of a blob if this node can serve it.
     fn blob(&self, from: Peer, hash: BlobHash) -> Option<std::path::PathBuf>;

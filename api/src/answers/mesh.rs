@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use riftmesh_base::traffic::PeerTraffic;
 use riftmesh_base::{Millis, NodeId, SessionId};
 use riftmesh_statemachine::roster::Role;
+use riftmesh_statemachine::trust::rights::NodeRights;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -69,6 +70,12 @@ pub struct MemberAnswer {
     /// responding node is too old to send this field.
     #[serde(default)]
     pub resting: Option<String>,
+    /// What it may do beyond the learning loop. `None` if no token limits it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rights: Option<NodeRights>,
+    /// What it offers although it may not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub withheld: Option<NodeRights>,
 }
 
 /// Versions of the protocol between nodes.

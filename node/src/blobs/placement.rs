@@ -1,6 +1,6 @@
 //! Chooses the stores of a file. It is a pure function, so all voters choose alike while gossip agrees.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use riftmesh_base::{BlobHash, NodeId};
@@ -34,6 +34,8 @@ pub struct StoreFleet {
     pub stores: Vec<Store>,
     /// All nodes that gossip has not lost, stores or not.
     pub running: BTreeMap<NodeId, SocketAddr>,
+    /// The stores that are given no tenant's file, because their tokens do not allow it.
+    pub distrusted: BTreeSet<NodeId>,
     /// False below level 9, where a store could never give up games again.
     pub copies_games: bool,
 }
@@ -74,10 +76,23 @@ impl StoreFleet {
         self.running.contains_key(&node)
     }
 
+    /// True if the store may have the file. One that holds it keeps it, whatever its rights are by now.
+    fn may_hold(&self, store: &Store, record: &FileRecord) -> bool {
+        !self.distrusted.contains(&store.node)
+            || !record.is_private()
+            || record.holders.contains(&store.node)
+    }
+
     /// Returns the number of stores that should hold a file.
     pub fn wanted(&self, record: &FileRecord) -> usize {
         match self.copies_games || record.class() == FileClass::Network {
-            true => COPIES.min(self.stores.len()),
+            true => {
+                let stores = self
+                    .stores
+                    .iter()
+                    .filter(|store| self.may_hold(store, record));
+                stores.take(COPIES).count()
+            }
             false => 0,
         }
     }
@@ -109,7 +124,7 @@ impl StoreFleet {
         };
         let is_able = |store: &&Store| match holds(store) {
             true => !store.is_given_up,
-            false => self.is_running(store.node) && has_room(store),
+            false => self.is_running(store.node) && has_room(store) && self.may_hold(store, record),
         };
         let able = || self.stores.iter().filter(is_able);
         // Readers ask the holders of the weights for the manifest.

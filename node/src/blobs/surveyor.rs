@@ -114,6 +114,9 @@ impl Surveyor {
             running: running
                 .map(|member| (member.node, member.address))
                 .collect(),
+            distrusted: (table.stores().map(|(node, _)| node))
+                .filter(|node| !state.may_store_for_tenants(*node))
+                .collect(),
             copies_games: state.has_level_9(),
         }
     }

@@ -17,6 +17,7 @@ use crate::client::factory::ClientFactory;
 use crate::disk::{DiskSpace, ballast};
 use crate::http::files::FileHandler;
 use crate::protocol::files::FilePolicy;
+use crate::trust::RightsSource;
 use crate::worker::WorkerDevices;
 
 /// The interval at which the blob store and the free space are checked.
@@ -62,6 +63,8 @@ impl Parts {
             responder: self.responder.clone(),
             blobs: Arc::clone(&self.blobs),
             table: table(),
+            rights: (self.config.role == Role::Worker)
+                .then(|| RightsSource::new(clients.make(), None)),
             scrubber,
         })
     }

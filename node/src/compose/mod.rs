@@ -23,6 +23,7 @@ use riftmesh_membership::{
 };
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::roster::{NodeRecord, Role};
+use riftmesh_statemachine::trust::rights::NodeRights;
 use riftmesh_storage::{BlobStore, DataDir};
 use riftmesh_transport::link::SharedLink;
 use riftmesh_transport::{QuicLink, QuicSettings, relayed};
@@ -39,7 +40,8 @@ use super::gossip::{SharedMesh, address_watch, duplicates};
 use super::http::HttpHandlers;
 use super::service::{CertificateService, QueryService};
 use super::trust::{
-    self, AuthorityRing, CertificateKeeper, Issuer, poll_authorities, poll_revocations,
+    self, AuthorityRing, CertificateKeeper, Issuer, RightsSource, poll_authorities,
+    poll_revocations,
 };
 use super::worker::{AgentConfig, WorkerAgent, WorkerDevices};
 use super::{dial_back, executable, hardware};
@@ -401,6 +403,14 @@ impl Parts {
             .spawn(poll_revocations(clients.make(), Arc::clone(&self.quic)));
         self.tasks
             .spawn(poll_authorities(Arc::clone(&self.keeper), clients.make()));
+        let offers = NodeRights {
+            tasks: self.config.tasks.tasks().keys().cloned().collect(),
+            store: self.config.files.store.is_some(),
+        };
+        if offers != NodeRights::default() {
+            let rights = RightsSource::new(clients.make(), None);
+            self.tasks.spawn(rights.report_withheld(self.node, offers));
+        }
         let forwarder = QueryForwarder {
             responder: self.responder.clone(),
             client: Arc::new(clients.make()),
@@ -435,6 +445,8 @@ impl Parts {
         issuer: Option<Arc<Issuer>>,
     ) {
         let handler = NodeHandler {
+            rights: RightsSource::new(self.clients(None).make(), raft.clone()),
+            workload: Arc::clone(&self.workload),
             raft,
             service,
             inspector: Arc::clone(&self.inspector),

@@ -4,18 +4,23 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use riftmesh_base::{BlobHash, Term};
+use riftmesh_base::{BlobHash, Role, Term};
 use riftmesh_membership::Membership;
 use riftmesh_raft::RaftNode;
 use riftmesh_transport::link::{BoxFuture, Handler, JoinHandler, Lane, Peer, Refused};
+use tokio::io::AsyncReadExt;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use crate::blobs::BlobAccess;
 use crate::client::{Caller, LocalService};
-use crate::protocol::{Request, Response, call};
+use crate::protocol::{BlobRight, Request, Response, call};
 use crate::queries::inspector::Inspector;
-use crate::trust::Issuer;
+use crate::trust::{Issuer, RightsSource};
+use crate::workload::Workload;
+
+/// The bytes of a blob by which a workload knows its own.
+const START_BYTES: u64 = 32;
 
 /// Answers client calls on a node that does not vote.
 pub struct NonVoterService;
@@ -37,6 +42,8 @@ pub struct NodeHandler {
     pub inspector: Arc<Inspector>,
     pub membership: Membership,
     pub blobs: Arc<BlobAccess>,
+    pub rights: RightsSource,
+    pub workload: Arc<dyn Workload>,
     /// Handles join requests, if this node holds the certificate authority.
     pub issuer: Option<Arc<Issuer>>,
     /// The runtime for client requests. They can be slow, and arrive on the threads that carry heartbeats and gossip.
@@ -44,6 +51,23 @@ pub struct NodeHandler {
 }
 
 impl NodeHandler {
+    /// The one check that keeps tenants' files and the archive from the workers that may not have them.
+    async fn may_fetch(&self, from: Peer, hash: BlobHash) -> anyhow::Result<bool> {
+        if from.role == Role::Voter || self.inspector.restarts.offers(hash) {
+            return Ok(true);
+        }
+        let right = self.rights.blob_right(from.node, hash).await?;
+        match (right, self.blobs.local(&hash)) {
+            (BlobRight::Open | BlobRight::Entrusted, _) => Ok(true),
+            (BlobRight::Unnamed, Some(path)) => {
+                let (file, mut start) = (tokio::fs::File::open(path).await?, Vec::new());
+                file.take(START_BYTES).read_to_end(&mut start).await?;
+                Ok(self.workload.is_public(&start))
+            }
+            (BlobRight::Unnamed, None) | (BlobRight::Refused, _) => Ok(false),
+        }
+    }
+
     async fn answer(&self, from: Peer, request: Bytes) -> Result<Bytes, Refused> {
         // The `JoinSet` aborts the task if the call is dropped.
         let mut answering = JoinSet::new();
@@ -96,6 +120,21 @@ impl Handler for NodeHandler {
 
     fn datagram(&self, from: Peer, payload: Bytes) {
         self.membership.handle_datagram(from, payload);
+    }
+
+    fn permit_blob(&self, from: Peer, hash: BlobHash) -> BoxFuture<'_, Result<(), Refused>> {
+        Box::pin(async move {
+            match self.may_fetch(from, hash).await {
+                Ok(true) => Ok(()),
+                Ok(false) => Err(Refused(format!(
+                    "no blob {hash} here that {} may have",
+                    from.node
+                ))),
+                Err(error) => Err(Refused(format!(
+                    "cannot check the right to a blob: {error:#}"
+                ))),
+            }
+        })
     }
 
     fn blob(&self, _from: Peer, hash: BlobHash) -> Option<PathBuf> {

@@ -20,7 +20,7 @@ use crate::leader::scheduler::Scheduler;
 use crate::queries::QueryHandler;
 use crate::sessions::SessionKeeper;
 use crate::settings::first_value;
-use crate::trust::{Issuer, founding_setting, watch_authorities, watch_revocations};
+use crate::trust::{Issuer, watch_authorities, watch_revocations};
 use crate::view::VoterServices;
 use crate::voter::archive::ArchiveKeeper;
 use crate::voter::autopilot::{Autopilot, grow_to_three};
@@ -147,7 +147,7 @@ impl Parts {
         };
         tasks.spawn(sessions.run());
         let (workload, planned) = (Arc::clone(&self.workload), voter.clone());
-        let mut settings = vec![founding_setting()];
+        let mut settings = Vec::new();
         if let Some(name) = &self.config.found {
             settings.extend([first_value(NAME_SETTING, name), grow_to_three()]);
         }

@@ -10,6 +10,7 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::attempt::NodeCooldown;
 use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
 use riftmesh_statemachine::query::{DeadJobs, JobCount, JobFilter, SessionView};
+use riftmesh_statemachine::trust::rights::NodeRights;
 use riftmesh_statemachine::waiting::UnschedulableJobs;
 
 use super::drains::DrainRecord;
@@ -18,7 +19,6 @@ use super::tracker::{ProblemKey, RuleFinding};
 use crate::blobs::survey::FileSurvey;
 use crate::gossip::MeshState;
 use crate::sessions::LiveProgress;
-use crate::trust::workers_may_order;
 
 /// The inputs of a health check that come from Raft, gossip and the scheduler.
 #[derive(Debug, Clone, Default)]
@@ -75,6 +75,8 @@ pub struct NodeFacts {
     pub cooldown: Option<NodeCooldown>,
     /// The expiry of its certificate, if it joined with a token.
     pub certificate: Option<Millis>,
+    /// The rights that bind it, and what it offers beyond them, if it does.
+    pub withheld: Option<(NodeRights, NodeRights)>,
     pub gossip: GossipFacts,
 }
 
@@ -127,7 +129,6 @@ pub struct HealthFacts {
     /// The cluster's id, once it is founded.
     pub cluster: Option<String>,
     pub settings: HealthSettings,
-    pub workers_may_order: bool,
     pub nodes: Vec<NodeFacts>,
     /// The leased jobs of built-in tasks.
     pub running: Vec<Arc<StoredJob>>,
@@ -171,7 +172,6 @@ impl HealthFacts {
             now: state.now() + observed.time_since_entry,
             cluster: state.cluster().map(|cluster| cluster.to_string()),
             settings: HealthSettings::of(state),
-            workers_may_order: workers_may_order(state),
             nodes: nodes(state, &observed),
             running: state.shared_jobs(&leased).collect(),
             counts: state.job_counts(),
@@ -237,6 +237,8 @@ fn nodes(state: &State, observed: &VoterObservations) -> Vec<NodeFacts> {
             done: state.node_record(id).map_or(0, |record| record.done),
             cooldown: state.node_cooldown(id),
             certificate: state.certificate_expiry(id),
+            withheld: (state.withheld_offers(id))
+                .and_then(|offers| Some((state.node_rights(id)?.clone(), offers))),
             gossip: observed.gossip.get(&id).cloned().unwrap_or_default(),
         }
     });

@@ -100,7 +100,6 @@ impl HealthWorld {
         };
         (world.observed.has_quorum, world.observed.term) = (true, Some(1));
         world.observed.voters = (1..=3).map(NodeId).collect();
-        world.set("workers.may-order", "false");
         (1..=3).for_each(|n| world.admit(n, Role::Voter));
         (11..11 + workers).for_each(|n| world.rent(n));
         world.run(10);

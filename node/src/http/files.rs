@@ -22,6 +22,8 @@ use crate::blobs::table_client::TableClient;
 use crate::blobs::{BlobAccess, BorrowedBlob};
 use crate::client::deadlines;
 use crate::job::fault::MissingBlob;
+use crate::protocol::BlobRight;
+use crate::trust::RightsSource;
 
 /// The size of the pieces in which a file is sent.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -31,6 +33,8 @@ pub(crate) struct FileHandler {
     pub responder: Responder,
     pub blobs: Arc<BlobAccess>,
     pub table: TableClient,
+    /// `None` on a voter.
+    pub rights: Option<RightsSource>,
     pub scrubber: Arc<Scrubber>,
 }
 
@@ -124,6 +128,14 @@ async fn scrub(State(node): Handler, Json(()): Json<()>) -> Json<Envelope<ScrubA
 
 async fn download(State(node): Handler, Path(hash): Path<String>) -> Result<Response, AnswerError> {
     let hash = hash.parse::<BlobHash>().map_err(invalid)?;
+    // Whoever runs a worker decides who is an administrator there.
+    if let Some(rights) = &node.rights {
+        let right = rights.blob_right(node.responder.node, hash).await;
+        if right.map_err(unavailable)? != BlobRight::Open {
+            let why = "a worker gives out only games, networks and checkpoints; ask a voter";
+            return Err(AnswerError::Forbidden(why.to_owned()));
+        }
+    }
     let mut holders = Vec::new();
     // A backup must not fail on a copy that another node can replace.
     if node.blobs.local(&hash).is_none() || node.blobs.set_damaged_aside(vec![hash]).await > 0 {

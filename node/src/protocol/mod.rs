@@ -21,6 +21,7 @@ use riftmesh_statemachine::form::added;
 use riftmesh_statemachine::job::{GrantedJob, JobKind};
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::rotation::RotationPhase;
+use riftmesh_statemachine::trust::rights::NodeRights;
 use riftmesh_transport::TokenSecret;
 use riftmesh_transport::link::Lane;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -127,6 +128,10 @@ pub enum Request {
     Files(files::FileRequest),
     /// Asks any voter to send `nonce` to `address`, so that a worker learns whether it can be dialled.
     DialBack { address: SocketAddr, nonce: u64 },
+    /// Asks any voter for the rights that bind the caller. Needs level 10.
+    Rights,
+    /// Asks any voter whether `node` may have a blob. Needs level 10.
+    BlobRight { node: NodeId, blob: BlobHash },
 }
 
 impl Request {
@@ -350,6 +355,23 @@ pub enum Response {
     Files(files::FileResponse),
     /// The answer to [`Request::DialBack`].
     DialledBack,
+    /// The answer to [`Request::Rights`]. `None` if no token limits the caller.
+    Rights(Option<NodeRights>),
+    /// The answer to [`Request::BlobRight`].
+    BlobRight(BlobRight),
+}
+
+/// A node's right to a blob.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BlobRight {
+    /// The blob is no secret, or no token limits the node.
+    Open,
+    /// The node needs it as a store or for a job, and must not pass it on to its users.
+    Entrusted,
+    /// The state does not name the blob. It may be a tenant's that was deleted, or a part of the archive.
+    Unnamed,
+    /// It is a tenant's.
+    Refused,
 }
 
 impl Vitals {

@@ -145,6 +145,8 @@ fn from_roster(row: &RosterRow, known: Option<&MeshMember>, now: Millis) -> Memb
         jobs: row.session.as_ref().map_or(0, |session| session.jobs.len()),
         work: None,
         resting: None,
+        rights: None,
+        withheld: None,
     }
 }
 
@@ -175,6 +177,8 @@ pub fn from_mesh(member: &MeshMember) -> MemberAnswer {
         jobs: 0,
         work: None,
         resting: None,
+        rights: None,
+        withheld: None,
     }
 }
 

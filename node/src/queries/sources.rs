@@ -161,6 +161,8 @@ impl Sources {
         let slow = self.health.slow_jobs();
         self.raft.read(|_, state| {
             for member in &mut members {
+                member.rights = state.node_rights(member.node).cloned();
+                member.withheld = state.withheld_offers(member.node);
                 member.work = records::work(
                     state,
                     member.node,

@@ -38,7 +38,7 @@ pub struct Restarts {
     accepts_updates: bool,
     is_trial: bool,
     /// Keeps the latest binary from the collector, because the state does not name it.
-    offered: Mutex<Option<BlobPin>>,
+    offered: Mutex<Option<(BlobHash, BlobPin)>>,
     gpus: usize,
     handover: watch::Sender<Handover>,
 }
@@ -56,7 +56,7 @@ impl Restarts {
         Ok(Arc::new(Self {
             dir: config.dir.clone(),
             is_trial: config.is_trial,
-            offered: Mutex::new(handover.sent.map(|hash| blobs.pin(hash))),
+            offered: Mutex::new(handover.sent.map(|hash| (hash, blobs.pin(hash)))),
             blobs,
             keeper,
             accepts_updates: config.accept_updates,
@@ -79,7 +79,14 @@ impl Restarts {
 
     /// Keeps this binary for the other nodes, in place of the last one.
     pub(crate) fn offer(&self, hash: BlobHash) {
-        *self.offered.lock().unwrap_or_else(PoisonError::into_inner) = Some(self.blobs.pin(hash));
+        *self.offered.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some((hash, self.blobs.pin(hash)));
+    }
+
+    /// True if the blob is the binary that this node keeps for the others.
+    pub(crate) fn offers(&self, blob: BlobHash) -> bool {
+        let offered = self.offered.lock().unwrap_or_else(PoisonError::into_inner);
+        offered.as_ref().is_some_and(|(hash, _)| *hash == blob)
     }
 
     /// Checks that the holder of the cluster's credential has lately vouched for a binary.

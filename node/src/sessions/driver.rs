@@ -158,6 +158,7 @@ mod tests {
             gpu_memory_mib: 0,
             labels: Vec::new(),
             abilities: riftmesh_statemachine::roster::abilities::Abilities::default(),
+            withheld_tasks: [].into(),
         };
         for (node, generation, ended) in [(7, 5, true), (7, 6, true), (7, 4, false), (8, 6, false)]
         {

@@ -44,8 +44,6 @@ pub struct SettingSpec {
     pub help: &'static str,
     /// True if its value must not be shown.
     pub is_secret: bool,
-    /// The reason why it cannot be deleted, if there is one.
-    pub kept_because: Option<&'static str>,
     /// Its place among the settings.
     pub role: SettingRole,
     check: Arc<Check>,
@@ -79,7 +77,6 @@ impl SettingSpec {
             default: None,
             help,
             is_secret: false,
-            kept_because: None,
             role: SettingRole::General,
             check: Arc::new(check),
         }
@@ -183,19 +180,10 @@ impl SettingRegistry {
             .map_or(Ok(()), |reason| Err(format!("setting {key}: {reason}")))
     }
 
-    /// Validates a write before it enters the log. A setting with an unknown key can always be deleted.
+    /// Validates a write before it enters the log. Any setting can be deleted.
     pub(crate) fn check_write(&self, write: &SettingWrite) -> Result<(), String> {
-        let key = &write.key;
-        if let Some(value) = &write.value {
-            return self.check(key, value);
-        }
-        match self
-            .get(key)
-            .and_then(|spec| Some((spec.kept_because?, spec.takes)))
-        {
-            Some((reason, takes)) => Err(format!("deleting {key} {reason}; set it to {takes}")),
-            None => Ok(()),
-        }
+        let value = write.value.as_ref();
+        value.map_or(Ok(()), |value| self.check(&write.key, value))
     }
 
     /// Returns the key and the reason of each stored setting that cannot be used. An older build may have accepted it.
@@ -220,7 +208,7 @@ mod tests {
 
     #[test]
     fn notes_that_a_released_build_accepted_stay_free() {
-        let released = ["autopilot", "blobs", "health", "keys", "notify", "workers"];
+        let released = ["autopilot", "blobs", "health", "keys", "notify"];
         let registry = SettingRegistry::new(Vec::new());
         for key in registry.keys() {
             let (family, _) = key.split_once('.').unwrap();

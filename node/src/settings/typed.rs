@@ -40,24 +40,11 @@ pub trait SettingValue: Copy + 'static {
 pub struct Setting<T> {
     pub key: &'static str,
     pub default: T,
-    kept_because: Option<&'static str>,
 }
 
 impl<T: SettingValue> Setting<T> {
     pub const fn new(key: &'static str, default: T) -> Self {
-        Self {
-            key,
-            default,
-            kept_because: None,
-        }
-    }
-
-    /// Refuses its deletion. `reason` continues the words "deleting KEY".
-    pub const fn kept_because(self, reason: &'static str) -> Self {
-        Self {
-            kept_because: Some(reason),
-            ..self
-        }
+        Self { key, default }
     }
 
     /// Returns the stored value, or the default if there is none. Fails if an older build stored an invalid one.
@@ -83,7 +70,6 @@ impl<T: SettingValue> Setting<T> {
         SettingSpec {
             default: self.default.text(),
             is_secret: T::IS_SECRET,
-            kept_because: self.kept_because,
             ..SettingSpec::new(self.key, T::TAKES, help, |_, text| T::parse(text).map(drop))
         }
     }

@@ -9,7 +9,6 @@ use riftmesh_base::NodeId;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
 
-use super::rights::needs_key;
 use crate::client::NodeClient;
 use crate::protocol::{Request, Response};
 use riftmesh_httpd::keys::ring::{Fetched, KeyRing};
@@ -29,7 +28,7 @@ pub async fn keys_response(raft: &RaftNode, node: NodeId) -> Option<Response> {
     raft.linearizable(READ_TIMEOUT).await.ok()?;
     Some(raft.read(|_, state| Response::Keys {
         list: key_list(state),
-        needs_key: needs_key(node, state),
+        needs_key: state.joined_with_token(node),
     }))
 }
 

@@ -47,6 +47,8 @@ pub fn permit(
         | Request::Renew { .. }
         | Request::Revoked
         | Request::Keys
+        | Request::Rights
+        | Request::BlobRight { .. }
         | Request::ServerCertificate { .. }
         | Request::Authorities => true,
         Request::Members { .. }
@@ -166,6 +168,7 @@ mod tests {
         let caller = Caller::Peer(Peer {
             node: WORKER,
             role,
+            has_token: false,
             address: ([10, 0, 0, 5], 7700).into(),
         });
         let request = Request::Propose(Command { origin: None, body });
@@ -219,6 +222,7 @@ mod tests {
             let caller = Caller::Peer(Peer {
                 node: WORKER,
                 role,
+                has_token: false,
                 address: ([10, 0, 0, 5], 7700).into(),
             });
             let authority = BlobHash([1; 32]);
@@ -239,6 +243,7 @@ mod tests {
             uses: 1,
             expires: Millis(2),
             at: Millis(1),
+            rights: Default::default(),
         };
         let revoke = TrustVerb::RevokeCertificate {
             node: NodeId(6),
@@ -289,6 +294,10 @@ mod tests {
             },
             Body::Trust(TrustVerb::CreateToken(token)),
             Body::Trust(revoke),
+            Body::Trust(TrustVerb::Allow {
+                node: WORKER,
+                rights: Default::default(),
+            }),
             Body::Trust(TrustVerb::Rotate(RotationVerb::Abort)),
             adopt(6),
             claim(6),
@@ -323,7 +332,6 @@ mod tests {
             set("health.silence.no-quorum", None),
             set("keys.python", None),
             set("notify.unknown", Some("x")),
-            set("workers.may-order", Some("true")),
         ] {
             let refused = asked_by(Role::Worker, body.clone()).unwrap_err();
             assert!(refused.contains("affects other nodes"), "{refused}");

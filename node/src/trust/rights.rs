@@ -1,9 +1,10 @@
 //! The leader's rules for commands that come with an API key, or from a worker that joined with a token.
 
-use riftmesh_base::{FencingToken, JobId, NodeId, Scope};
+use riftmesh_base::{BlobHash, FencingToken, JobId, NodeId, Scope};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::data::DataVerb;
+use riftmesh_statemachine::job::{JobKind, Output};
 use riftmesh_statemachine::rotation::RotationVerb;
 use riftmesh_statemachine::submission::NewTask;
 use riftmesh_statemachine::task::{TaskVerb, Uploader};
@@ -12,12 +13,9 @@ use riftmesh_statemachine::trust::TrustVerb;
 use riftmesh_statemachine::trust::keys::KeyRecord;
 
 use crate::protocol::KeyedRequest;
-use crate::settings::{Mebibytes, Setting, declare, first_value};
+use crate::settings::{Mebibytes, Setting, declare};
 
 declare! {
-    /// Lets workers that joined with a token give orders without a key. A new
-    /// cluster sets it to `false`. It cannot be deleted.
-    const MAY_ORDER: Setting<bool> = Setting::new("workers.may-order", true).kept_because("would let workers order");
     /// Lets keys with the scope `submit` use the task `python`, and so run any code on the workers that offer it.
     const MAY_RUN_PYTHON: Setting<bool> = Setting::new("keys.python", false);
     /// The size of the inputs, outputs and logs of each tenant's tasks. Copies do not count. Until it is set, a tenant
@@ -39,16 +37,6 @@ pub fn task_quota(state: &State) -> u64 {
     }
     let budgets = table.stores().map(|(_, offer)| offer.budget);
     quota.min(budgets.fold(0, u64::saturating_add) / copies / 2)
-}
-
-/// True if workers that joined with a token may give orders without a key. An invalid value denies it.
-pub fn workers_may_order(state: &State) -> bool {
-    MAY_ORDER.read(state).unwrap_or(false)
-}
-
-/// Returns the command with which a new cluster takes the right to give orders from its workers.
-pub fn founding_setting() -> Body {
-    first_value(MAY_ORDER.key, "false")
 }
 
 /// Returns the job and fencing token of a worker's report.
@@ -86,23 +74,43 @@ pub fn is_order(body: &Body) -> bool {
     !is_about_itself && report_of(body).is_none()
 }
 
-/// True if `node` needs a key to give orders. A worker with the credential does not: it could pose as a voter anyway.
-pub fn needs_key(node: NodeId, state: &State) -> bool {
-    state.joined_with_token(node) && !workers_may_order(state)
+/// Returns the files that a command makes games, networks or checkpoints, which every worker may fetch.
+fn published_by(body: &Body) -> Vec<BlobHash> {
+    let of_output = |output: &Output| match output {
+        Output::Segment(segment) => vec![segment.hash],
+        Output::Model(model) => vec![model.hash, model.manifest],
+        Output::Match(_) => Vec::new(),
+    };
+    match body {
+        Body::Complete { outputs, .. } => outputs.iter().flat_map(of_output).collect(),
+        Body::Checkpoint { checkpoint, .. } => vec![checkpoint.blob],
+        Body::Data {
+            verb: DataVerb::Merge(merge),
+            ..
+        } => vec![merge.hash],
+        _ => Vec::new(),
+    }
 }
 
-/// Checks that a worker that [`needs_key`] only does its own jobs.
+/// Checks that a worker that joined with a token only does its own jobs. One with the credential could pose as a voter
+/// anyway.
 ///
 /// # Errors
 /// Returns the reason for a denial.
 pub fn permit_token_worker(worker: NodeId, body: &Body, state: &State) -> Result<(), String> {
-    if !needs_key(worker, state) {
+    if !state.joined_with_token(worker) {
         return Ok(());
     }
     if is_order(body) {
         return Err(format!(
             "worker {worker} may not order this without a key: give --key, or ask a voter's machine; `riftmesh key create` there makes a key"
         ));
+    }
+    if published_by(body)
+        .into_iter()
+        .any(|file| state.is_private(file))
+    {
+        return Err(format!("worker {worker} may not publish a tenant's file"));
     }
     let Some((job, token)) = report_of(body) else {
         return Ok(());
@@ -134,7 +142,10 @@ pub fn permit_key(
         (Scope::Admin, _) => Ok(()),
         (Scope::Submit, Some(Body::Submit(submission))) => {
             let mut jobs = submission.jobs.iter_mut();
-            jobs.try_for_each(|job| assign_tenant(&mut job.request, tenant))
+            jobs.try_for_each(|job| {
+                check_kind(Some(job.request.spec.kind))?;
+                assign_tenant(&mut job.request, tenant)
+            })
         }
         (Scope::Submit, Some(Body::SubmitTasks { jobs, .. })) => jobs
             .iter()
@@ -146,11 +157,14 @@ pub fn permit_key(
                 ..
             })),
         ) if by == tenant => Ok(()),
+        (Scope::Submit, Some(Body::Requeue { job, .. })) => {
+            check_owner(*job, tenant, state)?;
+            check_kind(state.job_record(*job).and_then(|job| job.spec.kind()))
+        }
         (
             Scope::Submit,
             Some(
                 Body::Cancel { job, .. }
-                | Body::Requeue { job, .. }
                 | Body::TakeBack { job, .. }
                 | Body::Task(TaskVerb::Delete { job }),
             ),
@@ -162,7 +176,18 @@ pub fn permit_key(
     }
 }
 
+/// Denies the built-in jobs whose outputs the learning loop trains on or promotes.
+fn check_kind(kind: Option<JobKind>) -> Result<(), String> {
+    match kind {
+        Some(kind @ (JobKind::Selfplay | JobKind::Train)) => Err(format!(
+            "a {kind} job changes what the cluster learns; use an admin key"
+        )),
+        Some(JobKind::Evaluate) | None => Ok(()),
+    }
+}
+
 fn check_task(job: &NewTask, tenant: &str, state: &State) -> Result<(), String> {
+    check_kind(job.spec.kind())?;
     if job.terms.tenant != tenant || job.terms.scope != KeyScope::Tenant || job.spec.setup.is_none()
     {
         return Err(format!(
@@ -232,11 +257,10 @@ fn describe(tenant: &str) -> String {
 mod tests {
     use super::*;
     use crate::health::world::HealthWorld;
-    use crate::settings::SettingRegistry;
 
     use riftmesh_base::LogIndex;
     use riftmesh_statemachine::command::Command;
-    use riftmesh_statemachine::job::{JobKind, JobOwner, JobSpec};
+    use riftmesh_statemachine::job::{JobOwner, JobSpec};
     use riftmesh_statemachine::script::Script;
     use riftmesh_statemachine::terms::Terms;
 
@@ -280,21 +304,31 @@ mod tests {
     }
 
     #[test]
-    fn token_workers_give_orders_until_the_setting_ends_it() {
+    fn token_workers_give_no_orders_whatever_an_older_build_stored() {
         let mut script = cluster();
-        let may_cancel = |script: &Script, node| {
+        script.line("set workers.may-order to true").unwrap();
+        let may_cancel = |node| {
             permit_token_worker(NodeId(node), &Body::cancel(JobId(1)), script.state()).is_ok()
         };
-        assert!(may_cancel(&script, 5));
-        script.line("set workers.may-order to false").unwrap();
-        assert!(!may_cancel(&script, 5));
-        assert!(may_cancel(&script, 7), "it holds the credential");
+        assert!(!may_cancel(5));
+        assert!(may_cancel(7), "it holds the credential");
+    }
+
+    #[test]
+    fn only_an_admin_key_adds_games_or_models() {
+        for kind in JobKind::ALL {
+            let spec = JobSpec::plain(kind, "hex8_2p".parse().unwrap(), "{}");
+            let allowed = |scope| as_tenant_a(scope, Body::submit(vec![spec.clone()])).is_ok();
+            assert_eq!(allowed(Scope::Submit), kind == JobKind::Evaluate);
+            assert!(allowed(Scope::Admin));
+        }
+        let retry = as_tenant_a(Scope::Submit, Body::requeue(JobId(1)));
+        assert!(retry.unwrap_err().contains("use an admin key"));
     }
 
     #[test]
     fn token_workers_report_only_on_their_own_jobs() {
-        let mut script = cluster();
-        script.line("set workers.may-order to false").unwrap();
+        let script = cluster();
         let (state, job) = (script.state(), JobId(1));
         let may_report = |node, token| {
             permit_token_worker(NodeId(node), &Body::TimedOut { job, token }, state).is_ok()
@@ -314,7 +348,7 @@ mod tests {
 
     #[test]
     fn a_submit_key_changes_only_its_tenants_jobs() {
-        for order in [Body::cancel, Body::requeue, Body::take_back] {
+        for order in [Body::cancel, Body::take_back] {
             let allowed =
                 |job| Scope::ALL.map(|scope| as_tenant_a(scope, order(JobId(job))).is_ok());
             assert_eq!(allowed(1), [false, false, true, true]);
@@ -357,7 +391,7 @@ mod tests {
     #[test]
     fn jobs_and_their_unique_keys_get_the_keys_tenant() {
         let submit = |tenant: &str, scope| {
-            let mut spec = JobSpec::plain(JobKind::Train, "hex8_2p".parse().unwrap(), "{}");
+            let mut spec = JobSpec::plain(JobKind::Evaluate, "hex8_2p".parse().unwrap(), "{}");
             spec.unique_key = Some("nightly".to_owned());
             let terms = Terms {
                 tenant: tenant.to_owned(),
@@ -387,24 +421,5 @@ mod tests {
                 .unwrap_err()
                 .contains("learning loop")
         );
-    }
-
-    #[test]
-    fn invalid_stored_values_give_the_fewest_rights() {
-        let mut script = Script::new();
-        assert!(workers_may_order(script.state()));
-        script.line("set workers.may-order to True").unwrap();
-        assert!(!workers_may_order(script.state()));
-    }
-
-    #[test]
-    fn the_limit_on_workers_cannot_be_deleted() {
-        let Body::WriteSetting(mut write) = founding_setting() else {
-            panic!("not a setting")
-        };
-        let settings = SettingRegistry::new(Vec::new());
-        assert_eq!(settings.check_write(&write), Ok(()));
-        write.value = None;
-        assert!(settings.check_write(&write).is_err());
     }
 }

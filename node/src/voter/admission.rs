@@ -10,6 +10,8 @@ use riftmesh_statemachine::cause::NameKind;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::{JobKind, JobOwner, JobPhase};
 use riftmesh_statemachine::lock::LockVerb;
+use riftmesh_statemachine::trust::TrustVerb;
+use riftmesh_statemachine::trust::keys::KeyVerb;
 use riftmesh_statemachine::{State, check_name};
 
 use crate::settings::SettingRegistry;
@@ -56,6 +58,10 @@ impl Admission {
                 kinds.len(),
                 JobKind::ALL.len()
             )),
+            Body::Trust(TrustVerb::Key(KeyVerb::Create(new) | KeyVerb::Rotate { new, .. })) => {
+                new.settle_tenant();
+                Ok(())
+            }
             Body::Fail { error, .. } => {
                 error.truncate(error.floor_char_boundary(error_bytes_max()));
                 Ok(())

@@ -2,12 +2,13 @@
 
 use riftmesh_api::event_history::StoredEvent;
 use riftmesh_api::keys::ApiKey;
+use riftmesh_base::Role;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::{NodeId, Role};
 use riftmesh_raft::MemberProgress;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::trust::keys::KeyRecord;
+use riftmesh_transport::Peer;
 
 use super::{READ_TIMEOUT, VoterService};
 use crate::client::Caller;
@@ -32,10 +33,10 @@ impl VoterService {
             (&verdict, caller, &request)
             && peer.role == Role::Worker
         {
-            if !self.may_decide_locally(peer.node, &command.body) {
+            if !self.may_decide_locally(peer, &command.body) {
                 self.catch_up().await?;
             }
-            verdict = self.permit_worker(peer.node, &command.body);
+            verdict = self.permit_worker(peer, &command.body);
         }
         if let Err(reason) = verdict {
             self.note_denial(&reason);
@@ -45,13 +46,21 @@ impl VoterService {
     }
 
     /// True for a worker's everyday commands, which must not pay for a read barrier.
-    fn may_decide_locally(&self, worker: NodeId, body: &Body) -> bool {
+    fn may_decide_locally(&self, worker: Peer, body: &Body) -> bool {
         !is_order(body) && self.permit_worker(worker, body).is_ok()
     }
 
-    fn permit_worker(&self, worker: NodeId, body: &Body) -> Result<(), String> {
-        self.raft
-            .read(|_, state| permit_token_worker(worker, body, state))
+    fn permit_worker(&self, worker: Peer, body: &Body) -> Result<(), String> {
+        self.raft.read(|_, state| {
+            // It joined after the backup that was restored, and must not pass for a worker with the credential.
+            if worker.has_token && !state.joined_with_token(worker.node) {
+                return Err(format!(
+                    "the cluster has no record of the token of worker {}; start it with an empty data directory and a new token",
+                    worker.node
+                ));
+            }
+            permit_token_worker(worker.node, body, state)
+        })
     }
 
     /// Returns the orders with a key that this voter has carried out as the leader, for its recorder.

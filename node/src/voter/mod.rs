@@ -33,7 +33,7 @@ use super::client::{Caller, LocalService};
 use super::gossip::SharedMesh;
 use super::protocol::{Holder, LOCATE_BLOBS_MAX, Request, Response};
 use super::queries::QueryHandler;
-use super::trust::{Issuer, authority_state, keys_response, task_quota};
+use super::trust::{Issuer, authority_state, blob_right, keys_response, task_quota};
 use crate::event_history::key_uses::KeyUses;
 use crate::protocol::files::FileRequest;
 use crate::queries::to_response;
@@ -409,7 +409,17 @@ impl VoterService {
                     retry_after: Millis::from_secs(1),
                 },
             },
-            Request::Revoked if self.is_detached() => self.not_leader(),
+            Request::Revoked | Request::BlobRight { .. } if self.is_detached() => self.not_leader(),
+            Request::BlobRight { node, blob } => {
+                Response::BlobRight(blob_right(&self.raft, node, blob).await)
+            }
+            Request::Rights => match self.raft.linearizable(READ_TIMEOUT).await {
+                Ok(_) => {
+                    let node = self.node_of(caller);
+                    Response::Rights(self.raft.read(|_, state| state.node_rights(node).cloned()))
+                }
+                Err(_) => self.not_leader(),
+            },
             Request::Revoked => Response::Revoked {
                 nodes: self
                     .raft

@@ -457,6 +457,7 @@ async fn one_new_job_brings_few_claims() {
         let peer = Peer {
             node,
             role: Role::Worker,
+            has_token: false,
             address: address(9),
         };
         let ask = |request| voter.service.handle(Caller::Peer(peer), request);

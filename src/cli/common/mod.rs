@@ -19,6 +19,7 @@ pub mod player;
 pub mod query;
 pub mod records;
 pub mod remote;
+pub mod rights;
 pub mod secret;
 pub mod state_summary;
 mod trace_log;

@@ -145,6 +145,8 @@ mod tests {
             jobs: 0,
             work: None,
             resting: None,
+            rights: None,
+            withheld: None,
         }
     }
 

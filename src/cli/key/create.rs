@@ -24,7 +24,7 @@ pub struct NewKeyArgs {
     /// The rights to grant: read (look), play (ask for moves), submit (both, and run its tenant's jobs), admin (all)
     #[arg(long)]
     scope: Scope,
-    /// Tenant of the key's jobs; the key cannot change other tenants' jobs
+    /// Tenant whose tasks the key sees; keys with the same one share their jobs [default: its name for a submit key, else none]
     #[arg(long)]
     tenant: Option<String>,
     /// Most requests at each server, such as 120/m or 10/s [default: no limit]
@@ -54,7 +54,7 @@ struct Created<'a> {
 /// Runs `key create`.
 pub fn run(args: NewKeyArgs) -> anyhow::Result<Exit> {
     let (key, created) = (ApiKey::generate(), wall_clock());
-    let record = KeyRecord {
+    let mut record = KeyRecord {
         id: key.id(),
         hash: key.hash(),
         name: args.name.unwrap_or_default(),
@@ -66,6 +66,7 @@ pub fn run(args: NewKeyArgs) -> anyhow::Result<Exit> {
         expires: args.expires.map(|lifetime| created + lifetime.into()),
         revoked: false,
     };
+    record.settle_tenant();
     store_and_print(&args.store, KeyVerb::Create(record.clone()), &key, &record)
 }
 
@@ -91,8 +92,13 @@ pub fn store_and_print(
     print_line(&key);
     outcome?;
     let expires = expiry(record, record.created);
+    let tenant = record
+        .tenant
+        .iter()
+        .map(|name| format!(" of tenant {name}"));
+    let tenant = String::from_iter(tenant);
     eprint_line(&format!(
-        "{} key {}, expires {expires}; it is shown only once",
+        "{} key {}{tenant}, expires {expires}; it is shown only once",
         record.scope, record.id
     ));
     Ok(Exit::Ok)

@@ -1,5 +1,6 @@
 //! `node`: runs a node, and lists, drains and retires nodes.
 
+mod allow;
 mod api_args;
 pub mod config_file;
 mod drain;
@@ -23,6 +24,7 @@ use self::run::RUN_EXAMPLES;
 pub use self::run::{RunArgs, is_founded};
 use self::target::NamedNode;
 use crate::cli::Exit;
+use crate::cli::common::remote::with_request_exit;
 
 /// The `node` family.
 #[derive(Debug, Subcommand)]
@@ -40,6 +42,8 @@ Exit codes: 0 shown, 1 there is no such node, 3 no node answered")]
     Show(NamedNode),
     /// Print the end of any node's log
     Logs(logs::LogsArgs),
+    /// Say which tasks a worker may run, and whether it may store tenants' files
+    Allow(allow::AllowArgs),
     /// Stop giving a node new jobs; its running jobs finish, or are requeued after --within
     Drain(DrainArgs),
     /// Let a drained node take jobs again
@@ -56,6 +60,7 @@ pub fn run(command: NodeCommand) -> anyhow::Result<Exit> {
         NodeCommand::List(args) => list::run(&args),
         NodeCommand::Show(args) => show::run(&args),
         NodeCommand::Logs(args) => logs::run(&args),
+        NodeCommand::Allow(args) => with_request_exit(allow::run(&args)),
         NodeCommand::Drain(args) => drain::run(&args),
         NodeCommand::Undrain(args) => undrain::run(&args),
         NodeCommand::Retire(args) => retire::run(&args),

@@ -38,12 +38,12 @@ use crate::cli::common::normalize::unless_empty;
 use crate::cli::common::secret::{SecretOrFile, SecretParser};
 use crate::cli::common::values::{RoleArg, check_job_folder};
 use crate::cli::job::KindArg;
-use crate::cli::token::invite;
+use crate::cli::token::{Invitation, invite};
 
 pub const RUN_EXAMPLES: &str = "\
 A cluster, with one line on each machine:
-  riftmesh node run --found lab     the first; it prints the line for the others
-  riftmesh node run --join TOKEN    a voter or a worker, as the token says
+  riftmesh node run --found lab            the first; prints the others' lines
+  RIFTMESH_JOIN=TOKEN riftmesh node run    a voter or worker, as the token says
 The same line starts the node again. `riftmesh service install` takes it too.
 Three voters at once, with copies of the file from `riftmesh cluster create`:
   riftmesh node run --credential cluster.credential --bootstrap-expect 3 \\
@@ -411,7 +411,7 @@ fn invite_in_background(config: &NodeConfig) -> anyhow::Result<()> {
         config.dir.clone(),
     );
     std::thread::Builder::new().spawn(move || {
-        if let Err(error) = invite(&client, &dir, "riftmesh node run") {
+        if let Err(error) = invite(&client, &dir, Invitation::Run) {
             tracing::warn!("cannot make the first tokens; use `riftmesh token create`: {error:#}");
         }
     })?;

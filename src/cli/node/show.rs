@@ -95,6 +95,12 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
         ),
         ("labels", labels),
     ];
+    if let Some(rights) = &member.rights {
+        lines.push(("may", rights.to_string()));
+    }
+    if let Some(offers) = &member.withheld {
+        lines.push(("may not", format!("{offers}; see `riftmesh node allow`")));
+    }
     let record = member.work.as_ref();
     if let Some(reason) = record.and_then(|work| work.drained_for.clone()) {
         lines.push(("drained for", reason));

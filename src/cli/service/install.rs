@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs::{self, Permissions};
-use std::io::Write;
+use std::io::{IsTerminal, Write, stderr, stdin};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ use super::options::ServiceFiles;
 use super::{SETTINGS, UNIT_FOLDER, UNITS, require_systemd, system};
 use crate::cli::common::credential::SERVICE_DIR;
 use crate::cli::node::{config_file, is_founded};
-use crate::cli::token::invite;
+use crate::cli::token::{Invitation, invite};
 use crate::output::eprint_line;
 
 const OPTIONS_FILE: &str = "/etc/riftmesh/node.toml";
@@ -30,6 +30,8 @@ const OWN_PROGRAM: &str = "/usr/local/bin/riftmesh";
 /// The binary of the Debian package, which brings its own units.
 const PACKAGED_PROGRAM: &str = "/usr/bin/riftmesh";
 const PACKAGED_UNIT: &str = "/lib/systemd/system/riftmesh.service";
+/// The options with which no token is asked for.
+const ENOUGH: [&str; 5] = ["--join", "--found", "--credential", "--alone", "--help"];
 /// A node gives up joining after a minute, and says why.
 const READY_WITHIN: Duration = Duration::from_secs(90);
 
@@ -38,8 +40,9 @@ const READY_WITHIN: Duration = Duration::from_secs(90);
 #[command(after_help = "\
 Examples:
   sudo riftmesh service install --found lab    prints the lines for the others
-  sudo riftmesh service install --join TOKEN --accept-updates
-  sudo riftmesh service install                keep /etc/riftmesh/node.toml
+  sudo riftmesh service install                asks for a token, or keeps
+                                               /etc/riftmesh/node.toml
+  sudo riftmesh service install --join @FILE --accept-updates
 The options replace those in /etc/riftmesh/node.toml, whose tasks stay. The data
 is in /var/lib/riftmesh, and `journalctl -u riftmesh` shows the log.
 Exit codes: 0 the node runs, 1 it does not")]
@@ -58,8 +61,11 @@ pub struct InstallArgs {
 
 /// Runs `service install`.
 pub fn run(args: &InstallArgs) -> anyhow::Result<()> {
-    let files = (!args.options.is_empty())
-        .then(|| ServiceFiles::from_options(&args.options))
+    let root = args.root.as_deref().unwrap_or(Path::new("/"));
+    let is_installed = root.join(OPTIONS_FILE.trim_start_matches('/')).exists();
+    let has_token = std::env::var(JOIN_VARIABLE).is_ok_and(|token| !token.trim().is_empty());
+    let files = (!args.options.is_empty() || has_token || !is_installed)
+        .then(|| ServiceFiles::from_options(&with_token(&args.options, has_token)?))
         .transpose()?;
     if let Some(root) = &args.root {
         write_files(root, files)?;
@@ -117,13 +123,34 @@ pub fn run(args: &InstallArgs) -> anyhow::Result<()> {
         config.name, config.role
     ));
     if config.found.is_some() && is_new {
-        invite(
-            &client,
-            Path::new(SERVICE_DIR),
-            "sudo riftmesh service install",
-        )?;
+        invite(&client, Path::new(SERVICE_DIR), Invitation::Service)?;
     }
     Ok(())
+}
+
+/// Asks a person for the token, unless the options say how the node gets into a cluster.
+fn with_token(options: &[OsString], has_token: bool) -> anyhow::Result<Vec<OsString>> {
+    let is_enough = |word: &OsString| {
+        let name = word.to_str().and_then(|word| word.split('=').next());
+        name.is_some_and(|name| ENOUGH.contains(&name))
+    };
+    let mut options = options.to_vec();
+    if has_token || options.iter().any(is_enough) {
+        return Ok(options);
+    }
+    if stdin().is_terminal() && stderr().is_terminal() {
+        let terminal = console::Term::stderr();
+        terminal.write_str("Join token (not shown): ")?;
+        let token = terminal.read_secure_line()?;
+        if !token.trim().is_empty() {
+            options.extend(["--join".into(), token.trim().into()]);
+        }
+    }
+    ensure!(
+        !options.is_empty(),
+        "give --found NAME for a new cluster, or a token in {JOIN_VARIABLE} or with --join @FILE; there is no {OPTIONS_FILE} yet"
+    );
+    Ok(options)
 }
 
 fn is_serving() -> bool {
@@ -139,10 +166,6 @@ fn is_serving() -> bool {
 fn write_files(root: &Path, files: Option<ServiceFiles>) -> anyhow::Result<()> {
     let at = |path: &str| root.join(path.trim_start_matches('/'));
     let file = at(OPTIONS_FILE);
-    ensure!(
-        files.is_some() || file.exists(),
-        "give --found NAME for a new cluster, or --join TOKEN; there is no {OPTIONS_FILE} yet"
-    );
     if let Some(ServiceFiles {
         mut options,
         secret,

@@ -11,7 +11,9 @@ use riftmesh_api::orders::Order;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{HostAddress, JoinTokenId, Millis, Role};
+use riftmesh_node::config::JOIN_VARIABLE;
 use riftmesh_statemachine::trust::NewToken;
+use riftmesh_statemachine::trust::rights::NodeRights;
 use riftmesh_transport::{JoinToken, TokenSecret};
 use serde::Serialize;
 
@@ -19,6 +21,7 @@ use crate::cli::Exit;
 use crate::cli::common::credential::CredentialArgs;
 use crate::cli::common::order::order_client;
 use crate::cli::common::query::AskArgs;
+use crate::cli::common::rights::RightsArgs;
 use crate::cli::common::values::RoleArg;
 use crate::output::{count, eprint_line, json, print_line};
 
@@ -31,9 +34,10 @@ const SEEDS_MAX: usize = 36;
 Examples:
   riftmesh token create                      for one worker, within the hour
   riftmesh token create --uses 8 --expires 24h --json
+  riftmesh token create --tasks resize,python --store
   sudo riftmesh token create --role voter    needs the cluster's credential
 It prints the token, and on stderr the command for the machine that is to join.
-Every user of a machine sees command lines: --join @FILE reads a token's file.")]
+Without --tasks and --store, a worker works only for the learning loop.")]
 pub struct CreateTokenArgs {
     #[command(flatten)]
     terms: TokenTerms,
@@ -60,6 +64,8 @@ pub(super) struct TokenTerms {
     #[arg(long = "expires", value_parser = parse_duration, default_value = "1h")]
     pub life: Duration,
     #[command(flatten)]
+    pub rights: RightsArgs,
+    #[command(flatten)]
     pub credential: CredentialArgs,
 }
 
@@ -71,6 +77,7 @@ struct Created<'a> {
     role: Role,
     uses: u32,
     expires: Millis,
+    rights: &'a NodeRights,
     /// The voters' addresses.
     seeds: &'a [String],
     /// The command that joins.
@@ -101,6 +108,7 @@ impl TokenTerms {
             uses,
             expires,
             at,
+            rights: self.rights.rights(),
         });
         client.order(client.new_id(&order), &order)?;
         Ok(JoinToken {
@@ -138,6 +146,11 @@ pub fn run(args: &CreateTokenArgs) -> anyhow::Result<Exit> {
         args.seeds.len() <= SEEDS_MAX,
         "--seeds: a token carries at most {SEEDS_MAX}"
     );
+    let rights = args.terms.rights.rights();
+    ensure!(
+        args.terms.role == RoleArg::Worker || rights == NodeRights::default(),
+        "--tasks and --store are for workers; a voter holds the credential, and may do all"
+    );
     let mut token = args.terms.create(&order_client(&args.ask))?;
     if !args.seeds.is_empty() {
         token.seeds.clone_from(&args.seeds);
@@ -148,7 +161,7 @@ pub fn run(args: &CreateTokenArgs) -> anyhow::Result<Exit> {
         token.seeds.clear();
         options = format!(" --seeds {}", seeds.join(","));
     }
-    let command = |token: &str| format!("riftmesh node run --join {token}{options}");
+    let command = |token: &str| format!("{JOIN_VARIABLE}={token} riftmesh node run{options}");
     let (
         text,
         JoinToken {
@@ -166,6 +179,7 @@ pub fn run(args: &CreateTokenArgs) -> anyhow::Result<Exit> {
             role,
             uses,
             expires,
+            rights: &rights,
             seeds: &seeds,
             command: command(&text),
         })?;
@@ -174,10 +188,15 @@ pub fn run(args: &CreateTokenArgs) -> anyhow::Result<Exit> {
     print_line(&text);
     // Anything but a terminal may be a log.
     let is_private = stdout().is_terminal() && stderr().is_terminal();
+    let may = match role {
+        Role::Voter => "a voter is handed the cluster's credential".to_owned(),
+        Role::Worker => format!("a worker with it may {rights}"),
+    };
     eprint_line(&format!(
         "token {id} admits {}, for {}; keep it secret\n\
+         {may}\n\
          on a machine that reaches {} by UDP, run:\n  {}\n\
-         or the same with `sudo riftmesh service install`, to make it a service",
+         or, for a service, paste it into `sudo riftmesh service install{options}`",
         count(uses as usize, &role.to_string()),
         Millis::from(args.terms.life),
         seeds.join(", "),

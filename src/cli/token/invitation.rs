@@ -7,9 +7,12 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use riftmesh_api::client::ApiClient;
 use riftmesh_base::Millis;
+use riftmesh_node::config::JOIN_VARIABLE;
+use riftmesh_transport::JoinToken;
 
 use super::create::TokenTerms;
 use crate::cli::common::credential::CredentialArgs;
+use crate::cli::common::rights::RightsArgs;
 use crate::cli::common::values::RoleArg;
 use crate::output::print_line;
 
@@ -19,20 +22,41 @@ const WORKERS: u32 = 10;
 const FOUNDED_WITHIN: Duration = Duration::from_secs(120);
 const ASK_EVERY: Duration = Duration::from_millis(500);
 
-/// Prints `command` with a token for two voters, and with one for workers. `dir` is the founder's data directory.
+/// The command with which the founder was started, and the others will be.
+#[derive(Clone, Copy)]
+pub enum Invitation {
+    /// `node run`.
+    Run,
+    /// `service install`. It asks for the token, because `sudo` drops variables and shows its arguments to all users.
+    Service,
+}
+
+impl Invitation {
+    fn lines(self, token: &JoinToken) -> String {
+        let token = token.to_text();
+        match self {
+            Self::Run => format!("  {JOIN_VARIABLE}={} riftmesh node run", *token),
+            Self::Service => format!(
+                "  sudo riftmesh service install    # and paste\n  {}",
+                *token
+            ),
+        }
+    }
+}
+
+/// Prints the commands for two more voters, each with a token of its own, and for workers.
+/// `dir` is the founder's data directory.
 ///
 /// # Errors
 /// Fails if the cluster is not founded in time.
-pub fn invite(client: &ApiClient, dir: &Path, command: &str) -> anyhow::Result<()> {
+pub fn invite(client: &ApiClient, dir: &Path, command: Invitation) -> anyhow::Result<()> {
     print_line(&format!(
         "Copy {} off this machine, and keep it secret.\nBackups leave it out, and a restore needs it.",
         dir.join("cluster.credential").display()
     ));
     // Anything but a terminal may be a log.
     if !stdout().is_terminal() {
-        print_line(
-            "`riftmesh token create --role voter --uses 2` prints the command for the other voters",
-        );
+        print_line("`riftmesh token create --role voter` prints the command for another voter");
         return Ok(());
     }
     let create = |role, uses| {
@@ -43,27 +67,31 @@ pub fn invite(client: &ApiClient, dir: &Path, command: &str) -> anyhow::Result<(
             role,
             uses,
             life: LIFE,
+            rights: RightsArgs::default(),
             credential,
         }
         .create(client)
     };
     let began = Instant::now();
-    let voters = loop {
-        match create(RoleArg::Voter, 2) {
+    let second = loop {
+        match create(RoleArg::Voter, 1) {
             Ok(token) => break token,
             Err(error) => ensure!(began.elapsed() < FOUNDED_WITHIN, error),
         }
         std::thread::park_timeout(ASK_EVERY);
     };
-    let seeds: Vec<_> = voters.seeds.iter().map(ToString::to_string).collect();
+    let seeds: Vec<_> = second.seeds.iter().map(ToString::to_string).collect();
     print_line(&format!(
         "\nThe cluster is founded. Other machines must reach UDP {}.\n\n\
-         On two more machines that you trust, to make three voters:\n  {command} --join {}\n\n\
-         On up to {WORKERS} workers:\n  {command} --join {}\n\n\
-         Both lines are secret and last for {}. `riftmesh token create` makes more.",
+         On a second machine that you trust:\n{}\n\n\
+         On a third, to make three voters:\n{}\n\n\
+         On up to {WORKERS} workers, for the learning loop:\n{}\n\n\
+         The tokens are secret and last for {}. `riftmesh token create` makes more,\n\
+         and with --tasks one for workers that run your programs.",
         seeds.join(" or "),
-        *voters.to_text(),
-        *create(RoleArg::Worker, WORKERS)?.to_text(),
+        command.lines(&second),
+        command.lines(&create(RoleArg::Voter, 1)?),
+        command.lines(&create(RoleArg::Worker, WORKERS)?),
         Millis::from(LIFE),
     ));
     Ok(())

@@ -1,7 +1,7 @@
 //! `token list`: lists the join tokens.
 
-use riftmesh_base::Millis;
 use riftmesh_base::time::wall_clock;
+use riftmesh_base::{Millis, Role};
 use riftmesh_statemachine::trust::JoinTokenView;
 
 use crate::cli::Exit;
@@ -29,6 +29,7 @@ fn print_tokens(tokens: &[JoinTokenView]) {
             Whole("USES LEFT"),
             Whole("STATE"),
             Whole("EXPIRES"),
+            Cut("RIGHTS"),
             Cut("NODES"),
         ],
         tokens.iter().map(|token| {
@@ -40,10 +41,21 @@ fn print_tokens(tokens: &[JoinTokenView]) {
                 format!("{left} of {}", token.uses),
                 state(token, left, now).to_owned(),
                 relative_time(token.expires, now),
+                rights(token),
                 nodes.join(" "),
             ]
         }),
     );
+}
+
+fn rights(token: &JoinTokenView) -> String {
+    let tasks = token.rights.tasks.iter().map(String::as_str);
+    let named = Vec::from_iter(tasks.chain(token.rights.store.then_some("(store)")));
+    match token.role {
+        Role::Voter => "(all)".to_owned(),
+        Role::Worker if named.is_empty() => "-".to_owned(),
+        Role::Worker => named.join(","),
+    }
 }
 
 fn state(token: &JoinTokenView, left: u64, now: Millis) -> &'static str {

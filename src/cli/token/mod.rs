@@ -8,7 +8,7 @@ mod revoke;
 use clap::Subcommand;
 use riftmesh_base::JoinTokenId;
 
-pub use self::invitation::invite;
+pub use self::invitation::{Invitation, invite};
 use crate::cli::Exit;
 use crate::cli::common::order::OrderArgs;
 use crate::cli::common::query::AskArgs;

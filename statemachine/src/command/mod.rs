@@ -354,6 +354,8 @@ impl Body {
     /// command cannot reach an old build by accident.
     pub(crate) fn first_level(&self) -> u32 {
         match self {
+            Self::Trust(TrustVerb::CreateToken(new)) if !added::is_default(&new.rights) => 10,
+            Self::Trust(TrustVerb::Allow { .. }) => 10,
             Self::OpenSession { offer, .. } if !added::is_default(&offer.abilities) => 9,
             Self::Claim { ahead, .. } if !ahead.is_empty() => 9,
             Self::Complete { processor, .. } if processor.is_some() => 9,

@@ -107,6 +107,12 @@ pub struct FileRecord {
 }
 
 impl FileRecord {
+    /// True if only tenants own it.
+    pub fn is_private(&self) -> bool {
+        let mut owners = self.owners.iter();
+        owners.all(|owner| matches!(owner, FileOwner::Tenant(_)))
+    }
+
     /// Returns the class of its most demanding owner.
     pub fn class(&self) -> FileClass {
         self.owners

@@ -218,6 +218,7 @@ impl State {
                 .stores()
                 .map(|(store, _)| store)
                 .filter(|store| *store != node)
+                .filter(|store| !record.is_private() || self.may_store_for_tenants(*store))
         };
         let others = || {
             let holders = record.holders.iter().copied();

@@ -56,10 +56,15 @@ impl State {
         job: JobId,
         outputs: &[Output],
     ) {
+        let has_tenant = |job: &StoredJob| !job.terms.tenant.is_empty();
+        let is_tenants = self.has_level_10() && self.queue.get(job).is_some_and(has_tenant);
         for output in outputs {
             match output {
                 Output::Segment(segment) => self.accept(context, configuration, job, segment),
                 Output::Model(model) => self.enter_model(context, configuration, model),
+                Output::Match(result) if is_tenants => {
+                    self.rate_match(context, configuration, result)
+                }
                 Output::Match(result) => self.count_match(context, configuration, result),
             }
         }

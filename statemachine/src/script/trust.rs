@@ -3,6 +3,7 @@
 use riftmesh_base::{BlobHash, JoinTokenId, Millis, Role};
 
 use crate::cluster::rotation::{AuthorityChange, RotationPhase, RotationVerb};
+use crate::cluster::trust::rights::NodeRights;
 use crate::cluster::trust::{NewToken, Spend, TrustVerb};
 use crate::command::Body;
 use crate::state::State;
@@ -21,6 +22,7 @@ pub(super) fn parse_trust(verb: &str, words: &mut Words<'_>) -> Result<Option<Bo
                 uses: values.uses,
                 expires: values.until,
                 at: values.wall,
+                rights: NodeRights::default(),
             })
         }
         "untoken" => TrustVerb::RevokeToken { id: token(words)? },

@@ -67,6 +67,13 @@ impl PlainKeys {
         }
     }
 
+    /// No generated tenant has the name of a key.
+    pub fn give_tenants(&mut self) {
+        for key in self.0.iter_mut().filter(|key| key.scope == Scope::Submit) {
+            key.tenant.get_or_insert_with(|| key.name.clone());
+        }
+    }
+
     pub fn compare(&self, state: &State) {
         let table = state.api_keys();
         let mut known = self.0.clone();

@@ -141,6 +141,9 @@ impl Reference {
             return Err("conflict");
         }
         self.level = level;
+        if level == 10 {
+            self.keys.give_tenants();
+        }
         if level == 9 {
             self.services.shared_writes = Some(self.services.writes.len());
             // No generated key looks like one of the planner's, so users have owned all jobs so far.

@@ -69,6 +69,7 @@ impl PlainTrust {
                 }
             }
             TrustVerb::RevokeCertificate { .. } | TrustVerb::Key(_) => return None,
+            TrustVerb::Allow { .. } => unreachable!("`rights.rs` tests it"),
             TrustVerb::Rotate(verb) => {
                 let known: BTreeSet<_> = roster.iter().chain(self.keys.keys()).copied().collect();
                 let expected = known.difference(&self.revoked).copied().collect();
@@ -172,6 +173,7 @@ pub fn trust_verb() -> impl Strategy<Value = TrustVerb> {
             uses,
             expires: Millis(expires),
             at: Millis(1),
+            rights: Default::default(),
         })),
         1 => id().prop_map(|id| TrustVerb::RevokeToken { id }),
         12 => (id(), hash(), node(), hash(), at())

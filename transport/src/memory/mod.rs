@@ -377,6 +377,8 @@ impl MemoryLink {
                 endpoint.handler().await.ok_or_else(lost)
             })
             .await?;
+        let permit = handler.permit_blob(self.peer(), fetch.hash).await;
+        permit.map_err(|refused| CallError::Refused(refused.0))?;
         let missing = || CallError::Refused(format!("no blob {} here", fetch.hash));
         let path = handler.blob(self.peer(), fetch.hash).ok_or_else(missing)?;
         let mut file = tokio::fs::File::open(path).await.map_err(|_| missing())?;
@@ -437,6 +439,7 @@ impl MemoryLink {
         Peer {
             node: self.endpoint.node,
             role: Role::Voter,
+            has_token: false,
             address: self.endpoint.address,
         }
     }

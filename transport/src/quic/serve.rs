@@ -197,6 +197,7 @@ impl Server {
         let from = Peer {
             node: facts.name.node,
             role: facts.role,
+            has_token: facts.has_token,
             address,
         };
         self.address_book.dialled_from(from.node, address);
@@ -408,6 +409,9 @@ impl Server {
             )
             .await;
         };
+        if let Err(refused) = self.handler.permit_blob(from, range.hash).await {
+            return reply(send, Outcome::Refused, refused.0.into()).await;
+        }
         let opened = match self.handler.blob(from, range.hash) {
             Some(path) => transfer::open_range(&path, range).await,
             None => Err(format!("no blob {} here", range.hash)),

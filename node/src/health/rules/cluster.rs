@@ -56,14 +56,6 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
             "`riftmesh cert rotate-ca`",
         );
     }
-    if facts.cluster.is_some() && facts.workers_may_order {
-        let summary = "workers that joined with a token may cancel jobs and change settings";
-        add(
-            Code::WorkersMayOrder,
-            summary.to_owned(),
-            "`riftmesh config set workers.may-order false`",
-        );
-    }
     if let Some(error) = &memory.webhook_error {
         let advice = "check the receiver, or `riftmesh config set notify.webhook @FILE`";
         add(

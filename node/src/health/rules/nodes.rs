@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_api::problem::ProblemKind as Code;
+use riftmesh_api::problem::{ProblemKind as Code, Severity};
 use riftmesh_base::limits::CERTIFICATE_LIFETIME;
 use riftmesh_base::{Millis, Role};
 
@@ -51,6 +51,7 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
         );
         if node.is_present() {
             let machine = [
+                rules.not_allowed(),
                 rules.disk_slow(),
                 rules.clock_skew(clock),
                 rules.certificate().or_else(|| rules.api_certificate()),
@@ -112,6 +113,23 @@ impl NodeRules<'_> {
             format!("{name} {predicate}"),
             advice.replace("NODE", &self.target),
         )
+    }
+
+    /// A store that keeps only games and networks may be meant so.
+    fn not_allowed(&self) -> Option<RuleFinding> {
+        let (rights, offers) = self.node.withheld.as_ref()?;
+        let predicate = format!("offers to {offers}, which its token does not allow");
+        let options = rights.and(offers).options();
+        let advice = format!(
+            "if you trust it, `riftmesh node allow {} {options}`",
+            self.target
+        );
+        let summary = format!("{} {predicate}", self.node.name);
+        let finding = RuleFinding::new(Code::NotAllowed, &self.node.name, summary, advice);
+        if offers.tasks.is_empty() {
+            return Some(finding.with_severity(Severity::Note));
+        }
+        Some(finding)
     }
 
     fn vitals(&self) -> Option<&Vitals> {

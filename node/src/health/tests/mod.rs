@@ -168,17 +168,3 @@ fn slow_jobs_are_counted_but_are_no_problem() {
     assert_eq!(world.memory().evidence.slow, [(NodeId(12), 2)].into());
     assert_eq!(world.problems, []);
 }
-
-#[test]
-fn the_rights_of_workers_are_a_note() {
-    let mut world = HealthWorld::new(1);
-    world.set("workers.may-order", "true");
-    world.run(5);
-    assert!(
-        !world
-            .problem(Code::WorkersMayOrder)
-            .unwrap()
-            .needs_attention()
-    );
-    assert_eq!(world.messages, []);
-}

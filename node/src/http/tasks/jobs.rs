@@ -283,10 +283,14 @@ async fn results(
 }
 
 /// It also answers for self-play, training and matches, which are no secret.
-async fn why(Extract(node): Handler, viewer: Viewer, Path(id): Path<JobId>) -> Answer<WhyAnswer> {
+async fn why(
+    Extract(node): Handler,
+    viewer: Result<Viewer, AnswerError>,
+    Path(id): Path<JobId>,
+) -> Answer<WhyAnswer> {
     let state = node.confirmed().await?;
     let built_in = state.job_record(id).filter(|job| job.spec.setup.is_none());
-    let job = built_in.map_or_else(|| viewer.find(&state, id), Ok)?;
+    let job = built_in.map_or_else(|| viewer?.find(&state, id), Ok)?;
     Ok(node.responder.linearizable(views::why(&state, job)))
 }
 

@@ -158,8 +158,10 @@ impl<S: Sync> FromRequestParts<S> for Viewer {
             .cloned()
             .unwrap_or_default();
         let is_admin = caller.scope == Some(Scope::Admin);
-        if !is_admin && caller.key.is_none() {
-            let why = "tasks are private to their tenant: send a key, or be the node's user";
+        // Below level 10, a `submit` key may still belong to the default tenant.
+        if !is_admin && caller.tenant.is_none() && caller.scope != Some(Scope::Submit) {
+            let why = "tasks are private to their tenant, and this key has none; `riftmesh key create --scope read \
+                --tenant NAME` makes one that sees a tenant's";
             return Err(AnswerError::Forbidden(why.to_owned()));
         }
         let tenant = caller.tenant.unwrap_or_default();

@@ -247,6 +247,10 @@ pub fn why(state: &State, job: &StoredJob) -> WhyAnswer {
         JobState::Ready if all_have(|it| *it == Obstacle::NotOffered) => {
             format!("waits, because no worker offers {}", job.spec.task)
         }
+        JobState::Ready if all_have(|it| *it <= Obstacle::NotAllowed) => format!(
+            "waits, because no worker may run {}; `riftmesh node allow` lets one",
+            job.spec.task
+        ),
         JobState::Ready if all_have(|it| *it < Obstacle::Draining) => {
             "waits, because no worker suits it".to_owned()
         }

@@ -4,6 +4,8 @@ pub mod abilities;
 pub(crate) mod drains;
 pub(crate) mod table;
 
+use std::collections::BTreeSet;
+
 pub use riftmesh_base::Role;
 use riftmesh_base::{Millis, NodeId, SessionId};
 use serde::{Deserialize, Serialize};
@@ -64,6 +66,9 @@ pub struct SessionRecord {
     /// The abilities from level 9 on. [`SessionRecord::abilities`] also finds them in the labels of lower levels.
     #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
     pub abilities: Abilities,
+    /// The tasks that the worker offers but may not run. `abilities` leaves them out. From level 10 on.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub withheld_tasks: BTreeSet<String>,
 }
 
 /// Records that `node` holds a blob. A full list evicts its oldest holder.

@@ -200,6 +200,8 @@ impl State {
             self.nodes.roster.insert(record.id, entry);
         }
         self.nodes.departures.remove(&record.id);
+        // A worker may have become a voter.
+        self.withhold_tasks(record.id);
         context.emit(Effect::NodeAdmitted { node: record.id });
         Ok(Reply::Done)
     }
@@ -297,10 +299,12 @@ impl State {
             gpu_memory_mib: offer.gpu_memory_mib,
             labels: offer.labels.clone(),
             abilities: offer.abilities.clone(),
+            withheld_tasks: BTreeSet::new(),
         };
         let mut session = Session::new(record);
         session.derive_abilities(self.level());
         self.nodes.sessions.insert(id, session);
+        self.withhold_tasks(node);
         context.emit(Effect::SessionOpened { session: id, node });
         Ok(Reply::Session {
             session: id,

@@ -1,6 +1,6 @@
 //! API keys. The state holds their hashes and rights, never the keys themselves.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
 use std::num::NonZeroU32;
 
@@ -34,7 +34,8 @@ pub struct KeyRecord {
     pub name: String,
     /// The requests that the key may make.
     pub scope: Scope,
-    /// The tenant of the key's jobs. `None` is the default tenant.
+    /// The tenant whose tasks the key sees, and to whom its jobs belong. A `submit` key that is made without one gets
+    /// its name.
     pub tenant: Option<String>,
     /// The limit on requests, which each server counts by itself.
     pub rate: Option<RequestRate>,
@@ -61,6 +62,23 @@ impl KeyRecord {
             Some(expires) if expires <= now => Err(KeyFault::Expired(self.id)),
             _ => Ok(()),
         }
+    }
+
+    /// Gives a `submit` key without a tenant one of its own: its name, or its id if no tenant could have that name.
+    pub fn settle_tenant(&mut self) {
+        self.settle_tenant_unless(|_| false);
+    }
+
+    fn settle_tenant_unless(&mut self, is_taken: impl Fn(&str) -> bool) {
+        if self.scope != Scope::Submit || self.tenant.is_some() {
+            return;
+        }
+        let fits = check_label(NameKind::Tenant, &self.name).is_ok() && !is_taken(&self.name);
+        self.tenant = Some(if fits {
+            self.name.clone()
+        } else {
+            self.id.to_string()
+        });
     }
 
     fn check_fields(&self) -> Result<(), KeyFault> {
@@ -161,6 +179,14 @@ impl From<KeyTable> for Vec<KeyRecord> {
 }
 
 impl KeyTable {
+    /// Gives each `submit` key a tenant. Its name must not let it into one of `tenants`, or into another key's.
+    pub(super) fn give_tenants(&mut self, tenants: &BTreeSet<&str>) {
+        let of_keys = BTreeSet::from_iter(self.0.values().filter_map(|key| key.tenant.clone()));
+        for key in self.0.values_mut() {
+            key.settle_tenant_unless(|name| tenants.contains(name) || of_keys.contains(name));
+        }
+    }
+
     /// Returns the name of a key that has one.
     pub fn name(&self, id: ApiKeyId) -> Option<&str> {
         let name = self.0.get(&id)?.name.as_str();

@@ -8,6 +8,7 @@
 
 pub mod keys;
 pub mod rate;
+pub mod rights;
 pub(crate) mod table;
 
 use std::fmt::{Display, Formatter, Result};
@@ -17,7 +18,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::keys::KeyVerb;
+use self::rights::NodeRights;
 use crate::cluster::rotation::{RotationEvent, RotationVerb};
+use crate::form::added;
 
 /// An operation on join tokens, certificates or API keys. Only voters may propose it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +58,13 @@ pub enum TrustVerb {
     Rotate(RotationVerb),
     /// Creates, revokes or rotates an API key. From level 8 on.
     Key(KeyVerb),
+    /// Replaces the rights of a node that joined with a token. The jobs that it holds go on. From level 10 on.
+    Allow {
+        /// The node's id.
+        node: NodeId,
+        /// All its rights.
+        rights: NodeRights,
+    },
 }
 
 /// The parameters of a new join token.
@@ -72,6 +82,10 @@ pub struct NewToken {
     pub expires: Millis,
     /// The creation time.
     pub at: Millis,
+    /// What admitted workers may do beyond the learning loop. Anything but the default needs level 10.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    #[schemars(with = "NodeRights")]
+    pub rights: NodeRights,
 }
 
 /// A token being redeemed.
@@ -106,6 +120,9 @@ pub struct JoinTokenView {
     pub expires: Millis,
     /// True if it was revoked.
     pub revoked: bool,
+    /// What admitted workers may do beyond the learning loop.
+    #[serde(default)]
+    pub rights: NodeRights,
 }
 
 /// A certificate the cluster has issued to a node that joined with a token.
@@ -250,7 +267,11 @@ impl Display for TrustVerb {
             Self::CreateToken(new) => {
                 let (id, uses, role, life) =
                     (new.id, new.uses, new.role, new.expires.since(new.at));
-                write!(f, "join token {id} for {uses} as {role}, for {life}")
+                write!(f, "join token {id} for {uses} as {role}, for {life}")?;
+                if added::is_default(&new.rights) {
+                    return Ok(());
+                }
+                write!(f, ", to {}", new.rights)
             }
             Self::RevokeToken { id } => write!(f, "revoke join token {id}"),
             Self::SpendToken(spend) => {
@@ -262,6 +283,7 @@ impl Display for TrustVerb {
             }
             Self::Rotate(verb) => verb.fmt(f),
             Self::Key(verb) => verb.fmt(f),
+            Self::Allow { node, rights } => write!(f, "let {node} {rights}"),
         }
     }
 }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bounds::{FORGOTTEN_MAX, REVOCATIONS_MAX, TOKENS_MAX};
 use crate::cause::{Capacity, Cause, Quantity};
+use crate::cluster::trust::rights::NodeRights;
 use crate::cluster::trust::{
     CertificateRecord, JoinFault, JoinTokenView, NewToken, Revocation, Spend, TrustEvent, TrustVerb,
 };
@@ -27,6 +28,9 @@ pub(crate) struct Trust {
     /// The certificates of nodes that the roster has forgotten, until they are renewed. From level 9 on.
     #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
     forgotten: BTreeMap<NodeId, ShortRecord>,
+    /// The rights of those nodes of both tables that have any. They outlast the token. From level 10 on.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub(super) rights: BTreeMap<NodeId, NodeRights>,
 }
 
 /// What a node's rights need of its certificate: the token, the start of the key's hash, and the expiry in seconds. The
@@ -80,6 +84,7 @@ impl TokenRecord {
             created: self.new.at,
             expires: self.new.expires,
             revoked: self.revoked,
+            rights: self.new.rights.clone(),
         }
     }
 }
@@ -117,17 +122,27 @@ impl Trust {
         whole.or_else(|| Some(self.forgotten.get(&node)?.0))
     }
 
+    pub(super) fn set_rights(&mut self, node: NodeId, rights: &NodeRights) {
+        if added::is_default(rights) {
+            self.rights.remove(&node);
+        } else {
+            self.rights.insert(node, rights.clone());
+        }
+    }
+
     /// Shortens the record of a node's certificate. That of a revoked node stays whole, for the operator to look up.
     pub fn forget(&mut self, node: NodeId) {
         let Some(known) = self.certificates.get(&node).cloned() else {
             return;
         };
-        make_room(
+        if let Some(evicted) = make_room(
             &mut self.forgotten,
             FORGOTTEN_MAX,
             known.issued,
             ShortRecord::expires,
-        );
+        ) {
+            self.rights.remove(&evicted);
+        }
         if self.revoked.contains_key(&node) || self.forgotten.len() >= FORGOTTEN_MAX {
             return;
         }
@@ -150,7 +165,10 @@ impl Trust {
         max: usize,
     ) -> Result<(), Cause> {
         if !self.certificates.contains_key(&node) {
-            make_room(&mut self.certificates, max, at, |known| known.expires);
+            if let Some(evicted) = make_room(&mut self.certificates, max, at, |known| known.expires)
+            {
+                self.rights.remove(&evicted);
+            }
             let after = self.certificates.len() as u64 + 1;
             check_full(Capacity::Certificates, after, max as u64)?;
         }
@@ -176,21 +194,20 @@ impl Trust {
     }
 }
 
-/// Makes room for one more in a full table, by forgetting the entry that expired first.
+/// Makes room for one more in a full table, by forgetting the entry that expired first. Returns its key.
 fn make_room<K: Ord + Copy, V>(
     table: &mut BTreeMap<K, V>,
     max: usize,
     now: Millis,
     expires: impl Fn(&V) -> Millis,
-) {
+) -> Option<K> {
     if table.len() < max {
-        return;
+        return None;
     }
     let first = table.iter().min_by_key(|(_, entry)| expires(entry));
     let expired = first.filter(|(_, entry)| expires(entry) <= now);
-    if let Some(key) = expired.map(|(key, _)| *key) {
-        table.remove(&key);
-    }
+    let key = *expired?.0;
+    table.remove(&key).map(|_| key)
 }
 
 impl State {
@@ -211,6 +228,7 @@ impl State {
             }
             TrustVerb::Rotate(verb) => self.rotate(context, verb),
             TrustVerb::Key(verb) => self.change_keys(context, verb),
+            TrustVerb::Allow { node, rights } => self.allow(*node, rights),
         }
     }
 
@@ -302,8 +320,14 @@ impl State {
             self.trust
                 .certify(node, spend.key, spend.token, spend.at, max)?;
         }
-        if let Some(token) = self.trust.tokens.get_mut(&spend.token) {
-            token.spent.insert(node, spend.key);
+        // A retry must not bring back rights that an operator has taken since.
+        if let Some(token) = self.trust.tokens.get_mut(&spend.token)
+            && token.spent.insert(node, spend.key).is_none()
+            && token.new.role == Role::Worker
+        {
+            let rights = token.new.rights.clone();
+            self.trust.set_rights(node, &rights);
+            self.withhold_tasks(node);
         }
         self.forget_reports();
         context.emit(Effect::Trust(TrustEvent::NodeJoined {
@@ -422,6 +446,7 @@ fn check_token(new: &NewToken, level: u32) -> Result<(), Cause> {
     if new.role != Role::Worker && level < 9 {
         return Err(Cause::JoinTokenForVoter);
     }
+    new.rights.check()?;
     Quantity::JoinTokenUses.check(new.uses)?;
     Quantity::JoinTokenLifetime.check(new.expires.since(new.at).0)
 }

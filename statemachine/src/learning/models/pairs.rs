@@ -129,8 +129,36 @@ impl State {
         Ok(Reply::Done)
     }
 
+    /// Counts a tenant's match for the ratings alone. A model's score against a baseline can decide a promotion or a
+    /// rollback, so such a match counts for nothing.
+    pub(crate) fn rate_match(
+        &mut self,
+        context: &mut ApplyContext,
+        name: &ConfigurationName,
+        result: &MatchRecord,
+    ) {
+        let players = [&result.candidate, &result.opponent];
+        let is_model = |player: &Player| matches!(player, Player::Model { .. });
+        let is_baseline = |player: &Player| matches!(player, Player::Random | Player::Heuristic);
+        if !(players.into_iter().any(is_model) && players.into_iter().any(is_baseline)) {
+            self.count_pair(context, name, result);
+        }
+    }
+
     /// Counts a match for the ratings and, if it qualifies, as evidence for a promotion.
     pub(crate) fn count_match(
+        &mut self,
+        context: &mut ApplyContext,
+        name: &ConfigurationName,
+        result: &MatchRecord,
+    ) {
+        self.count_pair(context, name, result);
+        if let Some(configuration) = self.configurations.get_mut(name) {
+            configuration.registry.count_evidence(result);
+        }
+    }
+
+    fn count_pair(
         &mut self,
         context: &mut ApplyContext,
         name: &ConfigurationName,
@@ -141,7 +169,6 @@ impl State {
             return;
         };
         configuration.pairs.count(result, kept);
-        configuration.registry.count_evidence(result);
         context.emit(Effect::MatchCounted {
             configuration: name.clone(),
             games: result.wins + result.losses,

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::bounds::{UPLOAD_LEASE, UPLOADS_MAX};
 use crate::cause::{Capacity, Cause, NameKind, Quantity};
-use crate::files::FileOwner;
 use crate::files::table::OwnedFile;
+use crate::files::{FileOwner, FileRecord};
 use crate::form::added;
 use crate::queue::job::StoredJob;
 use crate::queue::job::lifecycle::check_full;
@@ -307,10 +307,25 @@ impl State {
 
     /// True if only tenants own the file.
     pub fn is_private(&self, file: BlobHash) -> bool {
-        let is_tenant = |owner: &FileOwner| matches!(owner, FileOwner::Tenant(_));
-        self.files
-            .get(file)
-            .is_some_and(|record| record.owners.iter().all(is_tenant))
+        self.files.get(file).is_some_and(FileRecord::is_private)
+    }
+
+    /// True if the node holds a job whose inputs, items or saved state have this file.
+    pub fn is_granted_file(&self, node: NodeId, file: BlobHash) -> bool {
+        let session = self.node(node).and_then(|entry| entry.session);
+        let session = session.and_then(|session| self.nodes.sessions.get(&session));
+        let held = session.into_iter().flat_map(|session| &session.held);
+        held.filter_map(|job| self.queue.get(*job)).any(|job| {
+            let mut folders = job.spec.setup.iter().flat_map(|setup| {
+                let inputs = setup.inputs.iter().filter_map(|input| input.folder);
+                let items = setup.member.and_then(|member| member.items);
+                inputs.chain(items).chain(setup.state)
+            });
+            folders.any(|folder| {
+                let upload = self.upload(&job.terms.tenant, folder);
+                folder == file || upload.is_some_and(|upload| upload.parts.contains(&file))
+            })
+        })
     }
 
     /// Returns the size of a tenant's files.
@@ -337,8 +352,8 @@ impl State {
     /// True if a store other than `writer` has the file, or if the cluster has no such node and `writer` has it.
     pub fn has_second_copy(&self, file: BlobHash, writer: NodeId) -> bool {
         let holders = self.holders(file);
-        let could_copy =
-            |node: NodeId| node != writer && (self.is_store(node) || self.is_voter(node));
+        let is_store = |node| self.is_store(node) && self.may_store_for_tenants(node);
+        let could_copy = |node: NodeId| node != writer && (is_store(node) || self.is_voter(node));
         match self.nodes.roster.keys().copied().any(could_copy) {
             true => holders.into_iter().any(could_copy),
             false => holders.contains(&writer),

@@ -14,6 +14,8 @@ use crate::state::State;
 pub enum Obstacle {
     /// It does not offer the job's task or kind.
     NotOffered,
+    /// It offers the task, but its token does not allow that.
+    NotAllowed,
     /// It lacks this label.
     Label(String),
     /// It has no GPU with enough memory.
@@ -46,6 +48,7 @@ impl Display for Obstacle {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotOffered => f.write_str("does not offer this task"),
+            Self::NotAllowed => f.write_str("may not run this task; see `riftmesh node allow`"),
             Self::Label(label) => write!(f, "lacks the label {label}"),
             Self::NoGpu => f.write_str("has no GPU that fits"),
             Self::TooSmall(slots) => write!(f, "has too few slots ({slots})"),
@@ -81,7 +84,10 @@ impl State {
         let mut labels = job.terms.labels.iter();
         let lacking = labels.find(|label| !session.has_label(label));
         let first = self.work_for(offer.node, &JobKind::ALL);
+        let task = job.spec.task.name();
+        let is_withheld = task.is_some_and(|task| offer.withheld_tasks.contains(task));
         let found = [
+            is_withheld.then_some(Obstacle::NotAllowed),
             (!is_offered).then_some(Obstacle::NotOffered),
             lacking.cloned().map(Obstacle::Label),
             (needs.device == DeviceNeed::Cuda && !has_gpu).then_some(Obstacle::NoGpu),

@@ -28,6 +28,7 @@ impl Reference {
             self.end(id, JobPhase::Cancelled);
             return Ok(Answer::Cancelled);
         }
+        let is_evidence = self.level < 10 || job.terms.tenant.is_empty();
         self.note(id, "done");
         self.job_mut(id).outputs = outputs.to_vec();
         self.end(id, JobPhase::Done);
@@ -35,7 +36,8 @@ impl Reference {
             match output {
                 Output::Segment(segment) => self.accept(segment, id),
                 Output::Model(model) => self.register(model),
-                Output::Match(result) => self.count(result),
+                Output::Match(result) if is_evidence => self.count(result),
+                Output::Match(_) => {}
             }
         }
         Ok(Answer::Done)
