@@ -15,6 +15,7 @@ mod engine;
 mod events;
 mod exit;
 mod help;
+mod hidden;
 mod inspect;
 mod job;
 mod key;
@@ -222,7 +223,13 @@ pub fn main() -> Exit {
 }
 
 fn parse_and_run() -> Exit {
-    let typed: Vec<_> = std::env::args_os().collect();
+    let typed = match hidden::arguments() {
+        Ok(typed) => typed,
+        Err(error) => {
+            eprint_line(&format!("error: {}", format_error_chain(&error)));
+            return Exit::Failed;
+        }
+    };
     if typed.len() < 2 {
         return help::welcome();
     }
