@@ -127,7 +127,7 @@ impl Drop for OwnerKeyFile {
 }
 
 /// Returns the folders into which this user's nodes write their keys. There are several, because a home may be missing
-/// or read-only, and `/tmp` may be cleaned or private to a service.
+/// or read-only, and `/var/tmp` may be cleaned or private to a service.
 pub fn key_folders() -> Vec<PathBuf> {
     // Under `sudo`, HOME may be that of another user, who could not use folders that root has made there.
     let home = home_folder().filter(|folder| {
@@ -152,8 +152,9 @@ pub fn local_address(address: SocketAddr) -> SocketAddr {
 }
 
 fn temporary_folder() -> PathBuf {
-    // TMPDIR differs between a user's shells and jobs.
-    format!("/tmp/riftmesh-keys-{}", geteuid().as_raw()).into()
+    // TMPDIR differs between a user's shells and jobs. A task that may write to `/tmp` could make no files there if a
+    // closed folder lay in it.
+    format!("/var/tmp/riftmesh-keys-{}", geteuid().as_raw()).into()
 }
 
 fn home_folder() -> Option<PathBuf> {

@@ -200,7 +200,7 @@ impl Guard {
                 return Err(ApiError::new(StatusCode::FORBIDDEN, "forbidden", message));
             }
             (Some(Scope::Play), None) => {
-                "the node's user finds one by itself, and so do root and the group riftmesh for the service. Others give --key or RIFTMESH_KEY. For curl, add -H @<(riftmesh key owner --header)"
+                "be the node's user (for the service: root or in the group riftmesh), or give --key. For curl, add -H @<(riftmesh key owner --header)"
             }
             (None, _) if self.local.is_some() => {
                 "ask by address or as `localhost`, or send `Authorization: Bearer KEY`"

@@ -19,7 +19,7 @@ pub fn find(address: SocketAddr) -> Option<String> {
     let user = rustix::process::geteuid().as_raw();
     let state =
         std::env::var_os("XDG_STATE_HOME").map(|it| PathBuf::from(it).join("riftmesh/keys"));
-    let temporary = PathBuf::from(format!("/tmp/riftmesh-keys-{user}"));
+    let temporary = PathBuf::from(format!("/var/tmp/riftmesh-keys-{user}"));
     state.into_iter().chain([temporary]).find_map(|folder| {
         let file = File::open(folder.join(&name)).ok()?;
         // Only a running node has its file locked.

@@ -66,7 +66,7 @@ pub trait Workload: Send + Sync + 'static {
 pub struct NodeServices {
     /// The node's id and name.
     pub responder: Responder,
-    /// The address of its listener without keys.
+    /// The address of its `--http` listener.
     pub http: SocketAddr,
     /// The handlers behind the cluster's own routes.
     pub handlers: HttpHandlers,

@@ -19,7 +19,7 @@ class OwnerKey(NamedTuple):
 
 
 def _folders() -> list[str]:
-    folders, temporary = [], f"/tmp/riftmesh-keys-{os.geteuid()}"
+    folders, temporary = [], f"/var/tmp/riftmesh-keys-{os.geteuid()}"
     with suppress(OSError):
         found = os.lstat(temporary)
         if stat.S_ISDIR(found.st_mode) and found.st_uid == os.geteuid():

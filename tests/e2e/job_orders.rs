@@ -66,7 +66,10 @@ impl Fixture {
         format!("http://{}{path}", self.voter.address())
     }
 
+    /// An empty key stands for that of the node's owner.
     fn post(&self, query: &str, key: &str, content_type: &str, body: &str) -> (u16, String) {
+        let owner = self.voter.owner_key().unwrap();
+        let key = if key.is_empty() { &owner } else { key };
         let request = self.agent.post(self.url(&format!("/v1/jobs{query}")));
         let request = request.header("authorization", format!("Bearer {key}"));
         let mut response = request.content_type(content_type).send(body).unwrap();

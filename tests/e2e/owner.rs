@@ -101,18 +101,25 @@ fn tree(path: &Path) -> Vec<PathBuf> {
     below.chain([path.to_owned()]).collect()
 }
 
-fn voter_with_secrets(folder: &Path) -> Machine {
+/// Starts a voter that offers `tasks`, in which `ADDRESS` stands for its own.
+fn voter_with_tasks(folder: &Path, tasks: &str) -> Machine {
     make_credential(&folder.join("credential"));
-    fs::write(folder.join("tasks.toml"), TASKS).unwrap();
-    fs::write(folder.join("input"), SECRET).unwrap();
     let mut voter = Machine::new(folder, "v", free_ports(1));
+    let tasks = tasks.replace("ADDRESS", &voter.address());
+    fs::write(folder.join("tasks.toml"), tasks).unwrap();
     let options = "--credential ../credential --bootstrap-expect 1 --config ../tasks.toml --tasks-on-voter --slots 1 \
                    --kinds train";
     voter.start(&voter.address(), &Vec::from_iter(options.split(' ')));
     wait("its offers", &[&voter], || {
         let offers = voter.ask("/v1/tasks/offers")?;
-        offers.to_string().contains("good").then_some(())
+        offers.get(0).map(drop)
     });
+    voter
+}
+
+fn voter_with_secrets(folder: &Path) -> Machine {
+    let voter = voter_with_tasks(folder, TASKS);
+    fs::write(folder.join("input"), SECRET).unwrap();
     for (task, end) in [("good", "done"), ("bad", "dead")] {
         let more = format!(r#"--attempts 1 --input input --params {{"password":"{SECRET}"}}"#);
         let printed = run(&voter, &format!("job submit --task {task} {more}"), 0);
@@ -180,6 +187,18 @@ fn a_stranger_gets_only_health_metrics_members_and_moves() {
             assert!(fs::create_dir(path.join("planted")).is_err());
         }
     });
+}
+
+#[test]
+fn a_task_does_not_get_the_key_of_its_nodes_owner() {
+    let folder = tempfile::tempdir().unwrap();
+    let table = format!(
+        "[task.peek]\ncommand = [{:?}, 'key', 'list', '--addr', 'ADDRESS']\nallow-read = ['/var/tmp']",
+        env!("CARGO_BIN_EXE_riftmesh")
+    );
+    let voter = voter_with_tasks(folder.path(), &table);
+    let printed = run(&voter, "job submit --task peek --attempts 1 --wait", 1);
+    assert_has(&printed, "this needs a key");
 }
 
 #[test]

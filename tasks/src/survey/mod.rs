@@ -273,7 +273,10 @@ impl SecretModes {
 
 /// Returns the folders in which this user's keys may lie.
 fn key_folders(home: Option<&Path>) -> Vec<PathBuf> {
-    let own = format!("/tmp/riftmesh-keys-{}", rustix::process::geteuid().as_raw());
+    let own = format!(
+        "/var/tmp/riftmesh-keys-{}",
+        rustix::process::geteuid().as_raw()
+    );
     let system = ["/etc/riftmesh", "/run/riftmesh", &own].map(PathBuf::from);
     let moved = ["XDG_CONFIG_HOME", "XDG_STATE_HOME"].map(std::env::var_os);
     let moved = moved.iter().flatten();
