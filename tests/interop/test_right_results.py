@@ -20,7 +20,7 @@ from pathlib import Path
 import joblib
 import numpy
 import pytest
-from harness import BINARY, TIMEOUT_SECONDS, free_port, program, wait_for
+from harness import BINARY, ROOT, TIMEOUT_SECONDS, free_port, program, wait_for
 
 import riftmesh
 from riftmesh.joblib import ClusterBackend
@@ -283,6 +283,23 @@ def test_the_job_after_an_edit_runs_the_new_code(edit, tmp_path, monkeypatch):
         assert (old, list(executor.map(version, [False] * 3))) == (1, [(2, 1, process)] * 3)
 
 
+def test_a_confined_task_follows_one_edit_after_another(launcher, tmp_path):
+    project, address = tmp_path / "project", f"127.0.0.1:{free_port()}"
+    project.mkdir()
+    (project / "task.py").write_text("import edited, riftmesh\nriftmesh.task('version')(lambda: edited.VERSION)")
+    command, path = json.dumps([sys.executable, "-m", "riftmesh", "./task.py"]), ROOT / "python"
+    # Beside the node's own file, the task may read only the very files that were there at its start.
+    (project / "node.toml").write_text(f'[task.version]\ncommand = {command}\nwarm = true\nenv.PYTHONPATH = "{path}"')
+    options = ("--config", project / "node.toml", "--dir", tmp_path / "data", "--http", address, "--slots", "1")
+    node = launcher.start("alone", address, "node", "run", "--alone", *options)
+    wait_for("its offer", lambda: node.ask("/v1/tasks/offers"))
+    with riftmesh.Cluster(address) as cluster:
+        for version in range(3):
+            (project / "new").write_text(f"VERSION = {version}")
+            (project / "new").replace(project / "edited.py")
+            assert cluster.submit("version", attempts=1).result(TIMEOUT_SECONDS) == version
+
+
 def test_a_process_stays_warm_while_its_code_is_the_same(cluster):
     def jobs_so_far():
         sys.jobs = getattr(sys, "jobs", 0) + 1
@@ -337,7 +354,7 @@ def test_any_exception_comes_back_as_itself_after_one_run(cluster, error):
     call = cluster.executor().submit(throw)
     with pytest.raises(type(error)) as caught:
         call.result(TIMEOUT_SECONDS)
-    assert (caught.value.args, call.info()["state"]) == (error.args, "dead")
+    assert (caught.value.args, call.info()["state"], call.info()["retry_count"]) == (error.args, "dead", 0)
     assert next(call.logs()).startswith("attempt 1\n")
 
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Access, access};
 
 use super::command::Needs;
-use super::entries;
+use super::{Stamp, TaskSurvey, entries};
 
 /// The endings of files that programs load.
 const CODE: [&str; 20] = [
@@ -46,6 +46,25 @@ fn is_suspect(path: &Path, metadata: &Metadata, usual: u32) -> bool {
     };
     // What this user cannot read anyway needs no rule.
     (is_private || is_secret) && access(path, Access::READ_OK).is_ok()
+}
+
+impl TaskSurvey {
+    /// True if a file of code has been created or replaced in a folder from whose entries the list was made.
+    ///
+    /// A warm program that loads its code again could not read that file.
+    pub fn may_lack_code(&self) -> bool {
+        let is_new = |entry: &Path, since: Stamp| {
+            Stamp::of(entry).is_some_and(|now| {
+                now.changed >= since.changed && self.inodes.get(entry) != Some(&now.inode)
+            })
+        };
+        let folders = self.folders.0.iter();
+        let mut folders = folders.filter_map(|(folder, stamp)| Some((folder, (*stamp)?)));
+        folders.any(|(folder, before)| {
+            Stamp::of(folder) != Some(before)
+                && entries(folder).any(|entry| is_code(&entry) && is_new(&entry, before))
+        })
+    }
 }
 
 impl Needs {

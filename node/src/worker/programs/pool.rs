@@ -17,8 +17,8 @@ use tokio::time::Instant;
 use super::ProgramConfig;
 use crate::worker::grant::WORK_DIR;
 
-/// The time for which a warm program is not replaced again for new files beside it, unless a job fails. Otherwise a
-/// script that saves each result there would make every job start a process.
+/// The time for which a warm program is not replaced again for new files beside it, unless they are code or a job
+/// fails. Otherwise a script that saves each result there would make every job start a process.
 const LIST_REST: Duration = Duration::from_secs(10);
 /// The time for which a reaper and its warm program stay without a job.
 const IDLE_MAX: Duration = Duration::from_secs(600);
@@ -84,7 +84,7 @@ impl SlotPool {
             let look = move || {
                 (
                     known.has_code_changed(),
-                    minds_list && known.may_be_outdated(),
+                    known.may_be_outdated() && (minds_list || known.may_lack_code()),
                 )
             };
             let (has_new_code, may_be_outdated) = spawn_blocking(look).await?;
