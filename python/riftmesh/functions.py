@@ -74,8 +74,7 @@ def run(python: str, call: str | None = None) -> dict[str, str]:
             pickled, folder = _dumps(error), current_job().output / FAILURE_FOLDER
             folder.mkdir(exist_ok=True)
             (folder / EXCEPTION_FILE).write_bytes(pickled)
-        frames = error.__traceback__ and error.__traceback__.tb_next
-        text = "".join(traceback.format_exception(type(error), error, frames))
+        text = traceback.format_exc()
         # Lists of jobs show an error's last line.
         cause = traceback.format_exception_only(error)[-1 if isinstance(error, SyntaxError) else 0].splitlines()[0]
         raise Failure(f"{text}{_name(function)} raised {cause:.120}") from None

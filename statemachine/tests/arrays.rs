@@ -24,6 +24,8 @@ use riftmesh_statemachine::{Batch, Body, Command, Effect, Reply, State};
 mod ahead;
 #[path = "arrays/sharing.rs"]
 mod sharing;
+#[path = "arrays/results.rs"]
+mod stored_results;
 
 const FIRST: JobId = JobId(1);
 

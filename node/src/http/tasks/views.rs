@@ -112,6 +112,13 @@ fn result_of(ending: &TaskEnding) -> Option<JsonText> {
     }
 }
 
+/// No retry follows a failure that the program has called final.
+fn retries(failures: u32, last: Option<&TaskEnding>) -> u32 {
+    let last = last.map(|ending| &ending.result);
+    let is_final = matches!(last, Some(TaskResult::Failed { retry: false, .. }));
+    failures.saturating_sub(is_final.into())
+}
+
 fn name_of(state: &State, node: NodeId) -> String {
     let entry = state.node(node);
     entry.map_or_else(|| node.to_string(), |entry| entry.record.name.clone())
@@ -136,7 +143,7 @@ pub fn describe(state: &State, live: &LiveProgress, job: &StoredJob) -> TaskJob 
     (view.params, view.priority, view.note) =
         (json(&spec.payload), spec.priority, job.note.to_string());
     view.max_retries = spec.retry.attempts_max - 1;
-    view.retry_count = job.failures.min(view.max_retries);
+    view.retry_count = retries(job.failures, job.ending.as_deref()).min(view.max_retries);
     let ended = state
         .attempts(job.id)
         .iter()
@@ -204,7 +211,7 @@ pub fn describe_found(
         (view.has_files, view.has_log) = (ending.output.is_some(), ending.log.is_some());
         view.node = result.node.map(|node| name_of(state, node));
         view.completed_at = Some(date(state, result.at));
-        view.retry_count = result.failures.min(view.max_retries);
+        view.retry_count = retries(result.failures, Some(ending)).min(view.max_retries);
         view.progress = 100 * u8::from(phase == JobPhase::Done);
     }
     view
