@@ -90,10 +90,13 @@ mod tests {
     fn hide(line: &str) -> (String, String) {
         let hidden = Hidden::of(&Vec::from_iter(line.split(' ').map(OsString::from)));
         let again = Hidden::of(&hidden.words);
-        assert_eq!(again.variables, [], "it would execute itself for ever");
+        assert!(
+            again.variables.is_empty(),
+            "it would execute itself for ever"
+        );
         let variables = hidden.variables.iter();
         let variables = variables.map(|(name, value)| format!("{name}={}", value.display()));
-        let words = hidden.words.join(" ".as_ref());
+        let words = hidden.words.join(std::ffi::OsStr::new(" "));
         (
             Vec::from_iter(variables).join(" "),
             words.display().to_string(),

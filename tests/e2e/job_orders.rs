@@ -21,7 +21,8 @@ fn text(bytes: &[u8]) -> String {
 }
 
 fn job(more: Value) -> Value {
-    let payload = json!({"do": "evaluate", "seed": 7, "games": 2, "candidate": "heuristic", "opponent": "random", "shape": "tiny"});
+    let payload = json!({"do": "evaluate", "seed": 7, "games": 2,
+        "candidate": "heuristic", "opponent": "random", "shape": "tiny"});
     let mut job = more;
     (job["configuration"], job["payload"]) = (json!("hex8_2p"), payload);
     job

@@ -325,7 +325,8 @@ fn other_orders_need_an_admin_key(cluster: &Fixture) {
         {"lock": {"release": {"name": "l", "token": "t1"}}}, {"set-tenant": {"tenant": "a"}},
         {"create-token": {"id": id, "secret": hash, "role": "worker", "uses": 0, "expires": 0, "at": 0}},
         {"revoke-token": id}, {"revoke-certificate": {"node": id, "reason": "r"}}, {"key": {"revoke": id}},
-        {"allow-node": {"node": id, "rights": {"store": true}}}, {"drain-node": {"node": id}}, {"undrain-node": id}, {"forget-node": id},
+        {"allow-node": {"node": id, "rights": {"store": true}}},
+        {"drain-node": {"node": id}}, {"undrain-node": id}, {"forget-node": id},
         {"force-rotation": "trusting"}, "abort-rotation", "raise-level",
     ]);
     for (client, order) in (1..).zip(orders.as_array().unwrap()) {

@@ -55,7 +55,8 @@ impl VoterService {
             // It joined after the backup that was restored, and must not pass for a worker with the credential.
             if worker.has_token && !state.joined_with_token(worker.node) {
                 return Err(format!(
-                    "the cluster has no record of the token of worker {}; start it with an empty data directory and a new token",
+                    "the cluster has no record of the token of worker {}; start it with an empty data \
+                     directory and a new token",
                     worker.node
                 ));
             }

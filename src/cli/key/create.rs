@@ -24,7 +24,8 @@ pub struct NewKeyArgs {
     /// The rights to grant: read (look), play (ask for moves), submit (both, and run its tenant's jobs), admin (all)
     #[arg(long)]
     scope: Scope,
-    /// Tenant whose tasks the key sees; keys with the same one share their jobs [default: its name for a submit key, else none]
+    /// Tenant whose tasks the key sees; keys with the same one share their jobs [default: its name
+    /// for a submit key, else none]
     #[arg(long)]
     tenant: Option<String>,
     /// Most requests at each server, such as 120/m or 10/s [default: no limit]

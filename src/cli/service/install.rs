@@ -148,7 +148,8 @@ fn with_token(options: &[OsString], has_token: bool) -> anyhow::Result<Vec<OsStr
     }
     ensure!(
         !options.is_empty(),
-        "give --found NAME for a new cluster, or a token in {JOIN_VARIABLE} or with --join @FILE; there is no {OPTIONS_FILE} yet"
+        "give --found NAME for a new cluster, or a token in {JOIN_VARIABLE} or with --join @FILE; there is \
+         no {OPTIONS_FILE} yet"
     );
     Ok(options)
 }
