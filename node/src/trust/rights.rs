@@ -30,12 +30,17 @@ const PYTHON_TASK: &str = "python";
 pub fn task_quota(state: &State) -> u64 {
     let quota = QUOTA.read_or_default(state).0.saturating_mul(1 << 20);
     let table = state.file_table();
-    let copies = table.stores().count().min(2) as u64;
+    let stores = || {
+        table
+            .stores()
+            .filter(|(node, _)| state.may_store_for_tenants(*node))
+    };
+    let copies = stores().count().min(2) as u64;
     if state.setting(QUOTA.key).is_some() || copies == 0 {
         // The largest value would mean a page of results, which has no limits.
         return quota.min(u64::MAX - 1);
     }
-    let budgets = table.stores().map(|(_, offer)| offer.budget);
+    let budgets = stores().map(|(_, offer)| offer.budget);
     quota.min(budgets.fold(0, u64::saturating_add) / copies / 2)
 }
 
