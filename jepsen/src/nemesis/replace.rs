@@ -55,12 +55,11 @@ fn step(cluster: &Cluster, admin: &Process<'_>, number: usize, old: &str) -> Res
         .own_id(plan)
         .filter(|id| id != old)
         .ok_or_else(|| format!("{} does not answer", plan.name))?;
-    for order in [
-        json!({"remove": {"node": old}}),
-        json!({"add-voter": {"node": new, "address": plan.mesh.to_string()}}),
-    ] {
-        send_order(cluster, admin, number, &order)?;
-    }
+    // The cluster keeps a voter that is listed with a last copy, until the operator says that its disk is gone.
+    send_order(cluster, admin, number, &json!({"remove": {"node": old}}))
+        .inspect_err(|_| admin.lose_last_copies(old))?;
+    let add = json!({"add-voter": {"node": new, "address": plan.mesh.to_string()}});
+    send_order(cluster, admin, number, &add)?;
     let knows = |raft_status: &ObservedRaftStatus| {
         raft_status.node == new && raft_status.votes && raft_status.has_leader
     };

@@ -123,6 +123,18 @@ impl Process<'_> {
         self.voters().iter().any(done)
     }
 
+    /// Tries to give up the last copies of the node with this id, as `--lose-files` does.
+    pub fn lose_last_copies(&self, id: &str) {
+        let path = format!("/v1/files/risk?without={id}");
+        let ask = |voter: &NodePlan| self.api.get(voter, &path).ok();
+        let risk = self.voters().iter().find_map(ask).unwrap_or_default();
+        for loss in risk["answer"]["losses"].as_array().into_iter().flatten() {
+            let order = json!({"lose-copies": {"node": id, "files": loss["hashes"]}});
+            let is_done = self.send_order(&order);
+            tracing::info!(is_done, what = %loss["said"], "giving up last copies");
+        }
+    }
+
     /// Writes `value` to an otherwise unused setting. Returns true if a voter acknowledged the write.
     pub fn write_long(&self, value: &str) -> bool {
         let (any, free) = (json!("any"), Value::Null);
