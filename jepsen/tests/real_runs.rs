@@ -152,8 +152,8 @@ fn tasks_survive_a_restore_from_a_default_backup() {
         return skip("the riftmesh binary is not built");
     };
     let store = tempfile::tempdir().unwrap();
-    let arguments = "--net loopback --workload tasks --workers 1 --time 11 --port 17840 \
-        --schedule 3000:kill-leader:8000:1";
+    let arguments = "--net loopback --workload tasks --workers 1 --time 17 --port 17840 \
+        --schedule 3000:kill-leader:14000:1";
     let arguments: Vec<_> = arguments.split(' ').collect();
     let output = harness(&binary, store.path(), &arguments).output().unwrap();
     assert_eq!(output.status.code(), Some(0), "{}", text(&output));
