@@ -1,6 +1,7 @@
 //! The copies of a cluster's files: where they are, what a loss would cost, and the check of a node's disk.
 
-use riftmesh_base::{ConfigurationName, NodeId};
+use riftmesh_base::{BlobHash, ConfigurationName, JobId, NodeId};
+use riftmesh_statemachine::files::{Loser, LossPart};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -11,14 +12,17 @@ pub const BACKUP_RECORD: &str = "health.backup.newest";
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct RiskAnswer {
-    /// The games and networks that would be lost with these nodes; if none is named, those that are lost now. Unharmed
-    /// configurations are left out.
+    /// The files that would be lost with these nodes, the most valuable first; if no node is named, those that are
+    /// lost now. It is left out if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<OwnerLoss>,
+    /// The rows and networks in those files. Unharmed configurations are left out.
     pub configurations: Vec<ConfigurationLoss>,
     /// The number of jobs that would lose their checkpoint.
     pub checkpoints: u64,
-    /// The files of these nodes that no other running node has.
+    /// The files of these nodes that no other node has which runs and is not drained.
     pub sole_copies: u64,
-    /// Their networks, checkpoints and games of a training window that no other running store has.
+    /// Their files that no other store has which runs and is not drained.
     pub needed_copies: u64,
     /// The files of these nodes that no other store has yet, and that one is about to copy.
     pub copying: u64,
@@ -26,6 +30,49 @@ pub struct RiskAnswer {
     pub copies_games: bool,
     /// The nodes that store copies.
     pub stores: Vec<StoreAnswer>,
+}
+
+/// The lost files of one class and one owner.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct OwnerLoss {
+    /// The class, as the metric `riftmesh_files` names it.
+    pub class: String,
+    /// The configuration, if they are games or networks.
+    pub configuration: Option<ConfigurationName>,
+    /// The tenant, if they are files of tasks. The default tenant's name is empty.
+    pub tenant: Option<String>,
+    /// The first 256 jobs that name them.
+    pub jobs: Vec<JobId>,
+    /// Their number.
+    pub files: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// The hashes of the first 256.
+    pub hashes: Vec<BlobHash>,
+    /// All this in words.
+    pub said: String,
+}
+
+impl From<&LossPart> for OwnerLoss {
+    fn from(part: &LossPart) -> Self {
+        const LISTED_MAX: usize = 256;
+        let (configuration, tenant) = match &part.loser {
+            Loser::Configuration(name) => (Some(name.clone()), None),
+            Loser::Tenant(tenant) => (None, Some(tenant.clone())),
+            Loser::Queue => (None, None),
+        };
+        Self {
+            class: part.class.name().to_owned(),
+            configuration,
+            tenant,
+            jobs: part.jobs.iter().take(LISTED_MAX).copied().collect(),
+            files: part.files.len() as u64,
+            bytes: part.bytes,
+            hashes: part.files.iter().take(LISTED_MAX).copied().collect(),
+            said: part.to_string(),
+        }
+    }
 }
 
 /// The losses of one configuration.

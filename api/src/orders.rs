@@ -10,6 +10,8 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, JoinTokenId, LogIndex, Millis, NodeId};
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::command::{Body, Command, Origin, Sequence};
+use riftmesh_statemachine::data::DataVerb;
+use riftmesh_statemachine::files::FileVerb;
 use riftmesh_statemachine::lock::LockVerb;
 use riftmesh_statemachine::note::Note;
 use riftmesh_statemachine::reply::Reply;
@@ -210,7 +212,8 @@ pub enum Order {
     },
     /// Resumes granting jobs to a node. Only accepted on a voter's machine.
     UndrainNode(NodeId),
-    /// Removes a node without a session from the roster. Only accepted on a voter's machine.
+    /// Removes a node without a session from the roster. Refused while it has the last copy of a file. Only accepted on
+    /// a voter's machine.
     ForgetNode(NodeId),
     /// Ends this phase of a certificate authority rotation without waiting for the remaining nodes. Only accepted on a
     /// voter's machine.
@@ -239,6 +242,20 @@ pub enum Order {
         node: NodeId,
         /// All its rights.
         rights: NodeRights,
+    },
+    /// Gives up a node's copies of these files, even if they are the last. Only accepted on a voter's machine.
+    LoseCopies {
+        /// The node.
+        node: NodeId,
+        /// At most 1,024 files.
+        files: Vec<BlobHash>,
+    },
+    /// Takes lost games and networks off the lists, unless a store holds them. Only accepted on a voter's machine.
+    WriteOff {
+        /// Their configuration.
+        configuration: ConfigurationName,
+        /// At most 1,024 files.
+        files: Vec<BlobHash>,
     },
 }
 
@@ -385,6 +402,18 @@ impl Order {
             },
             Self::UndrainNode(node) => Body::UndrainNode { node },
             Self::ForgetNode(node) => Body::ForgetNode { node },
+            Self::LoseCopies { node, files } => {
+                let (found, lost) = (Vec::new(), files);
+                let verb = FileVerb::Report { found, lost };
+                Body::Files { node, verb }
+            }
+            Self::WriteOff {
+                configuration,
+                files,
+            } => Body::Data {
+                configuration,
+                verb: DataVerb::WriteOff(files),
+            },
             Self::ForceRotation(phase) => {
                 let (force, at) = (true, wall_clock());
                 Body::Trust(TrustVerb::Rotate(RotationVerb::Advance {

@@ -167,14 +167,18 @@ problem_codes! { released {
     /// Workers of a cluster of an older build have an operator's rights.
     WorkersMayOrder = "workers-may-order", Note;
 } added {
-    /// No running node has a champion. With a lower severity, some other networks or games of a training window.
+    /// No running node has a champion or a file of a task. With a lower severity, some other file.
     DataLost = "data-lost", Critical;
-    /// Networks, checkpoints or games of a training window have too few copies.
+    /// Files have too few copies.
     DataAtRisk = "data-at-risk", Warning;
     /// The newest backup is too old.
     BackupOld = "backup-old", Warning;
     /// A worker offers tasks that its token does not allow. As a note, a store may keep no tenant's files.
     NotAllowed = "not-allowed", Warning;
+    /// A store has little room left for new files.
+    StoreFull = "store-full", Warning;
+    /// A node cannot list its folder `blobs`, so it neither copies nor checks files.
+    BlobsUnreadable = "blobs-unreadable", Warning;
 } }
 
 /// Something that is wrong, identified by its code and subject.

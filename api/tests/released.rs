@@ -181,7 +181,8 @@ fn enums_have_exactly_their_released_variants() {
             reason }, WriteSetting(_), Lock(_), RaiseLevel, SetTenant { tenant, share }, CreateToken(_),
             RevokeToken(_), RevokeCertificate { node, reason }, DrainNode { node, within }, UndrainNode(_),
             ForgetNode(_), ForceRotation(_), AbortRotation, SubmitJobs { jobs, give_way }, SubmitJobsWith { jobs,
-            give_way }, Key(_), AllowNode { node, rights };
+            give_way }, Key(_), AllowNode { node, rights },
+            LoseCopies { node, files }, WriteOff { configuration, files };
         api::payload::InitialPlayer => Untrained, Heuristic;
         api::payload::Payload => Selfplay { beginner, seed, games, simulations, full_percent, shape, engine,
             temperature, progress_percent, pie_rule }, Train(_), Evaluate { seed, shape, candidate, opponent, games };

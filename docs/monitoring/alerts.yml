@@ -38,7 +38,7 @@ groups:
           or last_over_time(riftmesh_problems{code="data-lost", severity!="note"}[1m])) > 0
         for: 2m
         annotations:
-          summary: No running node has a champion, a latest network or much of a training window.
+          summary: No running node has a task's file, a champion, a latest network or many games.
           description: Run `riftmesh status` for the subject and what to do.
 
       - alert: RiftmeshReplayDiffers
@@ -94,7 +94,25 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: Networks, checkpoints or games of a training window have too few copies.
+          summary: Files have too few copies.
+          description: Run `riftmesh status` for the subject and what to do.
+
+      - alert: RiftmeshStoreFull
+        expr: >-
+          max by (job, code) (riftmesh_problems{code="store-full", severity="warning"}
+          or last_over_time(riftmesh_problems{code="store-full", severity="warning"}[1m])) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The stores have little room left for new files.
+          description: Run `riftmesh status` for the subject and what to do.
+
+      - alert: RiftmeshBlobsUnreadable
+        expr: job_code:riftmesh_problems:max{code="blobs-unreadable"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: A node cannot list its files.
           description: Run `riftmesh status` for the subject and what to do.
 
       - alert: RiftmeshBackupOld

@@ -7,7 +7,7 @@ use riftmesh_api::answers::{ProgressAnswer, Query};
 use riftmesh_api::files::ConfigurationLoss;
 use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_raft::RaftNode;
-use riftmesh_statemachine::State;
+use riftmesh_statemachine::{Body, State};
 use serde_json::value::RawValue;
 
 use crate::blobs::BlobAccess;
@@ -41,6 +41,11 @@ pub trait WorkloadView: WorkloadRules {
 
     /// Says what the loss of these files means to each configuration.
     fn losses(&self, _state: &State, _lost: &BTreeSet<BlobHash>) -> Vec<ConfigurationLoss> {
+        Vec::new()
+    }
+
+    /// Returns the commands that raise the workload's limits in bytes, where they are below what is stored.
+    fn limits_that_keep(&self, _state: &State) -> Vec<Body> {
         Vec::new()
     }
 

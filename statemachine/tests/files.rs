@@ -313,6 +313,47 @@ fn a_merged_file_replaces_its_parts_once_it_has_its_copies() {
 }
 
 #[test]
+fn a_merged_segment_is_counted_once_from_level_10_on() {
+    for (level, games) in [(9, 10), (10, 6)] {
+        let mut cluster = Cluster::with_stores();
+        (10..=level).for_each(|level| cluster.upgrade(level));
+        (1..=3).for_each(|file| cluster.play(file));
+        for (parts, file) in [([1, 2], 20), ([20, 3], 21)] {
+            assert_eq!(cluster.merge(&parts, file), Reply::Done);
+            cluster.copy(file, &[1, 2]);
+        }
+        cluster.0 = State::restore(&cluster.0.snapshot()).unwrap();
+        cluster.play(1);
+        cluster.play(3);
+        assert_eq!(cluster.0.ledger(&name()).games, games);
+    }
+}
+
+#[test]
+fn a_write_off_spares_what_a_store_has_and_what_learning_needs() {
+    let mut cluster = Cluster::with_stores();
+    (1..=2).for_each(|file| cluster.play(file));
+    cluster.copy(2, &[NAS[0]]);
+    for file in [10, 12, 14] {
+        cluster.train(file);
+    }
+    cluster.apply(Body::RejectModel {
+        configuration: name(),
+        model: hash(10),
+        reason: Note::Text("lost".to_owned()),
+    });
+    let write_off = Body::Data {
+        configuration: name(),
+        verb: DataVerb::WriteOff(hashes(&[1, 2, 11, 12, 14])),
+    };
+    assert!(cluster.0.check_level(&write_off).is_err());
+    cluster.upgrade(10);
+    cluster.apply(write_off);
+    let left = cluster.0.loss(|_, _| false).files;
+    assert_eq!(Vec::from_iter(left), hashes(&[2, 12, 13, 14, 15]));
+}
+
+#[test]
 fn a_merge_needs_a_voters_copy_and_ends_with_its_last_holder() {
     for mut cluster in [Cluster::at(9), Cluster::with_stores()] {
         (1..=2).for_each(|file| cluster.play(file));

@@ -327,6 +327,7 @@ fn other_orders_need_an_admin_key(cluster: &Fixture) {
         {"revoke-token": id}, {"revoke-certificate": {"node": id, "reason": "r"}}, {"key": {"revoke": id}},
         {"allow-node": {"node": id, "rights": {"store": true}}},
         {"drain-node": {"node": id}}, {"undrain-node": id}, {"forget-node": id},
+        {"lose-copies": {"node": id, "files": []}}, {"write-off": {"configuration": "hex8_2p", "files": []}},
         {"force-rotation": "trusting"}, "abort-rotation", "raise-level",
     ]);
     for (client, order) in (1..).zip(orders.as_array().unwrap()) {

@@ -111,7 +111,7 @@ fn a_node_keeps_no_games_that_it_only_reads_and_missing_ones_are_named() {
     wait("the report of the loss", &[&voter], || {
         (voter.ask("/v1/data/square8_2p")?.as_array()?.len() == 7).then_some(())
     });
-    let part = run(&voter, "data pull square8_2p --out part --json", 0);
+    let part = run(&voter, "data pull square8_2p --out part --json", 1);
     assert_has(&part, "left out 1 of the cluster's 8 games");
     assert_has(&part, r#""unavailable""#);
 }

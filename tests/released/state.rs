@@ -38,7 +38,10 @@ pub fn retire_lost_nodes(voter: &RunningVoter) {
     for member in voter.answer("/v1/members").as_array().unwrap() {
         if member["node"] != own {
             let node = member["node"].as_str().unwrap();
-            voter.until_exit(0, &format!("node retire {node} --reason lost --within 1s"));
+            voter.until_exit(
+                0,
+                &format!("node retire {node} --reason lost --within 1s --lose-files"),
+            );
         }
     }
 }

@@ -163,6 +163,9 @@ pub struct TaskJob {
     pub has_files: bool,
     /// True if it has a stored log.
     pub has_log: bool,
+    /// The number of its stored files that no running node has: pieces of inputs and outputs, logs and results.
+    #[serde(default)]
+    pub lost_files: u64,
     /// The counts of an array's members.
     pub array: Option<ArrayCounts>,
 }
@@ -193,6 +196,7 @@ impl TaskJob {
             max_retries: 0,
             has_files: false,
             has_log: false,
+            lost_files: 0,
             array: None,
         }
     }

@@ -9,15 +9,16 @@ use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, Millis};
 use riftmesh_raft::mutants::ApplyMutant;
 use riftmesh_storage::StorageError;
+use tokio::time::Instant;
 
 use super::BlobAccess;
 use super::inventory::Inventory;
 use crate::protocol::files::{CopyWorth, FilePolicy, FileStanding};
 
 /// A node makes room once its files take this percentage of its budget, until they take the second.
-const FILL_HIGH: u64 = 80;
+pub const FILL_HIGH: u64 = 80;
 const FILL_LOW: u64 = 75;
-/// A younger unnamed file may be a job's output whose completion is on its way.
+/// A younger unnamed file may be a job's output whose completion is on its way, unless it is known to be settled.
 const OUTPUT_AGE_MAX: Millis = Millis::from_secs(120);
 /// The sweep interval is a quarter of the retention period, clamped to these bounds.
 const EVERY_MIN: Duration = Duration::from_secs(1);
@@ -37,11 +38,10 @@ pub fn bytes_in_use(
     inventory: &Inventory,
     standings: &[(BlobHash, Option<FileStanding>)],
 ) -> u64 {
-    let is_fresh = |blob| {
-        blobs
-            .store
-            .last_use(blob)
-            .is_ok_and(|at| wall_clock().since(at) < OUTPUT_AGE_MAX)
+    let is_fresh = |blob: &BlobHash| {
+        let is_settled = blobs.remembered().is_settled(*blob, Instant::now());
+        let is_young = |at| wall_clock().since(at) < OUTPUT_AGE_MAX;
+        !is_settled && blobs.store.last_use(blob).is_ok_and(is_young)
     };
     let in_use = standings.iter().filter(|(blob, standing)| match standing {
         Some(standing) => !standing.worth.is_listed() && blobs.is_pinned(*blob),
@@ -77,6 +77,8 @@ pub struct Sweep {
     /// The bytes to free.
     pub excess: u64,
     pub now: Millis,
+    /// A moment before the standings were asked for.
+    pub asked: Instant,
 }
 
 impl Collector {
@@ -98,7 +100,9 @@ impl Collector {
             let Some(age) = age(&blob) else { continue };
             let batch = inventory.blobs.get(&blob).and_then(|local| local.batch);
             match (standing, batch) {
+                (_, Some(number)) if number > sweep.policy.archive_trimmed => {}
                 (Some(standing), _) => {
+                    blobs.remembered().settle(blob);
                     if age.duration() >= sweep_interval(&sweep.policy) / 2 {
                         drop(blobs.store.touch(&blob));
                     }
@@ -109,7 +113,6 @@ impl Collector {
                     };
                     named.push((FileStanding { worth, ..standing }, blob));
                 }
-                (None, Some(number)) if number > sweep.policy.archive_trimmed => {}
                 (None, Some(_)) => unnamed.push((Millis(u64::MAX), blob)),
                 (None, None) => unnamed.push((age, blob)),
             }
@@ -139,12 +142,13 @@ impl Collector {
                 excess = excess.saturating_sub(leftover.bytes);
             }
         }
-        for (age, blob) in unnamed
-            .into_iter()
-            .rev()
-            .filter(|(_, blob)| before.contains(blob))
-        {
-            if is_due(age, excess) && remove(blobs, blob)? {
+        for (age, blob) in unnamed.into_iter().rev() {
+            // An upload is pinned until it is settled, so the pin has to be looked at first.
+            let is_deleted =
+                !blobs.is_pinned(blob) && blobs.remembered().is_settled(blob, sweep.asked);
+            let may_go =
+                (is_deleted && excess > 0) || (before.contains(&blob) && is_due(age, excess));
+            if may_go && remove(blobs, blob)? {
                 excess = excess.saturating_sub(inventory.forget(blob));
                 removed += 1;
             }
@@ -195,12 +199,14 @@ impl Sweep {
         policy: FilePolicy,
         standings: Vec<(BlobHash, Option<FileStanding>)>,
         excess: u64,
+        asked: Instant,
     ) -> Self {
         Self {
             policy,
             standings,
             excess,
             now: wall_clock(),
+            asked,
         }
     }
 }

@@ -27,7 +27,7 @@ const PAUSE_UNFIT: Duration = Duration::from_secs(3_600);
 
 /// The error for a file that has its hash, but is not what its worker said.
 #[derive(Debug, thiserror::Error)]
-#[error("file {} is smaller than it was registered, or poses as a part of the archive", .0.short())]
+#[error("file {} is smaller than it was registered", .0.short())]
 struct UnfitFile(BlobHash);
 
 struct Download {

@@ -119,6 +119,7 @@ impl BlobAccess {
         let _only_download = pin.0.lock().await;
         if !self.store.contains(&hash) {
             self.download(hash, source, silent, &path).await?;
+            self.remembered().settle(hash);
         }
         Ok(path)
     }

@@ -11,7 +11,9 @@ use riftmesh_storage::{BlobStore, StorageError};
 #[derive(Debug, Clone, Copy)]
 pub struct LocalBlob {
     pub bytes: u64,
-    /// Its number, if it is a batch of the archive.
+    /// The number of the batch like which it begins. A user's file can begin with anything.
+    number: Option<u64>,
+    /// Its number, if it is a batch of this node's archive.
     pub batch: Option<u64>,
 }
 
@@ -19,16 +21,17 @@ impl LocalBlob {
     /// Reads the size and the first bytes of a blob.
     pub fn read(store: &BlobStore, blob: BlobHash) -> Result<Self, StorageError> {
         let (bytes, start) = store.peek(&blob)?;
+        let number = ArchiveBatch::number_in(&start);
         Ok(Self {
             bytes,
-            batch: ArchiveBatch::number_in(&start),
+            number,
+            batch: number,
         })
     }
 
-    /// True if it can be the file that a worker has registered with this size. The limits in bytes rely on the size,
-    /// and the collector would take a false batch for a part of the archive.
+    /// True if it can be the file that a worker has registered with this size. The limits in bytes rely on the size.
     pub fn is_fit(self, registered_bytes: u64) -> bool {
-        self.bytes >= registered_bytes && self.batch.is_none()
+        self.bytes >= registered_bytes
     }
 }
 
@@ -75,13 +78,20 @@ impl Inventory {
             Some(Leftover { hash, path, bytes })
         });
         self.leftovers = leftovers.collect();
-        let batches = self.blobs.values().filter(|blob| blob.batch.is_some());
-        self.archive_bytes = batches.map(|blob| blob.bytes).sum();
         let sizes = self.blobs.values().map(|blob| blob.bytes);
         self.bytes = sizes
             .chain(self.leftovers.iter().map(|leftover| leftover.bytes))
             .sum();
         Ok(changed)
+    }
+
+    /// Decides which of the blobs that begin like a batch with some number are one.
+    pub fn find_archive(&mut self, is_batch: impl Fn(BlobHash, u64) -> bool) {
+        for (hash, blob) in &mut self.blobs {
+            blob.batch = blob.number.filter(|number| is_batch(*hash, *number));
+        }
+        let batches = self.blobs.values().filter(|blob| blob.batch.is_some());
+        self.archive_bytes = batches.map(|blob| blob.bytes).sum();
     }
 
     /// Notes a blob, and returns true if it is new. One that cannot be read now is tried at the next look.

@@ -4,7 +4,7 @@
 //! report.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::mem::take;
+use std::mem::{replace, take};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -229,7 +229,12 @@ impl FileKeeper {
                 (inventory.refresh(&blobs.store), DiskSpace::of(&dir))
             })
             .await?;
+        let could_list = !replace(&mut self.blobs.remembered().cannot_list, changed.is_err());
+        if let (true, Err(error)) = (could_list, &changed) {
+            tracing::error!(%error, "cannot list this node's files");
+        }
         self.changed.extend(changed?);
+        self.find_archive();
         let usual = space.map_or(DEFAULT_BUDGET_MAX, |space| {
             (space.total / 5).min(DEFAULT_BUDGET_MAX)
         });
@@ -245,6 +250,21 @@ impl FileKeeper {
         self.budget = chosen.min(room.unwrap_or(u64::MAX));
         self.next_look = Instant::now() + (begin.elapsed() * REST_FACTOR).max(LOOK_INTERVAL);
         Ok(())
+    }
+
+    /// Tells the archive's batches from users' files that begin like them. Only a voter has an archive.
+    fn find_archive(&mut self) {
+        let newest = self.config.raft.as_ref().map(|raft| {
+            raft.read(|_, state| {
+                // A voter that has no state yet may have been given the blobs of another.
+                let head = state.archive_head().map_or(0, |head| head.number);
+                state.node(raft.node()).map_or(u64::MAX, |_| head)
+            })
+        });
+        let remembered = self.blobs.remembered();
+        self.inventory.find_archive(|blob, number| {
+            newest.is_some_and(|newest| number <= newest) && remembered.may_be_batch(blob, number)
+        });
     }
 
     /// Brings this node's offer up to date, unless its budget has moved by under 2 %.
@@ -273,7 +293,11 @@ impl FileKeeper {
                     .max(LOOK_INTERVAL)
                     .min(collector::sweep_interval(policy)),
             };
-            at.elapsed() >= rest || had_table != policy.has_table
+            // Uploads can fill a small store between two looks.
+            let has_grown = self.blobs.remembered().new_bytes > self.budget / 10;
+            (has_grown && at.elapsed() >= took)
+                || at.elapsed() >= rest
+                || had_table != policy.has_table
         })
     }
 
@@ -342,10 +366,15 @@ impl FileKeeper {
     /// Compares the whole disk with the table, and collects.
     async fn sweep(&mut self, policy: FilePolicy) -> anyhow::Result<()> {
         let begin = Instant::now();
+        self.blobs.remembered().new_bytes = 0;
         self.look(&policy).await?;
+        let is_stored = |blob: &BlobHash| self.inventory.blobs.contains_key(blob);
+        (self.blobs.remembered()).tidy(is_stored, begin, policy.archive_trimmed);
         let held = self.table.holdings().await?;
         let blobs: BTreeSet<_> = self.inventory.blobs.keys().copied().chain(held).collect();
         let standings = self.table.standings(&Vec::from_iter(blobs)).await?;
+        // A voter that has just started may have caught up only now.
+        self.find_archive();
         self.reconcile(&policy, &standings).await?;
         let (bytes_in_use, standings) = self
             .on_disk(|blobs, inventory, _| {
@@ -356,7 +385,7 @@ impl FileKeeper {
             })
             .await?;
         self.bytes_in_use = bytes_in_use;
-        let sweep = Sweep::new(policy, standings, self.excess());
+        let sweep = Sweep::new(policy, standings, self.excess(), begin);
         let listed = self
             .on_disk(|blobs, inventory, collector| collector.sweep(blobs, inventory, sweep))
             .await?;
@@ -366,14 +395,12 @@ impl FileKeeper {
 
     /// Asks the log to drop these copies, and deletes those for which it has agreed.
     async fn give_up(&mut self, copies: BTreeMap<BlobHash, CopyWorth>) -> anyhow::Result<()> {
-        let (old, spare): (Vec<_>, Vec<_>) = copies
-            .keys()
-            .partition(|file| copies[file] == CopyWorth::OldAndLast);
+        let spare = Vec::from_iter(copies.keys().copied());
         self.table
-            .change_lists((&spare, &old), |spare, old| FileVerb::Drop { spare, old })
+            .change_lists((&spare, &[]), |spare, old| FileVerb::Drop { spare, old })
             .await?;
         let mut removed = 0;
-        for (file, standing) in self.table.standings(&[&spare[..], &old].concat()).await? {
+        for (file, standing) in self.table.standings(&spare).await? {
             match standing.map(|standing| standing.worth) {
                 // Its other holders have just vanished, so it is reported again.
                 Some(CopyWorth::Wanted) if copies[&file] == CopyWorth::Spare => {
@@ -392,11 +419,7 @@ impl FileKeeper {
             }
         }
         if removed > 0 {
-            tracing::info!(
-                removed,
-                last_copies_of_old_games = old.len(),
-                "gave up copies to make room"
-            );
+            tracing::info!(removed, "gave up copies to make room");
         }
         Ok(())
     }

@@ -10,6 +10,7 @@ mod inventory;
 pub(crate) mod keeper;
 mod placement;
 mod recent;
+mod remembered;
 pub(crate) mod scrub;
 pub mod survey;
 #[cfg(test)]
@@ -20,7 +21,7 @@ pub(crate) mod table_client;
 mod tests;
 mod uploads;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -34,6 +35,7 @@ use crate::protocol::Holder;
 
 pub use self::download::BorrowedBlob;
 pub use self::recent::RecentFiles;
+use self::remembered::Remembered;
 pub use self::uploads::NewFiles;
 use crate::gossip::SharedMesh;
 
@@ -54,6 +56,7 @@ pub struct BlobAccess {
     /// Knows the protocols of the holders.
     mesh: Option<SharedMesh>,
     pins: Mutex<Pins>,
+    remembered: Mutex<Remembered>,
     borrowed: Arc<Semaphore>,
 }
 
@@ -67,6 +70,7 @@ impl BlobAccess {
             node,
             mesh: None,
             pins: Mutex::default(),
+            remembered: Mutex::default(),
             borrowed,
         }
     }
@@ -144,7 +148,9 @@ impl BlobAccess {
     /// Fails on disk errors.
     pub async fn keep(&self, file: PathBuf) -> anyhow::Result<(BlobHash, u64)> {
         let store = Arc::clone(&self.store);
-        Ok(tokio::task::spawn_blocking(move || store.put_file(&file)).await??)
+        let (hash, bytes) = tokio::task::spawn_blocking(move || store.put_file(&file)).await??;
+        self.remembered().note_new(hash, bytes);
+        Ok((hash, bytes))
     }
 
     /// Stores bytes durably and returns their hash.
@@ -152,8 +158,10 @@ impl BlobAccess {
     /// # Errors
     /// Fails on disk errors.
     pub async fn put_bytes(&self, bytes: Vec<u8>) -> anyhow::Result<BlobHash> {
-        let store = Arc::clone(&self.store);
-        Ok(tokio::task::spawn_blocking(move || store.put(&bytes)).await??)
+        let (store, size) = (Arc::clone(&self.store), bytes.len() as u64);
+        let hash = tokio::task::spawn_blocking(move || store.put(&bytes)).await??;
+        self.remembered().note_new(hash, size);
+        Ok(hash)
     }
 
     /// Removes an unreferenced blob immediately. If that fails or it is in use, the collector removes it later.
@@ -163,6 +171,21 @@ impl BlobAccess {
         if !matches!(removed, Ok(Ok(_))) {
             tracing::warn!(hash = hash.short(), ?removed, "a blob could not be removed");
         }
+    }
+
+    /// Returns the nodes that gossip has not lost, and this one.
+    pub fn running_nodes(&self) -> BTreeSet<NodeId> {
+        let members = self.mesh.iter().flat_map(|mesh| mesh.members());
+        let running = members.filter(|it| !it.state.is_gone());
+        running.map(|it| it.node).chain([self.node]).collect()
+    }
+
+    /// Returns the size of the archive's batches on this disk. It blocks.
+    pub(crate) fn archive_bytes(&self) -> Result<u64, StorageError> {
+        let mut inventory = inventory::Inventory::default();
+        inventory.refresh(&self.store)?;
+        inventory.find_archive(|_, _| true);
+        Ok(inventory.archive_bytes)
     }
 
     /// Returns the voters that gossip has not lost.

@@ -49,11 +49,17 @@ fn fill_max(class: FileClass) -> u64 {
     match class {
         FileClass::Network | FileClass::Checkpoint => 100,
         FileClass::Games | FileClass::Merge | FileClass::Task => 90,
-        _ => 70,
+        FileClass::OldGames => 70,
     }
 }
 
 impl Store {
+    /// Returns the bytes of a class that it can still take.
+    fn room(&self, class: FileClass, used: &StoreUse) -> u64 {
+        let used = used.get(&self.node).copied().unwrap_or(0);
+        (self.budget / 100 * fill_max(class)).saturating_sub(used)
+    }
+
     /// Weighted rendezvous hashing: each file ranks the stores in its own order, in which larger ones tend to be early.
     fn rank(&self, file: BlobHash) -> f64 {
         let [a, b, c, d, e, f, g, h, ..] = file.0;
@@ -83,6 +89,15 @@ impl StoreFleet {
             || record.holders.contains(&store.node)
     }
 
+    pub fn has_running_holder(&self, record: &FileRecord) -> bool {
+        record.holders.iter().any(|holder| self.is_running(*holder))
+    }
+
+    /// True if a running node has the file, but too few stores.
+    pub fn is_at_risk(&self, record: &FileRecord) -> bool {
+        self.copies(record) < self.needed(record) && self.has_running_holder(record)
+    }
+
     /// Returns the number of stores that should hold a file.
     pub fn wanted(&self, record: &FileRecord) -> usize {
         match self.copies_games || record.class() == FileClass::Network {
@@ -97,13 +112,40 @@ impl StoreFleet {
         }
     }
 
-    /// Counts the stores that hold a file and have not been given up.
+    /// Returns the number of copies below which a file is at risk. It asks for none on draining stores.
+    pub fn needed(&self, record: &FileRecord) -> usize {
+        let is_old = record.class() == FileClass::OldGames;
+        self.lasting(record).min(if is_old { 1 } else { COPIES })
+    }
+
+    /// Returns the number of wanted copies that stores which are not draining could hold.
+    fn lasting(&self, record: &FileRecord) -> usize {
+        let stores = self.stores.iter().filter(|store| !store.is_draining);
+        let stores = stores.filter(|store| self.may_hold(store, record));
+        stores.take(self.wanted(record)).count()
+    }
+
+    /// Returns the size of the largest new file of a class for which enough stores have room.
+    pub fn room(&self, class: FileClass, used: &StoreUse) -> u64 {
+        let may_hold =
+            |it: &&Store| class != FileClass::Task || !self.distrusted.contains(&it.node);
+        let stores = self.stores.iter().filter(may_hold);
+        let all_drain = stores.clone().all(|store| store.is_draining);
+        let stores = stores.filter(|store| all_drain || !store.is_draining);
+        let mut rooms: Vec<_> = stores.map(|store| store.room(class, used)).collect();
+        rooms.sort_unstable();
+        let enough = rooms.into_iter().rev().take(COPIES);
+        enough.min().unwrap_or(u64::MAX)
+    }
+
+    /// Counts the stores that hold a file, and are neither given up nor draining.
     pub fn copies(&self, record: &FileRecord) -> usize {
         let stores = record
             .holders
             .iter()
             .filter_map(|holder| self.store(*holder));
-        stores.filter(|store| !store.is_given_up).count()
+        let lasting = stores.filter(|store| !store.is_given_up && !store.is_draining);
+        lasting.count()
     }
 
     /// Returns the stores that should hold a file: two, in two zones if possible, for a network all voters, and
@@ -114,14 +156,7 @@ impl StoreFleet {
     pub fn targets(&self, file: BlobHash, record: &FileRecord, used: &StoreUse) -> Vec<&Store> {
         let class = record.class();
         let holds = |store: &Store| record.holders.contains(&store.node);
-        let has_room = |store: &Store| {
-            let after = used
-                .get(&store.node)
-                .copied()
-                .unwrap_or(0)
-                .saturating_add(record.bytes);
-            after <= store.budget / 100 * fill_max(class)
-        };
+        let has_room = |store: &Store| record.bytes <= store.room(class, used);
         let is_able = |store: &&Store| match holds(store) {
             true => !store.is_given_up,
             false => self.is_running(store.node) && has_room(store) && self.may_hold(store, record),
@@ -188,7 +223,7 @@ impl StoreFleet {
                 .holders
                 .iter()
                 .filter(|holder| self.is_running(**holder));
-            let is_safe = self.copies_games && self.copies(record) >= self.wanted(record).max(1);
+            let is_safe = self.copies_games && self.copies(record) >= self.lasting(record).max(1);
             return match running.count() {
                 COPIES.. => CopyWorth::Cache,
                 1.. if is_safe => CopyWorth::Cache,
@@ -203,12 +238,11 @@ impl StoreFleet {
         targets.retain(|store| store.node != node);
         let done = targets
             .iter()
-            .filter(|store| holds(store.node) && self.is_running(store.node));
+            .filter(|store| holds(store.node) && self.is_running(store.node) && !store.is_draining);
         let done = done.count();
         match record.class() {
-            _ if !is_target && done >= self.wanted(record).max(1) => CopyWorth::Spare,
+            _ if !is_target && done >= self.lasting(record).max(1) => CopyWorth::Spare,
             FileClass::OldGames if done > 0 => CopyWorth::Old,
-            FileClass::OldGames if targets.is_empty() => CopyWorth::OldAndLast,
             _ => CopyWorth::Needed,
         }
     }

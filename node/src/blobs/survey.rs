@@ -5,8 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use riftmesh_api::files::RiskAnswer;
 use riftmesh_base::{BlobHash, Millis, NodeId};
-use riftmesh_statemachine::files::{FileClass, FileRecord, FileTable};
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::bounds::COPIES;
+use riftmesh_statemachine::files::{FileClass, FileLoss, FileOwner, FileRecord, FileTable};
 
+use super::collector::FILL_HIGH;
 use super::placement::{StoreFleet, StoreUse};
 use crate::protocol::files::CopyOrder;
 
@@ -40,16 +43,22 @@ pub struct FileSurvey {
     /// The totals of the classes that have files.
     pub classes: BTreeMap<FileClass, ClassTotals>,
     /// The files that no running node has.
-    pub lost: BTreeSet<BlobHash>,
-    /// The cluster time at which the oldest protected file at risk was made.
-    pub oldest_at_risk: Option<Millis>,
-    /// True if too few stores are running and have room for some protected file.
+    pub lost: FileLoss,
+    /// The nodes with a file that no running node has, apart from draining ones.
+    pub last_holders: BTreeSet<NodeId>,
+    /// The cluster time at which the oldest file at risk was made.
+    oldest_at_risk: Option<Millis>,
+    /// True if too few stores are running and have room for some file.
     pub lacks_room: bool,
 }
 
 impl FileSurvey {
-    pub(super) fn of(table: FileTable, fleet: StoreFleet) -> Self {
-        let mut survey = Self::default();
+    pub(super) fn of(state: &State, table: FileTable, fleet: StoreFleet) -> Self {
+        let mut survey = Self {
+            lost: state.loss(|_, record| fleet.has_running_holder(record)),
+            last_holders: state.last_holders(|node| fleet.is_running(node)),
+            ..Self::default()
+        };
         for (file, record) in table.iter() {
             survey.count(&fleet, file, record);
         }
@@ -59,12 +68,15 @@ impl FileSurvey {
             .map(|(store, (_, bytes))| (*store, *bytes))
             .collect();
         let mut open = Vec::new();
-        for (file, record) in table.iter().filter(|(file, _)| !survey.lost.contains(file)) {
+        for (file, record) in table
+            .iter()
+            .filter(|(_, record)| fleet.has_running_holder(record))
+        {
             let targets = fleet.targets(file, record, &survey.used);
             let is_done = targets
                 .iter()
                 .all(|store| record.holders.contains(&store.node));
-            if !is_done || targets.len() < fleet.wanted(record) {
+            if !is_done || fleet.is_at_risk(record) {
                 open.push((file, record));
             }
         }
@@ -97,28 +109,19 @@ impl FileSurvey {
         let totals = self.classes.entry(record.class()).or_default();
         totals.files += 1;
         totals.bytes = totals.bytes.saturating_add(record.bytes);
-        if !record
-            .holders
-            .iter()
-            .any(|holder| fleet.is_running(*holder))
-        {
-            totals.lost += 1;
-            self.lost.insert(file);
-        } else if fleet.copies(record) < fleet.wanted(record) {
+        totals.lost += u64::from(self.lost.files.contains(&file));
+        if fleet.is_at_risk(record) {
             totals.at_risk += 1;
-            if record.class().is_protected() {
-                self.oldest_at_risk = Some(
-                    self.oldest_at_risk
-                        .map_or(record.made, |known| known.min(record.made)),
-                );
-            }
+            let oldest = self.oldest_at_risk.get_or_insert(record.made);
+            *oldest = record.made.min(*oldest);
         }
     }
 
     /// Gives a file to the stores that lack it, and counts it against their budgets.
     fn order(&mut self, fleet: &StoreFleet, file: BlobHash, record: &FileRecord) {
         let targets = fleet.targets(file, record, &self.used);
-        self.lacks_room |= record.class().is_protected() && targets.len() < fleet.wanted(record);
+        let lasting = targets.iter().filter(|store| !store.is_draining);
+        self.lacks_room |= lasting.count() < fleet.needed(record);
         for store in targets
             .into_iter()
             .filter(|store| !record.holders.contains(&store.node))
@@ -155,65 +158,99 @@ impl FileSurvey {
         stores.map(move |store| (store.node, bytes(store.node), store.budget))
     }
 
-    /// Returns the files of a newer `table` that no running node would have `without` some, and the counts of the
-    /// answer.
-    pub(super) fn risk(
-        &self,
-        table: &FileTable,
-        without: &BTreeSet<NodeId>,
-    ) -> (BTreeSet<BlobHash>, RiskAnswer) {
-        let (fleet, mut lost, mut answer) = (&self.fleet, BTreeSet::new(), RiskAnswer::default());
-        let stays = |node: &NodeId| fleet.is_running(*node) && !without.contains(node);
-        let held = self
-            .held
-            .iter()
-            .map(|(store, (_, bytes))| (*store, *bytes))
-            .collect();
-        // The time of each job's latest checkpoint, and whether it is lost.
+    /// Returns the files that a running node has, but too few stores, among those that were made by `made`.
+    pub fn at_risk(&self, state: &State, made: Millis) -> FileLoss {
+        if self.oldest_at_risk.is_none_or(|oldest| oldest > made) {
+            return FileLoss::default();
+        }
+        state.loss(|_, record| record.made > made || !self.fleet.is_at_risk(record))
+    }
+
+    /// Returns the size of the largest new file of a class for which enough stores have room.
+    pub fn room(&self, class: FileClass) -> u64 {
+        self.fleet.room(class, &self.used)
+    }
+
+    /// Returns the stores that are not draining, and whose collectors cannot make room, as [`Self::stores`] does.
+    pub fn full_stores(&self) -> impl Iterator<Item = (NodeId, u64, u64)> {
+        self.lasting_stores().filter(is_full)
+    }
+
+    /// True if so many stores are full that new files cannot get their copies for much longer.
+    pub fn is_full(&self) -> bool {
+        let roomy = self.lasting_stores().filter(|store| !is_full(store));
+        roomy.count() < self.lasting_stores().count().min(COPIES)
+    }
+
+    fn lasting_stores(&self) -> impl Iterator<Item = (NodeId, u64, u64)> {
+        let drains = |node| self.fleet.store(node).is_some_and(|it| it.is_draining);
+        self.stores().filter(move |(node, ..)| !drains(*node))
+    }
+
+    /// True if a node's copies remain `without` some nodes.
+    fn stays(&self, state: &State, without: &BTreeSet<NodeId>, node: NodeId) -> bool {
+        self.fleet.is_running(node) && !without.contains(&node) && !state.is_node_draining(node)
+    }
+
+    /// Returns what a newer `state` would lose with the nodes `without`. If there are none, it is what is lost now.
+    pub fn loss(&self, state: &State, without: &BTreeSet<NodeId>) -> FileLoss {
+        if without.is_empty() {
+            return state.loss(|_, record| self.fleet.has_running_holder(record));
+        }
+        state.loss(|_, record| {
+            let holders = || record.holders.iter();
+            !holders().any(|holder| without.contains(holder))
+                || holders().any(|holder| self.stays(state, without, *holder))
+        })
+    }
+
+    /// Returns [`Self::loss`], and the counts of the answer.
+    pub(super) fn risk(&self, state: &State, without: &BTreeSet<NodeId>) -> (FileLoss, RiskAnswer) {
+        let (fleet, table) = (&self.fleet, state.file_table());
+        let (loss, mut answer) = (self.loss(state, without), RiskAnswer::default());
+        let stays = |node: &NodeId| self.stays(state, without, *node);
+        let unstored = state.loss(|_, record| {
+            let holders = || record.holders.iter();
+            !holders().any(|holder| without.contains(holder))
+                || holders().any(|holder| stays(holder) && fleet.store(*holder).is_some())
+        });
+        let held = self.stores().map(|(store, bytes, _)| (store, bytes));
+        let held = held.collect();
+        let is_copied = |file: &&BlobHash| {
+            table.get(**file).is_some_and(|record| {
+                // A draining store takes a file if no other can, which is better than nothing.
+                let fetches = |node| !without.contains(&node) && !record.holders.contains(&node);
+                let targets = fleet.targets(**file, record, &held);
+                fleet.has_running_holder(record) && targets.iter().any(|store| fetches(store.node))
+            })
+        };
+        answer.copying = unstored.files.iter().filter(is_copied).count() as u64;
+        answer.needed_copies = unstored.files.len() as u64;
+        answer.sole_copies = loss.files.len() as u64 * u64::from(!without.is_empty());
+        answer.checkpoints = self.lost_checkpoints(&table, &loss);
+        answer.copies_games = fleet.copies_games;
+        (loss, answer)
+    }
+
+    /// Counts the jobs whose latest checkpoint is among the lost files.
+    fn lost_checkpoints(&self, table: &FileTable, loss: &FileLoss) -> u64 {
         let mut checkpoints = BTreeMap::<_, (Millis, bool)>::new();
-        // A merged file that waits for its copies still has its parts.
-        for (file, record) in table
-            .iter()
-            .filter(|(_, record)| record.class() != FileClass::Merge)
-        {
-            let theirs = || {
-                record
-                    .holders
-                    .iter()
-                    .filter(|holder| without.contains(holder))
-            };
-            let others = || record.holders.iter().filter(|holder| stays(holder));
-            let is_theirs = theirs().next().is_some();
-            if others().next().is_none() && (is_theirs || without.is_empty()) {
-                lost.insert(file);
-                answer.sole_copies += u64::from(is_theirs);
-            }
-            // A checkpoint that is gone in any case must not hide the earlier one, on which its job now depends.
-            let is_gone = others().next().is_none() && !lost.contains(&file);
-            for owner in record
-                .owners
-                .iter()
-                .filter(|owner| owner.class() == FileClass::Checkpoint && !is_gone)
-            {
-                let latest = checkpoints.entry(owner).or_default();
-                *latest = (record.made, lost.contains(&file)).max(*latest);
-            }
-            let stores = || others().filter_map(|holder| fleet.store(*holder));
-            if is_theirs && stores().next().is_none() {
-                answer.needed_copies += u64::from(record.class().is_protected());
-            }
-            // A store that is drained too may be switched off with them.
-            if is_theirs && stores().all(|store| store.is_draining) {
-                let targets = fleet.targets(file, record, &held);
-                let fetches = |node: &NodeId| stays(node) && !record.holders.contains(node);
-                answer.copying += u64::from(
-                    theirs().any(|holder| fleet.is_running(*holder))
-                        && targets.iter().any(|store| fetches(&store.node)),
-                );
+        for (file, record) in table.iter() {
+            let is_lost = loss.files.contains(&file);
+            for owner in &record.owners {
+                // A checkpoint that is gone in any case must not hide the earlier one, on which its job now depends.
+                if let FileOwner::Checkpoint(job) = owner
+                    && (is_lost || self.fleet.has_running_holder(record))
+                {
+                    let latest = checkpoints.entry(*job).or_default();
+                    *latest = (record.made, is_lost).max(*latest);
+                }
             }
         }
-        answer.checkpoints = checkpoints.values().filter(|(_, is_lost)| *is_lost).count() as u64;
-        answer.copies_games = fleet.copies_games;
-        (lost, answer)
+        checkpoints.values().filter(|(_, is_lost)| *is_lost).count() as u64
     }
+}
+
+fn is_full((_, bytes, budget): &(NodeId, u64, u64)) -> bool {
+    *bytes >= budget / 100 * FILL_HIGH
 }

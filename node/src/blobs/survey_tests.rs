@@ -18,6 +18,7 @@ use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::{Batch, Body, Command, State};
 use riftmesh_storage::BlobStore;
 use riftmesh_transport::memory::MemoryNetwork;
+use tokio::time::Instant;
 
 use super::BlobAccess;
 use super::collector::{Collector, Sweep};
@@ -128,7 +129,18 @@ impl World {
     }
 
     fn survey(&self) -> FileSurvey {
-        FileSurvey::of(self.state.file_table(), self.fleet.clone())
+        FileSurvey::of(&self.state, self.state.file_table(), self.fleet.clone())
+    }
+
+    fn at_risk(&self) -> Vec<FileClass> {
+        let loss = self.survey().at_risk(&self.state, self.state.now());
+        loss.parts.iter().map(|part| part.class).collect()
+    }
+
+    fn drain(&mut self, store: u64) {
+        let (node, grace) = (NodeId(store), None);
+        self.apply(Body::DrainNode { node, grace });
+        self.fleet.stores[store as usize - 1].is_draining = true;
     }
 
     /// Carries out all orders, and returns their number.
@@ -194,7 +206,7 @@ fn files_get_two_zones_and_a_voter_and_large_stores_get_more() {
     );
     assert!((150..250).contains(&world.held_by(1)) && (20..80).contains(&world.held_by(3)));
     assert_eq!(world.worth(RENTAL, world.files[0]), CopyWorth::Spare);
-    assert_eq!(world.survey().oldest_at_risk, None);
+    assert!(world.at_risk().is_empty());
 }
 
 #[test]
@@ -260,16 +272,15 @@ fn the_window_comes_before_old_games_and_a_lack_of_room_is_named() {
         .map(|file| world.stores_of(*file).len())
         .collect();
     assert_eq!(copied, [vec![0; 11], vec![1; 4], vec![2; 5]].concat());
-    assert!(!world.survey().lacks_room);
-    assert_eq!(
-        world.worth(NodeId(1), world.files[13]),
-        CopyWorth::OldAndLast
-    );
-    assert_eq!(world.worth(RENTAL, world.files[0]), CopyWorth::OldAndLast);
+    assert_eq!(world.at_risk(), [FileClass::OldGames]);
+    assert_eq!(world.worth(NodeId(1), world.files[13]), CopyWorth::Needed);
+    assert_eq!(world.worth(RENTAL, world.files[0]), CopyWorth::Needed);
     assert_eq!(world.worth(NodeId(1), world.files[19]), CopyWorth::Needed);
     world.play(3);
     world.settle();
-    assert!(world.survey().lacks_room && world.survey().oldest_at_risk.is_some());
+    assert_eq!(world.at_risk(), [FileClass::Games, FileClass::OldGames]);
+    assert!(world.survey().lacks_room && world.survey().is_full());
+    assert_eq!(world.survey().room(FileClass::Task), 0);
 }
 
 #[test]
@@ -310,11 +321,10 @@ fn the_risk_counts_sole_copies_until_a_store_has_them() {
     let mut world = World::new(&[("a", 1 << 20, true); 2]);
     world.play(3);
     let risk = |world: &World, without: &[NodeId]| {
-        let (lost, answer) = world.survey().risk(
-            &world.state.file_table(),
-            &without.iter().copied().collect(),
-        );
-        (lost.len(), answer.sole_copies, answer.copying)
+        let (lost, answer) = world
+            .survey()
+            .risk(&world.state, &without.iter().copied().collect());
+        (lost.files.len(), answer.sole_copies, answer.copying)
     };
     assert_eq!(
         (risk(&world, &[]), risk(&world, &[RENTAL])),
@@ -323,7 +333,7 @@ fn the_risk_counts_sole_copies_until_a_store_has_them() {
     world.settle();
     assert_eq!(risk(&world, &[RENTAL, NodeId(1)]), (0, 0, 0));
     let stores = [NodeId(1), NodeId(2)].into();
-    let (_, answer) = world.survey().risk(&world.state.file_table(), &stores);
+    let (_, answer) = world.survey().risk(&world.state, &stores);
     assert_eq!(
         (answer.sole_copies, answer.needed_copies),
         (0, 3),
@@ -340,15 +350,32 @@ fn a_drain_waits_for_files_whose_other_holder_is_drained_too() {
     let holders = world.stores_of(world.files[0]);
     let copying = |world: &World| {
         let without = [NodeId(holders[0])].into();
-        let (_, answer) = world.survey().risk(&world.state.file_table(), &without);
+        let (_, answer) = world.survey().risk(&world.state, &without);
         answer.copying
     };
     for (holder, expected) in holders.iter().zip([0, 1]) {
-        world.fleet.stores[*holder as usize - 1].is_draining = true;
+        world.drain(*holder);
         assert_eq!(copying(&world), expected);
     }
     world.settle();
     assert_eq!(copying(&world), 0);
+}
+
+#[test]
+fn a_draining_holder_counts_for_nothing() {
+    let mut world = World::new(&[("a", 10, true), ("a", 1_000, false), ("a", 1_000, false)]);
+    world.play(1);
+    world.settle();
+    world.fleet.running.remove(&RENTAL);
+    let loses = |world: &World, without: &[u64]| {
+        let without = without.iter().copied().map(NodeId).collect();
+        !world.survey().loss(&world.state, &without).is_empty()
+    };
+    world.drain(2);
+    assert!(!loses(&world, &[2]) && loses(&world, &[3]));
+    world.drain(3);
+    assert!(loses(&world, &[2]) && !loses(&world, &[]));
+    assert_eq!(world.at_risk(), [FileClass::Games]);
 }
 
 #[test]
@@ -397,7 +424,7 @@ fn a_checkpoint_that_is_gone_puts_the_earlier_one_at_risk() {
     });
     let without_stores = |world: &World| {
         let stores = [NodeId(1), NodeId(2)].into();
-        let (_, answer) = world.survey().risk(&world.state.file_table(), &stores);
+        let (_, answer) = world.survey().risk(&world.state, &stores);
         answer.checkpoints
     };
     assert_eq!(without_stores(&world), 0, "the rental has the latest");
@@ -440,7 +467,7 @@ fn room_is_made_from_the_least_valuable_files() {
         CopyWorth::Cache,
         CopyWorth::Cache,
         CopyWorth::Spare,
-        CopyWorth::OldAndLast,
+        CopyWorth::Old,
         CopyWorth::Needed,
     ];
     let named: Vec<_> = (10..)
@@ -473,7 +500,7 @@ fn room_is_made_from_the_least_valuable_files() {
             .sweep(
                 &blobs,
                 &mut inventory,
-                Sweep::new(policy, standings, excess),
+                Sweep::new(policy, standings, excess, Instant::now()),
             )
             .unwrap();
         let deleted: BTreeSet<_> = before
@@ -489,6 +516,13 @@ fn room_is_made_from_the_least_valuable_files() {
     );
     assert_eq!(sweep(0), ([trimmed, expired].into(), [].into()));
     assert_eq!(sweep(100), ([unnamed].into(), [].into()));
+    let deleted = put(&[4; 100], 0);
+    blobs.remembered().settle(deleted);
+    assert_eq!(
+        sweep(100),
+        ([deleted].into(), [].into()),
+        "a file of a deleted job is no fresh output"
+    );
     assert_eq!(sweep(200), ([cache].into(), [spare].into()));
     assert_eq!(sweep(u64::MAX), ([].into(), [spare, old].into()));
     assert!(

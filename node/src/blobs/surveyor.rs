@@ -37,6 +37,8 @@ const SURVEY_LIFE_MAX: Duration = Duration::from_secs(2);
 const SURVEY_LIFE_FACTOR: u32 = 20;
 /// The files in one page of holdings.
 const HOLDINGS_MAX: usize = 16_384;
+/// The owners' losses in one answer, which keeps it within one message.
+const LOSSES_MAX: usize = 64;
 /// The newest uploads that a plan looks at. The survey finds the others.
 const PENDING_MAX: usize = 256;
 
@@ -74,14 +76,13 @@ impl Surveyor {
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let (begin, (survey, until)) = (Instant::now(), &mut *latest);
         if begin >= *until {
-            let (table, fleet) = self.raft.read(|_, state| {
+            self.raft.read(|_, state| {
                 let table = state.file_table();
                 let fleet = self.fleet(state, &table);
-                (table, fleet)
+                if !table.is_clone_of(&survey.table) || fleet != survey.fleet {
+                    *survey = Arc::new(FileSurvey::of(state, table, fleet));
+                }
             });
-            if !table.is_clone_of(&survey.table) || fleet != survey.fleet {
-                *survey = Arc::new(FileSurvey::of(table, fleet));
-            }
             *until = Instant::now()
                 + (begin.elapsed() * SURVEY_LIFE_FACTOR).clamp(SURVEY_LIFE_MIN, SURVEY_LIFE_MAX);
         }
@@ -129,6 +130,12 @@ impl Surveyor {
         losses: impl Fn(&State, &BTreeSet<BlobHash>) -> Vec<ConfigurationLoss>,
     ) -> FileResponse {
         let survey = self.current();
+        let risk = |state: &State, without: Vec<NodeId>, losses_max| {
+            let (loss, mut answer) = survey.risk(state, &without.into_iter().collect());
+            answer.losses = loss.parts.iter().take(losses_max).map(Into::into).collect();
+            answer.configurations = losses(state, &loss.files);
+            with_stores(answer, state, &survey)
+        };
         self.raft.read(|_, state| match request {
             FileRequest::Plan => FileResponse::Plan(plan(state, &survey, node)),
             FileRequest::Standings { blobs } => {
@@ -147,12 +154,8 @@ impl Surveyor {
             FileRequest::Uncopied { blobs } => {
                 FileResponse::Uncopied(uncopied(state, node, &blobs))
             }
-            FileRequest::Risk { without } => {
-                let (lost, mut answer) =
-                    survey.risk(&state.file_table(), &without.into_iter().collect());
-                answer.configurations = losses(state, &lost);
-                FileResponse::Risk(with_stores(answer, state, &survey))
-            }
+            FileRequest::Risk { without } => FileResponse::Risk(risk(state, without, 0)),
+            FileRequest::Losses { without } => FileResponse::Risk(risk(state, without, LOSSES_MAX)),
         })
     }
 }

@@ -90,12 +90,22 @@ impl TableClient {
     ///
     /// # Errors
     /// Fails without a quorum.
-    pub async fn risk(
+    pub async fn losses(&self, without: Vec<NodeId>) -> Result<RiskAnswer, CallFailure> {
+        self.risk(FileRequest::Losses { without }, deadlines::QUERY)
+            .await
+    }
+
+    async fn own_risk(&self, deadline: Duration) -> Result<RiskAnswer, CallFailure> {
+        let without = vec![self.node];
+        self.risk(FileRequest::Risk { without }, deadline).await
+    }
+
+    async fn risk(
         &self,
-        without: Vec<NodeId>,
+        request: FileRequest,
         deadline: Duration,
     ) -> Result<RiskAnswer, CallFailure> {
-        match self.ask(FileRequest::Risk { without }, deadline).await? {
+        match self.ask(request, deadline).await? {
             FileResponse::Risk(answer) => Ok(answer),
             other => Err(CallFailure::Unavailable(format!(
                 "unexpected answer {other:?}"
@@ -176,7 +186,7 @@ impl TableClient {
         loop {
             let left = end.saturating_duration_since(Instant::now());
             let may_wait = || Instant::now() + 2 * HAND_OVER_INTERVAL < end;
-            match self.risk(vec![self.node], left.min(STOPPING_WAIT)).await {
+            match self.own_risk(left.min(STOPPING_WAIT)).await {
                 Ok(risk) if risk.copying > 0 && may_wait() => was_copying = true,
                 Ok(risk) if risk.sole_copies == 0 => return,
                 Ok(risk) => {
@@ -196,7 +206,7 @@ impl TableClient {
 
     /// Returns why this node must not vanish now, if it must not.
     pub async fn reason_to_stay(&self) -> Option<String> {
-        match self.risk(vec![self.node], STOPPING_WAIT).await {
+        match self.own_risk(STOPPING_WAIT).await {
             Ok(risk) if risk.needed_copies == 0 => None,
             Ok(_) => Some("no running store has some of its files".to_owned()),
             Err(error) => Some(format!(

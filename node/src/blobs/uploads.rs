@@ -8,7 +8,6 @@ use std::time::Duration;
 use anyhow::ensure;
 use riftmesh_api::client::CallFailure;
 use riftmesh_base::BlobHash;
-use riftmesh_statemachine::archive::ArchiveBatch;
 use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_statemachine::task::{NewUpload, TaskVerb, Uploader};
@@ -37,13 +36,9 @@ impl NewFiles {
     /// # Errors
     /// Fails if the disk does.
     pub fn add(&mut self, bytes: &[u8], sha256: Option<BlobHash>) -> io::Result<BlobHash> {
-        // No store would copy it, and no collector delete it.
-        if ArchiveBatch::number_in(&bytes[..bytes.len().min(32)]).is_some() {
-            let why = "it begins like a batch of a cluster's job archive; compress it first";
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
-        }
         let hash = BlobHash::of(bytes);
         self.pins.push(self.blobs.pin(hash));
+        self.blobs.remembered().note_new(hash, bytes.len() as u64);
         self.blobs.store.put(bytes).map_err(io::Error::other)?;
         self.files.push(NewUpload {
             hash,
@@ -81,6 +76,13 @@ impl NewFiles {
         Ok(self.add_manifest(&manifest)?)
     }
 
+    fn settle(&self) {
+        let mut remembered = self.blobs.remembered();
+        for file in &self.files {
+            remembered.settle(file.hash);
+        }
+    }
+
     /// Enters the files in the table. It fails if `patience` passes without another one getting its second copy.
     ///
     /// # Errors
@@ -102,17 +104,20 @@ impl NewFiles {
             // A repetition does no harm, so the command needs no origin.
             let (origin, body) = (None, Body::Task(upload));
             let request = Request::Propose(Command { origin, body });
-            match client.ask_leader(request, patience).await? {
-                Response::Applied {
+            let refusal = match client.ask_leader(request, patience).await {
+                Ok(Response::Applied {
                     reply: Reply::Refused(refusal),
                     ..
-                } => return Err(CallFailure::Refused(refusal)),
-                Response::Forbidden { reason } => {
-                    return Err(CallFailure::Refused(Refusal::Invalid(reason)));
-                }
-                _ => {}
-            }
+                })
+                | Err(CallFailure::Refused(refusal)) => refusal,
+                Ok(Response::Forbidden { reason }) => Refusal::Invalid(reason),
+                Ok(_) => continue,
+                Err(failure) => return Err(failure),
+            };
+            self.settle();
+            return Err(CallFailure::Refused(refusal));
         }
+        self.settle();
         for files in self.files.chunks(FILES_AT_ONCE) {
             let files = files.iter().map(|file| file.hash);
             wait_for_copies(client, files.collect(), patience).await?;

@@ -432,6 +432,7 @@ impl Parts {
         VitalsService::wrap(
             service,
             self.data.path().to_owned(),
+            Arc::clone(&self.blobs),
             raft,
             Arc::clone(&self.keeper),
         )

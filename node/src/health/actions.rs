@@ -16,13 +16,14 @@ const RECORDS_MAX: usize = 256;
 pub fn plan(facts: &HealthFacts, memory: &HealthMemory) -> Vec<Body> {
     let mut bodies = drain_one(facts, memory).map_or_else(Vec::new, Vec::from);
     bodies.extend(tidy_drains(facts));
-    // The record says which games a worker has, so it stays until the worker's certificate has expired. As in a full
-    // roster, so does the record of a drained worker or of one without a join token.
+    // The record says which files a worker has, so it stays until the worker's certificate has expired. As in a full
+    // roster, the record of a drained worker, of one without a join token and of a file's last holder stays for good.
     let forgotten = facts.nodes.iter().filter(|node| {
         let has_expired = node
             .certificate
             .is_some_and(|expires| expires <= facts.observed.date);
-        let may_go = has_expired && !node.draining;
+        let is_needed = facts.observed.files.last_holders.contains(&node.id);
+        let may_go = has_expired && !node.draining && !is_needed;
         may_go && node.session.is_none() && memory.is_forgotten(facts, node)
     });
     bodies.extend(forgotten.map(|node| Body::ForgetNode { node: node.id }));

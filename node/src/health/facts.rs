@@ -8,12 +8,14 @@ use riftmesh_base::text::printable;
 use riftmesh_base::{Millis, NodeId, Role};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::attempt::NodeCooldown;
+use riftmesh_statemachine::files::FileLoss;
 use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
 use riftmesh_statemachine::query::{DeadJobs, JobCount, JobFilter, SessionView};
 use riftmesh_statemachine::trust::rights::NodeRights;
 use riftmesh_statemachine::waiting::UnschedulableJobs;
 
 use super::drains::DrainRecord;
+use super::rules::COPY_TIME;
 use super::settings::HealthSettings;
 use super::tracker::{ProblemKey, RuleFinding};
 use crate::blobs::survey::FileSurvey;
@@ -139,6 +141,8 @@ pub struct HealthFacts {
     /// Dead jobs with no later success of their kind, and the cluster time at which the newest died.
     pub dead: Vec<(DeadJobs, Millis)>,
     pub unschedulable: Option<UnschedulableJobs>,
+    /// The files that have too few copies although the stores have had time.
+    pub at_risk: FileLoss,
     /// The findings of the workload's own rules.
     pub workload: Vec<RuleFinding>,
 }
@@ -168,8 +172,10 @@ impl HealthFacts {
             limit: usize::MAX,
             ..JobFilter::default()
         };
+        let now = state.now() + observed.time_since_entry;
         let mut facts = Self {
-            now: state.now() + observed.time_since_entry,
+            now,
+            at_risk: observed.files.at_risk(state, now.since(COPY_TIME)),
             cluster: state.cluster().map(|cluster| cluster.to_string()),
             settings: HealthSettings::of(state),
             nodes: nodes(state, &observed),

@@ -17,7 +17,7 @@ pub type ProblemKey = (ProblemKind, String);
 /// A condition that holds now.
 #[derive(Debug, Clone)]
 pub struct RuleFinding {
-    key: ProblemKey,
+    pub(super) key: ProblemKey,
     severity: Severity,
     /// The problems from which it follows. If all of them are silenced, so is this one.
     causes: Vec<ProblemKey>,

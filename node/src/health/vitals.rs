@@ -11,6 +11,7 @@ use riftmesh_transport::link::{BoxFuture, Target};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
+use crate::blobs::BlobAccess;
 use crate::client::{Caller, LocalService, NodeClient};
 use crate::disk::DiskSpace;
 use crate::gossip::MeshMember;
@@ -75,6 +76,7 @@ fn target(member: &MeshMember) -> Target {
 pub struct VitalsService {
     inner: Arc<dyn LocalService>,
     dir: PathBuf,
+    blobs: Arc<BlobAccess>,
     raft: Option<RaftNode>,
     keeper: Arc<CertificateKeeper>,
     /// One permit, so that a hung disk blocks one thread and not one per request.
@@ -86,12 +88,14 @@ impl VitalsService {
     pub fn wrap(
         inner: Arc<dyn LocalService>,
         dir: PathBuf,
+        blobs: Arc<BlobAccess>,
         raft: Option<RaftNode>,
         keeper: Arc<CertificateKeeper>,
     ) -> Arc<dyn LocalService> {
         Arc::new(Self {
             inner,
             dir,
+            blobs,
             raft,
             keeper,
             disk: Arc::new(Semaphore::new(1)),
@@ -118,6 +122,7 @@ impl VitalsService {
                 .map(|status| Millis(status.sync_p50_micros / 1_000)),
             has_quorum: self.raft.as_ref().is_some_and(has_quorum),
             reported_outage: is_outage_reported,
+            cannot_list_blobs: self.blobs.cannot_list(),
         })
     }
 }
@@ -166,6 +171,7 @@ mod tests {
             has_quorum: true,
             reported_outage: false,
             disk_mib: None,
+            cannot_list_blobs: false,
         };
         let bytes = [2, 3, 1, 4, 1, 5, 1, 0];
         assert_eq!(encode(&vitals), bytes);

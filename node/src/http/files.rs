@@ -108,11 +108,7 @@ async fn risk(
     let without = ids
         .map(|id| id.parse().map_err(invalid))
         .collect::<Result<_, _>>()?;
-    let answer = node
-        .table
-        .risk(without, deadlines::QUERY)
-        .await
-        .map_err(unavailable)?;
+    let answer = node.table.losses(without).await.map_err(unavailable)?;
     Ok(node.responder.linearizable(answer))
 }
 
@@ -151,7 +147,8 @@ async fn download(State(node): Handler, Path(hash): Path<String>) -> Result<Resp
                 .flat_map(|place| place.holders),
         );
     }
-    let is_listed = !holders.is_empty();
+    // This node may be listed for a file that has just vanished from its disk.
+    let is_listed = holders.iter().any(|holder| holder.node != node.table.node);
     if !is_listed {
         // A backup asks for the files of its snapshot. Voters keep those that have been merged or retired since.
         holders = node.blobs.running_voters();

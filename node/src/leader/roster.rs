@@ -26,28 +26,27 @@ pub fn evict_departed_workers(state: &State, now: Millis) -> Vec<Body> {
     if departed.is_empty() {
         return Vec::new();
     }
-    let mut evicted: BTreeSet<_> = departed.into_iter().map(|(_, node)| node).collect();
-    let keeps_files = |node: &NodeId| {
-        let has_session = state
-            .node(*node)
-            .is_some_and(|entry| entry.session.is_some());
-        has_session || state.is_store(*node)
-    };
-    for (_, file) in state.file_table().iter() {
-        if !file.holders.iter().any(keeps_files) {
-            evicted.retain(|node| !file.holders.contains(node));
-        }
-    }
-    let evicted = evicted.into_iter();
-    evicted.map(|node| Body::ForgetNode { node }).collect()
+    let departed = departed.into_iter().map(|(_, node)| node).collect();
+    let last_holders = last_holders(state, &departed);
+    let evicted = departed.difference(&last_holders);
+    evicted.map(|&node| Body::ForgetNode { node }).collect()
+}
+
+/// Returns the nodes without which, and without all of `absent`, a file would be lost.
+fn last_holders(state: &State, absent: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    state.last_holders(|node| {
+        let has_session = state.node(node).is_some_and(|it| it.session.is_some());
+        !absent.contains(&node) && (has_session || state.is_store(node) || state.is_voter(node))
+    })
 }
 
 /// Returns commands that evict workers without a session, longest absent first. Above three quarters of capacity it
 /// evicts workers whose certificates have expired at wall-clock time `now`; above seven eighths, others too.
 ///
-/// An evicted worker is admitted again when it returns, but its blob locations and job statistics are lost. A draining
-/// worker is kept, because it would otherwise get work again. So is a worker that joined with the cluster credential,
-/// because its record keeps others from taking its id, and a store, which may run without a session.
+/// An evicted worker is admitted again when it returns, but its blob locations and job statistics are lost. So one with
+/// the last copy of a file is kept. So is a draining worker, because it would otherwise get work again, a worker that
+/// joined with the cluster credential, because its record keeps others from taking its id, and a store, which may run
+/// without a session.
 pub fn evict_absent_workers(state: &State, now: Millis) -> Vec<Body> {
     let max = state.bounds().nodes_max;
     let (roomy, tight) = (max / 4 * 3, max / 8 * 7);
@@ -62,13 +61,17 @@ pub fn evict_absent_workers(state: &State, now: Millis) -> Vec<Body> {
     let mut away: Vec<(Millis, NodeId)> = away
         .filter_map(|entry| Some((state.certificate_expiry(entry.record.id)?, entry.record.id)))
         .collect();
+    away.retain(|(expires, node)| *expires <= now || (left > tight && !state.is_store(*node)));
+    if away.is_empty() {
+        return Vec::new();
+    }
+    let last_holders = last_holders(state, &away.iter().map(|(_, node)| *node).collect());
+    away.retain(|(_, node)| !last_holders.contains(node));
     away.sort_unstable();
     let mut bodies = Vec::new();
     for (expires, node) in away {
         if left <= roomy || (left <= tight && expires > now) {
             break;
-        } else if expires > now && state.is_store(node) {
-            continue;
         }
         tracing::info!(%node, "evicting an absent worker: the roster is nearly full");
         bodies.push(Body::ForgetNode { node });
@@ -148,6 +151,37 @@ mod tests {
         assert_eq!(
             [1, 9 * WEEK].map(first),
             [3, 2].map(|node| Body::ForgetNode { node: NodeId(node) })
+        );
+    }
+
+    #[test]
+    fn the_last_holder_of_a_file_is_never_evicted() {
+        let mut script = script(16);
+        for level in 2..=9 {
+            script.line(&format!("upgrade {level} n1")).unwrap();
+        }
+        let mut state = script.state().clone();
+        let verb = DataVerb::Import(SegmentRecord {
+            hash: BlobHash([1; 32]),
+            bytes: 100,
+            games: 2,
+            rows: 30,
+            model: None,
+            holder: NodeId(2),
+        });
+        let configuration = "hex8_2p".parse().unwrap();
+        let (origin, body) = (
+            None,
+            Body::Data {
+                configuration,
+                verb,
+            },
+        );
+        let batch = Batch::new(state.now(), vec![Command { origin, body }]);
+        state.apply(LogIndex(state.applied().0 + 1), &batch);
+        assert_eq!(
+            evict_absent_workers(&state, Millis::from_secs(9 * WEEK * 3_600)),
+            [3, 4, 5, 6].map(|node| Body::ForgetNode { node: NodeId(node) })
         );
     }
 

@@ -7,7 +7,8 @@ use riftmesh_httpd::metrics::exposition::Exposition;
 /// The problems that every voter exports, because they may leave the cluster without a leader.
 const WITHOUT_LEADER: [ProblemKind; 2] = [ProblemKind::NoQuorum, ProblemKind::ConsensusFailed];
 /// The problems whose severity is not that of their code.
-const OTHER_SEVERITIES: [(ProblemKind, Severity); 3] = [
+const OTHER_SEVERITIES: [(ProblemKind, Severity); 4] = [
+    (ProblemKind::StoreFull, Severity::Note),
     (ProblemKind::WorkerGone, Severity::Warning),
     (ProblemKind::DataLost, Severity::Warning),
     (ProblemKind::DataLost, Severity::Note),

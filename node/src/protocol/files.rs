@@ -17,12 +17,14 @@ pub enum FileRequest {
     Standings { blobs: Vec<BlobHash> },
     /// Asks for the next files that list the caller as a holder. An empty answer is the last.
     Holdings { after: Option<BlobHash> },
-    /// Asks what would be lost with these nodes.
+    /// Asks how many files would be lost with these nodes.
     Risk { without: Vec<NodeId> },
     /// Asks for the checkpoint before a job's latest.
     EarlierCheckpoint { job: JobId },
     /// Asks which of the caller's new files no other store has. The voter waits a moment for there to be none.
     Uncopied { blobs: Vec<BlobHash> },
+    /// Like `Risk`, and answered like it, but also asks whose files they are. Version 0.2.0 cannot read that answer.
+    Losses { without: Vec<NodeId> },
 }
 
 /// The answer to the [`FileRequest`] of the same name.
@@ -84,7 +86,7 @@ pub struct FileStanding {
     pub made: Millis,
 }
 
-/// The worth of a node's copy. A node that needs room gives up the first four, in this order.
+/// The worth of a node's copy. A node that needs room gives up the first three, in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum CopyWorth {
     /// The node is not listed as a holder, and need not be.
@@ -93,9 +95,8 @@ pub enum CopyWorth {
     Spare,
     /// It is listed for old games that another store has too.
     Old,
-    /// It is listed for old games for which no other store has room.
-    OldAndLast,
-    /// It is listed, and the cluster relies on it.
+    /// It is listed, and the cluster relies on it. A voter of version 0.2.0 has another name for some last copies.
+    #[serde(alias = "OldAndLast")]
     Needed,
     /// It is not listed, but the file has too few copies.
     Wanted,

@@ -69,6 +69,7 @@ pub fn encode_response(response: &Response) -> Option<Vec<u8>> {
         },
         Response::Vitals(vitals) => &Response::Vitals(Vitals {
             disk_mib: None,
+            cannot_list_blobs: false,
             ..vitals.clone()
         }),
         other => other,

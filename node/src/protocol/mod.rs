@@ -483,6 +483,9 @@ pub struct Vitals {
     /// The size of its disk, from protocol 5 on.
     #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
     pub disk_mib: Option<u64>,
+    /// True if it could not list its blobs when it last tried.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub cannot_list_blobs: bool,
 }
 
 #[cfg(test)]

@@ -32,6 +32,7 @@ use super::client::NodeClient;
 use super::health::HealthMonitor;
 use super::protocol::{Request, Response, is_lookup};
 use super::trust::Expiries;
+use crate::blobs::BlobAccess;
 use crate::service::{may_be_behind, unconfirmed};
 use crate::sessions::LiveProgress;
 use crate::settings::SettingRegistry;
@@ -109,6 +110,10 @@ impl QueryHandler {
     /// Returns the monitor of problems, which the caller must drive.
     pub fn health(&self) -> Arc<HealthMonitor> {
         Arc::clone(&self.sources.health)
+    }
+
+    pub(crate) fn blobs(&self) -> Arc<BlobAccess> {
+        Arc::clone(&self.sources.blobs)
     }
 
     pub(crate) fn progress(&self) -> &LiveProgress {

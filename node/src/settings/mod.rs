@@ -119,6 +119,20 @@ pub(crate) fn first_value(key: &str, value: &str) -> Body {
     })
 }
 
+/// Returns the command that raises a limit of `mebibytes` to twice the `bytes` that are stored, if they exceed it.
+pub fn raised_limit(key: String, mebibytes: u64, bytes: u64) -> Option<Body> {
+    let stored = bytes.div_ceil(1 << 20);
+    (stored > mebibytes).then(|| {
+        Body::WriteSetting(SettingWrite {
+            key,
+            value: Some(format!("{}MiB", stored * 2)),
+            expected: Expected::Any,
+            author: "upgrade".to_owned(),
+            guard: None,
+        })
+    })
+}
+
 /// The settings of a cluster and its workload.
 #[derive(Clone)]
 pub struct SettingRegistry(Arc<[SettingSpec]>);

@@ -19,7 +19,7 @@ use crate::blobs::BlobAccess;
 use crate::client::{NodeClient, deadlines};
 use crate::gossip::SharedMesh;
 use crate::protocol::{Holder, Request};
-use crate::settings::{Mebibytes, Setting, declare};
+use crate::settings::{Mebibytes, Setting, declare, raised_limit};
 
 declare! {
     /// The size of the archive of finished jobs on each voter. Beyond it the oldest jobs are deleted.
@@ -32,6 +32,11 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const BATCHES_PER_CHECK: usize = 256;
 /// The number of verified batches whose files are looked for per check.
 const LOOKS_PER_CHECK: usize = 256;
+
+/// Returns the command that makes the limit keep an archive of `bytes`, unless it does already.
+pub(super) fn limit_that_keeps(state: &State, bytes: u64) -> Option<Body> {
+    raised_limit(LIMIT.key.to_owned(), LIMIT.read_or_default(state).0, bytes)
+}
 
 /// The archive of one voter.
 pub struct ArchiveKeeper {
@@ -86,6 +91,7 @@ impl ChainCheck {
             let link = ArchiveLink { number, hash };
             match blobs.read_whole(&hash) {
                 Ok(bytes) => {
+                    blobs.note_batch(link);
                     self.intact.insert(number, (hash, bytes.len() as u64));
                     if let Some(before) = ArchiveBatch::before_in(&bytes) {
                         self.want(before);

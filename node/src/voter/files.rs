@@ -31,7 +31,9 @@ impl VoterService {
             return self.not_leader();
         }
         let turn = match request {
-            FileRequest::Risk { .. } => Arc::clone(&self.risk_turns).acquire_owned().await.ok(),
+            FileRequest::Risk { .. } | FileRequest::Losses { .. } => {
+                Arc::clone(&self.risk_turns).acquire_owned().await.ok()
+            }
             _ => None,
         };
         let (health, workload) = (self.answers.health(), self.answers.workload());

@@ -7,6 +7,7 @@ pub mod autopilot;
 mod exchange;
 mod files;
 mod keep_alive;
+mod keeping;
 pub mod pager;
 #[cfg(test)]
 mod tests;
@@ -160,8 +161,12 @@ impl VoterService {
     }
 
     async fn propose(&self, caller: Caller, command: Command) -> Response {
-        let command = match self.prepare(caller, command).await {
+        let mut command = match self.prepare(caller, command).await {
             Ok(command) => command,
+            Err(response) => return response,
+        };
+        let _turn = match self.keep_files(&mut command.body).await {
+            Ok(turn) => turn,
             Err(response) => return response,
         };
         let node = self.node_of(caller);
@@ -239,6 +244,15 @@ impl VoterService {
     }
 
     async fn change_members(&self, order: MemberOrder, expected: Option<LogIndex>) -> Response {
+        // Raft has its own answers for the last voter, and for a node that is no member.
+        let members = self.raft.status().members;
+        if let MemberOrder::Remove { node } = order
+            && members.len() > 1
+            && members.iter().any(|it| it.node == node)
+            && let Err(response) = self.check_removal(node).await
+        {
+            return response;
+        }
         match self
             .raft
             .change_members(order, expected, PROPOSE_TIMEOUT)

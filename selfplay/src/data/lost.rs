@@ -1,4 +1,4 @@
-//! The rule about lost champions, networks and games.
+//! Says what lost champions, networks and games mean to learning. The node names the losses that this passes over.
 
 use riftmesh_api::files::ConfigurationLoss;
 use riftmesh_api::problem::{ProblemKind, Severity};
@@ -14,7 +14,7 @@ const WARNING_PERCENT: u64 = 10;
 
 /// Returns at most one finding for each configuration.
 pub fn findings(state: &State, facts: &HealthFacts) -> Vec<RuleFinding> {
-    let losses = losses(state, &facts.observed.files.lost);
+    let losses = losses(state, &facts.observed.files.lost.files);
     let found = losses
         .iter()
         .filter_map(|loss| champion(state, facts, loss).or_else(|| others(state, loss)));
@@ -70,7 +70,7 @@ fn others(state: &State, loss: &ConfigurationLoss) -> Option<RuleFinding> {
         ProblemKind::DataLost,
         name.as_str(),
         format!("no running node has {} of {name}", parts.join(" or ")),
-        "start the nodes that are down; otherwise this ends when learning has replaced them",
+        "start the nodes that are down, or give the files up with `riftmesh data write-off`",
     );
     Some(finding.with_severity(if is_much {
         Severity::Warning

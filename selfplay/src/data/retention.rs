@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 
 use riftmesh_api::files::ConfigurationLoss;
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
+use riftmesh_node::settings::raised_limit;
 use riftmesh_statemachine::query::SegmentEntry;
 use riftmesh_statemachine::retention::Retention;
 use riftmesh_statemachine::{Body, State};
 
 use super::window::UsableFiles;
+use crate::planner::keys::setting_key;
 use crate::planner::list::LearningList;
 use crate::planner::settings::LoopSettings;
 
@@ -94,6 +96,24 @@ pub fn due_commands(state: &State, gone: &BTreeSet<NodeId>) -> Vec<Body> {
             })
     });
     due.collect()
+}
+
+/// Returns the commands that raise each configuration's limits in bytes, where they are below what it has.
+pub fn limits_that_keep(state: &State) -> Vec<Body> {
+    let entries = LearningList::of(state).entries().into_iter();
+    let writes = entries.flat_map(|entry| {
+        let (settings, name) = (&entry.settings, &entry.settings.configuration);
+        let games = state.segments(name).map(|it| it.record.bytes);
+        let games = games.fold(0, u64::saturating_add);
+        let networks = state.models(name).map(|it| it.record.bytes);
+        let networks = networks.fold(0, u64::saturating_add);
+        [
+            ("keep-games", settings.keep_games_mib, games),
+            ("keep-networks", settings.keep_networks_mib, networks),
+        ]
+        .map(|(key, mib, bytes)| raised_limit(setting_key(Some(name), key), mib, bytes))
+    });
+    writes.flatten().collect()
 }
 
 /// Describes the `lost` files of each configuration that has some.
@@ -248,6 +268,16 @@ mod tests {
         assert_eq!(kept(&mut state), [10, 9, 8, 7]);
         play(&mut state, 11, (100_000, 1 << 40), WORKER);
         assert_eq!(kept(&mut state), [11, 10, 9, 8, 7]);
+    }
+
+    #[test]
+    fn the_limits_of_an_upgrade_retire_nothing() {
+        let mut state = state();
+        for body in limits_that_keep(&state) {
+            apply(&mut state, body);
+        }
+        assert_eq!(kept(&mut state).len(), 10);
+        assert_eq!(limits_that_keep(&state), []);
     }
 
     #[test]

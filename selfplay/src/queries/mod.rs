@@ -11,7 +11,7 @@ use riftmesh_api::answers::{LearningState, ModelAnswer, ProgressAnswer, Progress
 use riftmesh_api::files::ConfigurationLoss;
 use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_raft::RaftNode;
-use riftmesh_statemachine::State;
+use riftmesh_statemachine::{Body, State};
 use serde_json::value::{RawValue, to_raw_value};
 
 use self::facts::{RatingCache, StateFacts};
@@ -165,6 +165,10 @@ impl WorkloadView for LearningView {
 
     fn losses(&self, state: &State, lost: &BTreeSet<BlobHash>) -> Vec<ConfigurationLoss> {
         data::retention::losses(state, lost)
+    }
+
+    fn limits_that_keep(&self, state: &State) -> Vec<Body> {
+        data::retention::limits_that_keep(state)
     }
 
     fn write_metrics(&self, out: &mut Exposition) {

@@ -262,7 +262,7 @@ async fn import(State((node, decoders)): Decoder, headers: HeaderMap, file: Byte
         check(&bytes, holder)
     });
     let (configuration, record) = checking.await.map_err(unavailable)?.map_err(invalid)?;
-    let answer = PushAnswer {
+    let mut answer = PushAnswer {
         is_new: locate(&node, &configuration, record.hash).await?.is_none(),
         configuration: configuration.clone(),
         hash: node
@@ -283,6 +283,11 @@ async fn import(State((node, decoders)): Decoder, headers: HeaderMap, file: Byte
             deadlines::COMMAND,
         )
         .await?;
+    // A segment that is in a merged file is not listed again.
+    if answer.is_new {
+        let place = locate(&node, &answer.configuration, answer.hash).await?;
+        answer.is_new = place.is_some();
+    }
     Ok(node.responder.linearizable(answer).into_response())
 }
 

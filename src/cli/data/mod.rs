@@ -7,12 +7,13 @@ mod pull;
 mod push;
 mod risk;
 mod scrub;
+mod write_off;
 
 use std::path::PathBuf;
 
 use clap::Subcommand;
 
-pub use self::risk::risk_path;
+pub use self::risk::{lose_last_copies, risk_path};
 use crate::cli::Exit;
 use crate::cli::common::remote::with_request_exit;
 
@@ -25,8 +26,10 @@ pub enum DataCommand {
     Pull(pull::PullArgs),
     /// Upload games to a cluster, which checks them against the rules and trains on them
     Push(push::PushArgs),
-    /// List the stores, and say which games and networks would be lost without some nodes
+    /// List the stores, and say which files would be lost without some nodes
     Risk(risk::RiskArgs),
+    /// Stop listing the games and networks that are lost for good
+    WriteOff(write_off::WriteOffArgs),
     /// Have a node compare its files with their hashes now
     Scrub(scrub::ScrubArgs),
     /// Export recorded games as arrays for numpy and PyTorch
@@ -53,6 +56,7 @@ pub fn run(command: &DataCommand) -> anyhow::Result<Exit> {
         DataCommand::Pull(args) => with_request_exit(pull::run(args)),
         DataCommand::Push(args) => with_request_exit(push::run(args)),
         DataCommand::Risk(args) => with_request_exit(risk::run(args)),
+        DataCommand::WriteOff(args) => with_request_exit(write_off::run(args)),
         DataCommand::Scrub(args) => with_request_exit(scrub::run(args)),
         DataCommand::Export(args) => export::run(args),
         DataCommand::Inspect {

@@ -34,8 +34,7 @@ Segments are named by their hash, so pulling again adds only what is new.
 Examples:
   riftmesh data pull hex8_2p --rows 200000 --out runs/games
   riftmesh data export runs/games --out games.npz
-Games on nodes that are not running are left out, with a warning.
-Exit codes: 0 written, 1 no games or a failed download, 3 no node answered")]
+Exit codes: 0 written, 1 no games, or listed games are missing, 3 no node answered")]
 pub struct PullArgs {
     /// Board and players, such as `hex8_2p`
     #[arg(value_parser = parse_configuration)]
@@ -145,7 +144,8 @@ pub fn run(args: &PullArgs) -> anyhow::Result<Exit> {
             "{games} of {name}, {rows} rows, {segments} in {folder}"
         ));
     }
-    Ok(Exit::of(download.failed.is_empty()))
+    let is_unlisted = |part: &LeftOutRows| matches!(part.cause, LeftOutCause::Unlisted);
+    Ok(Exit::of(pulled.left_out.iter().all(is_unlisted)))
 }
 
 impl Pulled<'_> {
@@ -172,9 +172,7 @@ impl Pulled<'_> {
         {
             eprint_line(&format!("  {rows} rows {reason}"));
             match cause {
-                LeftOutCause::Unavailable => {
-                    eprint_line("  `riftmesh status --all` names those nodes")
-                }
+                LeftOutCause::Unavailable => eprint_line("  `riftmesh status --all` says which"),
                 LeftOutCause::Failed => eprint_line("  pull again to add them"),
                 LeftOutCause::Unlisted => {}
             }
@@ -205,7 +203,7 @@ impl Download<'_> {
             add(
                 totals.rows_listed.saturating_sub(totals.rows_available),
                 LeftOutCause::Unavailable,
-                "are on nodes that are not running, or come from a faulty node",
+                "are on no running node, or come from a faulty node",
             );
             add(
                 totals.rows.saturating_sub(totals.rows_listed),

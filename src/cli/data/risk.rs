@@ -4,14 +4,16 @@ use clap::Args;
 use riftmesh_api::answers::MemberAnswer;
 use riftmesh_api::client::AskError;
 use riftmesh_api::files::{ConfigurationLoss, RiskAnswer};
+use riftmesh_api::orders::Order;
 use riftmesh_base::NodeId;
 
 use crate::cli::Exit;
 use crate::cli::common::nodes::{fetch_members, find_member};
+use crate::cli::common::order::send_order;
 use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::cli::common::units::megabytes;
 use crate::output::Column::{Spare, Whole};
-use crate::output::{count, print_line, table};
+use crate::output::{count, eprint_line, print_line, table};
 
 /// Options of `data risk`.
 #[derive(Debug, Args)]
@@ -20,6 +22,7 @@ Examples:
   riftmesh data risk                    what no running node has now
   riftmesh data risk --without gpu-1
   riftmesh data risk --without eu-west,nas
+With --without, the copies of draining nodes do not count either.
 Exit codes: 0 nothing would be lost, 1 something would, 3 no node answered")]
 pub struct RiskArgs {
     /// Nodes, by name or id, or whole zones
@@ -35,6 +38,26 @@ pub fn risk_path(nodes: &[NodeId]) -> String {
     format!("/v1/files/risk?without={}", ids.join(","))
 }
 
+/// Gives up a node's last copies, so that it can be removed.
+pub fn lose_last_copies(ask: &AskArgs, node: NodeId) -> Result<(), AskError> {
+    let mut before = Vec::new();
+    loop {
+        let risk: RiskAnswer = ask.client().get(&risk_path(&[node]))?.answer;
+        // The node may report its files again, and the removal is then refused.
+        if risk.losses.is_empty() || risk.losses == before || !risk.copies_games {
+            return Ok(());
+        }
+        for loss in &risk.losses {
+            let files = loss.hashes.clone();
+            send_order(ask, Order::LoseCopies { node, files })?;
+            if before.is_empty() {
+                eprint_line(&format!("warning: losing {}", loss.said));
+            }
+        }
+        before = risk.losses;
+    }
+}
+
 /// Runs `data risk`.
 pub fn run(args: &RiskArgs) -> anyhow::Result<Exit> {
     let members = fetch_members(&args.ask)?.answer;
@@ -42,7 +65,9 @@ pub fn run(args: &RiskArgs) -> anyhow::Result<Exit> {
     for wanted in &args.without {
         nodes.extend(resolve(wanted, &members)?);
     }
-    let is_safe = |risk: &RiskAnswer| risk.configurations.is_empty() && risk.checkpoints == 0;
+    let is_safe = |risk: &RiskAnswer| {
+        risk.losses.is_empty() && risk.configurations.is_empty() && risk.sole_copies == 0
+    };
     let print = |risk: &RiskAnswer| {
         print_stores(risk);
         print_line("");
@@ -111,16 +136,13 @@ fn print_stores(risk: &RiskAnswer) {
 }
 
 fn print_losses(risk: &RiskAnswer) {
+    for loss in &risk.losses {
+        print_line(&format!("  {}, {}", loss.said, megabytes(loss.bytes)));
+    }
     for loss in &risk.configurations {
         describe(loss)
             .iter()
             .for_each(|part| print_line(&format!("  {}: {part}", loss.configuration)));
-    }
-    if risk.checkpoints > 0 {
-        print_line(&format!(
-            "  the checkpoints of {}",
-            count(risk.checkpoints as usize, "job")
-        ));
     }
     if risk.copying > 0 {
         print_line(&format!(

@@ -19,8 +19,8 @@ Examples, on a voter's machine:
   riftmesh node drain gpu-1 --within 10m --wait 11m
   riftmesh node undrain gpu-1
 The drain status survives restarts; `node list` and `members` show it. Jobs save their work in the last 30 s
-of --within and go on elsewhere. Stores copy the files that only this node has.
-Exit codes: 0 done (with --wait: the node holds no job, nor, if it runs, the only copy of a needed file), 1 refused or not in time, 3 no node answered, 4 outcome unknown";
+of --within and go on elsewhere. Stores copy its files, and do not count on its copies.
+Exit codes: 0 done (with --wait: the node holds no job, nor the last copy of a file), 1 refused or not in time, 3 no node answered, 4 outcome unknown";
 
 /// Options of `node drain`.
 #[derive(Debug, Clone, Args)]
@@ -74,7 +74,9 @@ pub fn run(args: &DrainArgs) -> anyhow::Result<Exit> {
             )),
         }
     }
+    // A cluster's only store can be drained of its jobs, but never of its files.
+    let has_files = progress.is_needed() && progress.could_be_replaced();
     Ok(Exit::of(
-        end.is_none() || (progress.is_settled() && !progress.is_needed()),
+        end.is_none() || (progress.is_settled() && !has_files),
     ))
 }

@@ -9,7 +9,7 @@ use riftmesh_userio::size::{parse_mebibytes, parse_rate};
 /// A node's limits for files.
 #[derive(Debug, Args)]
 pub struct FileArgs {
-    /// Room for copies of the cluster's games and networks, such as `200GB`. Give it to workers that stay, not to
+    /// Room for copies of the cluster's files, such as `200GB`. Give it to workers that stay, not to
     /// rentals. Default: on a voter a fifth of the disk, at most 50GiB; a worker stores no copies
     #[arg(long, value_name = "SIZE", value_parser = parse_mebibytes::<u32>)]
     pub store: Option<u32>,

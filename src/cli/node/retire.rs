@@ -11,9 +11,10 @@ use riftmesh_base::{Millis, Role};
 
 use super::target::{NamedNode, wait_until_idle};
 use crate::cli::Exit;
-use crate::cli::common::nodes::{fetch_members, find, require_listed};
+use crate::cli::common::nodes::{fetch_members, find, is_running, require_listed};
 use crate::cli::common::order::{report_failure, send_order};
 use crate::cli::common::query::AskArgs;
+use crate::cli::data::lose_last_copies;
 use crate::output::{eprint_line, json, print_line};
 
 /// Options of `node retire`.
@@ -37,7 +38,7 @@ pub struct RetireArgs {
     /// Extra time to wait for the node after --within
     #[arg(long, value_parser = parse_duration, default_value = "1m")]
     wait: Duration,
-    /// Retire a running node although stores cannot copy some files that only it has
+    /// Retire it although it has the last copy of some files
     #[arg(long)]
     lose_files: bool,
 }
@@ -81,17 +82,22 @@ fn retire_node(args: &RetireArgs) -> Result<Option<Envelope<OrderAnswer>>, AskEr
     if progress.member.jobs > 0 || !(progress.is_settled() || args.lose_files) {
         return Ok(None);
     }
-    if let Some(warning) = progress.warning() {
-        if progress.is_needed() && !args.lose_files {
-            return Err(AskError::Refused(format!(
-                "{warning}, and no store has room; see `riftmesh data risk --without {node}`, or add --lose-files"
-            )));
-        }
-        eprint_line(&format!("warning: {warning}"));
+    if let Some(warning) = progress.warning().filter(|_| !args.lose_files) {
+        let cure = if is_running(&progress.member) {
+            "start a store that has room"
+        } else {
+            "start it, so that stores can copy them"
+        };
+        return Err(AskError::Refused(format!(
+            "{warning}; {cure}, or add --lose-files. `riftmesh data risk --without {node}` lists them"
+        )));
     }
     if member.role != Some(Role::Voter) {
         let reason = args.reason.clone();
         send_order(ask, Order::RevokeCertificate { node, reason })?;
+    }
+    if args.lose_files {
+        lose_last_copies(ask, node)?;
     }
     send_order(ask, Order::ForgetNode(node)).map(Some)
 }

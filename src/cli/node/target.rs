@@ -74,16 +74,20 @@ impl DrainProgress {
         self.member.jobs == 0 && self.copying() == 0 && is_known
     }
 
-    /// True if it runs, and has files that the other stores should have copied.
+    /// True if it has the last copy of a file, or runs and has one that the other stores should have copied.
     pub fn is_needed(&self) -> bool {
-        let is_needed = |risk: &RiskAnswer| {
-            let has_other_store = risk
-                .stores
-                .iter()
-                .any(|store| store.node != self.member.node);
-            risk.copies_games && has_other_store && risk.needed_copies > 0
-        };
-        is_running(&self.member) && self.risk.as_ref().is_some_and(is_needed)
+        self.risk.as_ref().is_some_and(|risk| {
+            let is_waited_for = self.could_be_replaced() && is_running(&self.member);
+            risk.sole_copies > 0 || (is_waited_for && risk.needed_copies > 0)
+        })
+    }
+
+    /// True if the cluster has another store, which could take its files.
+    pub fn could_be_replaced(&self) -> bool {
+        self.risk.as_ref().is_some_and(|risk| {
+            let mut stores = risk.stores.iter();
+            risk.copies_games && stores.any(|store| store.node != self.member.node)
+        })
     }
 
     /// Says what could be lost with it.
@@ -101,7 +105,21 @@ impl DrainProgress {
                     count(risk.needed_copies as usize, "file")
                 )
             }),
-            sole => Some(format!("only {name} has {}", count(sole as usize, "file"))),
+            _ if risk.losses.len() == 1 => {
+                let only = risk.losses.first()?;
+                Some(format!("{name} has the last copy of {}", only.said))
+            }
+            sole => {
+                let first = risk
+                    .losses
+                    .first()
+                    .map(|loss| format!(", such as {}", loss.said));
+                let files = count(sole as usize, "file");
+                Some(format!(
+                    "{name} has the last copy of {files}{}",
+                    first.unwrap_or_default()
+                ))
+            }
         }
     }
 }

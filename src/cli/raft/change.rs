@@ -29,7 +29,7 @@ pub struct ChangeArgs {
     #[arg(long, value_parser = parse_duration, default_value = "2m")]
     wait: Duration,
     #[command(flatten)]
-    ask: AskArgs,
+    pub ask: AskArgs,
 }
 
 /// Repeats a membership change until it completes or times out. Each step requires that no other change has intervened.

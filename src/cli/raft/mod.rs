@@ -33,9 +33,10 @@ Exit codes: 0 all voters answer, 1 one is missing or a change is half done, 2 no
     #[command(after_help = "\
 Example:
   riftmesh raft remove-voter v2    then stop it; to come back it needs a new data directory
-The removal is refused if the remaining voters could not form a quorum.
+The removal is refused if the remaining voters could not form a quorum, or if it
+has the last copy of a file: `riftmesh node drain v2 --wait 1h` moves its files.
 Exit codes: 0 removed, 1 refused or not done in time, 3 no node answered, 4 outcome unknown")]
-    RemoveVoter(ChangeArgs),
+    RemoveVoter(remove_voter::RemoveVoterArgs),
     /// Hand leadership to another voter
     #[command(after_help = "\
 Example:

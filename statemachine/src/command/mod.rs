@@ -356,6 +356,10 @@ impl Body {
         match self {
             Self::Trust(TrustVerb::CreateToken(new)) if !added::is_default(&new.rights) => 10,
             Self::Trust(TrustVerb::Allow { .. }) => 10,
+            Self::Data {
+                verb: DataVerb::WriteOff(_),
+                ..
+            } => 10,
             Self::OpenSession { offer, .. } if !added::is_default(&offer.abilities) => 9,
             Self::Claim { ahead, .. } if !ahead.is_empty() => 9,
             Self::Complete { processor, .. } if processor.is_some() => 9,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use riftmesh_base::{BlobHash, ConfigurationName, JobId};
+use riftmesh_base::{BlobHash, ConfigurationName, JobId, NodeId};
 
 use super::{FileClass, FileOwner, FileRecord};
 use crate::state::State;
@@ -38,8 +38,8 @@ pub struct LossPart {
     pub class: FileClass,
     /// The party that loses them.
     pub loser: Loser,
-    /// Their number.
-    pub files: u64,
+    /// The files.
+    pub files: BTreeSet<BlobHash>,
     /// Their size.
     pub bytes: u64,
     /// The jobs and arrays that name them.
@@ -91,11 +91,11 @@ impl State {
                     .or_insert_with(|| LossPart {
                         class,
                         loser,
-                        files: 0,
+                        files: BTreeSet::new(),
                         bytes: 0,
                         jobs: BTreeSet::new(),
                     });
-                part.files += 1;
+                part.files.insert(file);
                 part.bytes = part.bytes.saturating_add(record.bytes);
                 part.jobs.extend(jobs);
                 files.insert(file);
@@ -103,6 +103,20 @@ impl State {
         }
         let parts = parts.into_values().collect();
         FileLoss { files, parts }
+    }
+
+    /// Returns the nodes that hold a file which would be lost if only the nodes remained for which `stays` is true.
+    pub fn last_holders(&self, stays: impl Fn(NodeId) -> bool) -> BTreeSet<NodeId> {
+        let table = self.file_table();
+        let stays = |node: &NodeId| stays(*node) && !self.is_node_draining(*node);
+        let loss = self.loss(|_, record| record.holders.iter().any(stays));
+        let holders = loss.files.into_iter().filter_map(|file| table.get(file));
+        holders.flat_map(|it| it.holders.iter().copied()).collect()
+    }
+
+    /// True if the node is being drained. It may be switched off at any time, so no other node can rely on its copies.
+    pub fn is_node_draining(&self, node: NodeId) -> bool {
+        self.node(node).is_some_and(|entry| entry.draining)
     }
 }
 
@@ -136,8 +150,8 @@ impl fmt::Display for LossPart {
             FileClass::Checkpoint => "checkpoints",
             FileClass::Network => "networks",
         };
-        let ending = if self.files == 1 { "" } else { "s" };
-        write!(f, "{} file{ending} of {contents}", self.files)?;
+        let ending = if self.files.len() == 1 { "" } else { "s" };
+        write!(f, "{} file{ending} of {contents}", self.files.len())?;
         match &self.loser {
             Loser::Configuration(name) => write!(f, " of {name}")?,
             Loser::Tenant(tenant) if !tenant.is_empty() => write!(f, " of tenant {tenant}")?,

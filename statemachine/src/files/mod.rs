@@ -33,9 +33,8 @@ pub enum FileOwner {
 
 /// The contents of a file, from the least to the most valuable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum FileClass {
-    /// The only class whose last copy may be given up for room.
+    /// Games that are older than the training window. They have a second copy only while there is room.
     OldGames,
     /// A merged file whose parts are still listed, so that losing it loses nothing.
     Merge,
@@ -70,11 +69,6 @@ impl FileClass {
             Self::Checkpoint => "checkpoint",
             Self::Network => "network",
         }
-    }
-
-    /// True if the loss of such a file costs work that is still needed.
-    pub fn is_protected(self) -> bool {
-        self >= Self::Games
     }
 }
 
@@ -148,7 +142,7 @@ pub enum FileVerb {
     Drop {
         /// Files to give up only if they keep their copies on other stores.
         spare: Vec<BlobHash>,
-        /// Old games to give up even if no other node has them.
+        /// Old games to give up even if no other node has them. Only the log of an earlier release has any.
         old: Vec<BlobHash>,
     },
 }

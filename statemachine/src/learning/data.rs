@@ -5,7 +5,7 @@ use std::fmt;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::cause::Cause;
+use crate::cause::{Cause, Quantity};
 use crate::learning::curves::CurveSample;
 use crate::queue::job::SegmentRecord;
 use crate::reply::Reply;
@@ -17,14 +17,17 @@ pub const NO_JOB: JobId = JobId(0);
 /// A change to a configuration's data. New variants go to the end and need a new level.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DataVerb {
-    /// Lists a segment that its holder has checked; a listed one only gains the holder. Refused if the segment is
-    /// empty or the holder is not in the roster.
+    /// Lists a segment that its holder has checked. A listed one only gains the holder, and one that was merged at
+    /// level 10 changes nothing. Refused if the segment is empty or the holder is not in the roster.
     Import(SegmentRecord),
     /// Replaces files by one that contains them, from level 9 on once that has its copies.
     /// The totals of games and rows stay the same.
     Merge(SegmentMerge),
     /// Appends a point to the curve.
     Record(Box<CurveSample>),
+    /// Retires the segments and models of at most `FILES_NAMED_MAX` lost files. It skips those that a store holds, the
+    /// champion, its predecessor, the latest model and candidates. Needs level 10.
+    WriteOff(Vec<BlobHash>),
 }
 
 /// Files of one node that it has merged. Refused unless each part is listed, named once and came from that node.
@@ -46,7 +49,7 @@ impl DataVerb {
         match self {
             Self::Import(record) => Some(record.holder),
             Self::Merge(merge) => Some(merge.holder),
-            Self::Record(_) => None,
+            Self::Record(_) | Self::WriteOff(_) => None,
         }
     }
 }
@@ -62,6 +65,7 @@ impl fmt::Display for DataVerb {
                 merge.hash.short()
             ),
             Self::Record(_) => f.write_str("extend the curves"),
+            Self::WriteOff(files) => write!(f, "write off {} files", files.len()),
         }
     }
 }
@@ -81,6 +85,7 @@ impl State {
         };
         match verb {
             DataVerb::Import(record) if record.games == 0 => return Err(Cause::EmptySegment),
+            DataVerb::Import(record) if self.is_merged(name, record.hash) => {}
             DataVerb::Import(record) => {
                 self.configuration_mut(name)?;
                 self.accept(context, name, NO_JOB, record);
@@ -90,7 +95,25 @@ impl State {
                 self.configurations.get(name).ok_or_else(unknown)?;
                 self.record_sample(name, sample);
             }
+            DataVerb::WriteOff(files) => {
+                self.configurations.get(name).ok_or_else(unknown)?;
+                Quantity::Files.check(files.len())?;
+                for file in files {
+                    self.write_off(context, name, *file);
+                }
+            }
         }
         Ok(Reply::Done)
+    }
+
+    fn write_off(&mut self, context: &mut ApplyContext, name: &ConfigurationName, file: BlobHash) {
+        if self.holders(file).iter().any(|it| self.is_store(*it)) {
+            return;
+        }
+        self.retire_segment(context, name, file);
+        let known = self.configurations.get(name);
+        if let Some(model) = known.and_then(|known| known.registry.judged_with(file)) {
+            self.retire_model(context, name, model);
+        }
     }
 }

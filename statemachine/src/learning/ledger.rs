@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use imbl::OrdMap;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
+use crate::bounds::FILES_NAMED_MAX;
 use crate::cause::Cause;
 use crate::cluster::roster::add_holder;
 use crate::effect::Effect;
@@ -31,6 +33,15 @@ pub(crate) struct Ledger {
     /// The merges whose files wait for their copies, oldest first.
     #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
     pub merging: Vec<SegmentMerge>,
+    /// For each listed file that was merged at level 10, the [`mark`]s of the segments in it.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    merged: OrdMap<BlobHash, Vec<u64>>,
+}
+
+/// Returns the start of a segment's hash. It tells segments apart at a quarter of the size.
+fn mark(segment: BlobHash) -> u64 {
+    let [a, b, c, d, e, f, g, h, ..] = segment.0;
+    u64::from_le_bytes([a, b, c, d, e, f, g, h])
 }
 
 /// Everything ever accepted, retired segments included.
@@ -177,6 +188,24 @@ impl Ledger {
         Ok(parts)
     }
 
+    /// Remembers which segments a merged file has, so that none is accepted again. Of a file that is made of more
+    /// segments than one command can name, it remembers the newest.
+    pub fn note_parts(&mut self, merge: &SegmentMerge) {
+        let mut marks = Vec::new();
+        for part in &merge.parts {
+            let own = || vec![mark(*part)];
+            marks.extend(self.merged.remove(part).unwrap_or_else(own));
+        }
+        let newest = marks.split_off(marks.len().saturating_sub(FILES_NAMED_MAX));
+        self.merged.insert(merge.hash, newest);
+    }
+
+    /// Returns the merged files that contain a segment.
+    pub fn merged_into(&self, segment: BlobHash) -> impl Iterator<Item = BlobHash> {
+        let files = self.merged.iter();
+        files.filter_map(move |(file, marks)| marks.contains(&mark(segment)).then_some(*file))
+    }
+
     /// Finds the entries of a merge. Their serials must rise, which rules out repeats and bounds their number.
     pub fn parts(&self, merge: &SegmentMerge) -> Result<Vec<Arc<SegmentEntry>>, Cause> {
         let mut parts: Vec<Arc<SegmentEntry>> = Vec::new();
@@ -199,6 +228,7 @@ impl Ledger {
     /// Takes a segment off the list.
     fn retire(&mut self, segment: BlobHash) -> Option<Arc<SegmentEntry>> {
         let entry = self.segments.remove(&self.by_hash.remove(&segment)?)?;
+        self.merged.remove(&segment);
         self.totals.retired += 1;
         Some(entry)
     }

@@ -1,6 +1,6 @@
 //! Replaces small segments by a merged file. From level 9 on the parts stay until that file has its copies.
 
-use riftmesh_base::ConfigurationName;
+use riftmesh_base::{BlobHash, ConfigurationName};
 
 use crate::bounds::MERGES_MAX;
 use crate::cause::Cause;
@@ -29,6 +29,14 @@ impl State {
         self.configurations
             .get(name)
             .map_or(&[], |known| &known.ledger.merging)
+    }
+
+    /// True if a segment is a part of a merged file that some node has.
+    pub(crate) fn is_merged(&self, name: &ConfigurationName, segment: BlobHash) -> bool {
+        self.configurations.get(name).is_some_and(|known| {
+            let mut files = known.ledger.merged_into(segment);
+            known.ledger.get(segment).is_none() && files.any(|file| !self.holders(file).is_empty())
+        })
     }
 
     pub(crate) fn begin_merge(
@@ -81,6 +89,7 @@ impl State {
                 }
             }
         }
+        let notes_parts = self.has_level_10();
         for (name, merge, is_copied) in ready {
             let Some(ledger) = self
                 .configurations
@@ -99,6 +108,9 @@ impl State {
                 for part in parts {
                     self.files
                         .disown(part.record.hash, &ledger.file(&name, &part).owner);
+                }
+                if notes_parts {
+                    ledger.note_parts(&merge);
                 }
             }
             self.files.disown(merge.hash, &FileOwner::Merge(name));

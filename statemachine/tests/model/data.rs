@@ -141,6 +141,7 @@ impl Reference {
             }
             _ if !self.data.exists => return Err("unknown"),
             DataVerb::Merge(merge) => self.data.merge(merge)?,
+            DataVerb::WriteOff(_) => unreachable!("it is never generated"),
             DataVerb::Record(sample) => {
                 let totals = self.data.totals();
                 self.data.curve.push(CurvePoint {

@@ -10,6 +10,7 @@ use riftmesh_api::problem::ProblemKind;
 use riftmesh_base::Millis;
 
 pub use self::cluster::no_voter_answers;
+pub use self::files::COPY_TIME;
 use super::facts::HealthFacts;
 use super::memory::HealthMemory;
 use super::settings::HealthSettings;
@@ -45,7 +46,7 @@ pub fn time_to_find(code: ProblemKind, settings: &HealthSettings) -> Millis {
         ProblemKind::JobStalled | ProblemKind::QueueGrowing => stalled,
         ProblemKind::NothingFinished | ProblemKind::NothingLearned => stalled + stalled,
         ProblemKind::LinkFlapping | ProblemKind::LeaderUnstable => RECENT,
-        ProblemKind::DataAtRisk => files::COPY_TIME,
+        ProblemKind::DataAtRisk => COPY_TIME,
         _ => FIRST_ANSWERS,
     }
 }

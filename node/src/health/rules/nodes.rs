@@ -53,6 +53,7 @@ pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> 
             let machine = [
                 rules.not_allowed(),
                 rules.disk_slow(),
+                rules.blobs_unreadable(),
                 rules.clock_skew(clock),
                 rules.certificate().or_else(|| rules.api_certificate()),
             ];
@@ -196,6 +197,16 @@ impl NodeRules<'_> {
             &what,
             "make room; it takes no jobs or copies until then, and `riftmesh data risk` shows what it stores",
         ))
+    }
+
+    fn blobs_unreadable(&self) -> Option<RuleFinding> {
+        self.vitals()?.cannot_list_blobs.then(|| {
+            self.finding(
+                Code::BlobsUnreadable,
+                "cannot list its folder `blobs`, so it neither copies nor checks files",
+                "`riftmesh node logs NODE` names the folder; mend its rights or its disk",
+            )
+        })
     }
 
     fn disk_slow(&self) -> Option<RuleFinding> {

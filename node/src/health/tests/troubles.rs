@@ -18,6 +18,9 @@ fn troubles_of_machines() {
     plant(2, (Code::DiskFull, "n11"), 1, |world| {
         world.node(11).reading.vitals.disk_free_mib = Some(3)
     });
+    plant(2, (Code::BlobsUnreadable, "n11"), 1, |world| {
+        world.node(11).reading.vitals.cannot_list_blobs = true
+    });
     plant(2, (Code::DiskSlow, "n2"), 1, |world| {
         world.node(2).reading.vitals.sync_median = Some(Millis(300))
     });

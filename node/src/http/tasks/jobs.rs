@@ -239,8 +239,9 @@ async fn show(
         .await?;
     let job = viewer.find(&state, id)?;
     let found = node.locate(&state, job, index).await?;
-    let job = describe_found(&state, &node.progress, job, index, &found);
-    let job = node.with_result(job, found.ending()).await?;
+    let mut view = describe_found(&state, &node.progress, job, index, &found);
+    view.lost_files = node.lost_files(&state, job, &found);
+    let job = node.with_result(view, found.ending()).await?;
     Ok(node.responder.linearizable(job))
 }
 

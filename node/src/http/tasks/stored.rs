@@ -1,14 +1,19 @@
 //! Reads the manifests, pieces and pages of results that the cluster stores for tasks.
 
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use riftmesh_base::BlobHash;
+use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_httpd::answer::AnswerError;
-use riftmesh_statemachine::task::{MemberEnding, decode_page};
+use riftmesh_statemachine::State;
+use riftmesh_statemachine::job::StoredJob;
+use riftmesh_statemachine::task::{MemberEnding, TaskEnding, decode_page};
 use riftmesh_tasks::folder::FolderManifest;
 use tokio::task::spawn_blocking;
 
+use super::views::Found;
 use super::{TaskHandler, unavailable};
 use crate::blobs::{BorrowedBlob, RecentFiles};
 use crate::client::deadlines;
@@ -58,10 +63,36 @@ impl TaskHandler {
             .await?;
         let holders: Vec<_> = places.into_iter().flat_map(|place| place.holders).collect();
         self.blobs.set_damaged_aside(vec![file]).await;
-        self.blobs
-            .borrow_blob(file, &holders)
-            .await
-            .map_err(unavailable)
+        let is_lost = self.blobs.local(&file).is_none() && {
+            let running = self.blobs.running_nodes();
+            // A store that is down is expected back, and so the client should try again.
+            self.raft()?.read(|_, state| {
+                let may_answer = |node: &NodeId| running.contains(node) || state.is_store(*node);
+                !state.holders(file).iter().any(may_answer)
+            })
+        };
+        if is_lost {
+            return Err(AnswerError::Refused(format!(
+                "file {} of this job is lost: no store and no running node has it; put it back from a backup, or \
+                 submit the job again",
+                file.short()
+            )));
+        }
+        let blob = self.blobs.borrow_blob(file, &holders).await;
+        blob.map_err(unavailable)
+    }
+
+    /// Counts the files of a job, or of one of its members, that no running node has.
+    pub(super) fn lost_files(&self, state: &State, job: &StoredJob, found: &Found<'_>) -> u64 {
+        let files: BTreeSet<_> = match found {
+            Found::Job(job) => state.uploads_of(job).collect(),
+            _ => (found.ending().into_iter().flat_map(TaskEnding::files))
+                .flat_map(|file| state.with_pieces(&job.terms.tenant, file))
+                .collect(),
+        };
+        let running = LazyCell::new(|| self.blobs.running_nodes());
+        let is_lost = |file: &BlobHash| !state.holders(*file).iter().any(|it| running.contains(it));
+        files.into_iter().filter(is_lost).count() as u64
     }
 
     /// Reads and decodes a small file of the cluster. A worker may have registered anything as such.

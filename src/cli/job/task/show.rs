@@ -85,6 +85,13 @@ pub fn print(job: &TaskJob, ask: &AskArgs) -> anyhow::Result<Exit> {
             job.has_files.then(|| format!("riftmesh job fetch {id}")),
         ),
         (
+            "lost",
+            (job.lost_files > 0).then(|| {
+                let files = crate::output::count(job.lost_files as usize, "stored file");
+                format!("{files}; see `riftmesh data risk`")
+            }),
+        ),
+        (
             "log",
             job.has_log.then(|| format!("riftmesh job logs {id}")),
         ),

@@ -134,6 +134,15 @@ impl Registry {
         judged.map(|model| model.record.hash)
     }
 
+    /// Returns the dispensable model that is no candidate, and whose weights or manifest are `file`.
+    pub fn judged_with(&self, file: BlobHash) -> Option<BlobHash> {
+        let judged = self.dispensable().find(|model| {
+            let record = &model.record;
+            model.state != ModelState::Candidate && [record.hash, record.manifest].contains(&file)
+        });
+        judged.map(|model| model.record.hash)
+    }
+
     fn retire(&mut self, model: BlobHash) {
         if let Some(number) = self.by_hash.remove(&model) {
             self.models.remove(&number);

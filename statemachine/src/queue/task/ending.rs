@@ -74,7 +74,7 @@ impl From<TaskResult> for TaskEnding {
 
 impl TaskEnding {
     /// Returns the uploads of its output and its log.
-    pub(super) fn files(&self) -> impl Iterator<Item = BlobHash> + use<> {
+    pub fn files(&self) -> impl Iterator<Item = BlobHash> + use<> {
         let log = match self.log {
             Some(EndingLog::File(file)) => Some(file),
             _ => None,

@@ -292,11 +292,18 @@ impl State {
     pub fn uploads_of<'a>(&'a self, job: &'a StoredJob) -> impl Iterator<Item = BlobHash> + 'a {
         let of_members = self.array(job.id).into_iter().flat_map(|run| &run.files);
         let named = job.files().into_iter().chain(of_members.copied());
-        named.flat_map(|file| {
-            let upload = self.upload(&job.terms.tenant, file).into_iter();
-            let parts = upload.flat_map(|upload| upload.parts.iter().copied());
-            [file].into_iter().chain(parts)
-        })
+        named.flat_map(|file| self.with_pieces(&job.terms.tenant, file))
+    }
+
+    /// Returns a tenant's file, and its pieces if it is a folder.
+    pub fn with_pieces(
+        &self,
+        tenant: &str,
+        file: BlobHash,
+    ) -> impl Iterator<Item = BlobHash> + use<'_> {
+        let upload = self.upload(tenant, file).into_iter();
+        let parts = upload.flat_map(|upload| upload.parts.iter().copied());
+        [file].into_iter().chain(parts)
     }
 
     /// Returns the hash of the piece that a tenant has uploaded under this SHA-256.

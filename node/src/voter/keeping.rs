@@ -1,0 +1,154 @@
+//! The leader's checks that no command loses a file, and that no file is accepted for which there is no room.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use riftmesh_base::NodeId;
+use riftmesh_base::text::printable;
+use riftmesh_statemachine::command::{Body, Command};
+use riftmesh_statemachine::data::DataVerb;
+use riftmesh_statemachine::files::{FileClass, FileVerb};
+use riftmesh_statemachine::task::{TaskVerb, Uploader};
+use riftmesh_statemachine::{Reply, State};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::task::spawn_blocking;
+
+use super::{PROPOSE_TIMEOUT, VoterService, archive};
+use crate::blobs::survey::FileSurvey;
+use crate::protocol::Response;
+
+/// The first level that has limits in bytes.
+const LEVEL_OF_LIMITS: u32 = 9;
+
+/// Keeps other removals waiting, so that two nodes cannot each be removed for the other's copy.
+type RemovalTurn = Option<OwnedSemaphorePermit>;
+
+impl VoterService {
+    /// Checks a command's effect on the files. Keep the result until the command is applied.
+    pub(super) async fn keep_files(&self, body: &mut Body) -> Result<RemovalTurn, Response> {
+        match body {
+            Body::ForgetNode { node } => return self.check_removal(*node).await,
+            Body::UpgradeTo { level, .. } if *level == LEVEL_OF_LIMITS => {
+                self.raise_limits().await?
+            }
+            // A node of version 0.2.0 gives up the last copies of old games for room.
+            Body::Files {
+                verb: FileVerb::Drop { old, .. },
+                ..
+            } => old.clear(),
+            _ => {
+                if let Some((class, bytes)) = self.raft.read(|_, state| new_bytes(state, body)) {
+                    self.check_room(class, bytes).await?;
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Refuses the removal of a node that has the last copy of a file.
+    pub(super) async fn check_removal(&self, node: NodeId) -> Result<RemovalTurn, Response> {
+        let turn = Arc::clone(&self.risk_turns).acquire_owned().await.ok();
+        self.catch_up().await?;
+        self.refuse_if(move |state, survey| {
+            let loss = survey.loss(state, &BTreeSet::from([node]));
+            let name = printable(&state.node(node)?.record.name);
+            // Below level 9 a node's copies cannot be given up, so the refusal would have no cure.
+            (state.has_level_9() && !loss.is_empty()).then(|| {
+                format!(
+                    "{name} has the last copy of {loss}; run and drain it until stores have copied them, or add \
+                     --lose-files (the order `lose-copies`)"
+                )
+            })
+        })
+        .await?;
+        Ok(turn)
+    }
+
+    async fn check_room(&self, class: FileClass, bytes: u64) -> Result<(), Response> {
+        if !self.raft.leads() {
+            return Err(self.not_leader());
+        }
+        self.refuse_if(move |_, survey| {
+            let room = survey.room(class);
+            (bytes > room).then(|| {
+                format!(
+                    "the stores are full: they have room for {} kB, and this needs {} kB; delete jobs, lower \
+                     `learning.keep-games`, or start a node with a larger `--store`; `riftmesh data risk` lists them",
+                    room / 1_000,
+                    bytes.div_ceil(1_000)
+                )
+            })
+        })
+        .await
+    }
+
+    /// Refuses a command if `reason` finds one. It runs on a thread that may block.
+    async fn refuse_if(
+        &self,
+        reason: impl FnOnce(&State, &FileSurvey) -> Option<String> + Send + 'static,
+    ) -> Result<(), Response> {
+        let (health, raft) = (self.answers.health(), self.raft.clone());
+        let found = spawn_blocking(move || {
+            let survey = health.files.current();
+            raft.read(|_, state| reason(state, &survey))
+        });
+        let found = found.await.map_err(|_| self.not_leader())?;
+        found.map_or(Ok(()), |reason| Err(Response::Invalid { reason }))
+    }
+
+    /// Raises the limits in bytes that would delete something as soon as they apply.
+    async fn raise_limits(&self) -> Result<(), Response> {
+        self.catch_up().await?;
+        if self.raft.read(|_, state| state.has_level_9()) {
+            return Ok(());
+        }
+        let blobs = self.answers.blobs();
+        let archived = spawn_blocking(move || blobs.archive_bytes()).await;
+        let archived = archived.map_err(|_| self.not_leader())?;
+        let archived = archived.map_err(|error| Response::Invalid {
+            reason: format!("the leader cannot measure its archive: {error}"),
+        })?;
+        let writes = self.raft.read(|_, state| {
+            let mut writes = self.answers.workload().limits_that_keep(state);
+            writes.extend(archive::limit_that_keeps(state, archived));
+            writes
+        });
+        for body in writes {
+            let command = Command { origin: None, body };
+            let proposed = self.raft.propose(command, PROPOSE_TIMEOUT).await;
+            let (_, reply) = proposed.map_err(|error| self.not_committed(error))?;
+            if let Reply::Refused(refusal) = reply {
+                let reason = format!("cannot raise a limit that would delete files: {refusal}");
+                return Err(Response::Invalid { reason });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the class and the size of the new files that a user brings. The outputs of jobs and the pages of arrays are
+/// not among them, because their work has been accepted.
+fn new_bytes(state: &State, body: &Body) -> Option<(FileClass, u64)> {
+    let (class, files) = match body {
+        Body::Task(TaskVerb::Upload {
+            by: Uploader::Tenant(_),
+            files,
+            quota,
+            ..
+        }) if *quota < u64::MAX => (
+            FileClass::Task,
+            files.iter().map(|file| (file.hash, file.bytes)).collect(),
+        ),
+        Body::Data {
+            verb: DataVerb::Import(record),
+            ..
+        } => (FileClass::Games, vec![(record.hash, record.bytes)]),
+        Body::RegisterModel { model, .. } => (FileClass::Network, vec![(model.hash, model.bytes)]),
+        _ => return None,
+    };
+    let new = files
+        .into_iter()
+        .filter(|(file, _)| state.holders(*file).is_empty());
+    let bytes = new.map(|(_, bytes)| bytes).fold(0, u64::saturating_add);
+    (bytes > 0).then_some((class, bytes))
+}
