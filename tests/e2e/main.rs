@@ -4,6 +4,7 @@
 
 mod clients;
 mod cluster;
+mod every_file;
 mod exec;
 mod files;
 mod fuzz;
