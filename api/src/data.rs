@@ -117,8 +117,16 @@ impl From<(u64, u64)> for WinCount {
 pub struct RatingsAnswer {
     /// The board and number of players.
     pub configuration: ConfigurationName,
+    /// The name of the player that has 0 Elo: the first champion, once there is one.
+    #[serde(default = "random_play")]
+    pub reference: String,
     /// The players, best first.
     pub players: Vec<RatingRow>,
+}
+
+/// The reference of nodes that name none.
+fn random_play() -> String {
+    Player::Random.to_string()
 }
 
 /// A rated player. A model has one row for each budget that it has played with.
@@ -132,10 +140,13 @@ pub struct RatingRow {
     pub number: Option<u32>,
     /// True if its model is the champion.
     pub champion: bool,
-    /// The rating in Elo, where random play is 0.
+    /// The rating in Elo over the reference.
     pub elo: f64,
     /// The standard error of the rating.
     pub elo_error: f64,
+    /// The Elo over the present champion, and the standard error of that difference.
+    #[serde(default)]
+    pub over_champion: Option<(f64, f64)>,
     /// The number of rated games.
     pub games: u64,
     /// Its results against random play.
@@ -176,7 +187,7 @@ pub struct CurvePointAnswer {
     pub losses: BTreeMap<String, f64>,
     /// The champion's number.
     pub champion: Option<u32>,
-    /// Its rating as it was known then, where random play is 0.
+    /// Its Elo over the first champion, by all games until now.
     pub elo: Option<f64>,
     /// The standard error of the rating.
     pub elo_error: Option<f64>,

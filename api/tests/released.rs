@@ -50,7 +50,6 @@ fn structs_have_exactly_their_released_fields() {
             rights withheld;
         api::answers::MemberChangeAnswer => done said members_index;
         api::answers::MemberRequest => order expected;
-        api::answers::ModelAnswer => configuration entry rating_milli_elo champion registered_date changed_date;
         api::answers::ModelEnteredAnswer => model configuration is_new;
         api::answers::NodeReport => devices load;
         api::answers::PingAnswer => node address rtt_us lost traffic;
@@ -78,8 +77,6 @@ fn structs_have_exactly_their_released_fields() {
         api::data::DataSummary => configuration games rows files rows_listed rows_available bytes_listed;
         api::data::GameFile => hash serial games rows bytes model origin holders;
         api::data::PushAnswer => configuration hash games rows is_new;
-        api::data::RatingRow => name player number champion elo elo_error games against_random against_heuristic;
-        api::data::RatingsAnswer => configuration players;
         api::data::SegmentList => last rows;
         api::data::WinCount => wins games;
         api::diagnosis::DiagnosedState => version date raft mesh;
@@ -127,14 +124,12 @@ fn structs_have_exactly_their_released_fields() {
             terms;
         state::job::JobSpec => kind configuration payload priority unique_key after not_before needs retry;
         state::job::Lease => session node token since;
-        state::job::MatchRecord => candidate opponent wins losses;
         state::job::ModelRecord => hash bytes manifest parent shape rows steps holder;
         state::job::Needs => slots device;
         state::job::RetryPolicy => attempts_max backoff backoff_max;
         state::job::SegmentRecord => hash bytes games rows model holder;
         state::lock::LockGuard => name token;
         state::lock::LockRecord => name owner token since until;
-        state::models::Evidence => opponent simulations wins losses;
         state::models::ModelEntry => record number state evidence verdict holders registered changed;
         state::preemption::JobCheckpoint => blob bytes done holder;
         state::rotation::AuthorityChange => present next at;

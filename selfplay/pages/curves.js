@@ -46,7 +46,7 @@ export function overTime(points) {
 }
 
 /**
- * Returns one step for each reign of a champion, with the last estimate of that reign. The first ones rest on few
+ * Returns one step for each reign of a champion, with the last value of that reign. The first win rates rest on few
  * games, and their settling would look like a change of strength.
  * @type {(points: Placed[], name: string, read: (point: Placed) => Omit<Point, "x"> | null) => Series}
  */
@@ -103,7 +103,7 @@ function strengthCharts(points, x) {
   ];
   const empty = "No rated champion yet";
   return [
-    { title: "Elo over random play", series: [ratingSeries(points)], x, empty },
+    { title: "Elo over the first champion", series: [ratingSeries(points)], x, empty },
     { title: "The champion's wins against", series: wins, x, y: { range: [0, 100], unit: "%" }, empty },
   ];
 }

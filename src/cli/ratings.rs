@@ -5,7 +5,9 @@ use riftmesh_api::answers::{Envelope, ProgressAnswer, ReadMode};
 use riftmesh_api::client::AskError;
 use riftmesh_api::data::{RatingRow, RatingsAnswer, WinCount};
 use riftmesh_base::ConfigurationName;
-use riftmesh_statemachine::job::Player;
+use riftmesh_learning::matches::ratings::{Pairing, best_measured, rate};
+use riftmesh_learning::matches::stats::Z_95;
+use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
@@ -17,13 +19,15 @@ use crate::output::{Colour, json, paint, print_freshness, print_line, print_text
 
 /// A rating from fewer games is mostly luck, so it is listed after the others.
 const GAMES_MIN: u64 = 20;
+/// A larger standard error means that no games connect a player to the others.
+const ERROR_MAX: f64 = 3_000.0;
 
 /// Options of `ratings`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-`#7@16` is model 7 at 16 simulations per decision. Random play has 0 Elo, and
-ERROR is one standard error. Ratings of different configurations do not compare.
-Players with fewer than 20 games come last.
+`#7@16` is model 7 at 16 simulations per decision. Ratings are in Elo over the
+first champion, and over the present one, with their 95 % intervals. Those of
+different configurations do not compare. Players with few games come last.
 
 Examples:
   riftmesh ratings
@@ -101,26 +105,28 @@ fn print(ratings: &RatingsAnswer) {
             ratings.configuration
         ));
     }
+    let title = format!("ELO OVER {}", ratings.reference);
     let header = [
         Whole("PLAYER"),
-        Whole("ELO"),
-        Whole("ERROR"),
+        Whole(&title),
+        Spare("OVER CHAMPION", 1),
         Whole("GAMES"),
-        Spare("BEATS RANDOM", 2),
-        Spare("BEATS HEURISTIC", 1),
+        Spare("BEATS RANDOM", 3),
+        Spare("BEATS HEURISTIC", 2),
         Cut("NOTE"),
     ];
-    // Random play is 0 by definition.
-    let is_guess = |row: &RatingRow| row.games < GAMES_MIN && row.player != Player::Random;
+    // The reference is 0 by definition.
+    let is_guess = |row: &RatingRow| {
+        row.elo_error > ERROR_MAX || (row.games < GAMES_MIN && row.elo_error > 0.0)
+    };
     let mut players: Vec<_> = ratings.players.iter().collect();
     players.sort_by_key(|row| is_guess(row));
     let rows = players.into_iter().map(|row| {
         let champion = if row.champion { " champion" } else { "" };
         vec![
             format!("{}{champion}", row.name),
-            // Unlike a float, an integer never prints as `-0`.
-            (row.elo.round() as i64).to_string(),
-            format!("{:.0}", row.elo_error),
+            with_margin((row.elo, row.elo_error)),
+            row.over_champion.map_or("-".to_owned(), with_margin),
             row.games.to_string(),
             win_rate(row.against_random),
             win_rate(row.against_heuristic),
@@ -130,11 +136,63 @@ fn print(ratings: &RatingsAnswer) {
     table(&header, rows);
 }
 
+/// Formats a rating and its standard error as a 95 % interval, such as `120 ± 35`.
+pub fn with_margin((elo, error): (f64, f64)) -> String {
+    // Unlike a float, an integer never prints as `-0`.
+    format!("{} \u{b1} {:.0}", elo.round() as i64, Z_95 * error)
+}
+
+/// A player of local matches with its rating.
+#[derive(Debug, Serialize)]
+pub struct RatedPlayer {
+    /// The name used on the command line.
+    pub player: String,
+    /// Elo over the player that is measured best.
+    pub elo: f64,
+    /// The standard error of `elo`.
+    pub standard_error: f64,
+    /// The number of games played.
+    pub games: u64,
+}
+
+/// Rates the players of local matches by their names, the best first.
+pub fn rate_players(pairings: &[Pairing<String>]) -> Vec<RatedPlayer> {
+    let reference = best_measured(pairings).into_iter();
+    let fitted = reference.flat_map(|reference| rate(reference, pairings));
+    let mut rated = Vec::from_iter(fitted.map(|(player, rating)| RatedPlayer {
+        player,
+        elo: rating.elo,
+        standard_error: rating.standard_error,
+        games: rating.games,
+    }));
+    rated.sort_by(|a, b| b.elo.total_cmp(&a.elo));
+    rated
+}
+
+/// Returns the name of the player that is 0 by definition.
+pub fn reference_of(rated: &[RatedPlayer]) -> &str {
+    let reference = rated.iter().find(|one| one.standard_error == 0.0);
+    reference.map_or("", |one| &one.player)
+}
+
+/// Prints the ratings of local matches.
+pub fn print_rated(rated: &[RatedPlayer]) {
+    let rows = rated.iter().map(|one| {
+        let rating = with_margin((one.elo, one.standard_error));
+        vec![one.player.clone(), rating, one.games.to_string()]
+    });
+    table(&[Cut("PLAYER"), Whole("ELO"), Whole("GAMES")], rows);
+    if !rated.is_empty() {
+        let reference = reference_of(rated);
+        print_text(&format!("Elo is over {reference}, with 95 % intervals"));
+    }
+}
+
 /// Explains the names of models to a person at a terminal.
 fn print_legend(all: &[RatingsAnswer]) {
     let mut players = all.iter().flat_map(|ratings| &ratings.players);
     if fitted_size().is_some() && players.any(|row| row.name.contains('@')) {
-        let legend = "#7@16 is model 7 with 16 simulations per decision; @0 is without search";
+        let legend = "#7@16 is model 7 with 16 simulations per decision; \u{b1} is a 95 % interval";
         print_text(&paint(Colour::Dim, legend));
     }
 }

@@ -12,6 +12,7 @@ use std::sync::OnceLock;
 
 use riftmesh_api::answers::{Envelope, ReadMode};
 use riftmesh_base::text::{is_printable, printable};
+use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_rules::diagram::ColourMode;
 use riftmesh_statemachine::job::JobPhase;
 use serde::Serialize;
@@ -138,6 +139,20 @@ pub fn staleness<T>(envelope: &Envelope<T>) -> Option<String> {
         .chain(known.into_iter().flatten())
         .collect();
     Some(paint(Colour::Yellow, &parts.join(", ")))
+}
+
+/// Describes a match in games and in openings. `chance` is the win rate of equal players.
+pub fn score_text(score: &MatchScore, chance: f64) -> String {
+    let ((low, high), (won, lost)) = (score.wilson(), score.decided(chance));
+    let [rate, low, high, chance] = [score.rate(), low, high, chance].map(|share| 100.0 * share);
+    let openings = match score.openings.iter().sum() {
+        0_u32 => String::new(),
+        all => format!(", with {won} of {all} openings won and {lost} lost"),
+    };
+    let (wins, games) = (score.wins, score.games());
+    format!(
+        "{wins} of {games} ({rate:.1} %, 95 % interval {low:.1} to {high:.1} %, chance {chance:.0} %){openings}"
+    )
 }
 
 /// Formats a count with its noun, such as `1 verdict` or `2 verdicts`.

@@ -90,7 +90,7 @@ fn progress_row(progress: &ProgressAnswer, is_brief: bool) -> Vec<String> {
         progress.rows.to_string(),
         or_dash(champion.map(|champion| format!("#{}", champion.number))),
         or_dash(champion.map(|champion| champion.model.short())),
-        or_dash(elo.map(|elo| format!("{:+}", elo / 1_000))),
+        or_dash(elo.map(|elo| format!("{:+}", whole_elo(elo)))),
         progress.verdicts.len().to_string(),
         promoted.count().to_string(),
         doing.to_owned(),
@@ -114,10 +114,15 @@ pub fn percent(share: f64) -> String {
     format!("{:.0}%", 100.0 * share)
 }
 
-/// Formats a rating, such as `+120 Elo`.
+/// Rounds as `ratings` and the dashboard do.
+fn whole_elo(milli_elo: i64) -> i64 {
+    (milli_elo as f64 / 1e3).round() as i64
+}
+
+/// Formats a champion's rating, such as `+120 Elo over the first`.
 pub fn rating(milli_elo: Option<i64>) -> String {
     milli_elo.map_or_else(
         || "unrated".to_owned(),
-        |rating| format!("{:+} Elo", rating / 1_000),
+        |rating| format!("{:+} Elo over the first", whole_elo(rating)),
     )
 }

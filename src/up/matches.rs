@@ -5,7 +5,9 @@ use riftmesh_api::client::ApiClient;
 use riftmesh_api::orders::Order;
 use riftmesh_base::JobId;
 use riftmesh_learning::matches::stats::MatchScore;
-use riftmesh_statemachine::job::{JobRecord, JobState, MatchRecord, Output};
+use riftmesh_statemachine::job::{JobRecord, JobState, Output};
+
+use crate::output::score_text;
 
 /// Retrying is safe, because the request's key deduplicates the match.
 const ATTEMPTS: usize = 5;
@@ -14,7 +16,9 @@ const ATTEMPTS: usize = 5;
 pub struct Match {
     label: String,
     /// The goal, which is printed next to the result.
-    remark: String,
+    goal: &'static str,
+    /// The win rate of equal players.
+    chance: f64,
     jobs: Vec<JobId>,
 }
 
@@ -27,13 +31,15 @@ impl Match {
         client: &ApiClient,
         request: &MatchRequest,
         label: String,
-        remark: String,
+        goal: &'static str,
+        chance: f64,
     ) -> Result<Self, String> {
         let post = || client.post::<Vec<JobId>>("/v1/matches", request);
         match (1..ATTEMPTS).fold(post(), |last, _| last.or_else(|_| post())) {
             Ok(envelope) => Ok(Self {
                 label,
-                remark,
+                goal,
+                chance,
                 jobs: envelope.answer,
             }),
             Err(error) => Err(format!(
@@ -61,12 +67,13 @@ impl Match {
                 | JobState::Cancelling(_) => return None,
             }
             for output in job.outputs {
-                if let Output::Match(MatchRecord { wins, losses, .. }) = output {
-                    score = score.with(MatchScore { wins, losses });
+                if let Output::Match(result) = output {
+                    score += &MatchScore::new(result.wins, result.losses, &result.openings.0);
                 }
             }
         }
-        Some(Ok(self.line(score)))
+        let score = score_text(&score, self.chance);
+        Some(Ok(format!("{}: {score}; {}", self.label, self.goal)))
     }
 
     /// Cancels the unfinished jobs.
@@ -76,19 +83,5 @@ impl Match {
             let order = Order::CancelJob(*job);
             drop(client.order(client.new_id(&order), &order));
         }
-    }
-
-    fn line(&self, score: MatchScore) -> String {
-        let (low, high) = score.wilson();
-        format!(
-            "{}: {} of {} ({:.1} %, 95 % interval {:.1} to {:.1} %; {})",
-            self.label,
-            score.wins,
-            score.games(),
-            100.0 * f64::from(score.wins) / f64::from(score.games().max(1)),
-            100.0 * low,
-            100.0 * high,
-            self.remark
-        )
     }
 }

@@ -300,14 +300,7 @@ impl<'a> Report<'a> {
 
     fn submit(&mut self, subject: &Subject, pairing: Pairing, games: u32) -> Result<Match, String> {
         let (candidate, goal) = (subject.champion(pairing.simulations), pairing.goal);
-        // With two players chance is always 50 %, so it is not printed.
-        let remark = match subject.players() {
-            2 => goal.to_owned(),
-            players => {
-                let chance = seating(&candidate, &pairing.opponent).chance(players);
-                format!("chance {:.1} %; {goal}", 100.0 * chance)
-            }
-        };
+        let chance = seating(&candidate, &pairing.opponent).chance(subject.players());
         self.submitted += 1;
         let request = MatchRequest {
             configuration: subject.settings.configuration.clone(),
@@ -317,6 +310,6 @@ impl<'a> Report<'a> {
             key: format!("report/{}/{}", self.run, self.submitted),
         };
         let label = format!("{}{}", subject.prefix, pairing.label);
-        Match::submit(self.client, &request, label, remark)
+        Match::submit(self.client, &request, label, goal, chance)
     }
 }

@@ -23,6 +23,7 @@ use crate::form::Form;
 use crate::legacy::level8::stride::Stride;
 use crate::legacy::{level7, level8};
 use crate::note::{JobEvent, Note};
+use crate::queue::job::Output;
 use crate::reply::Reply;
 
 use crate::state::{ApplyContext, State};
@@ -42,6 +43,13 @@ impl Body {
             && offer.abilities.tasks.is_empty()
         {
             offer.move_abilities_to_labels();
+        }
+        if let (Self::Complete { outputs, .. }, ..10) = (&mut self, level) {
+            for output in outputs {
+                if let Output::Match(result) = output {
+                    result.openings.0.clear();
+                }
+            }
         }
         if let (Self::Complete { processor, .. }, ..9) = (&mut self, level) {
             *processor = None;

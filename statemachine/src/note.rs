@@ -9,12 +9,11 @@ use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::command::Loss;
-use crate::learning::models::RejectReason;
-use crate::learning::models::{rating, sprt};
+use crate::learning::models::{RejectReason, promotion};
 use crate::legacy::level7;
 use crate::queue::attempt::{AttemptEnd, ReplayDifference};
 use crate::queue::job::lifecycle::truncate_note;
-use crate::queue::job::{JobPhase, Player};
+use crate::queue::job::{JobPhase, Openings, Player};
 use crate::queue::order::Ordered;
 use crate::state::State;
 
@@ -218,6 +217,15 @@ pub enum ModelReason {
     },
     /// An operator decided, and gave this text as the reason.
     Operator(String),
+    /// The promotion test was applied to matches that counted their openings. From level 10 on.
+    TestedInPairs {
+        /// The number of games that the model won.
+        wins: u32,
+        /// The number of games that the model lost.
+        losses: u32,
+        /// The openings, by the model's wins.
+        openings: Openings,
+    },
 }
 
 /// The scores of a model and of an earlier, better model against the same baseline.
@@ -236,7 +244,7 @@ pub struct Regression {
 impl ModelReason {
     pub(crate) fn kind(&self) -> RejectReason {
         match self {
-            Self::Tested { .. } => RejectReason::FailedTest,
+            Self::Tested { .. } | Self::TestedInPairs { .. } => RejectReason::FailedTest,
             Self::Overtaken { .. } => RejectReason::Overtaken,
             Self::PassedOver => RejectReason::PassedOver,
             Self::WeightsLost => RejectReason::WeightsLost,
@@ -251,22 +259,16 @@ impl ModelReason {
 impl Display for ModelReason {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Tested { wins: 0, losses: 0 } => {
-                f.write_str("no games against the current champion yet")
-            }
             &Self::Tested { wins, losses } => {
-                let elo = rating::signed_elo(wins.into(), losses.into());
-                let games = u64::from(wins) + u64::from(losses);
-                let ratio = sprt::nats(sprt::log_likelihood_ratio(wins, losses));
-                write!(f, "{elo} Elo after {games} games ({wins}-{losses}), ")?;
-                if sprt::is_capped(wins, losses) {
-                    let (bound, cap) = (sprt::nats(sprt::BOUND_AT_CAP), sprt::GAMES_MAX);
-                    return write!(f, "SPRT {ratio} of {bound} at the cap of {cap} games");
-                }
-                write!(f, "SPRT {ratio} of {}", sprt::nats(sprt::BOUND))
+                f.write_str(&promotion::sentence(wins, losses, &Openings::default()))
             }
-            Self::Overtaken { by } => write!(f, "overtaken: {} was promoted first", by.short()),
-            Self::PassedOver => f.write_str("skipped: a newer model is evaluated instead"),
+            Self::TestedInPairs {
+                wins,
+                losses,
+                openings,
+            } => f.write_str(&promotion::sentence(*wins, *losses, openings)),
+            Self::Overtaken { by } => write!(f, "{} was promoted first", by.short()),
+            Self::PassedOver => f.write_str("a newer model is judged instead"),
             Self::WeightsLost => f.write_str("no node has its weights"),
             Self::CandidateRegressed(regression) => {
                 write!(f, "beats the champion, but {regression}")

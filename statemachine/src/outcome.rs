@@ -4,11 +4,11 @@ use riftmesh_base::BlobHash;
 use serde::{Deserialize, Serialize};
 
 use crate::cause::Cause;
-use crate::learning::models::sprt;
+use crate::form::added;
+use crate::learning::models::promotion;
 use crate::legacy::level7;
 use crate::level::BASE_LEVEL;
-use crate::note::ModelReason;
-use crate::queue::job::GrantedJob;
+use crate::queue::job::{GrantedJob, Openings};
 use crate::reply::Reply;
 
 /// The result of a command. It contains no sentence, because the state keeps it for clients that retry.
@@ -21,6 +21,8 @@ pub(crate) enum Outcome {
         wins: u32,
         losses: u32,
         champion: Option<BlobHash>,
+        #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+        openings: Openings,
     },
     Refused(Cause),
     /// The jobs of a claim, which the state keeps in a shorter form.
@@ -39,15 +41,16 @@ impl Outcome {
                 wins,
                 losses,
                 champion,
+                openings,
             } => {
-                let reason = ModelReason::Tested { wins, losses };
+                let reason = promotion::tested(wins, losses, openings.clone());
                 let reason = if is_frozen {
                     level7::model_reason(&reason)
                 } else {
                     reason.to_string()
                 };
                 Reply::Judged {
-                    verdict: sprt::verdict(wins, losses, reason),
+                    verdict: promotion::verdict(wins, losses, &openings, reason),
                     champion,
                 }
             }

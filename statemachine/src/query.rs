@@ -13,14 +13,10 @@ use crate::cluster::roster::table::Session;
 use crate::cluster::roster::{NodeEntry, SessionRecord};
 use crate::cluster::setting::{SettingChange, SettingRecord};
 pub use crate::learning::ledger::{LedgerTotals, SegmentEntry};
-pub use crate::learning::models::overview::{
-    ConfigurationCopy, RatingInput, RatingVersion, Ratings,
-};
-pub use crate::learning::models::rating::Rating;
-use crate::learning::models::{Evidence, ModelEntry, ModelState, RejectReason, StoredModel};
+use crate::learning::models::{ModelState, StoredModel};
 use crate::queue::archive::ArchiveLink;
 pub use crate::queue::job::groups::DeadJobs;
-use crate::queue::job::{JobKind, JobPhase, Player, StoredJob};
+use crate::queue::job::{JobKind, JobPhase, Openings, Player, StoredJob};
 use crate::queue::preemption::{JobCheckpoint, PreemptionRequest};
 use crate::queue::terms::TenantShare;
 use crate::state::State;
@@ -95,31 +91,6 @@ pub struct SessionView {
     pub jobs: Vec<JobId>,
 }
 
-/// A model with its rating and evidence.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ModelView {
-    /// The registry's entry.
-    pub entry: ModelEntry,
-    /// True if the model is the current champion.
-    pub champion: bool,
-    /// The rating at the budget with the most games, or `None` if the model has not played.
-    pub rating: Option<PlayerRating>,
-    /// A candidate's games against the current champion, or the games on which the model's verdict was based.
-    pub evidence: Evidence,
-    /// The kind of rejection, if the model was rejected.
-    #[serde(default)]
-    pub rejected_for: Option<RejectReason>,
-}
-
-/// A participant and its rating.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PlayerRating {
-    /// The player, including its search budget.
-    pub player: Player,
-    /// The player's estimated strength.
-    pub rating: Rating,
-}
-
 /// The score between two players. External tools can fit their own ratings to these scores.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PairView {
@@ -131,27 +102,8 @@ pub struct PairView {
     pub first_wins: u64,
     /// The number of games the second won.
     pub second_wins: u64,
-}
-
-/// An overview of a configuration.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ConfigurationView {
-    /// The configuration's name, such as `hex8_2p`.
-    pub name: ConfigurationName,
-    /// The current champion, if any.
-    pub champion: Option<BlobHash>,
-    /// The champion that a rollback would restore.
-    pub previous: Option<BlobHash>,
-    /// The most recently registered model, in any state.
-    pub latest: Option<BlobHash>,
-    /// Models, oldest first.
-    pub models: Vec<ModelView>,
-    /// All rated players, strongest first.
-    pub ratings: Vec<PlayerRating>,
-    /// All training data ever accepted.
-    pub ledger: LedgerTotals,
-    /// The number of training rows in the segments still listed.
-    pub rows_listed: u64,
+    /// Their openings, by the wins of the first.
+    pub openings: Openings,
 }
 
 /// The queue as a whole.
@@ -465,8 +417,7 @@ impl State {
         self.configurations.get(name)?.registry.get(model)
     }
 
-    /// Returns the models of a configuration, oldest first. For ratings, see [`State::configuration`], and for holders
-    /// [`State::models_with_holders`].
+    /// Returns the models of a configuration, oldest first. For holders, see [`State::models_with_holders`].
     pub fn models(&self, name: &ConfigurationName) -> impl Iterator<Item = &StoredModel> {
         let known = self.configurations.get(name).into_iter();
         known.flat_map(|known| known.registry.models())
@@ -505,8 +456,15 @@ impl State {
             second: second.clone(),
             first_wins: score.first,
             second_wins: score.second,
+            openings: score.openings.clone(),
         });
         rows.collect()
+    }
+
+    /// Returns the number of matches that a configuration has counted. It never falls.
+    pub fn matches_counted(&self, name: &ConfigurationName) -> u64 {
+        let known = self.configurations.get(name);
+        known.map_or(0, |known| known.pairs.matches())
     }
 }
 

@@ -20,7 +20,7 @@
 //! complete j1 4.0 [segment=aa:games:rows] [model=bb:parent] [match=bb@64:7-3:untrained@64]
 //! fail j1 4.0 retry|final WORDS | timeout j1 4.0 | release j1 4.0 process|cannot-start
 //! cancel j1 | requeue j1 | takeback j1
-//! register CONFIG bb[:parent[:shape]] | match CONFIG id bb@64:7-3:cc@64 | promote CONFIG bb over=none
+//! register CONFIG bb[:parent[:shape]] | match CONFIG id bb@64:7-3[/0/3/2]:cc@64 | promote CONFIG bb over=none
 //! rollback CONFIG bb [over=cc] WORDS | reject CONFIG bb WORDS
 //! holder aa n1
 //! submit ... yields planned | checkpoint j1 4.0 cc BYTES DONE n1
@@ -29,7 +29,7 @@
 //! token 1 secret=aa uses=N until=100s [wall=5s] [role=voter] | untoken 1 | join 1 n5 secret=aa key=cc wall=7s
 //! recertify n5 key=cc wall=9s | distrust n5 wall=9s WORDS
 //! authority 1 2 wall=9s | adopt n5 2 trusting | advance trusting wall=9s | force renewing wall=9s | abort
-//! show jobs | show nodes | show ledger CONFIG | show models CONFIG | show ratings CONFIG | show lineage CONFIG bb
+//! show jobs | show nodes | show ledger CONFIG | show models CONFIG | show pairs CONFIG | show lineage CONFIG bb
 //! show locks | show settings | show tenants | show trust | show named bb
 //! show attempts j1 | show records | show date 10s
 //! ```
@@ -38,6 +38,7 @@ use riftmesh_base::{BlobHash, ConfigurationName, JobId, LogIndex, Millis};
 
 use crate::bounds::Bounds;
 use crate::command::{Batch, Command, Origin};
+use crate::learning::models::Evidence;
 use crate::note::Note;
 use crate::query::JobFilter;
 use crate::state::State;
@@ -165,7 +166,7 @@ impl Script {
             "nodes" => self.show_nodes(),
             "ledger" => self.show_ledger(&words.configuration()?),
             "models" => self.show_models(&words.configuration()?),
-            "ratings" => self.show_ratings(&words.configuration()?),
+            "pairs" => self.show_pairs(&words.configuration()?),
             "lineage" => {
                 let name = words.configuration()?;
                 self.show_lineage(&name, words.hash()?)
@@ -324,12 +325,13 @@ impl Script {
     }
 
     fn show_models(&self, name: &ConfigurationName) -> Vec<String> {
-        let view = self.state.configuration(name);
-        let models = view.into_iter().flat_map(|view| view.models);
-        let rows = models.map(|model| {
-            let entry = model.entry;
-            let champion = if model.champion { " *" } else { "" };
-            let (wins, losses) = (model.evidence.wins, model.evidence.losses);
+        let Some(known) = self.state.configurations.get(name) else {
+            return Vec::new();
+        };
+        let rows = known.registry.models().map(|entry| {
+            let is_champion = known.registry.champion() == Some(entry.record.hash);
+            let champion = if is_champion { " *" } else { "" };
+            let Evidence { wins, losses, .. } = known.registry.evidence(entry);
             let hash = entry.record.hash.short();
             format!(
                 "{} {hash}{champion} {wins}-{losses}: {}",
@@ -345,17 +347,12 @@ impl Script {
             .collect()
     }
 
-    fn show_ratings(&self, name: &ConfigurationName) -> Vec<String> {
-        let view = self.state.configuration(name);
-        let ratings = view.into_iter().flat_map(|view| view.ratings);
-        let rows = ratings.map(|row| {
-            let (rating, error) = (
-                row.rating.milli_elo / 1_000,
-                row.rating.standard_error / 1_000,
-            );
+    fn show_pairs(&self, name: &ConfigurationName) -> Vec<String> {
+        let rows = self.state.pairs(name).into_iter().map(|pair| {
+            let (wins, losses, openings) = (pair.first_wins, pair.second_wins, pair.openings.0);
             format!(
-                "{} {rating:+} +-{error} over {} games",
-                row.player, row.rating.games
+                "{} {wins}-{losses} {} {openings:?}",
+                pair.first, pair.second
             )
         });
         rows.collect()

@@ -71,6 +71,7 @@ fn result(opponent: Player) -> MatchRecord {
         opponent,
         wins: 30,
         losses: 10,
+        openings: Default::default(),
     }
 }
 

@@ -225,8 +225,8 @@ fn the_lists_of_level_8_become_the_table() {
         (cluster.holders(1), cluster.holders(10)),
         (vec![RENTAL], vec![RENTAL, 2])
     );
-    let shown = cluster.0.configuration(&name()).unwrap();
-    assert_eq!(shown.models[0].entry.holders, [NodeId(RENTAL), NodeId(2)]);
+    let shown = cluster.0.models_with_holders(&name()).next().unwrap();
+    assert_eq!(shown.holders, [NodeId(RENTAL), NodeId(2)]);
     assert_eq!(
         cluster.0.named(&hashes(&[1, 2, 10, 11])),
         hashes(&[1, 10, 11]).into_iter().collect()

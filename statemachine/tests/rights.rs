@@ -258,6 +258,7 @@ fn a_tenants_match_decides_no_promotion() {
             opponent,
             wins: 30,
             losses: 10,
+            openings: Default::default(),
         };
         cluster.done(Body::complete(
             grant.job,

@@ -10,9 +10,9 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use proptest::prelude::*;
-use riftmesh_base::{ConfigurationName, LogIndex, Millis};
+use riftmesh_base::{LogIndex, Millis};
 use riftmesh_statemachine::level::LEVEL;
-use riftmesh_statemachine::query::{ConfigurationView, JobFilter, RosterRow, StateSummary};
+use riftmesh_statemachine::query::{JobFilter, RosterRow, StateSummary};
 use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::{Batch, Body, Command, Form, Reply, RestoreError, State};
 
@@ -206,12 +206,6 @@ fn unknown_versions_are_refused() {
 #[test]
 fn views_round_trip() {
     let state = populated_state();
-    let name: ConfigurationName = "hex8_2p".parse().unwrap();
-    let view = state.configuration(&name).unwrap();
-    assert_eq!(
-        Form::Tagged.decode::<ConfigurationView>(&Form::Tagged.encode(&view)),
-        Ok(view)
-    );
     let roster = state.roster();
     assert_eq!(
         Form::Tagged.decode::<Vec<RosterRow>>(&Form::Tagged.encode(&roster)),

@@ -5,9 +5,10 @@
     reason = "a test that cannot be set up has failed"
 )]
 
-use riftmesh_base::{JobId, LogIndex, Millis, NodeId, SessionId};
+use riftmesh_base::{FencingToken, JobId, LogIndex, Millis, NodeId, SessionId};
 use riftmesh_statemachine::job::{
-    GrantedJob, JobKind, JobOwner, JobSpec, JobState, MatchRecord, Output, Player, Task, TaskSpec,
+    GrantedJob, JobKind, JobOwner, JobSpec, JobState, MatchRecord, Openings, Output, Player, Task,
+    TaskSpec,
 };
 use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::terms::Offer;
@@ -83,6 +84,7 @@ fn a_job_waits_for_a_worker_with_its_task() {
         opponent: Player::Heuristic,
         wins: 1,
         losses: 1,
+        openings: Default::default(),
     };
     let reply = apply(&mut state, complete(vec![Output::Match(played)]));
     assert_eq!(reply.to_string(), "refused: a named task has no outputs");
@@ -108,6 +110,25 @@ fn bad_names_and_earlier_levels_are_refused() {
     }
 }
 
+/// A worker of this build reports its matches to a cluster of any level.
+#[test]
+fn openings_are_left_out_below_level_10() {
+    let played = |openings| {
+        let result = MatchRecord {
+            candidate: Player::Random,
+            opponent: Player::Heuristic,
+            wins: 1,
+            losses: 1,
+            openings: Openings(openings),
+        };
+        Body::complete(JobId(1), FencingToken(1), vec![Output::Match(result)])
+    };
+    let counted = played(vec![0, 1, 0]);
+    assert!(cluster(9).check_level(&counted).is_err());
+    assert_eq!(counted.clone().at_level(9), played(Vec::new()));
+    assert_eq!(counted.clone().at_level(10), counted);
+}
+
 #[test]
 fn processor_time_is_kept_from_level_9_on() {
     let processor = Some(Millis(1_500));
@@ -130,6 +151,7 @@ fn processor_time_is_kept_from_level_9_on() {
             opponent: Player::Heuristic,
             wins: 1,
             losses: 1,
+            openings: Default::default(),
         };
         let complete = Body::Complete {
             job: grant.job,

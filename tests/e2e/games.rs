@@ -108,6 +108,8 @@ fn unequal_workers_complete_a_round_and_its_results_can_be_read() {
         played["wins"].as_u64().unwrap() + played["losses"].as_u64().unwrap(),
         8
     );
+    let openings = items(&played["openings"]).iter();
+    assert_eq!(openings.filter_map(Value::as_u64).sum::<u64>(), 4);
     let cup = group.run(
         "tournament square8_3p random heuristic untrained@0 --games 6 --cluster",
         0,

@@ -100,7 +100,8 @@ fn local_workflow_needs_no_cluster() {
     let cup =
         work_dir.json("tournament hex8_2p random heuristic runs/net-2@0 --games 4 --out runs/cup");
     assert_eq!(cup["matches"].as_array().unwrap().len(), 3);
-    assert_eq!(cup["anchor"], "random");
+    let mut rated = cup["ratings"].as_array().unwrap().iter();
+    assert!(rated.any(|one| one["player"] == cup["anchor"] && one["elo"] == 0.0));
     let duel = work_dir.json("match hex8_2p heuristic random --games 10 --out runs/cup");
     assert_eq!(
         duel["wins"].as_u64().unwrap() + duel["losses"].as_u64().unwrap(),

@@ -246,7 +246,7 @@ fn ratings_from_few_games_come_last_and_names_are_explained() {
     let lines: Vec<_> = text.lines().collect();
     assert!(lines[1].starts_with("#14@2"), "{text}");
     assert!(lines[2].starts_with("#14@0") && lines[2].ends_with("few games"));
-    assert!(lines[3].contains("simulations per decision"), "{text}");
+    assert!(text.contains("simulations per decision"), "{text}");
     let all = through_pipe(&address, "ratings");
     assert!(configurations().all(|name| all.contains(&name)), "{all}");
 }

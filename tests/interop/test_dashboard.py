@@ -124,7 +124,7 @@ def test_charts_are_read_by_pointer_touch_and_keys(page: Page, learned: Server) 
 
     page.route(re.compile("/v1/curves"), two_days)
     page.goto(f"{learned.url}/#learning/hex8_2p")
-    loss, rating = (page.locator("figure", has_text=title) for title in ("Policy loss", "Elo over random play"))
+    loss, rating = (page.locator("figure", has_text=title) for title in ("Policy loss", "Elo over the first champion"))
     plot = loss.get_by_role("slider")
     expect(loss).to_contain_text("Jan 2, 23:00:00training 2.53")
     expect(loss.locator("text").first).to_have_text("2.4")
@@ -141,6 +141,16 @@ def test_charts_are_read_by_pointer_touch_and_keys(page: Page, learned: Server) 
     page.reload()
     rating.get_by_role("slider").press("Home")
     expect(rating).to_contain_text("rows 23,000champion 23 (13 to 33), #1")
+    page.unroute_all(behavior="wait")
+
+
+def test_a_skipped_network_is_not_called_rejected(page: Page, learned: Server) -> None:
+    model = learned.ask("/v1/models/1") | {"champion": False, "skipped": True}
+    model["entry"]["state"] = {"rejected": {"reason": "a newer model is judged instead"}}
+    page.route(re.compile("/v1/models"), lambda route: route.fulfill(json={"answer": [model]}))
+    page.goto(f"{learned.url}/#models")
+    expect(page.locator("tbody")).to_contain_text("skipped")
+    expect(page.locator("main")).not_to_contain_text("rejected")
     page.unroute_all(behavior="wait")
 
 

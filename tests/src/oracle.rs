@@ -402,9 +402,7 @@ impl Oracle {
 
     fn judge_games(&self, state: &State, breaches: &mut Vec<Breach>) {
         let made = state.jobs_in(JobPhase::Done) * u64::from(GAMES_PER_JOB);
-        let counted = state
-            .configuration(&configuration())
-            .map_or(0, |view| view.ledger.games);
+        let counted = state.ledger(&configuration()).games;
         if counted != made {
             breaches.push(Breach::GamesMiscounted { counted, made });
         }

@@ -13,11 +13,16 @@ pub struct ModelAnswer {
     pub configuration: ConfigurationName,
     /// The model's registry entry.
     pub entry: ModelEntry,
-    /// The rating in milli-Elo, where random play is 0. `None` until the model has played. With more than two players,
-    /// it is relative to all random opponents in the game together (docs/adr/0033).
+    /// The rating in milli-Elo over the first champion. `None` until the model has played.
     pub rating_milli_elo: Option<i64>,
     /// True if this model is the champion.
     pub champion: bool,
+    /// True if its state is `rejected` only because a newer model took its place before it was judged.
+    #[serde(default)]
+    pub skipped: bool,
+    /// The number of the opponent in its evidence, while the registry has that model.
+    #[serde(default)]
+    pub opponent_number: Option<u32>,
     /// The registration time, as RFC 3339.
     #[serde(default)]
     pub registered_date: Option<String>,
@@ -87,7 +92,7 @@ pub struct ChampionAnswer {
     pub number: u32,
     /// The hash of its weights.
     pub model: BlobHash,
-    /// The rating in milli-Elo, where random play is 0.
+    /// The rating in milli-Elo over the first champion.
     pub rating_milli_elo: Option<i64>,
     /// The standard error of the rating, in milli-Elo.
     pub standard_error_milli_elo: Option<u64>,

@@ -139,7 +139,7 @@ pub fn promotions_have_evidence(history: &History) -> Finding {
         let (wins, losses) = played.get(&pairing).copied().unwrap_or_default();
         let problem = if shown.opponent != *previous {
             "wrong opponent"
-        } else if !suffices(games.0, games.1) {
+        } else if !suffices(games.0, games.1, &shown.openings) {
             "too few wins"
         } else if is_whole && (games.0 > wins || games.1 > losses) {
             "fewer games were played"
@@ -190,9 +190,17 @@ fn played(operations: &[Operation<'_>]) -> BTreeMap<Pairing, (i64, i64)> {
     all
 }
 
-/// True if the score meets the documented promotion rule: an SPRT of +35 Elo against 0 with 5 % error rates, which
-/// picks the likelier hypothesis after 400 games.
-fn suffices(wins: i64, losses: i64) -> bool {
+/// True if the score meets the documented promotion rule: a lead in openings of 3 standard errors, or 1.8 after 400
+/// games. Without openings it is an SPRT of +35 Elo against 0, which picks the likelier hypothesis after 400 games.
+fn suffices(wins: i64, losses: i64, openings: &[i64]) -> bool {
+    if let Some(seatings) = openings.len().checked_sub(1).map(|games| games as i64) {
+        let squares = (0_i64..)
+            .zip(openings)
+            .map(|(won, count)| count * (2 * won - seatings).pow(2));
+        let alone = wins + losses - seatings * openings.iter().sum::<i64>();
+        let lead = (wins - losses) as f64 / ((squares.sum::<i64>() + alone) as f64).sqrt();
+        return lead >= if wins + losses < 400 { 2.999 } else { 1.8 };
+    }
     let stronger = 1.0 / (1.0 + 10_f64.powf(-35.0 / 400.0));
     let (won, lost) = (wins as f64, losses as f64);
     let ratio = won * (2.0 * stronger).ln() + lost * (2.0 * (1.0 - stronger)).ln();
@@ -269,6 +277,7 @@ mod tests {
                 simulations: 2,
                 wins,
                 losses: 10,
+                openings: Vec::new(),
             };
             let made = format!(
                 r#"[{{"match":{{"candidate":{{"model":{{"model":"a","simulations":2}}}},"opponent":{{"untrained":{{"simulations":2}}}},"wins":{played},"losses":10}}}}]"#

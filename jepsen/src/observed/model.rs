@@ -25,6 +25,8 @@ pub struct ObservedModel {
     pub wins: i64,
     /// Games lost.
     pub losses: i64,
+    /// The openings in which it won no game, one game, and so on, if the matches counted them.
+    pub openings: Vec<i64>,
 }
 
 impl ObservedModel {
@@ -43,6 +45,7 @@ impl ObservedModel {
             let number = evidence[name].as_i64();
             number.with_context(|| format!("`{name}` is missing"))
         };
+        let counts = evidence["openings"].as_array().into_iter().flatten();
         Ok(Self {
             configuration: text(answer, "configuration")?,
             model: text(&entry["record"], "hash")?,
@@ -54,6 +57,7 @@ impl ObservedModel {
             simulations: number("simulations")?,
             wins: number("wins")?,
             losses: number("losses")?,
+            openings: counts.filter_map(Value::as_i64).collect(),
         })
     }
 
@@ -68,6 +72,10 @@ impl ObservedModel {
             ("simulations", Edn::Int(self.simulations)),
             ("wins", Edn::Int(self.wins)),
             ("losses", Edn::Int(self.losses)),
+            (
+                "openings",
+                Edn::Vector(self.openings.iter().copied().map(Edn::Int).collect()),
+            ),
         ])
     }
 
@@ -75,6 +83,11 @@ impl ObservedModel {
     pub fn from_edn(value: &Edn) -> Option<Self> {
         let text = |name: &str| Some(value.get(name)?.text()?.to_owned());
         let number = |name: &str| value.get(name)?.int();
+        let counts = value
+            .get("openings")
+            .and_then(Edn::items)
+            .into_iter()
+            .flatten();
         Some(Self {
             configuration: text("configuration")?,
             model: text("model")?,
@@ -84,6 +97,7 @@ impl ObservedModel {
             simulations: number("simulations")?,
             wins: number("wins")?,
             losses: number("losses")?,
+            openings: counts.filter_map(Edn::int).collect(),
         })
     }
 }

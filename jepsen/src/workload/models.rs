@@ -285,6 +285,7 @@ mod tests {
             simulations: 0,
             wins: 0,
             losses: 0,
+            openings: Vec::new(),
         }
     }
 

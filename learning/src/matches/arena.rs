@@ -153,16 +153,10 @@ impl MatchSettings {
 }
 
 /// The result of a match.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct MatchResult {
-    /// The candidate's wins and losses.
+    /// The candidate's score in the complete groups.
     pub score: MatchScore,
-    /// Number of complete groups of games with the same opening.
-    pub groups: u32,
-    /// The number of groups in which the candidate won every game.
-    pub groups_won: u32,
-    /// The number of groups in which the candidate lost every game.
-    pub groups_lost: u32,
     /// The number of decisions made by both players.
     pub decisions: u64,
     /// True if all games were played. A match that was stopped counts complete groups only.
@@ -179,7 +173,7 @@ pub fn play_match(
     candidate: MatchPlayer<'_>,
     opponent: MatchPlayer<'_>,
     settings: &MatchSettings,
-    progress: &mut dyn FnMut(MatchScore),
+    progress: &mut dyn FnMut(&MatchScore),
     stop: &AtomicBool,
 ) -> MatchResult {
     let schedule = MatchSchedule::new(configuration, settings);
@@ -200,7 +194,7 @@ pub fn play_match_on(
     configuration: Configuration,
     entrants: &[MatchEntrant; 2],
     settings: &MatchSettings,
-    progress: &mut dyn FnMut(MatchScore),
+    progress: &mut dyn FnMut(&MatchScore),
     stop: &AtomicBool,
 ) -> MatchResult {
     let schedule = MatchSchedule::new(configuration, settings);
@@ -473,7 +467,7 @@ impl Results {
     fn handle(
         &mut self,
         event: MatchEvent,
-        progress: &mut dyn FnMut(MatchScore),
+        progress: &mut dyn FnMut(&MatchScore),
     ) -> ControlFlow<()> {
         match event {
             MatchEvent::Game {
@@ -483,36 +477,30 @@ impl Results {
             MatchEvent::Batch { decisions } => self.decisions += decisions,
         }
         // Report progress even if no game ended, because long games would otherwise look like a stall.
-        progress(self.score);
+        progress(&self.score);
         ControlFlow::Continue(())
     }
 
     fn add(&mut self, group: u32, won: bool) {
-        let one = MatchScore {
-            wins: u32::from(won),
-            losses: u32::from(!won),
-        };
-        self.groups[group as usize] += one;
-        self.score += one;
+        let one = MatchScore::new(won.into(), (!won).into(), &[]);
+        self.groups[group as usize] += &one;
+        self.score += &one;
     }
 
     fn finish(self) -> MatchResult {
-        let whole = self
+        let mut score = MatchScore::default();
+        for group in self
             .groups
             .iter()
-            .filter(|score| score.games() == self.size);
-        let mut result = MatchResult {
-            decisions: self.decisions,
-            ..MatchResult::default()
-        };
-        for score in whole {
-            result.score += *score;
-            result.groups += 1;
-            result.groups_won += u32::from(score.losses == 0);
-            result.groups_lost += u32::from(score.wins == 0);
+            .filter(|group| group.games() == self.size)
+        {
+            score += &MatchScore::of_opening(group.wins, self.size);
         }
-        result.complete = result.groups as usize == self.groups.len();
-        result
+        MatchResult {
+            complete: (score.games() / self.size) as usize == self.groups.len(),
+            decisions: self.decisions,
+            score,
+        }
     }
 }
 

@@ -1,11 +1,11 @@
-//! Fits Bradley-Terry ratings to all games played. The result is deterministic and independent of game order, and every
-//! rating has a standard error.
+//! Fits Bradley-Terry ratings to all games played, with standard errors from the full covariance.
 //!
 //! With more than two players, the model holds if each player always appears with the same number of copies. A player
 //! `t` times as strong as an opponent wins `t / (t + k)` of its games against `k` copies, the same as against one
 //! opponent `k` times as strong. So an opponent that always plays in copies gets the rating of all its copies combined.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use super::stats::{ELO_PER_LOGIT, MatchScore};
 
@@ -18,232 +18,308 @@ pub struct Pairing<P> {
     pub opponent: P,
     /// Wins and losses of `player`.
     pub score: MatchScore,
+    /// True if these games promoted their winner.
+    pub is_promotion: bool,
 }
 
-/// A rating on the Elo scale, relative to the anchor.
+/// A rating on the Elo scale, relative to the reference.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct FittedRating {
-    /// Elo points; the anchor has 0.
+    /// Elo points; the reference has 0.
     pub elo: f64,
-    /// The standard error in Elo points; infinite if the fit is singular.
+    /// The standard error of the difference to the reference, in Elo points.
     pub standard_error: f64,
-    /// The number of games played, excluding the prior.
-    pub games: u32,
+    /// The number of games played.
+    pub games: u64,
 }
 
-/// The prior: the number of virtual draws between each player and its parent. It keeps the rating of an unbeaten player
-/// finite.
-const PRIOR_DRAWS: f64 = 2.0;
+/// The wins that both sides get in the link by which a player is attached. They keep an unbeaten player finite.
+const PRIOR_WINS: f64 = 0.5;
+/// The same for players whom no games connect to the reference. Their error is thousands of Elo.
+const UNCONNECTED_WINS: f64 = 0.005;
+/// The standard error of the luck that is taken back, as a share of it. It errs the same way for all champions.
+const LUCK_DOUBT: f64 = 0.5;
 const ITERATIONS_MAX: usize = 100;
 /// The convergence threshold, in log-odds.
-const TOLERANCE: f64 = 1e-9;
+const TOLERANCE: f64 = 1e-6;
 
-/// Rates every player in `pairings` and `parents`. `parents` maps a player to the player it was trained from. A player
-/// without a parent has its prior games against the anchor.
-///
-/// The anchor's rating is 0 by definition. Players that no games connect to the anchor are tied to it only by the
-/// prior, so their standard errors are large.
-pub fn rate<P: Ord + Clone>(
-    anchor: &P,
-    pairings: &[Pairing<P>],
-    parents: &BTreeMap<P, P>,
-) -> BTreeMap<P, FittedRating> {
-    let players = players(anchor, pairings, parents);
-    let index: BTreeMap<&P, usize> = players.iter().zip(0..).collect();
-    let mut wins = vec![vec![0.0; players.len()]; players.len()];
-    let mut games = vec![0u32; players.len()];
+/// The games between two players, by their numbers, as [`MatchScore::effective`] counts them.
+struct Link {
+    ends: [usize; 2],
+    wins: [f64; 2],
+    /// The wins of the first player that are put down to the luck of a promoted network.
+    luck: f64,
+}
+
+impl Link {
+    /// Returns the inverse variance of the difference that this link alone gives.
+    fn information(&self) -> f64 {
+        let [first, second] = self.wins.map(|wins| wins + PRIOR_WINS);
+        first * second / (first + second)
+    }
+
+    /// Takes back the luck that a promotion selects for, which would add up along the champions: one standard error of
+    /// a lead of up to two, and less of a clearer one, down to none at five. This was fitted to simulated runs.
+    fn discount_luck(&mut self) {
+        let [first, second] = self.wins;
+        let lead = (first - second).abs() / (first + second).sqrt();
+        let errors = lead.min((5.0 - lead) / 3.0).clamp(0.0, 1.0);
+        self.luck = (errors * self.information().sqrt()).copysign(first - second);
+        self.wins = [first - self.luck, second + self.luck];
+    }
+}
+
+/// Returns the player that is the best reference: the one with the most even games, which tell the most. A player that
+/// loses every game would make all intervals wide.
+pub fn best_measured<P: Ord>(pairings: &[Pairing<P>]) -> Option<&P> {
+    let mut information = BTreeMap::new();
     for pairing in pairings {
-        let (a, b) = (index[&pairing.player], index[&pairing.opponent]);
-        if a == b {
+        let (score, rate) = (&pairing.score, pairing.score.rate());
+        for player in [&pairing.player, &pairing.opponent] {
+            *information.entry(player).or_insert(0.0) += f64::from(score.losses) * rate;
+        }
+    }
+    // The last of equals is chosen, which is the first opponent.
+    let players = pairings.iter().flat_map(|one| [&one.opponent, &one.player]);
+    players
+        .rev()
+        .max_by(|a, b| f64::total_cmp(&information[a], &information[b]))
+}
+
+/// Rates `reference`, which has 0, and every player in `pairings`.
+pub fn rate<P: Ord + Clone>(reference: &P, pairings: &[Pairing<P>]) -> BTreeMap<P, FittedRating> {
+    let mut numbers = BTreeMap::from([(reference, 0)]);
+    let mut games = vec![0; 2 * pairings.len() + 1];
+    let mut links = Vec::new();
+    for pairing in pairings {
+        let ends = [&pairing.player, &pairing.opponent].map(|player| {
+            let next = numbers.len();
+            *numbers.entry(player).or_insert(next)
+        });
+        if ends[0] == ends[1] || pairing.score.games() == 0 {
             continue;
         }
-        wins[a][b] += f64::from(pairing.score.wins);
-        wins[b][a] += f64::from(pairing.score.losses);
-        games[a] += pairing.score.games();
-        games[b] += pairing.score.games();
-    }
-    for (player, &a) in &index {
-        let b = parents.get(*player).map_or(0, |parent| index[parent]);
-        if a != 0 && a != b {
-            wins[a][b] += PRIOR_DRAWS / 2.0;
-            wins[b][a] += PRIOR_DRAWS / 2.0;
+        for end in ends {
+            games[end] += u64::from(pairing.score.games());
         }
+        let (wins, luck) = (pairing.score.effective().into(), 0.0);
+        let mut link = Link { ends, wins, luck };
+        if pairing.is_promotion {
+            link.discount_luck();
+        }
+        links.push(link);
     }
-    let (strengths, errors) = fit(&wins);
-    let rating = |i: usize| FittedRating {
-        elo: ELO_PER_LOGIT * strengths[i],
-        standard_error: ELO_PER_LOGIT * errors[i],
-        games: games[i],
+    let mut strengths = attach(numbers.len(), &mut links);
+    let variances = fit(&mut strengths, &links);
+    let rating = |at: usize| FittedRating {
+        elo: ELO_PER_LOGIT * strengths[at],
+        standard_error: ELO_PER_LOGIT * variances[at].sqrt(),
+        games: games[at],
     };
-    players.iter().cloned().zip((0..).map(rating)).collect()
+    let rated = numbers.into_iter();
+    rated
+        .map(|(player, at)| (player.clone(), rating(at)))
+        .collect()
 }
 
-/// Returns the distinct players, with the anchor first.
-fn players<P: Ord + Clone>(
-    anchor: &P,
-    pairings: &[Pairing<P>],
-    parents: &BTreeMap<P, P>,
-) -> Vec<P> {
-    let named = pairings
-        .iter()
-        .flat_map(|pairing| [&pairing.player, &pairing.opponent]);
-    let mut others: Vec<P> = named
-        .chain(parents.keys())
-        .chain(parents.values())
-        .filter(|player| *player != anchor)
-        .cloned()
-        .collect();
-    others.sort();
-    others.dedup();
-    others.insert(0, anchor.clone());
-    others
-}
-
-/// Returns the maximum-likelihood strengths in log-odds, with player 0 at zero, and their standard errors. Uses
-/// Newton's method: the log-likelihood is concave, and the prior makes it strictly concave.
-fn fit(wins: &[Vec<f64>]) -> (Vec<f64>, Vec<f64>) {
-    let mut strengths = vec![0.0; wins.len()];
-    for _ in 0..ITERATIONS_MAX {
-        let (gradient, information) = derivatives(wins, &strengths);
-        let Some(factor) = cholesky(&information) else {
-            break;
-        };
-        let step = solve(&factor, &gradient);
-        let longest = step
-            .iter()
-            .fold(0.0_f64, |longest, part| longest.max(part.abs()));
-        // Limit the step size, because a full Newton step can overshoot if a player won every game.
-        let scale = (1.0 / longest.max(1e-300)).min(1.0);
-        for (strength, part) in strengths[1..].iter_mut().zip(&step) {
-            *strength += scale * part;
+/// Attaches the players to the reference one by one, each by its best link, and returns the strengths along that tree.
+/// Only these links get a prior. One on every link, or towards a common mean, would add up and squeeze the scale.
+fn attach(players: usize, links: &mut Vec<Link>) -> Vec<f64> {
+    let mut links_of = vec![Vec::new(); players];
+    for (at, link) in links.iter().enumerate() {
+        for side in 0..2 {
+            // Positive floats are ordered like their bits.
+            links_of[link.ends[side]].push((link.information().to_bits(), Reverse(at), side));
         }
+    }
+    let mut strengths = vec![None; players];
+    for root in 0..players {
+        if strengths[root].is_some() {
+            continue;
+        }
+        if root > 0 {
+            let (ends, wins, luck) = ([0, root], [UNCONNECTED_WINS; 2], 0.0);
+            links.push(Link { ends, wins, luck });
+        }
+        strengths[root] = Some(0.0);
+        let mut reachable = BinaryHeap::from(links_of[root].clone());
+        while let Some((_, Reverse(at), side)) = reachable.pop() {
+            let Link { ends, wins, .. } = &mut links[at];
+            let (old, new) = (ends[side], ends[1 - side]);
+            if let (Some(known), None) = (strengths[old], strengths[new]) {
+                *wins = wins.map(|wins| wins + PRIOR_WINS);
+                strengths[new] = Some(known + (wins[1 - side] / wins[side]).ln());
+                reachable.extend(&links_of[new]);
+            }
+        }
+    }
+    strengths.into_iter().flatten().collect()
+}
+
+/// Moves `strengths` to the maximum of the likelihood by Newton's method, and returns their variances.
+fn fit(strengths: &mut [f64], links: &[Link]) -> Vec<f64> {
+    let mut information = Information(Vec::new());
+    for _ in 0..ITERATIONS_MAX {
+        let mut gradient = vec![0.0; strengths.len()];
+        let mut weights = vec![BTreeMap::new(); strengths.len()];
+        for &Link {
+            ends: [a, b], wins, ..
+        } in links
+        {
+            // The bound keeps the weight above zero.
+            let odds = (strengths[a] - strengths[b]).clamp(-30.0, 30.0).exp();
+            let (games, chance) = (wins[0] + wins[1], odds / (1.0 + odds));
+            for (from, to, sign) in [(a, b, 1.0), (b, a, -1.0)] {
+                gradient[from] += sign * (wins[0] - games * chance);
+                *weights[from].entry(to).or_default() += games * chance / (1.0 + odds);
+            }
+        }
+        information = Information::new(weights);
+        let step = information.solve(gradient);
+        let changes = links
+            .iter()
+            .map(|link| (step[link.ends[0]] - step[link.ends[1]]).abs());
+        let longest = changes.fold(0.0, f64::max);
         if longest < TOLERANCE {
             break;
         }
-    }
-    let (_, information) = derivatives(wins, &strengths);
-    let mut errors = vec![0.0; wins.len()];
-    match cholesky(&information) {
-        Some(factor) => {
-            for (i, error) in errors[1..].iter_mut().enumerate() {
-                let mut unit = vec![0.0; factor.len()];
-                unit[i] = 1.0;
-                *error = solve(&factor, &unit)[i].sqrt();
-            }
-        }
-        None => errors[1..].fill(f64::INFINITY),
-    }
-    (strengths, errors)
-}
-
-/// Returns the gradient and negative Hessian of the log-likelihood for all players except the anchor.
-fn derivatives(wins: &[Vec<f64>], strengths: &[f64]) -> (Vec<f64>, Vec<Vec<f64>>) {
-    let free = wins.len() - 1;
-    let mut gradient = vec![0.0; free];
-    let mut information = vec![vec![0.0; free]; free];
-    for a in 1..wins.len() {
-        for b in 0..wins.len() {
-            let games = wins[a][b] + wins[b][a];
-            if a == b || games == 0.0 {
-                continue;
-            }
-            let chance = 1.0 / (1.0 + (strengths[b] - strengths[a]).exp());
-            let weight = games * chance * (1.0 - chance);
-            gradient[a - 1] += wins[a][b] - games * chance;
-            information[a - 1][a - 1] += weight;
-            if b > 0 {
-                information[a - 1][b - 1] -= weight;
-            }
+        // A full step can overshoot where a player has won every game.
+        for (strength, part) in strengths.iter_mut().zip(step) {
+            *strength += part / longest.max(1.0);
         }
     }
-    (gradient, information)
+    let mut luck = vec![0.0; strengths.len()];
+    for link in links {
+        luck[link.ends[0]] += link.luck;
+        luck[link.ends[1]] -= link.luck;
+    }
+    let shifts = information.solve(luck).into_iter();
+    let variances = information.variances().into_iter().zip(shifts);
+    variances
+        .map(|(variance, shift)| variance + (LUCK_DOUBT * shift).powi(2))
+        .collect()
 }
 
-/// The lower triangle L with L L^T = `matrix`; none if it is not positive definite.
-fn cholesky(matrix: &[Vec<f64>]) -> Option<Vec<Vec<f64>>> {
-    let mut lower = vec![vec![0.0; matrix.len()]; matrix.len()];
-    for i in 0..matrix.len() {
-        for j in 0..=i {
-            let dot: f64 = (0..j).map(|k| lower[i][k] * lower[j][k]).sum();
-            let rest = matrix[i][j] - dot;
-            if i == j {
-                if rest <= 0.0 {
-                    return None;
+/// The information matrix as a sparse Cholesky factor: every player but the reference, in the order of elimination.
+/// Most networks meet few opponents, so taking those first keeps the work about proportional to the links.
+struct Information(Vec<Eliminated>);
+
+struct Eliminated {
+    player: usize,
+    /// The sum of the weights of its links to the players that are left.
+    weight: f64,
+    /// Those players, with their parts of the sum.
+    shares: Vec<(usize, f64)>,
+}
+
+impl Information {
+    /// Takes the weights of each player's links.
+    fn new(mut weights: Vec<BTreeMap<usize, f64>>) -> Self {
+        let mut left: BTreeSet<_> = (1..weights.len())
+            .map(|at| (weights[at].len(), at))
+            .collect();
+        let mut order = Vec::new();
+        while let Some((_, player)) = left.pop_first() {
+            let own = std::mem::take(&mut weights[player]);
+            let weight: f64 = own.values().sum();
+            let shares = Vec::from_iter(own.iter().map(|(other, part)| (*other, part / weight)));
+            for &(other, share) in shares.iter().filter(|(other, _)| *other > 0) {
+                left.remove(&(weights[other].len(), other));
+                weights[other].remove(&player);
+                for (third, part) in own.iter().filter(|(third, _)| **third != other) {
+                    *weights[other].entry(*third).or_default() += share * part;
                 }
-                lower[i][i] = rest.sqrt();
-            } else {
-                lower[i][j] = rest / lower[j][j];
+                left.insert((weights[other].len(), other));
+            }
+            order.push(Eliminated {
+                player,
+                weight,
+                shares,
+            });
+        }
+        Self(order)
+    }
+
+    /// Multiplies a vector by the inverse.
+    fn solve(&self, mut vector: Vec<f64>) -> Vec<f64> {
+        for one in &self.0 {
+            for (other, share) in &one.shares {
+                vector[*other] += share * vector[one.player];
             }
         }
+        vector[0] = 0.0;
+        for one in self.0.iter().rev() {
+            let others = one
+                .shares
+                .iter()
+                .map(|(other, share)| share * vector[*other]);
+            vector[one.player] = vector[one.player] / one.weight + others.sum::<f64>();
+        }
+        vector
     }
-    Some(lower)
-}
 
-/// Solves L L^T x = `right`.
-fn solve(lower: &[Vec<f64>], right: &[f64]) -> Vec<f64> {
-    let mut x = right.to_vec();
-    for i in 0..x.len() {
-        let dot: f64 = (0..i).map(|k| lower[i][k] * x[k]).sum();
-        x[i] = (x[i] - dot) / lower[i][i];
+    /// Returns the diagonal of the inverse, by Takahashi's recurrence.
+    fn variances(&self) -> Vec<f64> {
+        let mut covariances = vec![BTreeMap::new(); self.0.len() + 1];
+        let mut variances = vec![0.0; self.0.len() + 1];
+        for Eliminated {
+            player,
+            weight,
+            shares,
+        } in self.0.iter().rev()
+        {
+            variances[*player] = 1.0 / weight;
+            for (other, share) in shares {
+                // Those of the reference are zero.
+                let known = |third: &usize| covariances[*other].get(third).unwrap_or(&0.0);
+                let covariance: f64 = shares.iter().map(|(third, part)| part * known(third)).sum();
+                covariances[*other].insert(*player, covariance);
+                covariances[*player].insert(*other, covariance);
+                variances[*player] += share * covariance;
+            }
+            covariances[*player].insert(*player, variances[*player]);
+        }
+        variances
     }
-    for i in (0..x.len()).rev() {
-        let dot: f64 = (i + 1..x.len()).map(|k| lower[k][i] * x[k]).sum();
-        x[i] = (x[i] - dot) / lower[i][i];
-    }
-    x
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn pairing(
-        player: &'static str,
-        opponent: &'static str,
-        wins: u32,
-        losses: u32,
-    ) -> Pairing<&'static str> {
+    fn pairing<P>(player: P, opponent: P, wins: u32, losses: u32) -> Pairing<P> {
         Pairing {
             player,
             opponent,
-            score: MatchScore { wins, losses },
+            score: MatchScore::new(wins, losses, &[]),
+            is_promotion: false,
         }
     }
 
-    /// With two players the likelihood has a closed form: odds of (wins + prior) to (losses + prior).
     #[test]
-    fn two_players_match_the_closed_form() {
-        let ratings = rate(
-            &"random",
-            &[pairing("net", "random", 75, 25)],
-            &BTreeMap::new(),
-        );
-        let expected = ELO_PER_LOGIT * (76.0_f64 / 26.0).ln();
-        let error = ELO_PER_LOGIT * (1.0_f64 / 76.0 + 1.0 / 26.0).sqrt();
-        assert!((ratings["net"].elo - expected).abs() < 1e-6);
-        assert!((ratings["net"].standard_error - error).abs() < 1e-6);
-        assert_eq!(ratings["random"].elo, 0.0);
-        assert_eq!(ratings["net"].games, 100);
+    fn two_players_get_the_figures_of_their_match() {
+        let mut played = pairing("new", "old", 234, 166);
+        played.score.openings = vec![1, 164, 35];
+        let (elo, margin) = played.score.elo();
+        let new = rate(&"old", &[played])["new"];
+        assert!((new.elo - elo).abs() < 1e-6);
+        assert!((new.standard_error * 1.96 - margin).abs() < 1e-2);
+        assert_eq!(new.games, 400);
     }
 
-    /// Reordering and mirroring pairings changes nothing, and one-sided scores give finite ratings.
+    /// Variances combine like resistors: between two of five players that all meet, to 2/5 of that of one match.
     #[test]
-    fn the_order_of_games_does_not_matter() {
-        let parents = BTreeMap::from([("b", "a"), ("c", "b")]);
-        let games = [
-            pairing("a", "random", 40, 0),
-            pairing("b", "a", 12, 8),
-            pairing("c", "b", 15, 5),
-            pairing("c", "random", 0, 10),
-        ];
-        let forward = rate(&"random", &games, &parents);
-        let mut turned: Vec<_> = games.to_vec();
-        turned.reverse();
-        turned[0] = pairing("random", "c", 10, 0);
-        let backward = rate(&"random", &turned, &parents);
-        for (player, rating) in &forward {
-            assert!((rating.elo - backward[player].elo).abs() < 1e-5);
-            assert!(rating.elo.is_finite() && rating.standard_error.is_finite());
+    fn errors_come_from_the_full_covariance() {
+        let pairs = (0..5).flat_map(|a| (0..a).map(move |b| (a, b)));
+        let games = Vec::from_iter(
+            pairs
+                .chain([(5, 4)])
+                .map(|(a, b)| pairing(a, b, 5_000, 5_000)),
+        );
+        let (ratings, of_one_match) = (rate(&0, &games), ELO_PER_LOGIT / 50.0);
+        for (player, variance) in [(1, 0.4), (2, 0.4), (3, 0.4), (4, 0.4), (5, 1.4)] {
+            let error = ratings[&player].standard_error / of_one_match;
+            assert!((error * error - variance).abs() < 1e-3, "{player}: {error}");
         }
     }
 
@@ -258,29 +334,29 @@ mod tests {
             pairing("strong", "heuristic", 4_000, 3_000),
             pairing("weak", "heuristic", 2_000, 3_000),
         ];
-        let ratings = rate(&"random", &games, &BTreeMap::new());
-        let elo = |times: f64| ELO_PER_LOGIT * times.ln();
+        let ratings = rate(&"random", &games);
         // A rating of 0 equals the combined strength of two random players.
-        for (player, expected) in [
-            ("strong", elo(4.0 / 2.0)),
-            ("weak", 0.0),
-            ("heuristic", elo(1.5)),
-        ] {
+        for (player, times) in [("strong", 2.0), ("weak", 1.0), ("heuristic", 1.5)] {
+            let expected = ELO_PER_LOGIT * f64::ln(times);
             assert!((ratings[player].elo - expected).abs() < 0.2, "{player}");
         }
     }
 
-    /// Over a chain the differences add up, and the error grows along it.
     #[test]
-    fn rating_differences_add_along_a_chain() {
-        let parents = BTreeMap::from([("b", "a")]);
-        let games = [
-            pairing("a", "random", 640, 360),
-            pairing("b", "a", 640, 360),
-        ];
-        let ratings = rate(&"random", &games, &parents);
-        assert!((ratings["a"].elo - 100.0).abs() < 2.0);
-        assert!((ratings["b"].elo - 200.0).abs() < 3.0);
-        assert!(ratings["b"].standard_error > ratings["a"].standard_error);
+    fn players_without_a_connection_have_huge_errors() {
+        let ratings = rate(&"a", &[pairing("b", "a", 30, 0), pairing("c", "d", 9, 9)]);
+        assert!(ratings["b"].elo > 0.0 && ratings["b"].standard_error < 300.0);
+        assert!((3_000.0..4_000.0).contains(&ratings["c"].standard_error));
+    }
+
+    /// Each is 35 Elo above the one before it, and wins all games against player 0. A dense fit would take hours.
+    #[test]
+    fn thousands_of_champions_keep_their_distances() {
+        let matches = |at| [pairing(at, at - 1, 220, 180), pairing(at, 0, 40, 0)];
+        let games = Vec::from_iter((2..5_000).flat_map(matches));
+        let ratings = rate(&1, &games);
+        let step = ratings[&4_999].elo / 4_998.0;
+        assert!((step - 35.0).abs() < 1.0, "{step}");
+        assert_ne!(best_measured(&games), Some(&0));
     }
 }

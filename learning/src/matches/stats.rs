@@ -1,4 +1,7 @@
 //! Match statistics: win rates with confidence intervals, and Elo differences.
+//!
+//! Seat and opening decide most games, so the games of one opening are not independent. Intervals come from the scatter
+//! between the openings.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,31 +9,71 @@ use serde::{Deserialize, Serialize};
 pub const Z_95: f64 = 1.959_963_984_540_054;
 
 /// Wins and losses. There are no draws.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct MatchScore {
     /// The number of games won.
     pub wins: u32,
     /// The number of games lost.
     pub losses: u32,
+    /// The number of openings in which no game was won, one game, and so on. Games that it does not cover count as if
+    /// each had its own opening.
+    #[serde(default)]
+    pub openings: Vec<u32>,
 }
 
 impl MatchScore {
-    /// Returns the number of games played.
-    pub fn games(self) -> u32 {
-        self.wins + self.losses
-    }
-
-    /// Returns the sum of both scores.
-    #[must_use]
-    pub fn with(self, other: Self) -> Self {
+    /// Creates a score.
+    pub fn new(wins: u32, losses: u32, openings: &[u32]) -> Self {
         Self {
-            wins: self.wins + other.wins,
-            losses: self.losses + other.losses,
+            wins,
+            losses,
+            openings: openings.to_vec(),
         }
     }
 
+    /// Returns the score of one opening that was played in all its `seatings`.
+    pub fn of_opening(wins: u32, seatings: u32) -> Self {
+        Self {
+            wins,
+            losses: seatings - wins,
+            openings: (0..=seatings).map(|won| u32::from(won == wins)).collect(),
+        }
+    }
+
+    /// Returns the number of games played.
+    pub fn games(&self) -> u32 {
+        self.wins.saturating_add(self.losses)
+    }
+
+    /// Returns the number of openings with more wins than a win rate of `chance` gives, and the number with fewer.
+    pub fn decided(&self, chance: f64) -> (u32, u32) {
+        let even = (chance * self.seatings()).round() as usize;
+        let (lost, won) = (
+            self.openings.iter().take(even),
+            self.openings.iter().skip(even + 1),
+        );
+        (won.sum(), lost.sum())
+    }
+
+    fn seatings(&self) -> f64 {
+        self.openings.len().saturating_sub(1).max(1) as f64
+    }
+
+    /// Returns the wins and losses of independent games that would tell as much as these.
+    pub fn effective(&self) -> (f64, f64) {
+        let (rate, seatings) = (self.rate(), self.seatings());
+        let of_game = rate * (1.0 - rate);
+        // Without this addition to both variances, a few openings that happen to be alike would look like certainty.
+        let independent = f64::from(self.games()) * of_game + seatings;
+        let excess = (0..).zip(&self.openings).map(|(wins, count)| {
+            f64::from(*count) * ((f64::from(wins) - rate * seatings).powi(2) - seatings * of_game)
+        });
+        let worth = independent / (independent + excess.sum::<f64>()).max(seatings);
+        (worth * f64::from(self.wins), worth * f64::from(self.losses))
+    }
+
     /// Returns the win rate, or 0.5 if no games were played.
-    pub fn rate(self) -> f64 {
+    pub fn rate(&self) -> f64 {
         if self.games() == 0 {
             return 0.5;
         }
@@ -38,8 +81,9 @@ impl MatchScore {
     }
 
     /// Returns the 95 % Wilson interval of the win rate, or (0, 1) if no games were played.
-    pub fn wilson(self) -> (f64, f64) {
-        let games = f64::from(self.games());
+    pub fn wilson(&self) -> (f64, f64) {
+        let (wins, losses) = self.effective();
+        let games = wins + losses;
         if games == 0.0 {
             return (0.0, 1.0);
         }
@@ -56,9 +100,9 @@ impl MatchScore {
 
     /// Elo difference and half the width of its 95 % interval, both with half a game added to each side so that they
     /// are finite.
-    pub fn elo(self) -> (f64, f64) {
-        let wins = f64::from(self.wins) + 0.5;
-        let losses = f64::from(self.losses) + 0.5;
+    pub fn elo(&self) -> (f64, f64) {
+        let (wins, losses) = self.effective();
+        let (wins, losses) = (wins + 0.5, losses + 0.5);
         let deviation = (1.0 / wins + 1.0 / losses).sqrt();
         (
             ELO_PER_LOGIT * (wins / losses).ln(),
@@ -67,10 +111,16 @@ impl MatchScore {
     }
 }
 
-impl std::ops::AddAssign for MatchScore {
-    fn add_assign(&mut self, other: Self) {
+/// Adds games with the same seating.
+impl std::ops::AddAssign<&Self> for MatchScore {
+    fn add_assign(&mut self, other: &Self) {
         self.wins += other.wins;
         self.losses += other.losses;
+        let counts = self.openings.len().max(other.openings.len());
+        self.openings.resize(counts, 0);
+        for (count, more) in self.openings.iter_mut().zip(&other.openings) {
+            *count += more;
+        }
     }
 }
 
@@ -82,10 +132,7 @@ mod tests {
     use super::*;
 
     fn score(wins: u32, games: u32) -> MatchScore {
-        MatchScore {
-            wins,
-            losses: games - wins,
-        }
+        MatchScore::new(wins, games - wins, &[])
     }
 
     /// Checks the minimum number of wins that puts the Wilson lower bound above 85 % and above 60 %.
@@ -106,6 +153,31 @@ mod tests {
         let (low, high) = score(5, 10).wilson();
         assert!((low - 0.2366).abs() < 1e-4 && (high - 0.7634).abs() < 1e-4);
         assert_eq!(MatchScore::default().wilson(), (0.0, 1.0));
+    }
+
+    /// Both matches end 214-186. In the second, the games of an opening always agree, so they count as one.
+    #[test]
+    fn intervals_follow_the_decisive_openings() {
+        let of = |openings: &[u32]| MatchScore::new(214, 186, openings).wilson();
+        let (few, all, halved) = (
+            of(&[13, 160, 27]),
+            of(&[93, 0, 107]),
+            score(107, 200).wilson(),
+        );
+        assert!(few.0 > 0.5 && few.1 < 0.57, "{few:?}");
+        assert!((all.0 - halved.0).abs() < 1e-3, "{all:?}");
+    }
+
+    #[test]
+    fn a_few_split_openings_prove_no_equality() {
+        let (low, high) = MatchScore::new(3, 3, &[0, 3, 0]).wilson();
+        assert!(low < 0.25 && high > 0.75, "{low} to {high}");
+    }
+
+    #[test]
+    fn an_opening_is_decided_by_more_or_fewer_wins_than_chance_gives() {
+        let alone_against_three = MatchScore::new(15, 25, &[2, 4, 2, 1, 1]);
+        assert_eq!(alone_against_three.decided(0.25), (4, 2));
     }
 
     #[test]

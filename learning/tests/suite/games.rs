@@ -373,7 +373,11 @@ fn matches_are_paired_and_reproducible() {
     let result = play();
     assert_eq!(result, play());
     assert!(result.complete);
-    assert_eq!((result.groups, result.score.games()), (6, 12));
+    let [lost, split, won] = result.score.openings[..] else {
+        panic!("{result:?}");
+    };
+    assert_eq!(result.score.wins, split + 2 * won);
+    assert_eq!((lost + split + won, result.score.games()), (6, 12));
 }
 
 /// The heuristic is strong enough to be a useful baseline.

@@ -142,6 +142,7 @@ fn matches(name: &ConfigurationName, number: u32) -> Vec<Body> {
                 opponent,
                 wins,
                 losses: games - wins,
+                openings: Default::default(),
             },
         })
     });

@@ -47,7 +47,7 @@ impl NodeClient {
     /// See [`ExchangeError`].
     pub async fn exchange(
         &self,
-        exchange: Exchange,
+        mut exchange: Exchange,
         hurry: &CancellationToken,
     ) -> Result<Exchanged, ExchangeError> {
         let (session, may_wait) = (exchange.session, exchange.may_wait());
@@ -57,6 +57,11 @@ impl NodeClient {
         };
         if !has_level_9 {
             return self.exchange_in_parts(exchange, hurry).await;
+        }
+        // During a rollout, the leader may be of a build that cannot decode what a later level has added.
+        if let Some(needed @ 10..) = exchange.endings.iter().map(Body::first_level).max() {
+            let (level, endings) = (self.level(needed).await?, exchange.endings.into_iter());
+            exchange.endings = endings.map(|body| body.at_level(level)).collect();
         }
         let answer = tokio::select! {
             biased;
@@ -73,13 +78,18 @@ impl NodeClient {
     }
 
     pub(super) async fn has_level_9(&self) -> Result<bool, CallFailure> {
-        if !self.knows_level_9()
-            && let Response::Level { at: 9.., .. } =
+        Ok(self.level(9).await? >= 9)
+    }
+
+    /// Returns the cluster's level. It asks a voter unless the level is known to have reached `wanted`.
+    async fn level(&self, wanted: u32) -> Result<u32, CallFailure> {
+        if self.level.load(Ordering::Relaxed) < wanted
+            && let Response::Level { at, .. } =
                 self.ask_any(Request::Level, deadlines::COMMAND).await?
         {
-            self.has_level_9.store(true, Ordering::Relaxed);
+            self.level.fetch_max(at, Ordering::Relaxed);
         }
-        Ok(self.knows_level_9())
+        Ok(self.level.load(Ordering::Relaxed))
     }
 
     /// Either reports the endings or claims.

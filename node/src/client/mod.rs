@@ -7,7 +7,7 @@ pub mod keyed;
 mod rounds;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
@@ -66,8 +66,8 @@ pub struct NodeClient {
     leader: RwLock<Option<Holder>>,
     turn: AtomicUsize,
     sequence: Mutex<Sequence>,
-    /// True once a voter has said that the cluster is at level 9. A level never falls.
-    has_level_9: AtomicBool,
+    /// The highest level that a voter has said the cluster is at. A level never falls.
+    level: AtomicU32,
 }
 
 impl NodeClient {
@@ -85,7 +85,7 @@ impl NodeClient {
             leader: RwLock::new(None),
             turn: AtomicUsize::new(0),
             sequence: Mutex::new(Sequence::new(id, LogIndex(0))),
-            has_level_9: AtomicBool::new(false),
+            level: AtomicU32::new(0),
         }
     }
 
@@ -378,7 +378,7 @@ impl NodeClient {
 
     /// Returns true once a voter has said that the cluster is at level 9.
     pub(crate) fn knows_level_9(&self) -> bool {
-        self.has_level_9.load(Ordering::Relaxed)
+        self.level.load(Ordering::Relaxed) >= 9
     }
 
     async fn remember(&self, leader: Holder) {

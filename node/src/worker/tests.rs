@@ -274,6 +274,7 @@ impl JobHandler for Matches {
                 opponent,
                 wins,
                 losses,
+                openings: Default::default(),
             })];
             let processor = None;
             Ok(CompletedJob { outputs, processor })
@@ -299,6 +300,7 @@ async fn job_output_is_reported() {
         opponent: Player::Random,
         wins: 3,
         losses: 1,
+        openings: Default::default(),
     };
     let outputs = vec![Output::Match(made)];
     let (job, token) = (JobId(7), FencingToken(3));

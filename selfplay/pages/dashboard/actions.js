@@ -63,7 +63,9 @@ export function retryButton(caller, job) {
 /** @type {(caller: Caller, candidate: Model, champion: string | null) => HTMLElement | null} */
 export function promoteButton({ scope }, { configuration, entry }, champion) {
   if (scope !== "admin" || entry.state !== "candidate" || !(entry.evidence.wins + entry.evidence.losses)) return null;
-  const consequence = `The model becomes the champion of ${configuration} if its matches so far pass the promotion rule.`;
+  const consequence =
+    `The model becomes the champion of ${configuration} if its matches so far pass the promotion rule. ` +
+    "If they fail it, the model is rejected for good.";
   const order = { "judge-model": { configuration, model: entry.record.hash, expected: champion } };
   return orderButton("Promote", `#${entry.number}`, consequence, order);
 }

@@ -2,7 +2,7 @@
 
 /** @import { Curve } from "../curves.js" */
 /** @import { Source } from "./sources.js" */
-/** @import { Context, Model, Progress, Rating } from "./types" */
+/** @import { Context, Model, Progress, Rating, Ratings } from "./types" */
 import { intervalBar } from "../chart.js";
 import { curveCharts, curveOptions, Z_95 } from "../curves.js";
 import { html } from "../dom.js";
@@ -20,34 +20,46 @@ const ROWS_SHOWN = 8;
 /** @type {Record<string, string>} The sources of a setting other than the preset. */
 const SOURCES = { configuration: "set here", all: "set for all", "start-option": "from the first start" };
 
-/** @type {(configuration: string) => Source<{players: Rating[]}>} */
+/** @type {(configuration: string) => Source<Ratings>} */
 export const watchRatings = (configuration) =>
   watch(`v1/ratings/${encodeURIComponent(configuration)}?read=stale`, RARELY);
 
-/** @type {(configuration: string, players: Rating[]) => HTMLElement} */
-export function ratingTable(configuration, players) {
+/**
+ * True if a rating is mostly luck, or no games connect the player to the others, as `ratings` judges it.
+ * @param {Rating} rating
+ */
+const isGuess = ({ games, elo_error }) => elo_error > 3000 || (games < 20 && elo_error > 0);
+
+/** @type {(elo: number, error: number) => string} */
+const withMargin = (elo, error) => `${count(Math.round(elo) || 0)} ± ${count(Math.round(Z_95 * error))}`;
+
+/** @type {(configuration: string, ratings: Ratings) => HTMLElement} */
+export function ratingTable(configuration, { reference = "random", players }) {
   const intervals = players.map(({ elo, elo_error }) => [elo - Z_95 * elo_error, elo + Z_95 * elo_error]);
-  const range = [Math.min(0, ...intervals.flat()), Math.max(...intervals.flat())];
+  const ends = intervals.filter((_, at) => !isGuess(players[at])).flat();
+  const range = [Math.min(0, ...ends), Math.max(0, ...ends)];
   const budgeted = (/** @type {string} */ name) => name.replace("@", ", budget ");
   const wins = (/** @type {Rating["against_random"]} */ { wins, games }) =>
     games && `${count(wins)} of ${count(games)}`;
   return table(
     [
       "Player|text",
-      "Elo over random|number",
+      `Elo over ${reference}|number`,
       "|curve",
+      "Over the champion|number wide",
       "Games|number wide",
       "Beats random|number wide",
       "Beats heuristic|number wide",
     ],
-    players.map(({ name, number, elo, elo_error, games, against_random, against_heuristic }, at) => [
-      name,
-      number ? modelLink(configuration, number, budgeted(name)) : budgeted(name),
-      `${count(Math.round(elo))} ± ${Math.round(Z_95 * elo_error)}`,
-      intervalBar(elo, intervals[at], range),
-      count(games),
-      wins(against_random),
-      wins(against_heuristic),
+    players.map((row, at) => [
+      row.name,
+      row.number ? modelLink(configuration, row.number, budgeted(row.name)) : budgeted(row.name),
+      withMargin(row.elo, row.elo_error),
+      isGuess(row) ? html("small", {}, "few games") : intervalBar(row.elo, intervals[at], range),
+      row.over_champion && withMargin(...row.over_champion),
+      count(row.games),
+      wins(row.against_random),
+      wins(row.against_heuristic),
     ]),
     "No match yet.",
   );
@@ -66,13 +78,18 @@ function modelsCard(configuration) {
 
 /** @param {string} configuration */
 function ratingsCard(configuration) {
-  const contents = loaded(watchRatings(configuration), ({ players }) => {
-    const shown = players.filter(({ number, champion }, at) => at < ROWS_SHOWN || champion || !number);
+  const contents = loaded(watchRatings(configuration), ({ reference, players }) => {
+    const ranked = players.toSorted((a, b) => Number(isGuess(a)) - Number(isGuess(b)));
+    const shown = ranked.filter(({ number, champion }, at) => at < ROWS_SHOWN || champion || !number);
     const summary = `The best, the champion and the baselines: ${shown.length} of ${count(players.length)}`;
-    return [ratingTable(configuration, shown), shown.length < players.length && footer({}, summary, null)];
+    const rows = ratingTable(configuration, { reference, players: shown });
+    return [rows, shown.length < players.length && footer({}, summary, null)];
   });
-  return card("Ratings", [], contents);
+  return ratingCard(contents);
 }
+
+/** @param {ReturnType<typeof loaded>} contents */
+export const ratingCard = (contents) => card("Ratings", [html("small", {}, "± is a 95% interval")], contents);
 
 /** @param {string} configuration */
 function settingsCard(configuration) {

@@ -78,7 +78,7 @@ export function learningCard({ status }) {
   return card(
     "Learning",
     [
-      html("small", { class: "wide" }, "Elo is over random play; curves span the whole run"),
+      html("small", { class: "wide" }, "Elo is over the first champion; curves span the whole run"),
       actions(link("All models", "models")),
     ],
     table(columns, rows, "No configuration is being learned."),

@@ -5,26 +5,27 @@
 import { capitalize, html } from "../dom.js";
 import { byteSize, clockTime, count, counted } from "../format.js";
 import { promoteButton } from "./actions.js";
-import { ratingTable, watchRatings } from "./configuration.js";
+import { ratingCard, ratingTable, watchRatings } from "./configuration.js";
 import { downloadButton } from "./download.js";
-import { modelBadge, verdictOf } from "./models.js";
+import { modelBadge, modelLink, scoreOf, verdictOf } from "./models.js";
 import { nodeLink, watchMembers } from "./nodes.js";
-import { actions, card, fields, link, loaded, titleCard, withCommas } from "./parts.js";
+import { actions, fields, link, loaded, titleCard, withCommas } from "./parts.js";
 import { RARELY, SOMETIMES, watch } from "./sources.js";
 
 /** @param {Model} model */
-function modelFields({ configuration, entry, registered_date, changed_date }) {
+function modelFields({ configuration, entry, opponent_number, registered_date, changed_date }) {
   const { record, evidence, holders } = entry;
   const members = watchMembers(RARELY).answer;
   const byHash = (/** @type {string} */ hash) => link(hash.slice(0, 8), "model", hash);
+  const unnumbered = evidence.opponent ? byHash(evidence.opponent) : "the untrained network";
   return fields({
     Configuration: link(configuration, "learning", configuration),
     Shape: `${record.shape}, ${byteSize(record.bytes)}`,
     Parent: record.parent ? byHash(record.parent) : "none",
     Trained: `${counted(record.steps, "step")}, with ${count(record.rows)} rows available`,
     Evidence: evidence.wins + evidence.losses > 0 && [
-      `${evidence.wins} won and ${evidence.losses} lost against `,
-      evidence.opponent ? byHash(evidence.opponent) : "the untrained network",
+      `${scoreOf(evidence)} against `,
+      opponent_number ? modelLink(configuration, opponent_number) : unnumbered,
     ],
     Entered: clockTime(registered_date),
     Changed: clockTime(changed_date),
@@ -56,11 +57,8 @@ export function modelView({ id, caller, status }) {
     promoteButton(caller, model, champion?.model ?? null),
     entry.holders.length > 0 && downloadButton(configuration, entry.number, entry.record.hash),
   );
-  const ratings = loaded(watchRatings(configuration), ({ players }) =>
-    ratingTable(
-      configuration,
-      players.filter(({ number }) => number === entry.number),
-    ),
+  const ratings = loaded(watchRatings(configuration), ({ reference, players }) =>
+    ratingTable(configuration, { reference, players: players.filter(({ number }) => number === entry.number) }),
   );
   return [
     titleCard(
@@ -69,6 +67,6 @@ export function modelView({ id, caller, status }) {
       html("p", { class: "lead" }, capitalize(verdictOf(model))),
       loaded(source, modelFields),
     ),
-    card("Ratings", [], ratings),
+    ratingCard(ratings),
   ];
 }

@@ -12,8 +12,19 @@ export const modelLink = (configuration, number, text = `#${number}`) =>
   link(text, "model", `${number}:${configuration}`);
 
 /** @param {Model} model */
-const stateOf = ({ champion, entry: { state } }) =>
-  champion ? "champion" : (typeof state === "string" ? state : Object.keys(state)[0]).replace("-", " ");
+function stateOf({ champion, skipped, entry: { state } }) {
+  if (champion || skipped) return champion ? "champion" : "skipped";
+  return (typeof state === "string" ? state : Object.keys(state)[0]).replace("-", " ");
+}
+
+/** @param {Model["entry"]["evidence"]} evidence */
+export function scoreOf({ wins, losses, openings }) {
+  if (!openings) return `${wins} games won and ${losses} lost`;
+  const sum = (/** @type {number[]} */ counts) => counts.reduce((all, one) => all + one, 0);
+  const half = Math.floor(openings.length / 2);
+  const [won, lost] = [sum(openings.slice(-half)), sum(openings.slice(0, half))];
+  return `${won} of ${sum(openings)} openings won and ${lost} lost (games ${wins}-${losses})`;
+}
 
 /** @param {Model} model */
 export const modelBadge = (model) => badge(model.champion ? "good" : "note", stateOf(model));
@@ -22,7 +33,7 @@ export const modelBadge = (model) => badge(model.champion ? "good" : "note", sta
 export function verdictOf({ entry: { state, verdict, evidence } }) {
   if (typeof state !== "string") return Object.values(state)[0].reason;
   const games = evidence.wins + evidence.losses;
-  return state !== "candidate" ? verdict : games ? `won ${evidence.wins} of ${games} so far` : "no match yet";
+  return state !== "candidate" ? verdict : games ? `${scoreOf(evidence)} so far` : "no match yet";
 }
 
 /** @param {Model[]} models */
@@ -35,9 +46,8 @@ export const modelTable = (models) =>
         `${configuration} ${entry.number}`,
         modelLink(configuration, entry.number, `${configuration} #${entry.number}`),
         modelBadge(model),
-        rating !== null && count(Math.round(rating / 1000)),
-        // The figures of the test are on the model's page.
-        verdictOf(model).replace(/, SPRT \S+ of [\d.]+/, ""),
+        rating !== null && count(Math.round(rating / 1000) || 0),
+        verdictOf(model),
         count(entry.record.steps),
         clockTime(model.registered_date),
       ];

@@ -154,6 +154,8 @@ export interface Queue {
 export interface Model {
   configuration: string;
   champion: boolean;
+  skipped?: boolean;
+  opponent_number?: number | null;
   rating_milli_elo: number | null;
   registered_date?: string | null;
   changed_date?: string | null;
@@ -163,7 +165,7 @@ export interface Model {
     verdict: string;
     registered: number;
     holders: string[];
-    evidence: { opponent: string | null; wins: number; losses: number };
+    evidence: { opponent: string | null; wins: number; losses: number; openings?: number[] };
     record: {
       hash: string;
       manifest: string;
@@ -176,12 +178,18 @@ export interface Model {
   };
 }
 
+export interface Ratings {
+  reference?: string;
+  players: Rating[];
+}
+
 export interface Rating {
   name: string;
   number: number | null;
   champion: boolean;
   elo: number;
   elo_error: number;
+  over_champion?: [number, number] | null;
   games: number;
   against_random: Wins;
   against_heuristic: Wins;

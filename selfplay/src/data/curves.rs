@@ -11,6 +11,8 @@ use riftmesh_statemachine::curves::{CURVE_LOSSES, CurvePoint};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::ratings::Ratings;
+
 /// Games arrive a job at a time, so rates over shorter spans jump.
 const RATE_SPAN: Millis = Millis::from_secs(60);
 
@@ -21,7 +23,7 @@ const INTERVALS_COMPARED: usize = 9;
 
 /// Returns the curves of one configuration. They end with a point for the present, because none is recorded while
 /// nothing changes.
-pub fn answer(raft: &RaftNode, configuration: ConfigurationName) -> CurveAnswer {
+pub fn answer(raft: &RaftNode, ratings: &Ratings, configuration: ConfigurationName) -> CurveAnswer {
     let idle = Millis::from(raft.time_since_entry());
     let (dates, points): (Vec<_>, Vec<_>) = raft.read(|_, state| {
         let (recorded, totals) = (state.curve(&configuration), state.ledger(&configuration));
@@ -37,7 +39,7 @@ pub fn answer(raft: &RaftNode, configuration: ConfigurationName) -> CurveAnswer 
     let players = Configuration::try_from(&configuration).map_or(0, |known| known.players());
     let dates = dates.into_iter().enumerate();
     let mut described: Vec<_> = dates
-        .map(|(at, date)| describe(&points[at], &points[..at], date, players))
+        .map(|(at, date)| describe(&points[at], &points[..at], date, players, ratings))
         .collect();
     if let Some(present) = described.last_mut() {
         present.games_per_second = present_rate(&points, |point| point.games);
@@ -107,6 +109,7 @@ fn describe(
     earlier: &[CurvePoint],
     date: Option<Millis>,
     players: usize,
+    ratings: &Ratings,
 ) -> CurvePointAnswer {
     let (sample, recent) = (&point.sample, point.sample.recent);
     let losses = CURVE_LOSSES.into_iter().zip(sample.losses);
@@ -114,6 +117,9 @@ fn describe(
         .into_iter()
         .zip(recent.endings)
         .filter(|(_, games)| *games > 0);
+    let rating = sample
+        .champion
+        .and_then(|number| ratings.of_champion(number));
     CurvePointAnswer {
         at_ms: point.at.0,
         date: date.and_then(rfc3339),
@@ -127,8 +133,8 @@ fn describe(
             .filter_map(|(name, loss)| Some((name.to_owned(), f64::from(loss?) / 1e6)))
             .collect(),
         champion: sample.champion,
-        elo: sample.rating.map(|(rating, _)| rating as f64 / 1e3),
-        elo_error: sample.rating.map(|(_, error)| error as f64 / 1e3),
+        elo: rating.map(|(elo, _)| elo),
+        elo_error: rating.map(|(_, error)| error),
         against_random: sample.against_random.into(),
         against_heuristic: sample.against_heuristic.into(),
         sampled_games: recent.games,

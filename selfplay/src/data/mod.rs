@@ -7,7 +7,7 @@ pub mod lost;
 pub mod merger;
 pub mod naming;
 pub mod queries;
-mod ratings;
+pub mod ratings;
 pub mod recorder;
 pub mod retention;
 #[cfg(test)]

@@ -1,23 +1,24 @@
 //! Answers a [`DataQuery`] from a voter's state.
 
-use riftmesh_api::data::{DataQuery, DataSummary, RatingsAnswer};
+use riftmesh_api::data::{DataQuery, DataSummary};
 use riftmesh_base::ConfigurationName;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::State;
-use riftmesh_statemachine::query::{ConfigurationView, SegmentEntry};
+use riftmesh_statemachine::query::SegmentEntry;
 use serde_json::value::{RawValue, to_raw_value};
 
+use super::ratings::RatingCache;
 use super::window::UsableFiles;
-use super::{curves, merger, ratings};
+use super::{curves, merger};
 use riftmesh_httpd::answer::AnswerError;
 use riftmesh_node::gossip::SharedMesh;
 
-/// Returns the answer as JSON. `rated` fits the ratings. A configuration without data has an empty answer.
+/// Returns the answer as JSON. A configuration without data has an empty answer.
 pub fn answer(
     query: &DataQuery,
     raft: &RaftNode,
     mesh: &SharedMesh,
-    rated: impl FnOnce() -> Vec<ConfigurationView>,
+    ratings: &RatingCache,
 ) -> Result<Box<RawValue>, AnswerError> {
     let gone = mesh
         .members()
@@ -45,20 +46,14 @@ pub fn answer(
         DataQuery::Mergeable(node) => {
             to_raw_value(&raft.read(|_, state| merger::mergeable(state, *node)))
         }
-        DataQuery::Ratings(name) => {
-            to_raw_value(&match rated().iter().find(|view| view.name == *name) {
-                Some(view) => ratings::table(view, &raft.read(|_, state| state.pairs(name))),
-                None => RatingsAnswer {
-                    configuration: name.clone(),
-                    players: Vec::new(),
-                },
-            })
-        }
+        DataQuery::Ratings(name) => to_raw_value(&ratings.get(raft, name).table),
         DataQuery::Curves(wanted) => {
             let mut names: Vec<_> = raft.read(|_, state| state.configurations().cloned().collect());
             names.retain(|name| wanted.as_ref().is_none_or(|wanted| wanted == name));
             to_raw_value(&Vec::from_iter(
-                names.into_iter().map(|name| curves::answer(raft, name)),
+                names
+                    .into_iter()
+                    .map(|name| curves::answer(raft, &ratings.get(raft, &name), name)),
             ))
         }
     };

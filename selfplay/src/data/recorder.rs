@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use riftmesh_api::data::WinCount;
 use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_learning::games::replay::replay;
 use riftmesh_learning::games::segment::SegmentIndex;
@@ -14,15 +15,14 @@ use riftmesh_raft::RaftNode;
 use riftmesh_rules::{Configuration, RuleOptions, VictoryRule};
 use riftmesh_statemachine::curves::{CURVE_LOSSES, CurveSample, GameTally};
 use riftmesh_statemachine::data::DataVerb;
-use riftmesh_statemachine::job::Player;
 use riftmesh_statemachine::level::BASE_LEVEL;
-use riftmesh_statemachine::query::{ConfigurationView, PairView, RatingVersion};
+use riftmesh_statemachine::models::StoredModel;
 use riftmesh_statemachine::{Body, State};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::fetch::reachable;
-use super::ratings::results;
+use super::ratings::{RatingInput, Ratings};
 use riftmesh_node::blobs::BlobAccess;
 use riftmesh_node::client::{NodeClient, deadlines};
 use riftmesh_node::gossip::SharedMesh;
@@ -45,7 +45,7 @@ const SAMPLE_GAMES: usize = 64;
 struct Marks {
     models: [Option<BlobHash>; 2],
     games: u64,
-    ratings: RatingVersion,
+    matches: u64,
 }
 
 impl Marks {
@@ -53,7 +53,7 @@ impl Marks {
         Self {
             models: [state.latest(name), state.champion(name)],
             games: state.ledger(name).games,
-            ratings: state.rating_version(name),
+            matches: state.matches_counted(name),
         }
     }
 
@@ -112,17 +112,17 @@ impl CurveRecorder {
 
     async fn record(&self, configuration: ConfigurationName) -> anyhow::Result<()> {
         let name = &configuration;
-        let (copy, input, pairs) = self.raft.read(|_, state| {
+        let (latest, champion, input) = self.raft.read(|_, state| {
+            let champion = state.champion(name).and_then(|it| state.model(name, it));
             (
-                state.configuration_copy(name),
-                state.rating_input(name),
-                state.pairs(name),
+                state.models_with_holders(name).last(),
+                champion.map(|entry| entry.number),
+                RatingInput::of(state, name),
             )
         });
-        let copy = copy.context("the configuration is unknown")?;
-        let view = spawn_blocking(move || copy.rated(&input.fit())).await?;
-        let mut sample = strength(&view, &pairs);
-        sample.losses = if_available("losses", self.losses(&view)).await;
+        let ratings = spawn_blocking(move || input.fit()).await?;
+        let mut sample = strength(latest.as_ref(), champion, &ratings);
+        sample.losses = if_available("losses", self.losses(latest.as_ref())).await;
         sample.recent = if_available("game statistics", self.recent_games(name)).await;
         let verb = DataVerb::Record(Box::new(sample));
         self.client
@@ -137,14 +137,14 @@ impl CurveRecorder {
         Ok(())
     }
 
-    async fn losses(&self, view: &ConfigurationView) -> anyhow::Result<[Option<u32>; 4]> {
-        let Some(latest) = view.models.last() else {
+    async fn losses(&self, latest: Option<&StoredModel>) -> anyhow::Result<[Option<u32>; 4]> {
+        let Some(latest) = latest else {
             return Ok([None; 4]);
         };
-        let hash = latest.entry.record.manifest;
+        let hash = latest.record.manifest;
         let blob = self
             .blobs
-            .borrow_blob(hash, &reachable(&self.mesh, &latest.entry.holders))
+            .borrow_blob(hash, &reachable(&self.mesh, &latest.holders))
             .await?;
         let manifest: Manifest = serde_json::from_slice(&read_manifest_bytes(blob.path())?)?;
         Ok(CURVE_LOSSES.map(|name| manifest.metrics.get(name).map(|loss| (loss * 1e6) as u32)))
@@ -184,18 +184,16 @@ async fn if_available<T: Default>(
 }
 
 /// Returns the part of a sample that follows from the state.
-fn strength(view: &ConfigurationView, pairs: &[PairView]) -> CurveSample {
-    let latest = view.models.last().map(|model| &model.entry);
-    let champion = view.models.iter().find(|model| model.champion);
-    let rated = champion.and_then(|model| model.rating.as_ref());
-    let against = |opponent| rated.map_or((0, 0), |rated| results(pairs, &rated.player, &opponent));
+fn strength(latest: Option<&StoredModel>, champion: Option<u32>, ratings: &Ratings) -> CurveSample {
+    let row = champion.and_then(|number| ratings.of_model(number));
+    let stored = |count: WinCount| (count.wins, count.games);
     CurveSample {
         model: latest.map(|entry| entry.number),
         steps: latest.map_or(0, |entry| entry.record.steps),
-        champion: champion.map(|model| model.entry.number),
-        rating: rated.map(|rated| (rated.rating.milli_elo, rated.rating.standard_error)),
-        against_random: against(Player::Random),
-        against_heuristic: against(Player::Heuristic),
+        champion,
+        rating: row.map(|row| ratings.to_record(row)),
+        against_random: row.map_or((0, 0), |row| stored(row.against_random)),
+        against_heuristic: row.map_or((0, 0), |row| stored(row.against_heuristic)),
         ..CurveSample::default()
     }
 }

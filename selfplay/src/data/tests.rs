@@ -201,6 +201,8 @@ fn a_name_that_fits_several_configurations_needs_one() {
                 entry,
                 champion,
                 rating_milli_elo: None,
+                skipped: false,
+                opponent_number: None,
                 registered_date: None,
                 changed_date: None,
             },

@@ -65,7 +65,7 @@ pub struct Effort {
 }
 
 /// The results that the rules look at.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 struct Results {
     against_heuristic: MatchScore,
     rejections: usize,

@@ -199,8 +199,8 @@ fn model(
     lineage: Lineage,
 ) -> ModelFact {
     let (hash, champion) = (entry.record.hash, copy.champion);
-    let evidence = match entry.evidence {
-        current if current.opponent == champion => current,
+    let evidence = match &entry.evidence {
+        current if current.opponent == champion => current.clone(),
         // Discard games against a former champion, but keep the budget: games with a smaller one do not count.
         past => Evidence {
             opponent: champion,
@@ -224,7 +224,7 @@ fn model(
             // Jobs may be short, but the regression check needs a full match.
             match score.games() < settings.games_per_match.min(baseline.games_max) {
                 true => BaselineStatus::Open,
-                false => baseline.status(score),
+                false => baseline.status(&score),
             }
         });
     let bare_match = is_measured && score(hash, 0, &Player::Random, &copy.pairs).games() > 0;

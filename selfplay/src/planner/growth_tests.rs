@@ -62,6 +62,7 @@ fn judge_model(cluster: &mut VirtualCluster, name: &str, model: ModelRecord, win
         opponent: champion.map_or(Player::Untrained { simulations }, player),
         wins,
         losses: 400 - wins,
+        openings: Default::default(),
     };
     cluster.apply(Body::RegisterModel {
         configuration: name(),

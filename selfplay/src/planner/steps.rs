@@ -85,7 +85,8 @@ fn judgements(facts: &LoopFacts, settings: &LoopSettings, judged: &mut Judged) -
             }),
             PromotionGate::Open
                 if model.evidence_games() == 0
-                    || judged.insert(model.hash, model.evidence) == Some(model.evidence) =>
+                    || judged.insert(model.hash, model.evidence.clone()).as_ref()
+                        == Some(&model.evidence) =>
             {
                 None
             }

@@ -320,6 +320,7 @@ impl VirtualCluster {
                     opponent,
                     wins: games - losses,
                     losses,
+                    openings: Default::default(),
                 };
                 (
                     costs.match_game_ms * f64::from(games * searching) / 2.0,

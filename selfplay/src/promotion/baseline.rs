@@ -11,6 +11,8 @@ use riftmesh_statemachine::job::Player;
 use riftmesh_statemachine::query::PairView;
 use serde::{Deserialize, Serialize};
 
+use crate::data::ratings;
+
 /// A fixed opponent whose strength never changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -84,7 +86,7 @@ impl BaselineRequirement {
     }
 
     /// Compares `score` with this requirement.
-    pub fn status(&self, score: MatchScore) -> BaselineStatus {
+    pub fn status(&self, score: &MatchScore) -> BaselineStatus {
         let bar = f64::from(self.percent) / 100.0;
         let (low, high) = score.wilson();
         let is_over = score.games() >= self.games_max;
@@ -114,24 +116,7 @@ pub fn score(
     opponent: &Player,
     pairs: &[PairView],
 ) -> MatchScore {
-    let player = Player::Model { model, simulations };
-    let games = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
-    let mut scores = pairs.iter().filter_map(|pair| {
-        let (wins, losses) = match (&pair.first, &pair.second) {
-            (first, second) if *first == player && second == opponent => {
-                (pair.first_wins, pair.second_wins)
-            }
-            (first, second) if first == opponent && *second == player => {
-                (pair.second_wins, pair.first_wins)
-            }
-            _ => return None,
-        };
-        Some(MatchScore {
-            wins: games(wins),
-            losses: games(losses),
-        })
-    });
-    scores.next().unwrap_or_default()
+    ratings::score(pairs, &Player::Model { model, simulations }, opponent)
 }
 
 #[cfg(test)]
@@ -145,10 +130,7 @@ mod tests {
             panic!("expected two baselines");
         };
         let of = |baseline: BaselineRequirement, wins, games| {
-            baseline.status(MatchScore {
-                wins,
-                losses: games - wins,
-            })
+            baseline.status(&MatchScore::new(wins, games - wins, &[]))
         };
         assert_eq!(of(random, 92, 100), BaselineStatus::Clear);
         assert_eq!(of(random, 91, 100), BaselineStatus::Open);
@@ -178,7 +160,7 @@ mod tests {
                 let lucky = games * chance + 2.0 * (games * chance * (1.0 - chance)).sqrt();
                 let wins = lucky as u32;
                 let losses = baseline.games_max - wins;
-                let status = baseline.status(MatchScore { wins, losses });
+                let status = baseline.status(&MatchScore::new(wins, losses, &[]));
                 assert_eq!(status, BaselineStatus::Missed, "{players} {baseline:?}");
             }
         }

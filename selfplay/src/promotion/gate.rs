@@ -101,6 +101,7 @@ mod tests {
             second: Player::Model { model, simulations },
             first_wins: losses,
             second_wins: wins,
+            openings: Default::default(),
         }
     }
 

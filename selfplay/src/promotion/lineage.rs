@@ -151,11 +151,8 @@ impl LineageBuilder<'_> {
                 return Some(Ancestry::Rejected);
             }
         }
-        let evidence = model.evidence;
-        let score = MatchScore {
-            wins: evidence.wins,
-            losses: evidence.losses,
-        };
+        let evidence = &model.evidence;
+        let score = MatchScore::new(evidence.wins, evidence.losses, &evidence.openings.0);
         if score.wilson().1 < 0.5 {
             return (!self.is_catching_up(model)).then_some(Ancestry::Rejected);
         }

@@ -34,7 +34,7 @@ pub fn write_champions(out: &mut Exposition, all: &[ProgressAnswer]) {
     let ratings = each(all, |of| {
         Some(of.champion.as_ref()?.rating_milli_elo? as f64 / 1e3)
     });
-    out.gauge("riftmesh_champion_elo", "Rating, with random play at 0.")
+    out.gauge("riftmesh_champion_elo", "Elo over the first champion.")
         .by("configuration", ratings);
     let errors = each(all, |of| {
         Some(of.champion.as_ref()?.standard_error_milli_elo? as f64 / 1e3)

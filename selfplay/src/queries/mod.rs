@@ -4,18 +4,20 @@ mod facts;
 mod metrics;
 mod progress;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use riftmesh_api::answers::{LearningState, ModelAnswer, ProgressAnswer, ProgressDetails, Query};
 use riftmesh_api::files::ConfigurationLoss;
 use riftmesh_base::{BlobHash, ConfigurationName};
 use riftmesh_raft::RaftNode;
+use riftmesh_statemachine::models::ModelState;
 use riftmesh_statemachine::{Body, State};
 use serde_json::value::{RawValue, to_raw_value};
 
-use self::facts::{RatingCache, StateFacts};
+use self::facts::{RatedConfiguration, StateFacts};
 use super::data::naming::named;
+use super::data::ratings::{RatingCache, milli};
 use super::data::{self};
 use super::planner::effort::efforts;
 use super::planner::overview::overview;
@@ -68,21 +70,21 @@ impl LearningView {
     }
 
     fn models(&self) -> Vec<ModelAnswer> {
-        let views = self.ratings.configurations(&self.raft);
-        let mut models: Vec<_> = views
-            .into_iter()
-            .flat_map(|view| {
-                let configuration = view.name;
-                view.models.into_iter().map(move |model| ModelAnswer {
-                    configuration: configuration.clone(),
-                    champion: model.champion,
-                    rating_milli_elo: model.rating.as_ref().map(|rated| rated.rating.milli_elo),
-                    entry: model.entry,
-                    registered_date: None,
-                    changed_date: None,
-                })
-            })
-            .collect();
+        let mut models = Vec::new();
+        for view in RatedConfiguration::all(&self.raft, &self.ratings) {
+            let numbers =
+                BTreeMap::from_iter(view.models.iter().map(|it| (it.record.hash, it.number)));
+            models.extend(view.models.into_iter().map(|entry| ModelAnswer {
+                configuration: view.name.clone(),
+                champion: entry.state == ModelState::Promoted,
+                skipped: progress::is_skipped(&entry),
+                opponent_number: (entry.evidence.opponent).and_then(|it| numbers.get(&it).copied()),
+                rating_milli_elo: view.ratings.of_model(entry.number).map(|it| milli(it.elo)),
+                entry: entry.rendered(),
+                registered_date: None,
+                changed_date: None,
+            }));
+        }
         self.raft.read(|_, state| {
             for model in &mut models {
                 model.registered_date = records::date(state, model.entry.registered);
@@ -129,8 +131,7 @@ impl WorkloadView for LearningView {
             Query::Lineage(wanted) => to_raw_value(&self.lineage(wanted)?),
             Query::Progress => to_raw_value(&self.all_progress()),
             Query::Data(query) => {
-                let rated = || self.ratings.configurations(&self.raft);
-                return data::queries::answer(query, &self.raft, &self.mesh, rated);
+                return data::queries::answer(query, &self.raft, &self.mesh, &self.ratings);
             }
             other => {
                 return Err(AnswerError::Invalid(format!(

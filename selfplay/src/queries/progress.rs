@@ -7,10 +7,10 @@ use riftmesh_base::ConfigurationName;
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::job::{JobKind, MatchRecord, Output, Player, StoredJob};
-use riftmesh_statemachine::models::{ModelState, RejectReason};
-use riftmesh_statemachine::query::{ConfigurationView, ModelView};
+use riftmesh_statemachine::models::{ModelState, RejectReason, StoredModel};
 
-use super::facts::StateFacts;
+use super::facts::{RatedConfiguration, StateFacts};
+use crate::data::ratings::{Ratings, milli};
 use crate::planner::overview::overview;
 use crate::planner::round::RoundInput;
 use riftmesh_api::answers::{
@@ -72,7 +72,7 @@ fn not_started(configuration: ConfigurationName, now_ms: u64) -> ProgressAnswer 
     }
 }
 
-fn one(facts: &StateFacts, view: &ConfigurationView, blobs: &BlobAccess) -> ProgressAnswer {
+fn one(facts: &StateFacts, view: &RatedConfiguration, blobs: &BlobAccess) -> ProgressAnswer {
     let running = facts.running.iter().map(Arc::as_ref);
     let running: Vec<&StoredJob> = running
         .filter(|job| job.spec.configuration() == Some(&view.name))
@@ -91,8 +91,8 @@ fn one(facts: &StateFacts, view: &ConfigurationView, blobs: &BlobAccess) -> Prog
         champion: view
             .models
             .iter()
-            .find(|model| model.champion)
-            .map(champion),
+            .find(|model| model.state == ModelState::Promoted)
+            .map(|model| champion(model, &view.ratings)),
         verdicts: view.models.iter().filter_map(verdict).collect(),
         last_match: facts
             .matches
@@ -134,36 +134,31 @@ fn running_answer(job: &StoredJob) -> Option<RunningAnswer> {
     })
 }
 
-fn champion(model: &ModelView) -> ChampionAnswer {
+fn champion(model: &StoredModel, ratings: &Ratings) -> ChampionAnswer {
+    let rating = ratings.of_champion(model.number);
     ChampionAnswer {
-        number: model.entry.number,
-        model: model.entry.record.hash,
-        rating_milli_elo: model.rating.as_ref().map(|rated| rated.rating.milli_elo),
-        standard_error_milli_elo: model
-            .rating
-            .as_ref()
-            .map(|rated| rated.rating.standard_error),
-        holders: model.entry.holders.len(),
+        number: model.number,
+        model: model.record.hash,
+        rating_milli_elo: rating.map(|(elo, _)| milli(elo)),
+        standard_error_milli_elo: rating.map(|(_, error)| milli(error).unsigned_abs()),
+        holders: model.holders.len(),
     }
 }
 
-fn verdict(model: &ModelView) -> Option<VerdictAnswer> {
-    let promoted = match &model.entry.state {
-        ModelState::Candidate => return None,
-        // A skipped candidate was never evaluated.
-        ModelState::Rejected { .. } => {
-            if model.rejected_for == Some(RejectReason::PassedOver) {
-                return None;
-            }
-            false
-        }
-        ModelState::Promoted | ModelState::Superseded | ModelState::RolledBack { .. } => true,
-    };
-    Some(VerdictAnswer {
-        number: model.entry.number,
-        model: model.entry.record.hash,
-        promoted,
-        reason: model.entry.verdict.clone(),
+/// True if a newer model took this one's place before it was judged.
+pub fn is_skipped(model: &StoredModel) -> bool {
+    matches!(
+        model.rejected_for(),
+        Some(RejectReason::PassedOver | RejectReason::Overtaken)
+    )
+}
+
+fn verdict(model: &StoredModel) -> Option<VerdictAnswer> {
+    (model.state != ModelState::Candidate && !is_skipped(model)).then(|| VerdictAnswer {
+        number: model.number,
+        model: model.record.hash,
+        promoted: model.rejected_for().is_none(),
+        reason: model.verdict.to_string(),
     })
 }
 
@@ -174,6 +169,7 @@ fn last_match(job: &StoredJob) -> Option<String> {
             opponent,
             wins,
             losses,
+            ..
         }) => Some(format!(
             "{} against {}: {wins}-{losses}",
             player(candidate),
@@ -205,8 +201,8 @@ fn player(player: &Player) -> String {
     }
 }
 
-fn losses(model: &ModelView, blobs: &BlobAccess) -> Vec<(String, f64)> {
-    let manifest = &model.entry.record.manifest;
+fn losses(model: &StoredModel, blobs: &BlobAccess) -> Vec<(String, f64)> {
+    let manifest = &model.record.manifest;
     let Some(bytes) = blobs.read(manifest, MANIFEST_BYTES_MAX as u64) else {
         return Vec::new();
     };

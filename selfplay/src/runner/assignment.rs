@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, Seed};
 use riftmesh_learning::games::game_validation::GameValidationReport;
+use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_learning::net::load::EvaluatorStats;
 use serde::{Deserialize, Serialize};
@@ -107,10 +108,5 @@ pub enum JobOutput {
         gate: GameValidationReport,
     },
     /// A match result, from the candidate's side.
-    Match {
-        /// Games the candidate won.
-        wins: u32,
-        /// Games the opponent won.
-        losses: u32,
-    },
+    Match(MatchScore),
 }

@@ -7,8 +7,11 @@ use riftmesh_api::orders::check_jobs;
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, ConfigurationName, Millis};
 use riftmesh_learning::games::segment::Segment;
+use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_learning::net::checkpoint::NetVersion;
-use riftmesh_statemachine::job::{MatchRecord, ModelRecord, Output, SegmentRecord, TaskGrant};
+use riftmesh_statemachine::job::{
+    MatchRecord, ModelRecord, Openings, Output, SegmentRecord, TaskGrant,
+};
 use riftmesh_statemachine::terms::JobRequest;
 use riftmesh_transport::link::BoxFuture;
 use serde_json::Value;
@@ -222,7 +225,11 @@ async fn store(
                 holder: job.node,
             }))
         }
-        JobOutput::Match { wins, losses } => {
+        JobOutput::Match(MatchScore {
+            wins,
+            losses,
+            openings,
+        }) => {
             let Payload::Evaluate {
                 candidate,
                 opponent,
@@ -236,6 +243,7 @@ async fn store(
                 opponent: opponent.clone(),
                 wins,
                 losses,
+                openings: Openings(openings),
             }))
         }
     }
@@ -270,7 +278,7 @@ fn log_output(grant: &TaskGrant, finished: &FinishedJob) {
         JobOutput::Model { gate, missing, .. } => {
             tracing::info!(%job, processor_ms, %gate, missing_segments = missing, "trained");
         }
-        JobOutput::Match { wins, losses } => {
+        JobOutput::Match(MatchScore { wins, losses, .. }) => {
             tracing::info!(%job, processor_ms, wins, losses, "played a match")
         }
     }

@@ -110,8 +110,9 @@ impl JobContext<'_> {
                 0 => self.assignment.seed,
                 _ => self.assignment.seed.derive("round", round),
             };
-            let mut report = |score: MatchScore| {
-                let score = played.with(score);
+            let mut report = |round: &MatchScore| {
+                let mut score = MatchScore::new(played.wins, played.losses, &[]);
+                score += round;
                 let figures = [("wins", score.wins.into()), ("losses", score.losses.into())];
                 progress.report(score.games().into(), games.into(), figures);
             };
@@ -124,17 +125,14 @@ impl JobContext<'_> {
                 ..usual
             };
             let score = self.play_round(pairing, &settings, &mut report, stop)?;
-            played = played.with(score);
+            played += &score;
         }
-        let made = JobOutput::Match {
-            wins: played.wins,
-            losses: played.losses,
-        };
         // Matches are short, so a partial result is not worth a checkpoint.
         let left = match played.games() < games {
             true => RemainingWork::All,
             false => RemainingWork::Nothing,
         };
+        let made = JobOutput::Match(played);
         Ok(JobOutcome { made, left })
     }
 
@@ -164,7 +162,7 @@ impl JobContext<'_> {
         &self,
         pairing: &Pairing<'_>,
         settings: &MatchSettings,
-        report: &mut dyn FnMut(MatchScore),
+        report: &mut dyn FnMut(&MatchScore),
         stop: &AtomicBool,
     ) -> Result<MatchScore, JobError> {
         let draw = settings.seed.0;
@@ -277,11 +275,13 @@ mod tests {
             reports.push((advance.done, advance.figures[0].1));
         };
         let outcome = run(&assignment, &mut print_warning, &AtomicBool::new(false)).unwrap();
-        let JobOutput::Match { wins, losses } = outcome.made else {
+        let JobOutput::Match(score) = &outcome.made else {
             panic!("{outcome:?}");
         };
         assert!(matches!(outcome.left, RemainingWork::Nothing));
-        reports.push((u64::from(wins + losses), wins.into()));
+        let wins = (0..).zip(&score.openings).map(|(wins, count)| wins * count);
+        assert_eq!(wins.sum::<u32>(), score.wins, "all openings are counted");
+        reports.push((score.games().into(), score.wins.into()));
         reports
     }
 

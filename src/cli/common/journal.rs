@@ -47,6 +47,9 @@ pub enum Entry {
         wins: u32,
         /// Games lost.
         losses: u32,
+        /// The openings, by the games won of each. Missing in older journals.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        openings: Vec<u32>,
     },
 }
 

@@ -188,11 +188,6 @@ impl PlayerArg {
         }
     }
 
-    /// True for the random player, which anchors the ratings.
-    pub fn is_random(&self) -> bool {
-        self.identity == PlayerIdentity::Random
-    }
-
     /// Like [`Self::resolve`], but `find` also gets names that are not paths, such as `champion`.
     pub fn resolve_name(
         &self,

@@ -200,7 +200,7 @@ impl ClusterMatches {
             .matches
             .get_mut(number)
             .context("the match was not submitted")?;
-        let mut score = MatchScore { wins: 0, losses: 0 };
+        let mut score = MatchScore::default();
         let mut hint = Some(Instant::now() + HINT_AFTER);
         while let Some(job) = open.last().filter(|_| !is_stopped()) {
             let record = retry(|| self.client.get::<JobAnswer>(&format!("/v1/jobs/{job}")))?
@@ -208,8 +208,7 @@ impl ClusterMatches {
                 .record;
             match (record.state.phase(), &record.outputs[..]) {
                 (JobPhase::Done, [Output::Match(result)]) => {
-                    score.wins += result.wins;
-                    score.losses += result.losses;
+                    score += &MatchScore::new(result.wins, result.losses, &result.openings.0);
                     self.bar.inc((result.wins + result.losses).into());
                     open.pop();
                 }

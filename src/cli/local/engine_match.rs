@@ -74,12 +74,9 @@ impl EngineMatch<'_> {
                 failure = outcome.err();
                 break;
             };
-            score += MatchScore {
-                wins: won.into(),
-                losses: (!won).into(),
-            };
+            score += &MatchScore::new(won.into(), (!won).into(), &[]);
             if score.games().is_multiple_of(size) {
-                counted = score;
+                counted += &MatchScore::of_opening(score.wins - counted.wins, size);
             }
             let figures = vec![("wins", score.wins.into()), ("losses", score.losses.into())];
             bar.advance(

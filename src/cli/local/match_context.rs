@@ -23,6 +23,7 @@ use crate::cli::common::access::AccessArgs;
 use crate::cli::common::address::{AddressParser, LOCAL_NODES};
 use crate::cli::common::journal::{Entry, Journal};
 use crate::cli::common::player::PlayerArg;
+use crate::output::score_text;
 
 /// Settings that a match and a tournament share.
 #[derive(Debug, Args)]
@@ -57,8 +58,8 @@ pub(super) struct MatchResult {
     device: String,
     pub player: String,
     pub opponent: String,
-    pub wins: u32,
-    pub losses: u32,
+    #[serde(flatten)]
+    pub score: MatchScore,
     rate: f64,
     /// The expected win rate if both players were equally strong.
     chance: f64,
@@ -74,17 +75,12 @@ pub(super) struct MatchResult {
 impl MatchResult {
     pub fn line(&self) -> String {
         format!(
-            "{}{} against {} on {}: {} won, {} lost, {:.1} % ({:.1} to {:.1}, chance {:.0}), {:+.0} \u{b1} {:.0} Elo, {:.1} s on {}",
+            "{}{} against {} on {}: {}, {:+.0} \u{b1} {:.0} Elo, {:.1} s on {}",
             if self.stopped { "stopped: " } else { "" },
             self.player,
             self.opponent,
             self.configuration,
-            self.wins,
-            self.losses,
-            100.0 * self.rate,
-            100.0 * self.interval.0,
-            100.0 * self.interval.1,
-            100.0 * self.chance,
+            score_text(&self.score, self.chance),
             self.elo,
             self.elo_error,
             self.seconds,
@@ -173,8 +169,6 @@ impl<'a> MatchContext<'a> {
             device,
             player: player.to_string(),
             opponent: opponent.to_string(),
-            wins: score.wins,
-            losses: score.losses,
             rate: score.rate(),
             chance,
             interval: score.wilson(),
@@ -182,6 +176,7 @@ impl<'a> MatchContext<'a> {
             elo_error,
             seconds: begin.elapsed().as_secs_f64(),
             stopped: self.is_stopped(),
+            score,
         };
         if let Some(journal) = &mut self.journal {
             journal.add(&Entry::Match {
@@ -189,8 +184,9 @@ impl<'a> MatchContext<'a> {
                 job,
                 player: played.player.clone(),
                 opponent: played.opponent.clone(),
-                wins: played.wins,
-                losses: played.losses,
+                wins: played.score.wins,
+                losses: played.score.losses,
+                openings: played.score.openings.clone(),
             })?;
         }
         Ok(played)
@@ -243,8 +239,8 @@ impl<'a> MatchContext<'a> {
         let made = self
             .runner
             .run_all("games", self.args.games.into(), &jobs, None)?;
-        match made[..] {
-            [JobOutput::Match { wins, losses }] => Ok((job, MatchScore { wins, losses })),
+        match &made[..] {
+            [JobOutput::Match(score)] => Ok((job, score.clone())),
             _ => anyhow::bail!("the match job returned no match result"),
         }
     }

@@ -1,11 +1,8 @@
 //! `tournament`: plays a round robin and rates the players.
 
-use std::collections::BTreeMap;
-
 use clap::Args;
 use riftmesh_base::ConfigurationName;
-use riftmesh_learning::matches::ratings::{Pairing, rate};
-use riftmesh_learning::matches::stats::MatchScore;
+use riftmesh_learning::matches::ratings::Pairing;
 use serde::Serialize;
 
 use super::match_context::{GamesArgs, MatchContext, MatchResult};
@@ -13,8 +10,8 @@ use crate::cli::Exit;
 use crate::cli::common::player::PlayerArg;
 use crate::cli::common::remote::with_request_exit;
 use crate::cli::common::values::parse_configuration;
-use crate::output::Column::{Cut, Whole};
-use crate::output::{json, print_text, table};
+use crate::cli::ratings::{RatedPlayer, print_rated, rate_players, reference_of};
+use crate::output::{json, print_text};
 
 /// Options of `tournament`.
 #[derive(Debug, Args)]
@@ -33,22 +30,13 @@ pub struct TournamentArgs {
     games: GamesArgs,
 }
 
-/// A player's place in a tournament.
-#[derive(Debug, Serialize)]
-struct Ranking {
-    player: String,
-    elo: f64,
-    standard_error: f64,
-    games: u32,
-}
-
 /// The result of a tournament.
 #[derive(Debug, Serialize)]
 struct Tournament {
     configuration: ConfigurationName,
     /// The player whose rating is 0.
     anchor: String,
-    ratings: Vec<Ranking>,
+    ratings: Vec<RatedPlayer>,
     matches: Vec<MatchResult>,
     stopped: bool,
 }
@@ -58,17 +46,7 @@ impl Tournament {
         if as_json {
             return json(self);
         }
-        table(
-            &[Cut("PLAYER"), Whole("ELO"), Whole("ERROR"), Whole("GAMES")],
-            self.ratings.iter().map(|place| {
-                vec![
-                    place.player.clone(),
-                    format!("{:.0}", place.elo),
-                    format!("{:.0}", place.standard_error),
-                    place.games.to_string(),
-                ]
-            }),
-        );
+        print_rated(&self.ratings);
         for played in &self.matches {
             print_text(&played.line());
         }
@@ -110,41 +88,21 @@ fn play(args: &TournamentArgs) -> anyhow::Result<Exit> {
             break;
         }
     }
-    let random = args.players.iter().find(|player| player.is_random());
-    let anchor = random.unwrap_or(&args.players[0]).to_string();
+    let pairings = matches.iter().map(|played| Pairing {
+        player: played.player.clone(),
+        opponent: played.opponent.clone(),
+        score: played.score.clone(),
+        is_promotion: false,
+    });
+    let ratings = rate_players(&pairings.collect::<Vec<_>>());
     let tournament = Tournament {
         configuration: args.configuration.clone(),
-        ratings: ratings(&anchor, &matches),
-        anchor,
+        anchor: reference_of(&ratings).to_owned(),
+        ratings,
         stopped: context.is_stopped() || failure.is_some(),
         matches,
     };
     let exit = context.finish();
     tournament.print(args.games.local.json)?;
     failure.map_or(exit, Err)
-}
-
-fn ratings(anchor: &str, matches: &[MatchResult]) -> Vec<Ranking> {
-    let pairings: Vec<_> = matches
-        .iter()
-        .map(|played| Pairing {
-            player: played.player.clone(),
-            opponent: played.opponent.clone(),
-            score: MatchScore {
-                wins: played.wins,
-                losses: played.losses,
-            },
-        })
-        .collect();
-    let fitted = rate(&anchor.to_owned(), &pairings, &BTreeMap::new());
-    let place =
-        |(player, rating): (String, riftmesh_learning::matches::ratings::FittedRating)| Ranking {
-            player,
-            elo: rating.elo,
-            standard_error: rating.standard_error,
-            games: rating.games,
-        };
-    let mut places: Vec<Ranking> = fitted.into_iter().map(place).collect();
-    places.sort_by(|a, b| b.elo.total_cmp(&a.elo));
-    places
 }

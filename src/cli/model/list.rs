@@ -45,7 +45,7 @@ pub fn print_models(models: &[ModelAnswer]) {
         ],
         models.iter().map(|model| {
             let entry = &model.entry;
-            let (word, reason) = state(&entry.state);
+            let (word, reason) = state(model);
             vec![
                 entry.record.hash.short(),
                 format!("#{}", entry.number),
@@ -63,10 +63,11 @@ pub fn print_models(models: &[ModelAnswer]) {
 }
 
 /// Returns a state's display name and reason.
-pub fn state(state: &ModelState) -> (&'static str, &str) {
-    match state {
+pub fn state(model: &ModelAnswer) -> (&'static str, &str) {
+    match &model.entry.state {
         ModelState::Candidate => ("candidate", ""),
         ModelState::Promoted => ("champion", ""),
+        ModelState::Rejected { reason } if model.skipped => ("skipped", reason),
         ModelState::Rejected { reason } => ("rejected", reason),
         ModelState::Superseded => ("superseded", ""),
         ModelState::RolledBack { reason } => ("rolled back", reason),

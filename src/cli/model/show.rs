@@ -1,6 +1,7 @@
 //! `model show`: prints the details of one model.
 
 use riftmesh_api::answers::ModelAnswer;
+use riftmesh_learning::matches::stats::MatchScore;
 
 use super::list::state;
 use super::resolve::model_path;
@@ -8,7 +9,7 @@ use crate::cli::Exit;
 use crate::cli::common::dates::format_date;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::{AskArgs, ask_and_print};
-use crate::output::print_text;
+use crate::output::{print_text, score_text};
 
 /// Runs `model show`.
 pub fn run(model: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
@@ -20,19 +21,23 @@ pub fn run(model: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
 
 fn print_model(model: &ModelAnswer) {
     let entry = &model.entry;
-    let (word, reason) = state(&entry.state);
-    let opponent = entry.evidence.opponent.map_or_else(
-        || "the untrained network".to_owned(),
-        |hash| hash.to_string(),
-    );
+    let (word, reason) = state(model);
+    let opponent = match (model.opponent_number, entry.evidence.opponent) {
+        (Some(number), _) => format!("#{number}"),
+        (None, Some(hash)) => hash.to_string(),
+        (None, None) => "the untrained network".to_owned(),
+    };
     let parent = entry
         .record
         .parent
         .map_or_else(|| "none".to_owned(), |hash| hash.to_string());
     print_text(
         format!(
-            "#{} {} of {}: {word} {reason}",
-            entry.number, entry.record.hash, model.configuration
+            "#{} {} of {}: {word}{}{reason}",
+            entry.number,
+            entry.record.hash,
+            model.configuration,
+            if reason.is_empty() { "" } else { ", " }
         )
         .trim_end(),
     );
@@ -49,10 +54,12 @@ fn print_model(model: &ModelAnswer) {
         "  trained   {} steps, {} training rows available",
         entry.record.steps, entry.record.rows
     ));
-    print_text(&format!(
-        "  evidence  {} won, {} lost against {opponent}",
-        entry.evidence.wins, entry.evidence.losses
-    ));
+    let evidence = &entry.evidence;
+    let score = MatchScore::new(evidence.wins, evidence.losses, &evidence.openings.0);
+    if score.games() > 0 {
+        let score = score_text(&score, 0.5);
+        print_text(&format!("  evidence  against {opponent}: {score}"));
+    }
     print_text(&format!("  manifest  {}", entry.record.manifest));
     print_text(&format!(
         "  holders   {}",

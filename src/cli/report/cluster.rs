@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::charts::{ReportChart, Series};
 use super::{PageData, ReportArgs, axes, write_charts, write_page};
 use crate::cli::Exit;
-use crate::cli::ratings::win_rate;
+use crate::cli::ratings::{win_rate, with_margin};
 use crate::output::{count, json, print_line, table};
 
 /// The output of `report --cluster --json`.
@@ -70,6 +70,7 @@ pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
             "BEATS HEURISTIC",
         ];
         table(&header, configurations.iter().filter_map(latest));
+        print_line("Elo is over the first champion, with 95 % intervals");
         print_line(&format!(
             "{} and curves.json in {}",
             count(drawings.len(), "chart"),
@@ -91,7 +92,7 @@ fn latest(curve: &CurveAnswer) -> Option<Vec<String>> {
         or_dash(point.games_per_second.map(|rate| format!("{rate:.2}"))),
         point.model.unwrap_or(0).to_string(),
         or_dash(point.champion.map(|number| format!("#{number}"))),
-        or_dash(point.elo.map(|elo| format!("{elo:.0}"))),
+        or_dash(point.elo.zip(point.elo_error).map(with_margin)),
         win_rate(point.against_heuristic),
     ])
 }
@@ -145,16 +146,16 @@ impl CurveCharts<'_> {
 
     fn strength(&self) -> [Option<ReportChart>; 2] {
         let wins = [
-            self.series("against random", |point| point.against_random.percent()),
-            self.series("against the heuristic", |point| {
+            self.by_champion("against random", |point| point.against_random.percent()),
+            self.by_champion("against the heuristic", |point| {
                 point.against_heuristic.percent()
             }),
         ];
         [
             self.chart(
                 "the champion's rating",
-                "Elo over random play",
-                [self.series("champion", |point| point.elo)],
+                "Elo over the first champion",
+                [self.by_champion("champion", |point| point.elo)],
             ),
             self.chart("the champion's wins", "% of games", wins),
         ]
@@ -206,7 +207,7 @@ impl CurveCharts<'_> {
     fn series(
         &self,
         name: &str,
-        value: impl Fn(&CurvePointAnswer) -> Option<f64>,
+        mut value: impl FnMut(&CurvePointAnswer) -> Option<f64>,
     ) -> Option<Series> {
         let (points, (_, unit)) = (self.0.points.iter(), self.time_unit());
         let line: Vec<_> = points
@@ -216,6 +217,24 @@ impl CurveCharts<'_> {
             name: name.to_owned(),
             lines: vec![line],
         })
+    }
+
+    /// Draws one step for each reign, at its last value, as `curves.js` does.
+    fn by_champion(
+        &self,
+        name: &str,
+        value: impl Fn(&CurvePointAnswer) -> Option<f64>,
+    ) -> Option<Series> {
+        let reigns = self.0.points.chunk_by(|a, b| a.champion == b.champion);
+        let mut lasts = reigns.flat_map(|reign| reign.iter().map(|_| &reign[reign.len() - 1]));
+        let mut series = self.series(name, |_| lasts.next().and_then(&value))?;
+        for line in &mut series.lines {
+            let steps = line
+                .windows(2)
+                .flat_map(|two| [two[0], (two[1].0, two[0].1)]);
+            *line = steps.chain(line.last().copied()).collect();
+        }
+        Some(series)
     }
 
     fn chart(

@@ -7,7 +7,7 @@ use riftmesh_base::limits::MANIFEST_BYTES_MAX;
 use riftmesh_base::{BlobHash, JobId};
 use riftmesh_learning::games::record::{GameRecord, game_id};
 use riftmesh_learning::games::segment::{MERGED_MAGIC, SEGMENT_MAGIC, Segment, split};
-use riftmesh_learning::matches::ratings::{Pairing, rate};
+use riftmesh_learning::matches::ratings::Pairing;
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_rules::Configuration;
 use riftmesh_userio::text::read_text;
@@ -17,6 +17,7 @@ use super::losses::{Training, Trainings};
 use crate::cli::common::files::{files, starts_with};
 use crate::cli::common::journal::{self, Entry, JOURNAL};
 use crate::cli::common::model_files::read_manifest;
+use crate::cli::ratings::{RatedPlayer, rate_players};
 
 /// The number of bins for game lengths and for calibration.
 const BINS: usize = 20;
@@ -48,25 +49,12 @@ pub struct ConfigurationFacts {
     pub matches: u64,
     /// The loss curves of each training run.
     pub losses: Vec<Training>,
-    /// Ratings over all matches, the best first.
+    /// Ratings over all matches, the best first. A network that was retrained in its folder counts as one player.
     pub ratings: Vec<RatedPlayer>,
     /// The actual win rate for each bin of predicted win probability.
     pub calibration: Vec<CalibrationBin>,
     /// The mean gap between predicted and actual win rate, weighted by sample count.
     pub calibration_error: f64,
-}
-
-/// A player with its rating.
-#[derive(Debug, Serialize)]
-pub struct RatedPlayer {
-    /// The name used on the command line.
-    pub player: String,
-    /// Elo relative to the random player or, if it did not play, to the first match's opponent.
-    pub elo: f64,
-    /// The standard error of `elo`.
-    pub standard_error: f64,
-    /// The number of games played.
-    pub games: u32,
 }
 
 /// A bin of similar predicted win probabilities.
@@ -190,11 +178,13 @@ impl Collector {
                 opponent,
                 wins,
                 losses,
+                openings,
             } => {
                 let pairing = Pairing {
                     player,
                     opponent,
-                    score: MatchScore { wins, losses },
+                    score: MatchScore::new(wins, losses, &openings),
+                    is_promotion: false,
                 };
                 self.accumulator(&configuration).add_match(job, pairing);
             }
@@ -268,7 +258,7 @@ impl Accumulator {
             networks: self.networks,
             matches: self.pairings.len() as u64,
             losses: self.losses.ranked(),
-            ratings: ratings(&self.pairings),
+            ratings: rate_players(&self.pairings),
             calibration_error: calibration_error(&calibration),
             calibration,
         }
@@ -296,35 +286,6 @@ fn calibration_error(classes: &[CalibrationBin]) -> f64 {
     let count: u64 = classes.iter().map(|class| class.count).sum();
     let distance = |class: &CalibrationBin| class.count as f64 * (class.expected - class.won).abs();
     classes.iter().map(distance).sum::<f64>() / count.max(1) as f64
-}
-
-/// Fits ratings by player name. A network that was retrained in the same folder between matches counts as one player.
-fn ratings(pairings: &[Pairing<String>]) -> Vec<RatedPlayer> {
-    let Some(first) = pairings.first() else {
-        return Vec::new();
-    };
-    let random = "random".to_owned();
-    let played = |name: &String| {
-        let named =
-            |pairing: &Pairing<String>| pairing.player == *name || pairing.opponent == *name;
-        pairings.iter().any(named)
-    };
-    let anchor = if played(&random) {
-        &random
-    } else {
-        &first.opponent
-    };
-    let mut rated: Vec<_> = rate(anchor, pairings, &BTreeMap::new())
-        .into_iter()
-        .map(|(player, rating)| RatedPlayer {
-            player,
-            elo: rating.elo,
-            standard_error: rating.standard_error,
-            games: rating.games,
-        })
-        .collect();
-    rated.sort_by(|a, b| b.elo.total_cmp(&a.elo));
-    rated
 }
 
 #[cfg(test)]
@@ -369,7 +330,8 @@ mod tests {
             let pairing = Pairing {
                 player: "a".to_owned(),
                 opponent: "random".to_owned(),
-                score: MatchScore { wins, losses },
+                score: MatchScore::new(wins, losses, &[]),
+                is_promotion: false,
             };
             accumulator.add_match(job.map(JobId), pairing);
         };
@@ -381,19 +343,5 @@ mod tests {
         add(None, 1, 1);
         let facts = accumulator.facts("hex8_2p".to_owned());
         assert_eq!((facts.matches, facts.ratings[0].games), (4, 24));
-    }
-
-    #[test]
-    fn random_player_anchors_the_ratings() {
-        let pairing = |player: &str, opponent: &str, wins, losses| Pairing {
-            player: player.to_owned(),
-            opponent: opponent.to_owned(),
-            score: MatchScore { wins, losses },
-        };
-        let rated = ratings(&[pairing("a", "b", 15, 5), pairing("b", "random", 15, 5)]);
-        let names: Vec<_> = rated.iter().map(|rated| rated.player.as_str()).collect();
-        assert_eq!(names, ["a", "b", "random"]);
-        assert_eq!(rated[2].elo, 0.0);
-        assert!(ratings(&[]).is_empty());
     }
 }

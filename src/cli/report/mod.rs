@@ -18,13 +18,14 @@ use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;
 
 use self::charts::{Axes, ReportChart, Series, Spread};
-use self::collect::{Collected, ConfigurationFacts, RatedPlayer};
+use self::collect::{Collected, ConfigurationFacts};
 use self::losses::HEADS;
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::remote::with_request_exit;
 use crate::cli::common::values::parse_configuration;
-use crate::output::{eprint_line, json, print_line, table};
+use crate::cli::ratings::{RatedPlayer, print_rated, reference_of};
+use crate::output::{eprint_line, json, print_line};
 
 /// Options of `report`.
 #[derive(Debug, Args)]
@@ -144,17 +145,7 @@ fn print(facts: &ConfigurationFacts) {
             facts.calibration_error
         ));
     }
-    table(
-        &["PLAYER", "ELO", "ERROR", "GAMES"],
-        facts.ratings.iter().map(|rated| {
-            vec![
-                rated.player.clone(),
-                format!("{:.0}", rated.elo),
-                format!("{:.0}", rated.standard_error),
-                rated.games.to_string(),
-            ]
-        }),
-    );
+    print_rated(&facts.ratings);
 }
 
 /// Writes each chart that has data, and returns the paths.
@@ -236,7 +227,8 @@ fn loss_charts(facts: &ConfigurationFacts) -> Vec<ReportChart> {
 }
 
 fn rating_chart(ratings: &[RatedPlayer], configuration: &str) -> Option<ReportChart> {
-    let title = format!("{configuration}: ratings with 95 % intervals");
+    let reference = reference_of(ratings);
+    let title = format!("{configuration}: Elo over {reference}, with 95 % intervals");
     let spread = |rated: &RatedPlayer| Spread {
         name: rated.player.clone(),
         centre: rated.elo,

@@ -222,6 +222,7 @@ pub enum Cause {
         tenant: String,
         quota: u64,
     },
+    OpeningsMiscounted,
 }
 
 /// A part of the state that holds a limited number of items.

@@ -190,6 +190,9 @@ impl From<Cause> for Refusal {
                     .to_owned(),
             ),
             Cause::SameAuthority => Invalid("an authority cannot replace itself".to_owned()),
+            Cause::OpeningsMiscounted => {
+                Invalid("the openings of the match do not add up to its games".to_owned())
+            }
             Cause::MatchAgainstSelf { player } => {
                 Invalid(format!("{player} cannot play a match against itself"))
             }

@@ -352,7 +352,7 @@ impl Body {
 
     /// Returns the first level that allows the command. The match names every variant, so that a new
     /// command cannot reach an old build by accident.
-    pub(crate) fn first_level(&self) -> u32 {
+    pub fn first_level(&self) -> u32 {
         match self {
             Self::Trust(TrustVerb::CreateToken(new)) if !added::is_default(&new.rights) => 10,
             Self::Trust(TrustVerb::Allow { .. }) => 10,
@@ -360,6 +360,13 @@ impl Body {
                 verb: DataVerb::WriteOff(_),
                 ..
             } => 10,
+            Self::Complete { outputs, .. } if outputs.iter().any(Output::counts_openings) => 10,
+            Self::ReportMatch { result, .. } if !added::is_default(&result.openings) => 10,
+            Self::RejectModel { reason, .. } | Self::Rollback { reason, .. }
+                if matches!(reason.value(), Some(ModelReason::TestedInPairs { .. })) =>
+            {
+                10
+            }
             Self::OpenSession { offer, .. } if !added::is_default(&offer.abilities) => 9,
             Self::Claim { ahead, .. } if !ahead.is_empty() => 9,
             Self::Complete { processor, .. } if processor.is_some() => 9,

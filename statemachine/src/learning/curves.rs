@@ -29,7 +29,7 @@ pub struct CurveSample {
     pub losses: [Option<u32>; 4],
     /// The champion's number.
     pub champion: Option<u32>,
-    /// Its rating and standard error, in milli-Elo.
+    /// Its rating and standard error, in milli-Elo. Only differences to the first champion's rating have a meaning.
     pub rating: Option<(i64, u64)>,
     /// Its wins and games against random play.
     pub against_random: (u64, u64),

@@ -10,7 +10,9 @@ use riftmesh_base::{
 use crate::cluster::roster::{NodeRecord, Role};
 use crate::command::{Body, Loss};
 use crate::note::Note;
-use crate::queue::job::{JobKind, MatchRecord, ModelRecord, Output, Player, SegmentRecord};
+use crate::queue::job::{
+    JobKind, MatchRecord, ModelRecord, Openings, Output, Player, SegmentRecord,
+};
 
 use super::services::parse_service;
 use super::trust::parse_trust;
@@ -178,17 +180,22 @@ fn parse_player(text: &str) -> Result<Player, String> {
     }
 }
 
-/// Parses a match written as `candidate:wins-losses:opponent`.
+/// Parses a match written as `candidate:wins-losses:opponent`. The counts of openings may follow the score, each after
+/// a slash.
 fn parse_match(text: &str) -> Result<MatchRecord, String> {
     let wrong = || format!("`{text}` is not a match such as `bb@64:7-3:random`");
     let (candidate, rest) = text.split_once(':').ok_or_else(wrong)?;
     let (score, opponent) = rest.split_once(':').ok_or_else(wrong)?;
+    let mut parts = score.split('/');
+    let score = parts.next().unwrap_or_default();
+    let openings = parts.map(|count| parse(count, "a number of openings"));
     let (wins, losses) = score.split_once('-').ok_or_else(wrong)?;
     Ok(MatchRecord {
         candidate: parse_player(candidate)?,
         opponent: parse_player(opponent)?,
         wins: parse(wins, "a number of wins")?,
         losses: parse(losses, "a number of losses")?,
+        openings: Openings(openings.collect::<Result<_, _>>()?),
     })
 }
 

@@ -1,9 +1,7 @@
 //! The model registry: candidates, evidence, the promotion rule and the champion pointer.
 
-mod elo_table;
-pub(crate) mod overview;
 pub(crate) mod pairs;
-pub(crate) mod rating;
+pub(crate) mod promotion;
 pub(crate) mod registry;
 pub(crate) mod sprt;
 
@@ -13,9 +11,10 @@ use riftmesh_base::{BlobHash, Millis, NodeId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::form::added;
 use crate::legacy::level7;
 use crate::note::{ModelReason, Note};
-use crate::queue::job::ModelRecord;
+use crate::queue::job::{ModelRecord, Openings};
 
 /// The category of a candidate's rejection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -90,7 +89,7 @@ impl StoredModel {
         };
         Some(match reason {
             Note::Value(reason) => reason.kind(),
-            Note::Text(text) => level7::reject_reason(text, self.evidence),
+            Note::Text(text) => level7::reject_reason(text, &self.evidence),
         })
     }
 
@@ -121,7 +120,7 @@ impl StoredModel {
 }
 
 /// Games of a candidate against one opponent.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Evidence {
     /// The champion against which the games were played, or `None` for the untrained network.
     pub opponent: Option<BlobHash>,
@@ -132,6 +131,10 @@ pub struct Evidence {
     pub wins: u32,
     /// The number of games that the candidate lost.
     pub losses: u32,
+    /// The number of openings in which the candidate won no game, one game, and so on. From level 10 on.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    #[schemars(with = "Vec<u32>")]
+    pub openings: Openings,
 }
 
 /// The result of the promotion test.
@@ -140,17 +143,17 @@ pub struct Evidence {
 pub enum Verdict {
     /// The champion pointer moved to the candidate.
     Promoted {
-        /// An explanation, such as `+133 Elo after 92 games (63-29), SPRT 2.95 of 2.94`.
+        /// An explanation, such as `stronger, with 14 of 40 openings won and 1 lost (games 53-27)`.
         reason: String,
     },
     /// The candidate was rejected.
     Rejected {
-        /// An explanation, such as `-98 Elo after 97 games (35-62), SPRT -3.21 of 2.94`.
+        /// An explanation, such as `no stronger, with 18 of 200 openings won and 21 lost (games 197-203)`.
         reason: String,
     },
     /// More games are needed.
     Undecided {
-        /// The score and the test statistic so far.
+        /// The score so far.
         reason: String,
     },
 }

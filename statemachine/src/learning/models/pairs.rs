@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::cause::Cause;
 use crate::effect::Effect;
+use crate::form::added;
 use crate::queue::job::output::check_match;
-use crate::queue::job::{MatchRecord, Player};
+use crate::queue::job::{MatchRecord, Openings, Player};
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 
@@ -23,7 +24,7 @@ pub(crate) struct Pairs {
 }
 
 /// The games between the two players of a pair.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PairScore {
     /// The wins of the first player.
     pub first: u64,
@@ -31,6 +32,9 @@ pub(crate) struct PairScore {
     pub second: u64,
     /// Number of the last match between them.
     last: u64,
+    /// Their openings, by the wins of the first player.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub openings: Openings,
 }
 
 impl Pairs {
@@ -51,12 +55,13 @@ impl Pairs {
         self.matches += 1;
         let (wins, losses) = (u64::from(result.wins), u64::from(result.losses));
         let (a, b) = (result.candidate.clone(), result.opponent.clone());
-        let (pair, first, second) = if a < b {
-            ((a, b), wins, losses)
+        let (pair, first, second, openings) = if a < b {
+            ((a, b), wins, losses, result.openings.clone())
         } else {
-            ((b, a), losses, wins)
+            ((b, a), losses, wins, result.openings.reversed())
         };
         let score = self.scores.entry(pair).or_default();
+        score.openings.add(&openings);
         score.first += first;
         score.second += second;
         score.last = self.matches;

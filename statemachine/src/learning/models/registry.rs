@@ -13,7 +13,7 @@ use crate::cluster::roster::add_holder;
 use crate::effect::Effect;
 use crate::files::FileOwner;
 use crate::files::table::OwnedFile;
-use crate::learning::models::sprt;
+use crate::learning::models::promotion;
 use crate::learning::models::{Evidence, ModelState, StoredModel};
 use crate::note::{ModelReason, Note};
 use crate::outcome::Outcome;
@@ -187,13 +187,14 @@ impl Registry {
         }
         entry.evidence.wins = entry.evidence.wins.saturating_add(result.wins);
         entry.evidence.losses = entry.evidence.losses.saturating_add(result.losses);
+        entry.evidence.openings.add(&result.openings);
     }
 
     /// Returns a candidate's games against the current champion, or the games on which a model's verdict was based.
     pub fn evidence(&self, entry: &StoredModel) -> Evidence {
         let champion = self.champion();
         if entry.state != ModelState::Candidate || entry.evidence.opponent == champion {
-            return entry.evidence;
+            return entry.evidence.clone();
         }
         Evidence {
             opponent: champion,
@@ -207,7 +208,7 @@ impl Registry {
         let candidate = candidate.filter(|entry| entry.state == ModelState::Candidate);
         candidate.is_some_and(|entry| {
             let evidence = self.evidence(entry);
-            sprt::decide(evidence.wins, evidence.losses) == Some(true)
+            promotion::decide(evidence.wins, evidence.losses, &evidence.openings) == Some(true)
         })
     }
 
@@ -375,10 +376,15 @@ impl State {
         let entry = registry.get(model).ok_or(Cause::UnknownModel { model })?;
         check_champion(registry, expected)?;
         check_candidate(entry)?;
-        let Evidence { wins, losses, .. } = registry.evidence(entry);
-        let verdict = self.model_note(ModelReason::Tested { wins, losses });
+        let Evidence {
+            wins,
+            losses,
+            openings,
+            ..
+        } = registry.evidence(entry);
+        let verdict = self.model_note(promotion::tested(wins, losses, openings.clone()));
         self.registry_mut(name)?.set_verdict(model, verdict.clone());
-        match sprt::decide(wins, losses) {
+        match promotion::decide(wins, losses, &openings) {
             Some(true) => self.make_champion(context, name, model)?,
             Some(false) => self.reject(context, name, model, verdict)?,
             None => {}
@@ -387,6 +393,7 @@ impl State {
             wins,
             losses,
             champion: self.champion(name),
+            openings,
         })
     }
 

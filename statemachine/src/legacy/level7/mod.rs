@@ -3,6 +3,7 @@
 //! The first release kept notes, verdicts and refusals as sentences, and the purposes of jobs in their unique keys.
 //! Its logs must replay to the same bytes, because voters compare state hashes and archive batches are named by hash.
 
+mod elo;
 mod keys;
 mod notes;
 mod refusals;

@@ -1,8 +1,9 @@
 //! The notes on jobs and models at level 7.
 
+use super::elo::signed_elo;
 use crate::command::Loss;
+use crate::learning::models::sprt;
 use crate::learning::models::{Evidence, RejectReason};
-use crate::learning::models::{rating, sprt};
 use crate::legacy::level8;
 use crate::note::{JobEvent, ModelReason, Regression};
 use crate::queue::order::Ordered;
@@ -78,6 +79,7 @@ pub(crate) fn model_reason(reason: &ModelReason) -> String {
             score(wins, losses) + ", at the cap of 400 games, where 1.60 decides"
         }
         &ModelReason::Tested { wins, losses } => score(wins, losses),
+        ModelReason::TestedInPairs { .. } => reason.to_string(),
         ModelReason::Overtaken { by } => format!("overtaken: {} was promoted first", by.short()),
         ModelReason::PassedOver => PASSED_OVER.to_owned(),
         ModelReason::WeightsLost => WEIGHTS_LOST.to_owned(),
@@ -95,9 +97,17 @@ fn score(wins: u32, losses: u32) -> String {
     if games == 0 {
         return "no games against the present champion yet".to_owned();
     }
-    let elo = rating::signed_elo(wins.into(), losses.into());
-    let ratio = sprt::nats(sprt::log_likelihood_ratio(wins, losses));
+    let elo = signed_elo(wins.into(), losses.into());
+    let ratio = nats(sprt::log_likelihood_ratio(wins, losses));
     format!("{elo} Elo after {games} games ({wins}-{losses}), SPRT {ratio} of 2.94")
+}
+
+/// Formats millionths of a nat with two decimals, rounding towards zero.
+fn nats(micro: i64) -> String {
+    let hundredths = micro / 10_000;
+    let sign = if hundredths < 0 { "-" } else { "" };
+    let hundredths = hundredths.unsigned_abs();
+    format!("{sign}{}.{:02}", hundredths / 100, hundredths % 100)
 }
 
 fn regression(scores: &Regression) -> String {
@@ -114,8 +124,8 @@ fn regression(scores: &Regression) -> String {
 }
 
 /// Classifies the sentence of a rejection.
-pub(crate) fn reject_reason(text: &str, evidence: Evidence) -> RejectReason {
-    let Evidence { wins, losses, .. } = evidence;
+pub(crate) fn reject_reason(text: &str, evidence: &Evidence) -> RejectReason {
+    let Evidence { wins, losses, .. } = *evidence;
     let has_played = wins.saturating_add(losses) > 0;
     if text == PASSED_OVER {
         RejectReason::PassedOver

@@ -25,7 +25,7 @@ use crate::queue::terms::Terms;
 
 pub use ahead::SlotGroup;
 pub use granted::GrantedJob;
-pub use output::{MatchRecord, ModelRecord, Output, Player, SegmentRecord};
+pub use output::{MatchRecord, ModelRecord, Openings, Output, Player, SegmentRecord};
 pub use stored::{JobOwner, StoredJob};
 pub use task::{Task, TaskGrant, TaskSpec};
 

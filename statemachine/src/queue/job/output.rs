@@ -8,11 +8,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::cause::{Cause, Quantity};
 use crate::display::short;
+use crate::form::added;
 use crate::queue::job::JobKind;
 use crate::queue::job::Task;
 
 /// The maximum number of games in one match record.
 pub(crate) const MATCH_GAMES_MAX: u32 = 1_000_000;
+
+/// The most games that share an opening, which are those of three and of four players.
+const SEATINGS_MAX: usize = 6;
 
 /// A result of a job. It becomes visible only when the job's completion is applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -24,6 +28,12 @@ pub enum Output {
     Model(ModelRecord),
     /// A played match, counted as evidence for the candidate.
     Match(MatchRecord),
+}
+
+impl Output {
+    pub(crate) fn counts_openings(&self) -> bool {
+        matches!(self, Self::Match(result) if !added::is_default(&result.openings))
+    }
 }
 
 /// A replay segment in the blob store.
@@ -70,7 +80,7 @@ pub struct ModelRecord {
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum Player {
-    /// Uniform choice over legal actions. Its rating is the anchor, 0.
+    /// Uniform choice over legal actions.
     Random,
     /// The one-ply heuristic.
     Heuristic,
@@ -169,6 +179,49 @@ pub struct MatchRecord {
     pub wins: u32,
     /// The number of games the opponent won.
     pub losses: u32,
+    /// The number of openings in which the candidate won no game, one game, and so on. From level 10 on.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    #[schemars(with = "Vec<u32>")]
+    pub openings: Openings,
+}
+
+/// Counts the openings that were played from every seat, by the games that a player won of each: `[1, 164, 35]` are one
+/// opening lost twice, 164 split and 35 won twice. Games that it does not cover count as if each had its own opening.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Openings(pub Vec<u32>);
+
+impl Openings {
+    /// Returns the wins and losses in an opening, with the number of such openings.
+    pub(crate) fn scores(&self) -> impl Iterator<Item = (i128, i128, i128)> {
+        let games = self.0.len() as i128 - 1;
+        let counts = (0..).zip(&self.0);
+        counts.map(move |(wins, count)| (wins, games - wins, i128::from(*count)))
+    }
+
+    /// Adds the openings of another match, unless its seating is another.
+    pub(crate) fn add(&mut self, other: &Self) {
+        if self.0.is_empty() {
+            self.0.clone_from(&other.0);
+        } else if self.0.len() == other.0.len() {
+            for (count, more) in self.0.iter_mut().zip(&other.0) {
+                *count = count.saturating_add(*more);
+            }
+        }
+    }
+
+    /// Returns the counts as the opponent sees them.
+    #[must_use]
+    pub fn reversed(&self) -> Self {
+        Self(self.0.iter().rev().copied().collect())
+    }
+
+    /// Returns the number of openings in which the player won most games, and in which it lost most.
+    pub fn decided(&self) -> (u64, u64) {
+        let half = self.0.len() / 2;
+        let sum = |counts: &[u32]| counts.iter().copied().map(u64::from).sum();
+        (sum(&self.0[self.0.len() - half..]), sum(&self.0[..half]))
+    }
 }
 
 impl fmt::Display for Output {
@@ -205,6 +258,7 @@ impl fmt::Display for MatchRecord {
             opponent,
             wins,
             losses,
+            ..
         } = self;
         write!(f, "{candidate} {wins}-{losses} {opponent}")
     }
@@ -235,7 +289,7 @@ fn check_output(kind: JobKind, output: &Output) -> Result<(), Cause> {
     }
 }
 
-/// Checks that a match has a valid number of games and two different players.
+/// Checks that a match has a valid number of games, openings that add up to them, and two different players.
 pub(crate) fn check_match(result: &MatchRecord) -> Result<(), Cause> {
     let games = u64::from(result.wins) + u64::from(result.losses);
     Quantity::MatchGames.check(games)?;
@@ -243,6 +297,17 @@ pub(crate) fn check_match(result: &MatchRecord) -> Result<(), Cause> {
         return Err(Cause::MatchAgainstSelf {
             player: result.candidate.clone(),
         });
+    }
+    let adds_up = || {
+        let scores = result.openings.scores();
+        let sums = scores.fold((0, 0), |sums, (wins, losses, count)| {
+            (sums.0 + wins * count, sums.1 + losses * count)
+        });
+        sums == (result.wins.into(), result.losses.into())
+    };
+    let counts = result.openings.0.len();
+    if counts > SEATINGS_MAX + 1 || (counts > 0 && !adds_up()) {
+        return Err(Cause::OpeningsMiscounted);
     }
     Ok(())
 }

@@ -47,6 +47,7 @@ pub fn result(
         opponent,
         wins: wins + u32::from(losses == 0),
         losses,
+        openings: Default::default(),
     }
 }
 

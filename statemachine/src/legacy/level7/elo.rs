@@ -1,11 +1,16 @@
-//! The logistic curve of Elo ratings, as integers.
+//! The Elo figure in the verdicts of level 7, in integers.
+
+/// A score of one, in the units of the table.
+const ONE: i64 = 1_000_000;
+/// Milli-Elo per Elo.
+const MILLI: i64 = 1_000;
 
 /// Distance between two entries of [`EXPECTATION`], in Elo.
-pub(crate) const STEP_ELO: i64 = 10;
+const STEP_ELO: i64 = 10;
 
 /// Expected score of a player who is 0, 10, 20, ... 1600 Elo stronger, in millionths: 1 / (1 + 10^(-d/400)), rounded.
 #[rustfmt::skip]
-pub(crate) const EXPECTATION: [i64; 161] = [
+const EXPECTATION: [i64; 161] = [
     500_000, 514_387, 528_751, 543_066, 557_312, 571_463, 585_499, 599_397,
     613_137, 626_699, 640_065, 653_217, 666_139, 678_817, 691_236, 703_385,
     715_253, 726_830, 738_109, 749_083, 759_747, 770_097, 780_130, 789_844,
@@ -28,3 +33,31 @@ pub(crate) const EXPECTATION: [i64; 161] = [
     999_842, 999_850, 999_859, 999_867, 999_874, 999_881, 999_888, 999_894,
     999_900,
 ];
+
+/// Returns the difference in milli-Elo at which `score` (in millionths) is expected; at most 1600 Elo either way.
+fn difference(score: i64) -> i64 {
+    if score < ONE / 2 {
+        return -difference(ONE - score);
+    }
+    let above = EXPECTATION.partition_point(|entry| *entry <= score);
+    let Some(high) = EXPECTATION.get(above) else {
+        return STEP_ELO * MILLI * (EXPECTATION.len() as i64 - 1);
+    };
+    let low = EXPECTATION[above - 1];
+    STEP_ELO * MILLI * (above as i64 - 1) + STEP_ELO * MILLI * (score - low) / (high - low)
+}
+
+/// Estimates the rating difference in milli-Elo from a score. Half a game is added to each side, so that the result is
+/// always finite.
+fn milli_elo(wins: u64, losses: u64) -> i64 {
+    let (wins, losses) = (2 * u128::from(wins) + 1, 2 * u128::from(losses) + 1);
+    let score = wins * ONE.unsigned_abs() as u128 / (wins + losses);
+    difference(i64::try_from(score).unwrap_or(ONE))
+}
+
+/// Formats [`milli_elo`] as whole Elo with a sign.
+pub(super) fn signed_elo(wins: u64, losses: u64) -> String {
+    let milli = milli_elo(wins, losses);
+    let elo = (milli + MILLI / 2 * milli.signum()) / MILLI;
+    format!("{elo:+}")
+}
