@@ -166,11 +166,15 @@ pub const ARRAY_TURN_MAX: Millis = Millis(60_000);
 pub const UNPAGED_BYTES_MIN: u64 = 16 << 10;
 /// An array pauses while it has this many bytes of results in the state.
 pub const UNPAGED_BYTES_MAX: u64 = 8 << 20;
-/// The number of deleted tasks whose names and tenants are remembered.
+/// The number of deleted and expired tasks that are remembered.
+pub const REMOVED_TASKS_KEPT: usize = 10_000;
+/// The same at level 9.
 pub const DELETED_TASKS_KEPT: usize = 1_024;
-/// Finished tasks go early while they and the arrays' results take more bytes than this in the state.
+/// The room in the state for all tasks, with the results that they have or may get. It is half of the largest snapshot.
+pub const TASK_ROOM_BYTES: u64 = 128 << 20;
+/// The same at level 9, which deletes finished tasks early beyond it.
 pub const KEPT_BYTES_MAX: u64 = 64 << 20;
-/// The time for which an upload stays that no job names.
+/// The time for which an upload waits for the job that will name it.
 pub const UPLOAD_LEASE: Millis = Millis::from_secs(24 * 3_600);
 /// The maximum number of tenants' files.
 pub const UPLOADS_MAX: usize = 250_000;

@@ -11,6 +11,7 @@ use proptest::prelude::*;
 use riftmesh_base::{BlobHash, FencingToken, JobId, LogIndex, Millis, NodeId, SessionId};
 use riftmesh_statemachine::command::Loss;
 use riftmesh_statemachine::job::{GrantedJob, JobOwner, JobPhase, Task, TaskSpec};
+use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::submission::NewTask;
 use riftmesh_statemachine::task::{
@@ -22,6 +23,8 @@ use riftmesh_statemachine::{Batch, Body, Command, Effect, Reply, State};
 
 #[path = "arrays/ahead.rs"]
 mod ahead;
+#[path = "arrays/keeping.rs"]
+mod keeping;
 #[path = "arrays/sharing.rs"]
 mod sharing;
 #[path = "arrays/results.rs"]
@@ -78,9 +81,13 @@ fn file(name: &str) -> BlobHash {
 impl Cluster {
     /// Nodes 1 and 2 with sessions 1 and 2, of two slots each.
     fn new() -> Self {
+        Self::at(LEVEL)
+    }
+
+    fn at(level: u32) -> Self {
         let mut script = Script::new();
         script.line("admit n1 voter ; admit n2 worker").unwrap();
-        for level in 2..=9 {
+        for level in 2..=level {
             script.line(&format!("upgrade {level} n1")).unwrap();
         }
         let (state, effects) = (script.state().clone(), Vec::new());
@@ -347,7 +354,7 @@ fn files_stay_for_as_long_as_a_job_names_them() {
 /// The hashes pin the encodings of the section `tasks` and of a page.
 #[test]
 fn results_move_to_pages_whose_bytes_are_pinned() {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::at(9);
     cluster.submit(array(3, None));
     cluster.drain(|_| TaskEnding {
         log: Some(EndingLog::Text("hi".to_owned())),

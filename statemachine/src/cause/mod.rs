@@ -223,6 +223,17 @@ pub enum Cause {
         quota: u64,
     },
     OpeningsMiscounted,
+    DependencyGone {
+        job: JobId,
+    },
+    InputGone {
+        job: JobId,
+    },
+    NoRoom {
+        limit: u64,
+        /// True if the room may come back by itself, when unfinished jobs need less than they were promised.
+        is_passing: bool,
+    },
 }
 
 /// A part of the state that holds a limited number of items.

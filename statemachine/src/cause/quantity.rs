@@ -101,7 +101,11 @@ impl Quantity {
         }
     }
 
-    pub(crate) fn check(self, value: impl TryInto<u64>) -> Result<(), Cause> {
+    /// Checks a value. Clients call it too, so that they can refuse before they upload.
+    ///
+    /// # Errors
+    /// Fails if the value is out of range.
+    pub fn check(self, value: impl TryInto<u64>) -> Result<(), Cause> {
         let value = value.try_into().unwrap_or(u64::MAX);
         let (min, max) = self.range();
         if (min..=max).contains(&value) {

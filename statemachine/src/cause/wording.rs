@@ -184,6 +184,25 @@ impl From<Cause> for Refusal {
                 "the tenant's files would pass its quota of {} MiB; delete jobs, or raise `tasks.quota-mib`",
                 quota >> 20
             )),
+            Cause::DependencyGone { job } => Conflict(format!(
+                "the dependency {job} is no longer kept, and may have failed; submit the job anew"
+            )),
+            Cause::InputGone { job } => Conflict(format!(
+                "{job} is no longer kept, and neither is the output that this job reads; submit both anew"
+            )),
+            Cause::NoRoom {
+                limit,
+                is_passing: true,
+            } => Conflict(format!(
+                "the tenant's room of {} MiB for jobs is taken, or promised to jobs that have not ended; wait for \
+                 them, submit an array, or free room with `job delete`",
+                limit >> 20
+            )),
+            Cause::NoRoom { limit, .. } => Conflict(format!(
+                "the tenant's kept jobs fill its room of {} MiB; free some with `job delete`, and submit with a \
+                 shorter `--keep` or as an array",
+                limit >> 20
+            )),
             Cause::LabelsUnsorted => Invalid("labels must be sorted and unique".to_owned()),
             Cause::JoinTokenForVoter => Invalid(
                 "a join token admits only workers; a voter needs the cluster's credential"

@@ -367,6 +367,7 @@ impl Body {
             {
                 10
             }
+            Self::Task(TaskVerb::Renew { .. }) => 10,
             Self::OpenSession { offer, .. } if !added::is_default(&offer.abilities) => 9,
             Self::Claim { ahead, .. } if !ahead.is_empty() => 9,
             Self::Complete { processor, .. } if processor.is_some() => 9,

@@ -66,7 +66,11 @@ fn a_task_rests_only_for_the_tenant_whose_jobs_fail() {
 
 #[test]
 fn a_deletion_frees_the_files_of_a_repeated_submission() {
-    let mut cluster = Cluster::new();
+    [9, LEVEL].into_iter().for_each(repeat_and_delete);
+}
+
+fn repeat_and_delete(level: u32) {
+    let mut cluster = Cluster::at(level);
     let inputs = vec![TaskInput {
         folder: Some(file("folder")),
         ..TaskInput::default()
@@ -86,9 +90,9 @@ fn a_deletion_frees_the_files_of_a_repeated_submission() {
 }
 
 #[test]
-fn a_tenant_with_too_many_results_loses_its_own_oldest() {
+fn at_level_9_a_tenant_with_too_many_results_loses_its_own_oldest() {
     const PAYLOAD_BYTES: u64 = 16_000;
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::at(9);
     cluster.submit(task_of("modest"));
     cluster.drain(|_| done());
     let mut large = task_of("busy");

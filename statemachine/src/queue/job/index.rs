@@ -8,6 +8,7 @@ use crate::queue::job::class::Class;
 use crate::queue::job::groups::JobGroups;
 use crate::queue::job::table::{Key, QueueUse, Rank, class, key_of, rank, weight};
 use crate::queue::job::{JobPhase, JobState, StoredJob};
+use crate::queue::task::room::RoomIndex;
 use crate::queue::tenant_key::TenantKey;
 
 /// Indexes that are derived from the jobs and updated incrementally.
@@ -39,10 +40,11 @@ pub(crate) struct QueueIndex {
     pub(super) finished_bytes: u64,
     /// Users' tasks and arrays, finished or not.
     pub tasks: OrdSet<JobId>,
+    pub room: RoomIndex,
     /// The finished ones, by the time until which they are kept.
     pub kept: OrdSet<(Millis, JobId)>,
     pub kept_bytes: u64,
-    /// The same tasks for each tenant.
+    /// The same tasks for each tenant. Only level 9 needs them.
     pub(super) kept_of: OrdMap<String, KeptTasks>,
 }
 
@@ -78,6 +80,7 @@ impl QueueIndex {
         self.traced += u64::from(record.trace().is_some());
         if record.is_kept() {
             self.tasks.insert(record.id);
+            self.room.add(record);
         }
         if phase.is_final() {
             let Some(until) = kept_until(record) else {
@@ -137,6 +140,7 @@ impl QueueIndex {
         self.traced -= u64::from(record.trace().is_some());
         if record.is_kept() {
             self.tasks.remove(&record.id);
+            self.room.remove(record);
         }
         if phase.is_final() {
             let Some(until) = kept_until(record) else {

@@ -11,6 +11,7 @@ use crate::queue::job::table::estimated_bytes;
 use crate::queue::job::{JobPhase, JobSpec, JobState, StoredJob, TaskSpec};
 use crate::queue::order::Ordered;
 use crate::queue::submission::check_options;
+use crate::queue::task::ArrayRun;
 use crate::queue::tenants::{check_label, check_terms};
 use crate::queue::terms::{AfterPolicy, Terms};
 use crate::reply::Reply;
@@ -47,9 +48,9 @@ impl State {
             // Without the purpose, the planner would submit the job again and again.
             if record.purpose.is_some() {
                 self.queue
-                    .amend(job, |known| known.purpose = record.purpose);
+                    .amend(job, |known| known.purpose = record.purpose.take());
             }
-            self.end_upload_leases(job);
+            self.end_upload_leases(job, &record);
             return job;
         }
         record.state = self.first_state(&record.spec, record.terms.after, context.now);
@@ -241,11 +242,15 @@ impl State {
         if let Some(other) = self.queue.by_key(record).filter(|other| *other != job) {
             return Err(Cause::UniqueKeyTaken { job, other });
         }
+        // The leader has checked this too, but a dependency may have gone since.
+        if self.has_level_10() && record.is_kept() {
+            self.check_dependencies_known(record)?;
+        }
         // A job that was granted before had its dependencies satisfied, even if they have since been archived.
         if record.last_token.is_none() {
             let mut spec = spec.clone();
 
-            // Ignore archived dependencies: their outcome is unknown here, and they cannot run again.
+            // Those that have left the state are a matter for `check_dependencies_known`.
             spec.after
                 .retain(|parent| self.queue.get(*parent).is_some());
             self.check_after(&spec, terms.after)?;
@@ -255,6 +260,41 @@ impl State {
         unnamed.spec.unique_key = None;
         // The workload made room for the job when it was submitted.
         self.check_room(&[unnamed], |_| Ok(()))
+    }
+
+    /// Checks that a retry would not start a job whose dependency has left the state without a known success, or has
+    /// taken an input of the job with it.
+    pub(crate) fn check_dependencies_known(&self, record: &StoredJob) -> Result<(), Cause> {
+        let has_started = |run: &ArrayRun| run.started.is_some();
+        if record.last_token.is_some() || self.array(record.id).is_some_and(has_started) {
+            return Ok(());
+        }
+        let is_gone = |job: JobId| self.queue.get(job).is_none();
+        let inputs = || record.spec.setup.iter().flat_map(|setup| &setup.inputs);
+        let check = |&job: &JobId| {
+            let input = inputs().find(|input| input.from == Some(job));
+            let phase = match (self.queue.get(job), input) {
+                (Some(parent), _) => parent.state.phase(),
+                // Only a job that is done hands on its output.
+                (None, Some(input)) if input.folder.is_some() => JobPhase::Done,
+                (None, _) => self.last_phase(job).ok_or(Cause::DependencyGone { job })?,
+            };
+            match (phase, input) {
+                (JobPhase::Dead | JobPhase::Cancelled, _) => {
+                    Err(Cause::DependencyEnded { job, phase })
+                }
+                (_, Some(input)) if input.folder.is_none() && is_gone(job) => {
+                    Err(Cause::InputGone { job })
+                }
+                _ => Ok(()),
+            }
+        };
+        let checked = record.spec.after.iter().map(check);
+        match record.terms.after {
+            AfterPolicy::AllDone => checked.collect(),
+            AfterPolicy::AnyDone => checked.reduce(Result::or).unwrap_or(Ok(())),
+            AfterPolicy::AllOver => Ok(()),
+        }
     }
 
     pub(crate) fn job(&self, job: JobId) -> Result<&StoredJob, Cause> {

@@ -328,6 +328,7 @@ impl State {
             return Ok(Reply::Done);
         }
         self.keep_for_array(array, &tenant, [file]);
+        self.tasks.uploads.end_leases(&tenant, [file]);
         self.change_array(array, |run| {
             let rest = run.unpaged.split_off(count);
             let stored = std::mem::replace(&mut run.unpaged, rest);

@@ -13,6 +13,8 @@ use crate::queue::job::JobPhase;
 
 const PAGE_MAGIC: [u8; 4] = *b"RMrp";
 const PAGE_VERSION: u16 = 1;
+/// The largest value of [`TaskEnding::bytes`].
+pub(super) const ENDING_BYTES_MAX: u64 = (100 + RESULT_BYTES_MAX + LOG_TEXT_BYTES_MAX) as u64;
 
 /// A worker's report that an attempt at a task has ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,11 +1,12 @@
-//! The names that events give to tasks. They outlive a deletion, because events are recorded a little after their
-//! entries.
+//! The labels of tasks. They outlive a deletion, because events are recorded a little after their entries, and because
+//! people ask what has become of a job.
 
 use riftmesh_base::JobId;
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::DELETED_TASKS_KEPT;
-use crate::queue::job::StoredJob;
+use crate::bounds::{DELETED_TASKS_KEPT, REMOVED_TASKS_KEPT};
+use crate::form::added;
+use crate::queue::job::{JobPhase, StoredJob};
 use crate::state::State;
 
 /// The identity of a task or an array.
@@ -18,6 +19,15 @@ pub struct TaskLabel {
     /// Its tenant.
     pub tenant: String,
     members: u32,
+    /// How it has left the state, from level 10 on.
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    removal: Option<Removal>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Removal {
+    phase: JobPhase,
+    has_expired: bool,
 }
 
 impl TaskLabel {
@@ -28,7 +38,21 @@ impl TaskLabel {
             task: task.to_owned(),
             tenant: record.terms.tenant.clone(),
             members: record.spec.array().map_or(0, |array| array.count),
+            removal: None,
         })
+    }
+
+    /// Says what has become of a task that [`State::removed_task`] has found.
+    pub fn fate(&self) -> String {
+        let job = self.job;
+        match self.removal {
+            Some(Removal {
+                phase,
+                has_expired: true,
+            }) => format!("{job} was {phase}, and has expired: its `--keep` is over"),
+            Some(Removal { phase, .. }) => format!("{job} was {phase}, and has been deleted"),
+            None => format!("{job} has ended, and has expired or been deleted"),
+        }
     }
 
     /// Returns the index of `job`, if it is a member.
@@ -48,14 +72,30 @@ impl State {
         if let Some(record) = array.or_else(|| self.queue.get(job)) {
             return TaskLabel::of(record);
         }
-        let names_it = |label: &&TaskLabel| label.job == job || label.index_of(job).is_some();
-        self.tasks.deleted.iter().rfind(names_it).cloned()
+        self.removed_task(job).cloned()
     }
 
-    pub(super) fn remember_deleted(&mut self, record: &StoredJob) {
+    /// Returns the label of a task, an array or a member's array that has lately expired or been deleted.
+    pub fn removed_task(&self, job: JobId) -> Option<&TaskLabel> {
+        let names_it = |label: &&TaskLabel| label.job == job || label.index_of(job).is_some();
+        self.tasks.deleted.iter().rfind(names_it)
+    }
+
+    /// Returns the phase in which a task has left the state, if that is remembered.
+    pub(crate) fn last_phase(&self, job: JobId) -> Option<JobPhase> {
+        Some(self.removed_task(job)?.removal?.phase)
+    }
+
+    pub(super) fn remember_deleted(&mut self, record: &StoredJob, has_expired: bool) {
+        let phase = record.state.phase();
+        let (removal, max) = if self.has_level_10() {
+            (Some(Removal { phase, has_expired }), REMOVED_TASKS_KEPT)
+        } else {
+            (None, DELETED_TASKS_KEPT)
+        };
         let deleted = &mut self.tasks.deleted;
-        deleted.extend(TaskLabel::of(record));
-        if deleted.len() > DELETED_TASKS_KEPT {
+        deleted.extend(TaskLabel::of(record).map(|label| TaskLabel { removal, ..label }));
+        if deleted.len() > max {
             deleted.pop_front();
         }
     }

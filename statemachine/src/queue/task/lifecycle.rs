@@ -69,6 +69,9 @@ impl State {
             }
         }
         self.check_uploaded(&terms.tenant, job.files().into_iter())?;
+        if self.has_level_10() {
+            return Ok(());
+        }
         check_full(
             Capacity::KeptResults,
             self.tasks.array_bytes.total,
@@ -77,10 +80,15 @@ impl State {
     }
 
     /// Ends the leases that a repeated submission has renewed, so that the job's files go when it does.
-    pub(crate) fn end_upload_leases(&mut self, job: JobId) {
-        if self.queue.get(job).is_some_and(StoredJob::is_kept) {
-            self.amend_task(job, |_| {});
-        }
+    pub(crate) fn end_upload_leases(&mut self, job: JobId, repeated: &StoredJob) {
+        let Some(known) = self.queue.get(job).filter(|known| known.is_kept()) else {
+            return;
+        };
+        let (mut files, named) = (repeated.files(), known.files());
+        files.retain(|file| named.contains(file));
+        self.tasks.uploads.end_leases(&known.terms.tenant, files);
+        // At level 9, a lease ends whenever its file is held again.
+        self.amend_task(job, |_| {});
     }
 
     /// Takes over the files of a job that has just entered the queue.
@@ -88,9 +96,9 @@ impl State {
         let Some(record) = self.queue.get(job).filter(|record| record.is_kept()) else {
             return;
         };
-        self.tasks
-            .uploads
-            .hold(&record.terms.tenant, record.files());
+        let (uploads, tenant) = (&mut self.tasks.uploads, &record.terms.tenant);
+        uploads.hold(tenant, record.files());
+        uploads.end_leases(tenant, record.files());
         if let Some(array) = record.spec.array() {
             self.queue.entered += u64::from(array.count);
             self.tasks.arrays.insert(job, ArrayRun::default());
@@ -140,8 +148,11 @@ impl State {
         if record.spec.setup.is_none() {
             return Err(Cause::InvalidSetup);
         }
-        self.check_uploaded(&record.terms.tenant, ending.files().chain(ending.state))?;
+        let tenant = record.terms.tenant.clone();
+        self.check_uploaded(&tenant, ending.files().chain(ending.state))?;
         let mut ending = ending.clone().within_limits()?;
+        let uploaded = ending.files().chain(ending.state);
+        self.tasks.uploads.end_leases(&tenant, uploaded);
         if held == Held::Cancelling {
             (ending.result, ending.output) = (TaskResult::Cancelled, None);
         }
@@ -186,7 +197,7 @@ impl State {
         if !phase.is_final() {
             return Err(Cause::NotFinished { job, phase });
         }
-        self.forget_task(job);
+        self.forget_task(job, false);
         self.expire_uploads();
         Ok(Reply::Done)
     }
@@ -202,12 +213,12 @@ impl State {
         }
     }
 
-    fn forget_task(&mut self, job: JobId) {
+    fn forget_task(&mut self, job: JobId, has_expired: bool) {
         let Some(record) = self.queue.remove(job) else {
             return;
         };
         self.attempts.forget_job(job);
-        self.remember_deleted(&record);
+        self.remember_deleted(&record, has_expired);
         let (tables, tenant) = (&mut *self.tasks, &record.terms.tenant);
         tables.uploads.release(tenant, record.files());
         if let Some(run) = tables.arrays.remove(&job) {
@@ -216,21 +227,22 @@ impl State {
         }
     }
 
-    /// Deletes the tasks and files whose time is over. When the results lack room, the tenant with the most loses its
-    /// oldest.
+    /// Deletes the tasks and files whose time is over.
     pub(crate) fn expire_tasks(&mut self) {
         while let Some((until, job)) = self.queue.index().kept.get_min().copied()
             && until <= self.now()
         {
-            self.forget_task(job);
+            self.forget_task(job, true);
         }
-        while self.queue.index().kept_bytes + self.tasks.array_bytes.total > KEPT_BYTES_MAX
+        // At level 9, the tenant with the most loses its oldest when the results lack room.
+        while !self.has_level_10()
+            && self.queue.index().kept_bytes + self.tasks.array_bytes.total > KEPT_BYTES_MAX
             && let Some(job) = self
                 .queue
                 .index()
                 .first_to_go(|tenant| self.tasks.array_bytes.of(tenant))
         {
-            self.forget_task(job);
+            self.forget_task(job, true);
         }
         self.expire_uploads();
     }

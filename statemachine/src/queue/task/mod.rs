@@ -8,6 +8,7 @@ mod ending;
 mod label;
 mod lifecycle;
 mod rests;
+pub(super) mod room;
 mod setup;
 mod uploads;
 mod why;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 pub use self::array::{ArrayRun, ResultFile};
 pub use self::ending::{EndingLog, MemberEnding, TaskEnding, TaskResult, decode_page, encode_page};
 pub use self::label::TaskLabel;
+pub use self::room::TenantRoom;
 pub use self::setup::{ArrayMember, ArraySpec, TaskInput, TaskSetup};
 pub use self::uploads::{NewUpload, Upload, Uploader};
 pub use self::why::Obstacle;
@@ -43,7 +45,7 @@ pub(crate) struct TaskTables {
 /// A command about users' tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TaskVerb {
-    /// Enters files for a tenant. They stay for `UPLOAD_LEASE`, and then for as long as a job or a folder names them.
+    /// Enters files for a tenant, each with a lease. A file stays while it has a lease, or a job or a folder names it.
     Upload {
         /// The tenant, or the attempt that has made them.
         by: Uploader,
@@ -79,6 +81,13 @@ pub enum TaskVerb {
         /// The job's id.
         job: JobId,
     },
+    /// Gives a tenant's file one more lease, as if it had been uploaded again. It needs level 10.
+    Renew {
+        /// The tenant.
+        tenant: String,
+        /// The file.
+        file: BlobHash,
+    },
 }
 
 impl TaskVerb {
@@ -90,7 +99,9 @@ impl TaskVerb {
                 by: Uploader::Attempt { job, token },
                 ..
             } => Some((*job, *token)),
-            Self::Upload { .. } | Self::Page { .. } | Self::Delete { .. } => None,
+            Self::Upload { .. } | Self::Page { .. } | Self::Delete { .. } | Self::Renew { .. } => {
+                None
+            }
         }
     }
 }
@@ -106,6 +117,7 @@ impl Display for TaskVerb {
             }
             Self::Page { array, count, .. } => write!(f, "store {count} results of {array}"),
             Self::Delete { job } => write!(f, "delete {job}"),
+            Self::Renew { .. } => f.write_str("renew an upload"),
         }
     }
 }
@@ -131,6 +143,7 @@ impl State {
                 file,
             } => self.page_results(*array, *first, *count, *file),
             TaskVerb::Delete { job } => self.delete_task(*job),
+            TaskVerb::Renew { tenant, file } => self.renew_upload(tenant, *file),
         }
     }
 }

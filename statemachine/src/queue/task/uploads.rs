@@ -1,4 +1,10 @@
 //! The files of tenants. Each counts the jobs and folders that name it, and goes when nothing does.
+//!
+//! Between its upload and the job that names it, a lease keeps a file. Each upload has a lease of its own, so that
+//! the deletion of one job cannot take the file from another that has yet to name it. Level 9 does not count leases,
+//! and ends them all when anything names the file.
+
+use std::collections::BTreeMap;
 
 use imbl::{OrdMap, OrdSet};
 use riftmesh_base::{BlobHash, FencingToken, JobId, Millis, NodeId};
@@ -55,6 +61,12 @@ pub struct Upload {
     users: u64,
     /// The cluster time until which it stays without users.
     until: Millis,
+    /// The number of uploads whose job or folder has yet to name it. They all end at `until`.
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    leases: u64,
+    /// True once it has been named. Its other leases may be left over from uploads that were repeated.
+    #[serde(default, skip_serializing_if = "added::is_default")]
+    was_named: bool,
 }
 
 type Key = (String, BlobHash);
@@ -110,13 +122,48 @@ impl Uploads {
         }
     }
 
-    /// Counts a user of each file. Their leases end, so that they go with their last user.
+    /// Counts a user of each file.
     pub fn hold(&mut self, tenant: &str, files: impl IntoIterator<Item = BlobHash>) {
         for file in files {
             self.change(&(tenant.to_owned(), file), |upload| {
-                (upload.users, upload.until) = (upload.users + 1, Millis(0));
+                upload.users += 1;
+                if upload.leases == 0 {
+                    upload.until = Millis(0);
+                }
             });
         }
+    }
+
+    /// Ends one lease of each file, because the job or the folder for which it was uploaded has named it.
+    pub fn end_leases(&mut self, tenant: &str, files: impl IntoIterator<Item = BlobHash>) {
+        for file in files {
+            self.change(&(tenant.to_owned(), file), |upload| {
+                if let Some(left) = upload.leases.checked_sub(1) {
+                    (upload.leases, upload.was_named) = (left, true);
+                    if left == 0 {
+                        upload.until = Millis(0);
+                    }
+                }
+            });
+        }
+    }
+
+    /// Returns the size of a tenant's files whose jobs are gone, and which only a further lease keeps.
+    fn leftover_bytes(&self, tenant: &str) -> u64 {
+        let unused = self.index.unused.iter().filter(|(_, key)| key.0 == tenant);
+        let unused = unused.filter_map(|(_, key)| self.files.get(key));
+        let (mut bytes, mut parts) = (0, BTreeMap::new());
+        for upload in unused.filter(|upload| upload.was_named) {
+            bytes += upload.bytes;
+            for part in &upload.parts {
+                *parts.entry(*part).or_insert(0) += 1;
+            }
+        }
+        let parts = parts.into_iter().filter_map(|(part, users)| {
+            let upload = self.files.get(&(tenant.to_owned(), part))?;
+            (upload.users == users).then_some(upload.bytes)
+        });
+        bytes + parts.sum::<u64>()
     }
 
     /// Undoes [`Self::hold`].
@@ -139,7 +186,7 @@ impl Uploads {
 
     /// True if the index and the counts agree with the folders and with the files that jobs name.
     pub fn is_sound<'a>(&'a self, named: impl Iterator<Item = (&'a str, BlobHash)>) -> bool {
-        let mut users = std::collections::BTreeMap::new();
+        let mut users = BTreeMap::new();
         let parts = self.files.iter().flat_map(|((tenant, _), upload)| {
             let parts = upload.parts.iter();
             parts.map(move |part| (tenant.as_str(), *part))
@@ -181,7 +228,6 @@ impl State {
             }
         };
         self.check_uploads(&tenant, files, holder, quota)?;
-        let until = self.now() + UPLOAD_LEASE;
         for file in files {
             let (key, uploads) = ((tenant.clone(), file.hash), &mut self.tasks.uploads);
             let upload = uploads.files.entry(key.clone()).or_insert_with(|| {
@@ -190,7 +236,9 @@ impl State {
                     sha256: None,
                     parts: Vec::new(),
                     users: 0,
-                    until,
+                    until: Millis(0),
+                    leases: 0,
+                    was_named: false,
                 };
                 uploads.index.add(&key, &upload);
                 upload
@@ -206,11 +254,13 @@ impl State {
             };
             let sha256 = file.sha256.filter(is_free);
             uploads.change(&key, |upload| {
-                upload.until = until;
                 upload.sha256 = upload.sha256.or(sha256);
                 upload.parts.extend(parts);
             });
+            self.lease_upload(&key);
+            let uploads = &mut self.tasks.uploads;
             uploads.hold(&tenant, parts.iter().copied());
+            uploads.end_leases(&tenant, file.parts.iter().copied());
             let owned = OwnedFile {
                 hash: file.hash,
                 bytes: file.bytes,
@@ -221,6 +271,20 @@ impl State {
         }
         self.tasks.uploads.revision += 1;
         Ok(Reply::Done)
+    }
+
+    pub(super) fn renew_upload(&mut self, tenant: &str, file: BlobHash) -> Result<Reply, Cause> {
+        self.check_uploaded(tenant, [file].into_iter())?;
+        self.lease_upload(&(tenant.to_owned(), file));
+        Ok(Reply::Done)
+    }
+
+    fn lease_upload(&mut self, key: &Key) {
+        let (now, is_counted) = (self.now(), self.has_level_10());
+        self.tasks.uploads.change(key, |upload| {
+            let open = if upload.until > now { upload.leases } else { 0 };
+            (upload.leases, upload.until) = (open + u64::from(is_counted), now + UPLOAD_LEASE);
+        });
     }
 
     fn check_uploads(
@@ -237,7 +301,7 @@ impl State {
             return Err(Cause::NotInRoster { node: holder });
         }
         Quantity::Files.check(files.len())?;
-        let mut new = std::collections::BTreeMap::new();
+        let mut new = BTreeMap::new();
         for file in files {
             Quantity::UploadBytes.check(file.bytes)?;
             Quantity::FolderParts.check(file.parts.len())?;
@@ -253,7 +317,17 @@ impl State {
         }
         let count = self.tasks.uploads.files.len() + new.len();
         check_full(Capacity::Uploads, count as u64, UPLOADS_MAX as u64)?;
-        if self.uploaded_bytes(tenant) + new.values().sum::<u64>() > quota {
+        self.check_quota(tenant, new.values().sum(), quota)
+    }
+
+    /// Checks that a tenant may have `more` bytes. What is left over from its deleted jobs does not count, up to the
+    /// size of the quota, because no order could remove it.
+    ///
+    /// # Errors
+    /// Fails if they exceed its quota.
+    pub fn check_quota(&self, tenant: &str, more: u64, quota: u64) -> Result<(), Cause> {
+        let excess = (self.uploaded_bytes(tenant) + more).saturating_sub(quota);
+        if excess > 0 && excess > self.tasks.uploads.leftover_bytes(tenant).min(quota) {
             let tenant = tenant.to_owned();
             return Err(Cause::OverQuota { tenant, quota });
         }

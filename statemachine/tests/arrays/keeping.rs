@@ -1,0 +1,303 @@
+//! What was accepted stays: results until their `keep` is over, and uploads until their job names them.
+
+use riftmesh_statemachine::bounds::{
+    KEPT_BYTES_MAX, LOG_TEXT_BYTES_MAX, RESULT_BYTES_MAX, TASK_ROOM_BYTES, UPLOAD_LEASE,
+};
+use riftmesh_statemachine::cause::Cause;
+use riftmesh_statemachine::job::{JobKind, JobSpec};
+
+use super::*;
+
+const SECOND: JobId = JobId(2);
+
+fn submission(task: NewTask) -> Body {
+    let (owner, jobs) = (JobOwner::User, vec![task]);
+    Body::SubmitTasks { owner, jobs }
+}
+
+fn large(tenant: &str) -> NewTask {
+    let mut task = task_of(tenant);
+    task.spec.payload = "1".repeat(16_000).into();
+    task
+}
+
+fn reading(folder: &str) -> NewTask {
+    let inputs = vec![TaskInput {
+        folder: Some(file(folder)),
+        ..TaskInput::default()
+    }];
+    task(TaskSetup {
+        inputs,
+        ..TaskSetup::default()
+    })
+}
+
+fn after_first(mut task: NewTask) -> NewTask {
+    task.spec.after = vec![FIRST];
+    task
+}
+
+impl Cluster {
+    /// Leaves out the snapshot, which would take minutes after each of thousands of entries.
+    fn apply_quickly(&mut self, body: Body) -> Reply {
+        let batch = Batch::new(self.state.now(), vec![Command { origin: None, body }]);
+        let index = LogIndex(self.state.applied().0 + 1);
+        self.state.apply(index, &batch).0.remove(0)
+    }
+
+    /// Submits until the leader would refuse, and returns the jobs and the cause.
+    fn fill(&mut self, task: &NewTask, cancels: bool) -> (Vec<JobId>, Cause) {
+        let (body, mut all) = (submission(task.clone()), Vec::new());
+        loop {
+            if let Err(cause) = self.state.check_admission(&body) {
+                return (all, cause);
+            }
+            let Reply::Submitted { jobs } = self.apply_quickly(body.clone()) else {
+                panic!("the state has refused what the leader admits");
+            };
+            if cancels {
+                self.apply_quickly(Body::cancel(jobs[0]));
+            }
+            all.extend(jobs);
+        }
+    }
+
+    fn delete(&mut self, job: JobId) {
+        self.apply_quickly(Body::cancel(job));
+        let reply = self.apply_quickly(Body::Task(TaskVerb::Delete { job }));
+        assert_eq!(reply, Reply::Done);
+    }
+
+    fn upload_folder(&mut self) {
+        self.upload("", "piece", &[]);
+        self.upload("", "folder", &["piece"]);
+    }
+
+    fn renew(&mut self, name: &str) -> Reply {
+        let (tenant, file) = (String::new(), file(name));
+        self.apply(Body::Task(TaskVerb::Renew { tenant, file }))
+    }
+
+    fn retry(&mut self, job: JobId) -> String {
+        match self.state.check_admission(&Body::requeue(job)) {
+            Ok(()) => self.apply(Body::requeue(job)).to_string(),
+            Err(cause) => cause.to_string(),
+        }
+    }
+}
+
+#[test]
+fn a_full_room_refuses_its_tenant_alone_and_loses_nothing() {
+    for level in [9, LEVEL] {
+        let mut cluster = Cluster::at(level);
+        let (jobs, cause) = cluster.fill(&large("busy"), true);
+        assert!(cause.to_string().contains("shorter `--keep`"), "{cause}");
+        let (others, _) = cluster.fill(&large("next"), true);
+        assert!(others.len() > jobs.len() / 5);
+        let mut all = jobs.iter().chain(&others);
+        assert!(all.all(|job| cluster.phase(*job).is_some()));
+        let third = submission(large("third"));
+        assert_eq!(cluster.state.check_admission(&third), Ok(()));
+    }
+}
+
+#[test]
+fn a_deletion_makes_room() {
+    let mut cluster = Cluster::at(9);
+    cluster.fill(&large(""), true);
+    cluster.delete(FIRST);
+    assert_eq!(cluster.fill(&large(""), true).0.len(), 1);
+}
+
+#[test]
+fn a_full_room_still_answers_a_repeated_submission() {
+    let (mut cluster, mut named) = (Cluster::at(9), large(""));
+    named.spec.unique_key = Some("name".to_owned());
+    cluster.submit(named.clone());
+    cluster.fill(&large(""), true);
+    assert_eq!(cluster.state.check_admission(&submission(named)), Ok(()));
+}
+
+#[test]
+fn accepted_jobs_have_room_for_the_largest_results() {
+    let largest = TaskEnding {
+        log: Some(EndingLog::Text("x".repeat(LOG_TEXT_BYTES_MAX))),
+        ..TaskResult::Done("1".repeat(RESULT_BYTES_MAX)).into()
+    };
+    for (level, room) in [(9, KEPT_BYTES_MAX), (LEVEL, TASK_ROOM_BYTES)] {
+        let mut cluster = Cluster::at(level);
+        let (jobs, cause) = cluster.fill(&task_of(""), false);
+        let (limit, is_passing) = (room / 4 * 3, true);
+        assert_eq!(cause, Cause::NoRoom { limit, is_passing });
+        for _ in &jobs {
+            let seen = FencingToken::new(cluster.state.applied(), u16::MAX);
+            cluster.apply_quickly(Body::Claim {
+                session: SessionId(1),
+                kinds: Vec::new(),
+                jobs_max: 1,
+                ahead: BTreeMap::new(),
+            });
+            let grant = &cluster.state.grants_after(SessionId(1), seen).unwrap()[0].grant;
+            let (job, token, ending) = (grant.job, grant.token, largest.clone());
+            cluster.apply_quickly(Body::Task(TaskVerb::End { job, token, ending }));
+        }
+        cluster.apply_quickly(Body::Tick);
+        assert_eq!(cluster.state.jobs_in(JobPhase::Done), jobs.len() as u64);
+        assert!(cluster.state.task_rooms().all(|room| room.used <= limit));
+    }
+}
+
+#[test]
+fn a_task_that_is_gone_says_why() {
+    let mut cluster = Cluster::new();
+    cluster.submit(task_of(""));
+    cluster.drain(|_| done());
+    cluster.submit(array(3, None));
+    cluster.delete(SECOND);
+    cluster.after(Millis::from_secs(7 * 24 * 3_600), Body::Tick);
+    let fate = |job| cluster.state.removed_task(JobId(job)).map(|it| it.fate());
+    assert_eq!(
+        [fate(1).unwrap(), fate(5).unwrap()],
+        [
+            "j1 was done, and has expired: its `--keep` is over",
+            "j2 was cancelled, and has been deleted"
+        ]
+    );
+    assert_eq!(fate(6), None);
+}
+
+#[test]
+fn an_upload_outlives_another_job_with_the_same_bytes() {
+    let mut cluster = Cluster::new();
+    cluster.upload_folder();
+    cluster.upload_folder();
+    cluster.submit(reading("folder"));
+    cluster.delete(FIRST);
+    let jobs = vec![SECOND];
+    assert_eq!(cluster.submit(reading("folder")), Reply::Submitted { jobs });
+    cluster.delete(SECOND);
+    assert_eq!(cluster.state.uploaded_bytes(""), 0);
+}
+
+#[test]
+fn a_renewed_piece_stays_for_a_day() {
+    let mut cluster = Cluster::new();
+    cluster.upload_folder();
+    cluster.submit(reading("folder"));
+    assert_eq!(cluster.renew("piece"), Reply::Done);
+    cluster.delete(FIRST);
+    cluster.after(Millis(UPLOAD_LEASE.0 - 1), Body::Tick);
+    assert!(cluster.state.upload("", file("piece")).is_some());
+    cluster.after(Millis(1), Body::Tick);
+    assert!(matches!(cluster.renew("piece"), Reply::Refused(_)));
+}
+
+#[test]
+fn equal_outputs_go_with_their_last_job() {
+    let mut cluster = Cluster::new();
+    for _run in 0..2 {
+        cluster.submit(task_of(""));
+        cluster.upload_folder();
+        cluster.drain(|_| TaskEnding {
+            output: Some(file("folder")),
+            ..done()
+        });
+    }
+    cluster.delete(FIRST);
+    cluster.delete(SECOND);
+    assert_eq!(cluster.state.uploaded_bytes(""), 0);
+}
+
+#[test]
+fn a_repeated_upload_leaves_the_quota_with_its_job() {
+    let mut cluster = Cluster::new();
+    cluster.upload_folder();
+    cluster.upload_folder();
+    cluster.submit(reading("folder"));
+    assert!(cluster.state.check_quota("", 45, 45).is_err());
+    cluster.delete(FIRST);
+    assert_eq!(cluster.state.check_quota("", 45, 45), Ok(()));
+    assert!(cluster.state.check_quota("", 46, 45).is_err());
+}
+
+#[test]
+fn no_retry_follows_a_failure_that_is_gone() {
+    let built_in = JobSpec::plain(JobKind::Evaluate, "hex8_2p".parse().unwrap(), "{}");
+    let dependants = [task_of(""), array(2, None), TaskSpec::from(built_in).into()];
+    for dependant in dependants {
+        for (level, why) in [(9, "may have failed"), (LEVEL, "j1 is dead")] {
+            let mut cluster = Cluster::at(level);
+            cluster.submit(task_of(""));
+            cluster.submit(after_first(dependant.clone()));
+            cluster.drain(|_| failed(false));
+            cluster.delete(FIRST);
+            assert!(cluster.retry(SECOND).contains(why));
+        }
+    }
+}
+
+#[test]
+fn a_retry_may_follow_a_success_that_is_gone() {
+    let mut cluster = Cluster::new();
+    cluster.submit(task_of(""));
+    cluster.submit(after_first(task_of("")));
+    cluster.apply(Body::cancel(SECOND));
+    cluster.drain(|_| done());
+    cluster.delete(FIRST);
+    assert_eq!(cluster.retry(SECOND), "done");
+}
+
+#[test]
+fn an_array_that_has_begun_needs_its_dependency_no_more() {
+    let mut cluster = Cluster::at(9);
+    cluster.submit(task_of(""));
+    cluster.submit(after_first(array(2, None)));
+    cluster.drain(|index| if index == 1 { failed(false) } else { done() });
+    cluster.delete(FIRST);
+    assert_eq!(cluster.retry(SECOND), "done");
+}
+
+#[test]
+fn the_state_refuses_a_retry_whose_input_is_gone() {
+    let mut cluster = Cluster::new();
+    cluster.submit(task_of(""));
+    let mut reader = after_first(task_of(""));
+    reader.spec.setup.as_mut().unwrap().inputs = vec![TaskInput {
+        from: Some(FIRST),
+        ..TaskInput::default()
+    }];
+    cluster.submit(reader);
+    cluster.apply(Body::cancel(SECOND));
+    cluster.drain(|_| done());
+    cluster.delete(FIRST);
+    let refusal = Cause::InputGone { job: FIRST }.into();
+    assert_eq!(
+        cluster.apply(Body::requeue(SECOND)),
+        Reply::Refused(refusal)
+    );
+}
+
+/// The hashes pin the encodings of a renewal, of leases and of a removed task.
+#[test]
+fn the_bytes_of_level_10_are_pinned() {
+    let mut cluster = Cluster::at(10);
+    cluster.upload_folder();
+    cluster.submit(reading("folder"));
+    cluster.renew("piece");
+    cluster.delete(FIRST);
+    let (tenant, file) = ("lab".to_owned(), file("piece"));
+    let renewal = Body::Task(TaskVerb::Renew { tenant, file });
+    assert!(Cluster::at(9).state.check_level(&renewal).is_err());
+    let form = cluster.state.form();
+    let piece = cluster.state.upload("", file).unwrap();
+    let label = cluster.state.removed_task(FIRST).unwrap();
+    let encoded = [
+        form.encode(&renewal),
+        form.encode(piece),
+        form.encode(label),
+    ];
+    assert_eq!(
+        encoded.map(|bytes| BlobHash::of(&bytes).short()),
+        ["32e308e9", "616c159d", "815c0412"]
+    );
+}
