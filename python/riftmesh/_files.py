@@ -2,14 +2,16 @@
 
 import hashlib
 import http.client
+import itertools
 import os
-from collections.abc import Iterable, Iterator, Mapping
+import tempfile
+from collections.abc import Iterable, Iterator, Mapping, Sized
 from pathlib import Path, PurePosixPath
 from typing import Any
 
 from ._http import Query, Transport
-from ._json import encode
-from .errors import InTheWay, RiftmeshError
+from ._json import encode, nesting
+from .errors import InTheWay, Refused, RiftmeshError
 
 PathLike = str | os.PathLike[str]
 # Paths, whose last parts become the names, or names with a path or the contents.
@@ -17,6 +19,9 @@ Files = PathLike | Iterable[PathLike] | Mapping[str, PathLike | bytes]
 
 PIECE_BYTES = 16 << 20
 CHUNK_BYTES = 256 << 10
+# The node's limits, which are checked here before anything is uploaded.
+MEMBERS_MAX, ITEM_BYTES_MAX, NESTING_MAX = 10_000_000, 1 << 20, 100
+FILES_MAX, FOLDER_BYTES_MAX = 50_000, 64 << 30
 # The node answers an upload when the piece has its second copy.
 COPY_SECONDS = 120
 
@@ -75,7 +80,10 @@ class _Pieces:
 
 def upload(transport: Transport, tenant: str | None, files: Iterable[tuple[str, Path | bytes]]) -> dict[str, Any]:
     """Uploads files, and returns the folder for a submission."""
-    pieces, listed = _Pieces(transport, tenant), []
+    pieces, listed, files = _Pieces(transport, tenant), [], list(itertools.islice(files, FILES_MAX + 1))
+    sizes = (len(source) if isinstance(source, bytes) else source.stat().st_size for _, source in files)
+    if len(files) > FILES_MAX or sum(sizes) > FOLDER_BYTES_MAX:
+        raise Refused(f"a job's folder has at most {FILES_MAX:,} files and {FOLDER_BYTES_MAX >> 30} GiB", 400)
     for name, source in files:
         if isinstance(source, bytes):
             listed.append({"name": name, **pieces.add([source])})
@@ -88,16 +96,28 @@ def upload(transport: Transport, tenant: str | None, files: Iterable[tuple[str, 
 
 
 def upload_items(transport: Transport, tenant: str | None, items: Iterable[object]) -> dict[str, Any]:
-    """Uploads the items of an array as they come."""
+    """Uploads the items of an array, once all of them are known to be within the limits."""
+    too_many = Refused(f"an array has at most {MEMBERS_MAX:,} members; submit several", 400)
+    if isinstance(items, Sized) and len(items) > MEMBERS_MAX:
+        raise too_many
     pieces, count = _Pieces(transport, tenant), 0
-
-    def lines() -> Iterator[bytes]:
-        nonlocal count
+    with tempfile.SpooledTemporaryFile(PIECE_BYTES) as lines:
         for item in items:
-            yield encode(item, f"items[{count}]") + b"\n"
+            if count == MEMBERS_MAX:
+                raise too_many
+            lines.write(_checked_item(item, f"items[{count}]") + b"\n")
             count += 1
+        lines.seek(0)
+        return {**pieces.add(iter(lambda: lines.read(CHUNK_BYTES), b"")), "count": count, "pieces": pieces.finish()}
 
-    return {**pieces.add(lines()), "count": count, "pieces": pieces.finish()}
+
+def _checked_item(item: object, name: str) -> bytes:
+    line = encode(item, name)
+    if len(line) > ITEM_BYTES_MAX:
+        raise Refused(f"{name} is longer than the 1 MiB of an item; send its data with `item_files`", 400)
+    if line.count(b"[") + line.count(b"{") > NESTING_MAX and nesting(line.decode()) > NESTING_MAX:
+        raise Refused(f"{name} nests more than {NESTING_MAX} lists and objects; flatten it, or use a file", 400)
+    return line
 
 
 def is_there(file: Mapping[str, Any], folder: Path, force: bool) -> bool:

@@ -1,5 +1,6 @@
 """Values on their way through JSON. One that would arrive as something else is refused, with its place."""
 
+import itertools
 import json
 import math
 import os
@@ -77,6 +78,12 @@ def encode(value: object, name: str = "the value") -> bytes:
         raise error.kind(f"{name}{error.place}: {error.why}") from None
     except RecursionError:
         raise ValueError(f"{name} contains itself, or is nested too deeply") from None
+
+
+def nesting(text: str) -> int:
+    """Returns the most lists and objects inside each other."""
+    steps = ((token[0] in ("[", "{")) - (token[0] in ("]", "}")) for token in _TOKEN.finditer(text))
+    return max(itertools.accumulate(steps), default=0)
 
 
 def _end_of_value(text: str, start: int) -> int:

@@ -4,6 +4,7 @@ import os
 import subprocess
 import tempfile
 import uuid
+from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import Executor
 from datetime import timedelta
@@ -14,6 +15,7 @@ from urllib.parse import quote
 from ._files import Files, PathLike, named, upload, upload_items
 from ._http import Transport
 from ._json import encode
+from ._process import PerProcess
 from .array import Array
 from .errors import RiftmeshError
 from .job import Job, Remote, Watcher
@@ -69,6 +71,8 @@ class Cluster:
     ) -> None:
         self._transport = Transport(url, key, ca, patience)
         self._watcher = Watcher(self._transport)
+        # The executors' latest jobs whose results have arrived.
+        self._received = PerProcess[deque[str]](deque)
 
     def __enter__(self) -> Self:
         return self

@@ -16,8 +16,8 @@ from typing import Any, ParamSpec, TypeVar
 
 from ._process import PerProcess
 from .cluster import Cluster, Options
-from .errors import Refused, TaskError, Unavailable
-from .job import Job
+from .errors import Refused, RiftmeshError, TaskError, Unavailable
+from .job import Job, Remote
 from .worker import FAILURE_FOLDER, Failure, Fatal, Stopping, current_job, is_stopping
 
 P = ParamSpec("P")
@@ -30,6 +30,8 @@ INLINE_BYTES_MAX = 11 << 10
 CALL_FILE = "call.pickle"
 # The output of a call that has raised.
 EXCEPTION_FILE = "exception.pickle"
+# The number of calls whose jobs stay for their logs after their results have arrived.
+RECEIVED_KEPT = 100
 
 
 def _dumps(value: object) -> bytes:
@@ -83,8 +85,11 @@ def run(python: str, call: str | None = None) -> dict[str, str]:
 class Call(Job):
     """The job of one call."""
 
+    is_received = False
+
     def _outcome(self, record: dict[str, Any]) -> tuple[Any, BaseException | None]:
         result, failure = super()._outcome(record)
+        self.is_received = True
         if failure is None and "returned" in result:
             return pickle.loads(base64.b64decode(result["returned"])), None
         # The package of the last release answers an exception as a result.
@@ -111,6 +116,7 @@ class FunctionExecutor(Executor):
             raise Refused("no worker offers the task `python`; add [task.python] to its node.toml")
         self._cluster = cluster
         self._options: Options = {"keep": "1h", **options}
+        self._deletes = "keep" not in options
         # A forked child neither waits for its parent's calls nor cancels them.
         self._open = PerProcess[dict[Job, None]](dict)
         self._is_shut_down = False
@@ -127,7 +133,20 @@ class FunctionExecutor(Executor):
         job, calls = Call(self._cluster._watcher, record), self._open.get()
         calls[job] = None
         job.add_done_callback(calls.pop)
+        if self._deletes:
+            job.add_done_callback(self._delete_older)
         return job
+
+    def _delete_older(self, call: Future[Any]) -> None:
+        """Deletes the job of an earlier call whose future has its result, or a long loop would use up the room."""
+        if not (isinstance(call, Call) and call.is_received):
+            return
+        received, transport = self._cluster._received.get(), self._cluster._transport
+        received.append(call.id)
+        if len(received) > RECEIVED_KEPT:
+            # A job that cannot be deleted now expires after its hour.
+            with contextlib.suppress(RiftmeshError), transport.limited(patience=0):
+                Remote(transport, received.popleft()).delete()
 
     def cancel_calls(self, *, spare_running: bool) -> None:
         """Cancels the open calls. The newest go first, so that none of them takes a slot that an older one frees."""
