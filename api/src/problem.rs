@@ -179,6 +179,8 @@ problem_codes! { released {
     StoreFull = "store-full", Warning;
     /// A node cannot list its folder `blobs`, so it neither copies nor checks files.
     BlobsUnreadable = "blobs-unreadable", Warning;
+    /// A tenant's jobs and results fill its room, so that its next jobs are refused.
+    ResultsFull = "results-full", Warning;
 } }
 
 /// Something that is wrong, identified by its code and subject.

@@ -133,6 +133,14 @@ groups:
           summary: A worker offers tasks that its token does not allow.
           description: Run `riftmesh status` for the subject and what to do.
 
+      - alert: RiftmeshResultsFull
+        expr: job_code:riftmesh_problems:max{code="results-full"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: A tenant's jobs and results fill its room, so that its next jobs are refused.
+          description: Run `riftmesh status` for the subject and what to do.
+
       - alert: RiftmeshDiskSlow
         expr: job_code:riftmesh_problems:max{code="disk-slow"} > 0
         for: 2m

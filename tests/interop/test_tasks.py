@@ -78,7 +78,7 @@ def test_files_go_in_and_out_on_the_command_line(nodes, tmp_path):
     with send(f"{voter.url}/v1/tasks/{first}/file?name=big", headers={"Range": "bytes=16777210-16777220"}) as part:
         assert (part.status, part.read()) == (206, data[16777210:16777221])
     voter.run("job", "delete", first)
-    assert "no job" in failing(voter, "job", "show", first)
+    assert "has been deleted" in failing(voter, "job", "show", first)
 
 
 def test_jobs_are_futures(cluster):

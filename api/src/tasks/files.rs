@@ -155,7 +155,7 @@ pub struct UploadedItems {
 pub struct UploadStatus {
     /// The piece's digest.
     pub sha256: Checksum,
-    /// True if the caller's tenant can name the piece in a submission.
+    /// True if the piece stays until a submission of the caller's tenant names it, for up to a day.
     pub stored: bool,
 }
 

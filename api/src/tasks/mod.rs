@@ -6,6 +6,7 @@ mod events;
 mod files;
 mod job;
 mod json;
+mod limits;
 mod text;
 
 use std::time::Duration;
@@ -20,6 +21,7 @@ pub use job::{
     TaskRef, TaskStatus, WhyAnswer, WorkerVerdict,
 };
 pub use json::JsonText;
+pub use limits::{ITEM_BYTES_MAX, ItemReader, NESTING_MAX, check_item, check_nesting};
 pub use text::{OutputOf, TaskText, WaitRequest};
 
 /// The longest wait of one request. A longer one is cut to this.

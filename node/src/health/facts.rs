@@ -11,6 +11,7 @@ use riftmesh_statemachine::attempt::NodeCooldown;
 use riftmesh_statemachine::files::FileLoss;
 use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
 use riftmesh_statemachine::query::{DeadJobs, JobCount, JobFilter, SessionView};
+use riftmesh_statemachine::task::TenantRoom;
 use riftmesh_statemachine::trust::rights::NodeRights;
 use riftmesh_statemachine::waiting::UnschedulableJobs;
 
@@ -143,6 +144,8 @@ pub struct HealthFacts {
     pub unschedulable: Option<UnschedulableJobs>,
     /// The files that have too few copies although the stores have had time.
     pub at_risk: FileLoss,
+    /// The room of each tenant that has tasks.
+    pub task_rooms: Vec<TenantRoom>,
     /// The findings of the workload's own rules.
     pub workload: Vec<RuleFinding>,
 }
@@ -184,6 +187,7 @@ impl HealthFacts {
             all_ready: state.jobs_in(JobPhase::Ready),
             dead: dead.collect(),
             unschedulable: state.stranded(),
+            task_rooms: state.task_rooms().collect(),
             workload: Vec::new(),
             observed,
         };

@@ -17,6 +17,13 @@ impl Sources {
         query: &HistoryQuery,
         filter: &ListFilter,
     ) -> Result<HistoryAnswer<JobAnswer>, AnswerError> {
+        let fate = |job| {
+            self.raft
+                .read(|_, state| Some(state.removed_task(job)?.fate()))
+        };
+        if let Some(fate) = query.job.and_then(fate) {
+            return Err(AnswerError::NotFound(fate));
+        }
         let look = self
             .raft
             .read(|_, state| HistoryLook::filtered(query, filter, state))

@@ -283,6 +283,9 @@ impl Sources {
     fn job(&self, job: JobId) -> Result<JobAnswer, AnswerError> {
         let found = self.raft.read(|_, state| {
             let record = state.job_record(job).ok_or_else(|| {
+                if let Some(label) = state.removed_task(job) {
+                    return label.fate();
+                }
                 format!("there is no job {job} among the unfinished and recently finished jobs; `job history {job}` looks further")
             })?;
             let (task, phase) = (&record.spec.task, record.state.phase());

@@ -4,12 +4,14 @@
 //! limits that it lacks are enforced here. Without them, one worker could grow the state, or the time to apply an
 //! entry, without bound.
 
+use riftmesh_api::tasks::check_nesting;
 use riftmesh_base::ConfigurationName;
 use riftmesh_base::limits::NOTE_BYTES_MAX;
 use riftmesh_statemachine::cause::NameKind;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::{JobKind, JobOwner, JobPhase};
 use riftmesh_statemachine::lock::LockVerb;
+use riftmesh_statemachine::task::{TaskResult, TaskVerb};
 use riftmesh_statemachine::trust::TrustVerb;
 use riftmesh_statemachine::trust::keys::KeyVerb;
 use riftmesh_statemachine::{State, check_name};
@@ -64,6 +66,15 @@ impl Admission {
             }
             Body::Fail { error, .. } => {
                 error.truncate(error.floor_char_boundary(error_bytes_max()));
+                Ok(())
+            }
+            // Clients could not read such a result, nor the other results in the same answer.
+            Body::Task(TaskVerb::End { ending, .. }) => {
+                if let TaskResult::Done(result) = &ending.result
+                    && let Err(why) = check_nesting("the result", result)
+                {
+                    ending.result = TaskResult::failed(why, false);
+                }
                 Ok(())
             }
             Body::Submit(submission) if submission.jobs.iter().any(|job| job.purpose.is_some()) => {

@@ -146,6 +146,7 @@ impl VoterService {
                 return Err(Response::Invalid { reason });
             }
         }
+        self.check_admission(&command.body).await?;
         command.body = command.body.ordered_at(self.node_of(caller));
         if let Body::Task(TaskVerb::Upload { holder, quota, .. }) = &mut command.body {
             *holder = self.node_of(caller);
@@ -158,6 +159,32 @@ impl VoterService {
             crate::protocol::trace::attach(&mut command.body);
         }
         Ok(command)
+    }
+
+    /// Refuses work that could not be kept, and retries that must not run.
+    async fn check_admission(&self, body: &Body) -> Result<(), Response> {
+        let check = || {
+            self.raft
+                .read(|index, state| state.check_admission(body).map_err(|cause| (index, cause)))
+        };
+        if check().is_ok() {
+            return Ok(());
+        }
+        // An older state may lack a deletion, or an earlier transmission of this very command.
+        if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
+            return Err(self.not_leader());
+        }
+        check().map_err(|(index, cause)| match cause {
+            Cause::NoRoom {
+                is_passing: true, ..
+            } => Response::Overloaded {
+                retry_after: Millis::from_secs(1),
+            },
+            cause => Response::Applied {
+                index,
+                reply: Reply::Refused(cause.into()),
+            },
+        })
     }
 
     async fn propose(&self, caller: Caller, command: Command) -> Response {

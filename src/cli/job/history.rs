@@ -100,7 +100,9 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<Exit> {
     }
     match args.id {
         Some(job) if answer.jobs.is_empty() && answer.broken.is_none() => {
-            let why = format!("no job {job} has ended; `job show {job}` shows unfinished jobs");
+            let why = format!(
+                "the history has no built-in job {job}; `job show {job}` shows tasks and unfinished jobs"
+            );
             Ok(report_failure(&missing(&envelope, why)))
         }
         _ => Ok(Exit::of(answer.broken.is_none())),

@@ -95,12 +95,13 @@ Exit codes: 0 all are done, 1 one has failed, or there is no such task, 3 no vot
     /// Download the files that a task or an array has made
     #[command(after_help = task::files::FETCH_EXAMPLES)]
     Fetch(task::files::FetchArgs),
-    /// Delete a finished task or array with its results and files
+    /// Delete finished tasks or arrays with their results and files
     #[command(after_help = "\
-Example:
+Examples:
   riftmesh job delete j42
+  riftmesh job delete $(riftmesh job tasks --status completed --json | jq -r '.jobs[].id')
 Exit codes: 0 deleted, 1 there is no such task, or it has not ended, 3 no voter answered")]
-    Delete(task::JobArgs),
+    Delete(task::DeleteArgs),
     /// Start a task's program, and end all that it starts (used by nodes)
     #[command(hide = true)]
     Reap,

@@ -75,6 +75,7 @@ impl TaskClient {
 
     /// Submits a job or an array, and waits for its end. One without a name gets a random one, so it runs only once.
     pub fn submit(&self, text: &TaskText, wait: Duration) -> Result<TaskJob, AskError> {
+        text.check().map_err(CallFailure::Refused)?;
         let mut text = text.clone();
         text.name
             .get_or_insert_with(|| format!("{:032x}", rand::random::<u128>()));

@@ -6,13 +6,14 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use riftmesh_statemachine::bounds::FOLDER_PARTS_MAX;
 use riftmesh_userio::path::folder_of;
 use serde_json::json;
 
 use super::{AskError, CallFailure, TaskClient, url};
 use crate::tasks::{
-    Checksum, ChecksumWriter, FileInfo, FolderKind, TaskRef, UPLOAD_BYTES_MAX, UploadStatus,
-    UploadedFolder, UploadedItems,
+    Checksum, ChecksumWriter, FileInfo, FolderKind, ItemReader, TaskRef, UPLOAD_BYTES_MAX,
+    UploadStatus, UploadedFolder, UploadedItems,
 };
 
 const CHUNK_BYTES: usize = 256 << 10;
@@ -79,6 +80,7 @@ impl TaskClient {
         files: &[(String, PathBuf)],
         progress: &mut dyn FnMut(u64),
     ) -> Result<UploadedFolder, AskError> {
+        check_size(files)?;
         let (mut sender, mut listed) = (PieceSender::new(self), Vec::new());
         let (mut chunk, mut total) = (vec![0; CHUNK_BYTES], 0);
         for (name, path) in files {
@@ -105,25 +107,20 @@ impl TaskClient {
         })
     }
 
-    /// Uploads the items of an array, one JSON value per line. Empty lines are skipped.
+    /// Uploads the items of an array, one JSON value per line, and stops at the first bad one. Empty lines are skipped.
+    /// An [`ItemReader`] can check them all beforehand.
     pub fn upload_items(&self, lines: &mut dyn BufRead) -> Result<UploadedItems, AskError> {
         let (mut sender, mut digest) = (PieceSender::new(self), ChecksumWriter::default());
-        let mut items = UploadedItems::default();
-        for (number, line) in (1..).zip(lines.lines()) {
-            let refused = |reason: &dyn std::fmt::Display| {
-                CallFailure::Refused(format!("line {number} of the items is not JSON: {reason}"))
-            };
-            let line = line.map_err(|error| refused(&error))? + "\n";
-            if line.trim().is_empty() {
-                continue;
+        let (mut reader, mut items) = (ItemReader::new(lines), UploadedItems::default());
+        let refused = |why| CallFailure::Refused(format!("the items, {why}"));
+        while let Some(item) = reader.next_item().map_err(refused)? {
+            for bytes in [item.as_bytes(), b"\n"] {
+                digest.update(bytes);
+                sender.add(bytes)?;
+                items.bytes += bytes.len() as u64;
             }
-            serde_json::from_str::<serde::de::IgnoredAny>(&line)
-                .map_err(|error| refused(&error))?;
-            digest.update(line.as_bytes());
-            sender.add(line.as_bytes())?;
-            items.count += 1;
-            items.bytes += line.len() as u64;
         }
+        items.count = reader.count();
         (items.sha256, items.pieces) = (digest.finish(), sender.finish()?);
         Ok(items)
     }
@@ -202,6 +199,27 @@ impl TaskClient {
         }
         Ok(())
     }
+}
+
+/// Checks that the files fit into one folder.
+fn check_size(files: &[(String, PathBuf)]) -> Result<(), AskError> {
+    const GIB: u64 = 1 << 30;
+    let sizes = files.iter().map(|(_, path)| {
+        let metadata = path.metadata();
+        metadata
+            .map(|file| file.len())
+            .map_err(|error| local("read", path, &error))
+    });
+    let bytes = sizes.sum::<Result<u64, _>>()?;
+    let max = FOLDER_PARTS_MAX as u64 * UPLOAD_BYTES_MAX as u64;
+    if bytes <= max {
+        return Ok(());
+    }
+    Err(CallFailure::Refused(format!(
+        "the files have {} GiB; at most {} GiB are allowed for one job",
+        bytes.div_ceil(GIB),
+        max / GIB
+    )))
 }
 
 fn local(verb: &str, path: &Path, error: &io::Error) -> AskError {

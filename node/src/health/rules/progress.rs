@@ -12,10 +12,14 @@ use crate::health::tracker::RuleFinding;
 
 /// A job's death is a problem for this long.
 const DEATH_SHOWN: Millis = Millis::from_secs(3_600);
+/// A tenant's room counts as full when less than this is free, which is more than the largest job needs.
+const ROOM_BYTES_MIN: u64 = 1 << 20;
+
 pub fn findings(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> {
     let mut found = stalled_jobs(facts);
     found.extend(dead_jobs(facts));
     found.extend(growing_queue(facts, memory));
+    found.extend(full_rooms(facts));
     // Without workers, this would only repeat `no-workers`.
     if facts.nodes.iter().any(NodeFacts::takes_jobs) {
         found.extend(unschedulable(facts));
@@ -32,6 +36,28 @@ fn unschedulable(facts: &HealthFacts) -> Option<RuleFinding> {
     let advice = format!("`riftmesh job show {}` says what is needed", jobs.first);
     Some(RuleFinding::new(
         Code::JobsUnschedulable,
+        CLUSTER,
+        summary,
+        advice,
+    ))
+}
+
+fn full_rooms(facts: &HealthFacts) -> Option<RuleFinding> {
+    let rooms = facts.task_rooms.iter();
+    let full = rooms.filter(|room| room.used + ROOM_BYTES_MIN > room.limit);
+    let largest = full.clone().max_by_key(|room| room.used)?;
+    let summary = format!(
+        "{} tenant(s) have no room for more jobs; {:?} has the most, {} MiB",
+        full.count(),
+        largest.tenant,
+        largest.used >> 20
+    );
+    let advice = format!(
+        "`riftmesh job delete` some of `riftmesh job tasks --tenant {:?}`, and submit with a shorter `--keep`",
+        largest.tenant
+    );
+    Some(RuleFinding::new(
+        Code::ResultsFull,
         CLUSTER,
         summary,
         advice,

@@ -1,6 +1,7 @@
 //! Planted troubles and healthy hours in virtual time, with the default limits.
 
 mod absences;
+mod rooms;
 mod troubles;
 
 use riftmesh_api::problem::{ProblemKind as Code, Silence};

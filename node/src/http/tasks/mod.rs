@@ -6,6 +6,7 @@ mod jobs;
 mod results;
 mod stored;
 mod submit;
+mod text;
 mod views;
 
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::job::StoredJob;
 use riftmesh_statemachine::reply::{Refusal, Reply};
+use riftmesh_statemachine::task::TaskLabel;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
@@ -199,7 +201,13 @@ impl Viewer {
                         "{job} is a member of an array; ask for {}.{index}",
                         array.id
                     ),
-                    None => format!("there is no task {job}, or it is no longer kept"),
+                    None => state
+                        .removed_task(job)
+                        .filter(|label| self.sees(&label.tenant))
+                        .map_or_else(
+                            || format!("there is no task {job}, or it is no longer kept"),
+                            TaskLabel::fate,
+                        ),
                 },
             )
         })

@@ -7,7 +7,9 @@ use std::io;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use riftmesh_api::tasks::{JsonText, MemberResult, PAGE_RESULTS_MAX, ResultPage, TaskJob};
+use riftmesh_api::tasks::{
+    JsonText, MemberResult, PAGE_RESULTS_MAX, ResultPage, TaskJob, check_nesting,
+};
 use riftmesh_httpd::answer::AnswerError;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::bounds::RESULT_BYTES_MAX;
@@ -175,7 +177,8 @@ impl TaskHandler {
         Ok(bytes)
     }
 
-    /// Reads a folder of one file. If that is no JSON, it returns `None`: it must not spoil an answer about others.
+    /// Reads a folder of one file. If that is no JSON or too deep, it returns `None`: it must not spoil an answer
+    /// about others.
     async fn read_json(&self, only: FolderManifest) -> Result<Option<JsonText>, AnswerError> {
         let mut pieces = BTreeMap::new();
         for piece in only.pieces() {
@@ -190,7 +193,8 @@ impl TaskHandler {
             for file in only.files() {
                 copy_file(&only, file, open, &mut bytes).map_err(unavailable)?;
             }
-            Ok(serde_json::from_slice(&bytes).ok())
+            let json = serde_json::from_slice::<JsonText>(&bytes).ok();
+            Ok(json.filter(|json| check_nesting("it", json.as_str()).is_ok()))
         });
         read.await.map_err(unavailable)?
     }

@@ -1,5 +1,7 @@
 //! The routes that upload pieces and submit tasks.
 
+use std::fs::File;
+use std::io::{self, BufReader, Read};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,18 +12,21 @@ use axum::http::{HeaderMap, StatusCode, header};
 use futures::StreamExt;
 use riftmesh_api::answers::Envelope;
 use riftmesh_api::client::CallFailure;
-use riftmesh_api::tasks::{Checksum, FileInfo, TaskJob, TaskText, UPLOAD_BYTES_MAX, UploadStatus};
+use riftmesh_api::tasks::{
+    Checksum, FileInfo, ItemReader, TaskJob, TaskText, UPLOAD_BYTES_MAX, UploadStatus,
+};
 use riftmesh_base::Scope::Submit;
 use riftmesh_base::{BlobHash, Millis};
 use riftmesh_httpd::answer::{AnswerError, FILE};
 use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::Route;
 use riftmesh_statemachine::State;
+use riftmesh_statemachine::cause::Cause;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::{JobOwner, Task, TaskSpec};
 use riftmesh_statemachine::reply::Reply;
 use riftmesh_statemachine::submission::{JobOption, NewTask};
-use riftmesh_statemachine::task::{ArraySpec, TaskInput, TaskSetup, Uploader};
+use riftmesh_statemachine::task::{ArraySpec, TaskInput, TaskSetup, TaskVerb, Uploader};
 use riftmesh_statemachine::terms::{KeyScope, Terms};
 use riftmesh_tasks::folder::{
     FolderFile, FolderManifest, FolderPacker, FolderPiece, ITEM_FILES, ITEMS_FILE, check_name,
@@ -29,7 +34,10 @@ use riftmesh_tasks::folder::{
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
+use serde_json::value::RawValue;
+use tokio::task::spawn_blocking;
 
+use super::text::{CheckedText, ItemLines};
 use super::views::has_ended;
 use super::{Answer, Handler, TaskHandler, Viewer, Wait, WaitParameter, invalid, unavailable};
 use crate::blobs::NewFiles;
@@ -41,6 +49,8 @@ const TEXT_BYTES_MAX: usize = 16 << 20;
 /// The time for which a piece, and a manifest, waits for its second copy.
 const PIECE_PATIENCE: Duration = Duration::from_secs(120);
 const MANIFEST_PATIENCE: Duration = Duration::from_secs(10);
+/// The most pieces of uploaded items that a submission reads. More would take longer than a client waits.
+const ITEM_PIECES_CHECKED: usize = 4;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -71,7 +81,7 @@ pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
         piece(Route::get(
             "/v1/uploads/{sha256}",
             Submit,
-            "Says whether a piece has been uploaded.",
+            "Says whether a piece has been uploaded, and then keeps it for one submission.",
             status,
             node(),
         )),
@@ -103,12 +113,26 @@ async fn status(
         node.confirmed().await?,
     );
     // A piece whose only holder died during the upload has to come again.
-    let stored = state
+    let file = state
         .upload_by_sha256(&tenant, BlobHash(sha256.0))
-        .is_some_and(|file| {
-            let first = state.holders(file).first().copied();
-            first.is_some_and(|writer| state.has_second_copy(file, writer))
+        .filter(|file| {
+            let first = state.holders(*file).first().copied();
+            first.is_some_and(|writer| state.has_second_copy(*file, writer))
         });
+    let stored = match file {
+        // The client will not send the piece, so it must outlive the jobs that keep it now.
+        Some(file) if state.has_level_10() => {
+            match node
+                .propose(Body::Task(TaskVerb::Renew { tenant, file }))
+                .await
+            {
+                Ok(_) => true,
+                Err(AnswerError::Refused(_)) => false,
+                Err(error) => return Err(unavailable(error)),
+            }
+        }
+        file => file.is_some(),
+    };
     Ok(node.responder.linearizable(upload_status(sha256, stored)))
 }
 
@@ -136,16 +160,13 @@ async fn upload(
     let _room = node.uploads.acquire().await.map_err(unavailable)?;
     let piece = read_piece(body).await?;
     // The leader checks again. This check keeps the piece off the disk.
-    let (used, quota) = raft.read(|_, state| (state.uploaded_bytes(&tenant), task_quota(state)));
-    let is_known = raft.read(|_, state| {
-        state
-            .upload_by_sha256(&tenant, BlobHash(sha256.0))
-            .is_some()
-    });
-    if !is_known && used + piece.len() as u64 > quota {
-        let cause = riftmesh_statemachine::cause::Cause::OverQuota { tenant, quota };
-        return Err(AnswerError::Refused(cause.to_string()).into());
-    }
+    let fits = raft.read(
+        |_, state| match state.upload_by_sha256(&tenant, BlobHash(sha256.0)) {
+            Some(_) => Ok(()),
+            None => state.check_quota(&tenant, piece.len() as u64, task_quota(state)),
+        },
+    );
+    fits.map_err(|cause| AnswerError::Refused(cause.to_string()))?;
     let store = move |files: &mut NewFiles| {
         let found = Checksum::of(&piece);
         anyhow::ensure!(
@@ -198,14 +219,58 @@ impl TaskHandler {
         }
     }
 
+    /// Checks that the tenant has room for a submission. The leader checks again; this check comes before the files.
+    async fn check_room(&self, submission: &Body) -> Result<(), AnswerError> {
+        let fits = self
+            .raft()?
+            .read(|_, state| state.check_admission(submission));
+        if fits.is_ok() {
+            return Ok(());
+        }
+        let fits = self.confirmed().await?.check_admission(submission);
+        fits.map_err(|cause| match cause {
+            // Clients repeat the request, and so wait for the jobs before theirs.
+            Cause::NoRoom {
+                is_passing: true, ..
+            } => unavailable(cause),
+            _ => AnswerError::Refused(cause.to_string()),
+        })
+    }
+
+    /// Checks that uploaded lines are `count` items. In a very large file, a bad item only fails its member.
+    async fn check_items(&self, lines: &FolderManifest, count: u64) -> Result<(), AnswerError> {
+        if lines.pieces().len() > ITEM_PIECES_CHECKED {
+            return Ok(());
+        }
+        let mut pieces = Vec::new();
+        for piece in lines.pieces() {
+            pieces.push(self.piece(piece.hash).await?);
+        }
+        let checked = spawn_blocking(move || {
+            let mut lines: Box<dyn Read> = Box::new(io::empty());
+            for piece in &pieces {
+                lines = Box::new(lines.chain(File::open(piece.path()).map_err(unavailable)?));
+            }
+            let mut items = ItemReader::new(BufReader::new(lines));
+            let refused = |why| invalid(format!("`items_upload`, {why}"));
+            while items.count() < count {
+                let item = items.next_item().map_err(refused)?;
+                item.ok_or_else(|| refused(format!("the file has fewer than {count} items")))?;
+            }
+            Ok(())
+        });
+        checked.await.map_err(unavailable)?
+    }
+
     /// Stores the manifests of the input folder and of the array's items.
     async fn store_folders(
         &self,
         tenant: &str,
-        text: &mut TaskText,
+        text: &TaskText,
+        items: Option<ItemLines>,
     ) -> Result<[Option<BlobHash>; 2], AnswerError> {
         if text.input.is_none()
-            && text.items.is_none()
+            && items.is_none()
             && text.items_upload.is_none()
             && text.item_files.is_none()
         {
@@ -224,7 +289,9 @@ impl TaskHandler {
             let mut file = FileInfo::default();
             (file.name, file.bytes, file.sha256) =
                 (ITEMS_FILE.to_owned(), lines.bytes, lines.sha256);
-            parts.push(folder(&[file], &lines.pieces)?);
+            let uploaded = folder(&[file], &lines.pieces)?;
+            self.check_items(&uploaded, lines.count).await?;
+            parts.push(uploaded);
         }
         if let Some(own) = &text.item_files {
             parts.push(
@@ -233,13 +300,8 @@ impl TaskHandler {
                     .map_err(invalid)?,
             );
         }
-        let items = text.items.take();
         let store = move |files: &mut NewFiles| {
-            if let Some(items) = items {
-                let lines: String = items
-                    .iter()
-                    .flat_map(|item| [item.as_str(), "\n"])
-                    .collect();
+            if let Some(ItemLines { lines, .. }) = items {
                 let mut packer = FolderPacker::new(|piece: &[u8]| files.add(piece, None));
                 packer.add(ITEMS_FILE, lines.as_bytes(), false)?;
                 parts.push(packer.finish()?);
@@ -303,8 +365,8 @@ fn manifest(
 }
 
 /// Returns the array that the text describes, without its items.
-fn array_of(text: &TaskText) -> Result<Option<ArraySpec>, AnswerError> {
-    let listed = text.items.as_ref().map(|items| items.len() as u64);
+fn array_of(CheckedText { text, items }: &CheckedText) -> Result<Option<ArraySpec>, AnswerError> {
+    let listed = items.as_ref().map(|items| items.count);
     let uploaded = text.items_upload.as_ref().map(|items| items.count);
     let clamped = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
     match Vec::from_iter([text.count, listed, uploaded].into_iter().flatten())[..] {
@@ -327,14 +389,15 @@ fn array_of(text: &TaskText) -> Result<Option<ArraySpec>, AnswerError> {
     }
 }
 
-fn new_task(text: TaskText, mut setup: TaskSetup) -> Result<NewTask, AnswerError> {
+/// Returns the job without its uploaded folders.
+fn new_task(text: &TaskText, mut setup: TaskSetup) -> Result<NewTask, AnswerError> {
     let params = text.params.as_ref().map_or("{}", |params| params.as_str());
-    let mut spec = TaskSpec::plain(Task::Named(text.task.into()), params);
+    let mut spec = TaskSpec::plain(Task::Named(text.task.as_str().into()), params);
     // The name also makes this node's own retries safe.
-    let name = text.name.filter(|name| !name.is_empty());
+    let name = text.name.clone().filter(|name| !name.is_empty());
     spec.unique_key = Some(name.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>())));
-    spec.after = text.after;
-    for output in text.input_from {
+    spec.after.clone_from(&text.after);
+    for output in &text.input_from {
         output
             .name
             .as_deref()
@@ -343,7 +406,7 @@ fn new_task(text: TaskText, mut setup: TaskSetup) -> Result<NewTask, AnswerError
         spec.after.push(output.job);
         setup.inputs.push(TaskInput {
             from: Some(output.job),
-            path: output.name,
+            path: output.name.clone(),
             ..TaskInput::default()
         });
     }
@@ -358,7 +421,7 @@ fn new_task(text: TaskText, mut setup: TaskSetup) -> Result<NewTask, AnswerError
     setup.keep = text.keep.map_or(setup.keep, Millis::from);
     let mut terms = Terms {
         tenant: setup.tenant.clone(),
-        labels: text.labels,
+        labels: text.labels.clone(),
         scope: KeyScope::Tenant,
         ..Terms::default()
     };
@@ -402,28 +465,45 @@ async fn submit(
     Extract(node): Handler,
     viewer: Viewer,
     Wait(wait): Wait,
-    Json(mut text): Json<TaskText>,
+    Json(body): Json<Box<RawValue>>,
+) -> Result<Json<Envelope<TaskJob>>, ApiError> {
+    let checked = CheckedText::parse(body)?;
+    Ok(submit_checked(&node, &viewer, wait, checked).await?)
+}
+
+async fn submit_checked(
+    node: &TaskHandler,
+    viewer: &Viewer,
+    wait: Duration,
+    checked: CheckedText,
 ) -> Answer<TaskJob> {
-    let (tenant, array) = (viewer.acting_for(text.tenant.as_deref())?, array_of(&text)?);
-    let [input, items] = node.store_folders(&tenant, &mut text).await?;
-    let uploaded = input.map(|folder| TaskInput {
-        folder: Some(folder),
-        ..TaskInput::default()
-    });
+    let (array, CheckedText { text, items }) = (array_of(&checked)?, checked);
+    let tenant = viewer.acting_for(text.tenant.as_deref())?;
     let setup = TaskSetup {
-        inputs: Vec::from_iter(uploaded),
-        array: array.map(|array| ArraySpec { items, ..array }),
-        tenant,
+        array,
+        tenant: tenant.clone(),
         ..TaskSetup::default()
     };
-    let task = new_task(text, setup)?;
-    let (owner, spec) = (JobOwner::User, task.spec.clone());
-    let reply = node
-        .propose(Body::SubmitTasks {
-            owner,
-            jobs: vec![task],
-        })
-        .await?;
+    let mut task = new_task(&text, setup)?;
+    let submission = |task: &NewTask| Body::SubmitTasks {
+        owner: JobOwner::User,
+        jobs: vec![task.clone()],
+    };
+    node.check_room(&submission(&task)).await?;
+    let [input, items] = node.store_folders(&tenant, &text, items).await?;
+    // The lists of files would otherwise stay in memory for the whole wait.
+    drop(text);
+    if let Some(setup) = &mut task.spec.setup {
+        setup.array = array.map(|array| ArraySpec { items, ..array });
+        if input.is_some() {
+            let uploaded = TaskInput {
+                folder: input,
+                ..TaskInput::default()
+            };
+            setup.inputs.insert(0, uploaded);
+        }
+    }
+    let reply = node.propose(submission(&task)).await?;
     let Some(&id) = (match &reply {
         Reply::Submitted { jobs } => jobs.first(),
         _ => None,
@@ -433,7 +513,7 @@ async fn submit(
     if node.raft()?.read(|_, state| {
         state
             .job_record(id)
-            .is_some_and(|job| !is_same_work(&job.spec, &spec))
+            .is_some_and(|job| !is_same_work(&job.spec, &task.spec))
     }) {
         return Err(AnswerError::Refused(format!(
             "{id} has this name, but another task, parameters or files; choose another name, or delete {id}"

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use riftmesh_api::tasks::{ITEM_BYTES_MAX, check_nesting};
 use riftmesh_base::{BlobHash, FencingToken, JobId};
 use riftmesh_statemachine::bounds::RESULT_BYTES_MAX;
 use riftmesh_statemachine::job::TaskGrant;
@@ -28,8 +29,6 @@ use crate::worker::grant::WORK_DIR;
 /// The number of arrays whose items stay ready, and for how long.
 const ARRAYS_KEPT: usize = 16;
 const ITEMS_LIFE: Duration = Duration::from_secs(3_600);
-/// The longest item.
-const ITEM_BYTES_MAX: u64 = 1 << 20;
 
 /// The contents of `job.json`, and the line that a warm program gets.
 #[derive(Serialize)]
@@ -173,14 +172,15 @@ impl ArrayItems {
             .with_context(|| format!("the items have no line {number}"))?;
         let start = index.checked_sub(1).map_or(0, |before| ends[before]);
         ensure!(
-            end - start <= ITEM_BYTES_MAX,
+            end - start <= (ITEM_BYTES_MAX + "\r\n".len()) as u64,
             "its item is larger than 1 MiB; send it as a file"
         );
         let mut line = vec![0; (end - start) as usize];
         file.read_exact_at(&mut line, start)?;
-        serde_json::from_slice(&line)
-            .map(Some)
-            .with_context(|| format!("line {number} of the items is not JSON"))
+        let item: Box<RawValue> = serde_json::from_slice(&line)
+            .with_context(|| format!("line {number} of the items is not JSON"))?;
+        check_nesting("its item", item.get()).map_err(anyhow::Error::msg)?;
+        Ok(Some(item))
     }
 }
 

@@ -1,6 +1,7 @@
 //! The `job` commands for users' own programs.
 
 pub mod files;
+mod items;
 pub mod list;
 pub mod logs;
 pub mod results;
@@ -29,6 +30,16 @@ pub struct JobArgs {
     ask: AskArgs,
 }
 
+/// Options of `job delete`.
+#[derive(Debug, Args)]
+pub struct DeleteArgs {
+    /// Job ids, such as `j42`
+    #[arg(value_name = "ID", required = true)]
+    ids: Vec<JobId>,
+    #[command(flatten)]
+    ask: AskArgs,
+}
+
 pub fn client(ask: &AskArgs) -> TaskClient {
     TaskClient::new(ask.client())
 }
@@ -45,11 +56,15 @@ pub fn are_tasks(ids: &[JobId], ask: &AskArgs) -> bool {
 }
 
 /// Runs `job delete`.
-pub fn delete(JobArgs { id, ask }: &JobArgs) -> anyhow::Result<Exit> {
-    client(ask).delete(*id)?;
-    match ask.json {
-        true => json(&serde_json::json!({"deleted": id}))?,
-        false => print_line(&format!("{id} is deleted")),
+pub fn delete(DeleteArgs { ids, ask }: &DeleteArgs) -> anyhow::Result<Exit> {
+    let client = client(ask);
+    for id in ids {
+        client.delete(*id)?;
+        if ask.json {
+            json(&serde_json::json!({"deleted": id}))?;
+        } else {
+            print_line(&format!("{id} is deleted"));
+        }
     }
     Ok(Exit::Ok)
 }

@@ -14,10 +14,10 @@ use riftmesh_base::duration::parse_duration;
 use riftmesh_base::limits::JOB_PAYLOAD_BYTES_MAX;
 use riftmesh_tasks::folder::{FILES_MAX, check_name};
 use riftmesh_userio::path::parse_path;
-use riftmesh_userio::text::{decode_text, named_file, read_text};
+use riftmesh_userio::text::{named_file, read_text};
 use serde_json::Value;
 
-use super::{byte_bar, client, results};
+use super::{byte_bar, client, items, results};
 use crate::cli::Exit;
 use crate::cli::common::query::AskArgs;
 use crate::output::{eprint_line, json, print_line};
@@ -188,7 +188,11 @@ impl TaskArgs {
             );
             return Ok(Exit::Usage);
         }
-        let (client, mut text) = (client(ask).for_tenant(job.tenant), TaskText::default());
+        let (client, mut text) = (
+            client(ask).for_tenant(job.tenant.clone()),
+            TaskText::default(),
+        );
+        text.tenant = job.tenant;
         text.task = self.task.unwrap_or_default();
         let pairs = self
             .param
@@ -213,14 +217,10 @@ impl TaskArgs {
                 Input::Output(output) => text.input_from.push(output),
             }
         }
+        text.check().map_err(anyhow::Error::msg)?;
+        let items = self.items.as_deref().map(items::checked).transpose()?;
         text.input = upload(&client, &paths)?;
-        if let Some(path) = &self.items {
-            let lines = match path.to_str() {
-                Some("-") => decode_text(std::io::stdin()),
-                _ => std::fs::File::open(path).and_then(decode_text),
-            };
-            let mut lines =
-                lines.with_context(|| format!("--items: cannot read {}", path.display()))?;
+        if let Some(mut lines) = items {
             text.items_upload = Some(client.upload_items(&mut lines)?);
         }
         let job = client.submit(&text, Duration::ZERO)?;

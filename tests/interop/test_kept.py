@@ -1,0 +1,134 @@
+"""What was accepted stays, and what is beyond a limit is refused before the work."""
+
+import hashlib
+import json
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from harness import TIMEOUT_SECONDS, wait_for
+from test_tasks import failing, shell, stop_learning, worker
+
+import riftmesh
+from riftmesh import _files, functions
+
+
+@pytest.fixture(scope="module")
+def voter(module_launcher):
+    (voter,) = module_launcher.voters()
+    stop_learning(voter)
+    worker(module_launcher, [voter], slots=4)
+    return voter
+
+
+@pytest.fixture
+def cluster(voter):
+    with riftmesh.Cluster(voter.address) as client:
+        yield client
+
+
+def is_stored(cluster, data):
+    return cluster._transport.get(f"/v1/uploads/{hashlib.sha256(data).hexdigest()}")["stored"]
+
+
+def nested(depth):
+    return json.loads("[" * depth + "]" * depth)
+
+
+def test_a_deletion_breaks_no_job_with_the_same_bytes(cluster):
+    def repeat(_):
+        for _ in range(10):
+            job = shell(cluster, "echo ok > output/status")
+            job.result(TIMEOUT_SECONDS)
+            job.delete()
+
+    with ThreadPoolExecutor(4) as threads:
+        list(threads.map(repeat, range(4)))
+
+
+def test_a_stored_piece_waits_for_its_submission(cluster):
+    script = "echo stored"
+    first = shell(cluster, script)
+    first.result(TIMEOUT_SECONDS)
+    folder = _files.upload(cluster._transport, None, [("run.sh", script.encode())])
+    first.delete()
+    second = cluster.job(cluster._transport.post("/v1/tasks", {"task": "shell", "input": folder})["id"])
+    second.result(TIMEOUT_SECONDS)
+    second.delete()
+    assert not is_stored(cluster, script.encode())
+
+
+def test_deleted_jobs_with_equal_outputs_free_their_quota(voter, cluster):
+    def write(letter):
+        job = shell(cluster, f"yes {letter} | head -c 700000 > output/a", tenant="small")
+        job.result(TIMEOUT_SECONDS)
+        return job.id
+
+    voter.run("config", "set", "tasks.quota-mib", "1")
+    try:
+        for job in [write("a"), write("a")]:
+            voter.run("job", "delete", job)
+        voter.run("job", "delete", write("b"), write("b"))
+    finally:
+        voter.run("config", "unset", "tasks.quota-mib")
+
+
+def test_an_expired_job_says_so(voter, cluster):
+    job = cluster.submit("quiet", keep="1s")
+    wait_for("its expiry", lambda: all(kept["id"] != job.id for kept in cluster.jobs()))
+    fate = f"{job} was done, and has expired"
+    with pytest.raises(riftmesh.Refused, match=fate):
+        job.info()
+    assert fate in failing(voter, "job", "show", job.id)
+    assert fate in failing(voter, "job", "history", job.id)
+
+
+def test_no_retry_follows_a_deleted_failure(voter, cluster):
+    first = cluster.submit("quiet", labels=["nobody"])
+    second = cluster.submit("quiet", after=first)
+    first.cancel()
+    first.delete()
+    assert f"{first} is cancelled" in failing(voter, "job", "retry", second.id)
+
+
+def test_an_executor_deletes_the_jobs_whose_results_have_arrived(cluster, monkeypatch):
+    monkeypatch.setattr(functions, "RECEIVED_KEPT", 2)
+    for options, kept in [({}, 2), ({"keep": "1h"}, 7)]:
+        with cluster.executor(**options) as executor:
+            assert [executor.submit(abs, -n).result(TIMEOUT_SECONDS) for n in range(5)] == list(range(5))
+        wait_for("the deletions", lambda kept=kept: len(cluster.jobs("python")) == kept, 20)
+
+
+def test_bad_items_are_refused_before_any_upload(voter, cluster, tmp_path):
+    (tmp_path / "input").write_text("never sent")
+    (tmp_path / "items").write_text(f'1\n"{"x" * (2 << 20)}"\n')
+    files = ("--input", tmp_path / "input", "--items", tmp_path / "items")
+    error = failing(voter, "job", "submit", "--task", "quiet", *files)
+    assert str(tmp_path / "items") in error and "line 2" in error and "1 MiB" in error
+    assert not is_stored(cluster, b"never sent")
+
+
+@pytest.mark.parametrize(
+    ("items", "limit"), [(range(10_000_001), "10,000,000"), (["x" * (2 << 20)], "1 MiB"), ([nested(101)], "100")]
+)
+def test_python_checks_its_items(cluster, items, limit):
+    with pytest.raises(riftmesh.Refused, match=limit):
+        cluster.map("quiet", items)
+
+
+def test_a_voter_checks_uploaded_items(cluster):
+    folder = _files.upload(cluster._transport, None, [("items", f"1\n{nested(101)}\n".encode())])
+    (file,) = folder["files"]
+    items = {"count": 2, "bytes": file["bytes"], "sha256": file["sha256"], "pieces": folder["pieces"]}
+    with pytest.raises(riftmesh.Refused, match="line 2: it nests"):
+        cluster._transport.post("/v1/tasks", {"task": "quiet", "items_upload": items})
+
+
+def test_inline_items_reach_their_members(cluster):
+    items = [1, "é", nested(100)]
+    array = cluster._transport.post("/v1/tasks", {"task": "echo", "items": items})
+    assert list(cluster.array(array["id"])) == items
+
+
+def test_a_result_that_is_too_deep_fails_its_job(cluster):
+    job = shell(cluster, f"echo '{{\"result\": {nested(101)}}}' >&3")
+    assert "the result nests more than 100" in str(job.exception(TIMEOUT_SECONDS))
