@@ -223,7 +223,7 @@ mod tests {
 
     #[test]
     fn only_brackets_outside_of_text_count_as_nesting() {
-        let nested = |depth: usize, inner| "[".repeat(depth) + inner + &"]".repeat(depth);
+        let nested = |depth: usize, inner: &str| "[".repeat(depth) + inner + &"]".repeat(depth);
         assert_eq!(check_item(&nested(NESTING_MAX, r#""\"[{""#)), Ok(()));
         assert_eq!(check_item(&nested(1, &"[],".repeat(200))), Ok(()));
         assert!(check_item(&nested(NESTING_MAX, r#""\\",{}"#)).is_err());
