@@ -503,7 +503,12 @@ async fn submit_checked(
             setup.inputs.insert(0, uploaded);
         }
     }
-    let reply = node.propose(submission(&task)).await?;
+    let reply = node.propose(submission(&task)).await;
+    if matches!(reply, Err(AnswerError::Unavailable(_))) {
+        // If others have taken the room meanwhile, the leader has only said that it is overloaded.
+        node.check_room(&submission(&task)).await?;
+    }
+    let reply = reply?;
     let Some(&id) = (match &reply {
         Reply::Submitted { jobs } => jobs.first(),
         _ => None,
