@@ -89,7 +89,8 @@ class Call(Job):
 
     def _outcome(self, record: dict[str, Any]) -> tuple[Any, BaseException | None]:
         result, failure = super()._outcome(record)
-        self.is_received = True
+        # A failed job stays, so that it can be looked at and retried.
+        self.is_received = failure is None
         if failure is None and "returned" in result:
             return pickle.loads(base64.b64decode(result["returned"])), None
         # The package of the last release answers an exception as a result.

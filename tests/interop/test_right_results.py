@@ -358,6 +358,17 @@ def test_any_exception_comes_back_as_itself_after_one_run(cluster, error):
     assert next(call.logs()).startswith("attempt 1\n")
 
 
+def test_a_failed_call_outlasts_the_deletion_of_later_ones(cluster, monkeypatch):
+    monkeypatch.setattr("riftmesh.functions.RECEIVED_KEPT", 0)
+    executor = cluster.executor()
+    failed = executor.submit(int, "x")
+    failed.exception(TIMEOUT_SECONDS)
+    later = executor.submit(int, "1")
+    later.result(TIMEOUT_SECONDS)
+    wait_for("its deletion", lambda: later.id not in [job["id"] for job in cluster.jobs("python")])
+    assert failed.info()["state"] == "dead"
+
+
 def test_an_exception_without_a_pickle_comes_back_as_its_traceback(cluster):
     def throw():
         raise ValueError(threading.Lock())
