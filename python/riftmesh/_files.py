@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sized
 from pathlib import Path, PurePosixPath
 from typing import Any
 
+from ._folders import EmptyFolder, Entry, Link, entries, place_link
 from ._http import Query, Transport
 from ._json import encode, nesting
 from .errors import InTheWay, Refused, RiftmeshError
@@ -26,18 +27,16 @@ FILES_MAX, FOLDER_BYTES_MAX = 50_000, 64 << 30
 COPY_SECONDS = 120
 
 
-def named(files: Files) -> Iterator[tuple[str, Path | bytes]]:
-    """Yields each file with its name in the input folder. Folders are listed in a fixed order."""
+def named(files: Files) -> Iterator[tuple[str, Entry]]:
+    """Yields each entry with its name in the input folder. Folders are listed in a fixed order."""
     if isinstance(files, str | os.PathLike):
         files = [files]
     pairs = files.items() if isinstance(files, Mapping) else ((Path(path).name, path) for path in files)
     for name, source in pairs:
         if isinstance(source, bytes):
             yield name, source
-        elif (path := Path(source).expanduser()).is_dir():
-            yield from named({str(PurePosixPath(name, inner.name)): inner for inner in sorted(path.iterdir())})
         else:
-            yield name, path
+            yield from entries(name, Path(source).expanduser())
 
 
 class _Pieces:
@@ -78,8 +77,23 @@ class _Pieces:
         self._piece.clear()
 
 
-def upload(transport: Transport, tenant: str | None, files: Iterable[tuple[str, Path | bytes]]) -> dict[str, Any]:
+def upload(transport: Transport, tenant: str | None, listed: Iterable[tuple[str, Entry]]) -> dict[str, Any]:
     """Uploads files, and returns the folder for a submission."""
+    layout: dict[str, Any] = {}
+
+    def files() -> Iterator[tuple[str, Path | bytes]]:
+        for name, entry in listed:
+            if isinstance(entry, EmptyFolder):
+                layout.setdefault("folders", []).append(name)
+            elif not isinstance(entry, Link):
+                yield name, entry
+            elif layout.setdefault("links", {}).setdefault(name, entry.target) != entry.target:
+                raise Refused(f"two links are called {name!r}", 400)
+
+    return _send_files(transport, tenant, files()) | layout
+
+
+def _send_files(transport: Transport, tenant: str | None, files: Iterable[tuple[str, Path | bytes]]) -> dict[str, Any]:
     pieces, listed, files = _Pieces(transport, tenant), [], list(itertools.islice(files, FILES_MAX + 1))
     sizes = (len(source) if isinstance(source, bytes) else source.stat().st_size for _, source in files)
     if len(files) > FILES_MAX or sum(sizes) > FOLDER_BYTES_MAX:
@@ -126,7 +140,13 @@ def is_there(file: Mapping[str, Any], folder: Path, force: bool) -> bool:
     if name.is_absolute() or ".." in name.parts:
         raise RiftmeshError(f"the file name {file['name']!r} leaves its folder")
     target = folder / name
-    if target.is_file() and target.stat().st_size == file["bytes"] and _digest(target) == file["sha256"]:
+    if "link" in file:
+        is_same = target.is_symlink() and os.readlink(target) == file["link"]
+    elif file.get("folder"):
+        is_same = target.is_dir()
+    else:
+        is_same = target.is_file() and target.stat().st_size == file["bytes"] and _digest(target) == file["sha256"]
+    if is_same:
         return True
     if os.path.lexists(target) and not force:
         raise InTheWay(f"{target} exists, with other contents; give another folder, or `force=True`")
@@ -137,6 +157,12 @@ def download(transport: Transport, path: str, query: Query, file: Mapping[str, A
     """Downloads a listed file. Until its digest is right it has another name, under which a later call finds it."""
     name = file["name"]
     target = folder / name
+    if "link" in file:
+        place_link(folder, name, file["link"])
+        return
+    if file.get("folder"):
+        target.mkdir(parents=True, exist_ok=True)
+        return
     target.parent.mkdir(parents=True, exist_ok=True)
     partial = target.with_name(f".riftmesh-{file['sha256'][:16]}.part")
     with partial.open("ab", buffering=0) as output:

@@ -53,7 +53,7 @@ class Remote:
         return "\n".join([answer["summary"], *(f"  {one['node']} {one['reason']}" for one in answer["workers"])])
 
     def files(self) -> list[dict[str, Any]]:
-        """Lists the output files of a job that has ended."""
+        """Lists the output files of a job that has ended. A link to a file counts as that file."""
         return list(self._transport.get(f"{self._path}/files", self._query))
 
     def logs(self, follow: bool = False) -> Iterator[str]:
@@ -76,11 +76,15 @@ class Remote:
         return self._transport.post(f"{self._path}/{verb}", {"client": random.SystemRandom().getrandbits(63)})
 
     def _download(self, folder: Path, force: bool) -> list[Path]:
-        files = self.files()
+        try:
+            files = self._transport.get(f"{self._path}/files", {**self._query, "all": "true"})
+        except Refused:
+            # During a rollout, a voter of the last release knows only files. Any other refusal comes again.
+            files = self.files()
         # All places are checked first, so that a refusal leaves the folder as it was.
         for file in [file for file in files if not is_there(file, folder, force)]:
             download(self._transport, f"{self._path}/file", self._query, file, folder, force)
-        return [folder / file["name"] for file in files]
+        return [folder / file["name"] for file in files if not file.get("folder")]
 
     def _read(self, kind: str, name: str | None = None) -> bytes:
         """Returns the contents of a file in one of the job's folders. Without a name, that is its only file."""

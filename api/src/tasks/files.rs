@@ -1,5 +1,6 @@
 //! The files and logs of jobs, and the uploads that bring them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
 use std::io::{self, Write};
 use std::str::FromStr;
@@ -121,6 +122,19 @@ pub struct FileInfo {
     /// True if it may be run.
     #[serde(default)]
     pub executable: bool,
+    /// In a list of all entries, the target if this is a link. It is relative, and stays inside the folder.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub link: Option<String>,
+    /// In a list of all entries, true if this is an empty folder.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub folder: bool,
+}
+
+impl FileInfo {
+    /// True unless it is a link or a folder, which have no contents.
+    pub fn is_file(&self) -> bool {
+        self.link.is_none() && !self.folder
+    }
 }
 
 /// A folder whose contents have been uploaded.
@@ -132,6 +146,12 @@ pub struct UploadedFolder {
     pub files: Vec<FileInfo>,
     /// The uploads that, one after another, hold the contents of the files in their order.
     pub pieces: Vec<Checksum>,
+    /// The empty folders.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub folders: BTreeSet<String>,
+    /// The links, each with its target. That is relative, has `..` only at its start, and stays inside the folder.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub links: BTreeMap<String, String>,
 }
 
 /// An uploaded file with one item of an array per line.

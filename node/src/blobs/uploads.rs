@@ -1,17 +1,15 @@
 //! Tenants' files: stores them on this node, enters them in the table, and waits for their second copy.
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::ensure;
 use riftmesh_api::client::CallFailure;
 use riftmesh_base::BlobHash;
 use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::reply::{Refusal, Reply};
 use riftmesh_statemachine::task::{NewUpload, TaskVerb, Uploader};
-use riftmesh_tasks::folder::{FolderManifest, FolderPacker};
+use riftmesh_tasks::folder::FolderManifest;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
@@ -59,21 +57,6 @@ impl NewFiles {
             file.parts = manifest.pieces().iter().map(|piece| piece.hash).collect();
         }
         Ok(hash)
-    }
-
-    /// Stores the contents of a folder.
-    ///
-    /// # Errors
-    /// Fails if the folder is too large or has anything but files and folders.
-    pub fn add_folder(&mut self, folder: &Path) -> anyhow::Result<BlobHash> {
-        ensure!(
-            !folder.is_symlink(),
-            "the folder has been replaced by a link"
-        );
-        let mut packer = FolderPacker::new(|piece: &[u8]| self.add(piece, None));
-        packer.add_path("", folder)?;
-        let manifest = packer.finish()?;
-        Ok(self.add_manifest(&manifest)?)
     }
 
     fn settle(&self) {

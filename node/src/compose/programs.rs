@@ -3,6 +3,7 @@
 use std::path::{PathBuf, absolute};
 use std::sync::Arc;
 
+use riftmesh_api::owner_key::key_folders;
 use riftmesh_httpd::route::Route;
 use tokio::sync::Semaphore;
 
@@ -28,11 +29,13 @@ impl Parts {
             .iter()
             .flat_map(|api| &api.files)
             .map(|(_, key)| key);
+        let owner_keys = key_folders();
         let secrets = config
             .credential
             .iter()
             .chain(api_key)
-            .chain(&config.join_file);
+            .chain(&config.join_file)
+            .chain(&owner_keys);
         let secrets = secrets.map(PathBuf::as_path).chain([self.data.path()]);
         let config = ProgramConfig {
             offers: config.tasks.clone(),

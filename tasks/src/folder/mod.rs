@@ -3,6 +3,9 @@
 //! The pieces, laid end to end, form one stream of bytes, and each file is a range of it. So small files share a piece,
 //! and a large file moves in parts of bounded size.
 
+mod beneath;
+mod layout;
+mod listing;
 mod pack;
 mod result;
 #[cfg(test)]
@@ -15,13 +18,17 @@ use std::ops::Range;
 use riftmesh_base::BlobHash;
 use serde::{Deserialize, Serialize};
 
+pub use self::beneath::create_link;
+pub use self::layout::{FolderLayout, link_target};
+use self::layout::{below, join};
+pub use self::listing::FolderListing;
 pub use self::pack::{FolderPacker, copy_file, piece_buffer, sha256_of, unpack};
 
 /// The largest piece.
 pub const PIECE_BYTES_MAX: u64 = 16 << 20;
 /// The most pieces in a folder, which is 64 GiB.
 pub const PIECES_MAX: usize = 4_096;
-/// The most files in a folder.
+/// The most files in a folder, with its links and empty folders.
 pub const FILES_MAX: usize = 50_000;
 /// The largest encoded manifest.
 pub const ENCODED_BYTES_MAX: u64 = 16 << 20;
@@ -31,7 +38,10 @@ pub const ITEMS_FILE: &str = "items.jsonl";
 /// In that folder, the subfolder with a folder of input files for each index.
 pub const ITEM_FILES: &str = "files";
 
-const VERSION: u32 = 1;
+/// The version of a manifest with only files, which every release reads.
+const PLAIN_VERSION: u32 = 1;
+/// The version of one with links or empty folders. It needs level 10.
+const VERSION: u32 = 2;
 const NAME_BYTES_MAX: usize = 1_024;
 /// The longest name of one file or folder that Linux takes.
 const PART_BYTES_MAX: usize = 255;
@@ -131,6 +141,7 @@ pub struct FolderManifest {
     pieces: Vec<FolderPiece>,
     /// Sorted by name.
     files: Vec<FolderFile>,
+    layout: FolderLayout,
     /// The end of each piece in the stream.
     ends: Vec<u64>,
 }
@@ -141,14 +152,24 @@ struct Encoded {
     version: u32,
     pieces: Vec<FolderPiece>,
     files: Vec<FolderFile>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    folders: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    links: BTreeMap<String, String>,
 }
 
 impl From<FolderManifest> for Encoded {
     fn from(manifest: FolderManifest) -> Self {
         Self {
-            version: VERSION,
+            version: if manifest.layout.is_empty() {
+                PLAIN_VERSION
+            } else {
+                VERSION
+            },
             pieces: manifest.pieces,
             files: manifest.files,
+            folders: manifest.layout.folders,
+            links: manifest.layout.links,
         }
     }
 }
@@ -157,10 +178,12 @@ impl TryFrom<Encoded> for FolderManifest {
     type Error = FolderError;
 
     fn try_from(encoded: Encoded) -> Result<Self, FolderError> {
+        let (folders, links) = (encoded.folders, encoded.links);
         match encoded.version {
-            VERSION => Self::new(encoded.pieces, encoded.files),
+            PLAIN_VERSION | VERSION => Self::new(encoded.pieces, encoded.files)?
+                .with_layout(FolderLayout { folders, links }),
             other => invalid(format!(
-                "it has version {other}, and this build reads {VERSION}"
+                "it has version {other}, and this build reads up to {VERSION}"
             )),
         }
     }
@@ -186,21 +209,44 @@ impl FolderManifest {
         }
         files.sort_by(|a, b| a.name.cmp(&b.name));
         check_files(&files, stream)?;
+        let layout = FolderLayout::default();
+        Self {
+            pieces,
+            files,
+            layout,
+            ends,
+        }
+        .within_limits()
+    }
+
+    /// Gives the folder these links and empty folders, in place of those that it has.
+    ///
+    /// # Errors
+    /// Fails if a name is invalid or taken, a link leaves the folder, or the whole is too large.
+    pub fn with_layout(self, layout: FolderLayout) -> Result<Self, FolderError> {
+        layout.check(&self.files)?;
+        Self { layout, ..self }.within_limits()
+    }
+
+    fn within_limits(self) -> Result<Self, FolderError> {
+        let count = self.files.len() + self.layout.names().count();
+        check_counts(self.pieces.len(), count)?;
+        let files = self.files.iter().map(|file| &file.name);
+        let texts = files
+            .chain(self.layout.names())
+            .chain(self.layout.links.values());
         // Quotes are the only characters of a valid name that JSON escapes.
-        let entry =
-            |file: &FolderFile| FILE_ENTRY_BYTES + file.name.len() + file.name.matches('"').count();
+        let texts: usize = texts
+            .map(|text| text.len() + text.matches('"').count())
+            .sum();
         let encoded =
-            files.iter().map(entry).sum::<usize>() + (pieces.len() + 1) * PIECE_ENTRY_BYTES;
+            texts + count * FILE_ENTRY_BYTES + (self.pieces.len() + 1) * PIECE_ENTRY_BYTES;
         if encoded as u64 > ENCODED_BYTES_MAX {
             return invalid(
                 "the list of files takes more than 16 MiB; put them into an archive".to_owned(),
             );
         }
-        Ok(Self {
-            pieces,
-            files,
-            ends,
-        })
+        Ok(self)
     }
 
     /// Reads what [`Self::encode`] wrote.
@@ -231,9 +277,21 @@ impl FolderManifest {
         &self.files
     }
 
-    /// Finds a file by its name.
+    /// Returns the links and the empty folders.
+    pub fn layout(&self) -> &FolderLayout {
+        &self.layout
+    }
+
+    /// Finds a file by its name, also through links.
     pub fn file(&self, name: &str) -> Option<&FolderFile> {
-        find(&self.files, name)
+        find(&self.files, &self.layout.resolve(name)?)
+    }
+
+    /// True if the subfolder exists. The empty name asks whether the folder has anything at all.
+    pub fn has_folder(&self, folder: &str) -> bool {
+        let has_files =
+            !self.files_under(folder).is_empty() || (folder.is_empty() && !self.files.is_empty());
+        has_files || self.layout.has_folder(folder)
     }
 
     /// Returns the files below a subfolder.
@@ -269,27 +327,24 @@ impl FolderManifest {
     /// # Errors
     /// Fails if there is nothing of that name, or the new name is invalid.
     pub fn select(&self, name: &str, as_name: &str) -> Result<Self, FolderError> {
-        let chosen = match self.file(name) {
-            Some(file) => std::slice::from_ref(file),
-            None if name.is_empty() => &self.files,
-            None => self.files_under(name),
+        let place = self.layout.resolve(name);
+        let is_there = |place: &String| {
+            place.is_empty() || self.file(place).is_some() || self.has_folder(place)
         };
-        if chosen.is_empty() && !name.is_empty() {
+        let Some(place) = place.filter(is_there) else {
             return invalid(format!("there is no file or folder {name:?}"));
-        }
-        let renamed = chosen.iter().map(|file| {
-            let rest = file.name[name.len()..].trim_start_matches('/');
-            let slash = if as_name.is_empty() || rest.is_empty() {
-                ""
-            } else {
-                "/"
-            };
-            FolderFile {
-                name: format!("{as_name}{slash}{rest}"),
-                ..file.clone()
-            }
+        };
+        let chosen = match self.file(&place) {
+            Some(file) => std::slice::from_ref(file),
+            None if place.is_empty() => &self.files,
+            None => self.files_under(&place),
+        };
+        let renamed = chosen.iter().map(|file| FolderFile {
+            name: join(as_name, below(&file.name, &place).unwrap_or_default()),
+            ..file.clone()
         });
-        self.with_only(renamed.collect())
+        self.with_only(renamed.collect())?
+            .with_layout(self.layout.select(&place, as_name)?)
     }
 
     /// Returns a folder with the files of all parts.
@@ -298,7 +353,9 @@ impl FolderManifest {
     /// Fails if a name occurs twice, or the whole is too large.
     pub fn merge(parts: &[Self]) -> Result<Self, FolderError> {
         let (mut pieces, mut files, mut stream) = (Vec::new(), Vec::new(), 0);
+        let mut layout = FolderLayout::default();
         for part in parts {
+            layout.add(&part.layout)?;
             pieces.extend(&part.pieces);
             files.extend(part.files.iter().map(|file| FolderFile {
                 offset: stream + file.offset,
@@ -307,7 +364,7 @@ impl FolderManifest {
             check_counts(pieces.len(), files.len())?;
             stream += part.ends.last().unwrap_or(&0);
         }
-        Self::new(pieces, files)
+        Self::new(pieces, files)?.with_layout(layout)
     }
 
     /// Describes some of this folder's files over just the pieces that they need.

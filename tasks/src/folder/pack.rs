@@ -1,20 +1,24 @@
 //! Turns files into pieces and back, with at most one piece in memory.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use data_encoding::HEXLOWER;
 use riftmesh_base::BlobHash;
 use ring::digest::{Context, SHA256};
 
+use super::beneath::{create_file, create_link, open_file, open_folder};
 use super::{
-    FolderError, FolderFile, FolderManifest, FolderPiece, PIECE_BYTES_MAX, check_counts,
-    check_name, invalid,
+    FolderError, FolderFile, FolderListing, FolderManifest, FolderPiece, PIECE_BYTES_MAX,
+    check_counts, check_name,
 };
 
-fn failed(verb: &str, what: impl std::fmt::Debug) -> impl FnOnce(io::Error) -> FolderError {
+pub(super) fn failed(
+    verb: &str,
+    what: impl std::fmt::Debug,
+) -> impl FnOnce(io::Error) -> FolderError {
     move |error| FolderError::Io {
         action: format!("{verb} {what:?}"),
         error,
@@ -83,44 +87,34 @@ impl<S: FnMut(&[u8]) -> io::Result<BlobHash>> FolderPacker<S> {
         Ok(())
     }
 
-    /// Adds a file or a whole folder under `name`. An empty name adds a folder's contents at the top.
+    /// Adds the files that can be kept of a job's `folder`, which lies in `workspace`. Returns what else it has.
     ///
     /// # Errors
-    /// As [`Self::add`]. Links inside the folder are refused, because they could name files outside it.
-    pub fn add_path(&mut self, name: &str, path: &Path) -> Result<(), FolderError> {
-        let metadata = fs::metadata(path).map_err(failed("read", path))?;
-        if metadata.is_file() {
-            let file = File::open(path).map_err(failed("read", path))?;
-            return self.add(name, file, metadata.permissions().mode() & 0o100 != 0);
-        }
-        if !metadata.is_dir() {
-            return invalid(format!("{name:?} is neither a file nor a folder"));
-        }
-        let entries = fs::read_dir(path).and_then(Iterator::collect::<io::Result<Vec<_>>>);
-        let mut entries = entries.map_err(failed("list", path))?;
-        entries.sort_by_cached_key(fs::DirEntry::file_name);
-        for entry in entries {
-            let part = match entry.file_name().into_string() {
-                Ok(part) => part,
-                Err(part) => return invalid(format!("the file name {part:?} is not UTF-8")),
-            };
-            let inner = if name.is_empty() {
-                part
-            } else {
-                format!("{name}/{part}")
-            };
-            // The limit on a name's length also bounds the depth.
-            check_name(&inner)?;
-            if entry
-                .file_type()
-                .map_err(failed("read", &inner))?
-                .is_symlink()
-            {
-                return invalid(format!("{inner:?} is a link; copy the file instead"));
+    /// Fails if the program has replaced the folder by a link, it is too large, or reading or storing fails.
+    pub fn add_job_folder(
+        &mut self,
+        workspace: &Path,
+        folder: &Path,
+    ) -> Result<FolderListing, FolderError> {
+        let real = workspace
+            .canonicalize()
+            .map_err(failed("read", workspace))?;
+        let inner = folder.strip_prefix(workspace).unwrap_or(folder);
+        let folder = real.join(inner);
+        open_folder(&real, &folder, false).map_err(failed("open", inner))?;
+        let mut listing = FolderListing::of_job(&real, &folder)?;
+        for (name, path) in std::mem::take(&mut listing.files) {
+            // A warm program runs on, and may have put a link in the file's place by now.
+            match open_file(&real, &path).and_then(|file| Ok((file.metadata()?, file))) {
+                Ok((metadata, file)) => {
+                    self.add(&name, file, metadata.permissions().mode() & 0o100 != 0)?
+                }
+                Err(error) => listing
+                    .losses
+                    .push(format!("cannot read {name:?}: {error}")),
             }
-            self.add_path(&inner, &entry.path())?;
         }
-        Ok(())
+        Ok(listing)
     }
 
     /// Stores the last piece and returns the manifest.
@@ -212,12 +206,13 @@ pub fn copy_file(
     Ok(())
 }
 
-/// Writes all files below `into`. It overwrites nothing.
+/// Writes the folder to `into`, which lies in `workspace`. It overwrites nothing, and follows no link in there.
 ///
 /// # Errors
 /// As [`copy_file`], and if a file exists.
 pub fn unpack(
     manifest: &FolderManifest,
+    workspace: &Path,
     into: &Path,
     mut open: impl FnMut(&FolderPiece) -> io::Result<File>,
 ) -> Result<(), FolderError> {
@@ -225,17 +220,15 @@ pub fn unpack(
     // In the order of the stream, each piece is needed only once.
     files.sort_by_key(|file| file.offset);
     for file in files {
-        let path = into.join(&file.name);
-        let mode = if file.executable { 0o777 } else { 0o666 };
-        let created = fs::create_dir_all(path.parent().unwrap_or(into)).and_then(|()| {
-            OpenOptions::new()
-                .write(true)
-                .create_new(true)
-                .mode(mode)
-                .open(&path)
-        });
+        let created = create_file(workspace, &into.join(&file.name), file.executable);
         let mut created = created.map_err(failed("create", &file.name))?;
         copy_file(manifest, file, &mut open, &mut created)?;
+    }
+    for name in &manifest.layout().folders {
+        open_folder(workspace, &into.join(name), true).map_err(failed("create", name))?;
+    }
+    for (name, target) in &manifest.layout().links {
+        create_link(workspace, &into.join(name), target).map_err(failed("create", name))?;
     }
     Ok(())
 }

@@ -19,6 +19,7 @@ impl FolderManifest {
         };
         let others = self.files.iter().filter(|file| *file != result).cloned();
         let only = self.select(name, name)?;
-        Ok(Some((only, self.with_only(others.collect())?)))
+        let others = self.with_only(others.collect())?;
+        Ok(Some((only, others.with_layout(self.layout.clone())?)))
     }
 }

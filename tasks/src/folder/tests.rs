@@ -32,7 +32,7 @@ fn golden_bytes() {
     assert_eq!(String::from_utf8(small().encode()).unwrap(), golden);
     assert_eq!(FolderManifest::decode(golden.as_bytes()).unwrap(), small());
     for (from, to, why) in [
-        (r#""version":1"#, r#""version":2"#, "version 2"),
+        (r#""version":1"#, r#""version":3"#, "version 3"),
         (r#""a""#, r#""../a""#, "leaves its folder"),
         (r#""a""#, r#""/a""#, "leaves its folder"),
         (r#""a""#, r#""a//b""#, "empty part"),
@@ -52,7 +52,7 @@ fn golden_bytes() {
 }
 
 #[test]
-fn a_folder_survives_packing_and_damage_and_links_are_refused() {
+fn a_folder_survives_packing_and_damage_is_refused() {
     let scratch = tempfile::tempdir().unwrap();
     let (store, from, to) = (
         scratch.path(),
@@ -64,20 +64,88 @@ fn a_folder_survives_packing_and_damage_and_links_are_refused() {
     fs::write(from.join("deep/large"), &large).unwrap();
     fs::write(from.join("a"), "small").unwrap();
     let mut packing = packer(store);
-    packing.add_path("", &from).unwrap();
+    packing.add_job_folder(store, &from).unwrap();
     let manifest = packing.finish().unwrap();
     assert_eq!(manifest.pieces().len(), 2);
     let open = |piece: &FolderPiece| File::open(store.join(piece.hash.to_string()));
-    unpack(&manifest, &to, open).unwrap();
+    unpack(&manifest, store, &to, open).unwrap();
     assert!(fs::read(to.join("deep/large")).unwrap() == large);
     assert_eq!(fs::read(to.join("a")).unwrap(), b"small");
 
     fs::write(store.join(manifest.pieces()[0].hash.to_string()), "other").unwrap();
     let damaged = copy_file(&manifest, &manifest.files()[0], open, &mut io::sink());
     assert!(matches!(damaged, Err(FolderError::Damaged(_))));
-    std::os::unix::fs::symlink(to.join("a"), from.join("link")).unwrap();
-    let error = packer(store).add_path("", &from).unwrap_err();
-    assert!(error.to_string().contains("is a link"), "{error}");
+}
+
+fn with_links(links: &[(&str, &str)]) -> Result<FolderManifest, FolderError> {
+    small().with_layout(FolderLayout {
+        folders: ["b/logs".to_owned()].into(),
+        links: links
+            .iter()
+            .map(|&(name, target)| (name.to_owned(), target.to_owned()))
+            .collect(),
+    })
+}
+
+#[test]
+fn golden_bytes_with_links_and_empty_folders() {
+    let golden = concat!(
+        r#"{"version":2,"pieces":[{"hash":"6437b3ac38465133ffb63b75273a8db548c558465d79db03fd359c6cd5bd9d85","#,
+        r#""bytes":3}],"files":[{"name":"a","offset":3,"bytes":0,"#,
+        r#""sha256":"e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"},"#,
+        r#"{"name":"b/run","offset":0,"bytes":3,"#,
+        r#""sha256":"ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad","executable":true}],"#,
+        r#""folders":["b/logs"],"links":{"b/up":"../a"}}"#,
+    );
+    let manifest = with_links(&[("b/up", "../a")]).unwrap();
+    assert_eq!(String::from_utf8(manifest.encode()).unwrap(), golden);
+    assert_eq!(FolderManifest::decode(golden.as_bytes()).unwrap(), manifest);
+}
+
+#[test]
+fn no_link_leaves_its_folder_or_takes_the_place_of_another_entry() {
+    for links in [
+        &[("l", "..")][..],
+        &[("l", "/etc")],
+        &[("l", "")],
+        &[("b/l", "../../a")],
+        &[("here", "."), ("l", "here/..")],
+        &[("here", "."), ("here/l", "..")],
+        &[("a", "b")],
+        &[("a/l", "b")],
+        &[("b", "a")],
+        &[("b/logs", "run")],
+    ] {
+        assert!(with_links(links).is_err(), "{links:?}");
+    }
+}
+
+#[test]
+fn a_selection_follows_links_and_keeps_those_inside_it() {
+    let whole = with_links(&[("last", "b"), ("b/l", "run"), ("loop", "loop")]).unwrap();
+    assert_eq!(whole.select("last/l", "x").unwrap().files()[0].bytes, 3);
+    let part = whole.select("last", "x").unwrap();
+    assert_eq!(part.file("x/l").unwrap().name, "x/run");
+    assert!(part.has_folder("x/logs") && whole.select("b/logs", "x").unwrap().has_folder("x"));
+    assert!(whole.select("loop", "x").is_err());
+    assert!(
+        with_links(&[("b/up", "../a")])
+            .unwrap()
+            .select("b", "b")
+            .is_err()
+    );
+}
+
+#[test]
+fn a_link_in_the_workspace_leads_neither_reading_nor_writing_out_of_it() {
+    let (workspace, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (workspace, outside) = (workspace.path(), outside.path());
+    fs::create_dir(outside.join("part")).unwrap();
+    std::os::unix::fs::symlink(outside, workspace.join("job")).unwrap();
+    let part = workspace.join("job/part");
+    assert!(packer(workspace).add_job_folder(workspace, &part).is_err());
+    assert!(unpack(&small(), workspace, &part, |_| File::open("/dev/null")).is_err());
+    assert_eq!(outside.join("part").read_dir().unwrap().count(), 0);
 }
 
 proptest! {

@@ -18,6 +18,11 @@ impl Workspace {
         Self(folder)
     }
 
+    /// Returns the folder that holds all others. The program cannot replace this one.
+    pub fn folder(&self) -> &Path {
+        &self.0
+    }
+
     /// Returns the program's working directory.
     pub fn job(&self) -> PathBuf {
         self.0.join("job")

@@ -273,16 +273,14 @@ impl SecretModes {
 
 /// Returns the folders in which this user's keys may lie.
 fn key_folders(home: Option<&Path>) -> Vec<PathBuf> {
-    let own = format!(
-        "/var/tmp/riftmesh-keys-{}",
-        rustix::process::geteuid().as_raw()
-    );
-    let system = ["/etc/riftmesh", "/run/riftmesh", &own].map(PathBuf::from);
     let moved = ["XDG_CONFIG_HOME", "XDG_STATE_HOME"].map(std::env::var_os);
     let moved = moved.iter().flatten();
     let in_home = HOME_KEYS.iter().filter_map(|name| Some(home?.join(name)));
     let in_moved = moved.map(|folder| Path::new(folder).join("riftmesh"));
-    in_home.chain(in_moved).chain(system).collect()
+    in_home
+        .chain(in_moved)
+        .chain(["/etc/riftmesh".into()])
+        .collect()
 }
 
 fn inode_of(path: &Path) -> Option<(u64, u64)> {

@@ -148,7 +148,21 @@ impl TaskClient {
         self.get("/v1/tasks/offers", json!({}), Duration::ZERO)
     }
 
-    /// Lists the files of a job's folder.
+    /// Lists the files, links and empty folders of a job's folder.
+    pub fn entries(&self, job: TaskRef, folder: FolderKind) -> Result<Vec<FileInfo>, AskError> {
+        let query = json!({"index": job.index, "folder": folder, "all": true});
+        match self.get(
+            &format!("/v1/tasks/{}/files", job.id),
+            query,
+            Duration::ZERO,
+        ) {
+            // During a rollout, a voter of the last release knows only files. Any other refusal comes again.
+            Err(CallFailure::Refused(_)) => self.files(job, folder),
+            answer => answer,
+        }
+    }
+
+    /// Lists the files of a job's folder. A link to a file counts as that file.
     pub fn files(&self, job: TaskRef, folder: FolderKind) -> Result<Vec<FileInfo>, AskError> {
         let query = json!({"index": job.index, "folder": folder});
         self.get(

@@ -85,6 +85,10 @@ impl TaskClient {
         let (mut chunk, mut total) = (vec![0; CHUNK_BYTES], 0);
         for (name, path) in files {
             let unreadable = |error| local("read", path, &error);
+            // Opening a FIFO would wait for its writer.
+            if !path.metadata().map_err(unreadable)?.is_file() {
+                return Err(unreadable(io::Error::other("it is no regular file")));
+            }
             let mut file = File::open(path).map_err(unreadable)?;
             let mode = file.metadata().map_err(unreadable)?.permissions().mode();
             let (mut digest, start) = (ChecksumWriter::default(), total);
@@ -99,11 +103,13 @@ impl TaskClient {
                 bytes: total - start,
                 sha256: digest.finish(),
                 executable: mode & 0o100 != 0,
+                ..FileInfo::default()
             });
         }
         Ok(UploadedFolder {
             files: listed,
             pieces: sender.finish()?,
+            ..UploadedFolder::default()
         })
     }
 

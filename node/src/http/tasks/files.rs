@@ -18,7 +18,7 @@ use riftmesh_httpd::route::Route;
 use riftmesh_statemachine::bounds::RESULT_BYTES_MAX;
 use riftmesh_statemachine::job::Lease;
 use riftmesh_statemachine::task::{EndingLog, TaskEnding};
-use riftmesh_tasks::folder::{FolderManifest, PieceRange};
+use riftmesh_tasks::folder::{FolderFile, FolderManifest, PieceRange};
 use riftmesh_tasks::log::TaskLog;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -40,6 +40,9 @@ struct InFolder {
     index: Option<u64>,
     /// The folder. The default is `output`.
     folder: Option<FolderKind>,
+    /// True to list links and empty folders as such. Otherwise a link to a file counts as that file.
+    #[serde(default)]
+    all: bool,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -190,13 +193,37 @@ async fn list(
         (_, Some((_, others))) => Arc::new(others),
         (_, None) => stored,
     };
-    let files = manifest.files().iter().map(|file| {
+    Ok(node.responder.linearizable(entries(&manifest, query.all)))
+}
+
+fn entries(manifest: &FolderManifest, has_all: bool) -> Vec<FileInfo> {
+    let entry = |name: &String, file: Option<&FolderFile>| {
         let mut info = FileInfo::default();
-        (info.name, info.bytes, info.executable) = (file.name.clone(), file.bytes, file.executable);
-        info.sha256 = file.sha256.parse().unwrap_or_default();
+        info.name.clone_from(name);
+        if let Some(file) = file {
+            (info.bytes, info.executable) = (file.bytes, file.executable);
+            info.sha256 = file.sha256.parse().unwrap_or_default();
+        }
         info
-    });
-    Ok(node.responder.linearizable(files.collect()))
+    };
+    let files = manifest.files().iter();
+    let mut entries = Vec::from_iter(files.map(|file| entry(&file.name, Some(file))));
+    for (name, target) in &manifest.layout().links {
+        if has_all {
+            let mut link = entry(name, None);
+            link.link = Some(target.clone());
+            entries.push(link);
+        } else if let Some(file) = manifest.file(name) {
+            entries.push(entry(name, Some(file)));
+        }
+    }
+    for name in manifest.layout().folders.iter().filter(|_| has_all) {
+        let mut folder = entry(name, None);
+        folder.folder = true;
+        entries.push(folder);
+    }
+    entries.sort_by(|a, b| a.name.cmp(&b.name));
+    entries
 }
 
 /// Returns the bytes that a `Range` header names in a file, or `None` for a form that HTTP lets a server ignore.

@@ -168,7 +168,7 @@ impl TaskHandler {
             (*result, *is_in_file) = (stand_in, false);
             return Ok(0);
         };
-        *has_files = !others.files().is_empty();
+        *has_files = others.has_folder("");
         let bytes = only.bytes();
         if bytes <= room {
             *result = self.read_json(only).await?;

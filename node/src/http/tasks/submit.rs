@@ -14,6 +14,7 @@ use riftmesh_api::answers::Envelope;
 use riftmesh_api::client::CallFailure;
 use riftmesh_api::tasks::{
     Checksum, FileInfo, ItemReader, TaskJob, TaskText, UPLOAD_BYTES_MAX, UploadStatus,
+    UploadedFolder,
 };
 use riftmesh_base::Scope::Submit;
 use riftmesh_base::{BlobHash, Millis};
@@ -29,8 +30,8 @@ use riftmesh_statemachine::submission::{JobOption, NewTask};
 use riftmesh_statemachine::task::{ArraySpec, TaskInput, TaskSetup, TaskVerb, Uploader};
 use riftmesh_statemachine::terms::{KeyScope, Terms};
 use riftmesh_tasks::folder::{
-    FolderFile, FolderManifest, FolderPacker, FolderPiece, ITEM_FILES, ITEMS_FILE, check_name,
-    piece_buffer,
+    FolderFile, FolderLayout, FolderManifest, FolderPacker, FolderPiece, ITEM_FILES, ITEMS_FILE,
+    check_name, piece_buffer,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -279,11 +280,25 @@ impl TaskHandler {
         let state = self.confirmed().await?;
         let folder =
             |files: &[FileInfo], pieces: &[Checksum]| manifest(&state, tenant, files, pieces);
-        let input = text
-            .input
-            .as_ref()
-            .map(|input| folder(&input.files, &input.pieces))
-            .transpose()?;
+        let whole = |sent: &UploadedFolder| {
+            let (folders, links) = (sent.folders.clone(), sent.links.clone());
+            let layout = FolderLayout { folders, links };
+            if !layout.is_empty() && !state.has_level_10() {
+                return Err(invalid(
+                    "links and empty folders need level 10; run `riftmesh cluster upgrade`, or send an archive",
+                ));
+            }
+            if let Some(file) = sent.files.iter().find(|file| !file.is_file()) {
+                return Err(invalid(format!(
+                    "name {:?} in `links` or `folders`, and not in `files`",
+                    file.name
+                )));
+            }
+            folder(&sent.files, &sent.pieces)?
+                .with_layout(layout)
+                .map_err(invalid)
+        };
+        let input = text.input.as_ref().map(whole).transpose()?;
         let mut parts = Vec::new();
         if let Some(lines) = &text.items_upload {
             let mut file = FileInfo::default();
@@ -294,11 +309,7 @@ impl TaskHandler {
             parts.push(uploaded);
         }
         if let Some(own) = &text.item_files {
-            parts.push(
-                folder(&own.files, &own.pieces)?
-                    .select("", ITEM_FILES)
-                    .map_err(invalid)?,
-            );
+            parts.push(whole(own)?.select("", ITEM_FILES).map_err(invalid)?);
         }
         let store = move |files: &mut NewFiles| {
             if let Some(ItemLines { lines, .. }) = items {

@@ -103,19 +103,19 @@ impl InputCache {
             let items = self.arrays.get(items, self.load(source, items)).await?;
             item = items.item(index)?;
             let own = format!("{ITEM_FILES}/{index}");
-            if !items.manifest.files_under(&own).is_empty() {
+            if items.manifest.has_folder(&own) {
                 parts.push(items.manifest.select(&own, "")?);
             }
         }
         let has_files = !parts.is_empty() || setup.state.is_some();
         if !parts.is_empty() {
             source
-                .unpack(FolderManifest::merge(&parts)?, workspace.part("input"))
+                .unpack(FolderManifest::merge(&parts)?, workspace, "input")
                 .await?;
         }
         if let Some(state) = setup.state {
             source
-                .unpack(source.manifest(state).await?, workspace.part("state"))
+                .unpack(source.manifest(state).await?, workspace, "state")
                 .await?;
         }
         let job = serde_json::to_vec(&JobDescription {
@@ -196,7 +196,7 @@ impl Source<'_> {
         if let (Some(name), Some(job)) = (&input.result_file, input.from)
             && let Some((_, others)) = manifest.split_result(name, RESULT_BYTES_MAX)?
         {
-            ensure!(!others.files().is_empty(), "{job} has left no output files");
+            ensure!(others.has_folder(""), "{job} has left no output files");
             manifest = others;
         }
         let Some(path) = &input.path else {
@@ -223,9 +223,15 @@ impl Source<'_> {
         }
     }
 
-    async fn unpack(self, manifest: FolderManifest, into: PathBuf) -> anyhow::Result<()> {
+    async fn unpack(
+        self,
+        manifest: FolderManifest,
+        workspace: &Workspace,
+        part: &str,
+    ) -> anyhow::Result<()> {
+        let (into, workspace) = (workspace.part(part), workspace.clone());
         self.read(manifest, move |manifest, open| {
-            Ok(unpack(manifest, &into, open)?)
+            Ok(unpack(manifest, workspace.folder(), &into, open)?)
         })
         .await
     }

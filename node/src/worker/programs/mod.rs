@@ -2,19 +2,17 @@
 
 mod attempt;
 mod inputs;
+mod outputs;
 mod pool;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::AtomicBool;
 
-use riftmesh_api::client::CallFailure;
-use riftmesh_statemachine::bounds::{LOG_TEXT_BYTES_MAX, RESULT_BYTES_MAX};
+use riftmesh_statemachine::bounds::RESULT_BYTES_MAX;
 use riftmesh_statemachine::command::{Body, Loss};
-use riftmesh_statemachine::job::TaskGrant;
 use riftmesh_statemachine::roster::abilities::Abilities;
-use riftmesh_statemachine::task::{EndingLog, TaskEnding, TaskResult, TaskVerb, Uploader};
-use riftmesh_tasks::folder::FolderError;
+use riftmesh_statemachine::task::{TaskEnding, TaskResult, TaskVerb};
 use riftmesh_tasks::log::{OpenLog, RunningLogs};
 use riftmesh_tasks::process::{Workspace, can_confine, unenforced};
 use riftmesh_tasks::settings::TaskOffers;
@@ -32,8 +30,6 @@ use crate::client::NodeClient;
 use crate::job::fault::MachineFault;
 use crate::protocol::files::FilePolicy;
 
-/// The time after which a job gives up waiting for the next of its files to be copied.
-const COPY_PATIENCE: Duration = Duration::from_secs(300);
 /// The folder that is kept as the output of an attempt that has failed.
 const FAILURE_FOLDER: &str = "output/.failure";
 
@@ -56,6 +52,7 @@ pub struct Programs {
     blobs: Arc<BlobAccess>,
     logs: RunningLogs,
     client: NodeClient,
+    has_level_10: AtomicBool,
 }
 
 impl Programs {
@@ -82,6 +79,7 @@ impl Programs {
             blobs,
             logs,
             client,
+            has_level_10: AtomicBool::new(false),
         }
     }
 
@@ -166,69 +164,11 @@ impl Programs {
         let is_leaving = |signal: &GrantSignal| matches!(signal, GrantSignal::Leaving(_));
         let ending = tokio::select! {
             biased;
-            ending = self.publish(grant, checked(result), log, [output, state]) => ending,
+            ending = self.publish(grant, checked(result), log, &workspace, [output, state]) => ending,
             _ = signal.wait_for(is_leaving) => TaskResult::Cancelled.into(),
         };
         self.put_back(slot, workspace, has_used_files).await;
         Ok(ending)
-    }
-
-    /// Returns the ending once its files have their second copy. If they cannot get one, the attempt has failed.
-    async fn publish(
-        &self,
-        grant: &TaskGrant,
-        result: TaskResult,
-        log: &OpenLog,
-        folders: [Option<PathBuf>; 2],
-    ) -> TaskEnding {
-        let (log, mut ending) = (log.copy(), TaskEnding::from(result));
-        let tail = log.read(log.end().saturating_sub(LOG_TEXT_BYTES_MAX as u64));
-        let is_long = log.end() > LOG_TEXT_BYTES_MAX as u64;
-        let text = String::from_utf8_lossy(&tail.bytes).into_owned();
-        ending.log = (!text.is_empty()).then_some(EndingLog::Text(text));
-        if !is_long && folders == [None, None] {
-            return ending;
-        }
-        let stored = self.blobs.new_files(move |files| {
-            let [output, state] =
-                folders.map(|folder| folder.map(|path| files.add_folder(&path)).transpose());
-            let log = is_long
-                .then(|| files.add(&log.encode(), None))
-                .transpose()?;
-            Ok((output?, state?, log))
-        });
-        let published = async {
-            let (hashes, files) = stored.await?;
-            let (job, token) = (grant.job, grant.token);
-            files
-                .publish(
-                    &self.client,
-                    Uploader::Attempt { job, token },
-                    false,
-                    COPY_PATIENCE,
-                )
-                .await?;
-            anyhow::Ok(hashes)
-        };
-        match published.await {
-            Ok((output, state, log)) => {
-                (ending.output, ending.state) = (output, state);
-                ending.log = log.map(EndingLog::File).or(ending.log);
-            }
-            // Any other ending matters more than the files that come with it.
-            Err(error) if matches!(ending.result, TaskResult::Done(_)) => {
-                let is_refused = matches!(
-                    error.downcast_ref::<CallFailure>(),
-                    Some(CallFailure::Refused(_))
-                ) || matches!(error.downcast_ref(), Some(FolderError::Invalid(_)));
-                ending.result =
-                    TaskResult::failed(format!("cannot store its files: {error:#}"), !is_refused);
-            }
-            Err(error) => {
-                tracing::warn!(job = %grant.job, "cannot store the job's log or state: {error:#}")
-            }
-        }
-        ending
     }
 
     /// Makes the slot ready for another job. The folder of a warm program is looked at only if it may have changed.

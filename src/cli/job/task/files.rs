@@ -10,7 +10,8 @@ use indicatif::HumanBytes;
 use riftmesh_api::client::TaskClient;
 use riftmesh_api::tasks::{ChecksumWriter, FileInfo, FolderKind, TaskRef, TaskStatus};
 use riftmesh_base::JobId;
-use riftmesh_tasks::folder::check_name;
+use riftmesh_tasks::folder::{check_name, create_link, link_target};
+use riftmesh_userio::path::if_present;
 
 use super::results::last_line;
 use super::{byte_bar, client, wait_for_end};
@@ -72,13 +73,22 @@ impl FilesArgs {
 
 /// Runs `job files`.
 pub fn list(args: &FilesArgs) -> anyhow::Result<Exit> {
-    let files = client(&args.ask).files(args.id, args.kind())?;
+    let client = client(&args.ask);
     if args.ask.json {
-        return json(&files).map(|()| Exit::Ok);
+        return json(&client.files(args.id, args.kind())?).map(|()| Exit::Ok);
     }
+    let files = client.entries(args.id, args.kind())?;
     let rows = files.into_iter().map(|file| {
+        let name = match &file.link {
+            Some(target) => format!("{} -> {target}", file.name),
+            None if file.folder => format!("{}/", file.name),
+            None => file.name.clone(),
+        };
+        if !file.is_file() {
+            return vec![name, String::new(), String::new()];
+        }
         vec![
-            file.name,
+            name,
             HumanBytes(file.bytes).to_string(),
             file.sha256.to_string(),
         ]
@@ -125,6 +135,49 @@ fn is_there(path: &Path, file: &FileInfo, may_replace: bool) -> anyhow::Result<b
     Ok(is_same)
 }
 
+/// Makes the link `name` in `folder`, unless it is there.
+fn place_link(folder: &Path, name: &str, target: &str, may_replace: bool) -> anyhow::Result<()> {
+    let path = folder.join(name);
+    if path.read_link().is_ok_and(|old| old == Path::new(target)) {
+        return Ok(());
+    }
+    ensure!(
+        may_replace || path.symlink_metadata().is_err(),
+        "{} exists, and is no link to {target}; give another --out, or --force",
+        path.display()
+    );
+    let made = std::fs::create_dir_all(folder)
+        .and_then(|()| if_present(std::fs::remove_file(&path)))
+        .and_then(|_| create_link(folder, &path, target));
+    made.with_context(|| format!("cannot make the link {}", path.display()))
+}
+
+/// True if a name asks for the entry, or leads through it.
+fn is_asked_for(entry: &FileInfo, name: &str) -> bool {
+    Path::new(&entry.name).starts_with(name)
+        || (entry.link.is_some() && Path::new(name).starts_with(&entry.name))
+}
+
+/// Returns the entries that `names` ask for, or all of them, together with what their links lead to.
+fn chosen(mut entries: Vec<FileInfo>, names: &[String]) -> anyhow::Result<Vec<FileInfo>> {
+    let (mut names, mut chosen) = (names.to_vec(), Vec::new());
+    if names.is_empty() {
+        names.push(String::new());
+    }
+    while let Some(name) = names.pop() {
+        for entry in entries.extract_if(.., |entry| is_asked_for(entry, &name)) {
+            // The name and the target come from a worker.
+            check_name(&entry.name)?;
+            if let Some(target) = &entry.link {
+                names.push(link_target(&entry.name, target)?);
+            }
+            chosen.push(entry);
+        }
+    }
+    chosen.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(chosen)
+}
+
 /// Runs `job fetch`.
 pub fn fetch(args: &FetchArgs) -> anyhow::Result<Exit> {
     let (client, id, kind) = (client(&args.job.ask), args.job.id, args.job.kind());
@@ -143,16 +196,10 @@ pub fn fetch(args: &FetchArgs) -> anyhow::Result<Exit> {
             })
             .collect();
     }
-    let is_under = |file: &str, name: &str| Path::new(file).starts_with(name);
     let mut wanted = Vec::new();
     for (job, folder) in folders {
-        for file in client.files(job, kind)? {
-            // The name comes from a worker.
-            check_name(&file.name)?;
-            if args.names.is_empty() || args.names.iter().any(|name| is_under(&file.name, name)) {
-                wanted.push((job, folder.join(&file.name), file));
-            }
-        }
+        let entries = chosen(client.entries(job, kind)?, &args.names)?;
+        wanted.extend(entries.into_iter().map(|file| (job, folder.clone(), file)));
     }
     let failed = job.filter(|job| job.status == TaskStatus::Error);
     if let Some(job) = &failed {
@@ -162,25 +209,32 @@ pub fn fetch(args: &FetchArgs) -> anyhow::Result<Exit> {
         ));
     }
     let mut names = args.names.iter();
-    let missing = names.find(|name| !wanted.iter().any(|(_, _, file)| is_under(&file.name, name)));
+    let missing = names.find(|name| !wanted.iter().any(|(_, _, file)| is_asked_for(file, name)));
     if let Some(name) = missing {
         anyhow::bail!("{id} has no file {name:?}; `riftmesh job files {id}` lists them");
     }
     let bar = byte_bar(wanted.iter().map(|(_, _, file)| file.bytes).sum())?;
     let mut bytes = 0;
-    for (job, path, file) in &wanted {
-        if !is_there(path, file, args.force)? {
-            client.fetch(*job, kind, file, path, &mut |have| {
+    for (job, folder, file) in &wanted {
+        let path = folder.join(&file.name);
+        if let Some(target) = &file.link {
+            place_link(folder, &file.name, target, args.force)?;
+        } else if file.folder {
+            let made = std::fs::create_dir_all(&path);
+            made.with_context(|| format!("cannot make the folder {}", path.display()))?;
+        } else if !is_there(&path, file, args.force)? {
+            client.fetch(*job, kind, file, &path, &mut |have| {
                 bar.set_position(bytes + have)
             })?;
         }
         bytes += file.bytes;
     }
+    wanted.retain(|(_, _, file)| !file.folder);
     bar.finish_and_clear();
     match args.job.ask.json {
-        true => json(&Vec::from_iter(
-            wanted.iter().map(|(_, path, _)| path.to_string_lossy()),
-        ))?,
+        true => json(&Vec::from_iter(wanted.iter().map(|(_, folder, file)| {
+            folder.join(&file.name).display().to_string()
+        })))?,
         false => print_line(&format!(
             "{}, {}, in {}",
             count(wanted.len(), "file"),

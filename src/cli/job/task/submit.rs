@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use riftmesh_api::client::TaskClient;
@@ -12,7 +12,7 @@ use riftmesh_api::job_text::JobText;
 use riftmesh_api::tasks::{JsonText, OutputOf, TaskText, UploadedFolder};
 use riftmesh_base::duration::parse_duration;
 use riftmesh_base::limits::JOB_PAYLOAD_BYTES_MAX;
-use riftmesh_tasks::folder::{FILES_MAX, check_name};
+use riftmesh_tasks::folder::FolderListing;
 use riftmesh_userio::path::parse_path;
 use riftmesh_userio::text::{named_file, read_text};
 use serde_json::Value;
@@ -116,38 +116,6 @@ fn parse_input(value: OsString) -> Result<Input, String> {
     )
 }
 
-/// Adds a file, or the files below a folder, under `name`. Returns their size.
-fn collect(name: String, path: &Path, files: &mut Vec<(String, PathBuf)>) -> anyhow::Result<u64> {
-    let unreadable = || format!("cannot read {}", path.display());
-    let metadata = path.metadata().with_context(unreadable)?;
-    if !metadata.is_dir() || !name.is_empty() {
-        // Its limit on the length also ends a circle of links.
-        check_name(&name)?;
-    }
-    if !metadata.is_dir() {
-        ensure!(
-            files.len() < FILES_MAX,
-            "a job has at most {FILES_MAX} files; put them into an archive"
-        );
-        files.push((name, path.to_owned()));
-        return Ok(metadata.len());
-    }
-    let entries = path
-        .read_dir()
-        .and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let mut entries = entries.with_context(unreadable)?;
-    entries.sort_by_key(std::fs::DirEntry::file_name);
-    let sizes = entries.iter().map(|entry| {
-        let inner = format!("{name}/{}", last_part(&entry.path())?);
-        collect(
-            inner.trim_start_matches('/').to_owned(),
-            &entry.path(),
-            files,
-        )
-    });
-    sizes.sum()
-}
-
 /// Returns an empty name for `.` and `..`, whose files then go to the top of the input folder.
 fn last_part(path: &Path) -> anyhow::Result<String> {
     let name = path.file_name().unwrap_or_default().to_str();
@@ -157,9 +125,18 @@ fn last_part(path: &Path) -> anyhow::Result<String> {
 }
 
 fn upload(client: &TaskClient, paths: &[PathBuf]) -> anyhow::Result<Option<UploadedFolder>> {
-    let (mut files, mut bytes) = (Vec::new(), 0);
+    let mut listing = FolderListing::default();
     for path in paths {
-        bytes += collect(last_part(path)?, path, &mut files).context("--input")?;
+        listing.add(&last_part(path)?, path).context("--input")?;
+    }
+    let FolderListing {
+        mut files,
+        bytes,
+        layout,
+        ..
+    } = listing;
+    if files.is_empty() && layout.is_empty() {
+        return Ok(None);
     }
     files.sort();
     if let Some([(name, one), (_, other)]) = files.windows(2).find(|pair| pair[0].0 == pair[1].0) {
@@ -170,9 +147,9 @@ fn upload(client: &TaskClient, paths: &[PathBuf]) -> anyhow::Result<Option<Uploa
         );
     }
     let bar = byte_bar(bytes)?;
-    let uploaded =
-        (!files.is_empty()).then(|| client.upload(&files, &mut |sent| bar.set_position(sent)));
-    Ok(uploaded.transpose()?)
+    let mut folder = client.upload(&files, &mut |sent| bar.set_position(sent))?;
+    (folder.folders, folder.links) = (layout.folders, layout.links);
+    Ok(Some(folder))
 }
 
 impl TaskArgs {
