@@ -152,8 +152,13 @@ impl Scheduler {
 
     /// Maintains the cluster. Returns the time to wait for the next round if the log stays idle.
     async fn round(&mut self, proposer: &Proposer) -> Duration {
-        if self.founding {
+        // The first jobs of a new cluster should not meet the levels on the way, so no step waits for the next round.
+        while self.founding {
+            let before = self.raft.read(|_, state| state.level());
             self.raise_level(proposer).await;
+            if self.raft.read(|_, state| state.level()) == before {
+                break;
+            }
         }
         let (bodies, rest) = self.maintenance();
         for body in bodies {

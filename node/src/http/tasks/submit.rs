@@ -50,6 +50,8 @@ const TEXT_BYTES_MAX: usize = 16 << 20;
 /// The time for which a piece, and a manifest, waits for its second copy.
 const PIECE_PATIENCE: Duration = Duration::from_secs(120);
 const MANIFEST_PATIENCE: Duration = Duration::from_secs(10);
+/// The time in which a new cluster reaches its newest level by itself.
+const LEVEL_PATIENCE: Duration = Duration::from_secs(3);
 /// The most pieces of uploaded items that a submission reads. More would take longer than a client waits.
 const ITEM_PIECES_CHECKED: usize = 4;
 
@@ -277,7 +279,11 @@ impl TaskHandler {
         {
             return Ok([None; 2]);
         }
-        let state = self.confirmed().await?;
+        let mut state = self.confirmed().await?;
+        let mut sent = text.input.iter().chain(&text.item_files);
+        if !state.has_level_10() && sent.any(|it| !it.folders.is_empty() || !it.links.is_empty()) {
+            state = self.until(LEVEL_PATIENCE, State::has_level_10).await?;
+        }
         let folder =
             |files: &[FileInfo], pieces: &[Checksum]| manifest(&state, tenant, files, pieces);
         let whole = |sent: &UploadedFolder| {
