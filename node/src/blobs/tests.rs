@@ -61,7 +61,7 @@ async fn wrong_bytes_of_another_holder_do_not_fail_a_download() {
 }
 
 #[tokio::test]
-async fn a_store_takes_no_file_with_a_false_size_and_no_false_batch() {
+async fn a_store_takes_a_file_with_any_contents_but_none_with_a_false_size() {
     let (folder, network) = (tempfile::tempdir().unwrap(), MemoryNetwork::new(Seed(1)));
     let (theirs, holders, blobs) = two_nodes(&network, folder.path());
     let batch = ArchiveBatch {
@@ -75,7 +75,7 @@ async fn a_store_takes_no_file_with_a_false_size_and_no_false_batch() {
     for (content, bytes, is_taken) in [
         (vec![1; 9], 9, true),
         (vec![2; 9], 1 << 20, false),
-        (batch.to_bytes(9), 0, false),
+        (batch.to_bytes(9), 0, true),
     ] {
         let (file, holders) = (theirs.put(&content).unwrap(), holders.to_vec());
         copier.plan(vec![CopyOrder {
