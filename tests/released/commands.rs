@@ -7,6 +7,7 @@ use crate::harness::{LOOPBACK, SEGMENTS_VOTER, Sandbox, free_address};
 
 /// The released help of these commands mentioned these flags only in examples of other commands.
 const ONLY_MENTIONED: &[(&str, &str)] = &[
+    ("backup restore", "--seeds"),
     ("lock acquire", "--lock --token"),
     ("lock release", "--by --for --lock --token"),
     ("mesh timing", "--pause-tolerance"),
@@ -49,17 +50,18 @@ fn every_released_command_accepts_its_flags() {
     let releases = [
         include_str!("data/commands.txt"),
         include_str!("data/da96ae3/commands.txt"),
+        include_str!("data/47a9616/commands.txt"),
     ];
-    let mut flags_of_both = BTreeSet::new();
+    let mut released_flags = BTreeSet::new();
     for line in releases.into_iter().flat_map(str::lines) {
         let (command, flags) = line
             .strip_prefix("riftmesh")
             .unwrap()
             .split_once(':')
             .unwrap();
-        flags_of_both.extend(flags.split_whitespace().map(|flag| (command.trim(), flag)));
+        released_flags.extend(flags.split_whitespace().map(|flag| (command.trim(), flag)));
     }
-    let missing: Vec<_> = flags_of_both
+    let missing: Vec<_> = released_flags
         .into_iter()
         .filter(|(command, flag)| !is_only_mentioned(command, flag))
         .filter(|(command, flag)| !accepts(&sandbox, command, flag))

@@ -1,4 +1,4 @@
-//! Compatibility with the releases 4042944 and da96ae3: their interfaces still exist and their files still open.
+//! Compatibility with the releases 4042944, da96ae3 and 47a9616: their interfaces still exist and their files still open.
 //!
 //! They wrote the fixtures in `data`. A failure here calls for a fix in the product, never for new fixtures.
 
@@ -11,3 +11,4 @@ mod files;
 mod harness;
 mod routes;
 mod state;
+mod third;

@@ -1,0 +1,168 @@
+//! The data, routes and metrics of the third release, revision 47a9616.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use crate::harness::{RunningVoter, Sandbox, assert_contains, eventually, free_address};
+use crate::state::{assert_survives_upgrade, upgrade};
+
+const KILLED_VOTERS: &[u8] = include_bytes!("data/47a9616/killed-voters.tar.gz");
+const NAMES: [&str; 3] = ["v1", "v2", "v3"];
+
+fn recorded(sandbox: &Sandbox, name: &str) -> Value {
+    serde_json::from_slice(&std::fs::read(sandbox.path(name)).unwrap()).unwrap()
+}
+
+/// The hash covers every byte of the state, so the entries of level 9 still have exactly their old effects.
+#[test]
+fn each_killed_voter_replays_to_the_state_that_the_release_reached() {
+    let sandbox = Sandbox::with(&[KILLED_VOTERS]);
+    for name in NAMES {
+        let expected = recorded(&sandbox, &format!("answers/state-{name}.json"));
+        assert_contains(&sandbox.json(&format!("inspect state {name}")), &expected);
+    }
+}
+
+/// Returns what users keep of their tasks, by id. A job that was running is queued again, so only ends are compared.
+fn outcomes(list: &Value) -> BTreeMap<&str, Value> {
+    let jobs = list["jobs"].as_array().unwrap().iter();
+    jobs.map(|job| {
+        let has_ended = job["completed_at"].is_u64();
+        let end = has_ended.then(|| json!([job["state"], job["result"], job["has_files"]]));
+        let outcome = json!([job["name"], job["tenant"], job["params"], end]);
+        (job["id"].as_str().unwrap(), outcome)
+    })
+    .collect()
+}
+
+fn tasks(voter: &RunningVoter) -> Value {
+    let listed = voter.until_exit(0, "job tasks --limit 1000 --json");
+    serde_json::from_slice(&listed.stdout).unwrap()
+}
+
+fn fetched(sandbox: &Sandbox, voter: &RunningVoter, job: &str) -> String {
+    voter.until_exit(0, &format!("job fetch {job} --out fetched --force"));
+    std::fs::read_to_string(sandbox.path("fetched/upper.txt")).unwrap()
+}
+
+/// Their logs end at different entries, so Raft must first settle them.
+#[test]
+fn the_killed_voters_agree_as_the_release_did_and_keep_that_through_an_upgrade() {
+    let sandbox = Sandbox::with(&[KILLED_VOTERS]);
+    sandbox.renew_credential("cluster.credential");
+    let listen = NAMES.map(|_| free_address());
+    let seeds = format!("--seeds {},{},{}", listen[0], listen[1], listen[2]);
+    let voters = [0, 1, 2].map(|at| sandbox.voter(NAMES[at], listen[at], &seeds));
+    let released = recorded(&sandbox, "answers/tasks.json");
+    let released = outcomes(&released);
+    let acknowledged = std::fs::read_to_string(sandbox.path("answers/acknowledged.txt")).unwrap();
+    let id_of = |name: &str| *released.iter().find(|(_, job)| job[0] == name).unwrap().0;
+    let check = |voter: &RunningVoter| {
+        let listed = tasks(voter);
+        let listed = outcomes(&listed);
+        for name in acknowledged.lines() {
+            assert_eq!(listed.get(id_of(name)), released.get(id_of(name)), "{name}");
+        }
+        assert_eq!(fetched(&sandbox, voter, id_of("first")), "HELLO\n");
+    };
+    check(&voters[0]);
+    upgrade(&voters[0]);
+    voters.iter().for_each(check);
+}
+
+/// Unpacks an archive that the release wrote from the data outside the repository, and returns that folder.
+fn unpack(sandbox: &Sandbox, archive: &str) -> impl Fn(&str) -> Value + use<> {
+    let folder = Path::new(&std::env::var_os("RIFTMESH_SHARED").unwrap()).join("released/47a9616");
+    let mut tar = Command::new("tar");
+    tar.arg("-xf").arg(folder.join(archive));
+    assert!(
+        tar.current_dir(sandbox.path(""))
+            .status()
+            .unwrap()
+            .success()
+    );
+    move |name| serde_json::from_slice(&std::fs::read(folder.join(name)).unwrap()).unwrap()
+}
+
+#[test]
+#[ignore = "needs ../shared"]
+fn a_node_with_tasks_keeps_their_results_and_files() {
+    let sandbox = Sandbox::with(&[]);
+    let released = unpack(&sandbox, "tasks.tar.xz")("job-tasks.json");
+    sandbox.renew_credential("tasks/data/cluster.credential");
+    let listen = free_address();
+    sandbox.text(&format!("recover tasks/data --peers {listen} --yes"));
+    assert_survives_upgrade(&sandbox, "tasks/data", listen, "", |voter| {
+        assert_eq!(outcomes(&tasks(voter)), outcomes(&released));
+        let log = voter.until_exit(0, "job logs j1").stdout;
+        assert_eq!(String::from_utf8(log).unwrap().trim(), "log of 31");
+        json!(fetched(&sandbox, voter, "j1"))
+    });
+}
+
+#[test]
+#[ignore = "needs ../shared"]
+fn a_voter_and_a_backup_keep_their_games_networks_and_keys() {
+    let sandbox = Sandbox::with(&[]);
+    let released = unpack(&sandbox, "cluster.tar.xz");
+    drop(unpack(&sandbox, "backup.tar.xz"));
+    sandbox.renew_credential("cluster/cluster.credential");
+    let listen = free_address();
+    sandbox.text(&format!("recover cluster/nodes/v1 --peers {listen} --yes"));
+    sandbox.text(&format!(
+        "backup restore backup --dir restored --listen {listen}"
+    ));
+    let records = |models: &Value| -> Value {
+        let models = models.as_array().unwrap().iter();
+        models.map(|it| it["entry"]["record"].clone()).collect()
+    };
+    for dir in ["cluster/nodes/v1", "restored"] {
+        assert_survives_upgrade(&sandbox, dir, listen, "", |voter| {
+            let data = &released("data-list.json")["answer"];
+            assert_contains(&voter.answer("/v1/data"), data);
+            let keys = &released("key-list.json")["answer"];
+            assert_contains(&voter.answer("/v1/keys"), keys);
+            let models = records(&voter.answer("/v1/models"));
+            assert_contains(&models, &records(&released("model-list.json")["answer"]));
+            voter.until_exit(0, "data risk");
+            models
+        });
+    }
+}
+
+#[test]
+fn every_route_is_still_described() {
+    let (sandbox, listen) = (Sandbox::with(&[KILLED_VOTERS]), free_address());
+    sandbox.renew_credential("cluster.credential");
+    let options = format!("--seeds {listen} --bootstrap-expect 1");
+    let voter = sandbox.voter("new", listen, &options);
+    let description = eventually(|| voter.get("/v1/openapi.json"));
+    let is_missing = |route: &&str| {
+        let (method, path) = route.split_once(' ').unwrap();
+        !description["paths"][path][method].is_object()
+    };
+    let routes = include_str!("data/47a9616/routes.txt").lines();
+    let missing: Vec<_> = routes.filter(is_missing).collect();
+    assert!(missing.is_empty(), "no longer described: {missing:#?}");
+}
+
+/// The page is generated from the metrics that this build declares.
+#[test]
+fn every_metric_keeps_its_type() {
+    let page = include_str!("../../docs/reference/metrics.md");
+    let is_missing = |metric: &&str| {
+        let (name, kind) = metric.split_once(' ').unwrap();
+        !page.contains(&format!("\n| `{name}` | {kind} |"))
+    };
+    // The third release had no champion when its metrics were recorded.
+    let releases = [
+        include_str!("data/da96ae3/metrics.txt"),
+        include_str!("data/47a9616/metrics.txt"),
+    ];
+    let metrics = releases.into_iter().flat_map(str::lines);
+    let missing: Vec<_> = metrics.filter(is_missing).collect();
+    assert!(missing.is_empty(), "not in the reference: {missing:#?}");
+}
