@@ -4,8 +4,10 @@ use std::fmt::Write;
 
 use riftmesh_base::{BlobHash, Millis};
 use riftmesh_statemachine::command::{BatchError, COMMAND_VERSION, Origin};
+use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::files::{FileVerb, StoreOffer};
-use riftmesh_statemachine::job::JobKind;
+use riftmesh_statemachine::job::{JobKind, MatchRecord, Openings, Player};
+use riftmesh_statemachine::note::{ModelReason, Note};
 use riftmesh_statemachine::retention::Retention;
 use riftmesh_statemachine::roster::abilities::Abilities;
 use riftmesh_statemachine::task::{
@@ -141,6 +143,44 @@ fn commands_keep_their_bytes() {
         }
         recorded(file, &text);
     }
+}
+
+/// The other commands of level 10 are pinned beside the tests of rights and of keeping results.
+#[test]
+fn the_learning_commands_of_level_10_keep_their_bytes() {
+    let (hash, openings) = (BlobHash([0xa1; 32]), Openings(vec![2, 6, 12]));
+    let bodies = [
+        Body::Data {
+            configuration: crate::configuration(),
+            verb: DataVerb::WriteOff(vec![hash]),
+        },
+        Body::ReportMatch {
+            id: hash,
+            configuration: crate::configuration(),
+            result: MatchRecord {
+                openings: openings.clone(),
+                ..crate::result(Player::Random)
+            },
+        },
+        Body::RejectModel {
+            configuration: crate::configuration(),
+            model: hash,
+            reason: Note::Value(ModelReason::TestedInPairs {
+                wins: 30,
+                losses: 10,
+                openings,
+            }),
+        },
+    ];
+    let mut text = String::new();
+    for body in bodies {
+        assert_eq!(body.first_level(), 10);
+        let batch = Batch::new(Millis(1), vec![Command { origin: None, body }]);
+        let bytes = batch.to_bytes(Form::Tagged).unwrap();
+        writeln!(text, "{} {}", name(&batch.commands[0].body), hex(&bytes)).unwrap();
+        assert_eq!(Batch::from_bytes(&bytes), Ok(batch));
+    }
+    recorded("level10.golden", &text);
 }
 
 /// An entry of a newer build is refused by its version. Damaged entries cause no panic.

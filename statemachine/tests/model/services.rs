@@ -160,10 +160,10 @@ pub fn service_action() -> impl Strategy<Value = ServiceAction> {
         prop::option::weighted(0.2, (0u8..3, invalid())),
     );
     prop_oneof![
-        3 => (0u8..3, 0u8..2, 1_000u64..40_000).prop_map(|(name, owner, ttl)| ServiceAction::Acquire { name, owner, ttl }),
-        2 => (0u8..3, invalid(), 1_000u64..40_000).prop_map(|(name, invalid, ttl)| ServiceAction::Renew { name, invalid, ttl }),
-        1 => (0u8..3, invalid()).prop_map(|(name, invalid)| ServiceAction::Release { name, invalid }),
-        4 => write.prop_map(|(key, value, expected, guard)| ServiceAction::Write { key, value, expected, guard }),
+        5 => (0u8..3, 0u8..2, 1_000u64..40_000).prop_map(|(name, owner, ttl)| ServiceAction::Acquire { name, owner, ttl }),
+        4 => (0u8..3, invalid(), 1_000u64..40_000).prop_map(|(name, invalid, ttl)| ServiceAction::Renew { name, invalid, ttl }),
+        4 => (0u8..3, invalid()).prop_map(|(name, invalid)| ServiceAction::Release { name, invalid }),
+        5 => write.prop_map(|(key, value, expected, guard)| ServiceAction::Write { key, value, expected, guard }),
     ]
 }
 
