@@ -34,6 +34,15 @@ impl TaskClient {
 
     /// Returns the result, or what is wrong with it. That fails only its own job, and no call about many.
     fn large_result(&self, job: TaskRef) -> Result<Result<JsonText, String>, AskError> {
+        match self.download_result(job) {
+            Ok(bytes) => Ok(serde_json::from_slice(&bytes)
+                .map_err(|error| format!("its result is not JSON: {error}"))),
+            Err(CallFailure::Refused(why)) => Ok(Err(why)),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn download_result(&self, job: TaskRef) -> Result<Vec<u8>, AskError> {
         let (kind, mut bytes) = (FolderKind::Result, Vec::new());
         let file = self.files(job, kind)?.pop();
         let file = file.ok_or_else(|| CallFailure::Refused(format!("{job} has no result")))?;
@@ -47,7 +56,6 @@ impl TaskClient {
             let why = format!("the result of {job} has a wrong SHA-256 digest; ask again");
             return Err(CallFailure::Refused(why));
         }
-        Ok(serde_json::from_slice(&bytes)
-            .map_err(|error| format!("its result is not JSON: {error}")))
+        Ok(bytes)
     }
 }

@@ -148,6 +148,19 @@ impl TaskHandler {
     /// Puts in a result from a file if it has at most `room` bytes, and returns the size of that file.
     async fn fill(
         &self,
+        fields: ResultFields<'_>,
+        ending: Option<&TaskEnding>,
+        room: u64,
+    ) -> Result<u64, AnswerError> {
+        match self.read_result(fields, ending, room).await {
+            // The file is lost for good. The job must still be seen, and its own download reports the loss.
+            Err(AnswerError::Refused(_)) => Ok(0),
+            read => read,
+        }
+    }
+
+    async fn read_result(
+        &self,
         ResultFields(result, is_in_file, has_files): ResultFields<'_>,
         ending: Option<&TaskEnding>,
         room: u64,
