@@ -48,7 +48,9 @@ pub type StoreUse = BTreeMap<NodeId, u64>;
 fn fill_max(class: FileClass) -> u64 {
     match class {
         FileClass::Network | FileClass::Checkpoint => 100,
-        FileClass::Games | FileClass::Merge | FileClass::Task => 90,
+        FileClass::Task | FileClass::Merge => 90,
+        // Self-play never ends, so it must leave users some room.
+        FileClass::Games => 85,
         FileClass::OldGames => 70,
     }
 }

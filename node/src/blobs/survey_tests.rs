@@ -280,7 +280,11 @@ fn the_window_comes_before_old_games_and_a_lack_of_room_is_named() {
     world.settle();
     assert_eq!(world.at_risk(), [FileClass::Games, FileClass::OldGames]);
     assert!(world.survey().lacks_room && world.survey().is_full());
-    assert_eq!(world.survey().room(FileClass::Task), 0);
+    assert_eq!(
+        world.survey().room(FileClass::Task),
+        100,
+        "users still have room"
+    );
 }
 
 #[test]
