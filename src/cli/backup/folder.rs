@@ -59,7 +59,7 @@ pub struct ChosenBackup {
     /// Folder that `backup create` wrote
     #[arg(value_name = "DIR")]
     pub folder: PathBuf,
-    /// Name of the backup, such as 2026-12-26T030000.000Z. Default: the newest complete one
+    /// Name of the backup, such as 2026-12-26T030000.000Z. Default: the newest
     #[arg(long)]
     backup: Option<String>,
 }
@@ -85,17 +85,7 @@ impl ChosenBackup {
             names = vec![wanted.to_owned()];
         }
         let newest = names.last().cloned().unwrap_or_default();
-        for name in names.into_iter().rev() {
-            let manifest = folder.manifest(&name)?;
-            if manifest.is_complete {
-                if name != newest {
-                    eprint_line(&format!(
-                        "warning: the backups after {name} are incomplete; --backup chooses one"
-                    ));
-                }
-                return Ok((folder, name, manifest));
-            }
-        }
+        // Backups share their files, so an incomplete one still has all that an earlier one has of its state.
         let manifest = folder.manifest(&newest)?;
         Ok((folder, newest, manifest))
     }
