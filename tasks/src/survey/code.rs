@@ -35,7 +35,7 @@ pub(super) fn is_code(path: &Path) -> bool {
     ending.is_some_and(|(_, ending)| CODE.contains(&ending))
 }
 
-/// True for a key, a node's directory, and what fewer people may read than the code, whose mode is `usual`.
+/// True for a key, a node's directory, a hidden name, and what fewer people may read than the code, whose mode is `usual`.
 fn is_suspect(path: &Path, metadata: &Metadata, usual: u32) -> bool {
     let readers = [0o004, 0o040].into_iter().find(|bit| usual & bit != 0);
     let is_private = readers.is_some_and(|bit| metadata.mode() & bit == 0) && !is_code(path);
@@ -45,7 +45,8 @@ fn is_suspect(path: &Path, metadata: &Metadata, usual: u32) -> bool {
         SECRET.iter().any(|ending| name_of(path).ends_with(ending))
     };
     // What this user cannot read anyway needs no rule.
-    (is_private || is_secret) && access(path, Access::READ_OK).is_ok()
+    let is_dotted = name_of(path).starts_with('.');
+    (is_private || is_secret || is_dotted) && access(path, Access::READ_OK).is_ok()
 }
 
 impl TaskSurvey {
@@ -83,9 +84,9 @@ impl Needs {
         self.folders.add(&folder);
         let visible = entries(&folder).filter(|entry| !name_of(entry).starts_with('.'));
         if !self.is_shared(&folder) {
-            let dotted = entries(&folder).filter(|entry| name_of(entry).starts_with('.'));
-            self.suspects.extend(dotted);
-            let code = self.scan(&folder, usual);
+            let (code, unseen) = self.scan(&folder, usual);
+            // Only what has been looked at is known to hold no secret.
+            self.suspects.extend(unseen);
             return self.watch(code);
         }
         for entry in visible.filter(|entry| !entry.is_symlink()) {
@@ -113,11 +114,14 @@ impl Needs {
         self.code.extend(code.into_iter().take(room));
     }
 
-    /// Adds a folder and notes what looks like a secret in it. Returns its files of code, the nearest first.
-    fn scan(&mut self, top: &Path, usual: u32) -> Vec<PathBuf> {
+    /// Adds a folder and notes what looks like a secret in it. Returns its files of code, the nearest first, and the
+    /// folders that were too far down to be looked at.
+    fn scan(&mut self, top: &Path, usual: u32) -> (Vec<PathBuf>, VecDeque<PathBuf>) {
         self.read.insert(top.to_owned());
         let (mut open, mut code, mut seen) = (VecDeque::from([top.to_owned()]), Vec::new(), 0);
-        while let Some(folder) = open.pop_front().filter(|_| seen < ENTRIES_MAX) {
+        while seen < ENTRIES_MAX
+            && let Some(folder) = open.pop_front()
+        {
             for path in entries(&folder) {
                 seen += 1;
                 let Ok(metadata) = path.symlink_metadata() else {
@@ -137,6 +141,6 @@ impl Needs {
                 }
             }
         }
-        code
+        (code, open)
     }
 }

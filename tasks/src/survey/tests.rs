@@ -56,12 +56,22 @@ impl Machine {
 }
 
 #[test]
+fn a_folder_that_was_not_looked_at_stays_closed() {
+    let names = ["lab/run.sh", "lab/deep/ana.key"];
+    let machine = Machine::with(&names);
+    (0..5_000).for_each(|number| machine.write(&format!("lab/{number}.png"), ""));
+    let readable = machine.readable("command = ['/bin/sh', '~/lab/run.sh']", &names);
+    assert_eq!(readable, names[..1]);
+}
+
+#[test]
 fn secrets_beside_a_script_stay_closed() {
     let names = [
         "lab/run.sh",
         "lab/lib/util.sh",
         "lab/model.bin",
         "lab/.env",
+        "lab/lib/.git/config",
         "lab/private",
         "lab/data/key",
         "lab/nodes/cluster.credential",
