@@ -1,7 +1,7 @@
 # A cluster of three voters and two workers on one host. docs/start/containers.md has the steps.
 x-node: &node
   image: ${RIFTMESH_IMAGE:-riftmesh}
-  restart: on-failure
+  restart: unless-stopped
 
 services:
   a:

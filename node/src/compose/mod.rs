@@ -157,7 +157,7 @@ pub async fn start(
     }
     if let Some(name) = &config.found {
         if data.cluster().is_none() && name != founding::ALONE {
-            founding::ensure_first(reach.listen).await?;
+            founding::ensure_first(data.path(), reach.listen).await?;
         }
         config.seeds = vec![reach.address].into();
         // A founder that has lost its log must not begin a second one beside the voters that it has met.

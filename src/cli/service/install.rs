@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish};
-use riftmesh_api::answers::{CertificateAnswer, LeaderAnswer};
+use riftmesh_api::answers::{CertificateAnswer, LeaderAnswer, MemberAnswer};
 use riftmesh_api::client::ApiClient;
 use riftmesh_node::config::{JOIN_VARIABLE, NodeConfig};
+use riftmesh_node::founding::ALONE;
 use riftmesh_userio::output::{OutputFile, Replace};
 use riftmesh_userio::text::read_text;
 
@@ -125,7 +126,32 @@ pub fn run(args: &InstallArgs) -> anyhow::Result<()> {
     if config.found.is_some() && is_new {
         invite(&client, Path::new(SERVICE_DIR), Invitation::Service)?;
     }
+    if config.found.as_deref().is_some_and(|name| name != ALONE) {
+        found_no_more(&client, Path::new(OPTIONS_FILE))?;
+    }
     Ok(())
+}
+
+/// Gives a founder the options of any other voter. If it loses its disk, systemd then starts a node that asks for a
+/// token, and not the founder of a second cluster.
+fn found_no_more(client: &ApiClient, file: &Path) -> anyhow::Result<()> {
+    let members = client.get::<Vec<MemberAnswer>>("/v1/members")?;
+    let mut own = members.answer.iter().filter(|it| it.node == members.node);
+    let own = own.next().context("the node does not list itself")?;
+    let options = as_any_voter(read_text(file, 1 << 20)?.parse()?, &own.address);
+    write_unless_same(file, options_text(&options).as_bytes(), 0o640)
+}
+
+fn as_any_voter(mut options: toml::Table, address: &str) -> toml::Table {
+    if options.remove("found").is_some() {
+        options.insert("role".to_owned(), "voter".into());
+        options.insert("seeds".to_owned(), vec![address].into());
+    }
+    options
+}
+
+fn options_text(options: &toml::Table) -> String {
+    format!("# The keys are the options of `riftmesh node run --help`.\n{options}")
 }
 
 /// Asks a person for the token, unless the options say how the node gets into a cluster.
@@ -193,8 +219,7 @@ fn write_files(root: &Path, files: Option<ServiceFiles>) -> anyhow::Result<()> {
         if let Some((path, text)) = secret {
             replace(&at(&path), text.as_bytes(), 0o600)?;
         }
-        let text = format!("# The keys are the options of `riftmesh node run --help`.\n{options}");
-        replace(&file, text.as_bytes(), 0o640)?;
+        replace(&file, options_text(&options).as_bytes(), 0o640)?;
         // Whatever the umask is, the service's account must get in.
         fs::set_permissions(at(SETTINGS), Permissions::from_mode(0o750))?;
     }
@@ -273,4 +298,24 @@ fn wait_until_running(client: &ApiClient, config: &NodeConfig) -> anyhow::Result
         std::thread::park_timeout(Duration::from_millis(200));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_founder_starts_again_as_any_voter() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("node.toml");
+        let founder = "found = 'lab'\nname = 'a'".parse().unwrap();
+        let options = as_any_voter(founder, "10.0.0.1:7700");
+        fs::write(&file, options_text(&options)).unwrap();
+        let config = config_file::node(&file).unwrap();
+        assert_eq!((config.found, config.bootstrap_expect), (None, None));
+        assert_eq!(
+            (config.role, &*config.name),
+            (riftmesh_base::Role::Voter, "a")
+        );
+    }
 }
