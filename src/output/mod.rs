@@ -7,7 +7,10 @@ pub mod terminal;
 
 use std::borrow::Cow;
 use std::ffi::OsStr;
+use std::fs::{File, Permissions};
 use std::io::{self, IsTerminal, Write};
+use std::os::fd::AsFd;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::sync::OnceLock;
 
 use riftmesh_api::answers::{Envelope, ReadMode};
@@ -27,6 +30,28 @@ static STDOUT_ERROR: OnceLock<io::Error> = OnceLock::new();
 pub fn print_line(line: &str) {
     let line = escape_for_terminal(line, io::stdout().is_terminal());
     write(&format!("{line}\n"));
+}
+
+/// Closes the file to which stdout is redirected, if any, to other accounts. Call it before printing a secret.
+///
+/// # Errors
+/// Fails if the file belongs to another account.
+pub fn make_stdout_private() -> io::Result<()> {
+    let stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    let found = stdout.metadata()?;
+    if found.is_file() && found.mode() & 0o077 != 0 {
+        stdout.set_permissions(Permissions::from_mode(found.mode() & 0o700))?;
+    }
+    Ok(())
+}
+
+/// Prepares stdout for a secret, before the secret is made.
+///
+/// # Errors
+/// Fails if other accounts could read it from the file to which stdout is redirected.
+pub fn prepare_for_secret() -> anyhow::Result<()> {
+    let why = "other accounts can read the file for the output, and its mode cannot be changed; choose another";
+    anyhow::Context::context(make_stdout_private(), why)
 }
 
 /// Like [`print_line`], without the line break.

@@ -1,11 +1,8 @@
 //! The link that opens the dashboard. It holds the owner's key, so each start of its node has another.
 
-use std::fs::{File, Permissions};
-use std::io;
-use std::os::fd::AsFd;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
-
 use riftmesh_api::owner_key::OwnerKey;
+
+use crate::output::make_stdout_private;
 
 /// The link that was shown last.
 #[derive(Default)]
@@ -22,14 +19,4 @@ impl DashboardLink {
         self.0 = Some(owner);
         Some(format!("the dashboard: {link}"))
     }
-}
-
-/// Other accounts must not find the key in a file to which the output was redirected.
-fn make_stdout_private() -> io::Result<()> {
-    let stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
-    let found = stdout.metadata()?;
-    if found.is_file() && found.mode() & 0o077 != 0 {
-        stdout.set_permissions(Permissions::from_mode(found.mode() & 0o700))?;
-    }
-    Ok(())
 }

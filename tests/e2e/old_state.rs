@@ -42,9 +42,19 @@ fn no_restore_of_a_snapshot_repeats_a_job_id() {
     let founding = [&credential[..], &["--bootstrap-expect", "1"]].concat();
     voter.start(&address, &founding);
     submit(&voter);
-    text(&voter.riftmesh(&["key", "create", "--scope", "read", "--name", "bob"]));
+    let key = folder.path().join("bob.key");
+    let created = Command::new(&voter.program)
+        .args([
+            "key", "create", "--scope", "read", "--name", "bob", "--addr", &address,
+        ])
+        .stdout(std::fs::File::create(&key).unwrap())
+        .status();
+    assert!(created.unwrap().success());
     text(&voter.riftmesh(&["snapshot", "save", snapshot.to_str().unwrap()]));
-    assert_eq!((mode(&data), mode(&snapshot)), (0o700, 0o600));
+    assert_eq!(
+        [&data, &snapshot, &key].map(|it| mode(it)),
+        [0o700, 0o600, 0o600]
+    );
     let mut newest = submit(&voter);
     for _ in 0..2 {
         voter.kill();
@@ -72,8 +82,12 @@ fn a_founder_with_an_empty_disk_founds_no_second_cluster() {
     let founder = &mut cluster.voters[0];
     founder.kill();
     std::fs::remove_dir_all(founder.dir.join("data")).unwrap();
-    let refusal = founder.refused("", &["--found", "lab"]);
-    assert!(refusal.contains("a cluster exists already"), "{refusal}");
+    // The second start is that of a supervisor, while the other voters happen to be down.
+    for _ in 0..2 {
+        let refusal = cluster.voters[0].refused("", &["--found", "lab"]);
+        assert!(refusal.contains("a cluster exists already"), "{refusal}");
+        cluster.voters.iter_mut().for_each(Machine::kill);
+    }
 }
 
 #[test]

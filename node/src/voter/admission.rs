@@ -60,7 +60,7 @@ impl Admission {
                 kinds.len(),
                 JobKind::ALL.len()
             )),
-            Body::Trust(TrustVerb::Key(KeyVerb::Create(new) | KeyVerb::Rotate { new, .. })) => {
+            Body::Trust(TrustVerb::Key(KeyVerb::Create(new))) => {
                 new.settle_tenant();
                 Ok(())
             }

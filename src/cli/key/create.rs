@@ -16,7 +16,7 @@ use serde::Serialize;
 use super::list::expiry;
 use super::store::KeyStore;
 use crate::cli::Exit;
-use crate::output::{eprint_line, json, print_line};
+use crate::output::{eprint_line, json, prepare_for_secret, print_line};
 
 /// Options of `key create`.
 #[derive(Debug, Args)]
@@ -79,6 +79,7 @@ pub fn store_and_print(
     key: &ApiKey,
     record: &KeyRecord,
 ) -> anyhow::Result<Exit> {
+    prepare_for_secret()?;
     let outcome = match store.change(verb) {
         Err(error) if !matches!(error.downcast_ref(), Some(AskError::Unknown(_))) => {
             return Err(error);

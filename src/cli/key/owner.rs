@@ -6,7 +6,7 @@ use riftmesh_api::owner_key::OwnerKey;
 
 use crate::cli::Exit;
 use crate::cli::common::address::AddressParser;
-use crate::output::print_line;
+use crate::output::{prepare_for_secret, print_line};
 
 /// Options of `key owner`.
 #[derive(Debug, Args)]
@@ -32,6 +32,7 @@ pub fn run(args: &OwnerArgs) -> anyhow::Result<Exit> {
             "no node of this user runs at {address}; give its --addr. The service's key is for root and the group riftmesh"
         )
     })?;
+    prepare_for_secret()?;
     print_line(&if args.link {
         owner.dashboard_link()
     } else if args.header {

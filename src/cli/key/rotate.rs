@@ -28,7 +28,7 @@ pub struct RotateKeyArgs {
 pub fn run(args: &RotateKeyArgs) -> anyhow::Result<Exit> {
     let old = args.store.find(&args.id)?;
     let (key, created) = (ApiKey::generate(), wall_clock());
-    let mut new = KeyRecord {
+    let new = KeyRecord {
         id: key.id(),
         hash: key.hash(),
         created,
@@ -37,7 +37,6 @@ pub fn run(args: &RotateKeyArgs) -> anyhow::Result<Exit> {
             .map(|expires| created + expires.since(old.created)),
         ..old
     };
-    new.settle_tenant();
     let verb = KeyVerb::Rotate {
         old: old.id,
         new: new.clone(),

@@ -23,7 +23,7 @@ use crate::cli::common::order::order_client;
 use crate::cli::common::query::AskArgs;
 use crate::cli::common::rights::RightsArgs;
 use crate::cli::common::values::RoleArg;
-use crate::output::{count, eprint_line, json, print_line};
+use crate::output::{count, eprint_line, json, prepare_for_secret, print_line};
 
 /// Nine voters with four addresses each.
 const SEEDS_MAX: usize = 36;
@@ -142,6 +142,7 @@ fn voter_addresses(client: &ApiClient) -> anyhow::Result<Vec<HostAddress>> {
 
 /// Runs `token create`.
 pub fn run(args: &CreateTokenArgs) -> anyhow::Result<Exit> {
+    prepare_for_secret()?;
     ensure!(
         args.seeds.len() <= SEEDS_MAX,
         "--seeds: a token carries at most {SEEDS_MAX}"
