@@ -230,9 +230,12 @@ fn check_read_consistency_modes(cluster: &mut ManualCluster) {
 #[test]
 fn only_a_quorum_says_that_something_does_not_exist() {
     let mut cluster = ManualCluster::start();
+    let mut has_tried = false;
     cluster.wait("learning stops, so that no model appears", || {
+        // An order whose outcome is unknown may have worked, and is then refused the next time.
         let removed = cluster.voters[0].riftmesh(&["learn", "remove", "hex8_2p"]);
-        removed.status.success().then_some(())
+        has_tried |= removed.status.code() == Some(4);
+        (removed.status.success() || has_tried && removed.status.code() == Some(1)).then_some(())
     });
     let (seeds, token) = (cluster.seeds.clone(), cluster.token(&[]));
     cluster
@@ -247,6 +250,7 @@ fn only_a_quorum_says_that_something_does_not_exist() {
         ["config", "get", "notes.absent"],
         ["config", "show", "absent"],
         ["node", "logs", "absent"],
+        ["node", "show", "absent"],
     ];
     for path in &paths {
         for machine in [&cluster.voters[0], &cluster.worker] {

@@ -4,7 +4,7 @@ use riftmesh_api::answers::{Envelope, MemberAnswer};
 use riftmesh_api::client::AskError;
 use riftmesh_base::{NodeId, Role};
 
-use super::query::AskArgs;
+use super::query::{AskArgs, missing};
 
 /// A node that was named on the command line.
 pub struct ResolvedNode {
@@ -91,18 +91,25 @@ pub fn find(wanted: &str, members: Vec<MemberAnswer>) -> Result<ResolvedNode, St
     }
 }
 
-pub fn fetch_members(ask: &AskArgs) -> Result<Envelope<Vec<MemberAnswer>>, AskError> {
+pub type MemberList = Envelope<Vec<MemberAnswer>>;
+
+pub fn fetch_members(ask: &AskArgs) -> Result<MemberList, AskError> {
     ask.client().get("/v1/members")
 }
 
 /// Fetches the member whose name or id prefix is `wanted`.
 pub fn fetch_named_member(ask: &AskArgs, wanted: &str) -> Result<MemberAnswer, AskError> {
-    find_member(wanted, fetch_members(ask)?.answer)
+    find_member(wanted, &fetch_members(ask)?)
 }
 
 /// Finds `wanted` in `members`, and fails if it is not listed.
-pub fn find_member(wanted: &str, members: Vec<MemberAnswer>) -> Result<MemberAnswer, AskError> {
-    require_listed(wanted, find(wanted, members).map_err(AskError::Refused)?)
+pub fn find_member(wanted: &str, members: &MemberList) -> Result<MemberAnswer, AskError> {
+    require_listed(wanted, resolve(wanted, members)?)
+}
+
+/// Like [`find`], but a failure is final only if a quorum has confirmed the list.
+pub fn resolve(wanted: &str, members: &MemberList) -> Result<ResolvedNode, AskError> {
+    find(wanted, members.answer.clone()).map_err(|why| missing(members, why))
 }
 
 pub fn require_listed(wanted: &str, found: ResolvedNode) -> Result<MemberAnswer, AskError> {

@@ -1,14 +1,13 @@
 //! `data risk`: lists the stores, and says what would be lost without some nodes.
 
 use clap::Args;
-use riftmesh_api::answers::MemberAnswer;
 use riftmesh_api::client::AskError;
 use riftmesh_api::files::{ConfigurationLoss, RiskAnswer};
 use riftmesh_api::orders::Order;
 use riftmesh_base::NodeId;
 
 use crate::cli::Exit;
-use crate::cli::common::nodes::{fetch_members, find_member};
+use crate::cli::common::nodes::{MemberList, fetch_members, find_member};
 use crate::cli::common::order::send_order;
 use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::cli::common::units::megabytes;
@@ -60,7 +59,7 @@ pub fn lose_last_copies(ask: &AskArgs, node: NodeId) -> Result<(), AskError> {
 
 /// Runs `data risk`.
 pub fn run(args: &RiskArgs) -> anyhow::Result<Exit> {
-    let members = fetch_members(&args.ask)?.answer;
+    let members = fetch_members(&args.ask)?;
     let mut nodes = Vec::new();
     for wanted in &args.without {
         nodes.extend(resolve(wanted, &members)?);
@@ -86,18 +85,20 @@ pub fn run(args: &RiskArgs) -> anyhow::Result<Exit> {
 }
 
 /// A name that is both a zone's and a node's means all of them.
-fn resolve(wanted: &str, members: &[MemberAnswer]) -> Result<Vec<NodeId>, AskError> {
+fn resolve(wanted: &str, members: &MemberList) -> Result<Vec<NodeId>, AskError> {
     let in_zone = members
+        .answer
         .iter()
         .filter(|member| member.zone.as_deref() == Some(wanted));
     let mut nodes: Vec<_> = in_zone.map(|member| member.node).collect();
-    match find_member(wanted, members.to_vec()) {
+    match find_member(wanted, members) {
         Ok(member) => nodes.push(member.node),
-        Err(error) if nodes.is_empty() => {
+        Err(AskError::Refused(error)) if nodes.is_empty() => {
             return Err(AskError::Refused(format!(
                 "{error}; no zone has that name either"
             )));
         }
+        Err(error) if nodes.is_empty() => return Err(error),
         Err(_) => {}
     }
     Ok(nodes)

@@ -11,7 +11,7 @@ use riftmesh_base::{Millis, Role};
 
 use super::target::{NamedNode, wait_until_idle};
 use crate::cli::Exit;
-use crate::cli::common::nodes::{fetch_members, find, is_running, require_listed};
+use crate::cli::common::nodes::{fetch_members, is_running, require_listed, resolve};
 use crate::cli::common::order::{report_failure, send_order};
 use crate::cli::common::query::AskArgs;
 use crate::cli::data::lose_last_copies;
@@ -64,7 +64,7 @@ pub fn run(args: &RetireArgs) -> anyhow::Result<Exit> {
 /// Drains, revokes and removes the node. Each step is safe to repeat. Returns `None` if the node is not idle yet.
 fn retire_node(args: &RetireArgs) -> Result<Option<Envelope<OrderAnswer>>, AskError> {
     let ask = &args.target.ask;
-    let found = find(&args.target.node, fetch_members(ask)?.answer).map_err(AskError::Refused)?;
+    let found = resolve(&args.target.node, &fetch_members(ask)?)?;
     found.check_unambiguous().map_err(AskError::Refused)?;
     let member = require_listed(&args.target.node, found)?;
     let node = member.node;

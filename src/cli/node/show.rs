@@ -14,7 +14,7 @@ use crate::output::{count, json, print_freshness, print_text};
 /// Runs `node show`.
 pub fn run(args: &NamedNode) -> anyhow::Result<Exit> {
     let shown = fetch_members(&args.ask).and_then(|envelope| {
-        let member = find_member(&args.node, envelope.answer.clone())?;
+        let member = find_member(&args.node, &envelope)?;
         Ok(envelope.with(member))
     });
     let envelope = match shown {

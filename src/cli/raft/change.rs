@@ -3,16 +3,14 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use riftmesh_api::answers::{
-    Envelope, MemberAnswer, MemberChangeAnswer, MemberRequest, RaftAnswer,
-};
+use riftmesh_api::answers::{Envelope, MemberChangeAnswer, MemberRequest, RaftAnswer};
 use riftmesh_api::client::{ApiClient, AskError};
 use riftmesh_base::LogIndex;
 use riftmesh_base::duration::parse_duration;
 use riftmesh_raft::MemberOrder;
 
 use crate::cli::Exit;
-use crate::cli::common::nodes::{ResolvedNode, find};
+use crate::cli::common::nodes::{ResolvedNode, resolve};
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::output::{eprint_line, json, print_line};
@@ -63,8 +61,7 @@ pub fn prepare(
         .answer
         .status
         .members_index;
-    let members = client.get::<Vec<MemberAnswer>>("/v1/members")?.answer;
-    let found = find(wanted, members).map_err(AskError::Refused)?;
+    let found = resolve(wanted, &client.get("/v1/members")?)?;
     Ok((order(&found).map_err(AskError::Refused)?, seen))
 }
 
