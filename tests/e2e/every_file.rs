@@ -5,9 +5,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, UNIX_EPOCH};
 
 use riftmesh_api::orders::Order;
+use riftmesh_base::time::wall_clock;
 use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, ConfigurationName, Millis, NodeId, Role};
 use riftmesh_node::client::{NodeClient, VoterDirectory};
@@ -126,7 +127,7 @@ type Planted = [(FileClass, Vec<u8>)];
 
 fn a_full_store_deletes_nothing_and_refuses_uploads(site: &Site, planted: &Planted) {
     let stray = blob(&site.nas.dir.join("data"), site.put_bytes(b"stray"));
-    let long_ago = SystemTime::now() - Duration::from_secs(3_600);
+    let long_ago = UNIX_EPOCH + wall_clock().duration() - Duration::from_secs(3_600);
     fs::File::open(&stray)
         .unwrap()
         .set_modified(long_ago)
@@ -152,7 +153,8 @@ fn the_risk_names_all(site: &Site, options: &str, planted: &Planted) {
     assert_eq!(losses.len(), planted.len(), "{risk}");
     for (class, file) in planted {
         let loss = losses.iter().find(|loss| loss["class"] == class.name());
-        let (loss, hash) = (loss.expect(class.name()), BlobHash::of(file).to_string());
+        let loss = loss.unwrap_or_else(|| panic!("no loss of {}", class.name()));
+        let hash = BlobHash::of(file).to_string();
         assert!(
             loss["hashes"].as_array().unwrap().contains(&hash.into()),
             "{loss}"

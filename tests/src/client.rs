@@ -19,6 +19,10 @@ const REPLY_TIMEOUT: Millis = Millis(800);
 
 /// A client's action in one tick.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a step is used at once, and never stored"
+)]
 pub enum ClientStep {
     /// Do nothing in this tick.
     Idle,

@@ -92,8 +92,10 @@ impl VoterService {
             let survey = health.files.current();
             raft.read(|_, state| reason(state, &survey))
         });
-        let found = found.await.map_err(|_| self.not_leader())?;
-        found.map_or(Ok(()), |reason| Err(Response::Invalid { reason }))
+        match found.await.map_err(|_| self.not_leader())? {
+            Some(reason) => Err(Response::Invalid { reason }),
+            None => Ok(()),
+        }
     }
 
     /// Raises the limits in bytes that would delete something as soon as they apply.

@@ -141,7 +141,7 @@ impl TaskSurvey {
     }
 
     fn with_home(task: &TaskSettings, secrets: &[PathBuf], home: Option<PathBuf>) -> Self {
-        let key_folders = real_paths(&key_folders(home.as_deref()));
+        let key_folders = real_paths(key_folders(home.as_deref()));
         let mut needs = Needs::of(task, home, &key_folders);
         let mut survey = Self::default();
         if task.is_confined() {
