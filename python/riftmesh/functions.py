@@ -144,7 +144,7 @@ class FunctionExecutor(Executor):
             return
         received, transport = self._cluster._received.get(), self._cluster._transport
         received.append(call.id)
-        if len(received) > RECEIVED_KEPT:
+        while len(received) > RECEIVED_KEPT:
             # A job that cannot be deleted now expires after its hour.
             with contextlib.suppress(RiftmeshError), transport.limited(patience=0):
                 Remote(transport, received.popleft()).delete()

@@ -191,8 +191,7 @@ def test_an_unreadable_result_fails_only_its_own_future(cluster, tmp_path):
     (tmp_path / "gate").touch()
     assert not concurrent.futures.wait(jobs, TIMEOUT_SECONDS).not_done
     assert (jobs[0].result(), jobs[2].result()) == ([], [[]])
-    if sys.version_info < (3, 12):
-        assert "nested too deeply" in str(jobs[1].exception())
+    assert "the result nests more than 100" in str(jobs[1].exception())
     assert [record["id"] for record in cluster.jobs("nested", limit=3)] == [job.id for job in reversed(jobs)]
 
 
