@@ -9,7 +9,6 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use riftmesh_api::orders::Order;
 use riftmesh_base::time::wall_clock;
-use riftmesh_base::time::wall_clock;
 use riftmesh_base::{BlobHash, ConfigurationName, Millis, NodeId, Role};
 use riftmesh_node::client::{NodeClient, VoterDirectory};
 use riftmesh_node::gossip::metadata::TAGGED_PROTOCOL;
