@@ -1,4 +1,4 @@
-//! Reads the key that a node makes for its owner at each start. Like all of this crate, it shares no code with the node.
+//! Reads the key that a node makes for its owner at each start, with none of the node's code.
 
 use std::fs::{self, File};
 use std::io::read_to_string;

@@ -1,4 +1,4 @@
-//! Compatibility with the releases 4042944, da96ae3 and 47a9616: their interfaces still exist and their files still open.
+//! Compatibility with the releases 4042944, da96ae3 and 47a9616: their interfaces exist and their files open.
 //!
 //! They wrote the fixtures in `data`. A failure here calls for a fix in the product, never for new fixtures.
 

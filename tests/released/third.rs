@@ -88,7 +88,7 @@ fn unpack(sandbox: &Sandbox, archive: &str) -> impl Fn(&str) -> Value + use<> {
 }
 
 #[test]
-#[ignore = "needs ../shared"]
+#[ignore = "needs ../shared/released"]
 fn a_node_with_tasks_keeps_their_results_and_files() {
     let sandbox = Sandbox::with(&[]);
     let released = unpack(&sandbox, "tasks.tar.xz")("job-tasks.json");
@@ -104,7 +104,7 @@ fn a_node_with_tasks_keeps_their_results_and_files() {
 }
 
 #[test]
-#[ignore = "needs ../shared"]
+#[ignore = "needs ../shared/released"]
 fn a_voter_and_a_backup_keep_their_games_networks_and_keys() {
     let sandbox = Sandbox::with(&[]);
     let released = unpack(&sandbox, "cluster.tar.xz");

@@ -8,7 +8,7 @@ use percent_encoding::percent_decode_str;
 use rumqttc_v5::mqttbytes::v5::{ConnectReturnCode, PubAckReason};
 use ureq::http::Uri;
 
-use super::receivers::{DEADLINE, DeliveryFailure};
+use super::receivers::{DEADLINE, PublishFailure};
 
 /// The number of messages that a broker gets before it has confirmed any.
 const IN_FLIGHT_MAX: usize = 16;
@@ -42,8 +42,8 @@ pub struct MqttPublisher {
     link: Option<(Link, Instant)>,
 }
 
-fn passing(error: impl std::fmt::Display) -> DeliveryFailure {
-    DeliveryFailure::Passing(error.to_string())
+fn passing(error: impl std::fmt::Display) -> PublishFailure {
+    PublishFailure::Passing(error.to_string())
 }
 
 /// The crates for the two versions have the same names for different types.
@@ -85,7 +85,7 @@ impl MqttPublisher {
     }
 
     /// Sends the first events, and removes each when it is confirmed.
-    pub fn publish(&mut self, events: &mut VecDeque<String>) -> Result<(), DeliveryFailure> {
+    pub fn publish(&mut self, events: &mut VecDeque<String>) -> Result<(), PublishFailure> {
         // A connection that fails is dropped, and the next one sends what it has not confirmed.
         let open = self.link.take();
         let open = open.filter(|(_, used)| used.elapsed() < REST_MAX);
@@ -109,7 +109,7 @@ impl MqttPublisher {
 }
 
 impl Link {
-    fn send(&self, topic: &str, event: Vec<u8>) -> Result<(), DeliveryFailure> {
+    fn send(&self, topic: &str, event: Vec<u8>) -> Result<(), PublishFailure> {
         match self {
             Self::V5(link) => {
                 let options = rumqttc_v5::PublishOptions::new(rumqttc_v5::QoS::AtLeastOnce);
@@ -123,7 +123,7 @@ impl Link {
     }
 
     /// Waits for the connection's next news, and returns true if the broker has taken a message.
-    fn hears_confirmation(&mut self, topic: &str) -> Result<bool, DeliveryFailure> {
+    fn hears_confirmation(&mut self, topic: &str) -> Result<bool, PublishFailure> {
         let silence = || passing("the broker does not answer");
         match self {
             Self::V5(link) => match link.1.recv_timeout(DEADLINE).map_err(|_| silence())? {
@@ -144,11 +144,11 @@ impl Link {
     }
 }
 
-fn check_reason(reason: PubAckReason, topic: &str) -> Result<(), DeliveryFailure> {
+fn check_reason(reason: PubAckReason, topic: &str) -> Result<(), PublishFailure> {
     match reason {
         PubAckReason::Success | PubAckReason::NoMatchingSubscribers => Ok(()),
         PubAckReason::NotAuthorized | PubAckReason::TopicNameInvalid => {
-            Err(DeliveryFailure::Denied(format!(
+            Err(PublishFailure::Denied(format!(
                 "the broker denies events on {topic} ({reason:?}); allow that topic there, or give another --topic"
             )))
         }
@@ -159,13 +159,13 @@ fn check_reason(reason: PubAckReason, topic: &str) -> Result<(), DeliveryFailure
 }
 
 /// An older broker answers a client of version 5 with a refusal in its own form, or only hangs up.
-fn connection_failure(error: &rumqttc_v5::ConnectionError) -> DeliveryFailure {
+fn connection_failure(error: &rumqttc_v5::ConnectionError) -> PublishFailure {
     use rumqttc_v5::ConnectionError::{ConnectionRefused, MqttState};
     match error {
         ConnectionRefused(
             ConnectReturnCode::RefusedProtocolVersion
             | ConnectReturnCode::UnsupportedProtocolVersion,
-        ) => DeliveryFailure::Denied(OLD_BROKER.to_owned()),
+        ) => PublishFailure::Denied(OLD_BROKER.to_owned()),
         MqttState(_) => passing(format!("{error} ({OLD_BROKER})")),
         _ => passing(error),
     }

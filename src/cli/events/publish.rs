@@ -17,7 +17,7 @@ use riftmesh_userio::text::read_ascii;
 use serde_json::json;
 
 use super::mqtt::MqttVersion;
-use super::receivers::{Broker, DeliveryFailure, Receiver, WebhookUrl};
+use super::receivers::{Broker, PublishFailure, Receiver, WebhookUrl};
 use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
@@ -126,14 +126,14 @@ fn read_position(path: &Path) -> anyhow::Result<Option<EventId>> {
 }
 
 /// Repeats a delivery until it succeeds or is denied, and reports each new kind of failure.
-fn insist(mut deliver: impl FnMut() -> Result<(), DeliveryFailure>) -> anyhow::Result<()> {
+fn insist(mut deliver: impl FnMut() -> Result<(), PublishFailure>) -> anyhow::Result<()> {
     let (mut pause, mut reported) = (PAUSE_MIN, String::new());
     loop {
         match deliver() {
             Ok(()) => return Ok(()),
-            Err(DeliveryFailure::Denied(why)) => anyhow::bail!(why),
-            Err(DeliveryFailure::Passing(why)) if why == reported => {}
-            Err(DeliveryFailure::Passing(why)) => {
+            Err(PublishFailure::Denied(why)) => anyhow::bail!(why),
+            Err(PublishFailure::Passing(why)) if why == reported => {}
+            Err(PublishFailure::Passing(why)) => {
                 eprint_line(&format!("cannot deliver: {why}; trying again"));
                 reported = why;
             }

@@ -17,7 +17,7 @@ use super::mqtt::{MqttPublisher, MqttVersion};
 pub const DEADLINE: Duration = Duration::from_secs(15);
 
 /// The reason why a receiver has not taken an event.
-pub enum DeliveryFailure {
+pub enum PublishFailure {
     /// Another try may work.
     Passing(String),
     /// Somebody has to change the receiver or the command.
@@ -100,23 +100,23 @@ impl Receiver {
     }
 
     /// Sends the events, and removes each when it is confirmed.
-    pub fn deliver(&mut self, events: &mut VecDeque<String>) -> Result<(), DeliveryFailure> {
+    pub fn deliver(&mut self, events: &mut VecDeque<String>) -> Result<(), PublishFailure> {
         while let Some(first) = events.front() {
             match self {
                 Self::Mqtt(publisher) => publisher.publish(events)?,
                 Self::Webhook(url) => {
                     let json = [("content-type", "application/json")];
                     let receipt = policy::post(&url.0, &json, first, DEADLINE)
-                        .map_err(|error| DeliveryFailure::Passing(error.to_string()))?;
+                        .map_err(|error| PublishFailure::Passing(error.to_string()))?;
                     if !receipt.status.is_success() {
                         let why = format!("the webhook answered {}", receipt.status);
-                        return Err(DeliveryFailure::Passing(why));
+                        return Err(PublishFailure::Passing(why));
                     }
                     events.pop_front();
                 }
                 Self::File(file, _) => {
                     append(file, events)
-                        .map_err(|error| DeliveryFailure::Passing(error.to_string()))?;
+                        .map_err(|error| PublishFailure::Passing(error.to_string()))?;
                     events.clear();
                 }
             }

@@ -35,7 +35,7 @@ pub(super) fn is_code(path: &Path) -> bool {
     ending.is_some_and(|(_, ending)| CODE.contains(&ending))
 }
 
-/// True for a key, a node's directory, a hidden name, and what fewer people may read than the code, whose mode is `usual`.
+/// True for a key, a node's directory, a hidden name, and what fewer people may read than code of the mode `usual`.
 fn is_suspect(path: &Path, metadata: &Metadata, usual: u32) -> bool {
     let readers = [0o004, 0o040].into_iter().find(|bit| usual & bit != 0);
     let is_private = readers.is_some_and(|bit| metadata.mode() & bit == 0) && !is_code(path);
