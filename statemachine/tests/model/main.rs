@@ -389,7 +389,7 @@ proptest! {
 fn random_commands_reach_everything() {
     let mut runner = TestRunner::deterministic();
     let mut tally = Tally::new();
-    for _ in 0..300 {
+    for _ in 0..900 {
         let entries = steps().new_tree(&mut runner).unwrap().current();
         run(&entries, &mut tally);
     }
@@ -455,8 +455,10 @@ fn random_commands_reach_everything() {
         "FilesMerged",
         "CurveExtended",
     ];
+    let mut rare = Vec::new();
     for name in wanted.chain(others.map(str::to_owned)) {
         let seen = tally.get(&name).copied().unwrap_or(0);
-        assert!(seen >= 5, "{name}: {seen} times in 300 runs");
+        rare.extend((seen < 5).then_some((name, seen)));
     }
+    assert_eq!(rare, [], "these were seen too seldom in 900 runs");
 }
