@@ -127,6 +127,12 @@ impl SimulatedClient {
         }
     }
 
+    /// Returns true if the command with this origin is the one whose reply the client waits for.
+    pub fn awaits(&self, origin: Origin) -> bool {
+        let pending = self.pending.as_ref();
+        pending.is_some_and(|pending| pending.command.origin == Some(origin))
+    }
+
     /// True if this client is a worker.
     pub fn is_worker(&self) -> bool {
         matches!(self.role, ClientRole::Work { .. })

@@ -11,6 +11,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use riftmesh_base::limits::{SESSION_GRACE, SESSION_TTL};
 use riftmesh_base::{BlobHash, LogIndex, Millis, NodeId, Seed, SessionId};
+use riftmesh_statemachine::Origin;
 use riftmesh_statemachine::{Batch, Body, Command, Loss, Reply, State};
 
 use crate::client::{ClientStep, SimulatedClient};
@@ -85,7 +86,7 @@ enum Message {
     },
     Reply {
         client: usize,
-        seq: u64,
+        origin: Origin,
         index: LogIndex,
         reply: Reply,
     },
@@ -201,11 +202,15 @@ impl LogWorld {
                 Message::Request { client, command } => self.inbox.push((client, command)),
                 Message::Reply {
                     client,
-                    seq,
+                    origin,
                     index,
                     reply,
                 } => {
-                    self.clients[client].take(self.now, seq, index, reply, &mut self.oracle);
+                    // A client that has given up numbers its commands anew, so the number alone could match.
+                    let client = &mut self.clients[client];
+                    if client.awaits(origin) {
+                        client.take(self.now, origin.seq, index, reply, &mut self.oracle);
+                    }
                 }
                 Message::KeepAlive { session } => {
                     self.heard.insert(session, self.now);
@@ -301,7 +306,7 @@ impl LogWorld {
             if let Some(origin) = command.origin {
                 self.post(Message::Reply {
                     client,
-                    seq: origin.seq,
+                    origin,
                     index,
                     reply,
                 });
