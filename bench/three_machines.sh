@@ -75,11 +75,11 @@ ip link add riftbridge type bridge && ip link set riftbridge up || exit 1
 machine m1 10.0.0.1; machine m2 10.0.0.2; machine m3 10.0.0.3; machine router 10.0.0.9
 behind_nat m9 router || exit 1
 start m1 a "${lines[0]}"
-wait_for "the founder prints two tokens" 90 'grep -qs "Both lines" "$work/m1/node.log"'
+wait_for "the founder prints three tokens" 90 'grep -qs "The tokens are secret" "$work/m1/node.log"'
 mapfile -t tokens < <(grep -o 'riftmesh-join-[A-Za-z0-9_-]*' "$work/m1/node.log")
-start m2 b "${lines[1]/VOTER_TOKEN/${tokens[0]}}"
-start m3 c "${lines[2]/VOTER_TOKEN/${tokens[0]}}"
-start m9 w "${lines[3]/WORKER_TOKEN/${tokens[1]}}"
+RIFTMESH_JOIN=${tokens[0]} start m2 b "${lines[1]}"
+RIFTMESH_JOIN=${tokens[1]} start m3 c "${lines[2]}"
+RIFTMESH_JOIN=${tokens[2]} start m9 w "${lines[3]}"
 wait_for "there are three voters" 90 'on m1 quorum | grep -q "2 of 3 voters"'
 wait_for "the worker has found a relay" 90 'on m1 members --name w | grep -q through'
 
