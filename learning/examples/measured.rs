@@ -14,10 +14,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use riftmesh_base::Seed;
+use riftmesh_learning::encode::codec::Codec;
+use riftmesh_learning::encode::frame::Frame;
 use riftmesh_learning::encode::{GLOBALS, PLANES, PackedSquare, planes_of, squares_of};
 use riftmesh_learning::measure::NetBenchmark;
-use riftmesh_learning::net::codec::Codec;
-use riftmesh_learning::net::frame::Frame;
 use riftmesh_learning::net::infer::{Inference, PositionInput};
 use riftmesh_learning::train::untrained;
 use riftmesh_learning::{Backend, Checkpoint, CpuNet, CpuPrecision, NetShape};

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use rand::RngExt;
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::SeedableRng;
+use riftmesh_learning::decision::{Choice, Decision};
+use riftmesh_learning::encode::codec::Codec;
+use riftmesh_learning::encode::frame::Frame;
 use riftmesh_learning::encode::{Encoder, GLOBALS, PackedSquare, WORDS, planes_of};
-use riftmesh_learning::games::decision::{Choice, Decision};
-use riftmesh_learning::net::codec::Codec;
-use riftmesh_learning::net::frame::Frame;
 use riftmesh_rules::{Action, Configuration, Position, RuleOptions, Symmetry};
 use riftmesh_search::Game;
 

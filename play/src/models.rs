@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use riftmesh_learning::net::evaluator::{CountingEvaluator, check_compatible};
-use riftmesh_learning::net::heuristic_evaluator::HeuristicEvaluator;
+use riftmesh_learning::net::compatibility::check_compatible;
+use riftmesh_learning::players::evaluator::CountingEvaluator;
+use riftmesh_learning::players::heuristic_evaluator::HeuristicEvaluator;
 use riftmesh_learning::{Backend, Checkpoint, NetEvaluator, Weights};
 use riftmesh_rules::Configuration;
 use riftmesh_search::requests::ServedModel;

@@ -2,9 +2,9 @@
 
 use rand::SeedableRng;
 use rand_xoshiro::Xoshiro256PlusPlus;
+use riftmesh_learning::decision::Decision;
+use riftmesh_learning::encode::frame::Frame;
 use riftmesh_learning::encode::{Encoder, GLOBALS, PackedSquare};
-use riftmesh_learning::games::decision::Decision;
-use riftmesh_learning::net::frame::Frame;
 use riftmesh_learning::net::infer::PositionInput;
 use riftmesh_learning::{CpuNet, Weights};
 use riftmesh_rules::{Position, Seat};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use riftmesh_base::BlobHash;
 use riftmesh_learning::matches::analysis::{Analysis, AnalysisTask, SearchEffort};
-use riftmesh_learning::net::evaluator::CountingEvaluator;
+use riftmesh_learning::players::evaluator::CountingEvaluator;
 use riftmesh_learning::{Backend, Checkpoint};
 use riftmesh_play::game::{play_forced, position_of, shorten};
 use riftmesh_play::json::parse;

@@ -49,7 +49,7 @@ pub fn network(configuration: Configuration) -> anyhow::Result<Checkpoint> {
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_learning::net::evaluator::check_compatible;
+    use riftmesh_learning::net::compatibility::check_compatible;
 
     use super::*;
 

@@ -51,7 +51,7 @@ use std::ffi::OsString;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use riftmesh_base::build::BuildFacts;
-use riftmesh_learning::gpu::catch_fault;
+use riftmesh_learning::device::catch_fault;
 use riftmesh_storage::panic_guard::is_panic_caught;
 
 use self::common::query::AskArgs;

@@ -15,7 +15,7 @@ use riftmesh_httpd::guard::Guard;
 use riftmesh_httpd::keys::ring::KeyRing;
 use riftmesh_httpd::metrics::http::HttpMetrics;
 use riftmesh_httpd::tls::ServerTls;
-use riftmesh_learning::gpu::{DeviceFault, fault_of};
+use riftmesh_learning::device::{DeviceFault, fault_of};
 use riftmesh_learning::{Backend, DeviceChoice};
 use riftmesh_node::logging::LogSettings;
 use riftmesh_search::parse_budget;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use riftmesh_base::duration::parse_duration;
-use riftmesh_learning::net::device::DeviceChoice;
+use riftmesh_learning::device::choice::DeviceChoice;
 use riftmesh_selfplay::planner::settings::Preset;
 use riftmesh_selfplay::planner::start::WeightedConfigurations;
 use riftmesh_selfplay::planner::tuning::Tuning;

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use riftmesh_api::answers::ClusterStatus;
 use riftmesh_api::client::ApiClient;
-use riftmesh_learning::net::device::{Backend, DeviceChoice};
+use riftmesh_learning::device::choice::{Backend, DeviceChoice};
 use riftmesh_node::compose::exit_evidence::SupervisedNode;
 use riftmesh_node::logging::LogSettings;
 use riftmesh_selfplay::planner::settings::Preset;

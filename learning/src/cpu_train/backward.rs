@@ -7,7 +7,7 @@ use super::layers::{add, add_scaled, groups, groups_mut};
 use super::network::{ActivationGrads, BlockLayers, Gates, TrainNet, Workspace};
 use crate::net::channels::{self, GROUP};
 use crate::net::kernels::{Finish, Windows};
-use crate::train::rows::TrainingRow;
+use crate::step::rows::TrainingRow;
 
 impl TrainNet<'_> {
     /// Adds the gradients of all layers except the pooled heads to `sums`. `work` must hold the gradients from the

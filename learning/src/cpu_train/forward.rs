@@ -4,7 +4,7 @@ use super::layers::{groups, groups_mut};
 use super::network::{BlockActivations, BlockLayers, Gates, TrainNet, Workspace};
 use crate::net::channels::{GROUP, gated, means, padded, rectify};
 use crate::net::kernels::{Finish, Windows, convolve};
-use crate::train::rows::TrainingRow;
+use crate::step::rows::TrainingRow;
 
 impl TrainNet<'_> {
     /// Computes the trunk, the policy's hidden layer and the owner logits for at most [`Self::slots`] `rows`.

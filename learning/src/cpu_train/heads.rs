@@ -8,8 +8,8 @@ use super::policy::PolicyGrads;
 use crate::net::channels::{GROUP, larger, padded, rectify};
 use crate::net::policy::PolicyOutputs;
 use crate::net::weights::{OWNER_CLASSES, VALUE_HIDDEN};
-use crate::train::loss::{HeadLosses, LossWeights};
-use crate::train::rows::{ABSENT, TrainingRow};
+use crate::step::loss::{HeadLosses, LossWeights};
+use crate::step::rows::{ABSENT, TrainingRow};
 
 /// The head outputs of one position. [`losses`] overwrites them with their gradients.
 pub(super) struct HeadOutputs {

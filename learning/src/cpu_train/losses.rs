@@ -1,10 +1,10 @@
-//! The losses of [`crate::train::loss`] for one row, with their gradients.
+//! The losses of [`crate::step::loss`] for one row, with their gradients.
 
 use super::heads::HeadOutputs;
 use crate::net::channels::larger;
 use crate::net::weights::{SCORES_PER_SEAT, SEATS};
-use crate::train::loss::{HeadLosses, LossWeights, softened};
-use crate::train::rows::{ABSENT, TrainingRow};
+use crate::step::loss::{HeadLosses, LossWeights, softened};
+use crate::step::rows::{ABSENT, TrainingRow};
 
 /// A logit further below the largest would send subnormal numbers through the backward pass, which are slow.
 const LOGIT_MIN: f32 = -40.0;

@@ -23,13 +23,13 @@ use rayon::prelude::*;
 
 use self::heads::Objective;
 use self::network::{TrainNet, Workspace};
+use crate::encode::frame::Frame;
 use crate::net::channels::zeros;
-use crate::net::frame::Frame;
 use crate::net::grid::Grid;
 use crate::net::kernels::dispatch;
 use crate::net::weights::{NetDims, Weights};
-use crate::train::loss::{HeadLosses, LossWeights};
-use crate::train::rows::TrainingRow;
+use crate::step::loss::{HeadLosses, LossWeights};
+use crate::step::rows::TrainingRow;
 
 /// The number of rows per chunk: enough to repay its accumulator, few enough to spread a batch over many cores.
 pub const CHUNK_ROWS: usize = 8;

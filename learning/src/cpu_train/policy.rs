@@ -2,9 +2,9 @@
 
 use super::layers::{LayerSums, Loader, MatrixLayer, add_scaled, groups};
 use super::network::TrainNet;
-use crate::net::codec::Codec;
+use crate::encode::codec::Codec;
 use crate::net::policy::{CellHead, PolicyHead, PolicyOutputs};
-use crate::train::rows::TrainingRow;
+use crate::step::rows::TrainingRow;
 
 /// The output layers of the policy, or of the softened policy.
 pub(super) struct PolicyLayers {

@@ -28,6 +28,8 @@
 //! each); last-standing candidate by slot (4) and its rounds / 3, opener of the round by slot (4), the decider's
 //! absolute seat (4), acted, recovered, swap open.
 
+pub mod codec;
+pub mod frame;
 pub(crate) mod globals;
 mod packed;
 
@@ -38,8 +40,8 @@ use riftmesh_rules::{
 };
 
 pub use self::packed::{PLANE_FIELDS, PackedSquare, PlaneField, WORDS, planes_of, squares_of};
-use crate::games::decision::Decision;
-use crate::net::frame::Frame;
+use crate::decision::Decision;
+use crate::encode::frame::Frame;
 
 /// Changes whenever an input feature moves or changes its meaning. Stored with weights; games do not depend on it.
 pub const ENCODER_VERSION: u16 = 1;

@@ -13,7 +13,7 @@ use super::SegmentGame;
 use super::npz::{Element, NpzWriter};
 use crate::encode::GLOBALS;
 use crate::net::weights::{SCORES_PER_SEAT, SEATS};
-use crate::train::rows::TrainingRow;
+use crate::step::rows::TrainingRow;
 
 /// An array buffered in an unnamed temporary file, which disappears when the process exits.
 struct Column<T> {

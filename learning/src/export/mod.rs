@@ -18,14 +18,14 @@ use serde::Serialize;
 
 use self::columns::Columns;
 use self::npz::{ArraySummary, NpzWriter, starts_with_array};
+use crate::encode::codec::{CODEC_VERSION, Codec, SPECIALS};
+use crate::encode::frame::{Frame, TAPS};
 use crate::encode::{ENCODER_VERSION, PLANES};
 use crate::games::game_validation::GameValidator;
 use crate::games::record::{GameRecord, RULES_VERSION};
 use crate::games::replay::{GameDefect, replay};
 use crate::games::segment::{SegmentError, SegmentIndex};
-use crate::net::codec::{CODEC_VERSION, Codec, SPECIALS};
-use crate::net::frame::{Frame, TAPS};
-use crate::train::rows::{expected_values, rows_as_played};
+use crate::step::rows::{expected_values, rows_as_played};
 
 /// The version of the export format.
 pub const EXPORT_VERSION: u16 = 1;

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::record::{GameRecord, RULES_VERSION, SegmentHeader, game_id};
 use super::replay::{GameDefect, ReplayedGame, entropy, replay};
 use super::segment::SegmentError;
-use crate::net::codec::CODEC_VERSION;
+use crate::encode::codec::CODEC_VERSION;
 use crate::net::weights::SEATS;
 
 /// An anomaly that is reported but does not exclude a game from training.

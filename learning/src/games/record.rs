@@ -7,6 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::net::weights::SEATS;
 
+/// Policy target entries below this probability are not stored. This makes a game several times smaller, and the
+/// dropped mass stays far below the tolerance on the target's sum.
+pub(crate) const PROBABILITY_MIN: f32 = 1e-7;
+
 /// Version of the rules that recorded games were played by. Raised when a rule changes.
 pub const RULES_VERSION: u16 = 1;
 

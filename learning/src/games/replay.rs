@@ -3,9 +3,9 @@
 use riftmesh_rules::{Configuration, Outcome, Position, RuleOptions};
 use serde::{Deserialize, Serialize};
 
-use super::decision::{Decision, SlidePrefix};
 use super::record::{DecisionRecord, GameRecord};
-use crate::net::codec::Codec;
+use crate::decision::{Decision, SlidePrefix};
+use crate::encode::codec::Codec;
 
 /// The reason that a game or segment is excluded from training.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -11,7 +11,7 @@ pub(crate) fn mixed(values: SeatValues, other: SeatValues, share: f64) -> SeatVa
 
 /// Returns the root's values if its mover follows the search's policy. The mean over all visits also counts the bad
 /// moves that were only tried, so it rates even a win in one move as uncertain. It only stands in for unvisited moves.
-pub(super) fn under_policy<A>(outcome: &SearchOutcome<A>) -> SeatValues {
+pub(crate) fn under_policy<A>(outcome: &SearchOutcome<A>) -> SeatValues {
     let mut sum = SeatValues::default();
     for (share, values) in outcome.policy.iter().zip(&outcome.move_values) {
         sum += values.unwrap_or(outcome.values).scaled(*share);

@@ -11,8 +11,8 @@ use riftmesh_rules::{Action, Position, notation};
 use riftmesh_search::{Evaluation, Game, Leaf, Search, SearchSettings, SeatValues, Step, noise};
 
 use super::restrictions::{MoveRestrictions, narrow};
-use crate::games::decision::{Choice, Decision};
-use crate::net::heuristic_evaluator::log_odds;
+use crate::decision::{Choice, Decision};
+use crate::players::heuristic_evaluator::log_odds;
 
 /// The first budget of a deepening search.
 const FIRST_BUDGET: u32 = 16;

@@ -11,14 +11,14 @@ use riftmesh_rules::{Action, Configuration, RuleOptions};
 use riftmesh_search::{Evaluation, Evaluator, Game, Leaf, Search, Step};
 use serde::{Deserialize, Serialize};
 
-use super::engine::{Play, Turn, narrowed, without_noise};
 use super::stats::MatchScore;
-use crate::games::decision::{Choice, Decision};
-use crate::games::focus::ends_in_long_race;
-use crate::games::game_threads;
-use crate::net::device::Backend;
-use crate::net::evaluator::NetEvaluator;
+use crate::decision::{Choice, Decision};
+use crate::device::choice::Backend;
 use crate::net::weights::Weights;
+use crate::players::engine::{Play, Turn, narrowed, without_noise};
+use crate::players::evaluator::NetEvaluator;
+use crate::players::game_threads;
+use crate::selfplay::focus::ends_in_long_race;
 
 /// A player in a match.
 pub enum MatchPlayer<'a> {
@@ -138,7 +138,7 @@ impl Default for MatchSettings {
 }
 
 impl MatchSettings {
-    /// Returns the defaults for two networks with a [trusted policy](crate::games::selfplay::has_trusted_policy).
+    /// Returns the defaults for two networks with a [trusted policy](crate::selfplay::has_trusted_policy).
     /// Before a long race, a short opening leaves so little to play for that the same seat mostly wins (ADR 0082).
     pub fn for_trained_networks(configuration: Configuration) -> Self {
         let mut settings = Self {

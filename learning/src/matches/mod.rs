@@ -2,7 +2,6 @@
 
 pub mod analysis;
 pub mod arena;
-pub mod engine;
 pub mod ratings;
 pub mod restrictions;
 pub mod stats;

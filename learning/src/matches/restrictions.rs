@@ -2,7 +2,7 @@
 
 use riftmesh_rules::{Action, Cell, Phase, Position};
 
-use crate::games::decision::{Choice, Decision};
+use crate::decision::{Choice, Decision};
 
 /// The most positions visited to find a safe end of the turn after one move. Chains of captures can branch widely.
 const LOOKAHEAD_MAX: u32 = 512;

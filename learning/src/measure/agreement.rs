@@ -5,16 +5,16 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::Seed;
 
 use super::NetBenchmark;
-use crate::gpu::DeviceFault;
-use crate::gpu::networks::BatchSizes;
-use crate::net::device::Backend;
+use crate::device::DeviceFault;
+use crate::device::choice::Backend;
+use crate::device::networks::BatchSizes;
+use crate::device::trainer::{TrainerState, first_gradient, trainer};
 use crate::net::infer::Inference;
 use crate::net::weights::Weights;
 use crate::reference::ReferenceNet;
-use crate::train::loss::LossWeights;
-use crate::train::optimizer::OptimizerSettings;
-use crate::train::rows::TrainingRow;
-use crate::train::trainer::{TrainerState, first_gradient, trainer};
+use crate::step::loss::LossWeights;
+use crate::step::optimizer::OptimizerSettings;
+use crate::step::rows::TrainingRow;
 use crate::{CpuNet, CpuPrecision};
 
 /// The most positions that are compared. The reference is about 100 times slower than the CPU's network.

@@ -8,19 +8,17 @@ use riftmesh_base::{JobId, Seed};
 use riftmesh_search::SearchSettings;
 
 use super::NetBenchmark;
+use crate::device::choice::Backend;
+use crate::device::load::{EvaluatorStats, LoadMeter};
+use crate::device::load_network;
+use crate::device::networks::BatchSizes;
+use crate::device::{DeviceFault, catch_fault};
 use crate::games::segment::{SegmentError, SegmentSummary, SegmentWriter};
-use crate::games::selfplay::{
-    SelfPlayJob, SelfPlaySettings, play, play_on_threads, spread_for_gpu,
-};
-use crate::gpu::networks::BatchSizes;
-use crate::gpu::{DeviceFault, catch_fault};
 use crate::net::checkpoint::NetVersion;
-use crate::net::device::Backend;
-use crate::net::evaluator::NetEvaluator;
-use crate::net::heuristic_evaluator::HeuristicEvaluator;
-use crate::net::infer::load;
-use crate::net::load::{EvaluatorStats, LoadMeter};
-use crate::train::optimizer::OptimizerSettings;
+use crate::players::evaluator::NetEvaluator;
+use crate::players::heuristic_evaluator::HeuristicEvaluator;
+use crate::selfplay::{SelfPlayJob, SelfPlaySettings, play, play_on_threads, spread_for_gpu};
+use crate::step::optimizer::OptimizerSettings;
 use crate::train::resume::TrainResumeState;
 use crate::train::{
     TrainControl, TrainError, TrainJob, TrainObserver, TrainProgress, TrainSettings,
@@ -71,7 +69,7 @@ impl NetBenchmark {
     ) -> Result<SelfPlayRate, DeviceFault> {
         // More games than any device can finish, so the time limit ends the run.
         let job = self.selfplay_job(1 << 20, simulations);
-        let net = || load(&self.weights, self.frame, self.backend);
+        let net = || load_network(&self.weights, self.frame, self.backend);
         let (job, threads) = match self.backend {
             Backend::Cpu => (job, 1),
             Backend::Gpu(gpu) => {

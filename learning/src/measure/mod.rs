@@ -12,14 +12,14 @@ use riftmesh_rules::Configuration;
 
 pub use self::agreement::Disagreement;
 pub use self::jobs::{SelfPlayRate, TrainingRate};
-use crate::gpu::DeviceFault;
+use crate::device::DeviceFault;
+use crate::device::choice::Backend;
+use crate::device::matmul;
+use crate::encode::frame::Frame;
 use crate::net::batch::NetEvaluations;
-use crate::net::device::Backend;
-use crate::net::frame::Frame;
 use crate::net::infer::{Inference, PositionInput};
-use crate::net::matmul;
 use crate::net::weights::{Layout, NetShape, Weights};
-use crate::train::rows::TrainingRow;
+use crate::step::rows::TrainingRow;
 use crate::{CpuNet, CpuPrecision};
 
 /// The number of different positions in a batch.
@@ -146,7 +146,7 @@ fn operations(layout: &Layout, frame: &Frame) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::net::evaluator::dims_of;
+    use crate::net::compatibility::dims_of;
 
     /// The operation counts, in millions, are within 10 % of the nominal values.
     #[test]

@@ -5,13 +5,13 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::Seed;
 use riftmesh_rules::{Configuration, RuleOptions};
 
+use crate::decision::Decision;
+use crate::encode::codec::Codec;
+use crate::encode::frame::Frame;
 use crate::encode::{Encoder, GLOBALS, PackedSquare};
-use crate::games::decision::Decision;
-use crate::net::codec::Codec;
-use crate::net::evaluator::dims_of;
-use crate::net::frame::Frame;
+use crate::net::compatibility::dims_of;
 use crate::net::weights::{NetShape, Weights};
-use crate::train::rows::{ABSENT, TrainingRow};
+use crate::step::rows::{ABSENT, TrainingRow};
 
 /// Returns an untrained network with random biases and ray scores. Fresh ones are zero, which would hide a device that
 /// drops them.

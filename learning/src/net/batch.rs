@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
-use super::codec::Codec;
 use super::infer::{NetEvaluation, PositionInput};
 use super::weights::SEATS;
+use crate::decision::{Choice, Decision};
+use crate::encode::codec::Codec;
 use crate::encode::{Encoder, GLOBALS, PackedSquare};
-use crate::games::decision::{Choice, Decision};
 
 /// Encoded positions, concatenated.
 #[derive(Debug, Clone, Default)]
@@ -35,7 +35,7 @@ impl PositionBatch {
     }
 
     /// Appends `decision`, and asks for the logits of `choices`.
-    pub(super) fn encode(&mut self, decision: &Decision, choices: &[Choice]) {
+    pub(crate) fn encode(&mut self, decision: &Decision, choices: &[Choice]) {
         let configuration = decision.position().configuration();
         let encoder = Encoder::of(configuration.board());
         let mut globals = [0.0; GLOBALS];
@@ -54,7 +54,7 @@ impl PositionBatch {
     }
 
     /// Removes the positions and keeps their memory.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.squares.clear();
         self.globals.clear();
         self.actions.clear();
@@ -115,7 +115,7 @@ impl NetEvaluations {
         (self.entries).extend(entries.map(|&(end, values)| (end - start + before, values)));
     }
 
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.logits.clear();
         self.entries.clear();
     }

@@ -1,5 +1,4 @@
-//! Model checkpoints: weights as safetensors, a JSON manifest with their provenance, and a separate file for the
-//! optimiser state.
+//! Model checkpoints: weights as safetensors, and a JSON manifest with their provenance.
 //!
 //! A model's id is the BLAKE3 hash of its weights file. Loading is strict: the file must contain exactly the tensors of
 //! the architecture, with the right shapes.
@@ -19,8 +18,6 @@ use safetensors::tensor::{Dtype, SafeTensors, TensorView};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::weights::{Layout, NetDims, NetShape, Weights};
-use crate::train::bases;
-use crate::train::optimizer::OptimizerState;
 
 /// The maximum size of a weights or optimiser file.
 pub const WEIGHTS_BYTES_MAX: usize = 1 << 30;
@@ -373,79 +370,6 @@ pub fn weights_from_bytes(bytes: &[u8], layout: Layout) -> Result<Weights, Check
     Ok(Weights { layout, values })
 }
 
-const OPTIMIZER_TENSORS: [&str; 3] = ["live", "first_moment", "second_moment"];
-const BASES: &str = "bases";
-
-/// Serialises the optimiser state of `model`: its flat `f32` tensors and the step count.
-pub fn optimizer_to_bytes(state: &OptimizerState, model: BlobHash) -> Vec<u8> {
-    let (tensors, steps) = (optimizer_tensors(state), state.steps.to_le_bytes());
-    let extra = [
-        ("model".to_owned(), u8_view(&model.0)),
-        ("steps".to_owned(), u8_view(&steps)),
-    ];
-    serialize(flat_views(&tensors).chain(extra))
-}
-
-/// Returns the names and bytes of the state's tensors. A state in the standard basis has no tensor `bases`.
-pub(crate) fn optimizer_tensors(state: &OptimizerState) -> Vec<(&'static str, Vec<u8>)> {
-    let parts = [&state.live, &state.first_moment, &state.second_moment];
-    let bases = (!state.bases.is_empty()).then_some((BASES, &state.bases));
-    let all = OPTIMIZER_TENSORS.into_iter().zip(parts).chain(bases);
-    all.map(|(name, part)| (name, le_bytes(part))).collect()
-}
-
-pub(crate) fn flat_views<'a>(
-    tensors: &'a [(&str, Vec<u8>)],
-) -> impl Iterator<Item = (String, TensorView<'a>)> {
-    (tensors.iter()).map(|(name, part)| ((*name).to_owned(), view(vec![part.len() / 4], part)))
-}
-
-/// Parses the optimiser state of a network with this `layout`.
-///
-/// # Errors
-/// [`CheckpointError`] if the file is invalid or does not belong to `model`.
-pub fn optimizer_from_bytes(
-    bytes: &[u8],
-    layout: &Layout,
-    model: BlobHash,
-) -> Result<OptimizerState, CheckpointError> {
-    bounded("the optimiser state", bytes.len() as u64, WEIGHTS_BYTES_MAX)?;
-    let file = parse(bytes)?;
-    let found = BlobHash(raw(&file, "model")?);
-    if found != model {
-        return Err(CheckpointError::Hash {
-            expected: model,
-            found,
-        });
-    }
-    let steps = u64::from_le_bytes(raw(&file, "steps")?);
-    read_optimizer(&file, &["model", "steps"], layout, steps)
-}
-
-/// Reads the result of [`optimizer_tensors`] from a file that has nothing else but `others`.
-pub(crate) fn read_optimizer(
-    file: &SafeTensors<'_>,
-    others: &[&str],
-    layout: &Layout,
-    steps: u64,
-) -> Result<OptimizerState, CheckpointError> {
-    let own = OPTIMIZER_TENSORS.into_iter().chain([BASES]);
-    refuse_unknown(file, own.chain(others.iter().copied()))?;
-    let tensor = |name| read_tensor(file, name, &[layout.len()]);
-    let state = OptimizerState {
-        live: tensor("live")?,
-        first_moment: tensor("first_moment")?,
-        second_moment: tensor("second_moment")?,
-        bases: match file.tensor(BASES) {
-            Ok(_) => read_tensor(file, BASES, &[bases::length(layout)])?,
-            Err(_) => Vec::new(),
-        },
-        steps,
-    };
-    check_state(&state)?;
-    Ok(state)
-}
-
 /// Rejects values far larger than training produces, such as after a bit flip in the exponent. They are finite, but the
 /// network's outputs would overflow.
 pub(crate) fn check_magnitude(name: &str, values: &[f32]) -> Result<(), CheckpointError> {
@@ -459,32 +383,12 @@ pub(crate) fn check_magnitude(name: &str, values: &[f32]) -> Result<(), Checkpoi
     })
 }
 
-/// Rejects a state that would break the next step: huge weights, a negative second moment (its square root is taken),
-/// or a step count that could overflow.
-fn check_state(state: &OptimizerState) -> Result<(), CheckpointError> {
-    /// More than any run takes.
-    const STEPS_MAX: u64 = 1 << 48;
-    let impossible = |name: &str, what| {
-        let name = name.to_owned();
-        Err(CheckpointError::Impossible { name, what })
-    };
-    check_magnitude("live", &state.live)?;
-    check_magnitude(BASES, &state.bases)?;
-    if state.second_moment.iter().any(|moment| *moment < 0.0) {
-        return impossible("second_moment", "a negative mean of squares");
-    }
-    if state.steps > STEPS_MAX {
-        return impossible("steps", "an implausibly large step count");
-    }
-    Ok(())
-}
-
 pub(crate) fn parse(bytes: &[u8]) -> Result<SafeTensors<'_>, CheckpointError> {
     bounded("the weights", bytes.len() as u64, WEIGHTS_BYTES_MAX)?;
     SafeTensors::deserialize(bytes).map_err(|error| CheckpointError::Format(error.to_string()))
 }
 
-fn refuse_unknown<'a>(
+pub(crate) fn refuse_unknown<'a>(
     file: &SafeTensors<'_>,
     known: impl Iterator<Item = &'a str>,
 ) -> Result<(), CheckpointError> {
@@ -517,7 +421,10 @@ pub(crate) fn read_tensor(
     }
 }
 
-fn raw<const N: usize>(file: &SafeTensors<'_>, name: &str) -> Result<[u8; N], CheckpointError> {
+pub(crate) fn raw<const N: usize>(
+    file: &SafeTensors<'_>,
+    name: &str,
+) -> Result<[u8; N], CheckpointError> {
     let tensor = expect_tensor(file, name, Dtype::U8, &[N])?;
     let mut bytes = [0; N];
     bytes.copy_from_slice(tensor.data());

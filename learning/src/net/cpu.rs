@@ -6,8 +6,6 @@ use pulp::{Simd, WithSimd};
 
 use super::batch::NetEvaluations;
 use super::channels::{GROUP, Group, GroupedAffine, gated, maxima, means, rectify, zeros};
-use super::codec::Codec;
-use super::frame::Frame;
 use super::grid::Grid;
 use super::infer::{Inference, NetEvaluation, PositionInput, softmax, softmax_present};
 use super::kernels::{self, Finish, PackedConv, dispatch};
@@ -16,6 +14,8 @@ use super::quantized::{Operands, PairedInput, QuantizedConv};
 use super::sparse;
 use super::stem::{SparseStem, StemBuffers};
 use super::weights::{NetDims, SEATS, VALUE_HIDDEN, Weights};
+use crate::encode::codec::Codec;
+use crate::encode::frame::Frame;
 
 /// True if `f32` convolutions use [`sparse`].
 const SKIPS_ZEROS: bool = cfg!(target_family = "wasm");

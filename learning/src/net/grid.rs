@@ -1,8 +1,8 @@
 //! The zero-padded grid of the CPU kernels. Each position of a chunk is stored as its frame plus an empty border, so a
 //! 3x3 window needs no edge checks.
 
-use super::frame::Frame;
 use super::kernels::Windows;
+use crate::encode::frame::Frame;
 
 /// A frame with its border, for chunks of up to a fixed number of positions.
 #[derive(Debug, Clone)]

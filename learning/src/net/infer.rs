@@ -3,10 +3,7 @@
 use std::sync::Arc;
 
 use super::batch::{NetEvaluations, PositionBatch};
-use super::cpu::{CpuNet, CpuPrecision};
-use super::device::Backend;
-use super::frame::Frame;
-use super::weights::{SEATS, Weights};
+use super::weights::SEATS;
 use crate::encode::PackedSquare;
 
 /// An encoded position.
@@ -39,26 +36,6 @@ pub trait Inference {
     /// Like [`infer`](Self::infer), but a network that computes on other threads need not copy the positions.
     fn infer_shared(&mut self, batch: &Arc<PositionBatch>) -> NetEvaluations {
         self.infer(&batch.inputs(0..batch.len()).collect::<Vec<_>>())
-    }
-}
-
-/// Loads `weights` on `backend` for playing games, which the CPU does in 8 bits. On a GPU, all handles of a process to
-/// the same weights share one network and its batches, and they unwind if the device fails; see
-/// [`catch_fault`](crate::gpu::catch_fault).
-pub fn load(weights: &Weights, frame: &Frame, backend: Backend) -> Box<dyn Inference> {
-    load_with(weights, frame, backend, CpuPrecision::Int8)
-}
-
-/// Like [`load`], with a choice of the CPU's precision.
-pub(super) fn load_with(
-    weights: &Weights,
-    frame: &Frame,
-    backend: Backend,
-    precision: CpuPrecision,
-) -> Box<dyn Inference> {
-    match backend {
-        Backend::Cpu => Box::new(CpuNet::with_precision(weights, frame, precision)),
-        Backend::Gpu(gpu) => Box::new(crate::gpu::batcher::handle(gpu, weights, frame)),
     }
 }
 

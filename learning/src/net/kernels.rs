@@ -303,10 +303,10 @@ mod tests {
     use riftmesh_base::Seed;
 
     use crate::cpu_train::CpuGradient;
+    use crate::encode::frame::Frame;
     use crate::measure::{NetBenchmark, sample};
-    use crate::net::frame::Frame;
     use crate::net::infer::Inference;
-    use crate::train::loss::LossWeights;
+    use crate::step::loss::LossWeights;
     use crate::train::untrained;
     use crate::{Backend, CpuNet, CpuPrecision, NetShape};
 

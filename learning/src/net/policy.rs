@@ -3,9 +3,9 @@
 use aligned_vec::AVec;
 
 use super::channels::{GROUP, Group, PartialSums, grouped, partial_dot};
-use super::codec::Codec;
 use super::rays::{RAY_SCORES, RayScores};
 use super::weights::Weights;
+use crate::encode::codec::Codec;
 
 /// A 1x1 convolution of which only single outputs are needed.
 pub(crate) struct CellHead {

@@ -9,8 +9,8 @@ use std::hint::select_unpredictable;
 use riftmesh_rules::Cell;
 
 use super::channels::larger;
-use super::codec::{ActionPath, Codec};
-use super::frame::Frame;
+use crate::encode::codec::{ActionPath, Codec};
+use crate::encode::frame::Frame;
 
 /// The number of scores of a cell.
 pub(crate) const RAY_SCORES: usize = 2;
@@ -183,7 +183,7 @@ mod tests {
     use riftmesh_rules::{Action, Board, RuleOptions};
 
     use super::*;
-    use crate::games::decision::{Choice, Decision};
+    use crate::decision::{Choice, Decision};
 
     /// All paths of a new network are equal.
     #[test]

@@ -80,7 +80,7 @@ mod tests {
     use riftmesh_rules::Board;
 
     use super::*;
-    use crate::net::frame::Frame;
+    use crate::encode::frame::Frame;
     use crate::net::grid::Grid;
     use crate::net::kernels::{self, dispatch};
     use crate::net::weights::{Layout, NetDims};

@@ -9,11 +9,11 @@ use riftmesh_base::BlobHash;
 use riftmesh_rules::{Board, Configuration, Geometry, UnknownConfiguration};
 
 use super::checkpoint::{Checkpoint, CheckpointError, DataRange, Manifest};
-use super::codec::Codec;
-use super::evaluator::check_compatible;
-use super::frame::Frame;
 use super::weights::{Layout, NetDims, SCORES_PER_SEAT, SEATS, Weights};
+use crate::encode::codec::Codec;
+use crate::encode::frame::Frame;
 use crate::encode::{GLOBALS, SLOT_PLANES, globals};
+use crate::net::compatibility::check_compatible;
 
 /// The layers with an output for each plane of the codec.
 const POLICY_LAYERS: [&str; 2] = ["policy.conv2", "aux.soft"];

@@ -11,9 +11,9 @@ use riftmesh_rules::Configuration;
 
 use self::graph::ints;
 use self::proto::{GraphProto, ModelProto, OperatorSetProto, PropertyProto};
+use crate::encode::codec::{Codec, PLACE_PLANES};
+use crate::encode::frame::Frame;
 use crate::net::checkpoint::Checkpoint;
-use crate::net::codec::{Codec, PLACE_PLANES};
-use crate::net::frame::Frame;
 use crate::net::rays::{LANDING, PASSING, RAY_SCORES, RayTable};
 use crate::net::weights::Weights;
 

@@ -12,15 +12,15 @@ use riftmesh_rules::{Cell, Geometry};
 use self::number::{
     Dual, Number, class, cross_entropy, largest, log_softmax, mean, relu, relu_all, sigmoid, sum,
 };
+use crate::encode::codec::PLACE_PLANES;
+use crate::encode::frame::{Frame, TAPS};
 use crate::encode::{PLANES, PackedSquare};
 use crate::net::batch::NetEvaluations;
-use crate::net::codec::PLACE_PLANES;
-use crate::net::frame::{Frame, TAPS};
 use crate::net::infer::{Inference, PositionInput};
 use crate::net::rays::{LANDING, PASSING};
 use crate::net::weights::{Layout, SCORES_PER_SEAT, SEATS, Weights};
-use crate::train::loss::{LossWeights, softened};
-use crate::train::rows::TrainingRow;
+use crate::step::loss::{LossWeights, softened};
+use crate::step::rows::TrainingRow;
 
 /// A loss and its directional derivative.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -157,7 +157,7 @@ impl<'a, T: Number> GenericNet<'a, T> {
         }
     }
 
-    /// The weighted sum of the losses of [`crate::train::loss`] on one row.
+    /// The weighted sum of the losses of [`crate::step::loss`] on one row.
     fn loss(&self, row: &TrainingRow, weights: &LossWeights) -> T {
         let heads = self.heads(&row.squares, &row.globals);
         let logits = |head: &ActionLogits<T>| -> Vec<T> {

@@ -2,7 +2,7 @@
 
 use std::ops::{Add, Div, Mul, Sub};
 
-use crate::train::rows::ABSENT;
+use crate::step::rows::ABSENT;
 
 /// A scalar type of the reference network: `f64` or [`Dual`].
 pub(super) trait Number:

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::TrainJob;
 use crate::net::checkpoint::NetVersion;
-use crate::net::evaluator::dims_of;
+use crate::net::compatibility::dims_of;
 use crate::net::weights::{NetDims, NetShape, TensorSpec, Weights};
 
 /// A tiny network gains a block at each of these numbers of training rows, counting repeats.
@@ -114,14 +114,14 @@ mod tests {
 
     use super::*;
     use crate::cpu_train::CpuGradient;
+    use crate::encode::frame::Frame;
     use crate::measure::sample;
     use crate::net::batch::NetEvaluations;
     use crate::net::checkpoint::Checkpoint;
-    use crate::net::evaluator::check_compatible;
-    use crate::net::frame::Frame;
+    use crate::net::compatibility::check_compatible;
     use crate::net::infer::{Inference, PositionInput};
-    use crate::train::loss::LossWeights;
-    use crate::train::rows::TrainingRow;
+    use crate::step::loss::LossWeights;
+    use crate::step::rows::TrainingRow;
     use crate::train::{TrainSettings, untrained};
     use crate::{CpuNet, CpuPrecision};
 

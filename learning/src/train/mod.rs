@@ -1,16 +1,10 @@
 //! Training a network on a window of replay segments.
 
-pub(crate) mod bases;
 mod data;
 mod growth;
-pub mod loss;
-pub mod optimizer;
 pub mod resume;
-pub mod rows;
 mod run;
 mod stream;
-pub mod trainer;
-mod value_target;
 pub mod window;
 
 use std::collections::BTreeMap;
@@ -22,28 +16,27 @@ use riftmesh_base::{BlobHash, Seed};
 use riftmesh_rules::Configuration;
 use serde::{Deserialize, Serialize};
 
-use self::loss::{HeadLosses, LossWeights};
-use self::optimizer::{OptimizerSettings, OptimizerState};
 use self::resume::TrainResumeState;
 use self::window::WindowSettings;
+use crate::device::DeviceFault;
+use crate::device::choice::Backend;
 use crate::encode::ENCODER_VERSION;
+use crate::encode::codec::CODEC_VERSION;
 use crate::games::game_validation::GameValidationReport;
 use crate::games::replay::GameDefect;
 use crate::games::segment::SegmentError;
-use crate::gpu::DeviceFault;
-use crate::net::checkpoint::{
-    Checkpoint, CheckpointError, DataRange, Manifest, NetVersion, optimizer_to_bytes,
-};
-use crate::net::codec::CODEC_VERSION;
-use crate::net::device::Backend;
-use crate::net::evaluator::{check_compatible, dims_of};
+use crate::net::checkpoint::{Checkpoint, CheckpointError, DataRange, Manifest, NetVersion};
+use crate::net::compatibility::{check_compatible, dims_of};
 use crate::net::weights::{NetShape, Weights};
+use crate::step::loss::{HeadLosses, LossWeights};
+use crate::step::optimizer::{OptimizerSettings, OptimizerState};
+use crate::step::optimizer_file::optimizer_to_bytes;
+pub use crate::step::value_target::ValueTarget;
 use data::load_data;
 pub use data::{DRAWS_PER_NEWEST_ROW, PIE_RULE_SHARE, reads_newest_rows};
 pub use growth::trained_dims;
 use run::Run;
 pub use stream::{RowStream, RowStreamSettings};
-pub use value_target::ValueTarget;
 
 /// Settings of a training run.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]

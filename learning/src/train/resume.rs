@@ -6,13 +6,14 @@
 use riftmesh_base::{BlobHash, Seed, codec, decode, encode};
 use serde::{Deserialize, Serialize};
 
-use super::loss::HeadLosses;
-use super::optimizer::OptimizerState;
 use crate::net::checkpoint::{
-    CheckpointError, DataRange, WEIGHTS_BYTES_MAX, bounded, check_magnitude, flat_views, le_bytes,
-    optimizer_tensors, parse, read_optimizer, read_tensor, serialize, u8_view,
+    CheckpointError, DataRange, WEIGHTS_BYTES_MAX, bounded, check_magnitude, le_bytes, parse,
+    read_tensor, serialize, u8_view,
 };
 use crate::net::weights::Layout;
+use crate::step::loss::HeadLosses;
+use crate::step::optimizer::OptimizerState;
+use crate::step::optimizer_file::{flat_views, optimizer_tensors, read_optimizer};
 
 const MAGIC: [u8; 4] = *b"RMtp";
 const VERSION: u16 = 3;
@@ -127,8 +128,8 @@ mod tests {
     use riftmesh_base::NetShape;
 
     use super::*;
-    use crate::net::evaluator::dims_of;
-    use crate::train::bases;
+    use crate::net::compatibility::dims_of;
+    use crate::step::bases;
 
     #[test]
     fn golden_bytes_of_both_versions_are_read() {

@@ -5,20 +5,20 @@ use std::time::{Duration, Instant};
 
 use riftmesh_base::BlobHash;
 
-use super::loss::HeadLosses;
-use super::optimizer::OptimizerState;
 use super::resume::{ResumeMetadata, TrainResumeState};
-use super::rows::TrainingRow;
-use super::trainer::{Trainer, TrainerState, trainer};
 use super::window::WindowGame;
+use crate::device::DeviceFault;
+use crate::device::choice::Backend;
+use crate::device::trainer::{Trainer, TrainerState, trainer};
 use crate::encode::ENCODER_VERSION;
+use crate::encode::codec::CODEC_VERSION;
+use crate::encode::frame::Frame;
 use crate::games::game_validation::{GameValidationReport, GameValidator};
-use crate::gpu::DeviceFault;
 use crate::net::checkpoint::{Checkpoint, DataRange, Manifest, NetVersion};
-use crate::net::codec::CODEC_VERSION;
-use crate::net::device::Backend;
-use crate::net::frame::Frame;
 use crate::net::weights::Weights;
+use crate::step::loss::HeadLosses;
+use crate::step::optimizer::OptimizerState;
+use crate::step::rows::TrainingRow;
 
 use super::data::{Data, GameSample, PIE_RULE_SHARE, SampledWindow};
 use super::growth::first_weights;

@@ -19,9 +19,9 @@ use rayon::{ThreadPool, ThreadPoolBuilder};
 use riftmesh_base::Seed;
 use riftmesh_rules::Symmetry;
 
-use super::rows::{TrainingRow, write_rows};
 use super::window::WindowGame;
 use super::{TrainError, ValueTarget};
+use crate::step::rows::{TrainingRow, write_rows};
 
 /// The most rows that are shuffled together. A longer block puts fewer rows of one game into a batch. A stream holds
 /// two blocks and a batch, and a row takes up to 3 kB on the small boards and 20 kB on the largest.

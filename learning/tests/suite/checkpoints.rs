@@ -2,12 +2,11 @@
 
 use riftmesh_base::{BlobHash, Seed};
 use riftmesh_learning::NetShape;
-use riftmesh_learning::net::checkpoint::{
-    Checkpoint, CheckpointError, optimizer_from_bytes, optimizer_to_bytes, weights_from_bytes,
-};
-use riftmesh_learning::net::evaluator::{check_compatible, dims_of};
+use riftmesh_learning::net::checkpoint::{Checkpoint, CheckpointError, weights_from_bytes};
+use riftmesh_learning::net::compatibility::{check_compatible, dims_of};
 use riftmesh_learning::net::weights::Layout;
-use riftmesh_learning::train::optimizer::{OptimizerSettings, OptimizerState};
+use riftmesh_learning::step::optimizer::{OptimizerSettings, OptimizerState};
+use riftmesh_learning::step::optimizer_file::{optimizer_from_bytes, optimizer_to_bytes};
 use riftmesh_learning::train::untrained;
 use riftmesh_rules::Board;
 use safetensors::tensor::{Dtype, SafeTensors, TensorView};

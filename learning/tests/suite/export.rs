@@ -9,13 +9,13 @@ use std::sync::atomic::AtomicBool;
 
 use flate2::read::DeflateDecoder;
 use riftmesh_base::Seed;
+use riftmesh_learning::encode::frame::Frame;
 use riftmesh_learning::encode::{GLOBALS, PLANES, squares_of};
 use riftmesh_learning::export::npz::NpzWriter;
 use riftmesh_learning::export::{ExportError, ExportSummary, export};
 use riftmesh_learning::games::record::GameRecord;
 use riftmesh_learning::games::replay::GameDefect;
 use riftmesh_learning::net::checkpoint::NetVersion;
-use riftmesh_learning::net::frame::Frame;
 use riftmesh_learning::net::infer::{Inference, PositionInput};
 use riftmesh_learning::onnx::to_onnx;
 use riftmesh_learning::train::untrained;

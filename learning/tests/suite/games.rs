@@ -5,24 +5,24 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use riftmesh_base::{Engine, EngineMix, Seed};
+use riftmesh_learning::device::choice::{Gpu, GpuKind};
+use riftmesh_learning::device::load::LoadMeter;
+use riftmesh_learning::device::load_network;
+use riftmesh_learning::device::load_of;
+use riftmesh_learning::encode::frame::Frame;
 use riftmesh_learning::games::game_validation::GameValidator;
 use riftmesh_learning::games::record::{DecisionRecord, GameRecord};
 use riftmesh_learning::games::replay::{GameDefect, replay};
-use riftmesh_learning::games::selfplay::{
-    SelfPlayProgress, can_focus, knows_the_race, material_share, play_on_threads, play_remaining,
-    play_single_game,
-};
-use riftmesh_learning::gpu::load_of;
 use riftmesh_learning::matches::arena::{
     MatchEntrant, MatchPlayer, MatchSettings, Seating, play_match, play_match_on,
 };
-use riftmesh_learning::matches::engine::Play;
-use riftmesh_learning::net::device::{Gpu, GpuKind};
-use riftmesh_learning::net::evaluator::dims_of;
-use riftmesh_learning::net::frame::Frame;
-use riftmesh_learning::net::heuristic_evaluator::HeuristicEvaluator;
-use riftmesh_learning::net::infer;
-use riftmesh_learning::net::load::LoadMeter;
+use riftmesh_learning::net::compatibility::dims_of;
+use riftmesh_learning::players::engine::Play;
+use riftmesh_learning::players::heuristic_evaluator::HeuristicEvaluator;
+use riftmesh_learning::selfplay::{
+    SelfPlayProgress, can_focus, knows_the_race, material_share, play_on_threads, play_remaining,
+    play_single_game,
+};
 use riftmesh_learning::train::untrained;
 use riftmesh_learning::{Backend, NetEvaluator, NetShape, Weights};
 use riftmesh_rules::{Action, Board, RuleOptions};
@@ -63,7 +63,7 @@ fn threaded_self_play_matches_single_thread() {
     spec.settings.concurrent = 1;
     let weights = Weights::fresh(dims_of(NetShape::Tiny, hex8()), Seed(1));
     let backend = Backend::Gpu(simulated(1));
-    let load = || infer::load(&weights, Frame::of(Board::Hex8), backend);
+    let load = || load_network(&weights, Frame::of(Board::Hex8), backend);
     // The simulated GPU computes in `f32`.
     let mut alone = games_of(&spec, NetEvaluator::in_f32(&weights, hex8(), Backend::Cpu));
     let earlier = alone[6..].to_vec();

@@ -3,13 +3,13 @@
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::Seed;
-use riftmesh_learning::net::evaluator::dims_of;
-use riftmesh_learning::net::frame::Frame;
-use riftmesh_learning::net::heuristic_evaluator::HeuristicEvaluator;
+use riftmesh_learning::encode::frame::Frame;
+use riftmesh_learning::net::compatibility::dims_of;
 use riftmesh_learning::net::weights::NetDims;
+use riftmesh_learning::players::heuristic_evaluator::HeuristicEvaluator;
 use riftmesh_learning::reference::ReferenceNet;
-use riftmesh_learning::train::loss::LossWeights;
-use riftmesh_learning::train::rows::TrainingRow;
+use riftmesh_learning::step::loss::LossWeights;
+use riftmesh_learning::step::rows::TrainingRow;
 use riftmesh_learning::train::{RowStream, RowStreamSettings};
 use riftmesh_learning::{CpuGradient, NetShape, Weights};
 use riftmesh_rules::{Board, Configuration};
@@ -117,11 +117,11 @@ fn threads_do_not_change_the_gradient() {
 #[cfg(feature = "burn-cpu")]
 mod with_burn {
     use riftmesh_learning::Backend;
-    use riftmesh_learning::burn::{BurnTrainer, Device};
-    use riftmesh_learning::net::device::Precision;
-    use riftmesh_learning::train::loss::HeadLosses;
-    use riftmesh_learning::train::optimizer::OptimizerSettings;
-    use riftmesh_learning::train::trainer::{Trainer, TrainerState, first_gradient, trainer};
+    use riftmesh_learning::device::burn::{BurnTrainer, Device};
+    use riftmesh_learning::device::choice::Precision;
+    use riftmesh_learning::device::trainer::{Trainer, TrainerState, first_gradient, trainer};
+    use riftmesh_learning::step::loss::HeadLosses;
+    use riftmesh_learning::step::optimizer::OptimizerSettings;
 
     use super::*;
 

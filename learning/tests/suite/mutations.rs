@@ -9,18 +9,17 @@ use std::sync::atomic::AtomicBool;
 use rand::RngExt;
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::{BlobHash, Seed, decode, encode};
-use riftmesh_learning::games::decision::Decision;
+use riftmesh_learning::decision::Decision;
 use riftmesh_learning::games::game_validation::GameValidator;
 use riftmesh_learning::games::record::GameRecord;
 use riftmesh_learning::games::replay::GameDefect;
 use riftmesh_learning::games::segment::{Segment, SegmentError};
-use riftmesh_learning::games::selfplay::SelfPlayJob;
 use riftmesh_learning::net::checkpoint::NetVersion;
-use riftmesh_learning::net::checkpoint::{
-    Checkpoint, CheckpointError, optimizer_from_bytes, optimizer_to_bytes,
-};
-use riftmesh_learning::net::evaluator::check_compatible;
-use riftmesh_learning::train::optimizer::{OptimizerSettings, OptimizerState};
+use riftmesh_learning::net::checkpoint::{Checkpoint, CheckpointError};
+use riftmesh_learning::net::compatibility::check_compatible;
+use riftmesh_learning::selfplay::SelfPlayJob;
+use riftmesh_learning::step::optimizer::{OptimizerSettings, OptimizerState};
+use riftmesh_learning::step::optimizer_file::{optimizer_from_bytes, optimizer_to_bytes};
 use riftmesh_learning::train::{
     TrainError, TrainJob, TrainOutcome, TrainSettings, train, untrained,
 };

@@ -3,10 +3,10 @@
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use riftmesh_base::Seed;
+use riftmesh_learning::encode::codec::Codec;
+use riftmesh_learning::encode::frame::Frame;
 use riftmesh_learning::encode::{PLANE_FIELDS, PackedSquare};
-use riftmesh_learning::net::codec::Codec;
-use riftmesh_learning::net::evaluator::dims_of;
-use riftmesh_learning::net::frame::Frame;
+use riftmesh_learning::net::compatibility::dims_of;
 use riftmesh_learning::net::infer::{Inference, NetEvaluation, PositionInput};
 use riftmesh_learning::reference::ReferenceNet;
 use riftmesh_learning::{CpuNet, CpuPrecision, NetShape, Weights};
@@ -186,10 +186,10 @@ fn both_precisions_agree_with_the_reference_at_any_width() {
 
 #[cfg(feature = "burn-cpu")]
 mod with_burn {
-    use riftmesh_learning::burn::{BurnNet, Device};
-    use riftmesh_learning::gpu::GpuNet;
+    use riftmesh_learning::device::GpuNet;
+    use riftmesh_learning::device::burn::{BurnNet, Device};
+    use riftmesh_learning::device::choice::Precision;
     use riftmesh_learning::net::batch::NetEvaluations;
-    use riftmesh_learning::net::device::Precision;
 
     use super::*;
 

@@ -4,11 +4,12 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use riftmesh_base::Seed;
-use riftmesh_learning::gpu::DeviceFault;
+use riftmesh_learning::device::DeviceFault;
+use riftmesh_learning::net::checkpoint::Checkpoint;
 use riftmesh_learning::net::checkpoint::NetVersion;
-use riftmesh_learning::net::checkpoint::{Checkpoint, optimizer_from_bytes};
-use riftmesh_learning::train::loss::HeadLosses;
-use riftmesh_learning::train::optimizer::OptimizerSettings;
+use riftmesh_learning::step::loss::HeadLosses;
+use riftmesh_learning::step::optimizer::OptimizerSettings;
+use riftmesh_learning::step::optimizer_file::optimizer_from_bytes;
 use riftmesh_learning::train::resume::TrainResumeState;
 use riftmesh_learning::train::window::WindowSettings;
 use riftmesh_learning::train::{
@@ -63,7 +64,7 @@ fn network_can_overfit_a_few_games() {
     };
     let outcome = train(&job, Backend::Cpu, &mut progress, &AtomicBool::new(false)).unwrap();
     let gap =
-        |losses: riftmesh_learning::train::loss::HeadLosses| losses.policy - losses.policy_entropy;
+        |losses: riftmesh_learning::step::loss::HeadLosses| losses.policy - losses.policy_entropy;
     let (before, after) = (gap(first.unwrap()), gap(outcome.training));
     assert!(after < 0.05, "policy gap {before} to {after}");
     assert!(outcome.training.value < 0.2, "{:?}", outcome.training);

@@ -3,9 +3,9 @@
 use std::sync::atomic::AtomicBool;
 
 use riftmesh_base::Seed;
-use riftmesh_learning::games::decision::Decision;
+use riftmesh_learning::decision::Decision;
 use riftmesh_learning::net::checkpoint::NetVersion;
-use riftmesh_learning::net::evaluator::check_compatible;
+use riftmesh_learning::net::compatibility::check_compatible;
 use riftmesh_learning::net::transfer::{TransferError, transfer};
 use riftmesh_learning::train::{TrainJob, TrainSettings, train, untrained};
 use riftmesh_learning::{Backend, Checkpoint, NetEvaluator, NetShape};

@@ -1,9 +1,9 @@
 //! The answer to `encode`: a position as a network's inputs, and its moves as indices of the network's policy.
 
+use riftmesh_learning::decision::{Choice, Decision};
+use riftmesh_learning::encode::codec::Codec;
+use riftmesh_learning::encode::frame::Frame;
 use riftmesh_learning::encode::{Encoder, GLOBALS, PackedSquare, planes_of};
-use riftmesh_learning::games::decision::{Choice, Decision};
-use riftmesh_learning::net::codec::Codec;
-use riftmesh_learning::net::frame::Frame;
 use riftmesh_rules::{Position, notation};
 use serde::Serialize;
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use riftmesh_api::play::MoveRequest;
 use riftmesh_learning::Backend;
 use riftmesh_learning::matches::analysis::{Analysis, AnalysisResult, AnalysisTask};
-use riftmesh_learning::net::evaluator::CountingEvaluator;
+use riftmesh_learning::players::evaluator::CountingEvaluator;
 use riftmesh_rules::diagram::{ColourMode, Diagram};
 use riftmesh_rules::{Configuration, Position, notation};
 use riftmesh_search::Step;

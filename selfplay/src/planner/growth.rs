@@ -7,7 +7,7 @@ use std::fmt::Display;
 use riftmesh_api::answers::ValueSource;
 use riftmesh_base::{ConfigurationName, NetShape};
 use riftmesh_learning::CHUNK_ROWS;
-use riftmesh_learning::net::evaluator::dims_of;
+use riftmesh_learning::net::compatibility::dims_of;
 use riftmesh_learning::net::weights::Layout;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::models::{RejectReason, StoredModel};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use riftmesh_api::answers::{LearningAnswer, LearningState, LearningValue};
 use riftmesh_base::ConfigurationName;
-use riftmesh_learning::train::optimizer::OptimizerSettings;
+use riftmesh_learning::step::optimizer::OptimizerSettings;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind};
 
 use super::keys::AUTO;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use riftmesh_base::{BlobHash, ConfigurationName, Millis};
 use riftmesh_learning::net::checkpoint::{Checkpoint, Manifest};
-use riftmesh_learning::net::evaluator::check_compatible;
+use riftmesh_learning::net::compatibility::check_compatible;
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::ModelRecord;

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, Seed};
+use riftmesh_learning::device::load::EvaluatorStats;
 use riftmesh_learning::games::game_validation::GameValidationReport;
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_learning::net::checkpoint::NetVersion;
-use riftmesh_learning::net::load::EvaluatorStats;
 use serde::{Deserialize, Serialize};
 
 use super::replay_check::ReplayCheck;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use riftmesh_base::build::uses_linux;
-use riftmesh_learning::net::device::keep_kernels_in;
+use riftmesh_learning::device::choice::keep_kernels_in;
 use riftmesh_node::job::fault::MachineFault;
 use riftmesh_node::job::wire::{Addressed, ChildLine, SAVE_LINE, Saved};
 use rustix::time::{ClockId, clock_gettime};

@@ -4,19 +4,20 @@ use std::sync::atomic::AtomicBool;
 
 use anyhow::Context;
 use riftmesh_base::{NetShape, Seed};
+use riftmesh_learning::device::choice::Backend;
+use riftmesh_learning::device::load::{EvaluatorStats, LoadMeter};
+use riftmesh_learning::device::load_network;
+use riftmesh_learning::encode::frame::Frame;
 use riftmesh_learning::games::record::GameRecord;
 use riftmesh_learning::games::segment::{Segment, SegmentError, SegmentWriter};
-use riftmesh_learning::games::selfplay::{
+use riftmesh_learning::net::checkpoint::Checkpoint;
+use riftmesh_learning::net::compatibility::check_compatible;
+use riftmesh_learning::players::evaluator::{CountingEvaluator, NetEvaluator};
+use riftmesh_learning::players::heuristic_evaluator::HeuristicEvaluator;
+use riftmesh_learning::selfplay::{
     SelfPlayJob, SelfPlayProgress, SelfPlaySettings, play_on_threads, play_remaining,
     spread_for_gpu,
 };
-use riftmesh_learning::net::checkpoint::Checkpoint;
-use riftmesh_learning::net::device::Backend;
-use riftmesh_learning::net::evaluator::{CountingEvaluator, NetEvaluator, check_compatible};
-use riftmesh_learning::net::frame::Frame;
-use riftmesh_learning::net::heuristic_evaluator::HeuristicEvaluator;
-use riftmesh_learning::net::infer;
-use riftmesh_learning::net::load::{EvaluatorStats, LoadMeter};
 
 use super::assignment::{Assignment, JobOutput};
 use super::replay_check::{ReplayCheck, Sample};
@@ -111,7 +112,7 @@ impl JobContext<'_> {
         };
         let (configuration, backend) = (self.configuration, self.backend);
         let evaluator = || {
-            let net = infer::load(&player.weights, Frame::of(configuration.board()), backend);
+            let net = load_network(&player.weights, Frame::of(configuration.board()), backend);
             NetEvaluator::with_inference(meter.on(net))
         };
         match backend {

@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{NetShape, Seed};
-use riftmesh_learning::games::selfplay::has_trusted_policy;
 use riftmesh_learning::matches::arena::{
     MatchEntrant, MatchSettings, Seating, play_match_on, seatings,
 };
-use riftmesh_learning::matches::engine::Play;
 use riftmesh_learning::matches::stats::MatchScore;
-use riftmesh_learning::net::evaluator::check_compatible;
+use riftmesh_learning::net::compatibility::check_compatible;
+use riftmesh_learning::players::engine::Play;
+use riftmesh_learning::selfplay::has_trusted_policy;
 use riftmesh_learning::train::PIE_RULE_SHARE;
 use riftmesh_rules::Configuration;
 use riftmesh_search::SearchSettings;

@@ -6,8 +6,8 @@ use std::sync::atomic::AtomicBool;
 
 use riftmesh_base::{BlobHash, encode};
 use riftmesh_learning::games::record::GameRecord;
-use riftmesh_learning::games::selfplay::{SelfPlayJob, play_single_game};
-use riftmesh_learning::net::evaluator::CountingEvaluator;
+use riftmesh_learning::players::evaluator::CountingEvaluator;
+use riftmesh_learning::selfplay::{SelfPlayJob, play_single_game};
 use riftmesh_statemachine::attempt::ReplayDifference;
 use serde::{Deserialize, Serialize};
 
@@ -89,8 +89,8 @@ fn hash(game: &GameRecord) -> BlobHash {
 #[cfg(test)]
 mod tests {
     use riftmesh_base::{JobId, Seed};
-    use riftmesh_learning::games::selfplay::SelfPlaySettings;
-    use riftmesh_learning::net::heuristic_evaluator::HeuristicEvaluator;
+    use riftmesh_learning::players::heuristic_evaluator::HeuristicEvaluator;
+    use riftmesh_learning::selfplay::SelfPlaySettings;
     use riftmesh_search::SearchSettings;
 
     use super::*;

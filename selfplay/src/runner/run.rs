@@ -10,15 +10,15 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use riftmesh_base::build::name_and_version;
 use riftmesh_base::{BlobHash, Seed};
-use riftmesh_learning::games::selfplay::{
+use riftmesh_learning::device::choice::{Backend, DeviceChoice, Gpu, panic_text};
+use riftmesh_learning::device::{DeviceFault, fault_of};
+use riftmesh_learning::net::checkpoint::Checkpoint;
+use riftmesh_learning::net::weights::NetShape;
+use riftmesh_learning::players::engine::Play;
+use riftmesh_learning::selfplay::{
     SelfPlaySettings, can_focus, knows_the_race, material_share, opening_temperature,
     random_decisions_max, value_weight,
 };
-use riftmesh_learning::gpu::{DeviceFault, fault_of};
-use riftmesh_learning::matches::engine::Play;
-use riftmesh_learning::net::checkpoint::Checkpoint;
-use riftmesh_learning::net::device::{Backend, DeviceChoice, Gpu, panic_text};
-use riftmesh_learning::net::weights::NetShape;
 use riftmesh_learning::train::resume::TrainResumeState;
 use riftmesh_learning::train::{TrainError, untrained};
 use riftmesh_rules::Configuration;
@@ -381,7 +381,7 @@ pub(super) fn print_warning(text: &str) {
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_learning::net::device::GpuKind;
+    use riftmesh_learning::device::choice::GpuKind;
 
     use super::*;
 

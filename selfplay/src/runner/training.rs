@@ -6,11 +6,10 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use riftmesh_base::BlobHash;
 use riftmesh_base::build::name_and_version;
-use riftmesh_learning::net::checkpoint::{
-    Checkpoint, NetVersion, optimizer_from_bytes, write_atomically,
-};
+use riftmesh_learning::net::checkpoint::{Checkpoint, NetVersion, write_atomically};
 use riftmesh_learning::net::weights::Layout;
-use riftmesh_learning::train::optimizer::{OptimizerSettings, OptimizerState};
+use riftmesh_learning::step::optimizer::{OptimizerSettings, OptimizerState};
+use riftmesh_learning::step::optimizer_file::optimizer_from_bytes;
 use riftmesh_learning::train::resume::TrainResumeState;
 use riftmesh_learning::train::window::WindowSettings;
 use riftmesh_learning::train::{

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-use riftmesh_learning::gpu::{fault_of, load_of};
-use riftmesh_learning::net::device::{Backend, DeviceChoice, DeviceError, Gpu};
+use riftmesh_learning::device::choice::{Backend, DeviceChoice, DeviceError, Gpu};
+use riftmesh_learning::device::{fault_of, load_of};
 
 use riftmesh_node::job::fault::MachineFault;
 use riftmesh_node::job::wire::{ChildLine, DeviceTotals};
@@ -28,7 +28,7 @@ pub(super) fn self_test(gpu: Gpu) -> ChildLine {
         Ok(backend.pci_address())
     };
     let tested = std::panic::catch_unwind(test).unwrap_or_else(|panic| {
-        let reason = riftmesh_learning::net::device::panic_text(panic.as_ref());
+        let reason = riftmesh_learning::device::choice::panic_text(panic.as_ref());
         Err(DeviceError::Broken {
             device: gpu,
             reason,
@@ -112,7 +112,7 @@ fn last_write(folder: &Path) -> Option<SystemTime> {
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_learning::net::device::GpuKind;
+    use riftmesh_learning::device::choice::GpuKind;
 
     use super::*;
 

@@ -7,9 +7,9 @@ use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Weak};
 
 use riftmesh_learning::Backend;
+use riftmesh_learning::device::choice::panic_text;
 use riftmesh_learning::matches::analysis::{Analysis, AnalysisTask};
-use riftmesh_learning::net::device::panic_text;
-use riftmesh_learning::net::evaluator::CountingEvaluator;
+use riftmesh_learning::players::evaluator::CountingEvaluator;
 use riftmesh_play::models::LoadedModel;
 use riftmesh_search::Step;
 

@@ -8,11 +8,11 @@ use std::sync::atomic::AtomicBool;
 
 use anyhow::Context;
 use riftmesh_base::{BlobHash, ConfigurationName, EngineMix, JobId};
+use riftmesh_learning::device::choice::Backend;
 use riftmesh_learning::matches::arena::{MatchPlayer, MatchSettings, play_match};
-use riftmesh_learning::matches::engine::Play;
 use riftmesh_learning::net::checkpoint::Checkpoint;
-use riftmesh_learning::net::device::Backend;
-use riftmesh_learning::net::evaluator::NetEvaluator;
+use riftmesh_learning::players::engine::Play;
+use riftmesh_learning::players::evaluator::NetEvaluator;
 use riftmesh_raft::{RaftStore, inspect};
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::State;

@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use clap::builder::{OsStringValueParser, TypedValueParser, ValueParser, ValueParserFactory};
 use riftmesh_base::{BlobHash, EngineMix};
-use riftmesh_learning::matches::engine::Play;
+use riftmesh_learning::players::engine::Play;
 use riftmesh_search::parse_budget;
 use riftmesh_statemachine::job::Player;
 use riftmesh_userio::path::parse_path;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use riftmesh_learning::DeviceChoice;
-use riftmesh_learning::net::device::Gpu;
+use riftmesh_learning::device::choice::Gpu;
 use riftmesh_selfplay::runner::warm::WarmSettings;
 
 use crate::cli::Exit;

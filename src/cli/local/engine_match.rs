@@ -4,7 +4,7 @@ use anyhow::Context;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use riftmesh_base::Seed;
-use riftmesh_learning::games::decision::Decision;
+use riftmesh_learning::decision::Decision;
 use riftmesh_learning::matches::arena::{MatchSettings, Seating, seatings};
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_learning::{DeviceChoice, NetShape};

@@ -12,9 +12,9 @@ use riftmesh_base::ConfigurationName;
 use riftmesh_base::build::name_and_version;
 use riftmesh_base::duration::parse_duration_or_zero;
 use riftmesh_learning::NetShape;
+use riftmesh_learning::device::choice::{Backend, DeviceChoice, GpuKind, Precision};
+use riftmesh_learning::device::load::EvaluatorStats;
 use riftmesh_learning::measure::{NetBenchmark, SelfPlayRate, TrainingRate, matrix_product};
-use riftmesh_learning::net::device::{Backend, DeviceChoice, GpuKind, Precision};
-use riftmesh_learning::net::load::EvaluatorStats;
 use riftmesh_node::hardware;
 use riftmesh_rules::Configuration;
 use riftmesh_search::parse_budget;
@@ -446,7 +446,7 @@ fn number(value: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use riftmesh_learning::net::device::Gpu;
+    use riftmesh_learning::device::choice::Gpu;
 
     use super::*;
 

@@ -6,7 +6,7 @@ use std::time::Instant;
 use clap::Args;
 use riftmesh_api::payload::{InitialPlayer, Payload};
 use riftmesh_base::{ConfigurationName, EngineMix};
-use riftmesh_learning::net::load::EvaluatorStats;
+use riftmesh_learning::device::load::EvaluatorStats;
 use riftmesh_learning::{Backend, NetShape};
 use riftmesh_search::{TemperatureSchedule, parse_budget};
 use riftmesh_selfplay::runner::assignment::JobOutput;

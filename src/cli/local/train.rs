@@ -11,7 +11,7 @@ use riftmesh_base::{BlobHash, ConfigurationName, JobId};
 use riftmesh_learning::games::game_validation::GameValidationReport;
 use riftmesh_learning::games::segment::Segment;
 use riftmesh_learning::net::checkpoint::{Manifest, NetVersion};
-use riftmesh_learning::train::optimizer::OptimizerSettings;
+use riftmesh_learning::step::optimizer::OptimizerSettings;
 use riftmesh_learning::{Backend, NetShape};
 use riftmesh_selfplay::runner::assignment::JobOutput;
 use riftmesh_selfplay::runner::run::ProgressReport;

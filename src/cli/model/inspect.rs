@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use riftmesh_learning::net::checkpoint::{Checkpoint, Manifest};
-use riftmesh_learning::net::evaluator::check_compatible;
+use riftmesh_learning::net::compatibility::check_compatible;
 use riftmesh_rules::Configuration;
 use riftmesh_userio::path::ShownPaths;
 use serde::Serialize;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Context;
-use riftmesh_learning::net::device::GpuKind;
+use riftmesh_learning::device::choice::GpuKind;
 use riftmesh_learning::{Backend, DeviceChoice};
 
 const SIMULATED: &str = "simulated";

@@ -18,7 +18,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use riftmesh_base::Seed;
 use riftmesh_learning::NetShape;
-use riftmesh_learning::net::device::DeviceChoice;
+use riftmesh_learning::device::choice::DeviceChoice;
 use riftmesh_rules::{Configuration, Position, RuleOptions};
 use riftmesh_userio::output::{Replace, write_file};
 use riftmesh_userio::path::parse_path;

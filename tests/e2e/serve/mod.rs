@@ -8,7 +8,7 @@ mod resources;
 mod ringrift;
 pub mod server;
 
-use riftmesh_learning::games::decision::Decision;
+use riftmesh_learning::decision::Decision;
 use riftmesh_learning::{Backend, NetEvaluator};
 use riftmesh_rules::{Position, RuleOptions, notation};
 use riftmesh_search::{Evaluator, Leaf};

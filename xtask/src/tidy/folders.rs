@@ -27,6 +27,27 @@ const CRATES: &[Layers] = &[
         is_complete: false,
     },
     Layers {
+        source: "learning/src/",
+        order: &[
+            "decision",
+            "encode",
+            "net",
+            "games",
+            "step",
+            "cpu_train",
+            "reference",
+            "device",
+            "players",
+            "selfplay",
+            "train",
+            "matches",
+            "export",
+            "onnx",
+            "measure",
+        ],
+        is_complete: true,
+    },
+    Layers {
         source: "node/src/",
         order: &[
             "executable",

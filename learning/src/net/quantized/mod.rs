@@ -170,9 +170,9 @@ mod tests {
 
     use super::pairs::INPUT_MAX;
     use super::*;
+    use crate::encode::frame::Frame;
     use crate::net::channels::zeros;
-    use crate::net::evaluator::dims_of;
-    use crate::net::frame::Frame;
+    use crate::net::compatibility::dims_of;
     use crate::net::kernels::{Finish, PackedConv, convolve};
     use crate::net::weights::Weights;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
-use riftmesh_learning::games::decision::{Choice, Decision};
+use riftmesh_learning::decision::{Choice, Decision};
 use riftmesh_learning::matches::analysis::{Analysis, AnalysisTask, SearchEffort};
 use riftmesh_play::game::legal_moves;
 use riftmesh_rules::{Action, Cell, CellContent, Phase, Position, Seat};

@@ -1,0 +1,66 @@
+//! The ray scores of [`crate::net::rays`] as tensor operations.
+
+use burn::tensor::{Device, Int, Tensor};
+
+use super::transfer::{floats, integers};
+use crate::encode::codec::PLACE_PLANES;
+use crate::encode::frame::Frame;
+use crate::net::rays::{LANDING, PASSING, RAY_SCORES, RayTable};
+
+/// A [`RayTable`] on a device.
+#[derive(Clone)]
+pub struct DeviceRays {
+    targets: Tensor<1, Int>,
+    /// `[1, squares, directions * distances]`.
+    on_board: Tensor<3>,
+    penalties: Tensor<3>,
+    distances: usize,
+}
+
+impl DeviceRays {
+    /// Uploads the table for all squares of `frame`.
+    pub fn new(frame: &Frame, device: &Device) -> Self {
+        let table = RayTable::new(frame);
+        let shape = [1, frame.area(), table.directions * table.distances];
+        let targets = table.targets().map(|square| square as i32).collect();
+        Self {
+            targets: integers(targets, [shape[1] * shape[2]], device),
+            on_board: floats(table.on_board(), shape, device),
+            penalties: floats(table.penalties(), shape, device),
+            distances: table.distances,
+        }
+    }
+
+    /// Lets the constants take part in a computation that is differentiated.
+    pub fn autodiff(self) -> Self {
+        Self {
+            on_board: self.on_board.autodiff(),
+            penalties: self.penalties.autodiff(),
+            ..self
+        }
+    }
+
+    /// Adds the ray scores to `logits`. These and `scores` have one row per square of the batch.
+    pub fn add(&self, logits: Tensor<2>, scores: Tensor<2>) -> Tensor<2> {
+        let ([_, squares, rays], [rows, planes]) = (self.on_board.dims(), logits.dims());
+        let batch = rows / squares;
+        let scores = scores.narrow(1, 0, RAY_SCORES);
+        let scores = scores.reshape([batch, squares, RAY_SCORES]);
+        let reached = scores.select(1, self.targets.clone());
+        let [landing, passing] = [LANDING, PASSING].map(|score| {
+            let shape = [batch, squares * rays / self.distances, self.distances];
+            reached.clone().narrow(2, score, 1).reshape(shape)
+        });
+        let paths = passing.clone().cumsum(2) - passing + landing;
+        let moves = paths.reshape([batch, squares, rays]) * self.on_board.clone();
+        let best = (moves.clone() + self.penalties.clone()).max_dim(2);
+        let logits = logits.reshape([batch, squares, planes]);
+        let others = PLACE_PLANES + rays;
+        let parts = vec![
+            logits.clone().narrow(2, 0, PLACE_PLANES) + best,
+            logits.clone().narrow(2, PLACE_PLANES, rays) + moves,
+            logits.narrow(2, others, planes - others),
+        ];
+        Tensor::cat(parts, 2).reshape([rows, planes])
+    }
+}

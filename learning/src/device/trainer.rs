@@ -1,0 +1,169 @@
+//! Takes optimiser steps on the device that holds the weights.
+
+use crate::cpu_train::CpuGradient;
+use crate::device::DeviceFault;
+use crate::device::choice::Backend;
+use crate::encode::frame::Frame;
+use crate::net::weights::Weights;
+use crate::step::loss::{HeadLosses, LossWeights};
+use crate::step::optimizer::{BETA_1, OptimizerSettings, OptimizerState};
+use crate::step::rows::TrainingRow;
+
+/// The numbers that a training run changes.
+#[derive(Debug, Clone)]
+pub struct TrainerState {
+    /// The live weights and Adam's moments.
+    pub optimizer: OptimizerState,
+    /// The moving average of the live weights, which becomes the model.
+    pub average: Weights,
+    /// The average at the last [`Trainer::keep_best`].
+    pub best: Vec<f32>,
+}
+
+impl TrainerState {
+    /// The state before the first step from `weights`.
+    pub fn fresh(weights: &Weights) -> Self {
+        Self {
+            optimizer: OptimizerState::fresh(weights),
+            average: weights.clone(),
+            best: weights.values.clone(),
+        }
+    }
+}
+
+/// Owns a [`TrainerState`] and changes it. On a GPU only the methods that return numbers wait for the newest step.
+///
+/// Every method that returns a [`DeviceFault`] does so if the device is out of memory, is lost, or cannot compile a
+/// kernel.
+pub trait Trainer {
+    /// Takes one step on `rows`, which must not be empty.
+    fn step(
+        &mut self,
+        rows: &[TrainingRow],
+        loss: &LossWeights,
+        settings: &OptimizerSettings,
+    ) -> Result<(), DeviceFault>;
+
+    /// Returns the losses of each step since the last call.
+    fn take_losses(&mut self) -> Result<Vec<HeadLosses>, DeviceFault>;
+
+    /// Returns the mean losses of the averaged weights on `rows`, which must not be empty.
+    fn validate(
+        &mut self,
+        rows: &[TrainingRow],
+        loss: &LossWeights,
+    ) -> Result<HeadLosses, DeviceFault>;
+
+    /// Remembers the averaged weights as the best.
+    fn keep_best(&mut self);
+
+    /// Sets the averaged and the live weights to the best.
+    fn restore_best(&mut self);
+
+    /// Copies the state from the device, for a checkpoint.
+    fn state(&mut self) -> Result<TrainerState, DeviceFault>;
+}
+
+/// Creates the trainer for `backend`, which takes at most `batch` rows at a time.
+///
+/// # Errors
+/// The device cannot take the state.
+pub fn trainer(
+    backend: Backend,
+    state: TrainerState,
+    frame: &Frame,
+    batch: usize,
+) -> Result<Box<dyn Trainer>, DeviceFault> {
+    match backend {
+        Backend::Cpu => Ok(Box::new(CpuTrainer::new(state, frame))),
+        Backend::Gpu(gpu) => gpu.runtime().trainer(gpu, state, frame, batch),
+    }
+}
+
+/// Returns the losses and the gradient on `rows` of a trainer that has taken no step. A trainer does not show its
+/// gradients, but after one step without clipping, Adam's first moment is a known multiple of it.
+///
+/// # Errors
+/// The device fails.
+pub fn first_gradient(
+    trainer: &mut dyn Trainer,
+    rows: &[TrainingRow],
+    loss: &LossWeights,
+) -> Result<(HeadLosses, Vec<f32>), DeviceFault> {
+    let unclipped = OptimizerSettings {
+        clip: 1e30,
+        refresh_steps: 0,
+        ..OptimizerSettings::default()
+    };
+    trainer.step(rows, loss, &unclipped)?;
+    let moment = trainer.state()?.optimizer.first_moment.into_iter();
+    let gradient = moment.map(|moment| moment / (1.0 - BETA_1)).collect();
+    Ok((trainer.take_losses()?[0], gradient))
+}
+
+/// Trains on the CPU. The same state and rows give bit-identical results on one machine.
+pub(crate) struct CpuTrainer {
+    engine: CpuGradient,
+    state: TrainerState,
+    losses: Vec<HeadLosses>,
+}
+
+impl CpuTrainer {
+    pub(crate) fn new(state: TrainerState, frame: &Frame) -> Self {
+        Self {
+            engine: CpuGradient::new(frame),
+            state,
+            losses: Vec::new(),
+        }
+    }
+}
+
+impl Trainer for CpuTrainer {
+    fn step(
+        &mut self,
+        rows: &[TrainingRow],
+        loss: &LossWeights,
+        settings: &OptimizerSettings,
+    ) -> Result<(), DeviceFault> {
+        let TrainerState {
+            optimizer, average, ..
+        } = &mut self.state;
+        let live = Weights {
+            layout: average.layout.clone(),
+            values: std::mem::take(&mut optimizer.live),
+        };
+        // Entering the pool once saves waking its threads for each parallel part.
+        rayon::scope(|_| {
+            let (losses, gradient) = self.engine.gradient(&live, rows, loss);
+            optimizer.live = live.values;
+            optimizer.step(settings, &live.layout, &gradient, &mut average.values);
+            self.losses.push(losses);
+        });
+        Ok(())
+    }
+
+    fn take_losses(&mut self) -> Result<Vec<HeadLosses>, DeviceFault> {
+        Ok(std::mem::take(&mut self.losses))
+    }
+
+    fn validate(
+        &mut self,
+        rows: &[TrainingRow],
+        loss: &LossWeights,
+    ) -> Result<HeadLosses, DeviceFault> {
+        Ok(self.engine.losses(&self.state.average, rows, loss))
+    }
+
+    fn keep_best(&mut self) {
+        self.state.best.clone_from(&self.state.average.values);
+    }
+
+    fn restore_best(&mut self) {
+        self.state.average.values.clone_from(&self.state.best);
+        self.state.optimizer.live.clone_from(&self.state.best);
+    }
+
+    fn state(&mut self) -> Result<TrainerState, DeviceFault> {
+        Ok(self.state.clone())
+    }
+}

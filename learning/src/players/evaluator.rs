@@ -1,0 +1,236 @@
+//! Uses a network as the search's evaluator: encodes decisions, batches them and caches the results.
+
+use std::iter::Sum;
+use std::sync::Arc;
+
+use riftmesh_rules::Configuration;
+use riftmesh_search::{Evaluation, Evaluator, Game, Leaf, SEATS_MAX, SeatValues};
+
+use super::evaluation_cache::EvaluationCache;
+use crate::decision::Decision;
+use crate::device::choice::Backend;
+use crate::device::{load_network, load_network_with};
+use crate::encode::frame::Frame;
+use crate::net::batch::{NetEvaluations, PositionBatch};
+use crate::net::checkpoint::{Checkpoint, CheckpointError};
+use crate::net::compatibility::check_compatible;
+use crate::net::cpu::CpuPrecision;
+use crate::net::infer::{Inference, NetEvaluation};
+use crate::net::weights::{SEATS, Weights};
+
+/// Counters of an evaluator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct EvaluatorCounts {
+    /// The number of positions evaluated by the network.
+    pub evaluations: u64,
+    /// The number of batches sent to the network.
+    pub batches: u64,
+    /// The number of positions answered from the cache.
+    pub cache_hits: u64,
+}
+
+impl Sum for EvaluatorCounts {
+    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
+        all.fold(Self::default(), |sum, one| Self {
+            evaluations: sum.evaluations + one.evaluations,
+            batches: sum.batches + one.batches,
+            cache_hits: sum.cache_hits + one.cache_hits,
+        })
+    }
+}
+
+/// Each call overwrites its argument with the evaluation of the next leaf of a batch.
+pub type BatchAnswers = Box<dyn FnMut(&mut Evaluation)>;
+
+/// The evaluator of self-play: it counts its work, and takes a batch leaf by leaf.
+///
+/// The searches of a batch do not fit the processor's caches together. So a leaf is queued right after its search has
+/// made it, and an answer is built when its search takes it.
+pub trait CountingEvaluator: Evaluator<Decision> {
+    /// Adds a leaf to the next batch. The caller must [`flush`](Self::flush) before it uses the evaluator otherwise.
+    fn queue(&mut self, leaf: Leaf<'_, Decision>);
+
+    /// Evaluates the queued leaves.
+    fn flush(&mut self) -> BatchAnswers;
+
+    /// Counters since the evaluator was made.
+    fn counts(&self) -> EvaluatorCounts;
+}
+
+/// The leaves of the next batch.
+#[derive(Default)]
+struct QueuedLeaves {
+    /// Each leaf's decider, and where its evaluation will be.
+    leaves: Vec<(DeciderSeat, AnswerPlace)>,
+    /// The answers of the cache, which may forget them before they are taken.
+    cached: NetEvaluations,
+    /// The keys of the other leaves.
+    keys: Vec<u64>,
+}
+
+enum AnswerPlace {
+    Cached(usize),
+    Computed(usize),
+}
+
+/// A network that plays one configuration.
+pub struct NetEvaluator {
+    inference: Box<dyn Inference>,
+    counts: EvaluatorCounts,
+    cache: EvaluationCache,
+    queued: QueuedLeaves,
+    /// The position of each of the queued keys.
+    positions: PositionBatch,
+}
+
+impl NetEvaluator {
+    /// Loads `weights` for `configuration`.
+    pub fn new(weights: &Weights, configuration: Configuration, backend: Backend) -> Self {
+        Self::with_inference(load_network(
+            weights,
+            Frame::of(configuration.board()),
+            backend,
+        ))
+    }
+
+    /// Like [`Self::new`], but the CPU computes in `f32`, for figures that people compare with another runtime's.
+    pub fn in_f32(weights: &Weights, configuration: Configuration, backend: Backend) -> Self {
+        let frame = Frame::of(configuration.board());
+        Self::with_inference(load_network_with(
+            weights,
+            frame,
+            backend,
+            CpuPrecision::F32,
+        ))
+    }
+
+    /// Creates an evaluator from any [`Inference`] implementation.
+    pub fn with_inference(inference: Box<dyn Inference>) -> Self {
+        Self {
+            inference,
+            counts: EvaluatorCounts::default(),
+            cache: EvaluationCache::default(),
+            queued: QueuedLeaves::default(),
+            positions: PositionBatch::default(),
+        }
+    }
+
+    /// Loads a checkpoint.
+    ///
+    /// # Errors
+    /// [`CheckpointError::Mismatch`] when it was made for another configuration, codec or encoder.
+    pub fn from_checkpoint(
+        checkpoint: &Checkpoint,
+        configuration: Configuration,
+        backend: Backend,
+    ) -> Result<Self, CheckpointError> {
+        check_compatible(checkpoint, configuration)?;
+        Ok(Self::new(&checkpoint.weights, configuration, backend))
+    }
+
+    /// Evaluates the queued positions with the network, and caches the results under their `keys`.
+    fn compute(&mut self, keys: &[u64]) -> NetEvaluations {
+        if keys.is_empty() {
+            return NetEvaluations::default();
+        }
+        self.counts.evaluations += keys.len() as u64;
+        self.counts.batches += 1;
+        let positions = Arc::new(std::mem::take(&mut self.positions));
+        let results = self.inference.infer_shared(&positions);
+        self.positions = Arc::into_inner(positions).unwrap_or_default();
+        self.positions.clear();
+        assert_eq!(
+            results.len(),
+            keys.len(),
+            "a network answers every position"
+        );
+        for (key, result) in keys.iter().zip(results.iter()) {
+            self.cache.insert(*key, result);
+        }
+        results
+    }
+}
+
+impl Evaluator<Decision> for NetEvaluator {
+    fn evaluate(&mut self, leaves: &[Leaf<'_, Decision>]) -> Vec<Evaluation> {
+        evaluate_at_once(self, leaves)
+    }
+}
+
+/// Evaluates `leaves` as one batch.
+pub(super) fn evaluate_at_once(
+    evaluator: &mut impl CountingEvaluator,
+    leaves: &[Leaf<'_, Decision>],
+) -> Vec<Evaluation> {
+    leaves.iter().for_each(|leaf| evaluator.queue(*leaf));
+    let mut evaluations = vec![Evaluation::default(); leaves.len()];
+    evaluations.iter_mut().for_each(evaluator.flush());
+    evaluations
+}
+
+impl CountingEvaluator for NetEvaluator {
+    fn queue(&mut self, leaf: Leaf<'_, Decision>) {
+        let (key, queued) = (leaf.game.key(), &mut self.queued);
+        let place = match self.cache.get(key) {
+            Some(cached) => {
+                self.counts.cache_hits += 1;
+                queued.cached.push(cached);
+                AnswerPlace::Cached(queued.cached.len() - 1)
+            }
+            None => {
+                self.positions.encode(leaf.game, leaf.actions);
+                queued.keys.push(key);
+                AnswerPlace::Computed(queued.keys.len() - 1)
+            }
+        };
+        queued.leaves.push((DeciderSeat::of(leaf.game), place));
+    }
+
+    fn flush(&mut self) -> BatchAnswers {
+        // Taking the leaves first leaves an empty queue behind if the network unwinds.
+        let queued = std::mem::take(&mut self.queued);
+        let (computed, mut next) = (self.compute(&queued.keys), 0);
+        Box::new(move |evaluation| {
+            let (seat, place) = &queued.leaves[next];
+            let answer = match *place {
+                AnswerPlace::Cached(index) => queued.cached.at(index),
+                AnswerPlace::Computed(index) => computed.at(index),
+            };
+            seat.by_seat(answer, evaluation);
+            next += 1;
+        })
+    }
+
+    fn counts(&self) -> EvaluatorCounts {
+        self.counts
+    }
+}
+
+/// Where the decider sits among the players.
+#[derive(Clone, Copy)]
+struct DeciderSeat {
+    decider: usize,
+    players: usize,
+}
+
+impl DeciderSeat {
+    fn of(decision: &Decision) -> Self {
+        Self {
+            decider: decision.mover().unwrap_or(0),
+            players: decision.players(),
+        }
+    }
+
+    /// Turns a network's answer, whose values are relative to the decider, into an evaluation with values by seat.
+    fn by_seat(self, answer: NetEvaluation<'_>, evaluation: &mut Evaluation) {
+        const { assert!(SEATS == SEATS_MAX) };
+        let mut values = SeatValues::default();
+        let seats = (self.decider..self.players).chain(0..self.decider);
+        for (seat, value) in seats.zip(answer.values) {
+            values[seat] = f64::from(value);
+        }
+        evaluation.values = values;
+        evaluation.logits.clear();
+        (evaluation.logits).extend(answer.logits.iter().copied().map(f64::from));
+    }
+}

@@ -1,0 +1,105 @@
+//! The optimiser's state as a safetensors file.
+
+use riftmesh_base::BlobHash;
+use safetensors::tensor::{SafeTensors, TensorView};
+
+use super::bases;
+use super::optimizer::OptimizerState;
+use crate::net::checkpoint::{
+    CheckpointError, WEIGHTS_BYTES_MAX, bounded, check_magnitude, le_bytes, parse, raw,
+    read_tensor, refuse_unknown, serialize, u8_view, view,
+};
+use crate::net::weights::Layout;
+
+const OPTIMIZER_TENSORS: [&str; 3] = ["live", "first_moment", "second_moment"];
+const BASES: &str = "bases";
+
+/// Serialises the optimiser state of `model`: its flat `f32` tensors and the step count.
+pub fn optimizer_to_bytes(state: &OptimizerState, model: BlobHash) -> Vec<u8> {
+    let (tensors, steps) = (optimizer_tensors(state), state.steps.to_le_bytes());
+    let extra = [
+        ("model".to_owned(), u8_view(&model.0)),
+        ("steps".to_owned(), u8_view(&steps)),
+    ];
+    serialize(flat_views(&tensors).chain(extra))
+}
+
+/// Returns the names and bytes of the state's tensors. A state in the standard basis has no tensor `bases`.
+pub(crate) fn optimizer_tensors(state: &OptimizerState) -> Vec<(&'static str, Vec<u8>)> {
+    let parts = [&state.live, &state.first_moment, &state.second_moment];
+    let bases = (!state.bases.is_empty()).then_some((BASES, &state.bases));
+    let all = OPTIMIZER_TENSORS.into_iter().zip(parts).chain(bases);
+    all.map(|(name, part)| (name, le_bytes(part))).collect()
+}
+
+pub(crate) fn flat_views<'a>(
+    tensors: &'a [(&str, Vec<u8>)],
+) -> impl Iterator<Item = (String, TensorView<'a>)> {
+    (tensors.iter()).map(|(name, part)| ((*name).to_owned(), view(vec![part.len() / 4], part)))
+}
+
+/// Parses the optimiser state of a network with this `layout`.
+///
+/// # Errors
+/// [`CheckpointError`] if the file is invalid or does not belong to `model`.
+pub fn optimizer_from_bytes(
+    bytes: &[u8],
+    layout: &Layout,
+    model: BlobHash,
+) -> Result<OptimizerState, CheckpointError> {
+    bounded("the optimiser state", bytes.len() as u64, WEIGHTS_BYTES_MAX)?;
+    let file = parse(bytes)?;
+    let found = BlobHash(raw(&file, "model")?);
+    if found != model {
+        return Err(CheckpointError::Hash {
+            expected: model,
+            found,
+        });
+    }
+    let steps = u64::from_le_bytes(raw(&file, "steps")?);
+    read_optimizer(&file, &["model", "steps"], layout, steps)
+}
+
+/// Reads the result of [`optimizer_tensors`] from a file that has nothing else but `others`.
+pub(crate) fn read_optimizer(
+    file: &SafeTensors<'_>,
+    others: &[&str],
+    layout: &Layout,
+    steps: u64,
+) -> Result<OptimizerState, CheckpointError> {
+    let own = OPTIMIZER_TENSORS.into_iter().chain([BASES]);
+    refuse_unknown(file, own.chain(others.iter().copied()))?;
+    let tensor = |name| read_tensor(file, name, &[layout.len()]);
+    let state = OptimizerState {
+        live: tensor("live")?,
+        first_moment: tensor("first_moment")?,
+        second_moment: tensor("second_moment")?,
+        bases: match file.tensor(BASES) {
+            Ok(_) => read_tensor(file, BASES, &[bases::length(layout)])?,
+            Err(_) => Vec::new(),
+        },
+        steps,
+    };
+    check_state(&state)?;
+    Ok(state)
+}
+
+/// Rejects a state that would break the next step: huge weights, a negative second moment (its square root is taken),
+/// or a step count that could overflow.
+fn check_state(state: &OptimizerState) -> Result<(), CheckpointError> {
+    /// More than any run takes.
+    const STEPS_MAX: u64 = 1 << 48;
+    let impossible = |name: &str, what| {
+        let name = name.to_owned();
+        Err(CheckpointError::Impossible { name, what })
+    };
+    check_magnitude("live", &state.live)?;
+    check_magnitude(BASES, &state.bases)?;
+    if state.second_moment.iter().any(|moment| *moment < 0.0) {
+        return impossible("second_moment", "a negative mean of squares");
+    }
+    if state.steps > STEPS_MAX {
+        return impossible("steps", "an implausibly large step count");
+    }
+    Ok(())
+}
