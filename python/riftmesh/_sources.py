@@ -12,6 +12,8 @@ from typing import NoReturn
 
 # Checking installed packages takes at most the inverse of this share of the time, since they have thousands of files.
 REST_FACTOR = 50
+# The variable that names the descriptor of the job with which a restarted process begins.
+HANDOVER = "_RIFTMESH_NEXT_JOB"
 
 Stamp = tuple[int, int, int, int] | None
 
@@ -98,15 +100,29 @@ class Sources:
         self._rests_until = time.monotonic() + (time.thread_time() - began) * REST_FACTOR
         return differs
 
-    def restart(self) -> NoReturn:
-        """Replaces this process by a new one. It keeps its id and its channel, so the node notices nothing."""
+    def restart(self, job: bytes) -> NoReturn:
+        """Leaves the job to a new process. That keeps this one's id and channel, so the node notices nothing."""
         import multiprocessing
+        import tempfile
 
         for child in multiprocessing.active_children():
             child.kill()
             child.join()
         os.chdir(self._folder)
-        os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], self._environment)
+        with tempfile.TemporaryFile() as file:
+            file.write(job)
+            file.seek(0)
+            os.set_inheritable(file.fileno(), True)
+            environment = self._environment | {HANDOVER: str(file.fileno())}
+            os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)
+
+
+def handed_over() -> list[bytes]:
+    """Returns the job that the process before this one has left, if any."""
+    if HANDOVER not in os.environ:
+        return []
+    with open(int(os.environ.pop(HANDOVER)), "rb") as file:
+        return [file.read()]
 
 
 def _is_module(module: object) -> bool:

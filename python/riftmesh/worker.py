@@ -5,10 +5,10 @@ import contextlib
 import contextvars
 import ctypes
 import inspect
+import itertools
 import os
 import re
 import reprlib
-import select
 import signal
 import sys
 import threading
@@ -22,7 +22,7 @@ from typing import Any, TypeVar
 
 from ._json import decode, encode, readable
 from ._process import PerProcess
-from ._sources import Sources
+from ._sources import Sources, handed_over
 from .errors import RiftmeshError
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -34,9 +34,12 @@ LARGE_RESULT = ".result.json"
 # The folder in `output` that is kept when an attempt fails.
 FAILURE_FOLDER = ".failure"
 PROGRESS_SECONDS = 0.1
+# The rest of a fencing token is the index of the log entry that made the grant.
+TOKEN_ORDINAL_BITS = 16
 
 TASKS: dict[str, Callable[..., Any]] = {}
 _current: "RunningJob | None" = None
+_is_stopping = False
 _writing = PerProcess(threading.Lock)
 # Locks and connections belong to the loop that first uses them, so all jobs of a process share one.
 _runner = asyncio.Runner()
@@ -123,7 +126,7 @@ def _say(line: bytes) -> None:
 
 def is_stopping() -> bool:
     """True once the job has been told to stop."""
-    return signal.getsignal(signal.SIGTERM) == signal.SIG_IGN
+    return _is_stopping
 
 
 @types.coroutine
@@ -224,10 +227,12 @@ def _release_interrupted_lock(frame: FrameType | None) -> None:
 
 
 def _stop(_: int, interrupted: FrameType | None) -> None:
+    global _is_stopping
     # A forked child of a ProcessPoolExecutor would take `Stopping` for its item's error, and begin the next item.
     if any(frame.name == "_process_worker" for frame in traceback.extract_stack()):
         os._exit(1)
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    _is_stopping = True
     if _awaited is not None and not _awaited[1].cr_running:
         # An exception from here would end the event loop, and never reach the coroutine.
         _awaited[0].get_loop().call_soon_threadsafe(_awaited[0].cancel)
@@ -252,9 +257,17 @@ def serve(function: Callable[..., Any], sources: Sources) -> None:
     os.set_inheritable(CHANNEL, False)
     signal.signal(signal.SIGTERM, _stop)
     sources.forget_deleted()
+    checked: int | None = None
     with contextlib.suppress(Stopping), open(CHANNEL if is_warm else "job.json", "rb") as jobs:
-        for line in jobs:
+        for line in itertools.chain(handed_over(), jobs):
             description = decode(line)
+            # One look serves all jobs that were granted together, since each was submitted before it.
+            entry = int(description["token"].removeprefix("t")) >> TOKEN_ORDINAL_BITS
+            if checked not in (None, entry) and sources.have_changed():
+                signal.signal(signal.SIGTERM, signal.SIG_DFL)
+                os.set_inheritable(CHANNEL, True)
+                sources.restart(line)
+            checked = entry
             _current = RunningJob(description, folder)
             answer = _answer(function, _current, description)
             _current = None
@@ -267,9 +280,3 @@ def serve(function: Callable[..., Any], sources: Sources) -> None:
             if not is_warm or is_stopping():
                 return
             sources.note_modules()
-            # The next job stays in the channel until it is clear which process runs it.
-            select.select([CHANNEL], [], [])
-            if sources.have_changed():
-                signal.signal(signal.SIGTERM, signal.SIG_DFL)
-                os.set_inheritable(CHANNEL, True)
-                sources.restart()

@@ -258,16 +258,16 @@ pub struct SecretModes(Vec<(PathBuf, u32)>);
 
 impl SecretModes {
     /// Undoes each change that lets others in or locks the owner out. Returns those paths, each with the outcome.
-    pub fn restore(self) -> Vec<(PathBuf, std::io::Result<()>)> {
-        let restore = |(path, before): (PathBuf, u32)| {
+    pub fn restore(&self) -> Vec<(PathBuf, std::io::Result<()>)> {
+        let restore = |&(ref path, before): &(PathBuf, u32)| {
             let now = path.metadata().ok()?.mode();
             let is_worse = (now & !before & 0o077) | (before & !now & 0o700) != 0;
             let outcome =
-                is_worse.then(|| fs::set_permissions(&path, Permissions::from_mode(before)))?;
-            Some((path, outcome))
+                is_worse.then(|| fs::set_permissions(path, Permissions::from_mode(before)))?;
+            Some((path.clone(), outcome))
         };
         // A folder comes after its files in the list, and must be open before they can be reached.
-        self.0.into_iter().rev().filter_map(restore).collect()
+        self.0.iter().rev().filter_map(restore).collect()
     }
 }
 

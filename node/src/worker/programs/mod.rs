@@ -120,14 +120,13 @@ impl Programs {
     async fn attempt(&self, job: &mut StartedJob, log: &OpenLog) -> anyhow::Result<TaskEnding> {
         let (granted, signal) = (&job.granted, &mut job.signal);
         let grant = &granted.grant;
-        let mut slot = self.pool.take(&grant.spec, job.device.name()).await?;
+        let mut slot = self.pool.take(grant, job.device.name()).await?;
         let workspace = slot.program.workspace().clone();
         let prepared = tokio::select! {
             biased;
             prepared = self.inputs.prepare(&self.blobs, &self.client, grant, &workspace) => prepared?,
             _ = signal.changed() => return Ok(TaskResult::Cancelled.into()),
         };
-        let modes = slot.survey.secret_modes();
         slot.program.begin(prepared.job).await?;
         let attempt = ProgramAttempt {
             granted,
@@ -138,7 +137,7 @@ impl Programs {
             log,
         };
         let (result, saves) = attempt.supervise(&mut slot.program, signal).await;
-        for (path, outcome) in modes.restore() {
+        for (path, outcome) in slot.modes.restore() {
             let (job, path) = (grant.job, path.display());
             match outcome {
                 Ok(()) => {

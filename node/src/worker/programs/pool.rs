@@ -6,10 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context;
-use riftmesh_statemachine::job::TaskSpec;
+use riftmesh_base::LogIndex;
+use riftmesh_statemachine::job::{TaskGrant, TaskSpec};
 use riftmesh_tasks::process::{Launch, ProgramSlot, reaper};
 use riftmesh_tasks::settings::TaskSettings;
-use riftmesh_tasks::survey::TaskSurvey;
+use riftmesh_tasks::survey::{SecretModes, TaskSurvey};
 use tokio::process::Command;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -31,6 +32,10 @@ pub struct PooledSlot {
     pub disk_limit: Option<u64>,
     /// What the program may use, and the code that it has started with.
     pub survey: Arc<TaskSurvey>,
+    /// The modes of the node's secrets at the last look at the files.
+    pub modes: SecretModes,
+    /// The entry whose grant caused that look. Its other jobs were submitted before it too, and so need none.
+    checked_for: LogIndex,
     /// The time before which it keeps an outdated list.
     pub keeps_list_until: Instant,
     task: String,
@@ -59,7 +64,8 @@ impl SlotPool {
     }
 
     /// Returns an idle slot that suits the job and whose files are unchanged, or else a new one in its place.
-    pub async fn take(&self, spec: &TaskSpec, device: &str) -> anyhow::Result<PooledSlot> {
+    pub async fn take(&self, grant: &TaskGrant, device: &str) -> anyhow::Result<PooledSlot> {
+        let (spec, entry) = (&grant.spec, grant.token.index());
         let task = spec.task.name().unwrap_or_default();
         let settings = self.config.offers.tasks().get(task);
         let settings = settings.context("this node does not offer the task")?;
@@ -77,6 +83,9 @@ impl SlotPool {
         if let Some(mut slot) = idle
             && Instant::now() < slot.expires
         {
+            if slot.checked_for == entry && slot.program.is_usable() {
+                return Ok(slot);
+            }
             let (known, minds_list) = (
                 Arc::clone(&slot.survey),
                 slot.keeps_list_until <= Instant::now(),
@@ -100,6 +109,7 @@ impl SlotPool {
                 is_current &= !spawn_blocking(move || known.has_code_changed()).await?;
             }
             if is_current && slot.program.is_usable() {
+                (slot.modes, slot.checked_for) = (slot.survey.secret_modes(), entry);
                 return Ok(slot);
             }
         }
@@ -115,6 +125,8 @@ impl SlotPool {
             is_warm: settings.warm,
             is_confined: settings.is_confined(),
             disk_limit: settings.disk_limit,
+            modes: survey.secret_modes(),
+            checked_for: entry,
             survey,
             keeps_list_until,
             task: task.to_owned(),
