@@ -5,6 +5,7 @@ import os
 import shutil
 import subprocess
 import sys
+import termios
 import time
 import urllib.error
 from pathlib import Path
@@ -170,6 +171,22 @@ def test_a_login_serves_commands_and_python(launcher: Launcher, tmp_path: Path, 
     assert "leader a" in riftmesh("leader", "--addr", "@lab")
     riftmesh("logout", "lab")
     assert key not in saved.read_text()
+
+
+def test_service_install_asks_for_a_token_beside_options_of_ones_own(cluster: list[Server], tmp_path: Path) -> None:
+    options, token = tmp_path / "etc/riftmesh/node.toml", cluster[0].run("token", "create").strip()
+    options.parent.mkdir(parents=True)
+    options.write_text("slots = 3\n")
+    keyboard, terminal = os.openpty()
+    command = [BINARY, "service", "install", "--root", tmp_path]
+    with subprocess.Popen(command, stdin=terminal, stderr=terminal) as install, open(keyboard, "r+b", 0) as person:
+        os.close(terminal)
+        assert b"token" in person.read(100)
+        # The program drops what was typed before it turned the echo off.
+        wait_for("no echo", lambda: not termios.tcgetattr(person)[3] & termios.ECHO)
+        person.write(f"{token}\n".encode())
+        assert install.wait(600) == 0
+    assert "slots = 3" in options.read_text() and options.with_name("join.token").read_text() == token
 
 
 def test_service_install_writes_the_options_and_keeps_the_tasks(cluster: list[Server], tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ use crate::protocol::{JoinReply, JoinRequest};
 /// The file in the data directory that holds the node's key until it is certified.
 const KEY_FILE: &str = "node.key";
 /// The file in the data directory that holds the node's key and certificate.
-const CREDENTIAL_FILE: &str = "node.credential";
+pub const CREDENTIAL_FILE: &str = "node.credential";
 /// The file in the data directory that holds the id of the token already used, so that it is not mistaken for a new
 /// one.
 const TOKEN_FILE: &str = "join.token";

@@ -14,6 +14,7 @@ mod server_certificate;
 mod watch;
 
 pub(crate) use issuer::Issuer;
+pub use join::CREDENTIAL_FILE;
 pub(crate) use join::{obtain, present};
 pub(crate) use keeper::{CertificateKeeper, Expiries};
 pub(crate) use key_source::{KeySource, keys_response};

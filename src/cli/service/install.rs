@@ -14,6 +14,7 @@ use riftmesh_api::answers::{CertificateAnswer, LeaderAnswer, MemberAnswer};
 use riftmesh_api::client::ApiClient;
 use riftmesh_node::config::{JOIN_VARIABLE, NodeConfig};
 use riftmesh_node::founding::ALONE;
+use riftmesh_node::trust::CREDENTIAL_FILE;
 use riftmesh_userio::output::{OutputFile, Replace};
 use riftmesh_userio::text::read_text;
 
@@ -41,8 +42,8 @@ const READY_WITHIN: Duration = Duration::from_secs(90);
 #[command(after_help = "\
 Examples:
   sudo riftmesh service install --found lab    prints the lines for the others
-  sudo riftmesh service install                asks for a token, or keeps
-                                               /etc/riftmesh/node.toml
+  sudo riftmesh service install                keeps /etc/riftmesh/node.toml,
+                                               and asks for a token if needed
   sudo riftmesh service install --join @FILE --accept-updates
 The options replace those in /etc/riftmesh/node.toml, whose tasks stay. The data
 is in /var/lib/riftmesh, and `journalctl -u riftmesh` shows the log.
@@ -63,11 +64,13 @@ pub struct InstallArgs {
 /// Runs `service install`.
 pub fn run(args: &InstallArgs) -> anyhow::Result<()> {
     let root = args.root.as_deref().unwrap_or(Path::new("/"));
-    let is_installed = root.join(OPTIONS_FILE.trim_start_matches('/')).exists();
     let has_token = std::env::var(JOIN_VARIABLE).is_ok_and(|token| !token.trim().is_empty());
-    let files = (!args.options.is_empty() || has_token || !is_installed)
-        .then(|| ServiceFiles::from_options(&with_token(&args.options, has_token)?))
-        .transpose()?;
+    let files = if !args.options.is_empty() || has_token {
+        let options = with_token(&args.options, has_token)?;
+        Some(ServiceFiles::from_options(&options)?)
+    } else {
+        files_for_joining(root)?
+    };
     if let Some(root) = &args.root {
         write_files(root, files)?;
         eprint_line(&format!("wrote the files below {}", root.display()));
@@ -154,6 +157,47 @@ fn options_text(options: &toml::Table) -> String {
     format!("# The keys are the options of `riftmesh node run --help`.\n{options}")
 }
 
+/// Asks for a token and adds it to the options that are there, unless the node is in a cluster or needs none.
+fn files_for_joining(root: &Path) -> anyhow::Result<Option<ServiceFiles>> {
+    let at = |path: &str| root.join(path.trim_start_matches('/'));
+    let mut earlier = toml::Table::new();
+    if at(OPTIONS_FILE).exists() {
+        earlier = earlier_options(&at(OPTIONS_FILE))?;
+    }
+    let (data, variables) = (at(SERVICE_DIR), fs::read_to_string(at(VARIABLES_FILE)));
+    let has_joined = is_founded(&data) || data.join(CREDENTIAL_FILE).exists();
+    if (has_joined && !earlier.is_empty())
+        || ["found", "credential", "alone"]
+            .iter()
+            .any(|key| earlier.contains_key(*key))
+        || variables.is_ok_and(|text| text.lines().any(|it| it.starts_with(JOIN_VARIABLE)))
+    {
+        return Ok(None);
+    }
+    // An earlier token may have expired or been spent, so a new one replaces it.
+    let has_token = earlier.remove("join").is_some();
+    let Some(token) = ask_for_token()? else {
+        ensure!(
+            has_token,
+            "give --found NAME for a new cluster, or a token in {JOIN_VARIABLE} or with --join @FILE"
+        );
+        return Ok(None);
+    };
+    let mut files = ServiceFiles::from_options(&token)?;
+    files.options.extend(earlier);
+    Ok(Some(files))
+}
+
+fn earlier_options(file: &Path) -> anyhow::Result<toml::Table> {
+    let options = read_text(file, 1 << 20)?.parse().ok();
+    options.with_context(|| {
+        format!(
+            "{} is not valid TOML; mend it, or move it away",
+            file.display()
+        )
+    })
+}
+
 /// Asks a person for the token, unless the options say how the node gets into a cluster.
 fn with_token(options: &[OsString], has_token: bool) -> anyhow::Result<Vec<OsString>> {
     let is_enough = |word: &OsString| {
@@ -161,23 +205,21 @@ fn with_token(options: &[OsString], has_token: bool) -> anyhow::Result<Vec<OsStr
         name.is_some_and(|name| ENOUGH.contains(&name))
     };
     let mut options = options.to_vec();
-    if has_token || options.iter().any(is_enough) {
-        return Ok(options);
+    if !has_token && !options.iter().any(is_enough) {
+        options.extend(ask_for_token()?.into_iter().flatten());
     }
-    if stdin().is_terminal() && stderr().is_terminal() {
-        let terminal = console::Term::stderr();
-        terminal.write_str("Join token (not shown): ")?;
-        let token = terminal.read_secure_line()?;
-        if !token.trim().is_empty() {
-            options.extend(["--join".into(), token.trim().into()]);
-        }
-    }
-    ensure!(
-        !options.is_empty(),
-        "give --found NAME for a new cluster, or a token in {JOIN_VARIABLE} or with --join @FILE; there is \
-         no {OPTIONS_FILE} yet"
-    );
     Ok(options)
+}
+
+/// Returns `--join` with the token that a person types, if there is a terminal.
+fn ask_for_token() -> anyhow::Result<Option<[OsString; 2]>> {
+    if !(stdin().is_terminal() && stderr().is_terminal()) {
+        return Ok(None);
+    }
+    let terminal = console::Term::stderr();
+    terminal.write_str("Join token (not shown): ")?;
+    let token = terminal.read_secure_line()?;
+    Ok((!token.trim().is_empty()).then(|| ["--join".into(), token.trim().into()]))
 }
 
 fn is_serving() -> bool {
@@ -199,14 +241,7 @@ fn write_files(root: &Path, files: Option<ServiceFiles>) -> anyhow::Result<()> {
     }) = files
     {
         if file.exists() {
-            let earlier = read_text(&file, 1 << 20)?.parse::<toml::Table>();
-            let mut earlier = earlier.ok().with_context(|| {
-                format!(
-                    "{} is not valid TOML; mend it, or move it away",
-                    file.display()
-                )
-            })?;
-            options.extend(earlier.remove_entry("task"));
+            options.extend(earlier_options(&file)?.remove_entry("task"));
         }
         for earlier in ["join.token", "cluster.credential"] {
             if secret
