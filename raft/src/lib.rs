@@ -52,6 +52,7 @@ pub use bootstrap::{BootstrapDecision, SeedFact, decide_bootstrap};
 pub use disk::{Disk, LogQueue};
 pub use error::{MemberError, OpenError, ProposeError, ReadError, RecoverError};
 pub use members::MemberProgress;
+pub use membership_rules::would_have_quorum;
 pub use node::RaftNode;
 pub use riftmesh_base::consensus::{
     AutopilotReport, LeaderHint, MemberOrder, MemberStatus, RaftRole, RaftStatus,

@@ -103,8 +103,16 @@ pub(crate) fn is_responsive(member: &MemberStatus) -> bool {
 }
 
 fn is_present(member: &MemberStatus) -> bool {
-    let age = member.contact_age;
-    age.is_some_and(|age| age < PRESENT_SILENCE_MAX)
+    is_recent(member.contact_age)
+}
+
+fn is_recent(contact_age: Option<Millis>) -> bool {
+    contact_age.is_some_and(|age| age < PRESENT_SILENCE_MAX)
+}
+
+/// True if voters whose last contacts with the leader have these ages would be a working quorum by themselves.
+pub fn would_have_quorum(contact_ages: &[Option<Millis>]) -> bool {
+    contact_ages.iter().filter(|age| is_recent(**age)).count() > contact_ages.len() / 2
 }
 
 pub(crate) fn caught_up(member: &MemberStatus) -> bool {

@@ -1,10 +1,14 @@
 //! `raft remove-voter`: removes a voter or learner.
 
 use clap::Args;
-use riftmesh_raft::MemberOrder;
+use riftmesh_api::answers::QuorumAnswer;
+use riftmesh_api::client::AskError;
+use riftmesh_base::{Millis, NodeId};
+use riftmesh_raft::{MemberOrder, would_have_quorum};
 
 use super::change::{ChangeArgs, change};
 use crate::cli::Exit;
+use crate::cli::common::query::AskArgs;
 use crate::cli::data::lose_last_copies;
 
 /// Options of `raft remove-voter`.
@@ -22,8 +26,23 @@ pub fn run(args: &RemoveVoterArgs) -> anyhow::Result<Exit> {
     change(&args.change, |found| {
         found.check_unambiguous()?;
         if args.lose_files {
-            lose_last_copies(&args.change.ask, found.node).map_err(|error| error.to_string())?;
+            lose_files(&args.change.ask, found.node).map_err(|error| error.to_string())?;
         }
         Ok(MemberOrder::Remove { node: found.node })
     })
+}
+
+/// Gives up a voter's last copies, unless Raft would then refuse to remove it.
+fn lose_files(ask: &AskArgs, node: NodeId) -> Result<(), AskError> {
+    let quorum: QuorumAnswer = ask.client().get("/v1/quorum")?.answer;
+    let others = quorum.voters.iter().filter(|voter| voter.node != node);
+    let contacts = Vec::from_iter(others.map(|voter| voter.contact_ms.map(Millis)));
+    if !would_have_quorum(&contacts) {
+        return Err(AskError::Refused(
+            "too few other voters answer for a quorum without it, so it stays and keeps its files; \
+             `riftmesh quorum` lists them"
+                .to_owned(),
+        ));
+    }
+    lose_last_copies(ask, node)
 }
