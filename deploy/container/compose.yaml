@@ -3,24 +3,31 @@ x-node: &node
   image: ${RIFTMESH_IMAGE:-riftmesh}
   restart: unless-stopped
 
+# Three empty voters found the cluster together. One that has lost its volume waits to be added.
+x-voter: &voter
+  <<: *node
+  entrypoint:
+    [riftmesh, node, run, --seeds, "a,b,c", --credential, /secret/cluster.credential, --bootstrap-expect, "3"]
+
 services:
+  credential:
+    image: ${RIFTMESH_IMAGE:-riftmesh}
+    profiles: [once]
+    command: [cluster, create]
+    volumes: ["secret:/data"]
   a:
-    <<: *node
-    command: [node, run, --name, a, --found, compose, --api, "0.0.0.0:7443"]
+    <<: *voter
+    command: [--name, a, --api, "0.0.0.0:7443"]
     ports: ["127.0.0.1:7443:7443"]
-    volumes: ["a:/data"]
+    volumes: ["voter-a:/data", "secret:/secret:ro"]
   b:
-    <<: *node
-    command: [node, run, --name, b, --role, voter, --seeds, "a,b,c"]
-    environment:
-      RIFTMESH_JOIN: ${B_TOKEN:-}
-    volumes: ["b:/data"]
+    <<: *voter
+    command: [--name, b]
+    volumes: ["voter-b:/data", "secret:/secret:ro"]
   c:
-    <<: *node
-    command: [node, run, --name, c, --role, voter, --seeds, "a,b,c"]
-    environment:
-      RIFTMESH_JOIN: ${C_TOKEN:-}
-    volumes: ["c:/data"]
+    <<: *voter
+    command: [--name, c]
+    volumes: ["voter-c:/data", "secret:/secret:ro"]
   worker:
     <<: *node
     command: [node, run, --seeds, "a,b,c"]
@@ -30,6 +37,7 @@ services:
       replicas: 2
 
 volumes:
-  a:
-  b:
-  c:
+  secret:
+  voter-a:
+  voter-b:
+  voter-c:
