@@ -97,8 +97,6 @@ pub(crate) struct Scheduler {
     client: NodeClient,
     /// The settings with which a new cluster begins.
     first_settings: Vec<Body>,
-    /// True if this voter founded the cluster and has yet to raise it to the voters' feature level.
-    founding: bool,
 }
 
 impl Scheduler {
@@ -113,7 +111,6 @@ impl Scheduler {
             cluster,
             client,
             first_settings,
-            founding: false,
         }
     }
 
@@ -121,7 +118,7 @@ impl Scheduler {
     ///
     /// A round is never cut short, because a planner remembers what it has proposed.
     pub async fn run(
-        mut self,
+        self,
         watchdog: Watchdog,
         workload: impl Fn() -> Option<Box<dyn Planner>> + Sync,
     ) {
@@ -151,14 +148,9 @@ impl Scheduler {
     }
 
     /// Maintains the cluster. Returns the time to wait for the next round if the log stays idle.
-    async fn round(&mut self, proposer: &Proposer) -> Duration {
-        // The first jobs of a new cluster should not meet the levels on the way, so no step waits for the next round.
-        while self.founding {
-            let before = self.raft.read(|_, state| state.level());
-            self.raise_level(proposer).await;
-            if self.raft.read(|_, state| state.level()) == before {
-                break;
-            }
+    async fn round(&self, proposer: &Proposer) -> Duration {
+        if self.raft.read(|_, state| state.cluster().is_none()) {
+            self.found(proposer).await;
         }
         let (bodies, rest) = self.maintenance();
         for body in bodies {
@@ -167,10 +159,29 @@ impl Scheduler {
         rest
     }
 
-    /// Raises a new cluster to the highest feature level that all voters support, so that it needs no `cluster
-    /// upgrade`. This is safe because it has no older nodes yet. If the leader fails meanwhile, the level stays as it
-    /// is.
-    async fn raise_level(&mut self, proposer: &Proposer) {
+    /// Raises a new cluster to the highest level that all its voters support, so that it needs no `cluster upgrade`.
+    /// The entry that founds it comes last, so a later leader knows from the state that it has to go on.
+    async fn found(&self, proposer: &Proposer) {
+        // The first jobs should not meet the levels on the way, so no step waits for the next round.
+        loop {
+            let before = self.raft.read(|_, state| state.level());
+            if self.raise_level(proposer).await {
+                break;
+            }
+            if self.raft.read(|_, state| state.level()) == before {
+                return;
+            }
+        }
+        let cluster = self.cluster;
+        for body in (self.first_settings.iter().cloned()).chain([Body::FoundCluster { cluster }]) {
+            if !proposer.propose(body).await {
+                return;
+            }
+        }
+    }
+
+    /// Raises the level by one if it can. Returns true if the voters know no higher one.
+    async fn raise_level(&self, proposer: &Proposer) -> bool {
         let members = self.raft.status().members;
         let voters = members.iter().filter(|member| member.voter);
         let voters: Vec<NodeId> = voters.map(|member| member.node).collect();
@@ -181,25 +192,18 @@ impl Scheduler {
         let levels = self.client.levels().await;
         let known = |voter: &NodeId| levels.known.iter().find(|(node, _)| node == voter);
         let known: Option<Vec<u32>> = voters.iter().map(|v| Some(known(v)?.1)).collect();
-        match known.and_then(|known| known.into_iter().min()) {
-            Some(known) if known <= level => self.founding = false,
-            Some(_) if is_listed => drop(proposer.propose(levels.raise()).await),
-            Some(_) | None => {}
+        let known = known.and_then(|known| known.into_iter().min());
+        if is_listed && known.is_some_and(|known| known > level) {
+            proposer.propose(levels.raise()).await;
         }
+        known.is_some_and(|known| known <= level)
     }
 
     /// Returns the maintenance commands that are due, and the time until the next check.
-    fn maintenance(&mut self) -> (Vec<Body>, Duration) {
+    fn maintenance(&self) -> (Vec<Body>, Duration) {
         let time_since_entry = self.raft.time_since_entry();
         self.raft.read(|_, state| {
-            let mut bodies = Vec::new();
-            if state.cluster().is_none() {
-                let cluster = self.cluster;
-                bodies.extend(self.first_settings.iter().cloned());
-                bodies.push(Body::FoundCluster { cluster });
-                self.founding = true;
-            }
-            bodies.extend(raise_to_base_level(state));
+            let mut bodies = Vec::from_iter(raise_to_base_level(state));
             // Cluster time advances only with entries, so an idle log needs a tick for delayed jobs and lock expiry.
             let due = state.next_deadline().map(|at| at.since(state.now()));
             let is_busy = state.jobs_in(JobPhase::Leased) > 0;
