@@ -109,3 +109,18 @@ fn a_silent_voter_does_not_count_as_one_that_may_fail() {
         assert!(voters.all(|it| it["up"] == true), "gossip knew: {quorum}");
     }
 }
+
+#[test]
+fn a_snapshot_without_a_quorum_must_be_asked_for() {
+    let (mut cluster, folder) = (ManualCluster::start(), tempfile::tempdir().unwrap());
+    cluster.voters[1..].iter_mut().for_each(Machine::kill);
+    let file = folder.path().join("saved");
+    let save = ["snapshot", "save", file.to_str().unwrap()];
+    let refusal = cluster.voters[0].riftmesh(&save);
+    assert!(
+        String::from_utf8_lossy(&refusal.stderr).contains("--stale"),
+        "{refusal:?}"
+    );
+    assert!(!file.exists());
+    text(&cluster.voters[0].riftmesh(&[&save[..], &["--stale"]].concat()));
+}

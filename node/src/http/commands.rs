@@ -11,7 +11,9 @@ use crate::client::NodeClient;
 use crate::protocol::{Request, Response};
 use crate::settings::SettingRegistry;
 use crate::worker::handler::JobHandler;
-use riftmesh_api::answers::{Envelope, MemberChangeAnswer, MemberRequest, SnapshotAnswer};
+use riftmesh_api::answers::{
+    Envelope, MemberChangeAnswer, MemberRequest, ReadConsistency, SnapshotAnswer,
+};
 use riftmesh_api::orders::{Levels, Order, OrderAnswer, OrderMark, OrderRequest};
 use riftmesh_httpd::answer::{Answer, AnswerError, Responder};
 use riftmesh_statemachine::level::LEVEL;
@@ -124,9 +126,16 @@ impl CommandHandler {
         self.watchers.watch(self.own_raft()?, after)
     }
 
-    /// Makes a snapshot of this node's state, and returns its file.
-    pub async fn saved_snapshot(&self) -> Result<Vec<u8>, AnswerError> {
+    /// Makes a snapshot of this node's state, and returns its file. It has everything that was acknowledged before,
+    /// unless the caller accepts a stale one.
+    pub async fn saved_snapshot(&self, read: ReadConsistency) -> Result<Vec<u8>, AnswerError> {
         let raft = self.own_raft()?;
+        if read != ReadConsistency::Stale && raft.linearizable(DEADLINE).await.is_err() {
+            return Err(AnswerError::Unavailable(format!(
+                "{} has no quorum and may be behind; `snapshot save --stale` (`?read=stale`) takes its state as it is",
+                self.responder.name
+            )));
+        }
         let unavailable =
             |error: &dyn std::fmt::Display| AnswerError::Unavailable(error.to_string());
         raft.snapshot(SAVE_MAX).await.map_err(|e| unavailable(&e))?;

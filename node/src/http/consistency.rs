@@ -17,7 +17,7 @@ use riftmesh_httpd::answer::AnswerError;
 /// precede extractors that parse the rest.
 pub struct Reader {
     queries: Arc<dyn QueryService>,
-    consistency: ReadConsistency,
+    pub(super) consistency: ReadConsistency,
 }
 
 impl Reader {

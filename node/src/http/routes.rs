@@ -174,6 +174,7 @@ fn raft_routes(node: &HttpHandlers) -> Vec<Route> {
             saved_snapshot,
             node.clone(),
         )
+        .query::<ReadParameter>()
         .answers_with(FILE),
     ]
 }
@@ -331,8 +332,10 @@ async fn snapshot(State(node): Node, Json(()): Json<()>) -> Answer<SnapshotAnswe
     node.commands.snapshot().await
 }
 
-async fn saved_snapshot(State(node): Node) -> Result<Response, AnswerError> {
-    Ok(file(node.commands.saved_snapshot().await?))
+async fn saved_snapshot(State(node): Node, reader: Reader) -> Result<Response, AnswerError> {
+    Ok(file(
+        node.commands.saved_snapshot(reader.consistency).await?,
+    ))
 }
 
 async fn ping(State(node): Node, Json(request): Json<PingRequest>) -> Answer<PingAnswer> {

@@ -18,7 +18,6 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::archive::{ArchiveBatch, walk};
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use serde::Serialize;
-use serde::de::IgnoredAny;
 
 use super::folder::{BackupFolder, BackupManifest, VERSION, lacking};
 use crate::cli::Exit;
@@ -104,11 +103,11 @@ pub fn run(args: &CreateArgs) -> anyhow::Result<Exit> {
         error: None,
         answer: CreateAnswer::default(),
     };
-    let mut lacked = BTreeSet::new();
+    let (mut lacked, mut running) = (BTreeSet::new(), BTreeSet::new());
     for states_left in (0..STATES_MAX).rev() {
         let members = fetch_members(&args.ask)?.answer.into_iter();
-        let running = members.filter(is_running).map(|member| member.node);
-        let lacks = download.table(&current.saved.state, &running.collect(), has_games)?;
+        running = members.filter(is_running).map(|it| it.node).collect();
+        let lacks = download.table(&current.saved.state, &running, has_games)?;
         if lacks.is_empty() || lacks == lacked || states_left == 0 {
             break;
         }
@@ -125,7 +124,13 @@ pub fn run(args: &CreateArgs) -> anyhow::Result<Exit> {
     } = download;
     let snapshot = BlobHash::of(&current.bytes);
     files.remove(&snapshot);
-    let loss = lacking(state, &files, has_games);
+    let loss = lacking(state, &files, has_games, &running);
+    if has_games {
+        let gone = state.loss(|file, _| files.contains(&file) || loss.files.contains(&file));
+        for part in &gone.parts {
+            eprint_line(&format!("warning: no store and no running node has {part}"));
+        }
+    }
     answer.lost = loss.files.len();
     let parts = loss.parts.iter().map(|part| format!("it lacks {part}"));
     answer.failures.extend(parts);
@@ -159,14 +164,8 @@ struct CurrentState {
 impl CurrentState {
     fn fetch(client: &ApiClient) -> anyhow::Result<Self> {
         let date = wall_clock();
-        // A voter that is cut off would hand out its old state.
-        let confirmed = client.get::<IgnoredAny>("/v1/locks?read=linearizable")?;
         let bytes = client.download("/v1/raft/snapshot", FILE_BYTES_MAX as u64)?;
         let saved = SavedState::read(&bytes)?;
-        ensure!(
-            Some(saved.state.applied().0) >= confirmed.applied_index,
-            "this voter's state is behind the cluster's; run this again, or ask another voter with --addr"
-        );
         Ok(Self { date, bytes, saved })
     }
 }
@@ -181,7 +180,9 @@ impl Download<'_> {
     ) -> anyhow::Result<BTreeSet<BlobHash>> {
         let table = state.file_table();
         self.files.retain(|file| table.get(*file).is_some());
-        let wanted = lacking(state, &self.files, has_games).files.into_iter();
+        let wanted = lacking(state, &self.files, has_games, running)
+            .files
+            .into_iter();
         let mut wanted: Vec<_> = wanted
             .filter_map(|file| Some((file, table.get(file)?)))
             .collect();
@@ -195,7 +196,7 @@ impl Download<'_> {
                 self.fetch(file)?;
             }
         }
-        Ok(lacking(state, &self.files, has_games).files)
+        Ok(lacking(state, &self.files, has_games, running).files)
     }
 
     fn archive(&mut self, state: &State) -> anyhow::Result<()> {

@@ -11,7 +11,7 @@ use anyhow::{Context, bail, ensure};
 use chrono::{DateTime, NaiveDateTime, Utc};
 use clap::Args;
 use riftmesh_base::limits::BLOB_BYTES_MAX;
-use riftmesh_base::{BlobHash, ClusterId, Millis};
+use riftmesh_base::{BlobHash, ClusterId, Millis, NodeId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::files::{FileLoss, FileOwner};
 use riftmesh_storage::format::is_user_file;
@@ -44,12 +44,21 @@ pub struct BackupManifest {
     pub files: BTreeSet<BlobHash>,
 }
 
-/// Returns what a cluster loses that is restored from `state` and `files`, apart from games that were left out.
-pub fn lacking(state: &State, files: &BTreeSet<BlobHash>, has_games: bool) -> FileLoss {
+/// Returns what a cluster loses that is restored from `state` and `files`, apart from games that no backup could have:
+/// those that are neither on a store nor on a node that is `running`. A rental that vanishes takes its last games
+/// along, and that must not fail every later backup.
+pub fn lacking(
+    state: &State,
+    files: &BTreeSet<BlobHash>,
+    has_games: bool,
+    running: &BTreeSet<NodeId>,
+) -> FileLoss {
     let is_games =
         |owner: &FileOwner| matches!(owner, FileOwner::Games(_) | FileOwner::OldGames(_));
+    let could_give = |node: &NodeId| state.is_store(*node) || running.contains(node);
     state.loss(|file, record| {
-        files.contains(&file) || (!has_games && record.owners.iter().all(is_games))
+        let are_games_due = has_games && record.holders.iter().any(could_give);
+        files.contains(&file) || (!are_games_due && record.owners.iter().all(is_games))
     })
 }
 
@@ -301,6 +310,12 @@ fn names_in(folder: &Path) -> anyhow::Result<Vec<String>> {
 
 #[cfg(test)]
 mod tests {
+    use riftmesh_base::{LogIndex, Role};
+    use riftmesh_statemachine::data::DataVerb;
+    use riftmesh_statemachine::job::SegmentRecord;
+    use riftmesh_statemachine::roster::NodeRecord;
+    use riftmesh_statemachine::{Batch, Body, Command};
+
     use super::*;
 
     #[test]
@@ -311,6 +326,46 @@ mod tests {
         assert!(BackupFolder::create(root.path()).is_err());
         let folder = BackupFolder::open(root.path(), Use::Write).unwrap();
         assert!(folder.finished_names().is_err());
+    }
+
+    #[test]
+    fn games_that_vanished_with_their_worker_fail_no_backup() {
+        let mut state = State::new();
+        let mut apply = |body| {
+            let batch = Batch::new(Millis(0), vec![Command { origin: None, body }]);
+            state.apply(LogIndex(state.applied().0 + 1), &batch);
+        };
+        for (id, role) in [(NodeId(1), Role::Voter), (NodeId(2), Role::Worker)] {
+            let (name, address) = (id.to_string(), String::new());
+            apply(Body::AdmitNode(NodeRecord {
+                id,
+                name,
+                role,
+                address,
+            }));
+        }
+        for level in 2..=9 {
+            let advertised = vec![NodeId(1)];
+            apply(Body::UpgradeTo { level, advertised });
+        }
+        let verb = DataVerb::Import(SegmentRecord {
+            hash: BlobHash([1; 32]),
+            bytes: 1,
+            games: 1,
+            rows: 1,
+            model: None,
+            holder: NodeId(2),
+        });
+        let configuration = "hex8_2p".parse().unwrap();
+        apply(Body::Data {
+            configuration,
+            verb,
+        });
+        let lacks = |running| !lacking(&state, &BTreeSet::new(), true, &running).is_empty();
+        assert_eq!(
+            [[NodeId(2)].into(), BTreeSet::new()].map(lacks),
+            [true, false]
+        );
     }
 
     #[test]

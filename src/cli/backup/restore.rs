@@ -1,5 +1,6 @@
 //! `backup restore`: creates a single-voter cluster with the state and the files of a backup.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::Context;
@@ -67,7 +68,12 @@ pub fn run(args: &RestoreArgs) -> anyhow::Result<Exit> {
         .read(manifest.snapshot)
         .context("choose an older backup with --backup")?;
     let saved = SavedState::read(&snapshot)?;
-    let loss = lacking(&saved.state, &manifest.files, manifest.has_games);
+    let loss = lacking(
+        &saved.state,
+        &manifest.files,
+        manifest.has_games,
+        &BTreeSet::new(),
+    );
     let node = RestoredNode::begin(&args.dir)?;
     let (blobs, mut faults) = (BlobStore::open(&node.home.blobs())?, Vec::new());
     let mut bytes = 0;

@@ -1,5 +1,6 @@
 //! `backup verify`: checks a backup without a cluster.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::Context;
@@ -75,7 +76,7 @@ pub fn run(args: &VerifyArgs) -> anyhow::Result<Exit> {
     let has_damage = !answer.faults.is_empty();
     if let Ok(snapshot) = folder.read(manifest.snapshot) {
         let saved = SavedState::read(&snapshot)?;
-        let loss = lacking(&saved.state, &manifest.files, has_games);
+        let loss = lacking(&saved.state, &manifest.files, has_games, &BTreeSet::new());
         answer.faults.extend(manifest.faults(&loss));
         if let Some(path) = &args.credential {
             let authority = ClusterAuthority::read(path).context("--credential")?;

@@ -22,12 +22,15 @@ pub enum SnapshotCommand {
     #[command(after_help = "\
 Example:
   riftmesh snapshot save backup.snapshot
-A new snapshot is taken first, so it includes every acknowledged change if the responding voter is up to date.
+It includes every acknowledged change, so it needs a quorum.
 It holds no weights and no games; `riftmesh backup create` saves those too.
-Exit codes: 0 saved, 1 the file exists or the node has no state, 3 no node answered")]
+Exit codes: 0 saved, 1 the file exists or the node has no state, 3 no node with a quorum answered")]
     Save {
         /// File to write; an existing file is not overwritten
         file: PathBuf,
+        /// Ask no quorum, and save this voter's state however old it is
+        #[arg(long)]
+        stale: bool,
         #[command(flatten)]
         ask: AskArgs,
     },
@@ -70,7 +73,7 @@ Exit codes: 0 restored, 1 refused, and nothing was changed")]
 /// Runs a `snapshot` command.
 pub fn run(command: &SnapshotCommand) -> anyhow::Result<Exit> {
     match command {
-        SnapshotCommand::Save { file, ask } => save::run(file, ask),
+        SnapshotCommand::Save { file, stale, ask } => save::run(file, *stale, ask),
         SnapshotCommand::Inspect { file, json } => inspect::run(file, *json),
         SnapshotCommand::Restore {
             file,

@@ -13,12 +13,13 @@ use crate::cli::common::query::AskArgs;
 use crate::output::eprint_line;
 
 /// Runs `snapshot save`.
-pub fn run(file: &Path, ask: &AskArgs) -> anyhow::Result<Exit> {
+pub fn run(file: &Path, is_stale: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
     // The state has the parameters of users' jobs in clear.
     let mut output = OutputFile::create_private(file, Replace::Nothing)?;
+    let read = if is_stale { "?read=stale" } else { "" };
     let bytes = match ask
         .client()
-        .download("/v1/raft/snapshot", FILE_BYTES_MAX as u64)
+        .download(&format!("/v1/raft/snapshot{read}"), FILE_BYTES_MAX as u64)
     {
         Ok(bytes) => bytes,
         Err(error) => return Ok(report_failure(&error)),
