@@ -11,6 +11,7 @@ use riftmesh_statemachine::{Body, State};
 use serde_json::value::RawValue;
 
 use crate::blobs::BlobAccess;
+use crate::blobs::surveyor::Surveyor;
 use crate::gossip::SharedMesh;
 use crate::health::facts::WorkloadRules;
 use crate::sessions::LiveProgress;
@@ -64,6 +65,8 @@ pub struct VoterServices {
     pub mesh: SharedMesh,
     /// The voter's files.
     pub blobs: Arc<BlobAccess>,
+    /// The copies of all files.
+    pub files: Arc<Surveyor>,
     /// The progress of running jobs.
     pub progress: LiveProgress,
 }

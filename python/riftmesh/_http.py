@@ -166,7 +166,7 @@ class Transport:
         try:
             connection.sock.settimeout(self._at_most(wait + ANSWER_SECONDS))
             access = {"Authorization": f"Bearer {key}"} if key else {}
-            connection.request(method, target, body, {**headers, **access})
+            connection.request(method, target, body, {"User-Agent": "riftmesh-python", **headers, **access})
             response = connection.getresponse()
             if response.status == 401 and self._way_in(node)[1] != key:
                 raise ConnectionResetError("the node has started again")

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use riftmesh_api::problem::ProblemKind as Code;
 use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_statemachine::State;
+use riftmesh_statemachine::bounds::GAME_FILES_MAX;
 use riftmesh_statemachine::job::{JobKind, JobPhase, StoredJob};
 use riftmesh_statemachine::query::{JobCount, JobFilter};
 
@@ -21,6 +22,7 @@ const REJECTIONS_MAX: usize = 20;
 struct LoopProgress {
     name: ConfigurationName,
     games: u64,
+    is_ledger_full: bool,
     /// The newest completed job.
     last_done: Option<JobId>,
     /// The number of the newest model.
@@ -64,6 +66,7 @@ fn progress(state: &State, name: &ConfigurationName) -> LoopProgress {
     LoopProgress {
         name: name.clone(),
         games: state.ledger(name).games,
+        is_ledger_full: state.is_ledger_full(name),
         last_done: state.jobs(&done).first().map(|job| job.id),
         last_model: state.models(name).map(|model| model.number).max(),
         rejections: losses_in_a_row(later),
@@ -107,6 +110,18 @@ fn nothing_done(
             "completed",
             jobs,
             "`riftmesh job list` shows them",
+        ),
+        None if progress.is_ledger_full => (
+            Code::NothingPlanned,
+            "been given",
+            format!("it has {GAME_FILES_MAX} files of games, the most that it may"),
+            "lower `learning.keep-games` below the size that `riftmesh data list` shows",
+        ),
+        None if facts.observed.files.is_full() => (
+            Code::NothingPlanned,
+            "been given",
+            "the stores have no room for more games".to_owned(),
+            "lower `learning.keep-games`, or start a node with a larger `--store`",
         ),
         None if !has_player => (
             Code::NothingPlanned,

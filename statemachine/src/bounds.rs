@@ -170,12 +170,14 @@ pub const UNPAGED_BYTES_MAX: u64 = 8 << 20;
 pub const REMOVED_TASKS_KEPT: usize = 10_000;
 /// The same at level 9.
 pub const DELETED_TASKS_KEPT: usize = 1_024;
-/// The room in the state for all tasks, with the results that they have or may get. It is half of the largest snapshot.
+/// The room in the state for all tasks, with their results. It is half of the largest snapshot.
 pub const TASK_ROOM_BYTES: u64 = 128 << 20;
 /// The same at level 9, which deletes finished tasks early beyond it.
 pub const KEPT_BYTES_MAX: u64 = 64 << 20;
 /// The time for which an upload waits for the job that will name it.
 pub const UPLOAD_LEASE: Millis = Millis::from_secs(24 * 3_600);
+/// The number of a configuration's files of games at which the leader stops adding more.
+pub const GAME_FILES_MAX: usize = 32_768;
 /// The maximum number of tenants' files.
 pub const UPLOADS_MAX: usize = 250_000;
 /// The maximum number of pieces in a folder.
@@ -202,7 +204,7 @@ pub struct Bounds {
     pub losses_max: u32,
     /// The maximum number of configurations.
     pub configurations_max: usize,
-    /// The number of segments listed per configuration. Older ones are retired; the totals keep counting them.
+    /// The number of segments listed per configuration below level 10. The totals still count the older ones.
     pub segments_kept: usize,
     /// The number of models kept per configuration, the champion, its predecessor and the latest always among them.
     pub models_kept: usize,

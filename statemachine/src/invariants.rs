@@ -292,7 +292,7 @@ impl State {
             sizes.push((
                 "segments",
                 configuration.ledger.listed(),
-                bounds.segments_kept,
+                self.segments_kept(),
             ));
             sizes.push(("models", models, bounds.models_kept.max(3)));
             sizes.push(("pairs", configuration.pairs.len(), bounds.pairs_kept));

@@ -4,7 +4,7 @@
 
 use proptest::prelude::*;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, LogIndex, Millis, NodeId, Role};
-use riftmesh_statemachine::bounds::{FILES_NAMED_MAX, HOLDERS_MAX};
+use riftmesh_statemachine::bounds::{FILES_NAMED_MAX, GAME_FILES_MAX, HOLDERS_MAX};
 use riftmesh_statemachine::command::Loss;
 use riftmesh_statemachine::data::{DataVerb, SegmentMerge};
 use riftmesh_statemachine::files::{FileClass, FileVerb, StoreOffer};
@@ -326,6 +326,48 @@ fn a_merged_segment_is_counted_once_from_level_10_on() {
         cluster.play(1);
         cluster.play(3);
         assert_eq!(cluster.0.ledger(&name()).games, games);
+    }
+}
+
+#[test]
+fn the_bytes_of_a_merged_files_parts_are_pinned() {
+    let mut cluster = Cluster::with_stores();
+    cluster.upgrade(10);
+    (1..=2).for_each(|file| cluster.play(file));
+    cluster.merge(&[1, 2], 20);
+    cluster.copy(20, &[1, 2]);
+    let marks = [&b"\x92\xcf"[..], &[1; 8], b"\xcf", &[2; 8]].concat();
+    let field = [&b"\xa6merged\x91\x81\xc4\x20"[..], &[20; 32], &marks].concat();
+    let snapshot = cluster.0.snapshot();
+    assert!(snapshot.windows(field.len()).any(|bytes| bytes == field));
+}
+
+#[test]
+fn a_full_ledger_keeps_its_games_from_level_10_on() {
+    let files = GAME_FILES_MAX as u64;
+    for (level, listed) in [(9, 8_192), (10, GAME_FILES_MAX)] {
+        let mut cluster = Cluster::with_stores();
+        (10..=level).for_each(|level| cluster.upgrade(level));
+        for file in 0..files.min(listed as u64 + 1) {
+            let (hash, holder) = (BlobHash::of(&file.to_le_bytes()), NodeId(RENTAL));
+            let verb = DataVerb::Import(SegmentRecord {
+                hash,
+                bytes: 1,
+                games: 1,
+                rows: 1,
+                model: None,
+                holder,
+            });
+            let configuration = name();
+            let body = Body::Data {
+                configuration,
+                verb,
+            };
+            let batch = Batch::new(Millis(0), vec![Command { origin: None, body }]);
+            cluster.0.apply(LogIndex(cluster.0.applied().0 + 1), &batch);
+        }
+        assert_eq!(cluster.0.segments(&name()).count(), listed);
+        assert_eq!(cluster.0.is_ledger_full(&name()), level == 10);
     }
 }
 

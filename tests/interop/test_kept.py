@@ -2,10 +2,11 @@
 
 import hashlib
 import json
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from harness import TIMEOUT_SECONDS, wait_for
+from harness import BINARY, TIMEOUT_SECONDS, task_options, wait_for
 from test_tasks import failing, shell, stop_learning, worker
 
 import riftmesh
@@ -132,3 +133,26 @@ def test_inline_items_reach_their_members(cluster):
 def test_a_result_that_is_too_deep_fails_its_job(cluster):
     job = shell(cluster, f"echo '{{\"result\": {nested(101)}}}' >&3")
     assert "the result nests more than 100" in str(job.exception(TIMEOUT_SECONDS))
+
+
+def test_a_lost_result_fails_its_own_future_and_the_newest_backup(launcher, tmp_path):
+    (voter,) = launcher.voters(1, "--slots", "1", "--tasks-on-voter", *task_options(launcher.directory))
+    stop_learning(voter)
+    large = 'printf \'"%05000d"\' 7 > output/.result.json; echo \'{"result":{"$file":".result.json"}}\' >&3'
+    voter.run("backup", "create", tmp_path / "backups")
+    with riftmesh.Cluster(voter.address) as cluster:
+        lost, other = (shell(cluster, script) for script in (large, "echo '{\"result\": 1}' >&3"))
+        wait_for("both jobs", lambda: voter.ask(f"/v1/tasks/{other}")["state"] == "done" and lost.result())
+        for file in launcher.directory.glob("*/blobs/*/*"):
+            if file.read_bytes().endswith(b'07"'):
+                file.unlink()
+        # This makes the node compare its disk with the log every second.
+        voter.run("config", "set", "blobs.keep-unnamed", "4s")
+        wait_for("the loss", lambda: voter.ask("/v1/files/risk").get("losses"))
+        assert cluster.job(other.id).result(TIMEOUT_SECONDS) == 1
+        with pytest.raises(riftmesh.Refused, match="lost"):
+            cluster.job(lost.id).result(TIMEOUT_SECONDS)
+    assert "it lacks" in failing(voter, "backup", "create", tmp_path / "backups")
+    verified = subprocess.run([BINARY, "backup", "verify", tmp_path / "backups", "--json"], capture_output=True)
+    newest = max(path.stem for path in (tmp_path / "backups/backups").iterdir())
+    assert (verified.returncode, json.loads(verified.stdout)["backup"]) == (1, newest)

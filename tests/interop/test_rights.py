@@ -105,6 +105,17 @@ def test_a_submit_key_has_its_own_tenant_also_through_the_api(voter: Server) -> 
     assert [it["tenant"] for it in voter.ask("/v1/keys") if it["name"] == "bob"] == ["bob"]
 
 
+def test_a_name_lets_no_key_into_a_tenant(voter: Server) -> None:
+    key(voter, "read", "--tenant", "payroll")
+    made = json.loads(key(voter, "submit", "--name", "payroll", "--json"))
+    assert made["tenant"] == made["id"]
+
+
+def test_a_rotated_key_keeps_its_tenant(voter: Server) -> None:
+    key(voter, "submit", "--name", "cleo")
+    assert json.loads(voter.run("key", "rotate", "cleo", "--json"))["tenant"] == "cleo"
+
+
 def test_a_submit_key_adds_no_games(voter: Server) -> None:
     job = ("job", "submit", "--configuration", "hex8_2p", "--payload", SELFPLAY)
     assert "use an admin key" in attempt(voter, *job, "--key", key(voter, "submit")).stderr

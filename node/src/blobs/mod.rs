@@ -15,7 +15,7 @@ pub(crate) mod scrub;
 pub mod survey;
 #[cfg(test)]
 mod survey_tests;
-pub(crate) mod surveyor;
+pub mod surveyor;
 pub(crate) mod table_client;
 #[cfg(test)]
 mod tests;

@@ -241,8 +241,12 @@ impl StoreFleet {
         let done = targets
             .iter()
             .filter(|store| holds(store.node) && self.is_running(store.node) && !store.is_draining);
+        // Any rental can claim to be a store, and must not end up with the only copies.
+        let is_trusted = |node| !self.distrusted.contains(&node);
+        let is_relieved = !is_trusted(node) || done.clone().any(|store| is_trusted(store.node));
         let done = done.count();
         match record.class() {
+            _ if !is_relieved => CopyWorth::Needed,
             _ if !is_target && done >= self.lasting(record).max(1) => CopyWorth::Spare,
             FileClass::OldGames if done > 0 => CopyWorth::Old,
             _ => CopyWorth::Needed,

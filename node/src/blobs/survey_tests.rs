@@ -318,6 +318,8 @@ fn a_store_that_old_games_have_filled_still_takes_merged_files() {
     world.settle();
     assert_eq!((world.stores_of(hash), world.held_by(1)), (vec![1, 2], 6));
     assert_eq!(world.worth(NodeId(1), hash), CopyWorth::Old);
+    world.fleet.distrusted.insert(NodeId(2));
+    assert_eq!(world.worth(NodeId(1), hash), CopyWorth::Needed);
 }
 
 #[test]

@@ -52,8 +52,8 @@ pub fn retention(state: &State) -> Result<Millis, String> {
 
 /// A voter's view of all copies. Its methods block.
 pub struct Surveyor {
-    raft: RaftNode,
-    mesh: SharedMesh,
+    pub(crate) raft: RaftNode,
+    pub(crate) mesh: SharedMesh,
     started: Instant,
     /// The latest survey and the end of its life.
     latest: Mutex<(Arc<FileSurvey>, Instant)>,
@@ -123,7 +123,7 @@ impl Surveyor {
     }
 
     /// Answers `node`. `losses` says what a set of lost files means to the workload.
-    pub fn answer(
+    pub(crate) fn answer(
         &self,
         node: NodeId,
         request: FileRequest,

@@ -11,6 +11,7 @@ use riftmesh_statemachine::roster::NodeRecord;
 use tokio::sync::watch;
 
 use super::{Parts, Started};
+use crate::blobs::surveyor::Surveyor;
 use crate::bootstrap::{self, Introductions};
 use crate::client::factory::ClientFactory;
 use crate::client::{NodeClient, deadlines};
@@ -53,6 +54,7 @@ impl Parts {
             raft: raft.clone(),
             mesh: Arc::clone(&self.mesh),
             blobs: Arc::clone(&self.blobs),
+            files: Arc::new(Surveyor::new(raft.clone(), Arc::clone(&self.mesh))),
             progress: self.progress.clone(),
         };
         let answers = Arc::new(QueryHandler::new(
@@ -158,6 +160,7 @@ impl Parts {
             mesh,
             blobs,
             progress,
+            ..
         } = voter.clone();
         tasks.spawn(progress.follow(raft.clone(), clients.make()));
         let pager = ResultPager {

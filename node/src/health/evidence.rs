@@ -246,3 +246,29 @@ fn is_similar(one: &StoredJob, other: &StoredJob) -> bool {
     (&one.spec.task, one.spec.needs) == (&other.spec.task, other.spec.needs)
         && one.terms == other.terms
 }
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_statemachine::Body;
+    use riftmesh_statemachine::job::{JobOwner, Task, TaskSpec};
+
+    use super::*;
+    use crate::health::world::HealthWorld;
+
+    #[test]
+    fn the_error_of_a_task_is_not_quoted() {
+        let mut world = HealthWorld::at_level(9, 1);
+        let mut spec = TaskSpec::plain(Task::Named("t".into()), "{}");
+        spec.setup = Some(Box::default());
+        let (owner, jobs) = (JobOwner::User, vec![spec.into()]);
+        world.apply(Body::SubmitTasks { owner, jobs });
+        let job = world.state.kept_tasks(JobId(u64::MAX)).next().unwrap();
+        let attempt = JobAttempt {
+            node: NodeId(11),
+            began: Millis(0),
+            ended: Millis(1),
+            end: AttemptEnd::Failed("a password".to_owned()),
+        };
+        assert!(!cause(job, &attempt).contains("password"));
+    }
+}

@@ -37,7 +37,7 @@ pub struct HealthMonitor {
     pub(super) raft: RaftNode,
     pub(super) mesh: SharedMesh,
     pub(super) started: Instant,
-    pub(crate) files: Surveyor,
+    pub(crate) files: Arc<Surveyor>,
     expires: watch::Receiver<Expiries>,
     autopilot: watch::Receiver<AutopilotReport>,
     settings: SettingRegistry,
@@ -51,8 +51,7 @@ pub struct HealthMonitor {
 impl HealthMonitor {
     /// Creates a monitor. Its problems age only while a `HealthDriver` runs.
     pub fn new(
-        raft: RaftNode,
-        mesh: SharedMesh,
+        files: Arc<Surveyor>,
         expires: watch::Receiver<Expiries>,
         autopilot: watch::Receiver<AutopilotReport>,
         settings: SettingRegistry,
@@ -60,9 +59,9 @@ impl HealthMonitor {
         progress: LiveProgress,
     ) -> Self {
         Self {
-            files: Surveyor::new(raft.clone(), Arc::clone(&mesh)),
-            raft,
-            mesh,
+            raft: files.raft.clone(),
+            mesh: Arc::clone(&files.mesh),
+            files,
             started: Instant::now(),
             expires,
             autopilot,

@@ -108,3 +108,21 @@ impl CopyWorth {
         !matches!(self, Self::Cache | Self::Wanted)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use riftmesh_statemachine::form::Form;
+
+    use super::*;
+
+    #[test]
+    fn golden_bytes() {
+        let request = FileRequest::Losses {
+            without: vec![NodeId(7)],
+        };
+        assert_eq!(
+            Form::Tagged.encode(&request),
+            b"\x81\xa6Losses\x81\xa7without\x91\x07"
+        );
+    }
+}

@@ -73,6 +73,7 @@ impl QueryHandler {
             raft,
             mesh,
             blobs,
+            files,
             progress,
         }: VoterServices,
         workload: Arc<dyn WorkloadView>,
@@ -81,8 +82,7 @@ impl QueryHandler {
         autopilot: watch::Receiver<AutopilotReport>,
     ) -> Self {
         let health = HealthMonitor::new(
-            raft.clone(),
-            Arc::clone(&mesh),
+            files,
             expires,
             autopilot.clone(),
             settings,

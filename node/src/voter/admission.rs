@@ -12,8 +12,6 @@ use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::{JobKind, JobOwner, JobPhase};
 use riftmesh_statemachine::lock::LockVerb;
 use riftmesh_statemachine::task::{TaskResult, TaskVerb};
-use riftmesh_statemachine::trust::TrustVerb;
-use riftmesh_statemachine::trust::keys::KeyVerb;
 use riftmesh_statemachine::{State, check_name};
 
 use crate::settings::SettingRegistry;
@@ -60,10 +58,6 @@ impl Admission {
                 kinds.len(),
                 JobKind::ALL.len()
             )),
-            Body::Trust(TrustVerb::Key(KeyVerb::Create(new))) => {
-                new.settle_tenant();
-                Ok(())
-            }
             Body::Fail { error, .. } => {
                 error.truncate(error.floor_char_boundary(error_bytes_max()));
                 Ok(())

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use riftmesh_base::NodeId;
 use riftmesh_base::text::printable;
+use riftmesh_statemachine::bounds::GAME_FILES_MAX;
 use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::data::DataVerb;
 use riftmesh_statemachine::files::{FileClass, FileVerb};
@@ -36,6 +37,18 @@ impl VoterService {
                 verb: FileVerb::Drop { old, .. },
                 ..
             } => old.clear(),
+            Body::Data {
+                configuration,
+                verb: DataVerb::Import(_),
+            } if self
+                .raft
+                .read(|_, state| state.is_ledger_full(configuration)) =>
+            {
+                let reason = format!(
+                    "{configuration} has {GAME_FILES_MAX} files of games; lower `learning.keep-games`"
+                );
+                return Err(Response::Invalid { reason });
+            }
             _ => {
                 if let Some((class, bytes)) = self.raft.read(|_, state| new_bytes(state, body)) {
                     self.check_room(class, bytes).await?;

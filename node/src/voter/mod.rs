@@ -22,6 +22,8 @@ use riftmesh_statemachine::cause::Cause;
 use riftmesh_statemachine::command::{Body, Command};
 use riftmesh_statemachine::level::{BASE_LEVEL, LEVEL};
 use riftmesh_statemachine::task::TaskVerb;
+use riftmesh_statemachine::trust::TrustVerb;
+use riftmesh_statemachine::trust::keys::KeyVerb;
 use riftmesh_statemachine::waiting::IdleWorker;
 use riftmesh_statemachine::{Origin, Reply, State};
 use riftmesh_transport::link::BoxFuture;
@@ -147,6 +149,10 @@ impl VoterService {
             }
         }
         self.check_admission(&command.body).await?;
+        if let Body::Trust(TrustVerb::Key(KeyVerb::Create(new))) = &mut command.body {
+            self.catch_up().await?;
+            self.raft.read(|_, state| state.settle_tenant(new));
+        }
         command.body = command.body.ordered_at(self.node_of(caller));
         if let Body::Task(TaskVerb::Upload { holder, quota, .. }) = &mut command.body {
             *holder = self.node_of(caller);
@@ -174,16 +180,9 @@ impl VoterService {
         if self.raft.linearizable(READ_TIMEOUT).await.is_err() {
             return Err(self.not_leader());
         }
-        check().map_err(|(index, cause)| match cause {
-            Cause::NoRoom {
-                is_passing: true, ..
-            } => Response::Overloaded {
-                retry_after: Millis::from_secs(1),
-            },
-            cause => Response::Applied {
-                index,
-                reply: Reply::Refused(cause.into()),
-            },
+        check().map_err(|(index, cause)| Response::Applied {
+            index,
+            reply: Reply::Refused(cause.into()),
         })
     }
 

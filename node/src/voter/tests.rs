@@ -231,6 +231,10 @@ impl Machines {
             VoterServices {
                 raft: raft.clone(),
                 mesh: Arc::new(EmptyMesh),
+                files: Arc::new(crate::blobs::surveyor::Surveyor::new(
+                    raft.clone(),
+                    Arc::new(EmptyMesh),
+                )),
                 progress: crate::sessions::LiveProgress::default(),
                 blobs: Arc::new(BlobAccess::new(
                     Arc::clone(&self.blobs),

@@ -1,4 +1,4 @@
-//! Merges a node's small segments, so that the ledger's 8,192 entries can hold a large window.
+//! Merges a node's small segments, so that the ledger can hold a large window.
 //!
 //! Each node merges only what it played or imported. That needs no transfer, and the games of a faulty node can still
 //! be told apart. The parts stay listed until the merged file has its copies.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use riftmesh_api::files::ConfigurationLoss;
 use riftmesh_base::{BlobHash, ConfigurationName, NodeId};
 use riftmesh_node::settings::raised_limit;
+use riftmesh_statemachine::job::JobKind;
 use riftmesh_statemachine::query::SegmentEntry;
 use riftmesh_statemachine::retention::Retention;
 use riftmesh_statemachine::{Body, State};
@@ -98,6 +99,20 @@ pub fn due_commands(state: &State, gone: &BTreeSet<NodeId>) -> Vec<Body> {
     due.collect()
 }
 
+/// Takes the self-play out of the planner's commands for each configuration that `lacks_room` for more games.
+pub fn hold_back_games(bodies: &mut Vec<Body>, lacks_room: impl Fn(&ConfigurationName) -> bool) {
+    bodies.retain_mut(|body| {
+        let Body::Submit(submission) = body else {
+            return true;
+        };
+        submission.jobs.retain(|job| {
+            let spec = &job.request.spec;
+            spec.kind != JobKind::Selfplay || !lacks_room(&spec.configuration)
+        });
+        !submission.jobs.is_empty()
+    });
+}
+
 /// Returns the commands that raise each configuration's limits in bytes, where they are below what it has.
 pub fn limits_that_keep(state: &State) -> Vec<Body> {
     let entries = LearningList::of(state).entries().into_iter();
@@ -167,7 +182,7 @@ fn loss(
 mod tests {
     use riftmesh_base::{LogIndex, Millis, Role};
     use riftmesh_statemachine::data::DataVerb;
-    use riftmesh_statemachine::job::SegmentRecord;
+    use riftmesh_statemachine::job::{JobSpec, SegmentRecord};
     use riftmesh_statemachine::roster::NodeRecord;
     use riftmesh_statemachine::setting::{Expected, SettingWrite};
     use riftmesh_statemachine::{Batch, Command, Reply};
@@ -278,6 +293,20 @@ mod tests {
         }
         assert_eq!(kept(&mut state).len(), 10);
         assert_eq!(limits_that_keep(&state), []);
+    }
+
+    #[test]
+    fn only_the_games_that_lack_room_are_held_back() {
+        let job = |kind, name: &str| JobSpec::plain(kind, name.parse().unwrap(), "{}");
+        let games = job(JobKind::Selfplay, "hex8_2p");
+        let others = vec![
+            job(JobKind::Train, "hex8_2p"),
+            job(JobKind::Selfplay, "hex8_3p"),
+        ];
+        let mixed = [vec![games.clone()], others.clone()].concat();
+        let mut bodies = vec![Body::submit(vec![games]), Body::submit(mixed), Body::Tick];
+        hold_back_games(&mut bodies, |name| name.as_str() == "hex8_2p");
+        assert_eq!(bodies, [Body::submit(others), Body::Tick]);
     }
 
     #[test]

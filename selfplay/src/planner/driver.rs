@@ -8,6 +8,7 @@ use riftmesh_base::{BlobHash, ConfigurationName, LogIndex, NodeId};
 use riftmesh_raft::RaftNode;
 use riftmesh_statemachine::command::Body;
 use riftmesh_transport::link::BoxFuture;
+use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::list::LearningList;
@@ -18,6 +19,7 @@ use super::steps::{Judged, judged_by};
 use super::transfer::due_transfers;
 use crate::data::retention;
 use riftmesh_node::blobs::BlobAccess;
+use riftmesh_node::blobs::surveyor::Surveyor;
 use riftmesh_node::gossip::SharedMesh;
 use riftmesh_node::leader::scheduler::{Planner, Proposer};
 use riftmesh_node::view::VoterServices;
@@ -30,6 +32,9 @@ pub struct LoopPlanner {
     raft: RaftNode,
     mesh: SharedMesh,
     blobs: Arc<BlobAccess>,
+    files: Arc<Surveyor>,
+    /// What the last plan knew of the stores. That can change without a new entry.
+    were_stores_full: bool,
     start: StartOptions,
     judged: Judged,
     /// The sources and receivers of the transfers in this term, so that a failed or refused one is not repeated.
@@ -51,6 +56,8 @@ impl LoopPlanner {
             raft: voter.raft.clone(),
             mesh: Arc::clone(&voter.mesh),
             blobs: Arc::clone(&voter.blobs),
+            files: Arc::clone(&voter.files),
+            were_stores_full: false,
             start: start.clone(),
             judged: Judged::new(),
             transfers: BTreeSet::new(),
@@ -69,19 +76,25 @@ impl LoopPlanner {
             let start = record_start(state, &self.start);
             (index, start.or_else(|| network_version::raise(state)))
         });
-        if index == self.planned {
+        let files = Arc::clone(&self.files);
+        let are_stores_full = spawn_blocking(move || files.current().is_full()).await;
+        let are_stores_full = are_stores_full.unwrap_or(self.were_stores_full);
+        if (index, are_stores_full) == (self.planned, self.were_stores_full) {
             return Vec::new();
         }
-        self.planned = index;
+        (self.planned, self.were_stores_full) = (index, are_stores_full);
         let gone = self.gone();
         let mut round = self.raft.read(|_, state| RoundInput::of(state, &gone));
         if self.transfer(&round, proposer).await {
             round = self.raft.read(|_, state| RoundInput::of(state, &gone));
         }
-        setting
-            .into_iter()
-            .chain(round.commands(&mut self.judged))
-            .collect()
+        let mut bodies = round.commands(&mut self.judged);
+        self.raft.read(|_, state| {
+            retention::hold_back_games(&mut bodies, |name| {
+                are_stores_full || state.is_ledger_full(name)
+            });
+        });
+        setting.into_iter().chain(bodies).collect()
     }
 
     /// Makes the transfers that are due. Returns true if the state may have changed.

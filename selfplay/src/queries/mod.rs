@@ -52,6 +52,7 @@ impl LearningView {
             mesh,
             blobs,
             progress,
+            ..
         }: VoterServices,
     ) -> Self {
         Self {

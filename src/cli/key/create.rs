@@ -24,8 +24,8 @@ pub struct NewKeyArgs {
     /// The rights to grant: read (look), play (ask for moves), submit (both, and run its tenant's jobs), admin (all)
     #[arg(long)]
     scope: Scope,
-    /// Tenant whose tasks the key sees; keys with the same one share their jobs [default: its name
-    /// for a submit key, else none]
+    /// Tenant whose tasks the key sees; keys with the same one share their jobs [default: none; a submit key
+    /// gets its name, or its id if a tenant has that name]
     #[arg(long)]
     tenant: Option<String>,
     /// Most requests at each server, such as 120/m or 10/s [default: no limit]
@@ -55,7 +55,7 @@ struct Created<'a> {
 /// Runs `key create`.
 pub fn run(args: NewKeyArgs) -> anyhow::Result<Exit> {
     let (key, created) = (ApiKey::generate(), wall_clock());
-    let mut record = KeyRecord {
+    let record = KeyRecord {
         id: key.id(),
         hash: key.hash(),
         name: args.name.unwrap_or_default(),
@@ -67,7 +67,6 @@ pub fn run(args: NewKeyArgs) -> anyhow::Result<Exit> {
         expires: args.expires.map(|lifetime| created + lifetime.into()),
         revoked: false,
     };
-    record.settle_tenant();
     store_and_print(&args.store, KeyVerb::Create(record.clone()), &key, &record)
 }
 
@@ -86,6 +85,10 @@ pub fn store_and_print(
         }
         outcome => outcome,
     };
+    // The leader chooses the tenant. The key must be printed even if that cannot be looked up.
+    let is_chosen = record.scope == Scope::Submit && record.tenant.is_none();
+    let stored = is_chosen.then(|| store.find(&record.id.to_string()).ok());
+    let record = stored.as_ref().and_then(Option::as_ref).unwrap_or(record);
     let key = key.to_text();
     if store.ask.json {
         json(&Created { key, record })?;

@@ -231,8 +231,6 @@ pub enum Cause {
     },
     NoRoom {
         limit: u64,
-        /// True if the room may come back by itself, when unfinished jobs need less than they were promised.
-        is_passing: bool,
     },
 }
 

@@ -190,16 +190,8 @@ impl From<Cause> for Refusal {
             Cause::InputGone { job } => Conflict(format!(
                 "{job} is no longer kept, and neither is the output that this job reads; submit both anew"
             )),
-            Cause::NoRoom {
-                limit,
-                is_passing: true,
-            } => Conflict(format!(
-                "the tenant's room of {} MiB for jobs is taken, or promised to jobs that have not ended; wait for \
-                 them, submit an array, or free room with `job delete`",
-                limit >> 20
-            )),
-            Cause::NoRoom { limit, .. } => Conflict(format!(
-                "the tenant's kept jobs fill its room of {} MiB; free some with `job delete`, and submit with a \
+            Cause::NoRoom { limit } => Conflict(format!(
+                "the tenant's jobs fill its room of {} MiB; free some with `job delete`, and submit with a \
                  shorter `--keep` or as an array",
                 limit >> 20
             )),

@@ -8,7 +8,7 @@ use imbl::OrdMap;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::FILES_NAMED_MAX;
+use crate::bounds::{FILES_NAMED_MAX, GAME_FILES_MAX};
 use crate::cause::Cause;
 use crate::cluster::roster::add_holder;
 use crate::effect::Effect;
@@ -264,6 +264,20 @@ impl Ledger {
 }
 
 impl State {
+    /// Returns the length beyond which a ledger retires its oldest segments. Level 10 has none.
+    pub(crate) fn segments_kept(&self) -> usize {
+        if self.has_level_10() {
+            return usize::MAX;
+        }
+        self.head.bounds.segments_kept
+    }
+
+    /// True if the leader should neither plan nor admit more games for a configuration, which bounds the state.
+    pub fn is_ledger_full(&self, name: &ConfigurationName) -> bool {
+        let known = self.configurations.get(name);
+        known.is_some_and(|known| known.ledger.listed() >= GAME_FILES_MAX)
+    }
+
     /// Adds a completed job's segment to the ledger, unless its hash is already listed.
     pub(crate) fn accept(
         &mut self,
@@ -272,10 +286,7 @@ impl State {
         job: JobId,
         record: &SegmentRecord,
     ) {
-        let (kept, listed) = (
-            self.head.bounds.segments_kept,
-            self.holder_to_list(record.holder),
-        );
+        let (kept, listed) = (self.segments_kept(), self.holder_to_list(record.holder));
         let Some(configuration) = self.configurations.get_mut(name) else {
             return;
         };

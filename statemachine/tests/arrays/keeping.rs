@@ -1,7 +1,7 @@
 //! What was accepted stays: results until their `keep` is over, and uploads until their job names them.
 
 use riftmesh_statemachine::bounds::{
-    KEPT_BYTES_MAX, LOG_TEXT_BYTES_MAX, RESULT_BYTES_MAX, TASK_ROOM_BYTES, UPLOAD_LEASE,
+    LOG_TEXT_BYTES_MAX, RESULT_BYTES_MAX, TASK_ROOM_BYTES, UPLOAD_LEASE,
 };
 use riftmesh_statemachine::cause::Cause;
 use riftmesh_statemachine::job::{JobKind, JobSpec};
@@ -119,32 +119,49 @@ fn a_full_room_still_answers_a_repeated_submission() {
 }
 
 #[test]
-fn accepted_jobs_have_room_for_the_largest_results() {
+fn a_waiting_task_takes_no_room_for_its_result() {
+    let mut cluster = Cluster::new();
+    cluster.submit(task_of(""));
+    let room = cluster.state.task_rooms().next().unwrap();
+    assert!(room.limit / room.used > 200_000, "{room:?}");
+}
+
+#[test]
+fn tasks_wait_while_their_tenants_results_lack_room() {
     let largest = TaskEnding {
         log: Some(EndingLog::Text("x".repeat(LOG_TEXT_BYTES_MAX))),
         ..TaskResult::Done("1".repeat(RESULT_BYTES_MAX)).into()
     };
-    for (level, room) in [(9, KEPT_BYTES_MAX), (LEVEL, TASK_ROOM_BYTES)] {
-        let mut cluster = Cluster::at(level);
-        let (jobs, cause) = cluster.fill(&task_of(""), false);
-        let (limit, is_passing) = (room / 4 * 3, true);
-        assert_eq!(cause, Cause::NoRoom { limit, is_passing });
-        for _ in &jobs {
-            let seen = FencingToken::new(cluster.state.applied(), u16::MAX);
-            cluster.apply_quickly(Body::Claim {
-                session: SessionId(1),
-                kinds: Vec::new(),
-                jobs_max: 1,
-                ahead: BTreeMap::new(),
-            });
-            let grant = &cluster.state.grants_after(SessionId(1), seen).unwrap()[0].grant;
-            let (job, token, ending) = (grant.job, grant.token, largest.clone());
-            cluster.apply_quickly(Body::Task(TaskVerb::End { job, token, ending }));
-        }
-        cluster.apply_quickly(Body::Tick);
-        assert_eq!(cluster.state.jobs_in(JobPhase::Done), jobs.len() as u64);
-        assert!(cluster.state.task_rooms().all(|room| room.used <= limit));
+    let run_one = |cluster: &mut Cluster| {
+        let seen = FencingToken::new(cluster.state.applied(), u16::MAX);
+        cluster.apply_quickly(Body::Claim {
+            session: SessionId(1),
+            kinds: Vec::new(),
+            jobs_max: 1,
+            ahead: BTreeMap::new(),
+        });
+        let grant = cluster.state.grants_after(SessionId(1), seen)?.pop()?.grant;
+        let (job, token, ending) = (grant.job, grant.token, largest.clone());
+        cluster.apply_quickly(Body::Task(TaskVerb::End { job, token, ending }));
+        Some(job)
+    };
+    let mut cluster = Cluster::new();
+    for _ in 0..4_000 {
+        cluster.apply_quickly(submission(task_of("")));
     }
+    let (cancelled, _) = cluster.fill(&large(""), true);
+    let ran = std::iter::from_fn(|| run_one(&mut cluster)).count();
+    assert!((2_000..4_000).contains(&ran), "{ran}");
+    let room = cluster.state.task_rooms().next().unwrap();
+    assert!(room.used < TASK_ROOM_BYTES / 10 * 9, "{room:?}");
+
+    let Reply::Submitted { jobs } = cluster.apply_quickly(submission(task_of("other"))) else {
+        panic!("another tenant has room");
+    };
+    assert_eq!(run_one(&mut cluster), Some(jobs[0]));
+    assert_eq!(run_one(&mut cluster), None);
+    cancelled[..2].iter().for_each(|job| cluster.delete(*job));
+    assert!(run_one(&mut cluster).is_some());
 }
 
 #[test]
@@ -277,7 +294,7 @@ fn the_state_refuses_a_retry_whose_input_is_gone() {
     );
 }
 
-/// The hashes pin the encodings of a renewal, of leases and of a removed task.
+/// The hashes pin the encodings of a renewal, of leases, of a removed task and of an input beside a result's file.
 #[test]
 fn the_bytes_of_level_10_are_pinned() {
     let mut cluster = Cluster::at(10);
@@ -295,9 +312,13 @@ fn the_bytes_of_level_10_are_pinned() {
         form.encode(&renewal),
         form.encode(piece),
         form.encode(label),
+        form.encode(&TaskInput {
+            result_file: Some(".result.json".to_owned()),
+            ..TaskInput::default()
+        }),
     ];
     assert_eq!(
         encoded.map(|bytes| BlobHash::of(&bytes).short()),
-        ["32e308e9", "616c159d", "815c0412"]
+        ["32e308e9", "616c159d", "815c0412", "2a76f4fe"]
     );
 }

@@ -121,7 +121,7 @@ impl Reference {
             holders: vec![record.holder],
             accepted: Millis(self.now),
         });
-        if data.segments.len() > self.bounds.segments_kept {
+        if self.level < 10 && data.segments.len() > self.bounds.segments_kept {
             data.segments.remove(0);
         }
     }

@@ -74,7 +74,10 @@ fn loss_of(loser: &Loser, loss: &FileLoss, all_bytes: u64) -> RuleFinding {
 fn full_stores(facts: &HealthFacts) -> impl Iterator<Item = RuleFinding> {
     let survey = &facts.observed.files;
     let (severity, effect) = if survey.is_full() {
-        (Severity::Warning, "uploads that do not fit are refused")
+        (
+            Severity::Warning,
+            "self-play waits, and uploads may be refused",
+        )
     } else {
         (Severity::Note, "new files go to other stores")
     };

@@ -150,7 +150,7 @@ async fn list(
         return Err(invalid(format!("`limit` is 1 to {TASKS_NAMED_MAX}")));
     }
     let state = node.confirmed().await?;
-    let (progress, whole) = (node.progress.clone(), state.clone());
+    let (progress, whole, asker) = (node.progress.clone(), state.clone(), viewer.clone());
     let listed = spawn_blocking(move || {
         let meets = |wanted: &Option<String>, found: Option<&str>| {
             wanted.is_none() || wanted.as_deref() == found
@@ -158,7 +158,7 @@ async fn list(
         let jobs = state
             .kept_tasks(filter.before.unwrap_or(JobId(u64::MAX)))
             .filter(|job| {
-                viewer.sees(&job.terms.tenant)
+                asker.sees(&job.terms.tenant)
                     && meets(&filter.tenant, Some(&job.terms.tenant))
                     && meets(&filter.task, job.spec.task.name())
                     && meets(&filter.name, job.spec.unique_key.as_deref())
@@ -171,7 +171,7 @@ async fn list(
         list
     });
     let mut list = listed.await.map_err(unavailable)?;
-    node.fill_list(&whole, &mut list.jobs).await;
+    node.fill_list(&viewer, &whole, &mut list.jobs).await;
     Ok(node.responder.linearizable(list))
 }
 
@@ -204,7 +204,7 @@ async fn wait_any(
             Err(_) => answer.unknown.push(*job),
         }
     }
-    answer.ended = node.describe_ended(&state, &ended).await;
+    answer.ended = node.describe_ended(&viewer, &state, &ended).await;
     Ok(node.responder.linearizable(answer))
 }
 
@@ -230,7 +230,9 @@ async fn show(
         && index.is_none()
         && let Some(state) = sees_success(node.raft()?, id).await
     {
-        let job = node.described(&state, viewer.find(&state, id)?).await?;
+        let job = node
+            .described(&viewer, &state, viewer.find(&state, id)?)
+            .await?;
         return Ok(node.responder.linearizable(job));
     }
     check_index(viewer.find(&node.confirmed().await?, id)?, index)?;
@@ -241,7 +243,7 @@ async fn show(
     let found = node.locate(&state, job, index).await?;
     let mut view = describe_found(&state, &node.progress, job, index, &found);
     view.lost_files = node.lost_files(&state, job, &found);
-    let job = node.with_result(view, found.ending()).await?;
+    let job = node.with_result(&viewer, view, found.ending()).await?;
     Ok(node.responder.linearizable(job))
 }
 
@@ -270,11 +272,13 @@ async fn results(
         Some(stored) => {
             let results = node.page(stored.file).await?;
             let rest = &results[results.partition_point(|result| result.seq < cursor)..];
-            node.add_results(&mut page, run, rest.iter()).await?;
+            node.add_results(&viewer, &mut page, run, rest.iter())
+                .await?;
         }
         None => {
             let rest = run.unpaged.skip((cursor - run.paged()) as usize);
-            node.add_results(&mut page, run, rest.iter()).await?;
+            node.add_results(&viewer, &mut page, run, rest.iter())
+                .await?;
         }
     }
     page.more = page.cursor < run.results();
@@ -328,7 +332,9 @@ async fn order(
         .await?;
     let state = node.confirmed().await;
     let state = state.map_err(|error| AnswerError::Unknown(error.to_string()))?;
-    let job = node.described(&state, viewer.find(&state, id)?).await?;
+    let job = node
+        .described(&viewer, &state, viewer.find(&state, id)?)
+        .await?;
     Ok(node.responder.linearizable(job))
 }
 

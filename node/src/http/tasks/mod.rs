@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{FromRequestParts, Query as UrlQuery};
+use axum::http::header::USER_AGENT;
 use axum::http::request::Parts;
 use riftmesh_api::keys::WhoAmI;
 use riftmesh_api::tasks::WAIT_MAX;
@@ -148,6 +149,9 @@ impl TaskHandler {
 struct Viewer {
     tenant: String,
     is_admin: bool,
+    /// True without a `User-Agent`. The Python package of version 0.2.0 sends none, and would take a result that is
+    /// left out for `None`. It gets what stands for such a result, and finds the file among the job's.
+    needs_stand_ins: bool,
 }
 
 impl<S: Sync> FromRequestParts<S> for Viewer {
@@ -167,7 +171,12 @@ impl<S: Sync> FromRequestParts<S> for Viewer {
             return Err(AnswerError::Forbidden(why.to_owned()));
         }
         let tenant = caller.tenant.unwrap_or_default();
-        Ok(Self { tenant, is_admin })
+        let needs_stand_ins = !parts.headers.contains_key(USER_AGENT);
+        Ok(Self {
+            tenant,
+            is_admin,
+            needs_stand_ins,
+        })
     }
 }
 

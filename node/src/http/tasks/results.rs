@@ -20,10 +20,10 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::views::{describe, describe_result};
-use super::{TaskHandler, unavailable};
+use super::{TaskHandler, Viewer, unavailable};
 
 /// The largest result that a voter takes into its memory for an answer.
-const INLINE_BYTES_MAX: u64 = 16 << 20;
+pub(super) const INLINE_BYTES_MAX: u64 = 16 << 20;
 /// The estimated size after which a page of results ends.
 const PAGE_BYTES: u64 = 2 << 20;
 /// The time after which a page waits for no further file.
@@ -49,10 +49,11 @@ impl TaskHandler {
     /// Gives a described job or member the result of its ending.
     pub(super) async fn with_result(
         &self,
+        viewer: &Viewer,
         mut job: TaskJob,
         ending: Option<&TaskEnding>,
     ) -> Result<TaskJob, AnswerError> {
-        self.fill((&mut job).into(), ending, INLINE_BYTES_MAX)
+        self.fill(viewer, (&mut job).into(), ending, INLINE_BYTES_MAX)
             .await?;
         Ok(job)
     }
@@ -60,19 +61,20 @@ impl TaskHandler {
     /// Describes a job with its result.
     pub(super) async fn described(
         &self,
+        viewer: &Viewer,
         state: &State,
         job: &StoredJob,
     ) -> Result<TaskJob, AnswerError> {
         let view = describe(state, &self.progress, job);
-        self.with_result(view, job.ending.as_deref()).await
+        self.with_result(viewer, view, job.ending.as_deref()).await
     }
 
     /// Gives listed jobs the results that are quick to read. A list must also work while stores are down.
-    pub(super) async fn fill_list(&self, state: &State, jobs: &mut [TaskJob]) {
+    pub(super) async fn fill_list(&self, viewer: &Viewer, state: &State, jobs: &mut [TaskJob]) {
         let (end, mut room) = (Instant::now() + PAGE_TIME, PAGE_BYTES);
         for job in jobs {
             let ending = state.job_record(job.id).and_then(|it| it.ending.as_deref());
-            room = match timeout_at(end, self.fill(job.into(), ending, room)).await {
+            room = match timeout_at(end, self.fill(viewer, job.into(), ending, room)).await {
                 Ok(Ok(bytes)) => room.checked_sub(bytes).unwrap_or(room),
                 Ok(Err(_)) | Err(_) => 0,
             };
@@ -80,7 +82,12 @@ impl TaskHandler {
     }
 
     /// Describes a page of jobs that have ended. One whose result cannot be read now holds up no other.
-    pub(super) async fn describe_ended(&self, state: &State, jobs: &[&StoredJob]) -> Vec<TaskJob> {
+    pub(super) async fn describe_ended(
+        &self,
+        viewer: &Viewer,
+        state: &State,
+        jobs: &[&StoredJob],
+    ) -> Vec<TaskJob> {
         let (end, mut page, mut bytes) = (Instant::now() + PAGE_TIME, Vec::new(), 0);
         let mut jobs = jobs.to_vec();
         jobs.sort_by_key(|job| {
@@ -89,7 +96,7 @@ impl TaskHandler {
                 .and_then(|it| it.result_file())
                 .is_some()
         });
-        let reads = Vec::from_iter(jobs.iter().map(|job| self.described(state, job)));
+        let reads = Vec::from_iter(jobs.iter().map(|job| self.described(viewer, state, job)));
         let mut reads = stream::iter(reads).buffer_unordered(READS_AT_ONCE);
         while bytes < PAGE_BYTES {
             let read = if page.is_empty() {
@@ -118,6 +125,7 @@ impl TaskHandler {
     /// Adds the results that fit, without the failures that a retry has made obsolete.
     pub(super) async fn add_results<'a>(
         &self,
+        viewer: &Viewer,
         page: &mut ResultPage,
         run: &ArrayRun,
         results: impl Iterator<Item = &'a MemberEnding>,
@@ -127,7 +135,7 @@ impl TaskHandler {
             if result.phase == JobPhase::Done || result.seq >= run.retried_at {
                 let (mut view, ending) = (describe_result(result), Some(&result.ending));
                 match self
-                    .fill((&mut view).into(), ending, INLINE_BYTES_MAX)
+                    .fill(viewer, (&mut view).into(), ending, INLINE_BYTES_MAX)
                     .await
                 {
                     Ok(read) => bytes += read,
@@ -148,11 +156,18 @@ impl TaskHandler {
     /// Puts in a result from a file if it has at most `room` bytes, and returns the size of that file.
     async fn fill(
         &self,
-        fields: ResultFields<'_>,
+        viewer: &Viewer,
+        ResultFields(result, is_in_file, has_files): ResultFields<'_>,
         ending: Option<&TaskEnding>,
         room: u64,
     ) -> Result<u64, AnswerError> {
-        match self.read_result(fields, ending, room).await {
+        let stand_in = viewer.needs_stand_ins.then(|| result.clone());
+        let fields = ResultFields(result, is_in_file, has_files);
+        let read = self.read_result(fields, ending, room).await;
+        if let Some(stand_in) = stand_in.filter(|_| *is_in_file) {
+            (*result, *has_files) = (stand_in, true);
+        }
+        match read {
             // The file is lost for good. The job must still be seen, and its own download reports the loss.
             Err(AnswerError::Refused(_)) => Ok(0),
             read => read,

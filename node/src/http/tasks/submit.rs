@@ -22,7 +22,6 @@ use riftmesh_httpd::answer::{AnswerError, FILE};
 use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::Route;
 use riftmesh_statemachine::State;
-use riftmesh_statemachine::cause::Cause;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::job::{JobOwner, Task, TaskSpec};
 use riftmesh_statemachine::reply::Reply;
@@ -231,13 +230,7 @@ impl TaskHandler {
             return Ok(());
         }
         let fits = self.confirmed().await?.check_admission(submission);
-        fits.map_err(|cause| match cause {
-            // Clients repeat the request, and so wait for the jobs before theirs.
-            Cause::NoRoom {
-                is_passing: true, ..
-            } => unavailable(cause),
-            _ => AnswerError::Refused(cause.to_string()),
-        })
+        fits.map_err(|cause| AnswerError::Refused(cause.to_string()))
     }
 
     /// Checks that uploaded lines are `count` items. In a very large file, a bad item only fails its member.
@@ -544,7 +537,9 @@ async fn submit_checked(
     let state = node.until(wait, |state| has_ended(state, id.into())).await;
     let state =
         state.map_err(|error| AnswerError::Unknown(format!("{id} is submitted, but {error}")))?;
-    let job = node.described(&state, viewer.find(&state, id)?).await;
+    let job = node
+        .described(&viewer, &state, viewer.find(&state, id)?)
+        .await;
     let job =
         job.map_err(|error| AnswerError::Unknown(format!("{id} is submitted, but {error}")))?;
     Ok(node.responder.linearizable(job))

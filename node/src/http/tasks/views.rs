@@ -247,6 +247,10 @@ pub fn why(state: &State, job: &StoredJob) -> WhyAnswer {
             format!("waits {} before its next attempt", until.since(job.changed))
         }
         JobState::Leased(lease) => format!("runs on {}", name_of(state, lease.node)),
+        JobState::Ready if state.are_results_full(&job.terms.tenant) => {
+            "waits, because its tenant's results fill their room; `riftmesh job delete` some"
+                .to_owned()
+        }
         JobState::Ready if state.is_held_back(job.id) => {
             "pauses until its results are stored and the queue has room".to_owned()
         }

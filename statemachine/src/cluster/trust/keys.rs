@@ -35,7 +35,7 @@ pub struct KeyRecord {
     /// The requests that the key may make.
     pub scope: Scope,
     /// The tenant whose tasks the key sees, and to whom its jobs belong. A `submit` key that is made without one gets
-    /// its name.
+    /// its name, or its id if a tenant has that name.
     pub tenant: Option<String>,
     /// The limit on requests, which each server counts by itself.
     pub rate: Option<RequestRate>,
@@ -64,16 +64,12 @@ impl KeyRecord {
         }
     }
 
-    /// Gives a `submit` key without a tenant one of its own: its name, or its id if no tenant could have that name.
-    pub fn settle_tenant(&mut self) {
-        self.settle_tenant_unless(|_| false);
-    }
-
-    fn settle_tenant_unless(&mut self, is_taken: impl Fn(&str) -> bool) {
+    /// Gives a `submit` key without a tenant one of its own: its name, or its id if that is taken or no tenant's name.
+    pub(super) fn settle_tenant(&mut self, taken: &BTreeSet<String>) {
         if self.scope != Scope::Submit || self.tenant.is_some() {
             return;
         }
-        let fits = check_label(NameKind::Tenant, &self.name).is_ok() && !is_taken(&self.name);
+        let fits = check_label(NameKind::Tenant, &self.name).is_ok() && !taken.contains(&self.name);
         self.tenant = Some(if fits {
             self.name.clone()
         } else {
@@ -179,11 +175,10 @@ impl From<KeyTable> for Vec<KeyRecord> {
 }
 
 impl KeyTable {
-    /// Gives each `submit` key a tenant. Its name must not let it into one of `tenants`, or into another key's.
-    pub(super) fn give_tenants(&mut self, tenants: &BTreeSet<&str>) {
-        let of_keys = BTreeSet::from_iter(self.0.values().filter_map(|key| key.tenant.clone()));
+    /// Gives each `submit` key a tenant that is not `taken`.
+    pub(super) fn give_tenants(&mut self, taken: &BTreeSet<String>) {
         for key in self.0.values_mut() {
-            key.settle_tenant_unless(|name| tenants.contains(name) || of_keys.contains(name));
+            key.settle_tenant(taken);
         }
     }
 
@@ -282,6 +277,22 @@ impl State {
     /// Returns the API keys.
     pub fn api_keys(&self) -> &KeyTable {
         &self.keys
+    }
+
+    /// Gives a new `submit` key without a tenant one that nobody has yet. A repeated key gets the same again.
+    pub fn settle_tenant(&self, new: &mut KeyRecord) {
+        if let Some(known) = self.keys.0.get(&new.id).filter(|_| new.tenant.is_none()) {
+            new.tenant.clone_from(&known.tenant);
+        }
+        new.settle_tenant(&self.tenants_in_use());
+    }
+
+    /// Returns the tenants that have jobs, a share or a key.
+    pub(super) fn tenants_in_use(&self) -> BTreeSet<String> {
+        let of_jobs = self.queue.records().map(|job| &job.terms.tenant);
+        let of_keys = self.keys.0.values().filter_map(|key| key.tenant.as_ref());
+        let all = of_jobs.chain(self.tenants.shares().keys()).chain(of_keys);
+        BTreeSet::from_iter(all).into_iter().cloned().collect()
     }
 
     pub(super) fn change_keys(

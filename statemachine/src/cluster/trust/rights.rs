@@ -128,9 +128,7 @@ impl State {
         for node in Vec::from_iter(self.sessions().map(|session| session.node)) {
             self.withhold_tasks(node);
         }
-        let of_jobs = self.queue.records().map(|job| job.terms.tenant.as_str());
-        let with_shares = self.tenants.shares().keys().map(String::as_str);
-        let tenants: BTreeSet<_> = of_jobs.chain(with_shares).collect();
+        let tenants = self.tenants_in_use();
         self.keys.give_tenants(&tenants);
     }
 }

@@ -71,9 +71,15 @@ impl State {
         })
     }
 
-    /// True unless the task of `class` rests on the session's node or has no room there.
+    /// True unless the task of `class` rests on the session's node, has no slot there, or has no room for its result.
     pub(crate) fn takes_task(&self, session: &Session, class: &Class) -> bool {
-        self.rest_left(session, class).is_none() && !self.is_task_full(session, class)
+        self.rest_left(session, class).is_none()
+            && !self.is_task_full(session, class)
+            && !self.lacks_room_for_result(class)
+    }
+
+    pub(super) fn lacks_room_for_result(&self, class: &Class) -> bool {
+        class.task().is_some() && self.are_results_full(class.tenant())
     }
 
     pub(super) fn next_rest_end(&self) -> Option<Millis> {

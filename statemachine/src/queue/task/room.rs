@@ -1,12 +1,12 @@
 //! The room that tasks take in the state, from their submission until their `keep` is over.
 //!
-//! Nothing is deleted to make room. Instead, an unfinished task is promised the room for the largest result, and the
-//! leader refuses new work that does not fit. No entry depends on this, so it protects a cluster at level 9 too.
+//! Nothing is deleted to make room. Instead, the leader refuses new work that does not fit. A waiting task needs no
+//! room for its result, so from level 10 on the tasks of a tenant whose results have outgrown its room do not start.
 
 use imbl::OrdMap;
 
 use super::ending::ENDING_BYTES_MAX;
-use crate::bounds::{ARRAY_FAILS_MAX, KEPT_BYTES_MAX, TASK_ROOM_BYTES, UNPAGED_BYTES_MIN};
+use crate::bounds::{KEPT_BYTES_MAX, TASK_ROOM_BYTES};
 use crate::cause::Cause;
 use crate::command::Body;
 use crate::queue::job::table::weight;
@@ -17,7 +17,7 @@ use crate::state::State;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Bytes {
     taken: u64,
-    /// The room for the results that have yet to come.
+    /// The room for the results of those that run.
     promised: u64,
 }
 
@@ -42,10 +42,10 @@ impl RoomIndex {
     }
 
     fn change(&mut self, record: &StoredJob, by: fn(u64, u64) -> u64) {
-        let is_open = !record.state.phase().is_final();
+        let is_running = record.state.lease().is_some();
         let changed = |bytes: Bytes| Bytes {
             taken: by(bytes.taken, weight(record)),
-            promised: by(bytes.promised, u64::from(is_open) * promise(record)),
+            promised: by(bytes.promised, u64::from(is_running) * ENDING_BYTES_MAX),
         };
         let tenant = &record.terms.tenant;
         self.total = changed(self.total);
@@ -56,30 +56,22 @@ impl RoomIndex {
     }
 }
 
-/// Returns the room that a task may still need. An array needs little, because its results move to files.
-fn promise(record: &StoredJob) -> u64 {
-    record.spec.array().map_or(ENDING_BYTES_MAX, |array| {
-        let results = u64::from(array.count) * ENDING_BYTES_MAX;
-        results.min(UNPAGED_BYTES_MIN) + 8 * u64::from(array.count.min(ARRAY_FAILS_MAX))
-    })
-}
-
 /// The use that a tenant makes of the room for tasks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TenantRoom {
     /// The tenant's name.
     pub tenant: String,
-    /// The bytes that its tasks take or have been promised.
+    /// The bytes that its tasks take.
     pub used: u64,
     /// The bytes beyond which its submissions are refused.
     pub limit: u64,
 }
 
 impl State {
-    /// Checks that the tasks which a command submits or retries can run and be kept.
+    /// Checks that the tasks which a command submits can be kept, and that those which it retries may run.
     ///
     /// # Errors
-    /// Fails if their tenant lacks the room, or a retried job might run although a dependency has not succeeded.
+    /// Fails if they lack the room, or a retried job might run although a dependency has not succeeded.
     pub fn check_admission(&self, body: &Body) -> Result<(), Cause> {
         match body {
             Body::SubmitTasks { owner, jobs } => {
@@ -87,7 +79,7 @@ impl State {
                 let records = tasks.map(|job| job.record(*owner, self.now()));
                 let mut more = 0;
                 for record in records.filter(|record| self.queue.by_key(record).is_none()) {
-                    more += weight(&record) + promise(&record);
+                    more += weight(&record);
                     self.check_task_room(&record.terms.tenant, more)?;
                 }
                 Ok(())
@@ -99,11 +91,7 @@ impl State {
                 let Some(record) = self.queue.get(*job).filter(has_failed) else {
                     return Ok(());
                 };
-                self.check_dependencies_known(record)?;
-                if record.is_kept() {
-                    self.check_task_room(&record.terms.tenant, promise(record))?;
-                }
-                Ok(())
+                self.check_dependencies_known(record)
             }
             _ => Ok(()),
         }
@@ -112,27 +100,35 @@ impl State {
     /// Returns the room of each tenant that has tasks.
     pub fn task_rooms(&self) -> impl Iterator<Item = TenantRoom> {
         let tenants = self.queue.index().room.tenants.keys();
-        tenants.map(|tenant| self.room_of(tenant, true))
+        tenants.map(|tenant| self.room_of(tenant))
+    }
+
+    /// True if no further task of a tenant may start, because its result could not be kept. Results may take a larger
+    /// part than submissions, so that a queue which has filled the room can run.
+    pub fn are_results_full(&self, tenant: &str) -> bool {
+        let (records, arrays) = (&self.queue.index().room, &self.tasks.array_bytes);
+        let all = records.total.taken + records.total.promised + arrays.total;
+        if all <= TASK_ROOM_BYTES / 8 * 7 || !self.has_level_10() {
+            return false;
+        }
+        let own = records.of(tenant);
+        let used = own.taken + own.promised + arrays.of(tenant);
+        used > TASK_ROOM_BYTES.saturating_sub(all - used) / 8 * 7
     }
 
     fn check_task_room(&self, tenant: &str, more: u64) -> Result<(), Cause> {
-        let fits = |room: &TenantRoom| room.used + more <= room.limit;
-        let room = self.room_of(tenant, true);
-        if fits(&room) {
-            return Ok(());
+        let TenantRoom { used, limit, .. } = self.room_of(tenant);
+        if used + more > limit {
+            return Err(Cause::NoRoom { limit });
         }
-        Err(Cause::NoRoom {
-            limit: room.limit,
-            is_passing: fits(&self.room_of(tenant, false)),
-        })
+        Ok(())
     }
 
     /// A tenant may have three quarters of what the others leave, so that some room stays for the next one.
-    fn room_of(&self, tenant: &str, counts_promises: bool) -> TenantRoom {
+    fn room_of(&self, tenant: &str) -> TenantRoom {
         let (records, arrays) = (&self.queue.index().room, &self.tasks.array_bytes);
-        let sum = |bytes: Bytes| bytes.taken + u64::from(counts_promises) * bytes.promised;
-        let used = sum(records.of(tenant)) + arrays.of(tenant);
-        let of_others = sum(records.total) + arrays.total - used;
+        let used = records.of(tenant).taken + arrays.of(tenant);
+        let of_others = records.total.taken + arrays.total - used;
         let room = if self.has_level_10() {
             TASK_ROOM_BYTES
         } else {

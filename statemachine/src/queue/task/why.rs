@@ -32,7 +32,7 @@ pub enum Obstacle {
     Resting(Millis),
     /// The job has failed there, and waits for another worker.
     FailedThere,
-    /// The array gives out no member for now.
+    /// Its result could not be kept for now.
     HeldBack,
     /// The tenant holds all the slots that it may.
     TenantLimit,
@@ -97,7 +97,8 @@ impl State {
             (self.claim_limit(session) == 0).then_some(Obstacle::Cooldown),
             self.rest_left(session, &class).map(Obstacle::Resting),
             (self.prefers_other_node(job.id, &class, offer.node)).then_some(Obstacle::FailedThere),
-            self.is_held_back(job.id).then_some(Obstacle::HeldBack),
+            (self.is_held_back(job.id) || self.lacks_room_for_result(&class))
+                .then_some(Obstacle::HeldBack),
             (!self.queue.may_hold(&class, &self.tenants)).then_some(Obstacle::TenantLimit),
             (self.is_task_full(session, &class)).then_some(Obstacle::TaskLimit),
             (!class.fits(session)).then_some(Obstacle::Busy),
