@@ -1,9 +1,23 @@
 #!/usr/bin/env bash
 # Trains the networks of src/builtin in 267 processor minutes:  bash bench/builtin.sh target/release/riftmesh runs/builtin
 # It writes them to the folder `networks` there. Timing decides the order of jobs, so every run gives other weights.
+# Without a folder, it measures the binary's networks at the budget of level 8, in about 7 processor minutes.
 set -euo pipefail
-usage="usage: bash bench/builtin.sh BINARY NEW_FOLDER"
-binary="${1:?$usage}" runs="${2:?$usage}"
+binary="${1:?usage: bash bench/builtin.sh BINARY [NEW_FOLDER]}" runs="${2:-}"
+
+if [[ -z "$runs" ]]; then
+    for configuration in {square8,hex8,square19,hexagonal}_{2,3,4}p; do
+        case "$configuration" in
+        *8_2p) games=100 ;;
+        *8_*) games=60 ;;
+        *) games=12 ;;
+        esac
+        for opponent in two-turn racer wall-builder; do
+            "$binary" match "$configuration" builtin@64 "$opponent" --games "$games" --seed 11 --device cpu
+        done
+    done
+    exit
+fi
 mkdir -p "$runs/networks"
 
 # Takes a configuration, the network to start from or nothing, and the minutes at which a network is kept.

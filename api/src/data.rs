@@ -91,7 +91,7 @@ pub struct PushAnswer {
 }
 
 /// A player's results against one opponent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WinCount {
     /// The games that the player won.
     pub wins: u64,
@@ -153,6 +153,9 @@ pub struct RatingRow {
     pub against_random: WinCount,
     /// Its results against the heuristic.
     pub against_heuristic: WinCount,
+    /// Its results against the search of two turns.
+    #[serde(default)]
+    pub against_two_turn: WinCount,
 }
 
 /// The learning curves of one configuration.
@@ -195,6 +198,9 @@ pub struct CurvePointAnswer {
     pub against_random: WinCount,
     /// Its results against the heuristic.
     pub against_heuristic: WinCount,
+    /// Its results against the search of two turns.
+    #[serde(default)]
+    pub against_two_turn: WinCount,
     /// The number of recent games that the following fields describe.
     pub sampled_games: u32,
     /// Their mean length.

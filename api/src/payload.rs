@@ -1,6 +1,6 @@
 //! The parameters of each kind of job, carried as JSON in `JobSpec::payload`.
 
-use riftmesh_base::{BlobHash, Engine, EngineMix, JobId, NetShape, Seed};
+use riftmesh_base::{BlobHash, EngineMix, JobId, NetShape, Seed};
 use riftmesh_search::{SIMULATIONS_MAX, TemperatureSchedule};
 use riftmesh_statemachine::job::{JobKind, Player};
 use schemars::JsonSchema;
@@ -162,7 +162,7 @@ impl Payload {
                 ..
             } => {
                 // Only searched decisions become rows, so a search without simulations yields no training data.
-                let searches = engine.shares().any(|(engine, _)| engine >= Engine::Mcts);
+                let searches = engine.shares().any(|(engine, _)| engine.searches());
                 within("games", (*games).into(), 1, GAMES_MAX)?;
                 within(
                     "simulations",

@@ -72,8 +72,6 @@ fn structs_have_exactly_their_released_fields() {
         api::answers::VoterAnswer => node name address leader up lag contact_ms;
         api::answers::WorkAnswer => done failed lost returned trouble rests_for_ms slow drained_for;
         api::data::CurveAnswer => configuration points;
-        api::data::CurvePointAnswer => at_ms date games rows games_per_second rows_per_second model steps losses
-            champion elo elo_error against_random against_heuristic sampled_games moves_per_game wins_by_seat endings;
         api::data::DataSummary => configuration games rows files rows_listed rows_available bytes_listed;
         api::data::GameFile => hash serial games rows bytes model origin holders;
         api::data::PushAnswer => configuration hash games rows is_new;

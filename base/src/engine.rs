@@ -22,11 +22,17 @@ pub enum Engine {
     NnueGuided,
     /// Best-first search over the network's values.
     NnDescent,
+    /// Alpha-beta search over its own whole turn and the next player's. Needs no network.
+    TwoTurn,
+    /// Eliminates a ring in every turn, by landing on a marker. Needs no network.
+    Racer,
+    /// Walls itself into a corner, to take the rest of the board. Needs no network.
+    WallBuilder,
 }
 
 impl Engine {
     /// All engines, in declaration order.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 10] = [
         Self::Random,
         Self::Heuristic,
         Self::PolicyOnly,
@@ -34,7 +40,29 @@ impl Engine {
         Self::Gumbel,
         Self::NnueGuided,
         Self::NnDescent,
+        Self::TwoTurn,
+        Self::Racer,
+        Self::WallBuilder,
     ];
+
+    /// The opponents that share nothing with the learner, and so measure it.
+    pub const RIVALS: [Self; 3] = [Self::TwoTurn, Self::Racer, Self::WallBuilder];
+
+    /// True if the engine needs no network. It is then a player by itself, whose strength never changes.
+    pub fn is_fixed(self) -> bool {
+        matches!(self, Self::Random | Self::Heuristic) || Self::RIVALS.contains(&self)
+    }
+
+    /// True if the engine searches with a network, and so needs simulations.
+    pub fn searches(self) -> bool {
+        !self.is_fixed() && self != Self::PolicyOnly
+    }
+
+    /// Returns the fixed engine with this name.
+    pub fn fixed(name: &str) -> Option<Self> {
+        let mut all = Self::ALL.into_iter();
+        all.find(|engine| engine.is_fixed() && engine.as_str() == name)
+    }
 
     /// Returns the name used on the command line and in jobs.
     pub fn as_str(self) -> &'static str {
@@ -46,6 +74,9 @@ impl Engine {
             Self::Gumbel => "gumbel",
             Self::NnueGuided => "nnue-guided",
             Self::NnDescent => "nn-descent",
+            Self::TwoTurn => "two-turn",
+            Self::Racer => "racer",
+            Self::WallBuilder => "wall-builder",
         }
     }
 }
@@ -104,8 +135,8 @@ fn common_divisor(a: u16, b: u16) -> u16 {
 /// An error from parsing an [`EngineMix`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0}` names no engine: expected random, heuristic, policy-only, mcts, gumbel, nnue-guided, nn-descent or mixed, or \
-     several with shares from 1 to {SHARE_MAX} such as `gumbel=9,random=1`"
+    "`{0}` names no engine: expected random, heuristic, two-turn, racer, wall-builder, policy-only, mcts, gumbel, \
+     nnue-guided, nn-descent or mixed, or several with shares from 1 to {SHARE_MAX} such as `gumbel=9,random=1`"
 )]
 pub struct UnknownEngine(String);
 
@@ -116,8 +147,7 @@ impl FromStr for EngineMix {
         let unknown = || UnknownEngine(text.chars().take(80).collect());
         let index = |name: &str| Engine::ALL.iter().position(|e| e.as_str() == name);
         if text == "mixed" {
-            let search = |engine: Engine| engine >= Engine::Mcts;
-            return Self::new(Engine::ALL.map(|e| u16::from(search(e)))).ok_or_else(unknown);
+            return Self::new(Engine::ALL.map(|e| u16::from(e.searches()))).ok_or_else(unknown);
         }
         if let Some(index) = index(text) {
             return Ok(Self::only(Engine::ALL[index]));

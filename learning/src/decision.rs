@@ -4,8 +4,9 @@
 use std::cell::RefCell;
 
 use rand::Rng;
+use riftmesh_base::Engine;
 use riftmesh_rules::{Action, Cell, Configuration, Position, RuleOptions, Seat};
-use riftmesh_search::{Game, SeatValues, heuristic_action};
+use riftmesh_search::{Game, SeatValues, fixed_action};
 
 /// An option available to the decider (the player to move).
 ///
@@ -153,17 +154,20 @@ impl Decision {
         }
     }
 
-    /// The choice of the heuristic player; `rng` breaks ties.
+    /// The choice of an engine that [needs no network](Engine::is_fixed); `rng` breaks ties.
     ///
     /// # Panics
-    /// Panics if the game is over.
-    pub fn heuristic_choice(&self, rng: &mut impl Rng) -> Choice {
+    /// Panics if the game is over, or if the engine needs a network.
+    pub fn fixed_choice(&self, engine: Engine, rng: &mut impl Rng) -> Choice {
         let mut actions = Vec::new();
         self.position.legal(&mut actions);
         if self.prefix.is_some() {
             actions.retain(|action| SlidePrefix::of(*action) == self.prefix);
         }
-        self.choice_toward(heuristic_action(&self.position, &actions, rng))
+        let Some(action) = fixed_action(engine, &self.position, &actions, rng) else {
+            unreachable!("{engine:?} has no action in {}", self.position)
+        };
+        self.choice_toward(action)
     }
 
     /// Returns the position. Between the two steps of a slide, this is the position before the slide.

@@ -13,18 +13,22 @@ pub mod heuristic;
 mod minimax;
 pub mod noise;
 mod prefetch;
+pub mod proofs;
 pub mod requests;
+mod rivals;
 pub mod search;
 pub mod settings;
 mod shortlist;
 pub mod temperature;
 pub mod transform;
 mod tree;
+pub mod turns;
 pub mod values;
 
 pub use evaluator::{Evaluation, Evaluator, Leaf, ScriptedEvaluator, UniformEvaluator, run};
 pub use game::Game;
 pub use heuristic::{HEURISTIC_VERSION, heuristic_action, heuristic_values, random_action};
+pub use rivals::fixed_action;
 pub use search::{Search, SearchOutcome, Step};
 pub use settings::{
     Algorithm, BestFirstSettings, FixedDepthSettings, GumbelSettings, PuctSettings, RootBatching,

@@ -18,7 +18,7 @@ import { button, html } from "./dom.js";
  * @property {number | null} elo
  * @property {number | null} elo_error
  * @property {Wins} against_random
- * @property {Wins} against_heuristic
+ * @property {Wins} against_two_turn
  * @property {number} sampled_games
  * @property {number | null} moves_per_game
  * @property {number[]} wins_by_seat
@@ -98,7 +98,7 @@ export const seriesOf = (points, name, read, mark) => ({
 /** @type {(points: Placed[], x: Chart["x"]) => Chart[]} */
 function strengthCharts(points, x) {
   const wins = [
-    byChampion(points, "heuristic", (point) => winRate(point.against_heuristic)),
+    byChampion(points, "two-turn", (point) => winRate(point.against_two_turn)),
     byChampion(points, "random play", (point) => winRate(point.against_random)),
   ];
   const empty = "No rated champion yet";

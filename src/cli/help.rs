@@ -43,6 +43,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "train",
             "match",
             "tournament",
+            "tactics",
             "transfer",
             "measure",
             "data",

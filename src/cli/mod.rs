@@ -185,6 +185,9 @@ enum Command {
     Match(local::matches::MatchArgs),
     /// Play a round robin and compute Elo ratings
     Tournament(local::tournament::TournamentArgs),
+    /// Make proven positions, and score players on them
+    #[command(subcommand)]
+    Tactics(local::tactics::TacticsCommand),
     /// Adapt a trained network to another board or number of players
     Transfer(local::transfer::TransferArgs),
     /// Benchmark a CPU or GPU and check its results
@@ -319,6 +322,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Selfplay(args) => local::selfplay::run(&args),
         Command::Train(args) => local::train::run(&args),
         Command::Match(args) => local::matches::run(&args),
+        Command::Tactics(command) => local::tactics::run(&command),
         Command::Tournament(args) => local::tournament::run(&args),
         Command::Transfer(args) => local::transfer::run(&args),
         Command::Measure(args) => local::measure::run(&args),

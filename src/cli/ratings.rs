@@ -112,7 +112,7 @@ fn print(ratings: &RatingsAnswer) {
         Spare("OVER CHAMPION", 1),
         Whole("GAMES"),
         Spare("BEATS RANDOM", 3),
-        Spare("BEATS HEURISTIC", 2),
+        Spare("BEATS TWO-TURN", 2),
         Cut("NOTE"),
     ];
     // The reference is 0 by definition.
@@ -129,7 +129,7 @@ fn print(ratings: &RatingsAnswer) {
             row.over_champion.map_or("-".to_owned(), with_margin),
             row.games.to_string(),
             win_rate(row.against_random),
-            win_rate(row.against_heuristic),
+            win_rate(row.against_two_turn),
             if is_guess(row) { "few games" } else { "" }.to_owned(),
         ]
     });

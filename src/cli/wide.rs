@@ -8,7 +8,7 @@ use crate::output::terminal::start_fitting;
 
 const WIDE: &str = "wide";
 
-const FITTED: [&str; 24] = [
+const FITTED: [&str; 25] = [
     "cert list",
     "config get",
     "config history",
@@ -31,6 +31,7 @@ const FITTED: [&str; 24] = [
     "rules show",
     "silence list",
     "status",
+    "tactics score",
     "token list",
     "tournament",
 ];

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use riftmesh_api::answers::{ClusterStatus, MatchRequest, ProgressAnswer};
 use riftmesh_api::client::{ApiClient, AskError};
+use riftmesh_base::Engine;
 use riftmesh_rules::Configuration;
 use riftmesh_selfplay::planner::keys::ListState;
 use riftmesh_selfplay::planner::settings::LoopSettings;
@@ -22,6 +23,9 @@ const FINAL_GAMES: u32 = 200;
 
 /// The fewest games per match, which is also enough for a budget that is only meant for trying things.
 const FINAL_GAMES_MIN: u32 = 20;
+
+/// A game against the search of two turns takes about as long as this many against random play.
+const RIVAL_COST: u32 = 10;
 
 /// The number of games in the early check.
 const EARLY_GAMES: u32 = 100;
@@ -89,6 +93,17 @@ impl Subject {
             simulations: 0,
             opponent: Player::Random,
         }
+    }
+
+    /// Returns the matches against the opponents that share nothing with the learner.
+    fn rival_pairings(&self) -> [Pairing; 3] {
+        let simulations = self.settings.match_simulations;
+        Engine::RIVALS.map(|rival| Pairing {
+            label: format!("champion at n = {simulations} against {}", rival.as_str()),
+            goal: "goal above chance",
+            simulations,
+            opponent: rival.into(),
+        })
     }
 
     fn final_pairings(&self) -> [Pairing; 3] {
@@ -230,11 +245,15 @@ impl<'a> Report<'a> {
                 ..8 => FINAL_GAMES_MIN,
                 _ => FINAL_GAMES_MIN.max(FINAL_GAMES / subjects.len() as u32),
             };
-            for pairing in subject.final_pairings() {
+            let rivals = subject.rival_pairings().map(|it| (it, games / RIVAL_COST));
+            let others = subject.final_pairings().map(|it| (it, games));
+            for (pairing, games) in others.into_iter().chain(rivals) {
+                // A cluster below level 10 refuses these opponents, and the line says so.
+                let is_optional = pairing.opponent.needs_level_10();
                 match self.submit(subject, pairing, games) {
                     Ok(playing) => waiting.push(playing),
                     Err(line) => {
-                        is_complete = false;
+                        is_complete &= is_optional;
                         view.event(&line);
                     }
                 }

@@ -176,6 +176,7 @@ fn golden_bytes() {
         rating: Some((-2, 4)),
         against_random: (11, 12),
         against_heuristic: (13, 14),
+        against_two_turn: (0, 0),
         recent: GameTally {
             games: 3,
             moves: 90,

@@ -5,7 +5,7 @@
     reason = "a test that cannot be set up has failed"
 )]
 
-use riftmesh_base::{FencingToken, JobId, LogIndex, Millis, NodeId, SessionId};
+use riftmesh_base::{Engine, FencingToken, JobId, LogIndex, Millis, NodeId, SessionId};
 use riftmesh_statemachine::job::{
     GrantedJob, JobKind, JobOwner, JobSpec, JobState, MatchRecord, Openings, Output, Player, Task,
     TaskSpec,
@@ -113,16 +113,19 @@ fn bad_names_and_earlier_levels_are_refused() {
 /// A worker of this build reports its matches to a cluster of any level.
 #[test]
 fn openings_are_left_out_below_level_10() {
-    let played = |openings| {
+    let against = |opponent: Engine, openings| {
         let result = MatchRecord {
             candidate: Player::Random,
-            opponent: Player::Heuristic,
+            opponent: opponent.into(),
             wins: 1,
             losses: 1,
             openings: Openings(openings),
         };
         Body::complete(JobId(1), FencingToken(1), vec![Output::Match(result)])
     };
+    let raced = against(Engine::Racer, Vec::new());
+    assert!(cluster(9).check_level(&raced).is_err());
+    let played = |openings| against(Engine::Heuristic, openings);
     let counted = played(vec![0, 1, 0]);
     assert!(cluster(9).check_level(&counted).is_err());
     assert_eq!(counted.clone().at_level(9), played(Vec::new()));

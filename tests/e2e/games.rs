@@ -103,7 +103,7 @@ fn unequal_workers_complete_a_round_and_its_results_can_be_read() {
     group.run("node drain p", 0);
     group.wait_for("/v1/progress", |all| !items(&all[0]["verdicts"]).is_empty());
 
-    let played = group.run("match hex8_2p latest@0 random --games 8 --cluster", 0);
+    let played = group.run("match hex8_2p latest@0 racer --games 8 --cluster", 0);
     assert_eq!(
         played["wins"].as_u64().unwrap() + played["losses"].as_u64().unwrap(),
         8

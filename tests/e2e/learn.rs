@@ -168,7 +168,7 @@ fn three_players_start_from_the_two_player_champion_and_up_reports_both() {
         "square8_2p: champion at n = 4 against random: ",
         "square8_3p: champion against the untrained network, both at n = 3: ",
         "no champion yet, so no matches",
-        "report: playing 6 matches of 2 champions",
+        "report: playing 12 matches of 2 champions",
     ] {
         assert!(printed.contains(part), "{part}: {printed}");
     }

@@ -350,6 +350,21 @@ fn play_accepts_match_players() {
 
 /// Invalid arguments are reported before any output is created.
 #[test]
+fn proven_positions_are_made_and_scored() {
+    let work_dir = WorkDir::new();
+    let made = work_dir.output("tactics make hex8_2p heuristic --games 3");
+    fs::write(work_dir.path("made"), &made.stdout).unwrap();
+    let wins = String::from_utf8_lossy(&made.stdout)
+        .matches("win ")
+        .count();
+    let scores = work_dir.json("tactics score made two-turn");
+    assert!(wins > 0 && scores[0]["solved"] == wins, "{scores}");
+    fs::write(work_dir.path("bad"), "# A note\nwin RR1;hex9").unwrap();
+    let refusal = work_dir.refusal("tactics score bad racer");
+    assert!(refusal.contains("bad, line 2"), "{refusal}");
+}
+
+#[test]
 fn invalid_arguments_are_named_in_the_error() {
     let work_dir = WorkDir::new();
     let says = |line: &str, text: &str| {
@@ -367,7 +382,7 @@ fn invalid_arguments_are_named_in_the_error() {
             "--device: cuda:0 was asked for",
         );
     }
-    says("match hex8_2p random@5 heuristic", "random does not search");
+    says("match hex8_2p random@5 heuristic", "random takes no budget");
     says(
         "match hex8_2p nobody random",
         "no player is called `nobody`",

@@ -97,6 +97,7 @@ fn ratings(configuration: &str) -> Value {
         json!({
             "name": name, "player": "heuristic", "number": 14, "champion": true, "elo": elo, "elo_error": 30.0,
             "games": games, "against_random": results, "against_heuristic": results,
+            "against_two_turn": results,
         })
     };
     let players = [row("#14@0", 280.0, 4), row("#14@2", 84.0, 900)];

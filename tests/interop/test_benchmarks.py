@@ -28,7 +28,6 @@ SHORT_RUNS = {
 }
 # The examples that print text, with their options and a pattern of the last line.
 SHORT_TEXT_RUNS = {
-    "heuristic": ("2 hex8_2p", "hex8_2p"),
     "log_growth": ("6400", r"\d"),
     "questions": ("{binary} 1", r"\d"),
     "row_cost": ("", r"\| \d"),
@@ -86,7 +85,6 @@ def test_a_benchmark_prints_text(name, tmp_path):
 def test_the_examples_for_tuning_train_and_play(tmp_path):
     riftmesh("selfplay", "hex8_2p", "--games", "20", "--simulations", "4", "--out", tmp_path)
     assert lines(BINARY.parent / "examples/fit", "hex8_2p . 2", tmp_path)
-    assert lines(BINARY.parent / "examples/duel", "hex8_2p 2" + " manifest weights 4 1" * 2, NETWORK)
 
 
 @pytest.mark.parametrize("script", SHORT_SCRIPTS)

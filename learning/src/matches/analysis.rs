@@ -7,6 +7,7 @@ use std::time::Duration;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
+use riftmesh_base::Engine;
 use riftmesh_rules::{Action, Position, notation};
 use riftmesh_search::{Evaluation, Game, Leaf, Search, SearchSettings, SeatValues, Step, noise};
 
@@ -277,7 +278,7 @@ impl Analysis {
         }
         if line.is_empty() {
             // A recovery slide that no simulation entered lacks its second step, the stack that pays.
-            let choice = decision.heuristic_choice(&mut self.rng.clone());
+            let choice = decision.fixed_choice(Engine::Heuristic, &mut self.rng.clone());
             decision.choose(choice, &mut |action| line.push(action));
         }
         line

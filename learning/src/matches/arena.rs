@@ -22,10 +22,8 @@ use crate::selfplay::focus::ends_in_long_race;
 
 /// A player in a match.
 pub enum MatchPlayer<'a> {
-    /// Uniform choice over the legal actions.
-    Random,
-    /// The one-ply heuristic.
-    Heuristic,
+    /// An engine that [needs no network](Engine::is_fixed).
+    Fixed(Engine),
     /// A network, searched without noise.
     Network {
         /// Evaluates the leaves of the search.
@@ -38,10 +36,8 @@ pub enum MatchPlayer<'a> {
 /// A player whose network is not loaded yet, so that each thread can make its own [`MatchPlayer`].
 #[derive(Debug, Clone)]
 pub enum MatchEntrant {
-    /// Uniform choice over the legal actions.
-    Random,
-    /// The one-ply heuristic.
-    Heuristic,
+    /// An engine that [needs no network](Engine::is_fixed).
+    Fixed(Engine),
     /// A network, searched without noise.
     Network {
         /// Weights that fit the match's configuration.
@@ -60,8 +56,7 @@ impl MatchEntrant {
         place: &'a mut Option<NetEvaluator>,
     ) -> MatchPlayer<'a> {
         match self {
-            Self::Random => MatchPlayer::Random,
-            Self::Heuristic => MatchPlayer::Heuristic,
+            Self::Fixed(engine) => MatchPlayer::Fixed(*engine),
             Self::Network { weights, play } => MatchPlayer::Network {
                 evaluator: place.insert(NetEvaluator::new(weights, configuration, backend)),
                 play: *play,
@@ -71,7 +66,7 @@ impl MatchEntrant {
 
     fn simulations(&self) -> u32 {
         match self {
-            Self::Random | Self::Heuristic => 0,
+            Self::Fixed(_) => 0,
             Self::Network { play, .. } => play.simulations(),
         }
     }
@@ -425,8 +420,7 @@ impl MatchGame {
     fn next_choice(&mut self, player: &MatchPlayer<'_>) -> Option<Choice> {
         if self.search.is_none() {
             let play: Play = match player {
-                MatchPlayer::Random => Engine::Random.into(),
-                MatchPlayer::Heuristic => Engine::Heuristic.into(),
+                MatchPlayer::Fixed(engine) => (*engine).into(),
                 MatchPlayer::Network { play, .. } => *play,
             };
             let settings = match play.turn(&self.decision, &mut self.rng) {

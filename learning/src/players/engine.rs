@@ -57,7 +57,7 @@ impl Play {
     }
 
     /// Returns a choice, or the settings of the search to run. Uses `rng` only for a mix of several engines and for the
-    /// random and heuristic engines.
+    /// engines without a network.
     ///
     /// # Panics
     /// Panics if the game is over.
@@ -74,7 +74,10 @@ impl Play {
                 let choices = decision.choices();
                 return Turn::Made(choices[rng.random_range(0..choices.len())]);
             }
-            Engine::Heuristic => return Turn::Made(decision.heuristic_choice(rng)),
+            engine
+            @ (Engine::Heuristic | Engine::TwoTurn | Engine::Racer | Engine::WallBuilder) => {
+                return Turn::Made(decision.fixed_choice(engine, rng));
+            }
             Engine::PolicyOnly => SearchSettings::gumbel(0),
             Engine::Mcts => SearchSettings::puct(simulations),
             Engine::Gumbel => SearchSettings::gumbel(simulations),

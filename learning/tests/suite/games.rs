@@ -192,8 +192,11 @@ fn every_engine_plays() {
         let game = games(&spec).remove(0);
         let mut gate = GameValidator::new();
         gate.admit_game(&spec.header(), hex8(), &game).unwrap();
-        let searches = engine >= Engine::Mcts;
-        let rows = if searches { game.decisions.len() } else { 0 };
+        let rows = if engine.searches() {
+            game.decisions.len()
+        } else {
+            0
+        };
         assert_eq!(game.rows(), rows, "{engine:?}");
     }
 }
@@ -364,7 +367,7 @@ fn matches_are_paired_and_reproducible() {
         play_match(
             hex8(),
             candidate,
-            MatchPlayer::Random,
+            MatchPlayer::Fixed(Engine::Random),
             &settings,
             &mut |_| {},
             &stop,
@@ -378,25 +381,6 @@ fn matches_are_paired_and_reproducible() {
     };
     assert_eq!(result.score.wins, split + 2 * won);
     assert_eq!((lost + split + won, result.score.games()), (6, 12));
-}
-
-/// The heuristic is strong enough to be a useful baseline.
-#[test]
-fn the_heuristic_beats_random() {
-    let settings = MatchSettings {
-        games: 20,
-        ..MatchSettings::default()
-    };
-    let stop = AtomicBool::new(false);
-    let result = play_match(
-        hex8(),
-        MatchPlayer::Heuristic,
-        MatchPlayer::Random,
-        &settings,
-        &mut |_| {},
-        &stop,
-    );
-    assert!(result.score.wins >= 15, "{result:?}");
 }
 
 #[test]

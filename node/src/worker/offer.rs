@@ -1,7 +1,7 @@
 //! Describes a worker's abilities in the offer with which it opens a session.
 
 use riftmesh_statemachine::job::JobKind;
-use riftmesh_statemachine::roster::abilities::Abilities;
+use riftmesh_statemachine::roster::abilities::{Abilities, RECIPES_LABEL};
 use riftmesh_statemachine::terms::Offer;
 
 use super::JOBS_PER_GPU;
@@ -9,6 +9,9 @@ use super::JOBS_PER_GPU;
 /// Adds the abilities of a worker with these `kinds` of jobs and this many `gpus` to what its operator has given.
 pub fn with_abilities(mut offer: Offer, kinds: &[JobKind], gpus: usize) -> Offer {
     offer.abilities = Abilities::new(kinds, gpus);
+    offer.labels.push(RECIPES_LABEL.to_owned());
+    offer.labels.sort();
+    offer.labels.dedup();
     if !offer.fits_labels() {
         tracing::warn!(
             "with this many labels, a cluster below level 9 does not learn all abilities of this worker"

@@ -49,7 +49,7 @@ export function ratingTable(configuration, { reference = "random", players }) {
       "Over the champion|number wide",
       "Games|number wide",
       "Beats random|number wide",
-      "Beats heuristic|number wide",
+      "Beats two-turn|number wide",
     ],
     players.map((row, at) => [
       row.name,
@@ -59,7 +59,7 @@ export function ratingTable(configuration, { reference = "random", players }) {
       row.over_champion && withMargin(...row.over_champion),
       count(row.games),
       wins(row.against_random),
-      wins(row.against_heuristic),
+      wins(row.against_two_turn),
     ]),
     "No match yet.",
   );

@@ -41,7 +41,9 @@ function row(progress, status, curve) {
   const points = overTime(curve?.points ?? []);
   const present = points.at(-1);
   const run = [points[0]?.x, present?.x ?? 0];
-  const [elo, speed, wins] = [champion?.rating_milli_elo, present?.games_per_second, present?.against_heuristic];
+  const [elo, speed] = [champion?.rating_milli_elo, present?.games_per_second];
+  // Not every champion meets the search of two turns.
+  const wins = points.findLast((point) => point.against_two_turn.games)?.against_two_turn;
   const speeds = seriesOf(points, "", (point) => point.games_per_second, "rates");
   return [
     configuration,
@@ -73,7 +75,7 @@ export function learningCard({ status }) {
   );
   const columns = [
     ...["Configuration", "State|text", "Champion|number wide", "Elo|number", "|curve"],
-    ...["Beats heuristic|number wide", "Games/s|number wide", "|curve wide", "Games|number wide", "Share|number wide"],
+    ...["Beats two-turn|number wide", "Games/s|number wide", "|curve wide", "Games|number wide", "Share|number wide"],
   ];
   return card(
     "Learning",

@@ -192,7 +192,7 @@ export interface Rating {
   over_champion?: [number, number] | null;
   games: number;
   against_random: Wins;
-  against_heuristic: Wins;
+  against_two_turn: Wins;
 }
 
 export interface StoredEvent {

@@ -137,6 +137,7 @@ fn describe(
         elo_error: rating.map(|(_, error)| error),
         against_random: sample.against_random.into(),
         against_heuristic: sample.against_heuristic.into(),
+        against_two_turn: sample.against_two_turn.into(),
         sampled_games: recent.games,
         moves_per_game: (recent.games > 0).then(|| recent.moves as f64 / f64::from(recent.games)),
         wins_by_seat: recent.wins.into_iter().take(players).collect(),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use riftmesh_api::data::{RatingRow, RatingsAnswer, WinCount};
-use riftmesh_base::{BlobHash, ConfigurationName};
+use riftmesh_base::{BlobHash, ConfigurationName, Engine};
 use riftmesh_learning::matches::ratings::{Pairing, best_measured, rate};
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_raft::RaftNode;
@@ -175,6 +175,7 @@ impl RatingInput {
             games: rating.games,
             against_random: wins(player, Player::Random),
             against_heuristic: wins(player, Player::Heuristic),
+            against_two_turn: wins(player, Engine::TwoTurn.into()),
             player: player.clone(),
         }));
         players.sort_by(|a, b| b.elo.total_cmp(&a.elo));

@@ -194,6 +194,7 @@ fn strength(latest: Option<&StoredModel>, champion: Option<u32>, ratings: &Ratin
         rating: row.map(|row| ratings.to_record(row)),
         against_random: row.map_or((0, 0), |row| stored(row.against_random)),
         against_heuristic: row.map_or((0, 0), |row| stored(row.against_heuristic)),
+        against_two_turn: row.map_or((0, 0), |row| stored(row.against_two_turn)),
         ..CurveSample::default()
     }
 }

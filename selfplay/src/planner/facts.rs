@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use riftmesh_api::payload::Payload;
-use riftmesh_base::{BlobHash, ConfigurationName, JobId, Millis, NodeId};
+use riftmesh_base::{BlobHash, ConfigurationName, Engine, JobId, Millis, NodeId};
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase, Player};
 use riftmesh_statemachine::models::{Evidence, ModelState, StoredModel};
@@ -66,6 +66,7 @@ pub struct LoopSnapshot {
     pub now: Millis,
     /// The last entry applied.
     pub serial: u64,
+    pub has_level_10: bool,
 }
 
 impl LoopSnapshot {
@@ -96,6 +97,7 @@ impl LoopSnapshot {
             deaths: deaths.into(),
             now: state.now(),
             serial: state.applied().0,
+            has_level_10: state.has_level_10(),
             keepers: keepers(state).collect(),
             voter_since: voters.map(|voter| voter.admitted).max().unwrap_or_default(),
         }
@@ -189,7 +191,22 @@ pub fn of(copy: &LoopSnapshot, sizing: &Sizing<'_>) -> LoopFacts {
         deaths: copy.deaths.clone(),
         serial: copy.serial,
         judging: Vec::new(),
+        unmeasured_rows: unmeasured_rows(copy),
     }
+}
+
+fn unmeasured_rows(copy: &LoopSnapshot) -> u64 {
+    let two_turn = Player::from(Engine::TwoTurn);
+    let pairs = copy.pairs.iter().map(|pair| [&pair.first, &pair.second]);
+    let met = pairs.filter(|pair| pair.contains(&&two_turn)).flatten();
+    let met: BTreeSet<_> = met.filter_map(Player::model).collect();
+    let mut models = copy.models.iter().map(|entry| &entry.record);
+    let last = models.rfind(|model| met.contains(&model.hash));
+    if !copy.has_level_10 || copy.champion.is_some_and(|it| met.contains(&it)) {
+        return 0;
+    }
+    let then = last.map_or(0, |model| model.rows);
+    copy.ledger.rows.saturating_sub(then)
 }
 
 fn model(

@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use clap::ValueEnum;
 use riftmesh_base::duration::parse_duration;
-use riftmesh_base::{ConfigurationName, Engine, EngineMix, Millis, Seed};
+use riftmesh_base::{ConfigurationName, EngineMix, Millis, Seed};
 use riftmesh_rules::Configuration;
 use riftmesh_userio::size::parse_mebibytes;
 
@@ -424,7 +424,7 @@ fn job_time(text: &str) -> Result<Millis, String> {
 
 fn engines(text: &str) -> Result<EngineMix, String> {
     let engines: EngineMix = parsed(text)?;
-    let searches = engines.shares().any(|(engine, _)| engine >= Engine::Mcts);
+    let searches = engines.shares().any(|(engine, _)| engine.searches());
     match searches {
         true => Ok(engines),
         false => Err(format!(

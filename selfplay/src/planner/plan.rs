@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_base::{BlobHash, ConfigurationName, Millis, NetShape};
+use riftmesh_base::{BlobHash, ConfigurationName, Engine, Millis, NetShape};
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::job::{JobKind, Player};
 use riftmesh_statemachine::models::Evidence;
@@ -74,6 +74,8 @@ pub struct LoopFacts {
     pub serial: u64,
     /// Candidates with a pending verdict. They get no new matches, because the verdict may be final.
     pub judging: Vec<BlobHash>,
+    /// Rows since the newest network that has met `two-turn`. Zero if the champion has, and below level 10.
+    pub unmeasured_rows: u64,
 }
 
 /// An available replay segment.
@@ -139,6 +141,7 @@ pub fn plan(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> {
     jobs.extend(match_jobs(facts, settings));
     jobs.extend(train_job(facts, settings));
     jobs.extend(bare_job(facts, settings));
+    jobs.extend(two_turn_job(facts, settings));
     jobs.extend(baseline_jobs(facts, settings));
     for job in &mut jobs {
         job.spec.not_before = backoff_until(&facts.deaths, facts.now, job.spec.kind);
@@ -452,6 +455,22 @@ fn bare_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
     let payload = match_payload(settings, player, Player::Random, settings.bare_games);
     let is_live = facts.live.contains(&purpose);
     (!is_live)
+        .then(|| PlannedJob::new(settings, purpose, &payload, PRIORITY_BASELINE, facts.serial))
+}
+
+/// Returns a match of the champion against `two-turn`, seldom enough to take a few percent of the time.
+fn two_turn_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
+    const ROWS_PER_OPPONENT: u64 = 250_000;
+    let opponents = Configuration::try_from(&settings.configuration)
+        .ok()?
+        .players() as u64
+        - 1;
+    let (model, opponent) = (facts.champion?, Player::from(Engine::TwoTurn));
+    let player = Player::new(Some(model), Default::default(), settings.match_simulations);
+    let payload = match_payload(settings, player, opponent.clone(), 24);
+    let purpose = JobPurpose::Baseline { model, opponent };
+    let is_due = facts.unmeasured_rows >= ROWS_PER_OPPONENT * opponents;
+    (is_due && !facts.live.contains(&purpose))
         .then(|| PlannedJob::new(settings, purpose, &payload, PRIORITY_BASELINE, facts.serial))
 }
 

@@ -437,3 +437,13 @@ fn no_baseline_is_binding_without_a_champion() {
     facts.models = vec![first.clone()];
     assert_eq!(gate(&facts, &settings(), &first), PromotionGate::Open);
 }
+
+#[test]
+fn the_champion_meets_the_search_of_two_turns_only_after_many_rows() {
+    let mut facts = facts(0);
+    facts.champion = Some(hash(1));
+    for (rows, is_due) in [(249_999, false), (250_000, true)] {
+        facts.unmeasured_rows = rows;
+        assert_eq!(two_turn_job(&facts, &settings()).is_some(), is_due);
+    }
+}

@@ -3,8 +3,6 @@
 //! A candidate can beat the champion and still have become worse against others. So before promotion it must meet every
 //! requirement that the champion clears. The other requirements are not binding.
 
-use std::fmt;
-
 use riftmesh_base::BlobHash;
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_statemachine::job::Player;
@@ -33,15 +31,6 @@ impl BaselineOpponent {
             Self::Random => Player::Random,
             Self::Heuristic => Player::Heuristic,
         }
-    }
-}
-
-impl fmt::Display for BaselineOpponent {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Random => "random",
-            Self::Heuristic => "heuristic",
-        })
     }
 }
 

@@ -190,6 +190,7 @@ fn player(player: &Player) -> String {
             simulations: 0,
         } => format!("{} bare", model.short()),
         Player::Model { model, simulations } => format!("{} at n = {simulations}", model.short()),
+        Player::Engine { .. } if player.fixed().is_some() => player.to_string(),
         Player::Engine {
             engines,
             model,

@@ -5,12 +5,13 @@ use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::command::Body;
 use riftmesh_statemachine::reply::Reply;
+use riftmesh_statemachine::terms::JobRequest;
 
 use super::models::{DEADLINE, ModelHandler};
 use crate::planner::jobs::{job_spec, match_payload};
 use crate::planner::list::LearningList;
 use crate::planner::settings::LoopSettings;
-use crate::runner::judge::{job_sizes, seating};
+use crate::runner::judge::{job_sizes, match_terms, seating};
 use riftmesh_httpd::answer::{Answer, AnswerError, from_json};
 
 /// Requested matches run before the learning loop's jobs, because a user is waiting.
@@ -70,9 +71,12 @@ impl ModelHandler {
                 request.opponent.clone(),
                 games,
             );
-            job_spec(settings, &payload, PRIORITY, key)
+            JobRequest {
+                spec: job_spec(settings, &payload, PRIORITY, key),
+                terms: match_terms(&request.candidate, &request.opponent),
+            }
         });
-        let body = Body::submit(jobs.collect());
+        let body = Body::submit_with(jobs.collect(), false);
         match self.client.propose(body, DEADLINE).await? {
             Reply::Submitted { jobs } => Ok(self.responder.linearizable(jobs)),
             other => Err(AnswerError::Unknown(format!("unexpected answer {other:?}"))),

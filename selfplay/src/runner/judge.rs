@@ -16,6 +16,8 @@ use riftmesh_learning::train::PIE_RULE_SHARE;
 use riftmesh_rules::Configuration;
 use riftmesh_search::SearchSettings;
 use riftmesh_statemachine::job::Player;
+use riftmesh_statemachine::roster::abilities::RECIPES_LABEL;
+use riftmesh_statemachine::terms::Terms;
 
 use super::assignment::JobOutput;
 use super::run::{
@@ -30,11 +32,19 @@ const DRAW_GAMES: u32 = 10;
 /// gets half of the seats. So baselines are always measured the same way, as
 /// [ratings](riftmesh_learning::matches::ratings) require, and equal players score 50 % in a promotion match.
 pub fn seating(candidate: &Player, opponent: &Player) -> Seating {
-    let never_changes = |player: &Player| matches!(player, Player::Random | Player::Heuristic);
-    match (never_changes(candidate), never_changes(opponent)) {
+    match (candidate.fixed().is_some(), opponent.fixed().is_some()) {
         (false, true) => Seating::Single,
         (true, false) => Seating::Crowd,
         (true, true) | (false, false) => Seating::Balanced,
+    }
+}
+
+/// Returns the terms of a match's jobs. Only workers that run recipes know the newer opponents.
+pub fn match_terms(candidate: &Player, opponent: &Player) -> Terms {
+    let is_new = candidate.needs_level_10() || opponent.needs_level_10();
+    Terms {
+        labels: Vec::from_iter(is_new.then(|| RECIPES_LABEL.to_owned())),
+        ..Terms::default()
     }
 }
 
@@ -66,12 +76,7 @@ pub(super) struct Pairing<'a> {
 impl Pairing<'_> {
     fn has_untrained(&self) -> bool {
         let mut players = [self.candidate, self.opponent].into_iter();
-        players.any(|player| {
-            matches!(
-                player,
-                Player::Untrained { .. } | Player::Engine { model: None, .. }
-            )
-        })
+        players.any(|player| player.model().is_none() && player.fixed().is_none())
     }
 }
 
@@ -189,25 +194,18 @@ impl JobContext<'_> {
         pairing: &Pairing<'_>,
         draw: u64,
     ) -> Result<MatchEntrant, JobError> {
-        let gumbel = |simulations| Play::from(SearchSettings::gumbel(simulations));
-        let (model, play) = match *player {
-            Player::Random => return Ok(MatchEntrant::Random),
-            Player::Heuristic => return Ok(MatchEntrant::Heuristic),
-            Player::Untrained { simulations } => (None, gumbel(simulations)),
-            Player::Model { model, simulations } => (Some(model), gumbel(simulations)),
-            Player::Engine {
+        if let Some(engine) = player.fixed() {
+            return Ok(MatchEntrant::Fixed(engine));
+        }
+        let simulations = player.simulations();
+        let play = match *player {
+            Player::Engine { engines, .. } => Play::Mix {
                 engines,
-                model,
                 simulations,
-            } => (
-                model,
-                Play::Mix {
-                    engines,
-                    simulations,
-                },
-            ),
+            },
+            _ => SearchSettings::gumbel(simulations).into(),
         };
-        let checkpoint = match model {
+        let checkpoint = match player.model() {
             None => self.untrained(pairing.shape, pairing.run_seed, draw),
             Some(model) => self.checkpoint(&model)?,
         };

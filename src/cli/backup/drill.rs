@@ -7,7 +7,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::AtomicBool;
 
 use anyhow::Context;
-use riftmesh_base::{BlobHash, ConfigurationName, EngineMix, JobId};
+use riftmesh_base::{BlobHash, ConfigurationName, Engine, EngineMix, JobId};
 use riftmesh_learning::device::choice::Backend;
 use riftmesh_learning::matches::arena::{MatchPlayer, MatchSettings, play_match};
 use riftmesh_learning::net::checkpoint::Checkpoint;
@@ -141,7 +141,7 @@ fn play(
     let score = play_match(
         configuration,
         player,
-        MatchPlayer::Random,
+        MatchPlayer::Fixed(Engine::Random),
         &settings,
         &mut |_| (),
         &stop,

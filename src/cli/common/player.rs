@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use clap::builder::{OsStringValueParser, TypedValueParser, ValueParser, ValueParserFactory};
-use riftmesh_base::{BlobHash, EngineMix};
+use riftmesh_base::{BlobHash, Engine, EngineMix};
 use riftmesh_learning::players::engine::Play;
 use riftmesh_search::parse_budget;
 use riftmesh_statemachine::job::Player;
@@ -17,6 +17,8 @@ use crate::builtin;
 
 /// The number of simulations if a searching player specifies none.
 const SIMULATIONS_DEFAULT: u32 = 32;
+
+const NAMES: &str = "random, heuristic, two-turn, racer, wall-builder, untrained, builtin";
 
 /// A player as given on the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,10 +31,8 @@ pub struct PlayerArg {
 /// A player's identity, without its search settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PlayerIdentity {
-    /// Moves at random.
-    Random,
-    /// Looks one move ahead.
-    Heuristic,
+    /// An engine that needs no network.
+    Fixed(Engine),
     /// A fresh network.
     Untrained,
     /// The network at this folder or manifest path, or `builtin`.
@@ -74,8 +74,7 @@ fn parse_search(text: &str) -> Result<(u32, EngineMix), String> {
 impl fmt::Display for PlayerArg {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = match &self.identity {
-            PlayerIdentity::Random => return f.pad("random"),
-            PlayerIdentity::Heuristic => return f.pad("heuristic"),
+            PlayerIdentity::Fixed(engine) => return f.pad(engine.as_str()),
             PlayerIdentity::Untrained => "untrained".to_owned(),
             PlayerIdentity::Model(path) => path.display().to_string(),
             PlayerIdentity::External {
@@ -117,21 +116,15 @@ impl PlayerArg {
             None => (typed, None),
         };
         let identity = match &*name.to_string_lossy() {
-            "" => {
-                return Err(
-                    "expected a player: random, heuristic, untrained, builtin, or a model's folder"
-                        .to_owned(),
-                );
-            }
-            "random" => PlayerIdentity::Random,
-            "heuristic" => PlayerIdentity::Heuristic,
+            "" => return Err(format!("expected a player: {NAMES}, or a model's folder")),
             "untrained" => PlayerIdentity::Untrained,
-            _ => PlayerIdentity::Model(parse_path(name)?),
+            word => match Engine::fixed(word) {
+                Some(engine) => PlayerIdentity::Fixed(engine),
+                None => PlayerIdentity::Model(parse_path(name)?),
+            },
         };
-        if matches!(identity, PlayerIdentity::Random | PlayerIdentity::Heuristic)
-            && search.is_some()
-        {
-            return Err(format!("`{text}`: {} does not search", name.display()));
+        if matches!(identity, PlayerIdentity::Fixed(_)) && search.is_some() {
+            return Err(format!("`{text}`: {} takes no budget", name.display()));
         }
         let (simulations, engines) = search.unwrap_or((SIMULATIONS_DEFAULT, EngineMix::default()));
         Ok(Self {
@@ -173,7 +166,7 @@ impl PlayerArg {
         if let PlayerIdentity::Model(path) = &self.identity {
             anyhow::ensure!(
                 path.exists() || builtin::is_named(path),
-                "no player is called `{}`: expected random, heuristic, untrained, builtin, or a folder that `riftmesh train` wrote",
+                "no player is called `{}`: expected {NAMES}, or a folder that `riftmesh train` wrote",
                 path.display()
             );
         }
@@ -212,8 +205,7 @@ impl PlayerArg {
         add_model: impl FnOnce(&Path) -> anyhow::Result<BlobHash>,
     ) -> anyhow::Result<Player> {
         let model = match self.identity()? {
-            PlayerIdentity::Random => return Ok(Player::Random),
-            PlayerIdentity::Heuristic => return Ok(Player::Heuristic),
+            PlayerIdentity::Fixed(engine) => return Ok(Player::from(*engine)),
             PlayerIdentity::Untrained => None,
             PlayerIdentity::Model(path) => Some(add_model(path)?),
             PlayerIdentity::External { .. } => anyhow::bail!("a job cannot run `{self}`"),
@@ -249,6 +241,7 @@ mod tests {
         for text in [
             "random",
             "heuristic",
+            "two-turn",
             "untrained@0",
             "runs/a@64",
             "user@host/model@8",

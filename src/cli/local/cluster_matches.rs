@@ -12,11 +12,11 @@ use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, ConfigurationName, JobId, NetShape, Seed};
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_rules::Configuration;
-use riftmesh_selfplay::runner::judge::{job_sizes, seating};
+use riftmesh_selfplay::runner::judge::{job_sizes, match_terms, seating};
 use riftmesh_statemachine::Reply;
 use riftmesh_statemachine::job::{JobKind, JobPhase, JobSpec, Output, Player};
 use riftmesh_statemachine::query::QueueView;
-use riftmesh_statemachine::terms::{JobRequest, Terms};
+use riftmesh_statemachine::terms::JobRequest;
 
 use crate::builtin;
 use crate::cli::common::model_files::read_model;
@@ -151,6 +151,7 @@ impl ClusterMatches {
         let configuration = Configuration::try_from(&settings.configuration)?;
         let seating = seating(candidate, opponent);
         let sizes = job_sizes(configuration, seating, settings.games, jobs);
+        let terms = match_terms(candidate, opponent);
         let jobs = sizes.iter().map(|&games| {
             let (candidate, opponent) = (candidate.clone(), opponent.clone());
             let payload = Payload::Evaluate {
@@ -170,7 +171,7 @@ impl ClusterMatches {
                     priority: PRIORITY,
                     ..plain
                 },
-                terms: Terms::default(),
+                terms: terms.clone(),
             }
         });
         let order = Order::SubmitJobs {

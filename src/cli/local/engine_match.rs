@@ -17,7 +17,6 @@ use super::bar::Bar;
 use super::runner::LocalRunner;
 use crate::cli::common::player::{PlayerArg, PlayerIdentity};
 use crate::cli::play::players::Opponent;
-use riftmesh_selfplay::engine::game::legal_moves;
 
 /// The number of games after which `untrained` gets a new network.
 const GAMES_PER_UNTRAINED: u32 = 10;
@@ -148,11 +147,7 @@ impl EngineMatch<'_> {
         while let Some(seat) = position.to_move()
             && !self.runner.stopped()
         {
-            let action = match legal_moves(&position)[..] {
-                [forced] => forced,
-                _ => sides[usize::from(!seats[seat.index()])].action(&position, &mut rng)?,
-            };
-            position.apply(action);
+            position = sides[usize::from(!seats[seat.index()])].turn(&position, &mut rng)?;
         }
         Ok(position
             .outcome()
@@ -163,14 +158,13 @@ impl EngineMatch<'_> {
 /// Returns a job's player that gets the same seats as `player`. Programs are seated like networks.
 fn seated_as(player: &PlayerArg) -> anyhow::Result<Player> {
     Ok(match player.identity()? {
-        PlayerIdentity::Random => Player::Random,
-        PlayerIdentity::Heuristic => Player::Heuristic,
+        PlayerIdentity::Fixed(engine) => Player::from(*engine),
         _ => Player::new(None, Default::default(), 0),
     })
 }
 
-/// Plays as many random decisions as a match against the heuristic player does.
-fn opening(configuration: Configuration, seed: Seed) -> Position {
+/// Plays as many random decisions as any other match does.
+pub(super) fn opening(configuration: Configuration, seed: Seed) -> Position {
     let (mut rng, settings) = (StdRng::seed_from_u64(seed.0), MatchSettings::default());
     let mut decision = Decision::start(configuration, RuleOptions::default());
     for _ in 0..rng.random_range(settings.opening_min..=settings.opening_max) {

@@ -13,7 +13,9 @@ use crate::output::{json, print_text};
 /// Options of `match`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A player is `random`, `heuristic`, `untrained`, `builtin` or a model's folder or manifest.
+`two-turn` searches two whole turns, `racer` eliminates a ring in every turn, and `wall-builder`
+walls off corners. They need no network, like `random` and `heuristic`.
+A network is `untrained`, `builtin` or a model's folder or manifest.
 Append `@64` to set its simulations per decision: a number, throughput, standard, quality or
 ultimate; 0 means no search.
 `untrained` uses a new network every ten games. The search is Gumbel AlphaZero unless an engine
@@ -21,8 +23,8 @@ follows the number: mcts, nnue-guided, nn-descent, mixed, or a weighted list.
 `engine:PROGRAM ARGUMENTS` is any program that speaks the protocol of `riftmesh engine`.
 
 Examples:
-  riftmesh match hex8_2p runs/net-2 heuristic
-  riftmesh match hex8_2p champion@64 heuristic --games 1000 --cluster
+  riftmesh match hex8_2p runs/net-2 two-turn
+  riftmesh match hex8_2p champion@64 two-turn --games 1000 --cluster
   riftmesh match hex8_2p runs/net-2@64 runs/net-1@64 --games 200 --json
   riftmesh match hex8_2p runs/net-2@64,nn-descent runs/net-2@64,gumbel=9,random=1")]
 pub struct MatchArgs {

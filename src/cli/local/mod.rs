@@ -10,6 +10,7 @@ pub mod measure;
 pub mod output_dir;
 pub mod runner;
 pub mod selfplay;
+pub mod tactics;
 pub mod tournament;
 pub mod train;
 pub mod transfer;

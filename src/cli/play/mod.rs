@@ -16,7 +16,7 @@ use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use riftmesh_base::Seed;
+use riftmesh_base::{Engine, Seed};
 use riftmesh_learning::NetShape;
 use riftmesh_learning::device::choice::DeviceChoice;
 use riftmesh_rules::{Configuration, Position, RuleOptions};
@@ -42,7 +42,7 @@ At the prompt, `help` lists what can be typed.")]
 pub struct PlayArgs {
     /// Board and players, such as `hex8_2p`
     configuration: Configuration,
-    /// Opponent in the other seats: random, heuristic, builtin, a model such as `runs/net@64` (see
+    /// Opponent in the other seats: builtin, two-turn, a model such as `runs/net@64`, another player (see
     /// `riftmesh match --help`), or `nobody` to play every seat yourself
     #[arg(long, value_name = "PLAYER", default_value = "builtin")]
     #[arg(value_parser = OsStringValueParser::new().try_map(Against::parse))]
@@ -99,7 +99,7 @@ pub fn run(args: &PlayArgs) -> anyhow::Result<Exit> {
     let mut game = InteractiveGame {
         opponent: match &args.against {
             // A placeholder: the computer has no seat.
-            Against::Nobody => Opponent::Heuristic,
+            Against::Nobody => Opponent::Fixed(Engine::Random),
             Against::Player(player) => Opponent::new(
                 player,
                 args.configuration,
@@ -164,8 +164,8 @@ impl InteractiveGame {
                     print_line(&self.session.board());
                 }
                 PlayEffect::Hint => {
-                    let action =
-                        Opponent::Heuristic.action(self.session.position(), &mut self.rng)?;
+                    let action = Opponent::Fixed(Engine::Heuristic)
+                        .action(self.session.position(), &mut self.rng)?;
                     print_line(&self.session.hint(action));
                 }
                 PlayEffect::Save { path, replace } => match parse_path(path) {

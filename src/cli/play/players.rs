@@ -2,8 +2,8 @@
 
 use anyhow::Context;
 use rand::Rng;
-use riftmesh_base::Seed;
 use riftmesh_base::build::name_and_version;
+use riftmesh_base::{Engine, Seed};
 use riftmesh_learning::NetShape;
 use riftmesh_learning::decision::Decision;
 use riftmesh_learning::device::choice::{Backend, DeviceChoice};
@@ -11,18 +11,18 @@ use riftmesh_learning::players::engine::{Play, Turn, without_noise};
 use riftmesh_learning::players::evaluator::NetEvaluator;
 use riftmesh_learning::train::untrained;
 use riftmesh_rules::{Action, Configuration, Position};
-use riftmesh_search::{Search, heuristic_action, random_action, run};
+use riftmesh_search::turns::is_between_turns;
+use riftmesh_search::{Search, fixed_action, run};
 
 use crate::cli::common::model_files::read_model;
 use crate::cli::common::player::{PlayerArg, PlayerIdentity};
 use riftmesh_selfplay::engine::external::ExternalEngine;
+use riftmesh_selfplay::engine::game::legal_moves;
 
 /// A computer player.
 pub enum Opponent {
-    /// Uniform choice over the legal actions.
-    Random,
-    /// The one-ply heuristic.
-    Heuristic,
+    /// An engine that needs no network.
+    Fixed(Engine),
     /// Another program.
     External(ExternalEngine),
     /// A network, searched without noise.
@@ -46,8 +46,7 @@ impl Opponent {
         seed: Seed,
     ) -> anyhow::Result<Self> {
         let checkpoint = match player.identity()? {
-            PlayerIdentity::Random => return Ok(Self::Random),
-            PlayerIdentity::Heuristic => return Ok(Self::Heuristic),
+            PlayerIdentity::Fixed(engine) => return Ok(Self::Fixed(*engine)),
             PlayerIdentity::External {
                 command,
                 simulations,
@@ -73,14 +72,27 @@ impl Opponent {
     /// # Errors
     /// Fails if another program gives no legal move.
     pub fn action(&mut self, position: &Position, rng: &mut impl Rng) -> anyhow::Result<Action> {
-        let mut legal = Vec::new();
-        position.legal(&mut legal);
-        match self {
-            Self::Random => Ok(random_action(&legal, rng)),
-            Self::Heuristic => Ok(heuristic_action(position, &legal, rng)),
-            Self::External(engine) => engine.action(position),
-            Self::Network { evaluator, play } => {
-                decided(position, evaluator, play, rng).context("the game is over")
+        let action = match self {
+            Self::Fixed(engine) => fixed_action(*engine, position, &legal_moves(position), rng),
+            Self::External(engine) => Some(engine.action(position)?),
+            Self::Network { evaluator, play } => decided(position, evaluator, play, rng),
+        };
+        action.context("the game is over")
+    }
+
+    /// Plays the rest of a turn without the pie rule, and returns its end.
+    ///
+    /// # Errors
+    /// Fails like [`Self::action`].
+    pub fn turn(&mut self, position: &Position, rng: &mut impl Rng) -> anyhow::Result<Position> {
+        let mut end = position.clone();
+        loop {
+            end.apply(match legal_moves(&end)[..] {
+                [forced] => forced,
+                _ => self.action(&end, rng)?,
+            });
+            if is_between_turns(&end) {
+                return Ok(end);
             }
         }
     }

@@ -67,7 +67,7 @@ pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
             "MODELS",
             "CHAMPION",
             "ELO",
-            "BEATS HEURISTIC",
+            "BEATS TWO-TURN",
         ];
         table(&header, configurations.iter().filter_map(latest));
         print_line("Elo is over the first champion, with 95 % intervals");
@@ -85,6 +85,8 @@ pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
 
 fn latest(curve: &CurveAnswer) -> Option<Vec<String>> {
     let point = curve.points.last()?;
+    // Not every champion meets the search of two turns.
+    let mut measured = curve.points.iter().rev().map(|it| it.against_two_turn);
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     Some(vec![
         curve.configuration.to_string(),
@@ -93,7 +95,7 @@ fn latest(curve: &CurveAnswer) -> Option<Vec<String>> {
         point.model.unwrap_or(0).to_string(),
         or_dash(point.champion.map(|number| format!("#{number}"))),
         or_dash(point.elo.zip(point.elo_error).map(with_margin)),
-        win_rate(point.against_heuristic),
+        win_rate(measured.find(|wins| wins.games > 0).unwrap_or_default()),
     ])
 }
 
@@ -147,9 +149,7 @@ impl CurveCharts<'_> {
     fn strength(&self) -> [Option<ReportChart>; 2] {
         let wins = [
             self.by_champion("against random", |point| point.against_random.percent()),
-            self.by_champion("against the heuristic", |point| {
-                point.against_heuristic.percent()
-            }),
+            self.by_champion("against two-turn", |point| point.against_two_turn.percent()),
         ];
         [
             self.chart(

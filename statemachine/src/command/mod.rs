@@ -360,8 +360,12 @@ impl Body {
                 verb: DataVerb::WriteOff(_),
                 ..
             } => 10,
-            Self::Complete { outputs, .. } if outputs.iter().any(Output::counts_openings) => 10,
-            Self::ReportMatch { result, .. } if !added::is_default(&result.openings) => 10,
+            Self::Complete { outputs, .. } if outputs.iter().any(Output::needs_level_10) => 10,
+            Self::ReportMatch { result, .. } if result.needs_level_10() => 10,
+            Self::Data {
+                verb: DataVerb::Record(sample),
+                ..
+            } if !added::is_default(&sample.against_two_turn) => 10,
             Self::RejectModel { reason, .. } | Self::Rollback { reason, .. }
                 if matches!(reason.value(), Some(ModelReason::TestedInPairs { .. })) =>
             {

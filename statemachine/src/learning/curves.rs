@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use riftmesh_base::{ConfigurationName, Millis};
 use serde::{Deserialize, Serialize};
 
+use crate::form::added;
 use crate::state::State;
 
 /// The maximum number of points per configuration. Changing it needs a new level.
@@ -37,6 +38,9 @@ pub struct CurveSample {
     pub against_heuristic: (u64, u64),
     /// Statistics of some of the newest games.
     pub recent: GameTally,
+    /// The champion's wins and games against the search of two turns. Needs level 10.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub against_two_turn: (u64, u64),
 }
 
 /// Sums over a sample of games.

@@ -15,6 +15,8 @@ use crate::state::State;
 pub const LISTS_LABEL: &str = "riftmesh.lists";
 /// A label that every session which reads networks of version 2 implies.
 pub const NETWORKS_2_LABEL: &str = "riftmesh.networks-2";
+/// A label of the workers that run jobs with a recipe. It is no ability, which a leader at level 9 would refuse.
+pub const RECIPES_LABEL: &str = "riftmesh.recipes";
 /// A label that every session without a CUDA device implies from level 8 on.
 pub const CPU_LABEL: &str = "riftmesh.cpu";
 /// The setting that holds the version of new networks. From level 9 on, its value decides who is granted jobs.

@@ -31,8 +31,16 @@ pub enum Output {
 }
 
 impl Output {
-    pub(crate) fn counts_openings(&self) -> bool {
-        matches!(self, Self::Match(result) if !added::is_default(&result.openings))
+    pub(crate) fn needs_level_10(&self) -> bool {
+        matches!(self, Self::Match(result) if result.needs_level_10())
+    }
+}
+
+impl MatchRecord {
+    pub(crate) fn needs_level_10(&self) -> bool {
+        !added::is_default(&self.openings)
+            || self.candidate.needs_level_10()
+            || self.opponent.needs_level_10()
     }
 }
 
@@ -96,7 +104,8 @@ pub enum Player {
         /// Simulations per decision; 0 plays the bare policy.
         simulations: u32,
     },
-    /// A network that plays with an engine other than Gumbel search, or with a mix of engines.
+    /// A network that plays with an engine other than Gumbel search, or with a mix of engines. `two-turn`, `racer` and
+    /// `wall-builder` play without one.
     Engine {
         /// The engines and their weights.
         engines: EngineMix,
@@ -113,6 +122,13 @@ impl Player {
         let simulations = match engines.sole() {
             Some(Engine::Random) => return Self::Random,
             Some(Engine::Heuristic) => return Self::Heuristic,
+            Some(Engine::TwoTurn | Engine::Racer | Engine::WallBuilder) => {
+                return Self::Engine {
+                    engines,
+                    model: None,
+                    simulations: 0,
+                };
+            }
             Some(Engine::PolicyOnly) => 0,
             Some(Engine::Gumbel) => simulations,
             Some(Engine::Mcts | Engine::NnueGuided | Engine::NnDescent) | None => {
@@ -127,6 +143,22 @@ impl Player {
             Some(model) => Self::Model { model, simulations },
             None => Self::Untrained { simulations },
         }
+    }
+
+    /// Returns the engine of a player that needs no network, and whose strength therefore never changes.
+    pub fn fixed(&self) -> Option<Engine> {
+        match self {
+            Self::Random => Some(Engine::Random),
+            Self::Heuristic => Some(Engine::Heuristic),
+            Self::Engine { engines, .. } => engines.sole().filter(|it| Engine::RIVALS.contains(it)),
+            Self::Untrained { .. } | Self::Model { .. } => None,
+        }
+    }
+
+    /// True if the player uses an engine whose name builds before level 10 cannot read.
+    pub fn needs_level_10(&self) -> bool {
+        let is_new = |(engine, _)| Engine::RIVALS.contains(&engine);
+        matches!(self, Self::Engine { engines, .. } if engines.shares().any(is_new))
     }
 
     /// Returns the simulations per decision; 0 for players that do not search.
@@ -149,6 +181,13 @@ impl Player {
     }
 }
 
+/// For engines that do not search: the budget is zero.
+impl From<Engine> for Player {
+    fn from(engine: Engine) -> Self {
+        Self::new(None, EngineMix::only(engine), 0)
+    }
+}
+
 impl fmt::Display for Player {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -156,6 +195,7 @@ impl fmt::Display for Player {
             Self::Heuristic => f.write_str("heuristic"),
             Self::Untrained { simulations } => write!(f, "untrained@{simulations}"),
             Self::Model { model, simulations } => write!(f, "{}@{simulations}", model.short()),
+            Self::Engine { engines, .. } if self.fixed().is_some() => engines.fmt(f),
             Self::Engine {
                 engines,
                 model,

@@ -8,6 +8,7 @@ use imbl::OrdMap;
 use super::ending::ENDING_BYTES_MAX;
 use crate::bounds::{KEPT_BYTES_MAX, TASK_ROOM_BYTES};
 use crate::cause::Cause;
+use crate::cluster::roster::abilities::RECIPES_LABEL;
 use crate::command::Body;
 use crate::queue::job::table::weight;
 use crate::queue::job::{JobPhase, StoredJob};
@@ -81,6 +82,15 @@ impl State {
                 for record in records.filter(|record| self.queue.by_key(record).is_none()) {
                     more += weight(&record);
                     self.check_task_room(&record.terms.tenant, more)?;
+                }
+                Ok(())
+            }
+            // Voters of level 9 could not read the results of jobs that only newer workers run.
+            Body::Submit(submission) if !self.has_level_10() => {
+                let mut terms = submission.jobs.iter().map(|job| &job.request.terms);
+                if terms.any(|terms| terms.labels.iter().any(|label| label == RECIPES_LABEL)) {
+                    let (current, needed) = (self.level(), 10);
+                    return Err(Cause::LevelTooLow { current, needed });
                 }
                 Ok(())
             }
