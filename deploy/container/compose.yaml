@@ -19,15 +19,15 @@ services:
     <<: *voter
     command: [--name, a, --api, "0.0.0.0:7443"]
     ports: ["127.0.0.1:7443:7443"]
-    volumes: ["voter-a:/data", "secret:/secret:ro"]
+    volumes: ["a:/data", "secret:/secret:ro"]
   b:
     <<: *voter
     command: [--name, b]
-    volumes: ["voter-b:/data", "secret:/secret:ro"]
+    volumes: ["b:/data", "secret:/secret:ro"]
   c:
     <<: *voter
     command: [--name, c]
-    volumes: ["voter-c:/data", "secret:/secret:ro"]
+    volumes: ["c:/data", "secret:/secret:ro"]
   worker:
     <<: *node
     command: [node, run, --seeds, "a,b,c"]
@@ -38,6 +38,6 @@ services:
 
 volumes:
   secret:
-  voter-a:
-  voter-b:
-  voter-c:
+  a:
+  b:
+  c:

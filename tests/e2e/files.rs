@@ -304,6 +304,12 @@ fn names_a_loss_that_a_backup_mends(site: &Site, backups: &Path, files: &[String
         lost["summary"].as_str().unwrap().contains("the champion"),
         "{lost}"
     );
+    // A new backup must name what only the folder still has, or pruning would delete it.
+    site.order(&format!("backup create {}", backups.display()));
+    let manifests = fs::read_dir(backups.join("backups")).unwrap();
+    let newest = manifests.map(|entry| entry.unwrap().path()).max().unwrap();
+    let newest = fs::read_to_string(newest).unwrap();
+    assert!(files.iter().all(|hash| newest.contains(hash)), "{newest}");
     for hash in files {
         fs::copy(
             backups.join("files").join(&hash[..2]).join(hash),

@@ -178,8 +178,12 @@ impl FileSurvey {
 
     /// True if so many stores are full that new files cannot get their copies for much longer.
     pub fn is_full(&self) -> bool {
-        let roomy = self.lasting_stores().filter(|store| !is_full(store));
-        roomy.count() < self.lasting_stores().count().min(COPIES)
+        // A rental's small store, or one that is gone, must not hold up the whole cluster.
+        let counts = |(node, ..): &(NodeId, u64, u64)| {
+            self.fleet.is_running(*node) && !self.fleet.distrusted.contains(node)
+        };
+        let stores = || self.lasting_stores().filter(counts);
+        stores().filter(|store| !is_full(store)).count() < stores().count().min(COPIES)
     }
 
     fn lasting_stores(&self) -> impl Iterator<Item = (NodeId, u64, u64)> {

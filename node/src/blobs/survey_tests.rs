@@ -288,6 +288,16 @@ fn the_window_comes_before_old_games_and_a_lack_of_room_is_named() {
 }
 
 #[test]
+fn a_rentals_full_store_holds_up_nobody() {
+    let mut world = World::new(&[("a", 1 << 30, true), ("b", 1_000, false)]);
+    world.play(20);
+    world.settle();
+    assert!(world.survey().is_full());
+    world.fleet.distrusted.insert(NodeId(2));
+    assert!(!world.survey().is_full());
+}
+
+#[test]
 fn new_files_avoid_a_suspect_store_and_old_ones_stay() {
     let mut world = World::new(&[("a", 1 << 30, true); 3]);
     world.play(50);

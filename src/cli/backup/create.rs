@@ -19,7 +19,7 @@ use riftmesh_statemachine::archive::{ArchiveBatch, walk};
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use serde::Serialize;
 
-use super::folder::{BackupFolder, BackupManifest, VERSION, lacking};
+use super::folder::{BackupFolder, BackupManifest, VERSION, holds_only_games, lacking};
 use crate::cli::Exit;
 use crate::cli::common::nodes::{fetch_members, is_running};
 use crate::cli::common::order::send_order;
@@ -86,8 +86,12 @@ struct Download<'a> {
 pub fn run(args: &CreateArgs) -> anyhow::Result<Exit> {
     let (client, has_games) = (args.ask.client(), !args.without_games);
     let mut current = CurrentState::fetch(&client)?;
-    let folder = BackupFolder::create(&args.folder)?;
     let cluster = current.saved.file.origin.cluster;
+    ensure!(
+        cluster.is_some(),
+        "this cluster is not founded until all its first voters have answered"
+    );
+    let folder = BackupFolder::create(&args.folder)?;
     if let Some(newest) = folder.names()?.pop() {
         ensure!(
             folder.manifest(&newest)?.cluster == cluster,
@@ -180,9 +184,11 @@ impl Download<'_> {
     ) -> anyhow::Result<BTreeSet<BlobHash>> {
         let table = state.file_table();
         self.files.retain(|file| table.get(*file).is_some());
-        let wanted = lacking(state, &self.files, has_games, running)
-            .files
-            .into_iter();
+        // Games that the cluster has lost are wanted too, because the folder may have their last copy.
+        let wanted = state.loss(|file, record| {
+            self.files.contains(&file) || (!has_games && holds_only_games(record))
+        });
+        let wanted = wanted.files.into_iter();
         let mut wanted: Vec<_> = wanted
             .filter_map(|file| Some((file, table.get(file)?)))
             .collect();

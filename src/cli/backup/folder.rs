@@ -13,7 +13,7 @@ use clap::Args;
 use riftmesh_base::limits::BLOB_BYTES_MAX;
 use riftmesh_base::{BlobHash, ClusterId, Millis, NodeId};
 use riftmesh_statemachine::State;
-use riftmesh_statemachine::files::{FileLoss, FileOwner};
+use riftmesh_statemachine::files::{FileLoss, FileOwner, FileRecord};
 use riftmesh_storage::format::is_user_file;
 use riftmesh_userio::output::{Replace, write_file};
 use serde::{Deserialize, Serialize};
@@ -53,13 +53,17 @@ pub fn lacking(
     has_games: bool,
     running: &BTreeSet<NodeId>,
 ) -> FileLoss {
-    let is_games =
-        |owner: &FileOwner| matches!(owner, FileOwner::Games(_) | FileOwner::OldGames(_));
     let could_give = |node: &NodeId| state.is_store(*node) || running.contains(node);
     state.loss(|file, record| {
         let are_games_due = has_games && record.holders.iter().any(could_give);
-        files.contains(&file) || (!are_games_due && record.owners.iter().all(is_games))
+        files.contains(&file) || (!are_games_due && holds_only_games(record))
     })
+}
+
+/// True if nothing but a ledger needs the file.
+pub fn holds_only_games(record: &FileRecord) -> bool {
+    let mut owners = record.owners.iter();
+    owners.all(|owner| matches!(owner, FileOwner::Games(_) | FileOwner::OldGames(_)))
 }
 
 /// The options that name one backup.

@@ -333,7 +333,7 @@ async fn order(
     let state = node.confirmed().await;
     let state = state.map_err(|error| AnswerError::Unknown(error.to_string()))?;
     let job = node
-        .described(&viewer, &state, viewer.find(&state, id)?)
+        .described(viewer, &state, viewer.find(&state, id)?)
         .await?;
     Ok(node.responder.linearizable(job))
 }

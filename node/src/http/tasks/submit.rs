@@ -538,7 +538,7 @@ async fn submit_checked(
     let state =
         state.map_err(|error| AnswerError::Unknown(format!("{id} is submitted, but {error}")))?;
     let job = node
-        .described(&viewer, &state, viewer.find(&state, id)?)
+        .described(viewer, &state, viewer.find(&state, id)?)
         .await;
     let job =
         job.map_err(|error| AnswerError::Unknown(format!("{id} is submitted, but {error}")))?;

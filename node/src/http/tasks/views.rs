@@ -248,7 +248,7 @@ pub fn why(state: &State, job: &StoredJob) -> WhyAnswer {
         }
         JobState::Leased(lease) => format!("runs on {}", name_of(state, lease.node)),
         JobState::Ready if state.are_results_full(&job.terms.tenant) => {
-            "waits, because its tenant's results fill their room; `riftmesh job delete` some"
+            "waits, because its tenant has no room for more results; `riftmesh job delete` makes some"
                 .to_owned()
         }
         JobState::Ready if state.is_held_back(job.id) => {
