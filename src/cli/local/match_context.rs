@@ -7,7 +7,7 @@ use clap::Args;
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{ConfigurationName, JobId};
 use riftmesh_learning::NetShape;
-use riftmesh_learning::matches::stats::MatchScore;
+use riftmesh_learning::matches::stats::{ELO_PER_LOGIT, MatchScore};
 use riftmesh_rules::Configuration;
 use riftmesh_selfplay::runner::assignment::JobOutput;
 use riftmesh_selfplay::runner::judge::seating;
@@ -65,6 +65,7 @@ pub(super) struct MatchResult {
     chance: f64,
     /// The 95 % Wilson interval of the win rate.
     interval: (f64, f64),
+    /// The lead over a player who wins as often as chance gives.
     elo: f64,
     /// Half the width of the 95 % interval of `elo`.
     elo_error: f64,
@@ -172,7 +173,7 @@ impl<'a> MatchContext<'a> {
             rate: score.rate(),
             chance,
             interval: score.wilson(),
-            elo,
+            elo: elo - ELO_PER_LOGIT * (chance / (1.0 - chance)).ln(),
             elo_error,
             seconds: begin.elapsed().as_secs_f64(),
             stopped: self.is_stopped(),
