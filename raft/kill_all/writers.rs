@@ -119,14 +119,14 @@ impl Writer {
         lock(&self.ledger.sent).insert(payload.clone());
         let configuration = "hex8_2p".parse().map_err(|e| format!("{e:?}"))?;
         let job = JobSpec::plain(JobKind::Selfplay, configuration, payload.clone());
-        let ask = Request::Propose(Command {
+        let ask = Request::Propose(Box::new(Command {
             origin: Some(Origin {
                 // A unique client id per writer and round.
                 client: self.round << 16 | self.number as u64 | 1 << 63,
                 seq,
             }),
             body: Body::submit(vec![job]),
-        });
+        }));
         let until = Instant::now() + OUTCOME_MAX;
         let mut to = self.number;
         while Instant::now() < until {

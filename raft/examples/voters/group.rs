@@ -202,7 +202,7 @@ impl Clients {
 
     /// Proposes `body` on voter `to` and returns the reply.
     pub async fn propose(&self, caller: usize, to: usize, body: Body) -> Result<Reply, String> {
-        let ask = Request::Propose(LogCommand { origin: None, body });
+        let ask = Request::Propose(Box::new(LogCommand { origin: None, body }));
         match self.ask(caller, to, &ask).await? {
             Response::Applied(_, Reply::Refused(refusal)) => Err(refusal.to_string()),
             Response::Applied(_, reply) => Ok(reply),

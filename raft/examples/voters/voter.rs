@@ -29,7 +29,7 @@ const READ_MAX: Duration = Duration::from_secs(1);
 /// A request to a voter.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
-    Propose(Command),
+    Propose(Box<Command>),
     /// A linearizable read of a setting.
     Read(String),
     Status,
@@ -169,7 +169,7 @@ impl Handler for Serve {
 impl Serve {
     async fn answer(&self, ask: Request) -> Response {
         match ask {
-            Request::Propose(command) => match self.0.propose(command, PROPOSE_MAX).await {
+            Request::Propose(command) => match self.0.propose(*command, PROPOSE_MAX).await {
                 Ok((index, reply)) => Response::Applied(index, reply),
                 Err(ProposeError::NotLeader { .. }) => Response::NotHere,
                 Err(error) => Response::Failed(error.to_string()),

@@ -55,7 +55,7 @@ pub(super) fn build_wall(
     for corner in corners(geometry).iter() {
         let within = |most| cells(geometry, |cell| steps(geometry, corner, cell) <= most);
         plans.extend([1, 2].map(|far| (within(far - 1), within(far) - within(far - 1))));
-        site = site | within(2);
+        site |= within(2);
     }
     let narrow = |position: &Position, actions: &mut Vec<Action>| {
         if position.phase() == Phase::Placement {
@@ -69,8 +69,8 @@ pub(super) fn build_wall(
         let (mut closed, mut others) = (CellSet::EMPTY, CellSet::EMPTY);
         let own = end.stacks_of(seat);
         for seat in end.configuration().seats() {
-            closed = closed | end.territory_of(seat);
-            others = others | (end.stacks_of(seat) - own);
+            closed |= end.territory_of(seat);
+            others |= end.stacks_of(seat) - own;
         }
         let turns_left = |&(inside, wall): &(CellSet, CellSet)| {
             let gaps = (wall - closed - end.markers_of(seat)).len();
