@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Trains the networks of src/builtin in 267 processor minutes:  bash bench/builtin.sh target/release/riftmesh runs/builtin
+# Trains the networks of src/builtin in 267 minutes of one core:  bash bench/builtin.sh target/release/riftmesh runs/builtin
 # It writes them to the folder `networks` there. Timing decides the order of jobs, so every run gives other weights.
 # Without a folder, it measures the binary's networks at the budget of level 8, in about 7 processor minutes.
 set -euo pipefail
@@ -20,19 +20,22 @@ if [[ -z "$runs" ]]; then
 fi
 mkdir -p "$runs/networks"
 
-# Takes a configuration, the network to start from or nothing, and the minutes at which a network is kept.
+# Takes a configuration, the network to start from or nothing, and the minutes to learn. A second call learns on.
 learn() {
-    local configuration="$1" teacher="$2" last="${*: -1}"
-    RAYON_NUM_THREADS=1 python3 "$(dirname "$0")/ladder.py" "$binary" --configuration "$configuration" \
-        --minutes "${@:3}" --dir "$runs/$configuration" --up="${teacher:+--from '$runs/$teacher'}"
-    cp -r "$runs/$configuration/$configuration-$last" "$runs/networks/$configuration"
+    RAYON_NUM_THREADS=1 "$binary" up --voters 1 --slots 1 --configuration "$1" --dir "$runs/$1" --port 7900 \
+        ${2:+--from "$runs/networks/$2"} &
+    sleep "$3m"
+    rm -rf "${runs:?}/networks/$1"
+    "$binary" model export latest --out "$runs/networks/$1" --addr 127.0.0.1:7900
+    kill $! && wait
 }
 
 learn hex8_2p "" 10
-learn hex8_3p networks/hex8_2p 15
-learn hex8_4p networks/hex8_3p 10
-learn square8_2p "" 40 100
-learn square8_3p square8_2p/square8_2p-40 6
-learn square8_4p networks/square8_3p 6
+learn hex8_3p hex8_2p 15
+learn hex8_4p hex8_3p 10
+learn square8_2p "" 40
+learn square8_3p square8_2p 6
+learn square8_4p square8_3p 6
+learn square8_2p "" 60
 learn square19_2p "" 60
 learn hexagonal_2p "" 60

@@ -53,14 +53,6 @@ def seconds_and_bytes(pid: int) -> tuple[float, int]:
     return sum(map(int, fields[11:13])) / TICKS_PER_SECOND, int(fields[21]) * PAGE_BYTES
 
 
-def processor_seconds(pid: int) -> float:
-    """Returns the time of a process and all its descendants. A process that has ended counts in its parent."""
-    with contextlib.suppress(OSError):
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        return sum(map(int, fields[11:15])) / TICKS_PER_SECOND + sum(map(processor_seconds, children(pid)))
-    return 0
-
-
 class Run:
     """A running cluster and the measurements so far."""
 

@@ -1,6 +1,6 @@
 //! The parameters of each kind of job, carried as JSON in `JobSpec::payload`.
 
-use riftmesh_base::{BlobHash, EngineMix, JobId, NetShape, Seed};
+use riftmesh_base::{BlobHash, EngineMix, JobId, NetShape, Recipe, Seed};
 use riftmesh_search::{SIMULATIONS_MAX, TemperatureSchedule};
 use riftmesh_statemachine::job::{JobKind, Player};
 use schemars::JsonSchema;
@@ -44,8 +44,7 @@ pub enum Payload {
         /// The engines that choose moves. Only searched decisions become rows.
         #[serde(default, skip_serializing_if = "is_default")]
         engine: EngineMix,
-        /// The temperature for sampling moves. `None` samples the opening moves by visit count, with an opening length
-        /// that depends on the board size.
+        /// The temperature for sampling moves. Without one, the search chooses if there is a `recipe`.
         #[serde(default, skip_serializing_if = "is_default")]
         temperature: Option<TemperatureSchedule>,
         /// The training progress from 0 to 100, for temperature schedules that depend on it.
@@ -55,6 +54,9 @@ pub enum Payload {
         /// True if the second of two players may swap seats after the first turn.
         #[serde(default, skip_serializing_if = "is_default")]
         pie_rule: bool,
+        /// The rules of openings and searches. Without them, they follow from the board and the network.
+        #[serde(default, skip_serializing_if = "is_default")]
+        recipe: Option<Recipe>,
     },
     /// Training on a window of self-play games.
     Train(TrainParameters),
@@ -121,6 +123,9 @@ pub struct TrainParameters {
     pub batch: u32,
     /// The total number of accepted rows when the job was planned.
     pub rows: u64,
+    /// The rules of training, which the manifest records. Without them, the usual ones apply.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub recipe: Option<Recipe>,
 }
 
 impl Payload {
@@ -159,8 +164,10 @@ impl Payload {
                 full_percent,
                 engine,
                 progress_percent,
+                recipe,
                 ..
             } => {
+                recipe.iter().try_for_each(Recipe::check)?;
                 // Only searched decisions become rows, so a search without simulations yields no training data.
                 let searches = engine.shares().any(|(engine, _)| engine.searches());
                 within("games", (*games).into(), 1, GAMES_MAX)?;
@@ -174,6 +181,7 @@ impl Payload {
                 within("progress_percent", (*progress_percent).into(), 0, 100)
             }
             Self::Train(order) => {
+                order.recipe.iter().try_for_each(Recipe::check)?;
                 if let Some(rate) = order.rate.filter(|rate| !(*rate > 0.0 && *rate <= 1.0)) {
                     return Err(format!(
                         "`rate` is {rate}: above 0 and up to 1 are possible"
@@ -269,10 +277,12 @@ mod tests {
             temperature: None,
             progress_percent: 0,
             pie_rule: false,
+            recipe: None,
         };
         let json = r#"{"do":"selfplay","beginner":"heuristic","seed":7,"games":16,"simulations":16,"full_percent":25,"shape":"tiny"}"#;
         assert_eq!(payload.to_json(), json);
         assert_eq!(Payload::from_json(json).unwrap(), payload);
+        assert_ne!(payload.job_seed(JobId(1)), payload.job_seed(JobId(2)));
         assert!(Payload::from_json(&json.replace("\"games\"", "\"gmaes\"")).is_err());
         let more =
             r#","engine":"random=1,mcts=9","temperature":"cosine:1:30","progress_percent":50}"#;
@@ -296,6 +306,10 @@ mod tests {
             (
                 selfplay("tiny", "tinyy"),
                 "unknown variant `tinyy`, expected one of `tiny`",
+            ),
+            (
+                selfplay("7", r#"7,"recipe":{"root_visits":0}"#),
+                "`root_visits` is 0: 1 to",
             ),
             (selfplay("gumbel", "gumbal"), "`gumbal` names no engine"),
             (
@@ -331,23 +345,6 @@ mod tests {
             Ok(()),
             "the bare policy plays"
         );
-    }
-
-    #[test]
-    fn jobs_of_one_run_have_different_seeds() {
-        let payload = Payload::Selfplay {
-            beginner: InitialPlayer::Heuristic,
-            seed: Seed(7),
-            games: 16,
-            simulations: 16,
-            full_percent: 25,
-            shape: NetShape::Tiny,
-            engine: EngineMix::default(),
-            temperature: None,
-            progress_percent: 0,
-            pie_rule: false,
-        };
-        assert_ne!(payload.job_seed(JobId(1)), payload.job_seed(JobId(2)));
     }
 
     #[test]

@@ -12,6 +12,7 @@ pub mod engine;
 pub mod histogram;
 pub mod ids;
 pub mod limits;
+pub mod recipe;
 pub mod role;
 mod schema;
 pub mod scope;
@@ -28,6 +29,7 @@ pub use ids::{
     ApiKeyId, BlobHash, ClusterId, ConfigurationName, FencingToken, JobId, JoinTokenId, LogIndex,
     NodeId, ParseIdError, SessionId, Term, TraceId,
 };
+pub use recipe::{OptimizerKind, Recipe};
 pub use role::Role;
 pub use scope::Scope;
 pub use seed::Seed;

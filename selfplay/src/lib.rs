@@ -3,6 +3,7 @@
 mod data;
 #[expect(missing_docs, reason = "most names explain themselves")]
 pub mod engine;
+pub mod experiment;
 pub mod planner;
 mod problems;
 mod promotion;

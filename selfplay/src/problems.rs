@@ -102,7 +102,7 @@ fn nothing_done(
         _ if are_all_too_old => (
             Code::NothingPlanned,
             "been given",
-            "every worker is too old for its networks".to_owned(),
+            "every worker is too old for its jobs".to_owned(),
             "upgrade the workers; `riftmesh members` shows their versions",
         ),
         Some(jobs) => (

@@ -44,6 +44,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "match",
             "tournament",
             "tactics",
+            "experiment",
             "transfer",
             "measure",
             "data",

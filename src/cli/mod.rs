@@ -188,6 +188,8 @@ enum Command {
     /// Make proven positions, and score players on them
     #[command(subcommand)]
     Tactics(local::tactics::TacticsCommand),
+    /// Compare two ways of learning, with several seeds
+    Experiment(local::experiment::ExperimentArgs),
     /// Adapt a trained network to another board or number of players
     Transfer(local::transfer::TransferArgs),
     /// Benchmark a CPU or GPU and check its results
@@ -323,6 +325,7 @@ fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Train(args) => local::train::run(&args),
         Command::Match(args) => local::matches::run(&args),
         Command::Tactics(command) => local::tactics::run(&command),
+        Command::Experiment(args) => local::experiment::run(&args),
         Command::Tournament(args) => local::tournament::run(&args),
         Command::Transfer(args) => local::transfer::run(&args),
         Command::Measure(args) => local::measure::run(&args),

@@ -365,6 +365,42 @@ fn proven_positions_are_made_and_scored() {
 }
 
 #[test]
+fn a_lone_player_that_wins_more_than_chance_gives_has_a_lead_in_elo() {
+    let played = WorkDir::new().json("match hex8_4p builtin@0 heuristic --games 8");
+    let [rate, elo] = ["rate", "elo"].map(|name| played[name].as_f64().unwrap());
+    let lead = 400.0 * (3.0 * rate / (1.0 - rate)).log10();
+    assert!((elo - lead).abs() < 100.0, "{played}");
+}
+
+#[test]
+fn an_experiment_repeats_from_its_seed() {
+    let work_dir = WorkDir::new();
+    let options = "--preset smoke -b optimizer=adamw --seeds 2 --work 0.003 --rounds 1 --games 4 --simulations 2";
+    let [first, second] = ["first", "second"].map(|out| {
+        let answer = work_dir.json(&format!("experiment hex8_2p {options} --out {out}"));
+        let runs = ["a1", "a2", "b1", "b2"]
+            .map(|run| work_dir.json(&format!("model inspect {out}/{run}")));
+        (
+            answer["rounds"][0]["matches"].clone(),
+            runs.map(|run| run["manifest"].clone()),
+        )
+    });
+    assert_eq!(first, second);
+    let (matches, [a1, a2, b1, _]) = first;
+    assert_eq!(matches.as_array().unwrap().len(), 2);
+    assert_ne!(a1["weights"], a2["weights"]);
+    assert_eq!(
+        [&a1["recipe"]["optimizer"], &b1["recipe"]["optimizer"]],
+        ["soap", "adamw"]
+    );
+    assert!(
+        work_dir
+            .refusal("experiment hex8_2p --out first")
+            .contains("first is not empty")
+    );
+}
+
+#[test]
 fn invalid_arguments_are_named_in_the_error() {
     let work_dir = WorkDir::new();
     let says = |line: &str, text: &str| {
@@ -392,6 +428,14 @@ fn invalid_arguments_are_named_in_the_error() {
         "play hex8_2p --against model",
         "no player is called `model`",
     );
+    says(
+        "experiment hex8_2p -b speed=1 --out runs",
+        "-b: `speed` is not one of",
+    );
+    says(
+        "experiment hex8_2p -a draws=0 --out runs",
+        "`0` is not a number from 1 to 100",
+    );
     says("report nothing", "there is no folder nothing");
     fs::create_dir(work_dir.path("empty")).unwrap();
     says("report empty", "no segment, no manifest and no journal");
@@ -409,8 +453,8 @@ fn invalid_arguments_are_named_in_the_error() {
 fn a_seed_gives_the_recorded_games() {
     let work_dir = WorkDir::new();
     for (configuration, expected) in [
-        ("hex8_3p", "8b54d7c64a8c5a18"),
-        ("square8_2p", "75cc560062cd2a94"),
+        ("hex8_3p", "20ae9eb3e6a93dbc"),
+        ("square8_2p", "1f812aee490e2ada"),
     ] {
         let options =
             "--model builtin --games 4 --workers 1 --simulations 16 --seed 3 --device cpu";

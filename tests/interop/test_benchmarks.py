@@ -7,15 +7,11 @@ but one, the peers of `task_speed.py`, and the example `rates`, which needs a bu
 import json
 import os
 import re
-import signal
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
-from harness import BINARY, ROOT, benchmark_result, free_port, program, riftmesh, run_benchmark, wait_for
-from learning_run import children
-from throttle import Throttle
+from harness import BINARY, ROOT, benchmark_result, free_port, program, riftmesh, run_benchmark
 
 NETWORK = ROOT / "bench/frozen/hex8_2p-5"
 SHORT_RUNS = {
@@ -82,11 +78,6 @@ def test_a_benchmark_prints_text(name, tmp_path):
     assert re.search(result, lines(BINARY.parent / "examples" / name, options.format(binary=BINARY), tmp_path)[-1])
 
 
-def test_the_examples_for_tuning_train_and_play(tmp_path):
-    riftmesh("selfplay", "hex8_2p", "--games", "20", "--simulations", "4", "--out", tmp_path)
-    assert lines(BINARY.parent / "examples/fit", "hex8_2p . 2", tmp_path)
-
-
 @pytest.mark.parametrize("script", SHORT_SCRIPTS)
 def test_a_script_prints_its_result(script, tmp_path):
     options, programs, result = SHORT_SCRIPTS[script]
@@ -112,34 +103,3 @@ def test_a_peer_of_the_queue_runs_jobs(peer, tmp_path):
     program(f"{peer}-server")
     [turn] = figures(BINARY.with_name("riftmesh-bench"), f"{peer} --seconds 1 --rounds 1 --slots 16", tmp_path)
     assert turn["jobs"] > 0
-
-
-def test_the_ladder_places_a_run_among_frozen_players(tmp_path):
-    options = f"builtin --minutes 0.05 --games 4 --calibration-games 1 --dir run --port {free_port(2)}".split()
-    command = [sys.executable, ROOT / "bench/ladder.py", BINARY, *options, "--up=--preset smoke --from builtin"]
-    done = run_benchmark(command, tmp_path)
-    assert done.returncode == 0, done.stderr
-    score = json.loads(done.stdout)
-    assert score["wins"] + score["losses"] == 4
-    assert "against builtin@32\n  0.05 min |" in done.stderr
-
-
-def is_stopped(pid):
-    return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "T"
-
-
-def test_the_throttle_stops_only_a_workers_job_and_lets_it_go_on():
-    # Shells stand in for `up`, a worker and a busy job.
-    script = """sh -c '(while :; do :; done) & wait' --role worker & wait"""
-    with subprocess.Popen(["sh", "-c", script], start_new_session=True) as up:
-        try:
-            [worker] = wait_for("the worker", lambda: children(up.pid))
-            [job] = wait_for("the job", lambda: children(worker))
-            throttle = Throttle(up.pid, 0.05)
-            for stopped in (True, False, True):
-                wait_for(f"stopped: {stopped}", lambda stopped=stopped: throttle.poll() or is_stopped(job) == stopped)
-                assert not is_stopped(worker)
-            throttle.release()
-            wait_for("the release", lambda: not is_stopped(job))
-        finally:
-            os.killpg(up.pid, signal.SIGKILL)

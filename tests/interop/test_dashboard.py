@@ -13,6 +13,7 @@ from api_client import wait_for_dates
 from harness import BINARY, Launcher, Server, accessibility_findings, free_port, program, riftmesh, wait_for
 from learning_run import children
 from playwright.sync_api import Browser, Locator, Page, Route, expect
+from tensorboard.backend.event_processing.event_accumulator import EventAccumulator
 
 from riftmesh import Cluster
 
@@ -183,6 +184,20 @@ def test_a_network_downloads_and_a_game_opens(page: Page, learned: Server, tmp_p
     follow(page, "Watch a recent game")
     expect(page).to_have_url(f"{learned.url}/play#hex8_2p/person/person/{'/'.join(moves)}/review0")
     assert not learned.request("/v1/board", {"configuration": "hex8_2p", "moves": moves})["choices"], "it is whole"
+
+
+def test_tensorboard_reads_the_curves_of_a_cluster_and_of_an_experiment(learned: Server, tmp_path: Path) -> None:
+    learned.run("report", "--cluster", "--out", tmp_path / "cluster")
+    [curve] = json.loads((tmp_path / "cluster/curves.json").read_text())
+    rows = EventAccumulator(str(tmp_path / "cluster/hex8_2p")).Reload().Scalars("rows")
+    assert [(it.step, it.value) for it in rows] == [(point["games"], point["rows"]) for point in curve["points"]]
+
+    options = ["--preset", "smoke", "--seeds", "2", "--work", "0.002", "--games", "2", "--simulations", "2"]
+    riftmesh("experiment", "hex8_2p", *options, "--out", tmp_path / "trial")
+    assert [it.step for it in EventAccumulator(str(tmp_path / "trial")).Reload().Scalars("wins_of_b/rate")] == [1000, 2000]
+    last = EventAccumulator(str(tmp_path / "trial/b2")).Reload().Scalars("losses/training_policy")[-1]
+    manifest = json.loads((tmp_path / "trial/b2/manifest").read_text())
+    assert last.value == pytest.approx(manifest["metrics"]["training_policy"])
 
 
 def test_a_report_is_one_page_that_needs_no_server(page: Page, learned: Server, tmp_path: Path) -> None:

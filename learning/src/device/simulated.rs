@@ -1,6 +1,7 @@
 //! A stand-in for a GPU. Everything above [`GpuRuntime`] treats it as a real one.
 //!
-//! It computes on the CPU, unless [`BATCH_TIME`] turns it into a model of a device's timing. [`FAULT`] makes it fail.
+//! It computes as the CPU does, and so plays the same games, unless [`BATCH_TIME`] turns it into a model of a device's
+//! timing. [`FAULT`] makes it fail.
 
 use std::collections::BTreeMap;
 use std::hint::black_box;
@@ -23,7 +24,7 @@ use crate::device::trainer::{CpuTrainer, Trainer, TrainerState};
 use crate::encode::codec::Codec;
 use crate::encode::frame::Frame;
 use crate::net::batch::NetEvaluations;
-use crate::net::cpu::CpuNet;
+use crate::net::cpu::{CpuNet, CpuPrecision};
 use crate::net::infer::{Inference, NetEvaluation, PositionInput, softmax_present};
 use crate::net::weights::{SEATS, Weights};
 use crate::step::loss::{HeadLosses, LossWeights};
@@ -134,7 +135,7 @@ impl GpuSimulation {
             }),
             None => Box::new(ComputingNet {
                 simulation: self,
-                net: CpuNet::new(weights, frame),
+                net: CpuNet::with_precision(weights, frame, CpuPrecision::Int8),
             }),
         }
     }

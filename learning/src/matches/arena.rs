@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
-use riftmesh_base::{Engine, Seed};
-use riftmesh_rules::{Action, Configuration, RuleOptions};
+use riftmesh_base::{Engine, Recipe, Seed};
+use riftmesh_rules::{Action, Board, Configuration, RuleOptions};
 use riftmesh_search::{Evaluation, Evaluator, Game, Leaf, Search, Step};
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,6 @@ use crate::net::weights::Weights;
 use crate::players::engine::{Play, Turn, narrowed, without_noise};
 use crate::players::evaluator::NetEvaluator;
 use crate::players::game_threads;
-use crate::selfplay::focus::ends_in_long_race;
 
 /// A player in a match.
 pub enum MatchPlayer<'a> {
@@ -111,8 +110,6 @@ pub struct MatchSettings {
     pub seating: Seating,
     /// True if the second player may swap seats (pie rule). The random opening is then the first turn.
     pub swap: bool,
-    /// True if Gumbel searches go deep instead of wide, as in focused self-play.
-    pub is_narrow: bool,
     /// Seed of openings and random players.
     pub seed: Seed,
 }
@@ -126,21 +123,19 @@ impl Default for MatchSettings {
             opening_max: 6,
             seating: Seating::Balanced,
             swap: false,
-            is_narrow: false,
             seed: Seed(0),
         }
     }
 }
 
 impl MatchSettings {
-    /// Returns the defaults for two networks with a [trusted policy](crate::selfplay::has_trusted_policy).
-    /// Before a long race, a short opening leaves so little to play for that the same seat mostly wins (ADR 0082).
-    pub fn for_trained_networks(configuration: Configuration) -> Self {
-        let mut settings = Self {
-            is_narrow: true,
-            ..Self::default()
-        };
-        if ends_in_long_race(configuration) {
+    /// Returns the defaults for `configuration`. Two players on a large board soon begin a long race, and a short
+    /// opening leaves so little to play for that the same seat mostly wins.
+    pub fn of(configuration: Configuration) -> Self {
+        let mut settings = Self::default();
+        if configuration.players() == 2
+            && matches!(configuration.board(), Board::Square19 | Board::Hexagonal)
+        {
             (settings.opening_min, settings.opening_max) = (8, 14);
         }
         settings
@@ -339,7 +334,6 @@ struct MatchGame {
     seats: Vec<bool>,
     decision: Decision,
     search: Option<Search<Decision>>,
-    is_narrow: bool,
     rng: Xoshiro256PlusPlus,
 }
 
@@ -370,7 +364,6 @@ impl MatchGame {
                 },
             ),
             search: None,
-            is_narrow: settings.is_narrow,
             rng: Xoshiro256PlusPlus::seed_from_u64(stream.0),
         };
         for _ in 0..length {
@@ -425,8 +418,9 @@ impl MatchGame {
             };
             let settings = match play.turn(&self.decision, &mut self.rng) {
                 Turn::Made(choice) => return Some(choice),
-                Turn::Search(settings) if self.is_narrow => without_noise(narrowed(settings)),
-                Turn::Search(settings) => without_noise(settings),
+                Turn::Search(settings) => {
+                    without_noise(narrowed(settings, Recipe::default().root_visits))
+                }
             };
             self.search = Some(Search::new(self.decision.clone(), settings, &mut self.rng));
         }

@@ -111,6 +111,33 @@ impl MatchScore {
     }
 }
 
+/// Returns the 95 % interval of the win rate in `matches` of equal length, each between two other runs. Runs differ by
+/// their seeds, so it is Student's interval over the matches, but no narrower than the openings allow.
+pub fn interval_over_runs(matches: &[MatchScore]) -> (f64, f64) {
+    const STUDENT_95: [f64; 9] = [
+        12.706, 4.303, 3.182, 2.776, 2.571, 2.447, 2.365, 2.306, 2.262,
+    ];
+    let mut all = MatchScore::default();
+    matches.iter().for_each(|one| all += one);
+    let Some(row) = matches.len().checked_sub(2) else {
+        return (0.0, 1.0);
+    };
+    let (runs, rate) = (matches.len() as f64, all.rate());
+    let quantile = STUDENT_95
+        .get(row)
+        .copied()
+        .unwrap_or(Z_95 + 2.7 / (runs - 1.0));
+    let squares: f64 = matches.iter().map(|one| (one.rate() - rate).powi(2)).sum();
+    let (margin, (low, high)) = (
+        quantile * (squares / (runs - 1.0) / runs).sqrt(),
+        all.wilson(),
+    );
+    (
+        (rate - margin).clamp(0.0, low),
+        (rate + margin).clamp(high, 1.0),
+    )
+}
+
 /// Adds games with the same seating.
 impl std::ops::AddAssign<&Self> for MatchScore {
     fn add_assign(&mut self, other: &Self) {
@@ -133,6 +160,16 @@ mod tests {
 
     fn score(wins: u32, games: u32) -> MatchScore {
         MatchScore::new(wins, games - wins, &[])
+    }
+
+    #[test]
+    fn runs_that_scatter_widen_the_interval() {
+        let percent = |wins: [u32; 3]| {
+            let (low, high) = interval_over_runs(&wins.map(|wins| score(wins, 1_000)));
+            [low, high].map(|share| (1_000.0 * share).round() / 10.0)
+        };
+        assert_eq!(percent([550, 550, 550]), [53.2, 56.8]);
+        assert_eq!(percent([500, 550, 600]), [42.6, 67.4]);
     }
 
     /// Checks the minimum number of wins that puts the Wilson lower bound above 85 % and above 60 %.

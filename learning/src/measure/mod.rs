@@ -13,7 +13,7 @@ use riftmesh_rules::Configuration;
 pub use self::agreement::Disagreement;
 pub use self::jobs::{SelfPlayRate, TrainingRate};
 use crate::device::DeviceFault;
-use crate::device::choice::Backend;
+use crate::device::choice::{Backend, GpuKind};
 use crate::device::matmul;
 use crate::encode::frame::Frame;
 use crate::net::batch::NetEvaluations;
@@ -72,13 +72,14 @@ impl NetBenchmark {
 
     fn network(&self, on_cpu: CpuPrecision) -> Result<Evaluate, DeviceFault> {
         Ok(match self.backend {
-            Backend::Cpu => {
-                let mut net = CpuNet::with_precision(&self.weights, self.frame, on_cpu);
-                Box::new(move |batch, _| Ok(net.infer(batch)))
-            }
-            Backend::Gpu(gpu) => {
+            // The simulated GPU has the CPU's 8 bits, and its 32 are the CPU's too.
+            Backend::Gpu(gpu) if gpu.kind != GpuKind::Simulated || on_cpu == CpuPrecision::Int8 => {
                 let mut net = gpu.runtime().network(gpu, &self.weights, self.frame)?;
                 Box::new(move |batch, size| Ok(net.compute(batch, size)?.evaluations))
+            }
+            Backend::Cpu | Backend::Gpu(_) => {
+                let mut net = CpuNet::with_precision(&self.weights, self.frame, on_cpu);
+                Box::new(move |batch, _| Ok(net.infer(batch)))
             }
         })
     }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use riftmesh_base::limits::MANIFEST_BYTES_MAX;
-use riftmesh_base::{BlobHash, ConfigurationName, Seed};
+use riftmesh_base::{BlobHash, ConfigurationName, Recipe, Seed};
 use riftmesh_userio::json::{self, JsonTextError};
 use riftmesh_userio::text::decode_text;
 use safetensors::tensor::{Dtype, SafeTensors, TensorView};
@@ -104,6 +104,9 @@ pub struct Manifest {
     pub seed: Seed,
     /// Metrics of the last training run by name, such as `validation_policy`.
     pub metrics: BTreeMap<String, f64>,
+    /// The recipe of its last training, if that job carried one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recipe: Option<Recipe>,
     /// The source revision of the program that wrote the model.
     pub revision: String,
 }

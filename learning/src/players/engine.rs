@@ -109,12 +109,11 @@ pub fn without_noise(mut settings: SearchSettings) -> SearchSettings {
     settings
 }
 
-/// Limits a Gumbel search to one root move for every four simulations. A turn has several decisions, so fewer visits do
-/// not reach the reply. That is stronger if the policy seldom misses the best move.
-pub(crate) fn narrowed(mut settings: SearchSettings) -> SearchSettings {
-    const SIMULATIONS_PER_MOVE: u32 = 4;
+/// Limits a Gumbel search to one root move for every `visits` simulations. A turn has several decisions, so a move that
+/// is visited only once or twice never meets the reply.
+pub(crate) fn narrowed(mut settings: SearchSettings, visits: u32) -> SearchSettings {
     if let Algorithm::Gumbel(gumbel) = &mut settings.algorithm {
-        let moves = (settings.simulations / SIMULATIONS_PER_MOVE).max(2);
+        let moves = (settings.simulations / visits.max(1)).max(2);
         gumbel.considered_max = gumbel.considered_max.min(moves);
     }
     settings

@@ -4,7 +4,6 @@
 //! depend on the rest of the batch. So a game is bit-identical at any concurrency, and a single thread always finishes
 //! a job's games in the same order.
 
-pub(crate) mod focus;
 pub(crate) mod running_game;
 
 use std::collections::BTreeSet;
@@ -12,19 +11,17 @@ use std::iter::{from_fn, once};
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use riftmesh_base::{BlobHash, Engine, JobId, NetShape, Seed};
-use riftmesh_rules::{Board, Configuration};
+use riftmesh_base::{BlobHash, Engine, JobId, Recipe, Seed};
+use riftmesh_rules::Configuration;
 use riftmesh_search::{Algorithm, SearchSettings, TemperatureSchedule};
 use serde::{Deserialize, Serialize};
 
-use crate::device::choice::Backend;
 use crate::device::networks::BatchSizes;
 use crate::encode::ENCODER_VERSION;
 use crate::encode::codec::CODEC_VERSION;
 use crate::encode::frame::Frame;
 use crate::games::record::{GameRecord, RULES_VERSION, SegmentHeader};
 use crate::games::segment::SegmentError;
-use crate::net::checkpoint::{Manifest, NetVersion};
 use crate::players::engine::Play;
 use crate::players::evaluator::{BatchAnswers, CountingEvaluator, EvaluatorCounts};
 use crate::players::game_threads;
@@ -40,22 +37,12 @@ pub struct SelfPlaySettings {
     pub concurrent: usize,
     /// The engines and the budget of a full search. Decisions made without a search do not become training rows.
     pub play: Play,
-    /// Share of decisions that get a full search and become training rows; the others get a quarter of the simulations
-    /// and no row. 1 searches every decision fully. [`Self::is_focused`] moves both to where they teach most.
+    /// The share of decisions that get a full search and become training rows. With 1, all but the opening's do.
     pub full_share: f64,
-    /// True if searches go deep instead of wide, and mostly to positions that are still open; see [`can_focus`]. It
-    /// has no effect while every decision gets a full search.
-    pub is_focused: bool,
-    /// True if a focused game may leave a long race to the bare policy; see [`knows_the_race`].
-    pub knows_the_race: bool,
-    /// Multiplies the weight of values against the policy in Gumbel search; see [`value_weight`].
-    pub value_weight: f64,
-    /// The share of a position's value, from 0 to 1, that comes from counting material; see [`material_share`].
-    pub material_share: f64,
-    /// A game has a random number of random decisions in a row, up to this one; see [`random_decisions_max`].
-    pub random_decisions_max: u32,
-    /// Temperature with which moves of the opening are sampled.
-    pub temperature: TemperatureSchedule,
+    /// The rules of openings and searches.
+    pub recipe: Recipe,
+    /// The temperature with which moves are sampled from the search's policy. Without one, the search chooses.
+    pub temperature: Option<TemperatureSchedule>,
     /// Progress of the training run, 0 to 1, for schedules that depend on it.
     pub progress: f64,
     /// True if the second player may swap seats (pie rule).
@@ -69,90 +56,10 @@ impl Default for SelfPlaySettings {
             concurrent: 32,
             play: SearchSettings::gumbel(16).into(),
             full_share: 1.0,
-            is_focused: false,
-            knows_the_race: false,
-            value_weight: 1.0,
-            material_share: 0.0,
-            random_decisions_max: 0,
-            temperature: TemperatureSchedule::default(),
+            recipe: Recipe::default(),
+            temperature: None,
             progress: 0.0,
             swap: false,
-        }
-    }
-}
-
-impl SelfPlaySettings {
-    /// True if [`Self::is_focused`] has an effect.
-    pub(super) fn focuses(&self) -> bool {
-        self.is_focused && self.full_share < 1.0
-    }
-}
-
-/// The default temperature: 1 for the first 15 decisions on small boards, for the first 40 on large ones.
-pub fn opening_temperature(board: Board) -> TemperatureSchedule {
-    let until = match board {
-        Board::Square8 | Board::Hex8 => 15,
-        Board::Square19 | Board::Hexagonal => 40,
-    };
-    TemperatureSchedule::Step { value: 1.0, until }
-}
-
-/// Returns [`SelfPlaySettings::random_decisions_max`] for a network. From the empty board, a good network always runs
-/// the same race, which the same seat wins, and forgets everything else. Networks of version 1 get none.
-pub fn random_decisions_max(network: &Manifest, board: Board) -> u32 {
-    match board {
-        _ if NetVersion::of(network.dims) == NetVersion::One || network.steps == 0 => 0,
-        Board::Square8 | Board::Hex8 => 12,
-        Board::Square19 | Board::Hexagonal => 32,
-    }
-}
-
-/// True if a network's policy is good enough for a search that tries only its first few moves. Networks of version 1
-/// keep the root width of riftmesh 0.1.0.
-pub fn has_trusted_policy(network: &Manifest) -> bool {
-    const STEPS_MIN: u64 = 300;
-    NetVersion::of(network.dims) == NetVersion::Two && network.steps >= STEPS_MIN
-}
-
-/// Returns [`SelfPlaySettings::knows_the_race`] for a network. A younger one needs rows from the whole game, or it
-/// hardly beats the heuristic player (ADR 0082).
-pub fn knows_the_race(network: &Manifest) -> bool {
-    const STEPS_MIN: u64 = 3_000;
-    // A transferred network has its teacher's steps, but its window has only rows of this configuration.
-    const WINDOW_ROWS_MIN: u64 = 30_000;
-    network.steps >= STEPS_MIN && network.data.rows >= WINDOW_ROWS_MIN
-}
-
-/// Returns [`SelfPlaySettings::is_focused`] for a network, whose policy and values must be worth following. A GPU needs
-/// wide searches to fill its batches.
-pub fn can_focus(network: &Manifest, backend: Backend) -> bool {
-    matches!(backend, Backend::Cpu)
-        && has_trusted_policy(network)
-        // A transferred network has its teacher's steps, but has seen none of these games.
-        && network.data.games > 0
-}
-
-/// Returns [`SelfPlaySettings::value_weight`] for a network. A tiny network's values differ so little between moves
-/// that the root's noise would drown them. A larger one may have grown from it, so it keeps that weight on a CPU. On a
-/// GPU it has the usual weight, like the preset `gpu`. An untrained network's values are noise themselves.
-pub fn value_weight(network: &Manifest, backend: Backend) -> f64 {
-    match (network.shape == NetShape::Tiny && network.steps > 0) || can_focus(network, backend) {
-        true => 3.0,
-        false => 1.0,
-    }
-}
-
-/// Returns [`SelfPlaySettings::material_share`] for a network. A few thousand outcomes of long games do not show what
-/// one move is worth, and a search that follows such values trains their noise into the policy (ADR 0076). The share
-/// falls as the network's window gains games. Networks of version 1 count no material.
-pub fn material_share(network: &Manifest, board: Board) -> f64 {
-    const FIRST_SHARE: f64 = 0.7;
-    const HALVING_GAMES: f64 = 2_000.0;
-    match board {
-        _ if NetVersion::of(network.dims) == NetVersion::One => 0.0,
-        Board::Square8 | Board::Hex8 => 0.0,
-        Board::Square19 | Board::Hexagonal => {
-            FIRST_SHARE / (1.0 + network.data.games as f64 / HALVING_GAMES)
         }
     }
 }

@@ -6,7 +6,6 @@ use riftmesh_rules::{Action, Position, RuleOptions};
 use riftmesh_search::temperature::{relative_entropy, sample};
 use riftmesh_search::{Algorithm, Evaluation, Search, SearchOutcome, Step, TemperatureContext};
 
-use super::focus::{GameFocus, Stage};
 use crate::decision::{Choice, Decision};
 use crate::encode::codec::Codec;
 use crate::games::record::{DecisionRecord, FLAG_ROW, FLAG_SAMPLED, GameRecord, PROBABILITY_MIN};
@@ -28,9 +27,10 @@ pub(crate) fn play_batch(
     evaluator: &mut dyn CountingEvaluator,
 ) -> u64 {
     let (mut decisions, mut room) = (0, Evaluation::default());
+    let material = f64::from(job.settings.recipe.material_percent) / 100.0;
     for game in running {
         if let Some(search) = &mut game.search {
-            resume(search, answers, job.settings.material_share, &mut room);
+            resume(search, answers, material, &mut room);
         }
         decisions += game.advance(job);
         if let Some(search) = &game.search {
@@ -64,7 +64,8 @@ fn resume(
 pub(crate) struct RunningGame {
     number: u64,
     decision: Decision,
-    focus: GameFocus,
+    /// The number of random decisions with which the game begins.
+    opening: usize,
     /// The search for the next decision, once it has begun.
     search: Option<Search<Decision>>,
     /// The last finished search, whose memory the next one reuses.
@@ -88,7 +89,10 @@ impl RunningGame {
         Self {
             number,
             decision,
-            focus: GameFocus::draw(job, &mut rng),
+            opening: match job.settings.recipe.opening {
+                0 => 0,
+                most => rng.random_range(0..=most) as usize,
+            },
             search: None,
             spent: None,
             full: false,
@@ -131,7 +135,7 @@ impl RunningGame {
 
     /// Starts the search for the next decision. If that needs no search, makes the decision and returns true.
     fn begin(&mut self, settings: &SelfPlaySettings) -> bool {
-        if self.focus.is_random(self.records.len()) {
+        if self.records.len() < self.opening {
             self.choose_at_random();
             return true;
         }
@@ -142,30 +146,20 @@ impl RunningGame {
                 return true;
             }
         };
-        // The swap matters most when the first turn seems to have decided the game.
-        let is_focused = settings.focuses() && !self.decision.position().swap_open();
-        let stage = match self.focus.stage(&self.records) {
-            Stage::Decided if !is_focused => Stage::Open,
-            stage => stage,
-        };
-        let full_share = self.focus.full_factor(stage) * settings.full_share;
+        let recipe = &settings.recipe;
+        let full_share = settings.full_share;
         self.full =
             search.simulations > 0 && (full_share >= 1.0 || self.rng.random::<f64>() < full_share);
-        if !self.full && search.simulations > 0 {
+        if !self.full {
             // A reduced search affects training only through its value and the game's result, which noise would make
             // less informative.
             search = without_noise(search);
-            search.simulations = match is_focused && stage != Stage::Open {
-                true => 0,
-                false => search.simulations.div_ceil(4),
-            };
+            search.simulations = (search.simulations * recipe.quick_percent).div_ceil(100);
         }
         if let Algorithm::Gumbel(gumbel) = &mut search.algorithm {
-            gumbel.transform.scale *= settings.value_weight;
+            gumbel.transform.scale *= f64::from(recipe.value_weight);
         }
-        if is_focused {
-            search = narrowed(search);
-        }
+        let search = narrowed(search, recipe.root_visits);
         let root = self.decision.clone();
         self.search = Some(match self.spent.take() {
             Some(spent) => spent.restart(root, search, &mut self.rng),
@@ -175,20 +169,12 @@ impl RunningGame {
     }
 
     fn decide(&mut self, job: &SelfPlayJob, outcome: &SearchOutcome<Choice>) {
-        let is_searched = outcome.visits.iter().any(|visits| *visits > 0);
-        if !is_searched
-            && matches!(
-                self.focus.stage(&self.records),
-                Stage::Prelude | Stage::Race
-            )
-        {
-            // The value target passes over a decision without values, and so crosses the race in a few long steps.
-            return self.choose(outcome.action(), DecisionRecord::default());
-        }
-        let temperature = job.settings.temperature.at(TemperatureContext {
-            decision: self.records.len() as u32,
-            entropy: relative_entropy(&outcome.policy),
-            progress: job.settings.progress,
+        let temperature = job.settings.temperature.map_or(0.0, |schedule| {
+            schedule.at(TemperatureContext {
+                decision: self.records.len() as u32,
+                entropy: relative_entropy(&outcome.policy),
+                progress: job.settings.progress,
+            })
         });
         let sampled = temperature > 0.0;
         let index = if sampled {

@@ -51,7 +51,7 @@ pub struct OptimizerSettings {
     pub clip: f32,
     /// The decay of the weights' exponential moving average. Early steps use a smaller decay.
     pub average: f32,
-    /// The steps between two updates of the bases. With zero they stay as they are, as on a GPU.
+    /// The steps between two updates of the bases. With zero there are none, which is plain AdamW.
     pub refresh_steps: u64,
 }
 
@@ -77,7 +77,6 @@ impl OptimizerSettings {
             NetShape::Tiny => Self::default(),
             NetShape::Small | NetShape::Parity | NetShape::Medium | NetShape::Large => Self {
                 rate: 1e-3,
-                warmup_steps: 500,
                 ..Self::default()
             },
         }
@@ -166,6 +165,8 @@ impl OptimizerState {
         let every = settings.refresh_steps;
         if every > 0 && self.bases.is_empty() {
             self.bases = bases::standard(layout);
+        } else if every == 0 && !self.bases.is_empty() {
+            self.drop_bases(layout);
         }
         // Every other gradient is enough for the covariances. The first bases are far from the eigenvectors.
         let is_observed = every > 0 && !steps.is_multiple_of(2);
@@ -382,7 +383,6 @@ mod tests {
     #[test]
     fn learning_rate_decays_after_hold_steps() {
         let settings = OptimizerSettings::of(NetShape::Parity);
-        assert_eq!((settings.rate, settings.warmup_steps), (1e-3, 500));
         let rate = |step| settings.at(step).rate;
         assert_eq!((rate(1), rate(settings.hold_steps)), (1e-3, 1e-3));
         assert_eq!(rate(4 * settings.hold_steps), 0.5e-3);

@@ -3,6 +3,7 @@
 //! All rows of a game have the same winner, whom one late mistake may decide. The next searches are far less noisy,
 //! but only as good as the network that searched (ADR 0077).
 
+use riftmesh_base::Recipe;
 use riftmesh_search::SeatValues;
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +23,7 @@ pub struct ValueTarget {
 impl Default for ValueTarget {
     fn default() -> Self {
         Self {
-            search_share: 0.85,
+            search_share: f64::from(Recipe::default().search_target_percent) / 100.0,
             lambda: 0.8,
         }
     }
@@ -45,7 +46,7 @@ impl ValueTarget {
             let is_swap = number + 1 == before_swap;
             winner = winner.seats_exchanged(is_swap);
             later = later.seats_exchanged(is_swap);
-            // Random decisions, engines without a network and most of a long race record no values.
+            // Random decisions and engines without a network record no values.
             if record.values.iter().any(|value| *value > 0.0) {
                 let own = SeatValues::new(&record.values.map(f64::from));
                 later = mixed(own, later, self.lambda);

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use riftmesh_base::{BlobHash, Seed};
+use riftmesh_base::{BlobHash, OptimizerKind, Recipe, Seed};
 use riftmesh_rules::Configuration;
 use serde::{Deserialize, Serialize};
 
@@ -82,6 +82,30 @@ impl Default for TrainSettings {
             validate_every: 50,
             patience: 12,
         }
+    }
+}
+
+impl TrainSettings {
+    /// Returns the settings with which `recipe` trains a network of `shape`.
+    pub fn of(shape: NetShape, recipe: &Recipe) -> Self {
+        let mut settings = Self {
+            optimizer: OptimizerSettings::of(shape),
+            ..Self::default()
+        };
+        if recipe.optimizer == OptimizerKind::Adamw {
+            settings.optimizer.refresh_steps = 0;
+        }
+        settings.value_target.search_share = f64::from(recipe.search_target_percent) / 100.0;
+        let LossWeights {
+            owner,
+            rank,
+            scores,
+            ..
+        } = &mut settings.loss;
+        for weight in [owner, rank, scores] {
+            *weight *= recipe.side_heads_percent as f32 / 100.0;
+        }
+        settings
     }
 }
 
@@ -286,6 +310,7 @@ pub fn untrained(
             steps: 0,
             seed,
             metrics: BTreeMap::new(),
+            recipe: None,
             revision: revision.to_owned(),
         },
         weights,

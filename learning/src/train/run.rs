@@ -27,9 +27,6 @@ use super::{
     TrainControl, TrainError, TrainJob, TrainObserver, TrainOutcome, TrainProgress, TrainSettings,
 };
 
-/// The maximum number of warm-up steps when continuing from a trained network.
-const PARENT_WARMUP_STEPS: u64 = 50;
-
 /// The number of steps between two progress reports.
 const REPORT_EVERY: u64 = 20;
 
@@ -153,12 +150,7 @@ impl<'a> Run<'a> {
         let settings = &self.job.settings;
         let parent = self.job.parent.as_ref();
         let before = parent.map_or(0, |parent| parent.manifest.steps);
-        let mut schedule = settings.optimizer.at(before + self.taken() + 1);
-        if before > 0 {
-            // The parent's optimiser state may be on another machine. A short warm-up is enough to re-estimate the
-            // moments, because the network is already trained.
-            schedule.warmup_steps = schedule.warmup_steps.min(PARENT_WARMUP_STEPS);
-        }
+        let schedule = settings.optimizer.at(before + self.taken() + 1);
         let asked = Instant::now();
         let mut stream = self.stream.take().map_or_else(|| self.read_sample(), Ok)?;
         let rows = stream.draw(settings.batch);
@@ -270,6 +262,7 @@ impl<'a> Run<'a> {
                 steps: steps + parent.map_or(0, |parent| parent.steps),
                 seed: self.job.seed,
                 metrics,
+                recipe: None,
                 revision: self.job.revision.clone(),
             },
             weights,

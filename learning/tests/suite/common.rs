@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use riftmesh_base::{JobId, Seed};
+use riftmesh_base::{JobId, Recipe, Seed};
 use riftmesh_learning::games::record::GameRecord;
 use riftmesh_learning::games::replay::outline;
 use riftmesh_learning::games::segment::SegmentWriter;
@@ -40,6 +40,11 @@ pub fn job(configuration: Configuration, games: u64, simulations: u32, seed: u64
             games,
             concurrent: 4,
             play: SearchSettings::gumbel(simulations).into(),
+            // Every decision is a row, unless a test asks for an opening.
+            recipe: Recipe {
+                opening: 0,
+                ..Recipe::default()
+            },
             ..SelfPlaySettings::default()
         },
     }

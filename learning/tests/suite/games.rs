@@ -20,10 +20,8 @@ use riftmesh_learning::net::compatibility::dims_of;
 use riftmesh_learning::players::engine::Play;
 use riftmesh_learning::players::heuristic_evaluator::HeuristicEvaluator;
 use riftmesh_learning::selfplay::{
-    SelfPlayProgress, can_focus, knows_the_race, material_share, play_on_threads, play_remaining,
-    play_single_game,
+    SelfPlayProgress, play_on_threads, play_remaining, play_single_game,
 };
-use riftmesh_learning::train::untrained;
 use riftmesh_learning::{Backend, NetEvaluator, NetShape, Weights};
 use riftmesh_rules::{Action, Board, RuleOptions};
 use riftmesh_search::SearchSettings;
@@ -64,8 +62,7 @@ fn threaded_self_play_matches_single_thread() {
     let weights = Weights::fresh(dims_of(NetShape::Tiny, hex8()), Seed(1));
     let backend = Backend::Gpu(simulated(1));
     let load = || load_network(&weights, Frame::of(Board::Hex8), backend);
-    // The simulated GPU computes in `f32`.
-    let mut alone = games_of(&spec, NetEvaluator::in_f32(&weights, hex8(), Backend::Cpu));
+    let mut alone = games_of(&spec, NetEvaluator::new(&weights, hex8(), Backend::Cpu));
     let earlier = alone[6..].to_vec();
     let (mut played, mut last) = (Vec::new(), SelfPlayProgress::default());
     let (meter, other_job) = (LoadMeter::start(backend), LoadMeter::start(backend));
@@ -101,7 +98,7 @@ fn threaded_match_matches_single_thread() {
     let play = SearchSettings::gumbel(2).into();
     let mut evaluators = weights
         .each_ref()
-        .map(|weights| NetEvaluator::in_f32(weights, hex8(), Backend::Cpu));
+        .map(|weights| NetEvaluator::new(weights, hex8(), Backend::Cpu));
     let [first, second] = evaluators
         .each_mut()
         .map(|evaluator| MatchPlayer::Network { evaluator, play });
@@ -126,7 +123,7 @@ fn threaded_match_matches_single_thread() {
 fn heavier_values_sharpen_the_policy_target() {
     let largest_share = |value_weight| {
         let mut spec = job(hex8(), 1, 16, 5);
-        spec.settings.value_weight = value_weight;
+        spec.settings.recipe.value_weight = value_weight;
         let game = games_of(&spec, HeuristicEvaluator::default()).remove(0);
         game.decisions[0]
             .policy
@@ -134,14 +131,13 @@ fn heavier_values_sharpen_the_policy_target() {
             .map(|entry| entry.1)
             .fold(0.0, f32::max)
     };
-    assert!(largest_share(3.0) > largest_share(1.0));
+    assert!(largest_share(3) > largest_share(1));
 }
 
 /// The mean over all visits would also count the moves that do not win.
 #[test]
 fn a_search_that_finds_the_win_records_it_as_certain() {
-    let mut spec = job(hex8(), 8, 16, 5);
-    spec.settings.value_weight = 3.0;
+    let spec = job(hex8(), 8, 16, 5);
     for game in games_of(&spec, HeuristicEvaluator::material()) {
         let last = game.decisions.last().unwrap().values;
         assert!(last[usize::from(game.winner)] > 0.99, "{last:?}");
@@ -149,26 +145,15 @@ fn a_search_that_finds_the_win_records_it_as_certain() {
 }
 
 #[test]
-fn the_share_of_material_falls_with_the_games() {
-    let mut network = untrained(hex8(), NetShape::Tiny, Seed(1), "test").manifest;
-    let shares = [0, 2_000, 18_000].map(|games| {
-        network.data.games = games;
-        (100.0 * material_share(&network, Board::Hexagonal)).round()
-    });
-    assert_eq!(shares, [70.0, 35.0, 7.0]);
-    assert_eq!(material_share(&network, Board::Hex8), 0.0);
-}
-
-#[test]
 fn material_replaces_its_share_of_each_value() {
     let spec = |share, simulations| {
         let mut spec = job(hex8(), 1, simulations, 5);
-        spec.settings.material_share = share;
+        spec.settings.recipe.material_percent = share;
         spec
     };
     // Without a search, the values change no move.
     let [own, mixed, counted] =
-        [0.0, 0.25, 1.0].map(|share| games(&spec(share, 0)).remove(0).decisions);
+        [0, 25, 100].map(|share| games(&spec(share, 0)).remove(0).decisions);
     assert_ne!(own, counted);
     for ((own, mixed), counted) in own.iter().zip(&mixed).zip(&counted) {
         let expected = 0.75 * own.values[0] + 0.25 * counted.values[0];
@@ -176,7 +161,7 @@ fn material_replaces_its_share_of_each_value() {
     }
     // Each leaf of a batch gets its own count.
     let [plain, replaced] =
-        [0.0, 1.0].map(|share| games_of(&spec(share, 8), HeuristicEvaluator::material()));
+        [0, 100].map(|share| games_of(&spec(share, 8), HeuristicEvaluator::material()));
     assert_eq!(plain, replaced);
 }
 
@@ -386,7 +371,7 @@ fn matches_are_paired_and_reproducible() {
 #[test]
 fn random_openings_vary_in_length_and_make_no_rows() {
     let mut spec = job(hex8(), 24, 2, 9);
-    (spec.settings.random_decisions_max, spec.settings.swap) = (4, true);
+    (spec.settings.recipe.opening, spec.settings.swap) = (4, true);
     let games = games_of(&spec, HeuristicEvaluator::material());
     let mut lengths = BTreeSet::new();
     for game in &games {
@@ -402,132 +387,11 @@ fn random_openings_vary_in_length_and_make_no_rows() {
 }
 
 #[test]
-fn a_focused_game_is_hardly_searched_while_it_is_decided() {
-    let mut spec = job(hex8(), 24, 16, 3);
-    (spec.settings.is_focused, spec.settings.full_share) = (true, 0.5);
-    // Returns the simulations of the decisions in open and in decided positions.
-    let budgets = |spec: &_| {
-        let mut budgets = [Vec::new(), Vec::new()];
-        for game in games_of(spec, HeuristicEvaluator::material()) {
-            replay(hex8(), RuleOptions::default(), &game).unwrap();
-            for two in game.decisions.windows(2) {
-                let is_decided = two[0].values.iter().any(|value| *value > 0.93);
-                assert_eq!(two[1].is_row(), two[1].simulations == 16);
-                budgets[usize::from(is_decided)].push(two[1].simulations);
-            }
-        }
-        budgets
-    };
-    let percent = |budgets: &[u32], budget| {
-        100 * budgets.iter().filter(|own| **own == budget).count() / budgets.len()
-    };
-    let [open, decided] = budgets(&spec);
-    assert!((45..55).contains(&percent(&open, 4)) && !open.contains(&0));
-    assert!(
-        (75..100).contains(&percent(&decided, 0)) && !decided.contains(&4),
-        "{decided:?}"
-    );
-    spec.settings.full_share = 1.0;
-    assert_eq!(percent(&budgets(&spec)[1], 16), 100);
-}
-
-/// Returns a few focused games, whose cheap searches have two simulations.
-fn focused_games(name: &str, games: u64, knows_the_race: bool) -> Vec<GameRecord> {
-    let mut spec = job(name.parse().unwrap(), games, 8, 3);
-    spec.settings.knows_the_race = knows_the_race;
-    (spec.settings.is_focused, spec.settings.full_share) = (true, 0.125);
-    spec.settings.random_decisions_max = 4;
-    let games = games_of(&spec, HeuristicEvaluator::default());
-    assert_eq!(window(&spec, games.clone()).len(), games.len());
-    games
-}
-
-/// Returns the numbers of the decisions that got a cheap search.
-fn cheap_searches(game: &GameRecord) -> Vec<usize> {
-    let numbers = 0..game.decisions.len();
-    numbers
-        .filter(|number| game.decisions[*number].simulations == 2)
-        .collect()
-}
-
-#[test]
-fn two_players_on_a_large_board_search_one_stretch_of_the_game() {
-    let games = focused_games("square19_2p", 8, true);
-    let (mut late, mut rows_inside, mut rows_outside) = (0, 0, 0);
-    for game in &games {
-        let cheap = cheap_searches(game);
-        let stretch = match cheap[..] {
-            [first, .., last] => first..last + 1,
-            _ => continue,
-        };
-        assert!(stretch.len() <= 24, "{cheap:?}");
-        late += usize::from(stretch.start > 30);
-        for (number, decision) in game.decisions.iter().enumerate() {
-            if stretch.contains(&number) {
-                rows_inside += usize::from(decision.is_row());
-            } else if number.abs_diff(stretch.start) > 24 {
-                assert!(number > stretch.start || !decision.is_row());
-                rows_outside += usize::from(decision.is_row());
-                // The value target passes over the decisions that are no rows.
-                assert_eq!(decision.values == [0.0; 4], !decision.is_row());
-            }
-        }
-    }
-    assert!((1..6).contains(&late), "{late}");
-    assert!(
-        0 < rows_outside && rows_outside < rows_inside,
-        "{rows_outside} and {rows_inside}"
-    );
-}
-
-#[test]
-fn other_games_are_searched_throughout() {
-    for (name, knows_the_race) in [
-        ("square8_2p", true),
-        ("square19_3p", true),
-        ("square19_2p", false),
-    ] {
-        let searches = focused_games(name, 2, knows_the_race).into_iter();
-        let most = searches.map(|game| cheap_searches(&game).len()).max();
-        assert!(most > Some(24), "{name}: {most:?}");
-    }
-}
-
-#[test]
-fn the_swap_is_searched_before_a_late_stretch_too() {
-    let mut spec = job("square19_2p".parse().unwrap(), 8, 8, 3);
-    (spec.settings.is_focused, spec.settings.knows_the_race) = (true, true);
-    (spec.settings.full_share, spec.settings.swap) = (0.125, true);
-    spec.settings.random_decisions_max = 1;
-    let games = games_of(&spec, HeuristicEvaluator::default());
-    let late = |game: &&GameRecord| game.decisions[3..8].iter().all(|d| d.simulations == 0);
-    let late: Vec<_> = games.iter().filter(late).collect();
-    assert!(!late.is_empty());
-    for game in late {
-        // The swap follows a placement and a move.
-        let swap = &game.decisions[2];
-        assert!(swap.simulations > 0 && !swap.is_row());
-    }
-}
-
-#[test]
-fn a_network_knows_the_race_after_many_steps_and_many_rows_of_its_own_board() {
-    let mut network = untrained(hex8(), NetShape::Tiny, Seed(1), "test").manifest;
-    (network.steps, network.data.rows) = (1_000, 40_000);
-    assert!(!knows_the_race(&network));
-    (network.steps, network.data.rows) = (25_000, 8_000);
-    assert!(!knows_the_race(&network), "as soon after a transfer");
-    network.data.rows = 40_000;
-    assert!(knows_the_race(&network));
-}
-
-#[test]
-fn only_a_trained_network_on_a_cpu_focuses() {
-    let mut network = untrained(hex8(), NetShape::Tiny, Seed(1), "test").manifest;
-    assert!(!can_focus(&network, Backend::Cpu));
-    network.steps = 1_000;
-    assert!(!can_focus(&network, Backend::Cpu), "as after a transfer");
-    network.data.games = 500;
-    assert!(can_focus(&network, Backend::Cpu));
-    assert!(!can_focus(&network, Backend::Gpu(simulated(0))));
+fn a_decision_that_becomes_no_row_gets_a_part_of_the_budget() {
+    let mut spec = job(hex8(), 4, 16, 3);
+    spec.settings.full_share = 0.5;
+    let games = games_of(&spec, HeuristicEvaluator::material());
+    let decisions = games.iter().flat_map(|game| &game.decisions);
+    let budgets: BTreeSet<_> = decisions.map(|it| (it.is_row(), it.simulations)).collect();
+    assert_eq!(budgets, [(false, 4), (true, 16)].into());
 }

@@ -304,20 +304,11 @@ fn a_flat_validation_loss_does_not_end_a_training() {
     assert_eq!((outcome.steps, outcome.validation.is_some()), (12, true));
 }
 
-/// A trained parent gets a short warm-up even without its optimiser state. A parent of a larger shape is rejected.
 #[test]
-fn trained_parent_shortens_warm_up() {
+fn a_parent_of_a_larger_shape_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let segments = vec![segment(&job(hex8(), 1, 2, 7), folder.path(), "s")];
-    let first = run(&training(segments.clone(), 2));
-    let trained_on = |warmup_steps| {
-        let mut spec = training(segments.clone(), 3);
-        spec.parent = Some(first.checkpoint.clone());
-        spec.settings.optimizer.warmup_steps = warmup_steps;
-        run(&spec).checkpoint.weights
-    };
-    assert_eq!(trained_on(50), trained_on(5_000));
-    let mut spec = training(segments.clone(), 1);
+    let mut spec = training(segments, 1);
     spec.parent = Some(untrained(hex8(), NetShape::Small, Seed(1), "test"));
     let refused = train(&spec, Backend::Cpu, &mut |_| {}, &AtomicBool::new(false));
     assert!(matches!(refused, Err(TrainError::LargerParent(_))));

@@ -10,8 +10,6 @@ use super::place;
 use crate::planner::facts;
 use crate::planner::jobs::PlannedJob;
 use crate::planner::plan::selfplay_job;
-use crate::planner::settings::LoopSettings;
-use crate::planner::sizing::Sizing;
 use crate::planner::virtual_cluster::{Costs, VirtualCluster};
 
 /// The processor time of the jobs in a run of `hex8_2p` on a 2.0 GHz Xeon, in its first ten minutes.
@@ -75,20 +73,6 @@ fn a_hundred_players_search_deeper_until_they_leave_or_a_budget_is_set() {
     let round = cluster.input();
     assert!(round.loops[0].sizing(&round.fleet).overload() > Some(2.0));
     assert_eq!(budget(&cluster), 100);
-}
-
-#[test]
-fn two_shapes_double_the_load_of_the_trainer() {
-    let mut cluster = VirtualCluster::new("hex8_2p").cpu(2, 1.0).cpu(30, 1.0);
-    cluster.run(120);
-    let round = cluster.input();
-    let one = round.loops[0].sizing(&round.fleet);
-    let settings = &LoopSettings {
-        trains_two_shapes: true,
-        ..one.settings.clone()
-    };
-    let two = Sizing { settings, ..one };
-    assert_eq!(two.overload().unwrap() / one.overload().unwrap(), 2.0);
 }
 
 #[test]

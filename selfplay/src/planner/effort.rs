@@ -6,12 +6,13 @@ use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::Player;
 
-use super::growth::{grow, trained_here};
+use super::growth::grow;
 use super::keys::ListState;
 use super::list::{LearningList, ListEntry};
 use super::settings::LoopSettings;
 use crate::promotion::baseline::score;
 use crate::promotion::lineage::losses_in_a_row;
+use crate::promotion::origin::{NetworkOrigin, with_origins};
 
 /// A configuration's weight and the rules that adjust it. `None` switches a rule off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,7 +78,9 @@ impl Results {
         let champion = state.champion(name);
         let reigning = champion.and_then(|hash| state.model(name, hash));
         // A new shape may need many trainings to pass the champion, so its losses are no stall.
-        let challengers = trained_here(state, name).filter(|model| {
+        let trained_here = with_origins(state.models(name))
+            .filter_map(|(model, origin)| (origin == NetworkOrigin::Continued).then_some(model));
+        let challengers = trained_here.filter(|model| {
             reigning
                 .is_none_or(|it| model.number > it.number && model.record.shape == it.record.shape)
         });

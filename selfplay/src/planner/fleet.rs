@@ -8,7 +8,7 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind};
 use riftmesh_statemachine::roster::SessionRecord;
 use riftmesh_statemachine::roster::abilities::{
-    CPU_LABEL, LISTS_LABEL, NETWORKS_2_LABEL, node_label,
+    CPU_LABEL, LISTS_LABEL, NETWORKS_2_LABEL, RECIPES_LABEL, node_label,
 };
 
 use super::facts::OwnJob;
@@ -134,6 +134,8 @@ pub struct Fleet {
     has_implied_labels: bool,
     /// True if the cluster trains networks of version 2.
     pub needs_networks_2: bool,
+    /// True if the loop's jobs carry their recipe, which workers of 47a9616 refuse.
+    pub has_recipes: bool,
 }
 
 impl Fleet {
@@ -146,9 +148,13 @@ impl Fleet {
         let planned: BTreeSet<_> = state.scheduled_jobs().map(|(job, _)| job.id).collect();
         let version = network_version::stored(state.setting(network_version::KEY));
         let needs_networks_2 = version == NetVersion::Two;
+        let has_recipes = state.has_level_10();
         let workers = state.roster().into_iter().filter_map(|row| {
             let (node, session) = (row.node.record.id, row.session?);
             if needs_networks_2 && !session.record.abilities().reads_networks_2 {
+                return None;
+            }
+            if has_recipes && !session.record.offers(&RECIPES_LABEL.to_owned()) {
                 return None;
             }
             let is_failing = state
@@ -176,6 +182,7 @@ impl Fleet {
             totals: totals.into(),
             has_implied_labels: state.level() >= 8,
             needs_networks_2,
+            has_recipes,
         }
     }
 
@@ -198,12 +205,6 @@ impl Fleet {
             DeviceNeed::Any => self.capacity(kind, device) - self.totals[&kind].withheld,
             DeviceNeed::Cuda => self.capacity(kind, device),
         }
-    }
-
-    /// Returns a worker's slots, or zero if it has no session.
-    pub fn slots_of(&self, node: NodeId) -> u32 {
-        let worker = self.workers.iter().find(|it| it.session.node == node);
-        worker.map_or(0, |worker| worker.session.slots.into())
     }
 
     fn reliable(&self, kind: JobKind, device: DeviceNeed) -> impl Iterator<Item = &FleetWorker> {
@@ -327,8 +328,11 @@ impl Fleet {
         }
         let mut suited = self.reliable(job.kind, job.device);
         let device = self.device(job.kind, policy);
-        let is_tied =
-            (job.labels.iter()).any(|label| label != LISTS_LABEL && label != NETWORKS_2_LABEL);
+        let abilities = [LISTS_LABEL, NETWORKS_2_LABEL, RECIPES_LABEL];
+        let is_tied = job
+            .labels
+            .iter()
+            .any(|label| !abilities.contains(&label.as_str()));
         (is_tied || device != job.device)
             && !suited.any(|worker| worker.offers(&job.labels) && !(is_tied && worker.is_taken()))
             && self.has_reliable(job.kind, device)

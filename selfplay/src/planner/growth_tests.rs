@@ -122,70 +122,28 @@ fn verdicts_get_rarer_as_a_run_ages() {
 }
 
 #[test]
-fn the_next_shape_is_trained_when_twice_the_rows_bring_no_champion() {
-    let mut cluster = after(150_000);
-    judge(&mut cluster, "tiny", 1_000_000, 300);
-    judge(&mut cluster, "tiny", 1_900_000, 200);
-    judge(&mut cluster, "tiny", 2_000_000, 207);
-    assert_eq!(chosen(&cluster, "shape"), None);
-    judge(&mut cluster, "tiny", 2_050_000, 200);
-    assert_eq!(
-        chosen(&cluster, "shape").unwrap(),
-        "small; in turns with tiny, which has stalled"
-    );
-
-    cluster.set("network-version", "2");
-    cluster.run(30);
-    let champion = cluster.state.champion(&"hex8_2p".parse().unwrap());
-    let payload = Payload::from_json(&cluster.of_kind(JobKind::Train)[0].grant.spec.payload);
-    assert!(
-        matches!(payload, Ok(Payload::Train(order)) if order.shape == NetShape::Small && order.parent == champion)
-    );
-    judge(&mut cluster, "small", 2_100_000, 300);
+fn the_shape_follows_a_larger_champion_unless_it_is_set() {
+    let mut cluster = after(1_000);
+    judge(&mut cluster, "small", 2_000, 300);
     assert_eq!(chosen(&cluster, "shape").unwrap(), "small; the champion's");
     cluster.set("shape", "tiny");
     assert_eq!(cluster.input().loops[0].settings().shape, NetShape::Tiny);
 }
 
 #[test]
-fn a_stalled_shape_is_trained_beside_the_next_until_one_of_them_wins() {
-    let mut cluster = after(210_000).cpu(4, 4.0);
-    cluster.lose(NodeId(1));
-    cluster.set("network-version", "2");
-    cluster.set("budget", "32");
-    judge(&mut cluster, "tiny", 1_000_000, 300);
-    judge(&mut cluster, "tiny", 2_050_000, 200);
-    let name = "hex8_2p".parse().unwrap();
-    let champion = cluster.state.champion(&name);
-    cluster.lost_share = 0.5;
-    cluster.run(360);
-    assert_eq!(cluster.state.champion(&name), champion);
-    assert!(cluster.input().loops[0].settings().trains_two_shapes);
-    let models: Vec<_> = cluster.state.models(&name).skip(2).collect();
-    for three in models.windows(3) {
-        assert_ne!(three[0].record.shape, three[1].record.shape);
-        assert_eq!(three[2].record.parent, Some(three[0].record.hash));
-    }
-    for shape in ["tiny", "small"] {
-        let own = || models.iter().filter(|model| model.record.shape == shape);
-        let judged = own().filter(|model| model.evidence.wins > 0).count();
-        assert!(
-            judged >= 2 && 4 * judged < own().count(),
-            "{shape}: {judged} of {}",
-            own().count()
-        );
-    }
-    cluster.lost_share = 0.25;
-    cluster.run(90);
-    assert_ne!(cluster.state.champion(&name), champion);
-}
-
-#[test]
-fn an_early_stall_keeps_the_shape() {
-    let mut cluster = after(150_000);
-    judge(&mut cluster, "tiny", 10_000, 300);
-    judge(&mut cluster, "tiny", 300_000, 200);
-    assert_eq!(chosen(&cluster, "shape"), None);
+fn jobs_carry_a_share_of_material_that_falls_unless_it_is_set() {
+    let carried =
+        |cluster: &VirtualCluster| match cluster.input().loops[0].settings().selfplay(1, 2) {
+            Payload::Selfplay { recipe, .. } => recipe.map(|recipe| recipe.material_percent),
+            _ => None,
+        };
+    assert_eq!(
+        [2_000, 18_000].map(|games| carried(&after(games))),
+        [Some(35), Some(7)]
+    );
+    let mut cluster = after(2_000);
+    cluster.set("material-percent", "50");
+    assert_eq!(carried(&cluster), Some(50));
 }
 
 #[test]
@@ -263,31 +221,4 @@ fn a_grown_budget_keeps_its_reason_until_the_load_raises_it() {
     assert_eq!(chosen(&cluster, "budget").unwrap(), "64; over 40000 games");
     let reason = chosen(&cluster.cpu(20, 1.0), "budget").unwrap();
     assert!(reason.contains("training's pace"), "{reason}");
-}
-
-#[test]
-fn the_batch_rises_for_a_large_trainer_with_many_players_unless_it_is_set() {
-    let running = |configurations, trainer, players| {
-        let mut cluster = VirtualCluster::new(configurations)
-            .worker(trainer, 1.0, 0, &[JobKind::Train])
-            .worker(players, 0.1, 0, &[JobKind::Selfplay, JobKind::Evaluate]);
-        cluster.run(90);
-        assert!(cluster.input().loops[0].usage.last_trainer().is_some());
-        cluster
-    };
-    assert_eq!(sizes(&running("hex8_2p", 8, 64)).1, 64);
-    assert_eq!(sizes(&running("hex8_2p", 64, 32)).1, 64);
-    assert_eq!(sizes(&running("hex8_2p,hex8_3p", 64, 64)).1, 64);
-    let mut cluster = running("hex8_2p", 64, 64);
-    assert_eq!(sizes(&cluster), (32, 128, 8_000));
-    let reason = chosen(&cluster, "batch").unwrap();
-    assert_eq!(reason, "128; for 16 cores of the trainer");
-    let round = cluster.input();
-    let sizing = round.loops[0].sizing(&round.fleet);
-    assert_eq!(sizing.kept_trainer(), Some(NodeId(1)));
-    let (node, grace) = (NodeId(2), None);
-    cluster.apply(Body::DrainNode { node, grace });
-    assert_eq!(sizes(&cluster), (32, 128, 8_000));
-    cluster.set("batch", "32");
-    assert_eq!(sizes(&cluster), (32, 32, 4_000));
 }

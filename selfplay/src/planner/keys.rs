@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use clap::ValueEnum;
 use riftmesh_base::duration::parse_duration;
-use riftmesh_base::{ConfigurationName, EngineMix, Millis, Seed};
+use riftmesh_base::{ConfigurationName, EngineMix, Millis, OptimizerKind, Seed};
 use riftmesh_rules::Configuration;
 use riftmesh_userio::size::parse_mebibytes;
 
@@ -57,6 +57,19 @@ pub struct LearningKey {
     pub(super) write: fn(&mut LoopSettings, &str) -> Result<(), String>,
 }
 
+/// Declares the key for a number of the recipe.
+macro_rules! recipe_key {
+    ($name:literal, $field:ident, $least:literal, $help:literal) => {
+        LearningKey {
+            name: $name,
+            takes: concat!($least, " to 100"),
+            help: $help,
+            read: |of| of.recipe.$field.to_string(),
+            write: |to, text| store(&mut to.recipe.$field, within(text, $least..=100)),
+        }
+    };
+}
+
 /// All parameters, in the order in which they are shown.
 pub const KEYS: &[LearningKey] = &[
     LearningKey {
@@ -69,7 +82,7 @@ pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "shape",
         takes: "tiny, small, parity, medium or large",
-        help: "The size of the network. Unless it is set, it may grow when learning stalls.",
+        help: "The size of the network. Unless it is set, it follows a larger champion.",
         read: |of| of.shape.to_string(),
         write: |to, text| store(&mut to.shape, parsed(text)),
     },
@@ -89,7 +102,7 @@ pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "batch",
         takes: "16 to 8192",
-        help: "The rows per training step. Unless it is set, it may rise with the games and the trainer's cores.",
+        help: "The rows per training step. Unless it is set, it may rise with the games.",
         read: |of| of.batch.to_string(),
         write: |to, text| store(&mut to.batch, rows(text)),
     },
@@ -114,6 +127,92 @@ pub const KEYS: &[LearningKey] = &[
         write: |to, text| store(&mut to.window_floor, within(text, 100..=ROWS_MAX)),
     },
     LearningKey {
+        name: "row-percent",
+        takes: "1 to 100",
+        help: "The share of decisions that get the whole budget and become rows.",
+        read: |of| of.full_percent.to_string(),
+        write: |to, text| store(&mut to.full_percent, within(text, 1..=100)),
+    },
+    LearningKey {
+        name: "draws",
+        takes: "1 to 100",
+        help: "The rows that training draws for each new one.",
+        read: |of| (of.reuse_percent / 100).to_string(),
+        write: |to, text| {
+            store(
+                &mut to.reuse_percent,
+                within(text, 1..=100).map(|draws: u64| 100 * draws),
+            )
+        },
+    },
+    recipe_key!(
+        "opening",
+        opening,
+        0,
+        "The most random decisions at the start of a game."
+    ),
+    recipe_key!(
+        "root-visits",
+        root_visits,
+        1,
+        "The simulations for each root move that a search considers."
+    ),
+    recipe_key!(
+        "value-weight",
+        value_weight,
+        1,
+        "The weight of values against the policy in a search."
+    ),
+    recipe_key!(
+        "quick-percent",
+        quick_percent,
+        0,
+        "The share of the budget for a decision that becomes no row."
+    ),
+    LearningKey {
+        name: "material-percent",
+        takes: "0 to 100, or auto",
+        help: "The share of a value that comes from counting material. With auto, it falls with the games.",
+        read: |of| {
+            or_word(
+                (!of.outgrows_material).then_some(of.recipe.material_percent),
+                AUTO,
+            )
+        },
+        write: |to, text| {
+            let percent = unless(AUTO, text, |text| within(text, 0..=100))?;
+            (to.outgrows_material, to.recipe.material_percent) =
+                (percent.is_none(), percent.unwrap_or(0));
+            Ok(())
+        },
+    },
+    recipe_key!(
+        "search-target-percent",
+        search_target_percent,
+        0,
+        "The share of the value target that comes from the next searches."
+    ),
+    recipe_key!(
+        "side-heads-percent",
+        side_heads_percent,
+        0,
+        "The weight of the heads for owners, ranks and scores."
+    ),
+    LearningKey {
+        name: "optimizer",
+        takes: "soap or adamw",
+        help: "The optimiser. A GPU has only adamw.",
+        read: |of| of.recipe.optimizer.to_string(),
+        write: |to, text| {
+            to.recipe.optimizer = match text {
+                "soap" => OptimizerKind::Soap,
+                "adamw" => OptimizerKind::Adamw,
+                _ => return Err(format!("`{text}` is neither soap nor adamw")),
+            };
+            Ok(())
+        },
+    },
+    LearningKey {
         name: "games",
         takes: "1 to 100000, or auto",
         help: "The games per self-play job.",
@@ -135,7 +234,7 @@ pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "temperature",
         takes: "a schedule such as step:1:15, or auto",
-        help: "The temperature in self-play.",
+        help: "The temperature in self-play. With auto, the search chooses.",
         read: |of| or_word(of.temperature, AUTO),
         write: |to, text| store(&mut to.temperature, unless(AUTO, text, parsed)),
     },
@@ -156,7 +255,7 @@ pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "training-rows",
         takes: "1 to 1000000000",
-        help: "The new rows between trainings. Unless it is set, it may rise with the games and the trainer's cores.",
+        help: "The new rows between trainings. Unless it is set, it may rise with the games.",
         read: |of| of.rows_step.to_string(),
         write: |to, text| {
             let rows = within(text, 1..=ROWS_MAX)?;

@@ -9,7 +9,7 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::setting::SettingRecord;
 
 use super::keys::{self, KEYS, ListState, PREFIX, START, STATE, setting_key};
-use super::settings::LoopSettings;
+use super::settings::{LoopSettings, Preset};
 use super::start::StartOptions;
 
 /// A copy of the learning settings.
@@ -72,6 +72,35 @@ impl LearningList {
     /// Returns the entry of one configuration.
     pub fn entry(&self, name: &ConfigurationName) -> Option<ListEntry> {
         self.resolve(name, &self.start()?)
+    }
+
+    /// Returns the entry of a cluster that has only these `values` set, each written as `KEY=VALUE`.
+    ///
+    /// # Errors
+    /// Names an unknown key or an invalid value.
+    pub fn entry_with(
+        preset: Preset,
+        name: &ConfigurationName,
+        values: &[String],
+    ) -> Result<ListEntry, String> {
+        let mut list = Self(BTreeMap::new());
+        for text in values {
+            let (key, value) = text
+                .split_once('=')
+                .ok_or_else(|| format!("`{text}` is not of the form KEY=VALUE"))?;
+            if KEYS.iter().all(|known| known.name != key) {
+                let names: Vec<_> = KEYS.iter().map(|known| known.name).collect();
+                return Err(format!("`{key}` is not one of {}", names.join(", ")));
+            }
+            list.0
+                .insert(setting_key(Some(name), key), value.to_owned());
+        }
+        let start = StartOptions {
+            preset,
+            ..StartOptions::default()
+        };
+        let mut entry = list.entry_in(Ok(ListState::Learning), name, &start);
+        entry.invalid.take().map_or(Ok(entry), Err)
     }
 
     fn resolve(&self, name: &ConfigurationName, start: &StartOptions) -> Option<ListEntry> {
@@ -154,7 +183,6 @@ impl LearningList {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::planner::settings::Preset;
 
     fn list(settings: &[(&str, &str)]) -> LearningList {
         let mut start = StartOptions {

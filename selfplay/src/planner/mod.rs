@@ -8,7 +8,7 @@ pub(crate) mod driver;
 pub mod effort;
 mod facts;
 mod fleet;
-mod growth;
+pub(crate) mod growth;
 pub(crate) mod jobs;
 pub mod keys;
 pub mod list;

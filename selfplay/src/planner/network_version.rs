@@ -5,7 +5,8 @@
 
 use riftmesh_learning::net::checkpoint::NetVersion;
 use riftmesh_node::settings::SettingSpec;
-use riftmesh_statemachine::roster::abilities::NETWORK_VERSION_KEY;
+use riftmesh_statemachine::roster::SessionRecord;
+use riftmesh_statemachine::roster::abilities::{NETWORK_VERSION_KEY, RECIPES_LABEL};
 use riftmesh_statemachine::setting::{Expected, SettingRecord, SettingWrite};
 use riftmesh_statemachine::{Body, State};
 
@@ -31,11 +32,11 @@ pub fn stored(record: Option<&SettingRecord>) -> NetVersion {
     version.unwrap_or(NetVersion::One)
 }
 
-/// True if the cluster trains networks that none of its workers can read.
+/// True if the cluster has networks or recipes that none of its workers can read.
 pub fn excludes_all_workers(state: &State) -> bool {
-    let mut sessions = state.sessions();
-    stored(state.setting(KEY)) == NetVersion::Two
-        && !sessions.any(|session| session.abilities().reads_networks_2)
+    let none = |can: fn(&SessionRecord) -> bool| !state.sessions().any(can);
+    (stored(state.setting(KEY)) == NetVersion::Two && none(|it| it.abilities().reads_networks_2))
+        || (state.has_level_10() && none(|it| it.labels.iter().any(|label| label == RECIPES_LABEL)))
 }
 
 /// Returns the command that moves a learning cluster to version 2, once that leaves no node behind.
@@ -82,7 +83,7 @@ mod tests {
         let below = VirtualCluster::at_level("hex8_2p", 8).cpu(1, 1.0);
         assert_eq!(raise(&below.state), None);
         assert_eq!(raise(&VirtualCluster::new("hex8_2p").state), None);
-        let cluster = VirtualCluster::new("hex8_2p").cpu(1, 1.0);
+        let cluster = VirtualCluster::at_level("hex8_2p", 9).cpu(1, 1.0);
         let mut cluster = cluster.offering(Offer::plain(1, false), 1.0);
         assert!(old_workers_jobs(&mut cluster) > 0);
         assert_eq!(raise(&cluster.state), None);
@@ -95,7 +96,7 @@ mod tests {
 
     /// Returns a cluster at version 2, which an old worker has joined since.
     fn with_late_old_worker() -> VirtualCluster {
-        let mut cluster = VirtualCluster::new("hex8_2p").cpu(1, 1.0);
+        let mut cluster = VirtualCluster::at_level("hex8_2p", 9).cpu(1, 1.0);
         cluster.apply(raise(&cluster.state).unwrap());
         cluster.offering(Offer::plain(1, false), 1.0)
     }
@@ -106,6 +107,19 @@ mod tests {
         assert_eq!(old_workers_jobs(&mut cluster), 0);
         assert!(cluster.state.latest(&"hex8_2p".parse().unwrap()).is_some());
         assert!(!excludes_all_workers(&cluster.state));
+    }
+
+    #[test]
+    fn a_worker_that_knows_no_recipes_gets_no_jobs_at_level_10() {
+        let mut offer = Offer::plain(1, false);
+        offer.abilities.reads_networks_2 = true;
+        let mut cluster = VirtualCluster::new("hex8_2p")
+            .cpu(1, 1.0)
+            .offering(offer, 1.0);
+        assert_eq!(old_workers_jobs(&mut cluster), 0);
+        assert!(!cluster.runs.is_empty() && !excludes_all_workers(&cluster.state));
+        cluster.lose(NodeId(1));
+        assert!(excludes_all_workers(&cluster.state));
     }
 
     #[test]

@@ -57,6 +57,17 @@ fn chosen(value: &LearningValue, sizing: &Sizing<'_>) -> Option<String> {
         DeviceNeed::Cuda => "cuda".to_owned(),
     };
     match (value.key.as_str(), value.value.as_str()) {
+        (
+            "opening"
+            | "root-visits"
+            | "value-weight"
+            | "quick-percent"
+            | "material-percent"
+            | "search-target-percent"
+            | "side-heads-percent"
+            | "optimizer",
+            _,
+        ) if !settings.sends_recipe => Some("counts from level 10 on".to_owned()),
         ("window", _) => Some(settings.window(sizing.ledger.rows).to_string()),
         // The reason of a grown budget stands until the load raises it further.
         ("budget", _)
@@ -71,6 +82,7 @@ fn chosen(value: &LearningValue, sizing: &Sizing<'_>) -> Option<String> {
             )
         }),
         ("rate", AUTO) => Some(OptimizerSettings::of(settings.shape).rate.to_string()),
+        ("material-percent", AUTO) => Some(settings.recipe.material_percent.to_string()),
         ("games", AUTO) => per_device(&|device| sizing.selfplay_games(device).to_string()),
         ("job-time", AUTO) => per_device(&|device| sizing.job_time(device).to_string()),
         ("verdict-rows", AUTO) => Some(sizing.verdict_rows().to_string()),

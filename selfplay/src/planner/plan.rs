@@ -167,20 +167,7 @@ pub fn selfplay_job(
     simulations: u32,
     serial: &str,
 ) -> PlannedJob {
-    let has_two_players =
-        Configuration::try_from(&settings.configuration).is_ok_and(|known| known.players() == 2);
-    let payload = Payload::Selfplay {
-        beginner: settings.beginner,
-        seed: settings.seed,
-        games,
-        simulations,
-        full_percent: settings.full_percent,
-        shape: settings.shape,
-        engine: settings.engines,
-        temperature: settings.temperature,
-        progress_percent: 0,
-        pie_rule: settings.pie_rule && has_two_players,
-    };
+    let payload = settings.selfplay(games, simulations);
     PlannedJob::new(
         settings,
         JobPurpose::Selfplay,
@@ -212,18 +199,14 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
         .unwrap_or(settings.reuse_percent);
     // Nobody waits for the first network of a shape, because the champion's shape plays on.
     let in_time = own.and(steps_in_time(facts, settings));
+    let steps = (unseen * reuse_percent / 100 / u64::from(settings.batch))
+        .min(in_time.unwrap_or(u64::MAX))
+        .clamp(1, steps_max(facts, settings, parent.is_some()));
     let order = TrainParameters {
-        seed: settings.seed,
-        shape: settings.shape,
         parent: parent.map(|model| model.hash),
         segments: facts.window.segments.clone(),
         list: facts.window.list,
-        steps: (unseen * reuse_percent / 100 / u64::from(settings.batch))
-            .min(in_time.unwrap_or(u64::MAX))
-            .clamp(1, steps_max(facts, settings, parent.is_some())),
-        batch: settings.batch,
-        rows: facts.rows,
-        rate: settings.rate,
+        ..settings.training(steps, facts.rows)
     };
     let payload = Payload::Train(order);
     let job = PlannedJob::new(
@@ -356,18 +339,14 @@ fn baseline_jobs(facts: &LoopFacts, settings: &LoopSettings) -> Vec<PlannedJob> 
 }
 
 /// Returns the candidate to evaluate: the oldest that has started its match or starts a new lineage, or else the newest
-/// once enough rows have arrived since the last evaluation of its shape. Not all are evaluated, because a verdict costs
+/// once enough rows have arrived since the last evaluation. Not all are evaluated, because a verdict costs
 /// hundreds of games that yield no training data.
 fn next_candidate(facts: &LoopFacts) -> Option<&ModelFact> {
     let candidates = || facts.models.iter().filter(|model| model.is_candidate);
     let first =
         candidates().find(|model| !model.lineage.continues_parent || model.was_tried(facts));
     let tried = || facts.models.iter().filter(|model| model.was_tried(facts));
-    // Verdicts are spaced per shape, or one of two alternating shapes might get them all.
-    let seen = |shape: &str| {
-        let own = tried().filter(|model| model.shape == shape);
-        own.map(|model| model.rows).max().unwrap_or(0)
-    };
+    let seen = tried().map(|model| model.rows).max().unwrap_or(0);
     // A foreign champion has never seen these games, so the first training can gain as much as from nothing.
     let is_first_training = tried().next_back().is_some_and(|last| {
         last.lineage.origin == NetworkOrigin::Foreign && Some(last.hash) == facts.champion
@@ -375,7 +354,7 @@ fn next_candidate(facts: &LoopFacts) -> Option<&ModelFact> {
     let is_due = |model: &&ModelFact| {
         facts.champion.is_none()
             || is_first_training
-            || model.rows >= seen(&model.shape).saturating_add(facts.verdict_rows)
+            || model.rows >= seen.saturating_add(facts.verdict_rows)
     };
     first.or_else(|| candidates().next_back().filter(is_due))
 }

@@ -9,7 +9,7 @@ use riftmesh_base::limits::SUBMIT_JOBS_MAX;
 use riftmesh_base::{JobId, Millis, NodeId};
 use riftmesh_statemachine::accounts::ConfigurationWeights;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind, JobPhase};
-use riftmesh_statemachine::roster::abilities::{LISTS_LABEL, NETWORKS_2_LABEL};
+use riftmesh_statemachine::roster::abilities::{LISTS_LABEL, NETWORKS_2_LABEL, RECIPES_LABEL};
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use riftmesh_statemachine::{Body, State};
 
@@ -17,7 +17,6 @@ use super::backlog::refill;
 use super::effort::{Effort, efforts};
 use super::facts::{self, LoopSnapshot, OwnJob};
 use super::fleet::Fleet;
-use super::growth::occupy_cores;
 use super::jobs::{PlannedJob, submissions};
 use super::keys::START;
 use super::settings::LoopSettings;
@@ -74,15 +73,7 @@ impl RoundInput {
         let usages: Vec<_> = usages.collect();
         let fleet = Fleet::of(state, gone, &node_speeds(usages.iter()));
         let loops = efforts.into_iter().zip(usages).map(|(mut effort, usage)| {
-            let sizing = Sizing {
-                settings: &effort.entry.settings,
-                share: effort.share,
-                usage: &usage,
-                ledger: state.ledger(&effort.name),
-                fleet: &fleet,
-            };
-            let cores = sizing.training_cores();
-            occupy_cores(&mut effort.entry, cores);
+            effort.entry.settings.sends_recipe = fleet.has_recipes;
             LoopInput {
                 copy: LoopSnapshot::of(state, &effort.entry.settings, gone),
                 usage,
@@ -122,8 +113,14 @@ impl RoundInput {
                 jobs.extend(refill(input, &self.fleet, device));
             }
         }
-        for job in jobs.iter_mut().filter(|_| self.fleet.needs_networks_2) {
-            job.labels.push(NETWORKS_2_LABEL.to_owned());
+        let needs = [
+            (self.fleet.needs_networks_2, NETWORKS_2_LABEL),
+            (self.fleet.has_recipes, RECIPES_LABEL),
+        ];
+        let labels = needs.into_iter().filter(|(is_needed, _)| *is_needed);
+        for job in &mut jobs {
+            job.labels
+                .extend(labels.clone().map(|(_, label)| label.to_owned()));
             job.labels.sort();
         }
         let cancelled = self.unwanted.iter().copied().chain(self.outdated(&jobs));

@@ -1,6 +1,6 @@
 //! The parameters of the learning loop, and their presets.
 
-use riftmesh_base::{ConfigurationName, EngineMix, Millis, NetShape, Seed};
+use riftmesh_base::{ConfigurationName, EngineMix, Millis, NetShape, Recipe, Seed};
 use riftmesh_learning::train::window::WindowSettings;
 use riftmesh_rules::{Board, Configuration};
 use riftmesh_search::TemperatureSchedule;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::effort::EffortRules;
 use crate::promotion::baseline::BaselineRequirement;
-use riftmesh_api::payload::InitialPlayer;
+use riftmesh_api::payload::{InitialPlayer, Payload, TrainParameters};
 
 /// The parameters of one configuration's learning loop.
 #[derive(Debug, Clone, PartialEq)]
@@ -20,10 +20,14 @@ pub struct LoopSettings {
     pub seed: Seed,
     /// The network architecture. A new shape starts its own lineage, from a smaller champion if it can.
     pub shape: NetShape,
-    /// True if the planner raises budget, batch and shape as the run matures.
+    /// The rules of self-play and training.
+    pub recipe: Recipe,
+    /// True if jobs carry the recipe. Without it, they mean what they meant to 47a9616.
+    pub sends_recipe: bool,
+    /// True if the share of material falls as the run matures.
+    pub outgrows_material: bool,
+    /// True if budget and batch rise as the run matures, and the shape follows the champion's.
     pub grows: bool,
-    /// True while a stalled shape and the next one are trained in turns, each on all rows.
-    pub trains_two_shapes: bool,
     /// The weight, and the rules that adjust it.
     pub effort: EffortRules,
     /// The devices that play self-play games.
@@ -36,13 +40,13 @@ pub struct LoopSettings {
     pub transfer: bool,
     /// The engines that choose moves in self-play.
     pub engines: EngineMix,
-    /// The temperature in self-play. `None` uses the board's default.
+    /// The temperature in self-play. With `None`, the search chooses.
     pub temperature: Option<TemperatureSchedule>,
     /// True if two-player self-play offers the swap after the first turn.
     pub pie_rule: bool,
     /// The peak learning rate. `None` uses the shape's default.
     pub rate: Option<f32>,
-    /// The self-play player until there is a champion. After the heuristic, large boards go on counting material.
+    /// The self-play player until there is a champion.
     pub beginner: InitialPlayer,
     /// Games of one self-play job. `None` sizes jobs by their measured speed.
     pub games_per_job: Option<u32>,
@@ -68,11 +72,10 @@ pub struct LoopSettings {
     pub rows_judged: u64,
     /// True if `rows_judged` is raised where verdicts are expensive.
     pub spaces_verdicts: bool,
-    /// The percentage of an open game's decisions that get the full budget and become rows; the others get a quarter.
-    /// The rows of a game have similar values, so the value head learns more from many games with few rows each.
+    /// The percentage of decisions that get the full budget and become rows. The rows of a game have similar values, so
+    /// the value head learns more from many games with few rows each.
     pub full_percent: u32,
-    /// Rows trained on per hundred new rows. With half of the value target from the winner, the held-out value loss on
-    /// hex8 rose once a game had been sampled about 50 times (`cargo run --example fit`).
+    /// Rows trained on per hundred new rows.
     pub reuse_percent: u64,
     /// The maximum optimiser steps per training job while the window is small, which keeps rounds short.
     pub steps_max: u64,
@@ -105,14 +108,13 @@ pub enum DevicePolicy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Preset {
-    /// The tiny network: learns hex8 and square8 on two CPU cores. Search over a heuristic plays the first games.
+    /// The tiny network: learns hex8 and square8 on two CPU cores. A count of material plays the first games.
     Tiny,
-    /// As tiny, but from nothing: the untrained network plays the first games.
+    /// As tiny, but from nothing: it counts no material, and the untrained network plays the first games.
     Scratch,
-    /// The 96x6 network with 64 simulations, in rounds of thousands of games, from nothing. Only workers with a GPU
-    /// train it.
+    /// As tiny, but the 96x6 network with 64 simulations, in rounds of thousands of games. Only GPUs train it.
     Gpu,
-    /// The tiny network in very short rounds with very few simulations: for trying things and for tests.
+    /// As scratch, but in very short rounds with very few simulations: for trying things and for tests.
     Smoke,
 }
 
@@ -131,6 +133,41 @@ impl LoopSettings {
             }
         }
         settings
+    }
+
+    /// Returns a job of self-play.
+    pub fn selfplay(&self, games: u32, simulations: u32) -> Payload {
+        let has_two_players =
+            Configuration::try_from(&self.configuration).is_ok_and(|known| known.players() == 2);
+        Payload::Selfplay {
+            beginner: self.beginner,
+            seed: self.seed,
+            games,
+            simulations,
+            full_percent: self.full_percent,
+            shape: self.shape,
+            engine: self.engines,
+            temperature: self.temperature,
+            progress_percent: 0,
+            pie_rule: self.pie_rule && has_two_players,
+            recipe: self.sends_recipe.then_some(self.recipe),
+        }
+    }
+
+    /// Returns a training without a parent or segments, when the run has this many `rows`.
+    pub fn training(&self, steps: u64, rows: u64) -> TrainParameters {
+        TrainParameters {
+            seed: self.seed,
+            shape: self.shape,
+            parent: None,
+            segments: Vec::new(),
+            list: None,
+            rate: self.rate,
+            steps,
+            batch: self.batch,
+            rows,
+            recipe: self.sends_recipe.then_some(self.recipe),
+        }
     }
 
     /// Returns the newest rows that the loop needs, of `rows` in all: the window, or those that a training waits for.
@@ -156,17 +193,19 @@ impl LoopSettings {
         let known = configuration.as_str().parse().ok();
         let baselines =
             known.map(|known: Configuration| BaselineRequirement::defaults(known.players()));
-        // ADRs 0068, 0069, 0075 and 0076 have the trials behind these.
         let tiny = Self {
             configuration,
             seed,
             shape: NetShape::Tiny,
+            recipe: Recipe::default(),
+            sends_recipe: true,
+            outgrows_material: matches!(preset, Preset::Tiny | Preset::Gpu),
             grows: matches!(preset, Preset::Tiny | Preset::Scratch),
             effort: EffortRules::default(),
             selfplay_device: DevicePolicy::Auto,
             train_device: DevicePolicy::Auto,
             match_device: DevicePolicy::Auto,
-            transfer: preset == Preset::Tiny,
+            transfer: matches!(preset, Preset::Tiny | Preset::Gpu),
             keep_games_mib: 32 << 10,
             keep_networks_mib: 4 << 10,
             engines: EngineMix::default(),
@@ -180,7 +219,6 @@ impl LoopSettings {
             first_games_gpu: 1_024,
             selfplay_simulations: 32,
             raises_budget: true,
-            trains_two_shapes: false,
             match_simulations: 16,
             games_per_match: 40,
             rows_first: 8_000,
@@ -205,12 +243,10 @@ impl LoopSettings {
                 beginner: InitialPlayer::Untrained,
                 ..tiny
             },
-            // One job has enough games to keep a GPU busy, at about 17 rows each on hex8. The untrained network plays
-            // first, because heuristic search would run on a single CPU thread.
+            // One job has enough games to keep a GPU busy.
             Preset::Gpu => Self {
                 shape: NetShape::Parity,
                 train_device: DevicePolicy::Cuda,
-                beginner: InitialPlayer::Untrained,
                 first_games: 2,
                 first_games_gpu: 2_048,
                 selfplay_simulations: 64,
@@ -219,8 +255,6 @@ impl LoopSettings {
                 rows_first: 140_000,
                 rows_step: 140_000,
                 rows_judged: 560_000,
-                full_percent: 25,
-                reuse_percent: 200,
                 steps_max: 1_000,
                 batch: 1_024,
                 window_floor: 250_000,
@@ -254,10 +288,13 @@ impl LoopSettings {
     /// Returns the size of the training window for a ledger of `rows` rows. Floating point is safe here, because only
     /// the leader computes it and the job lists the resulting segments.
     pub fn window(&self, rows: u64) -> u64 {
-        let window = WindowSettings {
+        self.window_rule().rows(rows)
+    }
+
+    pub(crate) fn window_rule(&self) -> WindowSettings {
+        WindowSettings {
             floor_rows: self.window_floor,
             ..WindowSettings::default()
-        };
-        window.rows(rows)
+        }
     }
 }

@@ -1,7 +1,6 @@
 //! Sizes jobs and searches, and spaces verdicts by measured speed.
 
 use riftmesh_base::{Millis, NodeId};
-use riftmesh_learning::CHUNK_ROWS;
 use riftmesh_learning::train::DRAWS_PER_NEWEST_ROW;
 use riftmesh_statemachine::job::{DeviceNeed, JobKind};
 use riftmesh_statemachine::query::LedgerTotals;
@@ -31,8 +30,6 @@ const PARTS_PER_VERDICT: u64 = 8;
 const TRAININGS_PER_VERDICT_MAX: u64 = 24;
 /// The budget rises to this at most, so that a stuck trainer does not make single games take hours.
 const BUDGET_MAX: u32 = 2_048;
-/// The batch is sized for one training core per this many self-play slots.
-const SLOTS_PER_TRAINING_CORE: f64 = 4.0;
 /// While one training follows another, a CPU plays for this part of [`JOB_TIME`] per slot of the cluster. About
 /// one job then ends each second.
 const BUSY_PART_PER_SLOT: f64 = 1.0 / 60.0;
@@ -66,19 +63,8 @@ impl Sizing<'_> {
         let trainers = (self.share * f64::from(capacity)).clamp(f64::MIN_POSITIVE, 1.0);
         let players = (self.share * f64::from(self.playing_slots(cpu)) - trainers).max(0.0);
         let rows_per_ms = players * self.rows_per_game() / self.usual_game_cost(cpu)?;
-        let shapes = if settings.trains_two_shapes { 2.0 } else { 1.0 };
-        let draws_per_row = shapes * settings.reuse_percent as f64 / 100.0;
+        let draws_per_row = settings.reuse_percent as f64 / 100.0;
         Some(rows_per_ms * draws_per_row * self.usage.unit_cost(JobKind::Train, cpu)? / trainers)
-    }
-
-    /// Returns the cores of the last trainer that the players could keep busy, if the loop grows. The measured load
-    /// or the free slots would make the batch swing.
-    pub fn training_cores(&self) -> u32 {
-        let slots = self.share * f64::from(self.slots(DeviceNeed::Any));
-        let trainer = (self.usage.last_trainer())
-            .filter(|_| self.settings.grows && self.trainer_load().is_some());
-        let cores = trainer.map_or(0, |node| self.fleet.slots_of(node));
-        cores.min((slots / SLOTS_PER_TRAINING_CORE) as u32)
     }
 
     /// Returns the load of a trainer that cannot keep up.
@@ -92,10 +78,9 @@ impl Sizing<'_> {
     }
 
     /// Returns the node on which a training that follows another should stay. Any other node would first download the
-    /// window, and start a new optimiser. It might also lack the cores that the batch can use.
+    /// window, and start a new optimiser.
     pub fn kept_trainer(&self) -> Option<NodeId> {
-        let needs_cores = self.training_cores() * CHUNK_ROWS as u32 >= self.settings.batch;
-        (self.usage.last_trainer()).filter(|_| self.has_short_jobs() || needs_cores)
+        self.usage.last_trainer().filter(|_| self.has_short_jobs())
     }
 
     /// Returns the draws per hundred new rows of a trainer that cannot make the usual ones. They fall before the budget

@@ -21,7 +21,14 @@ const SAMPLES: usize = 8;
 /// A node's speed includes this many imagined jobs of the mean speed, because one job's games may be short by chance.
 const PRIOR_JOBS: f64 = 2.0;
 /// The keys whose change makes earlier speeds useless.
-const SPEED_KEYS: [&str; 4] = ["shape", "budget", "batch", "engines"];
+const SPEED_KEYS: [&str; 6] = [
+    "shape",
+    "budget",
+    "batch",
+    "engines",
+    "row-percent",
+    "quick-percent",
+];
 
 /// The fields of a job's payload that give its amount of work; those of other kinds of job are zero. Every round reads
 /// them, and parsing the trainings' lists of segments too would take more than half of its time.
@@ -109,7 +116,7 @@ impl LoopUsage {
         Some(recent.iter().map(|sample| sample.millis).sum::<f64>() / recent.len() as f64)
     }
 
-    /// Returns the rows of a recent game. They fall when self-play starts to focus its searches.
+    /// Returns the rows of a recent game.
     pub fn rows_per_game(&self) -> Option<f64> {
         (self.rows > 0).then(|| self.rows as f64 / self.games.max(1) as f64)
     }

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use riftmesh_api::payload::Payload;
 use riftmesh_base::{BlobHash, LogIndex, Millis, NodeId, Seed};
+use riftmesh_node::worker::offer::with_abilities;
 use riftmesh_statemachine::command::{Batch, Command, Loss};
 use riftmesh_statemachine::job::{Grant, JobKind, MatchRecord, ModelRecord, Output, SegmentRecord};
 use riftmesh_statemachine::level::LEVEL;
 use riftmesh_statemachine::reply::Reply;
-use riftmesh_statemachine::roster::abilities::Abilities;
 use riftmesh_statemachine::script::Script;
 use riftmesh_statemachine::setting::{Expected, SettingWrite};
 use riftmesh_statemachine::terms::Offer;
@@ -122,8 +122,8 @@ impl VirtualCluster {
 
     /// Adds a worker that runs one job at a time on each of its GPUs.
     pub fn worker(self, slots: u16, speed: f64, gpus: usize, kinds: &[JobKind]) -> Self {
-        let mut offer = Offer::plain(slots, gpus > 0);
-        offer.abilities = Abilities::new(kinds, gpus);
+        let mut offer = with_abilities(Offer::plain(slots, gpus > 0), kinds, gpus);
+        offer.gpu_memory_mib = 0;
         offer.abilities.warm_gpu = false;
         self.offering(offer, speed)
     }

@@ -21,7 +21,7 @@ pub fn with_origins<'a>(
 ) -> impl Iterator<Item = (&'a StoredModel, NetworkOrigin)> {
     let (mut earlier, mut last_numbers) = (BTreeSet::new(), [0; 2]);
     models.into_iter().map(move |model| {
-        // The parent is nearly always the network before it, or the one before that while two shapes take turns.
+        // The parent is nearly always the network before it, or the one before that where two shapes took turns.
         let follows_gap = last_numbers != [2, 1].map(|back| model.number.saturating_sub(back));
         let origin = match model.record.parent {
             None => NetworkOrigin::Fresh,

@@ -82,6 +82,9 @@ pub enum JobOutput {
         /// Device utilization, or `None` if no network was evaluated.
         #[serde(default)]
         evaluator: Option<EvaluatorStats>,
+        /// The positions that the searches asked about, whoever answered.
+        #[serde(default)]
+        leaves: u64,
         /// The positions that the cache answered instead of the network.
         #[serde(default)]
         cache_hits: u64,

@@ -92,6 +92,7 @@ impl JobContext<'_> {
             rows,
             earlier: summary.games.min(u32::try_from(before).unwrap_or(u32::MAX)),
             evaluator,
+            leaves: played.evaluator.evaluations + played.evaluator.cache_hits,
             cache_hits: played.evaluator.cache_hits,
             again: self.play_sample(player, &job, &sample, progress),
         };
@@ -108,23 +109,35 @@ impl JobContext<'_> {
         games: Games<'_>,
     ) -> Result<SelfPlayProgress, SegmentError> {
         let Some(player) = player else {
-            return games.play(job, &mut HeuristicEvaluator::material());
+            return self.play_with(job, HeuristicEvaluator::material, games);
         };
-        let (configuration, backend) = (self.configuration, self.backend);
+        let frame = Frame::of(self.configuration.board());
         let evaluator = || {
-            let net = load_network(&player.weights, Frame::of(configuration.board()), backend);
-            NetEvaluator::with_inference(meter.on(net))
+            NetEvaluator::with_inference(meter.on(load_network(
+                &player.weights,
+                frame,
+                self.backend,
+            )))
         };
-        match backend {
-            Backend::Cpu => games.play(job, &mut evaluator()),
+        self.play_with(job, evaluator, games)
+    }
+
+    fn play_with<E: CountingEvaluator>(
+        &self,
+        job: &SelfPlayJob,
+        evaluator: impl Fn() -> E + Sync,
+        games: Games<'_>,
+    ) -> Result<SelfPlayProgress, SegmentError> {
+        let Games {
+            earlier,
+            finished,
+            report,
+            stop,
+        } = games;
+        match self.backend {
+            Backend::Cpu => play_remaining(job, earlier, &mut evaluator(), finished, report, stop),
             Backend::Gpu(_) => {
                 let (job, threads) = spread_for_gpu(job.clone(), self.assignment.cores);
-                let Games {
-                    earlier,
-                    finished,
-                    report,
-                    stop,
-                } = games;
                 play_on_threads(&job, earlier, threads, evaluator, finished, report, stop)
             }
         }
@@ -211,17 +224,5 @@ fn report_progress(
             ];
             progress.report(games, planned, figures);
         }
-    }
-}
-
-impl Games<'_> {
-    /// Plays the games on the current thread.
-    fn play(
-        self,
-        job: &SelfPlayJob,
-        evaluator: &mut dyn CountingEvaluator,
-    ) -> Result<SelfPlayProgress, SegmentError> {
-        let (finished, report) = (self.finished, self.report);
-        play_remaining(job, self.earlier, evaluator, finished, report, self.stop)
     }
 }

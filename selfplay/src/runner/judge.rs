@@ -11,7 +11,6 @@ use riftmesh_learning::matches::arena::{
 use riftmesh_learning::matches::stats::MatchScore;
 use riftmesh_learning::net::compatibility::check_compatible;
 use riftmesh_learning::players::engine::Play;
-use riftmesh_learning::selfplay::has_trusted_policy;
 use riftmesh_learning::train::PIE_RULE_SHARE;
 use riftmesh_rules::Configuration;
 use riftmesh_search::SearchSettings;
@@ -98,12 +97,6 @@ impl JobContext<'_> {
         };
         let swap =
             self.knows_pie_rule(pairing.candidate)? && self.knows_pie_rule(pairing.opponent)?;
-        // One rule for both sides keeps a promotion fair, and results against fixed opponents comparable.
-        let usual =
-            match self.is_trained(pairing.candidate)? && self.is_trained(pairing.opponent)? {
-                true => MatchSettings::for_trained_networks(self.configuration),
-                false => MatchSettings::default(),
-            };
         let stop = progress.stop;
         let mut played = MatchScore::default();
         for round in 0.. {
@@ -127,7 +120,7 @@ impl JobContext<'_> {
                 seating,
                 swap,
                 seed,
-                ..usual
+                ..MatchSettings::of(self.configuration)
             };
             let score = self.play_round(pairing, &settings, &mut report, stop)?;
             played += &score;
@@ -141,18 +134,7 @@ impl JobContext<'_> {
         Ok(JobOutcome { made, left })
     }
 
-    /// True if the player is a network with a trusted policy and the default search.
-    fn is_trained(&self, player: &Player) -> Result<bool, JobError> {
-        match player {
-            Player::Model { model, .. } => {
-                Ok(has_trusted_policy(&self.checkpoint(model)?.manifest))
-            }
-            _ => Ok(false),
-        }
-    }
-
-    /// True if the player's network has learned mostly from games with the pie rule. The job cannot say so, because a
-    /// new field of its payload would break programs that build one.
+    /// True if the player's network has learned mostly from games with the pie rule.
     fn knows_pie_rule(&self, player: &Player) -> Result<bool, JobError> {
         let Some(model) = player.model() else {
             return Ok(false);
@@ -319,14 +301,6 @@ mod tests {
         run(&assignment, &mut |_| {}, &AtomicBool::new(false))
             .unwrap()
             .made
-    }
-
-    #[test]
-    fn only_two_trained_networks_search_narrowly() {
-        let wins = |steps: [u64; 2]| duel(4, |side, network| network.steps = steps[side]);
-        let wide = wins([0, 0]);
-        assert_eq!(wins([300, 299]), wide);
-        assert_ne!(wins([300, 300]), wide);
     }
 
     #[test]

@@ -5,6 +5,7 @@ pub mod exec;
 mod fault;
 mod games;
 pub mod handler;
+mod implied;
 pub mod judge;
 pub mod replay_check;
 pub mod run;

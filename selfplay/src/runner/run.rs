@@ -15,19 +15,17 @@ use riftmesh_learning::device::{DeviceFault, fault_of};
 use riftmesh_learning::net::checkpoint::Checkpoint;
 use riftmesh_learning::net::weights::NetShape;
 use riftmesh_learning::players::engine::Play;
-use riftmesh_learning::selfplay::{
-    SelfPlaySettings, can_focus, knows_the_race, material_share, opening_temperature,
-    random_decisions_max, value_weight,
-};
+use riftmesh_learning::selfplay::SelfPlaySettings;
 use riftmesh_learning::train::resume::TrainResumeState;
 use riftmesh_learning::train::{TrainError, untrained};
 use riftmesh_rules::Configuration;
 
 use super::assignment::{Assignment, JobOutput};
 use super::fault::machine_fault;
+use super::implied::imply_recipe;
 use super::judge::Pairing;
 use super::training::TrainTuning;
-use riftmesh_api::payload::{InitialPlayer, Payload};
+use riftmesh_api::payload::Payload;
 use riftmesh_node::job::fault::MachineFault;
 use riftmesh_node::job::wire::Saved;
 
@@ -286,9 +284,10 @@ fn run_on(
             temperature,
             progress_percent,
             pie_rule,
+            recipe,
         } => {
             let player = context.player(*beginner, *shape, *seed)?;
-            let settings = SelfPlaySettings {
+            let mut settings = SelfPlaySettings {
                 games: (*games).into(),
                 concurrent: CONCURRENT.min(*games as usize),
                 play: Play::Mix {
@@ -296,34 +295,15 @@ fn run_on(
                     simulations: *simulations,
                 },
                 full_share: f64::from(*full_percent) / 100.0,
-                is_focused: player
-                    .as_ref()
-                    .is_some_and(|network| can_focus(&network.manifest, backend)),
-                knows_the_race: player
-                    .as_ref()
-                    .is_some_and(|network| knows_the_race(&network.manifest)),
-                value_weight: player
-                    .as_ref()
-                    .map_or(1.0, |network| value_weight(&network.manifest, backend)),
-                // A run that begins untrained is meant to learn without built-in knowledge.
-                material_share: match (&player, beginner) {
-                    (Some(network), InitialPlayer::Heuristic) => {
-                        material_share(&network.manifest, configuration.board())
-                    }
-                    _ => 0.0,
-                },
-                // A user who chooses a temperature gets only that variety.
-                random_decisions_max: match (&player, temperature) {
-                    (Some(network), None) => {
-                        random_decisions_max(&network.manifest, configuration.board())
-                    }
-                    (None, _) | (_, Some(_)) => 0,
-                },
-                temperature: temperature
-                    .unwrap_or_else(|| opening_temperature(configuration.board())),
+                recipe: recipe.unwrap_or_default(),
+                temperature: *temperature,
                 progress: f64::from((*progress_percent).min(100)) / 100.0,
                 swap: *pie_rule && configuration.players() == 2,
             };
+            if recipe.is_none() {
+                let network = player.as_ref().map(|network| &network.manifest);
+                imply_recipe(&mut settings, configuration.board(), *beginner, network);
+            }
             context.selfplay(player.as_ref(), settings, &mut progress)
         }
         Payload::Train(order) => context.train(order, &mut progress),

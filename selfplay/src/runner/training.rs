@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use riftmesh_base::BlobHash;
 use riftmesh_base::build::name_and_version;
+use riftmesh_base::{BlobHash, OptimizerKind, Recipe};
 use riftmesh_learning::net::checkpoint::{Checkpoint, NetVersion, write_atomically};
 use riftmesh_learning::net::weights::Layout;
 use riftmesh_learning::step::optimizer::{OptimizerSettings, OptimizerState};
@@ -39,7 +39,7 @@ pub struct TrainTuning {
 
 impl TrainTuning {
     fn settings(&self, order: &TrainParameters) -> TrainSettings {
-        let usual = OptimizerSettings::of(order.shape);
+        let usual = TrainSettings::of(order.shape, &order.recipe.unwrap_or_default());
         TrainSettings {
             batch: order.batch as usize,
             steps_max: order.steps,
@@ -48,10 +48,10 @@ impl TrainTuning {
                 power: 0.0,
             }),
             optimizer: OptimizerSettings {
-                rate: self.rate.or(order.rate).unwrap_or(usual.rate),
-                ..usual
+                rate: self.rate.or(order.rate).unwrap_or(usual.optimizer.rate),
+                ..usual.optimizer
             },
-            ..TrainSettings::default()
+            ..usual
         }
     }
 }
@@ -103,9 +103,23 @@ impl JobContext<'_> {
             outcome => outcome,
         };
         let mut outcome = outcome.context("training")?;
+        // Only the CPU has SOAP, and the manifest says what ran.
+        let optimizer = if outcome.optimizer.bases.is_empty() {
+            OptimizerKind::Adamw
+        } else {
+            OptimizerKind::Soap
+        };
+        let manifest = &mut outcome.checkpoint.manifest;
+        // Networks of version 1 are for riftmesh 0.1.0, which refuses the field.
+        let recipe = order.recipe.filter(|_| manifest.dims.has_rays);
+        manifest.recipe = recipe.map(|recipe| Recipe {
+            optimizer,
+            ..recipe
+        });
         if missing > 0 {
-            let metrics = &mut outcome.checkpoint.manifest.metrics;
-            metrics.insert("missing_segments".to_owned(), missing as f64);
+            manifest
+                .metrics
+                .insert("missing_segments".to_owned(), missing as f64);
         }
         let (weights, manifest) = (
             self.assignment.out.join("weights"),
@@ -216,6 +230,8 @@ mod tests {
 
     use riftmesh_api::payload::{InitialPlayer, Payload};
     use riftmesh_base::{EngineMix, JobId, NetShape, Seed};
+    use riftmesh_learning::games::segment::Segment;
+    use riftmesh_rules::Configuration;
 
     use super::*;
     use crate::runner::assignment::Assignment;
@@ -279,6 +295,7 @@ mod tests {
             temperature: None,
             progress_percent: 0,
             pie_rule: false,
+            recipe: None,
         }
     }
 
@@ -301,42 +318,79 @@ mod tests {
             steps,
             batch: 4,
             rows: 1,
+            recipe: None,
         })
     }
 
-    /// Trains a network, and returns true if its self-play depends on how the run began.
-    fn plays_with_material(configuration: &str, network_version: NetVersion) -> bool {
+    #[test]
+    fn a_manifest_records_the_recipe_that_its_job_carried() {
         let folder = tempfile::tempdir().unwrap();
-        let path = |name| folder.path().join(name);
-        let (games, model) = (BlobHash::of(b"games"), BlobHash::of(b"model"));
-        let run = |payload, champion: Option<BlobHash>| {
-            let order = Assignment {
-                configuration: configuration.parse().unwrap(),
-                network_version,
-                champion,
-                inputs: [
-                    (games, path("games.segment")),
-                    (champion.unwrap_or(model), path("weights")),
-                ]
-                .into(),
-                manifests: [(champion.unwrap_or(model), path("manifest"))].into(),
-                ..assignment(folder.path(), payload)
-            };
+        let (games, file) = (BlobHash::of(b"games"), some_games(folder.path()));
+        let train = |recipe| {
+            let mut order = assignment(folder.path(), training_on(vec![games], 3));
+            order.inputs.insert(games, file.clone());
+            if let Payload::Train(order) = &mut order.payload {
+                order.recipe = recipe;
+            }
             made(&order).unwrap();
-            fs::read(path("games.segment")).unwrap()
+            let path = |name| folder.path().join(name);
+            Checkpoint::read(&path("manifest"), &path("weights"))
+                .unwrap()
+                .manifest
         };
-        run(selfplay(InitialPlayer::Heuristic, 2), None);
-        run(training_on(vec![games], 1), None);
-        let trained = Some(BlobHash::of(&fs::read(path("weights")).unwrap()));
-        run(selfplay(InitialPlayer::Heuristic, 1), trained)
-            != run(selfplay(InitialPlayer::Untrained, 1), trained)
+        let adamw = Recipe {
+            optimizer: OptimizerKind::Adamw,
+            ..Recipe::default()
+        };
+        let [unnamed, usual, other] = [None, Some(Recipe::default()), Some(adamw)].map(train);
+        assert_eq!((unnamed.recipe, other.recipe), (None, Some(adamw)));
+        assert_eq!(unnamed.weights, usual.weights);
+        assert_ne!(usual.weights, other.weights);
+        // Stored jobs and manifests hold these bytes.
+        let stored = r#"{"opening":12,"root_visits":4,"value_weight":3,"quick_percent":25,"material_percent":0,"search_target_percent":85,"side_heads_percent":100,"optimizer":"soap"}"#;
+        assert_eq!(serde_json::to_string(&usual.recipe).unwrap(), stored);
+    }
+
+    /// The hashes are those of `riftmesh selfplay` of 47a9616.
+    #[test]
+    fn a_stored_job_without_a_recipe_plays_the_games_of_its_release() {
+        let folder = tempfile::tempdir().unwrap();
+        let builtin = Path::new(env!("CARGO_MANIFEST_DIR")).join("../src/builtin/hex8_2p");
+        let model = BlobHash::of(&fs::read(builtin.join("weights")).unwrap());
+        let stored = r#"{"do":"selfplay","beginner":"heuristic","seed":7,"games":2,"simulations":8,"shape":"tiny"}"#;
+        for (job, champion, expected) in [
+            (14_509_682_108_573_364_140, None, "46d7aa4ab97fa3e9"),
+            (718_057_418_983_688, Some(model), "d0b0d0cebc8d1655"),
+        ] {
+            let mut order = assignment(folder.path(), Payload::from_json(stored).unwrap());
+            (order.job, order.seed, order.champion) =
+                (JobId(job), order.payload.job_seed(JobId(job)), champion);
+            order.inputs.insert(model, builtin.join("weights"));
+            order.manifests.insert(model, builtin.join("manifest"));
+            made(&order).unwrap();
+            let games = BlobHash::of(&fs::read(folder.path().join("games.segment")).unwrap());
+            assert_eq!(&games.to_string()[..16], expected);
+        }
     }
 
     #[test]
-    fn only_version_2_on_a_large_board_plays_with_material() {
-        assert!(plays_with_material("square19_2p", NetVersion::Two));
-        assert!(!plays_with_material("square19_2p", NetVersion::One));
-        assert!(!plays_with_material("square8_2p", NetVersion::Two));
+    fn a_job_plays_the_same_games_on_the_cpu_and_on_a_simulated_gpu() {
+        let folder = tempfile::tempdir().unwrap();
+        let payload = r#"{"do":"selfplay","seed":7,"shape":"tiny","games":2,"simulations":4,"full_percent":15,
+            "recipe":{"material_percent":70}}"#;
+        for configuration in Configuration::ALL {
+            let [on_cpu, on_gpu] = ["cpu", "simulated:40"].map(|device| {
+                let mut order = assignment(folder.path(), Payload::from_json(payload).unwrap());
+                (order.configuration, order.device) = (configuration.into(), device.to_owned());
+                made(&order).unwrap();
+                let mut games = Segment::read(&folder.path().join("games.segment"))
+                    .unwrap()
+                    .games;
+                games.sort_by_key(|game| game.number);
+                games
+            });
+            assert!(on_cpu.len() == 2 && on_cpu == on_gpu, "{configuration}");
+        }
     }
 
     #[test]

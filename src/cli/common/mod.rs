@@ -22,6 +22,7 @@ pub mod remote;
 pub mod rights;
 pub mod secret;
 pub mod state_summary;
+pub mod tensorboard;
 mod trace_log;
 pub mod units;
 pub mod values;

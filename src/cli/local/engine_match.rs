@@ -165,7 +165,10 @@ fn seated_as(player: &PlayerArg) -> anyhow::Result<Player> {
 
 /// Plays as many random decisions as any other match does.
 pub(super) fn opening(configuration: Configuration, seed: Seed) -> Position {
-    let (mut rng, settings) = (StdRng::seed_from_u64(seed.0), MatchSettings::default());
+    let (mut rng, settings) = (
+        StdRng::seed_from_u64(seed.0),
+        MatchSettings::of(configuration),
+    );
     let mut decision = Decision::start(configuration, RuleOptions::default());
     for _ in 0..rng.random_range(settings.opening_min..=settings.opening_max) {
         let choices = decision.choices();

@@ -4,6 +4,7 @@
 pub mod bar;
 mod cluster_matches;
 mod engine_match;
+pub mod experiment;
 pub mod match_context;
 pub mod matches;
 pub mod measure;

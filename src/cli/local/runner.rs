@@ -192,15 +192,17 @@ impl<'a> LocalRunner<'a> {
     pub fn run(
         &self,
         job: JobId,
-        payload: Payload,
+        mut payload: Payload,
         champion: Option<BlobHash>,
         out: &Path,
         listener: &mut dyn run::JobListener,
     ) -> anyhow::Result<JobOutput> {
         let seed = payload.job_seed(job);
-        let (place, resume) = match &payload {
+        let (place, resume) = match &mut payload {
             Payload::Selfplay { .. } => (None, latest_games(out)),
             Payload::Train(order) => {
+                // This comes after the job's id, so that a training that an earlier release began is still resumed.
+                order.recipe.get_or_insert_default();
                 let place = TrainingOutputDir::new(out, job, seed, order.parent);
                 let pause = place.checkpoint();
                 (Some(place), pause)
@@ -339,6 +341,7 @@ mod tests {
             temperature: None,
             progress_percent: 0,
             pie_rule: false,
+            recipe: None,
         };
         let job = runner.job(&payload, 0, None);
         let mut listener = |_: run::ProgressReport| {};
@@ -398,6 +401,7 @@ mod tests {
                 steps: 30,
                 batch: 8,
                 rows: 0,
+                recipe: None,
             });
             runner.stop.store(stop == Stop::AtOnce, Ordering::Relaxed);
             // The first report comes after twenty steps.

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use clap::Args;
 use riftmesh_api::payload::{InitialPlayer, Payload};
-use riftmesh_base::{ConfigurationName, EngineMix};
+use riftmesh_base::{ConfigurationName, EngineMix, Recipe};
 use riftmesh_learning::device::load::EvaluatorStats;
 use riftmesh_learning::{Backend, NetShape};
 use riftmesh_search::{TemperatureSchedule, parse_budget};
@@ -41,7 +41,7 @@ pub struct SelfplayArgs {
     /// Folder or manifest of the model that plays [default: see --beginner]
     #[arg(long, value_name = "MODEL")]
     model: Option<PathBuf>,
-    /// Player to use if there is no --model. With `heuristic`, a model on a large board also counts material
+    /// Player to use if there is no --model. With `heuristic`, a young model also counts some material
     #[arg(long, value_enum, default_value_t = InitialPlayer::Heuristic)]
     beginner: InitialPlayer,
     /// Shape of the untrained network
@@ -51,7 +51,7 @@ pub struct SelfplayArgs {
     #[arg(long, default_value_t = 16, value_parser = parse_budget)]
     simulations: u32,
     /// Percentage of decisions that get a full search and become training rows; the others get a quarter of the
-    /// simulations. Below 100, a trained network on a CPU moves those searches to where a game is still open
+    /// simulations
     #[arg(long, default_value_t = 25, value_parser = clap::value_parser!(u32).range(1..=100))]
     full_percent: u32,
     /// Engine that chooses moves: gumbel, mcts, nnue-guided, nn-descent, policy-only, heuristic, random or mixed, or a
@@ -60,8 +60,7 @@ pub struct SelfplayArgs {
     engine: EngineMix,
     /// Temperature schedule for sampling moves, with time counted in decisions: constant:VALUE, linear:START:UNTIL,
     /// exponential:START:HALF_LIFE, step:VALUE:UNTIL, cosine:START:UNTIL, adaptive:MAX:UNTIL or
-    /// curriculum:START:END:UNTIL [default: step:1:15, on large boards step:1:40; a trained network of version 2 then
-    /// also starts from random openings]
+    /// curriculum:START:END:UNTIL [default: none; games begin with random decisions instead]
     #[arg(long, value_name = "SCHEDULE")]
     temperature: Option<TemperatureSchedule>,
     /// Training progress in percent, for the `curriculum` temperature schedule
@@ -103,6 +102,14 @@ pub fn run(args: &SelfplayArgs) -> anyhow::Result<Exit> {
         .as_ref()
         .map(|path| runner.add_model(path))
         .transpose()?;
+    let mut recipe = Recipe::default();
+    if let (Some(path), InitialPlayer::Heuristic) = (&args.model, args.beginner) {
+        // There is no ledger here, so the model's window stands for the run's games.
+        recipe.material_percent = Recipe::material_percent_after(runner.manifest(path)?.data.games);
+    }
+    if args.temperature.is_some() {
+        recipe.opening = 0;
+    }
     let workers = args.workers.min(args.games);
     let jobs: Vec<_> = (0..workers)
         .map(|worker| {
@@ -117,6 +124,7 @@ pub fn run(args: &SelfplayArgs) -> anyhow::Result<Exit> {
                 temperature: args.temperature,
                 progress_percent: args.progress_percent,
                 pie_rule: false,
+                recipe: Some(recipe),
             };
             let job = runner.job(&payload, worker.into(), champion);
             (job, payload, args.out.join(job.to_string()))

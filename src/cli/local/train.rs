@@ -151,6 +151,7 @@ pub fn run(args: &TrainArgs) -> anyhow::Result<Exit> {
         steps: args.steps,
         batch: args.batch,
         rows: 0,
+        recipe: None,
     });
     let training = Training {
         args,

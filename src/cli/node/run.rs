@@ -273,9 +273,11 @@ impl RunArgs {
             check_job_folder(&self.dir)?;
         }
         let labels: BTreeSet<_> = self.labels.into_iter().collect();
+        // A worker adds one label of its own.
+        let most = LABELS_MAX - 1;
         anyhow::ensure!(
-            labels.len() <= LABELS_MAX,
-            "--label: {} labels, and a node has at most {LABELS_MAX}",
+            labels.len() <= most,
+            "--label: {} labels, and a node has at most {most}",
             labels.len()
         );
         let learning = StartOptions {

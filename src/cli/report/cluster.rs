@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::charts::{ReportChart, Series};
 use super::{PageData, ReportArgs, axes, write_charts, write_page};
 use crate::cli::Exit;
+use crate::cli::common::tensorboard::{EVENTS, record};
 use crate::cli::ratings::{win_rate, with_margin};
 use crate::output::{count, json, print_line, table};
 
@@ -52,6 +53,7 @@ pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
             curve.configuration.as_str(),
             CurveCharts(curve).all(),
         )?);
+        write_events(&out.join(curve.configuration.as_str()), curve)?;
     }
     let index = write_page(out, &PageData::Cluster(&configurations))?;
     if args.ask.json {
@@ -81,6 +83,25 @@ pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
         }
     }
     Ok(Exit::Ok)
+}
+
+/// Writes the curves for TensorBoard, with the games as their steps.
+fn write_events(folder: &Path, curve: &CurveAnswer) -> anyhow::Result<()> {
+    let mut events = Vec::new();
+    for point in &curve.points {
+        events.extend(record(
+            point.at_ms as f64 / 1e3,
+            point.games,
+            &serde_json::to_value(point)?,
+        ));
+    }
+    fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
+    // The file's name says that it is ours.
+    let earlier = Replace::SameKind {
+        name: "curves",
+        recognises: |_| true,
+    };
+    Ok(write_file(&folder.join(EVENTS), &events, earlier)?)
 }
 
 fn latest(curve: &CurveAnswer) -> Option<Vec<String>> {

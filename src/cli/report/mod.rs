@@ -35,6 +35,7 @@ output of `riftmesh selfplay`, `train` and `match`. Games are not validated; `ri
 against the rules.
 
 With --cluster it draws a running cluster's curves of strength, losses, speed, game length and outcome.
+`tensorboard --logdir DIR` shows them too.
 
 It writes `index.html`, one file with all charts that needs no server, and each chart as SVG.
 

@@ -1,0 +1,40 @@
+//! Reads self-play that carries no recipe, as 47a9616 stored it: its rules followed from the board and the network.
+
+use riftmesh_api::payload::InitialPlayer;
+use riftmesh_base::{NetShape, Recipe};
+use riftmesh_learning::Manifest;
+use riftmesh_learning::selfplay::SelfPlaySettings;
+use riftmesh_rules::Board;
+use riftmesh_search::TemperatureSchedule;
+
+/// Gives `settings` the recipe and the temperature that such a job means.
+pub(super) fn imply_recipe(
+    settings: &mut SelfPlaySettings,
+    board: Board,
+    beginner: InitialPlayer,
+    network: Option<&Manifest>,
+) {
+    let is_large = matches!(board, Board::Square19 | Board::Hexagonal);
+    let (opening, until) = if is_large { (32, 40) } else { (12, 15) };
+    let recipe = &mut settings.recipe;
+    (recipe.opening, recipe.root_visits, recipe.value_weight) = (0, 1, 1);
+    if let Some(network) = network {
+        let (is_version_2, is_trained) = (network.dims.has_rays, network.steps > 0);
+        let is_trusted = is_version_2 && network.steps >= 300 && network.data.games > 0;
+        if is_version_2 && is_trained && settings.temperature.is_none() {
+            recipe.opening = opening;
+        }
+        if is_trusted && settings.full_share < 1.0 {
+            recipe.root_visits = 4;
+        }
+        if is_trusted || (is_trained && network.shape == NetShape::Tiny) {
+            recipe.value_weight = 3;
+        }
+        if is_version_2 && is_large && beginner == InitialPlayer::Heuristic {
+            recipe.material_percent = Recipe::material_percent_after(network.data.games);
+        }
+    }
+    settings
+        .temperature
+        .get_or_insert(TemperatureSchedule::Step { value: 1.0, until });
+}
