@@ -9,7 +9,7 @@ use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 
-const PLAY: &str = "--games 1 --simulations 2 --shape tiny";
+const PLAY: &str = "--games 2 --simulations 2 --shape tiny";
 
 /// A scratch folder in which commands run, with a home folder of its own.
 struct Desk(tempfile::TempDir);
@@ -82,7 +82,7 @@ fn an_export_replaces_only_an_earlier_export() {
 #[test]
 fn an_export_says_how_many_games_it_leaves_out() {
     let desk = Desk::new();
-    desk.done(&format!("selfplay square8_2p {PLAY} --out a"));
+    desk.done("selfplay square8_2p --games 1 --simulations 2 --out a");
     desk.done("selfplay hex8_2p --games 3 --simulations 2 --out b");
     let stderr = desk.done("data export a b --out games.npz").stderr;
     let stderr = String::from_utf8(stderr).unwrap();

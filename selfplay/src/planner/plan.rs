@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use riftmesh_base::{BlobHash, ConfigurationName, Engine, Millis, NetShape};
+use riftmesh_base::{BlobHash, Engine, Millis, NetShape};
 use riftmesh_rules::Configuration;
 use riftmesh_statemachine::job::{JobKind, Player};
 use riftmesh_statemachine::models::Evidence;
@@ -26,10 +26,6 @@ const PRIORITY_BASELINE: u8 = 120;
 /// Self-play fills whatever is left.
 const PRIORITY_SELFPLAY: u8 = 100;
 
-/// The memory for the rows that one training draws, on a worker of version 0.1.0, which keeps them all until it ends.
-const TRAINING_BYTES_MAX: u64 = 2_000_000_000;
-/// A row takes about 1.5 kB on the 61 cells of hex8.
-const ROW_BYTES_PER_CELL: u64 = 25;
 /// The time limit leaves a training this many times its usual steps, because games arrive in whole jobs.
 const LATE_TRAINING_FACTOR: u64 = 2;
 /// The number of games after which the promotion rule always reaches a verdict.
@@ -225,15 +221,12 @@ fn train_job(facts: &LoopFacts, settings: &LoopSettings) -> Option<PlannedJob> {
 /// Returns the most steps of a training. Without a parent, it draws the window's rows as often as new ones.
 fn steps_max(facts: &LoopFacts, settings: &LoopSettings, has_parent: bool) -> u64 {
     let (window, batch) = (settings.window(facts.rows), u64::from(settings.batch));
-    let rows_max = TRAINING_BYTES_MAX / row_bytes(&settings.configuration);
-    let wanted = match has_parent {
-        true => window,
-        false => window * settings.reuse_percent / 100,
+    let percent = if has_parent {
+        100
+    } else {
+        settings.reuse_percent
     };
-    match wanted > rows_max && !facts.excludes_old_trainers {
-        true => rows_max / batch,
-        false => settings.steps_max.max(wanted / batch),
-    }
+    settings.steps_max.max(window * percent / 100 / batch)
 }
 
 /// Returns the steps with which a trainer that is behind still ends in time, so that self-play gets its network.
@@ -245,11 +238,6 @@ fn steps_in_time(facts: &LoopFacts, settings: &LoopSettings) -> Option<u64> {
             .max(least)
             .div_ceil(settings.batch.into()),
     )
-}
-
-fn row_bytes(name: &ConfigurationName) -> u64 {
-    ROW_BYTES_PER_CELL
-        * Configuration::try_from(name).map_or(1, |known| known.board().cells() as u64)
 }
 
 /// Returns the available rows added since `model`'s training was planned, or all of them for `None`. Lost segments do
@@ -347,15 +335,8 @@ fn next_candidate(facts: &LoopFacts) -> Option<&ModelFact> {
         candidates().find(|model| !model.lineage.continues_parent || model.was_tried(facts));
     let tried = || facts.models.iter().filter(|model| model.was_tried(facts));
     let seen = tried().map(|model| model.rows).max().unwrap_or(0);
-    // A foreign champion has never seen these games, so the first training can gain as much as from nothing.
-    let is_first_training = tried().next_back().is_some_and(|last| {
-        last.lineage.origin == NetworkOrigin::Foreign && Some(last.hash) == facts.champion
-    });
-    let is_due = |model: &&ModelFact| {
-        facts.champion.is_none()
-            || is_first_training
-            || model.rows >= seen.saturating_add(facts.verdict_rows)
-    };
+    let due = seen.saturating_add(facts.verdict_rows);
+    let is_due = |model: &&ModelFact| facts.champion.is_none() || model.rows >= due;
     first.or_else(|| candidates().next_back().filter(is_due))
 }
 

@@ -327,14 +327,6 @@ fn steps_grow_with_the_window() {
     assert_eq!(steps_max(&facts(1_000_000), &settings(), true) / 100, 39);
     let first = order(&plan(&facts(1_000_000), &settings()));
     assert_eq!(first.steps / 100, 3 * 39, "without a parent");
-    let mut large = facts(100_000_000);
-    assert_eq!(
-        steps_max(&large, &settings(), false),
-        20_491,
-        "2 GB of rows"
-    );
-    large.excludes_old_trainers = true;
-    assert!(steps_max(&large, &settings(), false) > 250_000);
 }
 
 #[test]
