@@ -9,8 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_riftmesh");
-/// With a temperature there is no random opening, so the first decisions are rows too.
-const SELFPLAY: &str = "selfplay hex8_2p --games 1 --simulations 2 --full-percent 100 --temperature step:1:15 --out games";
+const SELFPLAY: &str = "selfplay hex8_2p --games 1 --simulations 2 --full-percent 100 --out games";
 
 /// Prints the first moves and rows of an export. They come before any recovery, which would have two rows.
 const READ_OPENING: &str = "

@@ -172,7 +172,7 @@ pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "material-percent",
         takes: "0 to 100, or auto",
-        help: "The share of a value that comes from counting material. With auto, it falls with the games.",
+        help: "The share of a value that comes from counting material. With auto, which is the default on the large boards, it falls with the games.",
         read: |of| {
             or_word(
                 (!of.outgrows_material).then_some(of.recipe.material_percent),
@@ -234,7 +234,7 @@ pub const KEYS: &[LearningKey] = &[
     LearningKey {
         name: "temperature",
         takes: "a schedule such as step:1:15, or auto",
-        help: "The temperature in self-play. With auto, the search chooses.",
+        help: "The temperature in self-play; auto is step:1:15.",
         read: |of| or_word(of.temperature, AUTO),
         write: |to, text| store(&mut to.temperature, unless(AUTO, text, parsed)),
     },

@@ -40,7 +40,7 @@ pub struct LoopSettings {
     pub transfer: bool,
     /// The engines that choose moves in self-play.
     pub engines: EngineMix,
-    /// The temperature in self-play. With `None`, the search chooses.
+    /// The temperature in self-play. `None` uses the default schedule.
     pub temperature: Option<TemperatureSchedule>,
     /// True if two-player self-play offers the swap after the first turn.
     pub pie_rule: bool,
@@ -126,6 +126,7 @@ impl LoopSettings {
         let board = known.map(Configuration::board);
         if matches!(board, Some(Board::Square19 | Board::Hexagonal)) && preset != Preset::Smoke {
             // A game takes about 50 times as long here and has five times the rows, which all share one outcome.
+            settings.outgrows_material = settings.beginner == InitialPlayer::Heuristic;
             settings.first_games = 1;
             settings.first_games_gpu /= 16;
             if preset == Preset::Gpu {
@@ -199,7 +200,7 @@ impl LoopSettings {
             shape: NetShape::Tiny,
             recipe: Recipe::default(),
             sends_recipe: true,
-            outgrows_material: matches!(preset, Preset::Tiny | Preset::Gpu),
+            outgrows_material: false,
             grows: matches!(preset, Preset::Tiny | Preset::Scratch),
             effort: EffortRules::default(),
             selfplay_device: DevicePolicy::Auto,

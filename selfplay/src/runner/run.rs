@@ -304,6 +304,13 @@ fn run_on(
                 let network = player.as_ref().map(|network| &network.manifest);
                 imply_recipe(&mut settings, configuration.board(), *beginner, network);
             }
+            settings.temperature.get_or_insert_default();
+            if context.assignment.champion.is_none() {
+                // A beginner's policy is too poor for a narrow root, and its values too rough to outweigh it.
+                let recipe = &mut settings.recipe;
+                (recipe.opening, recipe.root_visits, recipe.value_weight) = (0, 1, 1);
+                recipe.material_percent = 0;
+            }
             context.selfplay(player.as_ref(), settings, &mut progress)
         }
         Payload::Train(order) => context.train(order, &mut progress),

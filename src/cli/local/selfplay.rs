@@ -9,6 +9,7 @@ use riftmesh_base::{ConfigurationName, EngineMix, Recipe};
 use riftmesh_learning::device::load::EvaluatorStats;
 use riftmesh_learning::{Backend, NetShape};
 use riftmesh_search::{TemperatureSchedule, parse_budget};
+use riftmesh_selfplay::planner::settings::{LoopSettings, Preset};
 use riftmesh_selfplay::runner::assignment::JobOutput;
 use riftmesh_selfplay::runner::replay_check::ReplayCheck;
 use riftmesh_userio::path::ShownPaths;
@@ -41,7 +42,7 @@ pub struct SelfplayArgs {
     /// Folder or manifest of the model that plays [default: see --beginner]
     #[arg(long, value_name = "MODEL")]
     model: Option<PathBuf>,
-    /// Player to use if there is no --model. With `heuristic`, a young model also counts some material
+    /// Player to use if there is no --model. With `heuristic`, a model on a large board also counts material
     #[arg(long, value_enum, default_value_t = InitialPlayer::Heuristic)]
     beginner: InitialPlayer,
     /// Shape of the untrained network
@@ -60,7 +61,7 @@ pub struct SelfplayArgs {
     engine: EngineMix,
     /// Temperature schedule for sampling moves, with time counted in decisions: constant:VALUE, linear:START:UNTIL,
     /// exponential:START:HALF_LIFE, step:VALUE:UNTIL, cosine:START:UNTIL, adaptive:MAX:UNTIL or
-    /// curriculum:START:END:UNTIL [default: none; games begin with random decisions instead]
+    /// curriculum:START:END:UNTIL [default: step:1:15; a model then also starts from random openings]
     #[arg(long, value_name = "SCHEDULE")]
     temperature: Option<TemperatureSchedule>,
     /// Training progress in percent, for the `curriculum` temperature schedule
@@ -103,7 +104,11 @@ pub fn run(args: &SelfplayArgs) -> anyhow::Result<Exit> {
         .map(|path| runner.add_model(path))
         .transpose()?;
     let mut recipe = Recipe::default();
-    if let (Some(path), InitialPlayer::Heuristic) = (&args.model, args.beginner) {
+    let usual = LoopSettings::preset(Preset::Tiny, args.configuration.clone(), runner.seed());
+    if let Some(path) = &args.model
+        && usual.outgrows_material
+        && args.beginner == usual.beginner
+    {
         // There is no ledger here, so the model's window stands for the run's games.
         recipe.material_percent = Recipe::material_percent_after(runner.manifest(path)?.data.games);
     }
