@@ -44,7 +44,7 @@ pub enum Payload {
         /// The engines that choose moves. Only searched decisions become rows.
         #[serde(default, skip_serializing_if = "is_default")]
         engine: EngineMix,
-        /// The temperature for sampling moves. Without one, the search chooses if there is a `recipe`.
+        /// The temperature for sampling moves. Without one, the first decisions are sampled.
         #[serde(default, skip_serializing_if = "is_default")]
         temperature: Option<TemperatureSchedule>,
         /// The training progress from 0 to 100, for temperature schedules that depend on it.
