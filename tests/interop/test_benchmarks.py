@@ -8,10 +8,16 @@ import json
 import os
 import re
 import subprocess
-import sys
 
 import pytest
-from harness import BINARY, ROOT, benchmark_result, free_port, program, riftmesh, run_benchmark
+from harness import (
+    BINARY,
+    ROOT,
+    benchmark_result,
+    free_port,
+    program,
+    run_benchmark,
+)
 
 NETWORK = ROOT / "bench/frozen/hex8_2p-5"
 SHORT_RUNS = {

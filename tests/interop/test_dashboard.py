@@ -194,7 +194,8 @@ def test_tensorboard_reads_the_curves_of_a_cluster_and_of_an_experiment(learned:
 
     options = ["--preset", "smoke", "--seeds", "2", "--work", "0.002", "--games", "2", "--simulations", "2"]
     riftmesh("experiment", "hex8_2p", *options, "--out", tmp_path / "trial")
-    assert [it.step for it in EventAccumulator(str(tmp_path / "trial")).Reload().Scalars("wins_of_b/rate")] == [1000, 2000]
+    rates = EventAccumulator(str(tmp_path / "trial")).Reload().Scalars("wins_of_b/rate")
+    assert [it.step for it in rates] == [1000, 2000]
     last = EventAccumulator(str(tmp_path / "trial/b2")).Reload().Scalars("losses/training_policy")[-1]
     manifest = json.loads((tmp_path / "trial/b2/manifest").read_text())
     assert last.value == pytest.approx(manifest["metrics"]["training_policy"])
