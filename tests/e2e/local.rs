@@ -375,7 +375,7 @@ fn a_lone_player_that_wins_more_than_chance_gives_has_a_lead_in_elo() {
 #[test]
 fn an_experiment_repeats_from_its_seed() {
     let work_dir = WorkDir::new();
-    let options = "--preset smoke -b optimizer=adamw --seeds 2 --work 0.003 --rounds 1 --games 4 --simulations 2";
+    let options = "--preset smoke -b optimizer=adamw --runs 2 --work 0.003 --rounds 1 --games 4 --simulations 2";
     let [first, second] = ["first", "second"].map(|out| {
         let answer = work_dir.json(&format!("experiment hex8_2p {options} --out {out}"));
         let runs = ["a1", "a2", "b1", "b2"]

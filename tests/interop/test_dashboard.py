@@ -192,7 +192,7 @@ def test_tensorboard_reads_the_curves_of_a_cluster_and_of_an_experiment(learned:
     rows = EventAccumulator(str(tmp_path / "cluster/hex8_2p")).Reload().Scalars("rows")
     assert [(it.step, it.value) for it in rows] == [(point["games"], point["rows"]) for point in curve["points"]]
 
-    options = ["--preset", "smoke", "--seeds", "2", "--work", "0.002", "--games", "2", "--simulations", "2"]
+    options = ["--preset", "smoke", "--runs", "2", "--work", "0.002", "--games", "2", "--simulations", "2"]
     riftmesh("experiment", "hex8_2p", *options, "--out", tmp_path / "trial")
     rates = EventAccumulator(str(tmp_path / "trial")).Reload().Scalars("wins_of_b/rate")
     assert [it.step for it in rates] == [1000, 2000]

@@ -164,8 +164,8 @@ impl NetBenchmark {
 
     /// Writes the rows of several batches. At most one pass is drawn ahead, so with fewer rows every step would wait.
     fn write_games(&self, path: &Path, batch: usize) -> Result<SegmentSummary, SegmentError> {
-        // A game has about one row for four cells.
-        let games = 4 * batch / (self.configuration.board().cells() / 4);
+        // A game has about one row for six cells.
+        let games = 4 * batch / (self.configuration.board().cells() / 6);
         let games = games.clamp(TRAINING_GAMES_MIN, TRAINING_GAMES_MAX);
         let job = self.selfplay_job(games as u64, 2);
         let mut writer = SegmentWriter::create(path, &job.header())?;
@@ -188,7 +188,7 @@ impl NetBenchmark {
             model: None,
             settings: SelfPlaySettings {
                 games,
-                // As in the preset `gpu`.
+                // As in `riftmesh selfplay`.
                 full_share: 0.25,
                 play: SearchSettings::gumbel(simulations).into(),
                 ..SelfPlaySettings::default()

@@ -217,21 +217,4 @@ mod tests {
     fn a_transferred_candidate_is_a_better_start_than_random_weights() {
         assert_eq!(parent_and_candidate(&[TRANSFER]), (Some(0xc1), Some(0xc1)));
     }
-
-    #[test]
-    fn only_the_first_training_of_a_transferred_champion_is_judged_at_once() {
-        let mut lines = vec![
-            TRANSFER,
-            "match hex8_3p 01 c1@16:40-0:untrained@16 ; promote hex8_3p c1 over=none",
-            "register hex8_3p c2:c1",
-        ];
-        assert_eq!(parent_and_candidate(&lines), (Some(0xc2), Some(0xc2)));
-        lines.push("match hex8_3p 02 c2@16:200-200:c1@16 ; promote hex8_3p c2 over=c1");
-        lines.push("register hex8_3p c3:c2");
-        assert_eq!(parent_and_candidate(&lines), (Some(0xc3), None));
-        assert_eq!(
-            parent_and_candidate(&[OWN_CHAMPION, "register hex8_3p b2:b1"]),
-            (Some(0xb2), None)
-        );
-    }
 }

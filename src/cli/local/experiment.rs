@@ -51,9 +51,9 @@ pub struct ExperimentArgs {
     /// Folder of the model that all runs start from, or `builtin` [default: none]
     #[arg(long, value_name = "MODEL")]
     from: Option<PathBuf>,
-    /// Runs on each side
+    /// Runs on each side, each with its own seed
     #[arg(long, default_value_t = 5, value_parser = value_parser!(u64).range(2..=100))]
-    seeds: u64,
+    runs: u64,
     /// Work of each run, in millions of positions that the tiny network evaluates; training counts too
     #[arg(long, default_value_t = 5.0, value_name = "MILLIONS", value_parser = parse_work)]
     work: f64,
@@ -106,7 +106,7 @@ pub fn run(args: &ExperimentArgs) -> anyhow::Result<Exit> {
     let device = Backend::resolve(args.local.device)
         .and_then(Backend::self_test)
         .context("--device")?;
-    let mut pairs = args.runs(device)?;
+    let mut pairs = args.pairs(device)?;
     let stop = stop_flag(|| eprint_line("stopping; the finished rounds count"))?;
     let mut rounds = Vec::new();
     for number in 1..=args.rounds {
@@ -162,7 +162,7 @@ pub fn run(args: &ExperimentArgs) -> anyhow::Result<Exit> {
 
 impl ExperimentArgs {
     /// Returns a run of A and one of B for each seed. All have seeds of their own, so equal settings differ by chance.
-    fn runs(&self, device: Backend) -> anyhow::Result<Vec<[TimedRun; 2]>> {
+    fn pairs(&self, device: Backend) -> anyhow::Result<Vec<[TimedRun; 2]>> {
         let entry = |side: &str, values: &[String]| {
             LearningList::entry_with(self.preset, &self.configuration, values)
                 .map_err(|reason| anyhow!("-{side}: {reason}"))
@@ -193,7 +193,7 @@ impl ExperimentArgs {
             });
             Ok([a?, b?])
         };
-        (1..=self.seeds).map(pair).collect()
+        (1..=self.runs).map(pair).collect()
     }
 
     fn play(
