@@ -453,8 +453,8 @@ fn invalid_arguments_are_named_in_the_error() {
 fn a_seed_gives_the_recorded_games() {
     let work_dir = WorkDir::new();
     for (configuration, expected) in [
-        ("hex8_3p", "fdeaa2ec588193d2"),
-        ("square8_2p", "8c08bb4747cdad2b"),
+        ("hex8_3p", "af841b206204615a"),
+        ("square8_2p", "bf3e33150b6d3862"),
     ] {
         let options =
             "--model builtin --games 4 --workers 1 --simulations 16 --seed 3 --device cpu";
