@@ -5,8 +5,8 @@ use burn::tensor::{Device, Int, Tensor};
 
 use super::network::{NetFrame, TrainOutput};
 use super::transfer::{floats, integers};
+use crate::games::record::PROBABILITY_MIN;
 use crate::net::weights::{OWNER_CLASSES, SCORES_PER_SEAT, SEATS};
-use crate::selfplay::running_game::PROBABILITY_MIN;
 use crate::step::loss::{HEADS, HeadLosses, LossWeights, SOFT_TEMPERATURE};
 use crate::step::rows::{ABSENT, TrainingRow};
 
