@@ -5,7 +5,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// How self-play searches and how training learns, on every board and device. A field that is left out has its default.
+/// A recipe holds the rules of self-play and training for every board and device. A missing field has its default.
 ///
 /// Stored jobs and manifests hold it, so a new field needs a default for them that keeps their meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -12,7 +12,7 @@ const TURNS_MAX: u64 = 2_000_000;
 /// A position is too easy if two of this many random turns solve it.
 const GUESSES: usize = 10;
 
-/// What the player to move can achieve in a proven position.
+/// A proven position sets the player to move one of these goals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TurnGoal {
     /// The turn wins the game.

@@ -1,4 +1,4 @@
-//! What a search needs to play: evaluators with and without a network, and the choice of an engine.
+//! A player consists of an engine and an evaluator, which may have a network.
 
 mod corners;
 pub mod engine;

@@ -33,7 +33,7 @@ pub struct LoopPlanner {
     mesh: SharedMesh,
     blobs: Arc<BlobAccess>,
     files: Arc<Surveyor>,
-    /// What the last plan knew of the stores. That can change without a new entry.
+    /// True if the stores were full at the last plan. They can fill up without a new entry.
     were_stores_full: bool,
     start: StartOptions,
     judged: Judged,
