@@ -1,4 +1,4 @@
-"""Folders with their links and empty folders. `tasks/src/folder/listing.rs` has the same rules."""
+"""Folders with their links and empty folders. `cluster/tasks/src/folder/listing.rs` has the same rules."""
 
 import os
 import stat

@@ -1,4 +1,4 @@
-"""Finds the key that a node of this machine has made for its owner. `api/src/owner_key.rs` writes these files."""
+"""Finds the key that a node of this machine has made for its owner. `cluster/api/src/owner_key.rs` writes these files."""
 
 import ipaddress
 import os

@@ -1,4 +1,4 @@
-//! The networks that ship in the binary as the player `builtin`. `bench/builtin.sh` trains them.
+//! The networks that ship in the binary as the player `builtin`. `tools/bench/builtin.sh` trains them.
 
 use std::path::Path;
 

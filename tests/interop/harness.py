@@ -86,8 +86,8 @@ def run_benchmark(command: list[str | Path], folder: Path) -> subprocess.Complet
 
 
 def benchmark_result(script: str, options: list[str | Path], folder: Path) -> str:
-    """Returns the last line of a script of `bench/`. Its exit code may only say that a short run missed a limit."""
-    done = run_benchmark([sys.executable, ROOT / "bench" / script, *options], folder)
+    """Returns the last line of a script of `tools/bench`. Its exit code may only say that a short run missed a limit."""
+    done = run_benchmark([sys.executable, ROOT / "tools/bench" / script, *options], folder)
     assert done.stdout and "Traceback" not in done.stderr, done.stderr
     return done.stdout.splitlines()[-1]
 

@@ -1,4 +1,4 @@
-"""Runs the benchmarks for a moment: the crates' examples and the scripts of `bench/`. No figure is judged.
+"""Runs the benchmarks for a moment: the crates' examples and the scripts of `tools/bench`. No figure is judged.
 
 Left out are those without a short form: `plugs.py`, `builtin.sh`, `build_times.sh`, all trials but one, all troubles
 but one, the peers of `task_speed.py`, and the example `rates`, which needs a build with burn.
@@ -19,7 +19,7 @@ from harness import (
     run_benchmark,
 )
 
-NETWORK = ROOT / "bench/frozen/hex8_2p-5"
+NETWORK = ROOT / "tools/bench/frozen/hex8_2p-5"
 SHORT_RUNS = {
     "playouts": "0.1 hex8_2p",
     "mesh_simulation": "10",

@@ -16,7 +16,7 @@ def output(*command: str | Path, **options) -> str:
 @pytest.fixture(scope="module")
 def packages(tmp_path_factory: pytest.TempPathFactory) -> Path:
     program("dpkg-deb")
-    out, environment = tmp_path_factory.mktemp("dist"), {**os.environ, "CARGO_MANIFEST_DIR": str(ROOT / "xtask")}
+    out, environment = tmp_path_factory.mktemp("dist"), {**os.environ, "CARGO_MANIFEST_DIR": str(ROOT / "tools/xtask")}
     output(BINARY.with_name("riftmesh-xtask"), "dist", "--binary", BINARY, "--out", out, env=environment)
     assert output("sha256sum", "--check", "SHA256SUMS", cwd=out).count("OK") == 3
     return out

@@ -81,7 +81,7 @@ class FileServer:
 def build(out: Path, *networks: Path) -> subprocess.CompletedProcess[str]:
     if not XTASK.exists():
         pytest.fail(f"{XTASK} is missing; run `cargo build --package riftmesh-xtask`")
-    environment = {**os.environ, "CARGO_MANIFEST_DIR": str(ROOT / "xtask")}
+    environment = {**os.environ, "CARGO_MANIFEST_DIR": str(ROOT / "tools/xtask")}
     command = [XTASK, "site", "--out", out, *networks]
     done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=1800, check=False)
     if "no Rust toolchain for WebAssembly" in done.stderr:

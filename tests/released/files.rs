@@ -34,7 +34,7 @@ fn the_released_network_plays_and_trains_on_the_released_games() {
 #[test]
 fn a_network_of_da96ae3_plays_and_trains_on_games_of_that_release() {
     let sandbox = Sandbox::with(&[include_bytes!("data/da96ae3/games.tar.gz")]);
-    let frozen = concat!(env!("CARGO_MANIFEST_DIR"), "/bench/frozen/hex8_2p-5");
+    let frozen = concat!(env!("CARGO_MANIFEST_DIR"), "/tools/bench/frozen/hex8_2p-5");
     std::os::unix::fs::symlink(frozen, sandbox.path("network")).unwrap();
     let segments = json!([{"accepted": 2, "wins": [0, 2], "rows": 142, "moves": 372}]);
     assert_contains(&sandbox.json("data inspect games"), &segments);

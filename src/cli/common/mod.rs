@@ -28,5 +28,5 @@ pub mod units;
 pub mod values;
 
 #[cfg(test)]
-#[path = "../../../api/src/client/fake_node.rs"]
+#[path = "../../../cluster/api/src/client/fake_node.rs"]
 pub mod fake_node;

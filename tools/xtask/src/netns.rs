@@ -1,0 +1,85 @@
+//! Tests real nodes in network namespaces: an eight-machine scenario, then the README's walkthrough.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+
+use crate::shell;
+
+/// The arguments of `cargo xtask netns`.
+#[derive(clap::Args)]
+pub struct NetnsArguments {
+    /// The folder with `riftmesh` and `riftmesh-jepsen`, such as `target/release`. Default: that of this program, where
+    /// `cargo test` puts them
+    #[arg(long)]
+    binaries: Option<PathBuf>,
+}
+
+/// Runs both tests. Prints a notice and succeeds if this machine does not support namespaces.
+///
+/// # Errors
+/// Fails if a binary is missing or a test fails.
+pub fn run(root: &Path, arguments: &NetnsArguments) -> anyhow::Result<()> {
+    if let Some(reason) = missing(root) {
+        eprintln!("SKIPPED: no nodes in network namespaces: {reason}");
+        return Ok(());
+    }
+    let folder = match &arguments.binaries {
+        Some(folder) => std::path::absolute(folder)?,
+        None => {
+            let own = std::env::current_exe()?;
+            own.parent().context("no folder")?.to_path_buf()
+        }
+    };
+    let program = |name: &str| {
+        let path = folder.join(name);
+        ensure!(
+            path.is_file(),
+            "{} is not there: run `cargo test` or `cargo build` first, or name another folder with --binaries",
+            path.display()
+        );
+        path.to_str()
+            .map(str::to_owned)
+            .context("the path is not UTF-8")
+    };
+    let (node, harness) = (program("riftmesh")?, program("riftmesh-jepsen")?);
+    let store = std::env::temp_dir().join(format!("riftmesh-netns-{}", std::process::id()));
+    let files = store.to_str().context("the path is not UTF-8")?;
+    eprintln!("== eight machines, one of them behind NAT");
+    let eight = ["mesh", "--binary", &node, "--folder", files];
+    // On failure, the directory is kept for its logs.
+    shell::run(root, &harness, &eight, &[], "")?;
+    std::fs::remove_dir_all(&store).with_context(|| format!("cannot remove {files}"))?;
+    eprintln!("== four machines, as the setup page has it");
+    shell::run(
+        root,
+        "bash",
+        &["tools/bench/three_machines.sh", &node],
+        &[],
+        "",
+    )
+}
+
+/// Returns the reason that this machine cannot run the tests, if any.
+fn missing(root: &Path) -> Option<String> {
+    let tools = [
+        ("unshare", "--version", "util-linux"),
+        ("ip", "-V", "iproute2"),
+        ("nft", "--version", "nftables"),
+        ("timeout", "--version", "coreutils"),
+        ("python3", "--version", "python3"),
+        ("bash", "--version", "bash"),
+    ];
+    for (tool, question, package) in tools {
+        if !shell::succeeds(tool, &[question]) {
+            return Some(format!("`{tool}` does not work here (package {package})"));
+        }
+    }
+    let attempt = [
+        "--mount", "--net", "--pid", "--fork", "ip", "tuntap", "add", "dev", "try0", "mode", "tap",
+    ];
+    let permitted = shell::capture(root, "unshare", &attempt);
+    permitted.err().map(|_| {
+        "this process may not make namespaces with TAP devices in them (it needs root and /dev/net/tun)".to_owned()
+    })
+}

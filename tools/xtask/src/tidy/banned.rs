@@ -1,0 +1,223 @@
+//! Bans certain identifiers and leftover markers, and suggests replacements.
+
+use super::Finding;
+use super::tokens::{find, pattern};
+use super::tree::{SourceFile, SourceTree};
+
+/// A token sequence that must not occur in product code.
+struct Ban {
+    code: &'static str,
+    /// The reason for the ban, and the replacement.
+    instead: &'static str,
+    /// Path prefixes it applies to; empty for all.
+    within: &'static [&'static str],
+    /// Path prefixes it does not apply to.
+    except: &'static [&'static str],
+}
+
+const EVERYWHERE: &[&str] = &[];
+/// Code that must be deterministic.
+const PURE: &[&str] = &[
+    "game/rules/src/",
+    "game/search/src/",
+    "game/play/src/",
+    "game/site/src/",
+    "cluster/statemachine/src/",
+    "membership/src/agent",
+];
+const REPLICATED: &[&str] = &["cluster/statemachine/src/"];
+
+const fn everywhere(code: &'static str, instead: &'static str) -> Ban {
+    Ban {
+        code,
+        instead,
+        within: EVERYWHERE,
+        except: EVERYWHERE,
+    }
+}
+
+const fn within(paths: &'static [&'static str], code: &'static str, instead: &'static str) -> Ban {
+    Ban {
+        code,
+        instead,
+        within: paths,
+        except: EVERYWHERE,
+    }
+}
+
+const HASHED: &str = "its order differs between voters; use a BTreeMap or BTreeSet";
+const FLOAT: &str = "rounding may differ between voters; use integers (milli-Elo, per mille)";
+const UNBOUNDED: &str =
+    "an unbounded queue hides overload until memory ends; use a bounded channel";
+const CLOCK: &str = "take a Millis or a Clock as an argument";
+const ENTROPY: &str = "take a Seed or a generator as an argument";
+
+const BANS: &[Ban] = &[
+    everywhere("todo!", "finish it, or leave the feature out"),
+    everywhere("unimplemented!", "finish it, or leave the feature out"),
+    everywhere("dbg!", "use tracing"),
+    everywhere("unbounded_channel", UNBOUNDED),
+    everywhere("mpsc::unbounded", UNBOUNDED),
+    everywhere("flume::unbounded", UNBOUNDED),
+    everywhere("std::sync::mpsc::channel", UNBOUNDED),
+    everywhere("mpsc::channel()", UNBOUNDED),
+    everywhere("static mut", "pass state by argument"),
+    everywhere(
+        "lazy_static!",
+        "pass state by argument, or use std's LazyLock for constant tables",
+    ),
+    everywhere("thread_rng", ENTROPY),
+    Ban {
+        code: "SystemTime::now",
+        instead: CLOCK,
+        within: EVERYWHERE,
+        // The Jepsen harness compares its clock with the nodes' timestamps, and shares no code with them.
+        except: &["cluster/base/src/time.rs", "jepsen/src/mesh/sightings.rs"],
+    },
+    Ban {
+        code: "env::var",
+        instead: "settings come from the configuration, which alone reads the environment",
+        within: &[
+            "cluster/base/",
+            "game/rules/src/",
+            "game/search/src/",
+            "game/learning/src/",
+            "cluster/statemachine/src/",
+            "storage/src/",
+            "cluster/transport/src/",
+            "membership/src/",
+            "raft/src/",
+        ],
+        except: EVERYWHERE,
+    },
+    within(PURE, "Instant::now", CLOCK),
+    within(PURE, "rand::rng()", ENTROPY),
+    within(PURE, "rand::random", ENTROPY),
+    within(PURE, "from_os_rng", ENTROPY),
+    within(
+        PURE,
+        "std::fs",
+        "a pure crate does no I/O; return the bytes",
+    ),
+    within(PURE, "std::net::TcpStream", "a pure crate does no I/O"),
+    within(PURE, "std::thread", "a pure crate starts no threads"),
+    within(REPLICATED, "HashMap", HASHED),
+    within(REPLICATED, "HashSet", HASHED),
+    within(REPLICATED, "f32", FLOAT),
+    within(REPLICATED, "f64", FLOAT),
+];
+
+/// Markers of unfinished work, split in two so that this file does not match them.
+const REMINDERS: &[&str] = &[
+    concat!("TO", "DO"),
+    concat!("FIX", "ME"),
+    concat!("X", "XX"),
+];
+
+impl Ban {
+    fn covers(&self, file: &SourceFile) -> bool {
+        let under = |paths: &[&str]| paths.iter().any(|path| file.path.starts_with(path));
+        !file.is_test() && (self.within.is_empty() || under(self.within)) && !under(self.except)
+    }
+}
+
+/// Reports banned identifiers in non-test code.
+pub fn banned_code(tree: &SourceTree) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for ban in BANS {
+        let code = pattern(ban.code);
+        for file in tree.rust().filter(|file| ban.covers(file)) {
+            findings.extend(find(&file.tokens, &code).map(|line| {
+                Finding::error(&file.path, line, format!("`{}`: {}", ban.code, ban.instead))
+            }));
+        }
+    }
+    findings
+}
+
+/// Reports markers of unfinished work in sources and documents, and ignored tests.
+pub fn banned_text(tree: &SourceTree) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for file in &tree.files {
+        if !file.is_rust() && !file.path.ends_with(".md") && !file.path.ends_with(".toml") {
+            continue;
+        }
+        for (number, line) in file.text.lines().enumerate() {
+            if let Some(message) = text_finding(line, file.is_rust()) {
+                findings.push(Finding::error(&file.path, number + 1, message));
+            }
+        }
+    }
+    findings
+}
+
+fn text_finding(line: &str, rust: bool) -> Option<String> {
+    let mut words = line.split(|c: char| !c.is_alphanumeric() && c != '_');
+    if let Some(word) = words.find(|word| REMINDERS.contains(word)) {
+        return Some(format!("leftover `{word}`: do it now, or open an issue"));
+    }
+    // Read as text, because the tokens of test modules are left out.
+    let line = line.trim_start();
+    // `.ci/run` includes the tests that need data from outside the repository, wherever that data is.
+    let needs_data = line.starts_with("#[ignore = \"needs ../shared/");
+    let ignored = rust && line.starts_with("#[ignore") && !needs_data;
+    ignored
+        .then(|| "an ignored test proves nothing; assert today's behaviour with a note".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Every ban fires on its own code in a place it covers.
+    #[test]
+    fn every_ban_fires() {
+        for ban in BANS {
+            let folder = ban.within.first().unwrap_or(&"src/").trim_end_matches('/');
+            let tree = SourceTree::of(&[(&format!("{folder}/a.rs"), &format!("\n{}", ban.code))]);
+            let hits = banned_code(&tree);
+            assert!(
+                hits.iter()
+                    .any(|f| f.line == 2 && f.message.contains(ban.code)),
+                "`{}` was not found",
+                ban.code
+            );
+        }
+    }
+
+    /// Excepted paths, test files and bounded channels are not reported.
+    #[test]
+    fn exceptions_hold() {
+        let tree = SourceTree::of(&[
+            ("cluster/base/src/time.rs", "fn f() { SystemTime::now() }"),
+            (
+                "game/learning/src/a.rs",
+                "fn f(x: f32) { mpsc::channel(16) }",
+            ),
+            ("storage/src/crash_tests.rs", "fn f() { env::var() }"),
+        ]);
+        assert_eq!(banned_code(&tree), []);
+    }
+
+    /// The attribute is found even inside a test module, which the tokeniser skips.
+    #[test]
+    fn ignored_tests_are_found() {
+        let source = "#[cfg(test)]\nmod tests {\n    #[ignore = \"slow\"]\n    fn f() {}\n}";
+        let findings = banned_text(&SourceTree::of(&[("src/a.rs", source)]));
+        assert_eq!(findings.iter().map(|f| f.line).collect::<Vec<_>>(), [3]);
+        let needs_data = "    #[ignore = \"needs ../shared/games\"]";
+        assert_eq!(text_finding(needs_data, true), None);
+    }
+
+    /// Markers match only as whole words.
+    #[test]
+    fn reminders_are_found() {
+        let text = format!("// fine\n// {}: later", REMINDERS[0]);
+        let findings = banned_text(&SourceTree::of(&[
+            ("src/a.rs", &text),
+            ("src/b.rs", "// todos are words"),
+        ]));
+        assert_eq!(findings.len(), 1);
+        assert_eq!(findings[0].line, 2);
+    }
+}

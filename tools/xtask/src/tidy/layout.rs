@@ -1,0 +1,106 @@
+//! Checks the entries at the repository root, and that no file contains a machine-specific path.
+
+use std::collections::BTreeSet;
+
+use super::Finding;
+use super::tree::SourceTree;
+
+/// The only entries allowed at the root.
+const ROOT: &[&str] = &[
+    ".cargo",
+    ".ci",
+    ".gitattributes",
+    ".github",
+    ".gitignore",
+    "ARCHITECTURE.md",
+    "CHANGELOG.md",
+    "Cargo.lock",
+    "Cargo.toml",
+    "LICENSE-APACHE",
+    "LICENSE-MIT",
+    "README.md",
+    "clippy.toml",
+    "cluster",
+    "deny.toml",
+    "deploy",
+    "docs",
+    "examples",
+    "game",
+    "jepsen",
+    "membership",
+    "python",
+    "raft",
+    "rustfmt.toml",
+    "src",
+    "storage",
+    "tests",
+    "tools",
+];
+
+/// Prefixes of home directories.
+const MACHINE: &[&str] = &["/home/", "/root/", "/Users/", "C:\\Users\\"];
+
+/// Reports entries at the root that are not in [`ROOT`].
+pub fn root_entries(tree: &SourceTree) -> Vec<Finding> {
+    let entries: BTreeSet<_> = tree
+        .files
+        .iter()
+        .filter_map(|file| file.path.split('/').next())
+        .collect();
+    entries
+        .into_iter()
+        .filter(|entry| !ROOT.contains(entry))
+        .map(|entry| {
+            let message = "does not belong at the root: decisions go to docs/adr, history to CHANGELOG.md, code to a crate";
+            Finding::error(entry, 0, message)
+        })
+        .collect()
+}
+
+/// Reports absolute paths into a developer's home directory.
+pub fn machine_paths(tree: &SourceTree) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    // Skip this file, which lists the prefixes.
+    let others = tree
+        .files
+        .iter()
+        .filter(|file| file.path != "tools/xtask/src/tidy/layout.rs");
+    for file in others {
+        for (number, line) in file.text.lines().enumerate() {
+            if let Some(path) = MACHINE.iter().find(|path| names_machine(line, path)) {
+                let message =
+                    format!("`{path}` is a path of one machine; make it relative, or an argument");
+                findings.push(Finding::error(&file.path, number + 1, message));
+            }
+        }
+    }
+    findings
+}
+
+/// True if `path` starts a path in `line`, rather than being part of a longer path or a URL.
+fn names_machine(line: &str, path: &str) -> bool {
+    line.match_indices(path).any(|(at, _)| {
+        let before = line[..at].chars().next_back();
+        !before.is_some_and(|c| c.is_alphanumeric() || "._-/}".contains(c))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stray_file_at_the_root_is_found() {
+        let tree = SourceTree::of(&[("PLAN.md", ""), ("src/lib.rs", ""), ("notes/a.md", "")]);
+        let found: Vec<_> = root_entries(&tree).into_iter().map(|f| f.path).collect();
+        assert_eq!(found, ["PLAN.md", "notes"]);
+    }
+
+    /// URLs and relative paths are not reported.
+    #[test]
+    fn a_machine_path_is_found() {
+        let text = "see https://example.org/home/x\nlet a = \"/home/ann/x\";\n./home/x";
+        let findings = machine_paths(&SourceTree::of(&[("docs/a.md", text)]));
+        assert_eq!(findings.iter().map(|f| f.line).collect::<Vec<_>>(), [2]);
+    }
+}
