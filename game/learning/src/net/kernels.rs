@@ -296,7 +296,8 @@ fn add_products<S: Simd, const CELLS: usize>(
     }
 }
 
-#[cfg(all(test, target_arch = "x86_64"))]
+#[cfg(target_arch = "x86_64")]
+#[cfg(test)]
 mod tests {
     use std::cell::Cell;
 
