@@ -2,6 +2,8 @@
 //!
 //! This crate depends on neither the learning code nor the consensus code.
 
+#![warn(missing_docs)]
+
 pub mod answers;
 pub mod certificate;
 pub mod client;

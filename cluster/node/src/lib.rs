@@ -24,7 +24,6 @@ pub mod job;
 pub mod leader;
 pub mod logging;
 pub mod metrics;
-#[expect(missing_docs, reason = "most names explain themselves")]
 pub mod protocol;
 pub mod queries;
 pub mod restart;

@@ -1,7 +1,6 @@
 //! RingRift as a workload of the cluster: the learning loop, its jobs, and playing with its networks.
 
 mod data;
-#[expect(missing_docs, reason = "most names explain themselves")]
 pub mod engine;
 pub mod experiment;
 pub mod planner;

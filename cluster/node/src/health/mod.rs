@@ -8,7 +8,6 @@ mod actions;
 mod drains;
 mod driver;
 mod evidence;
-#[expect(missing_docs, reason = "most names explain themselves")]
 pub mod facts;
 mod fleet;
 mod memory;

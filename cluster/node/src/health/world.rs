@@ -1,7 +1,7 @@
 //! A cluster in virtual time: the real state machine and three voters' health checks, with modelled workers, gossip and
 //! scheduler.
 
-#![expect(missing_docs, clippy::unwrap_used, reason = "a fixture of tests")]
+#![expect(clippy::unwrap_used, reason = "a fixture of tests")]
 
 use std::collections::BTreeMap;
 

@@ -3,11 +3,6 @@
 //! The state stores a cause for clients that retry. Clients receive it as a [`Refusal`](crate::Refusal), with a
 //! sentence. In all enums here, new variants go to the end and need a new level.
 
-#![expect(
-    missing_docs,
-    reason = "the sentence in `wording.rs` describes each variant"
-)]
-
 mod quantity;
 mod wording;
 
