@@ -99,10 +99,6 @@ pub struct BinaryArgs {
 }
 
 impl BinaryArgs {
-    /// Resolves the paths of the binaries.
-    ///
-    /// # Errors
-    /// Fails if a path cannot be made absolute or this program's own path is unknown.
     pub fn find(self) -> anyhow::Result<Binaries> {
         Ok(Binaries {
             other: self.other()?,
@@ -167,10 +163,6 @@ pub struct RunPlanArgs {
 }
 
 impl RunPlanArgs {
-    /// Builds the run plan.
-    ///
-    /// # Errors
-    /// Fails if a fault is unknown or a path cannot be made absolute.
     pub fn plan(&self) -> anyhow::Result<RunPlan> {
         let schedule = read_schedule(self.schedule.as_deref().unwrap_or_default())?;
         let faults = match schedule.as_slice() {

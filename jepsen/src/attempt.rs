@@ -23,7 +23,6 @@ pub struct Runner {
     mutant: Option<&'static str>,
 }
 
-/// The result of a finished run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attempt {
     /// The name of the run's folder in the store, or `None` if the run failed before creating it.
@@ -33,10 +32,6 @@ pub struct Attempt {
 }
 
 impl Runner {
-    /// Creates a runner that keeps runs in `store`, creating the folder if needed.
-    ///
-    /// # Errors
-    /// Fails if the store cannot be created or the reaper cannot be started.
     pub fn new(binaries: &Binaries, store: &Path) -> anyhow::Result<Self> {
         std::fs::create_dir_all(store)
             .with_context(|| format!("cannot create {}", store.display()))?;
@@ -50,20 +45,14 @@ impl Runner {
         })
     }
 
-    /// Returns the folder that stores the runs.
     pub fn store(&self) -> &Path {
         &self.store
     }
 
-    /// Enables this planted bug on every node of later runs.
     pub fn plant(&mut self, mutant: &'static str) {
         self.mutant = Some(mutant);
     }
 
-    /// Executes one run and waits for it.
-    ///
-    /// # Errors
-    /// Fails if the store cannot be listed, or the process cannot be started or waited for.
     pub fn attempt(&self, plan: &RunPlan) -> anyhow::Result<Attempt> {
         let before = run_folders(&self.store)?;
         let (other, old) = (self.binaries.other.clone(), self.binaries.old.clone());

@@ -7,7 +7,6 @@ use serde_json::Value;
 
 use crate::cluster::NodePlan;
 
-/// The timeout of a request.
 const DEADLINE: Duration = Duration::from_secs(3);
 /// The maximum response size. All requested lists are bounded.
 const BODY_BYTES_MAX: u64 = 32 << 20;
@@ -15,7 +14,6 @@ const BODY_BYTES_MAX: u64 = 32 << 20;
 /// The prefix of the API error that guarantees that a request had no effect and never will.
 pub const NO_LEADER: &str = "no leader could be reached";
 
-/// The reason a request failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RequestFailure {
     /// The request definitely had no effect: the connection failed or the node rejected it.
@@ -24,7 +22,6 @@ pub enum RequestFailure {
     Unknown(String),
 }
 
-/// A client of the API.
 #[derive(Debug, Clone)]
 pub struct Api {
     agent: ureq::Agent,
@@ -45,19 +42,11 @@ impl Default for Api {
 }
 
 impl Api {
-    /// Sends a GET request to `node`.
-    ///
-    /// # Errors
-    /// Returns [`RequestFailure`] unless the node responds with success and valid JSON.
     pub fn get(&self, node: &NodePlan, path: &str) -> Result<Value, RequestFailure> {
         let address = format!("http://{}{path}", node.http);
         within(node, || read(self.agent.get(address).call()))
     }
 
-    /// Sends a POST request to `node`.
-    ///
-    /// # Errors
-    /// Returns [`RequestFailure`] unless the node responds with success and valid JSON.
     pub fn post(&self, node: &NodePlan, path: &str, body: &Value) -> Result<Value, RequestFailure> {
         let address = format!("http://{}{path}", node.http);
         within(node, || read(self.agent.post(address).send_json(body)))
@@ -65,10 +54,6 @@ impl Api {
 }
 
 impl Api {
-    /// Sends a file to `node`.
-    ///
-    /// # Errors
-    /// Returns [`RequestFailure`] unless the node responds with success and valid JSON.
     pub fn upload(
         &self,
         node: &NodePlan,
@@ -81,19 +66,13 @@ impl Api {
         })
     }
 
-    /// Fetches a file from `node`.
-    ///
-    /// # Errors
-    /// Returns [`RequestFailure`] unless the node responds with success and the whole file.
     pub fn download(&self, node: &NodePlan, path: &str) -> Result<Vec<u8>, RequestFailure> {
         let address = format!("http://{}{path}", node.http);
         within(node, || read_bytes(self.agent.get(address).call()))
     }
 
-    /// Passes each line of a streamed response to `take`, until `time` elapses or the stream ends or breaks.
-    ///
-    /// # Errors
-    /// Returns [`RequestFailure`] only if the stream did not start.
+    /// Passes each line of a streamed response to `take`, until `time` elapses or the stream ends or breaks. Fails only
+    /// if the stream did not start.
     pub fn lines(
         &self,
         node: &NodePlan,

@@ -23,16 +23,12 @@ use crate::reaper::{Reaper, kill_group};
 /// The silence after which a worker treats a job as hung. Must be shorter than the `hang-job` fault.
 const JOB_SILENCE: &str = "10s";
 
-/// The configuration of one node.
 #[derive(Debug, Clone)]
 pub struct NodePlan {
-    /// The node's name, such as `v1` or `w1`.
     pub name: String,
-    /// True for a voter, false for a worker.
     pub voter: bool,
     /// The QUIC address advertised to other nodes.
     pub mesh: SocketAddr,
-    /// The QUIC address that the node binds.
     pub listen: SocketAddr,
     /// The HTTP address for clients, on the loopback interface of the node's namespace.
     pub http: SocketAddr,
@@ -43,10 +39,6 @@ pub struct NodePlan {
 }
 
 impl NodePlan {
-    /// Runs `act` in the node's network namespace.
-    ///
-    /// # Errors
-    /// Fails if the namespace cannot be entered.
     pub fn within<T: Send>(&self, act: impl FnOnce() -> T + Send) -> std::io::Result<T> {
         match &self.namespace {
             Some(namespace) => namespace.within(act),
@@ -55,7 +47,6 @@ impl NodePlan {
     }
 }
 
-/// The environment of a cluster: its nodes' addresses and disks, and the network.
 pub struct Site {
     /// The nodes, voters first.
     pub plans: Vec<NodePlan>,
@@ -65,10 +56,8 @@ pub struct Site {
     pub reaper: Option<Reaper>,
 }
 
-/// The binaries under test.
 #[derive(Debug, Clone)]
 pub struct Binaries {
-    /// The build under test.
     pub tested: PathBuf,
     /// Another build of the same level, for mixed-version clusters.
     pub other: Option<PathBuf>,
@@ -76,14 +65,12 @@ pub struct Binaries {
     pub old: Option<PathBuf>,
 }
 
-/// A cluster of processes on this machine.
 pub struct Cluster {
     binaries: Binaries,
     folder: PathBuf,
     seed: u64,
     site: Site,
     children: Mutex<Vec<Option<Child>>>,
-    /// The launch mode of each node.
     launch_modes: Mutex<Vec<LaunchMode>>,
     /// Nodes whose disk was wiped. They must not bootstrap a cluster again.
     wiped: Mutex<BTreeSet<usize>>,
@@ -95,9 +82,6 @@ pub struct Cluster {
 
 impl Cluster {
     /// Creates the cluster's credential in `folder`, without starting any node.
-    ///
-    /// # Errors
-    /// Fails if a binary is missing or `cluster create` fails.
     pub fn create(
         binaries: Binaries,
         folder: &Path,
@@ -131,25 +115,19 @@ impl Cluster {
         })
     }
 
-    /// Returns the nodes, voters first.
     pub fn nodes(&self) -> &[NodePlan] {
         &self.site.plans
     }
 
-    /// Returns the network between the nodes.
     pub fn wire(&self) -> &Wire {
         &self.site.wire
     }
 
-    /// Returns the builds.
     pub fn binaries(&self) -> &Binaries {
         &self.binaries
     }
 
     /// Leaves the founding of the cluster to `build`, which writes the credential and runs every node.
-    ///
-    /// # Errors
-    /// Fails if the credential cannot be replaced.
     pub fn found_with(&self, build: &Path) -> anyhow::Result<()> {
         std::fs::remove_file(self.folder.join("cluster.credential"))?;
         lock(&self.launch_modes).fill(LaunchMode::Program(build.to_owned()));
@@ -165,15 +143,11 @@ impl Cluster {
         matches!(self.launch_mode(number), LaunchMode::Program(_))
     }
 
-    /// Returns the number of voters.
     pub fn voters(&self) -> usize {
         self.nodes().iter().filter(|plan| plan.voter).count()
     }
 
     /// Starts node `number` from its data directory, unless it is already running.
-    ///
-    /// # Errors
-    /// Fails if the process cannot be started.
     pub fn start(&self, number: usize) -> anyhow::Result<()> {
         let plan = &self.nodes()[number];
         let mut children = self.lock();
@@ -251,7 +225,6 @@ impl Cluster {
         arguments
     }
 
-    /// True if node `number` is running.
     pub fn is_running(&self, number: usize) -> bool {
         let mut children = self.lock();
         let child = children[number].as_mut();
@@ -259,9 +232,6 @@ impl Cluster {
     }
 
     /// Sends SIGKILL to node `number` and waits for it to exit.
-    ///
-    /// # Errors
-    /// Fails if the node has no process.
     pub fn kill(&self, number: usize) -> anyhow::Result<()> {
         let mut children = self.lock();
         let mut child = children[number].take().context("the node is not running")?;
@@ -273,9 +243,6 @@ impl Cluster {
     }
 
     /// Kills the process group of node `number`, even if the node itself has exited.
-    ///
-    /// # Errors
-    /// Fails if the group cannot be signalled.
     pub fn end(&self, number: usize) -> anyhow::Result<()> {
         if let Some(mut child) = self.lock()[number].take() {
             kill_group(child.id())?;
@@ -295,7 +262,6 @@ impl Cluster {
         }
     }
 
-    /// Sets the launch mode for later starts of node `number`.
     pub fn set_launch_mode(&self, number: usize, launch_mode: LaunchMode) {
         lock(&self.launch_modes)[number] = launch_mode;
     }
@@ -304,12 +270,10 @@ impl Cluster {
         lock(&self.launch_modes)[number].clone()
     }
 
-    /// Returns the process id of node `number`, if it has a process.
     pub fn process(&self, number: usize) -> Option<u32> {
         self.lock()[number].as_ref().map(Child::id)
     }
 
-    /// True if node `number` is running in its configured launch mode.
     pub fn runs_in_launch_mode(&self, number: usize) -> bool {
         let launch_mode = self.launch_mode(number);
         let id = self.process(number);
@@ -329,9 +293,6 @@ impl Cluster {
     }
 
     /// Empties a stopped node's data directory. A wiped voter restarts with a new id and must be added again.
-    ///
-    /// # Errors
-    /// Fails if the node is running or its files cannot be removed.
     pub fn wipe(&self, number: usize) -> anyhow::Result<()> {
         ensure!(!self.is_running(number), "cannot wipe a running node");
         let folder = self.folder.join(&self.nodes()[number].name);
@@ -347,15 +308,11 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the last error or panic in the log of node `number`, or else its last line.
     pub fn exit_message(&self, number: usize) -> String {
         exit_message_in(&log_path(&self.folder, &self.nodes()[number]))
     }
 
     /// Returns the output of `riftmesh inspect state` for a stopped voter.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read. The error includes the command's stderr.
     pub fn inspect_state(&self, number: usize) -> anyhow::Result<Value> {
         let output = Command::new(&self.binaries.tested)
             .args(["inspect", "state", "--json"])
@@ -375,17 +332,10 @@ impl Cluster {
     }
 
     /// Sends SIGSTOP to the node to simulate a VM pause. Its jobs keep running.
-    ///
-    /// # Errors
-    /// Fails if the node has no process.
     pub fn pause(&self, number: usize) -> anyhow::Result<()> {
         self.signal(number, Signal::STOP)
     }
 
-    /// Sends SIGCONT to a paused node.
-    ///
-    /// # Errors
-    /// Fails if the node has no process.
     pub fn resume(&self, number: usize) -> anyhow::Result<()> {
         self.signal(number, Signal::CONT)
     }
@@ -431,7 +381,6 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
     of.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Returns the path of a node's log file.
 pub fn log_path(folder: &Path, plan: &NodePlan) -> PathBuf {
     folder.join(format!("{}.log", plan.name))
 }

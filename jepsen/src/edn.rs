@@ -4,18 +4,12 @@ use std::fmt;
 
 use serde_json::Value;
 
-/// An EDN value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Edn {
-    /// `nil`
     Nil,
-    /// `true` or `false`
     Bool(bool),
-    /// An integer.
     Int(i64),
-    /// `"text"`
     Str(String),
-    /// `:name`
     Keyword(String),
     /// `[a b]`. A list `(a b)` is also parsed as a vector.
     Vector(Vec<Edn>),
@@ -23,12 +17,10 @@ pub enum Edn {
     Map(Vec<(Edn, Edn)>),
 }
 
-/// The error for invalid or unsupported EDN.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ParseEdnError {
     /// Byte offset in the text.
     pub at: usize,
-    /// A description of the expected input.
     pub expected: &'static str,
 }
 
@@ -44,12 +36,10 @@ impl std::error::Error for ParseEdnError {}
 const DEPTH_MAX: usize = 32;
 
 impl Edn {
-    /// Creates the keyword `:name`.
     pub fn keyword(name: impl Into<String>) -> Self {
         Self::Keyword(name.into())
     }
 
-    /// Creates a map with keyword keys.
     pub fn map<const N: usize>(entries: [(&str, Edn); N]) -> Self {
         let keyed = entries.map(|(name, value)| (Self::keyword(name), value));
         Self::Map(keyed.into())
@@ -67,7 +57,6 @@ impl Edn {
             .map(|(_, value)| value)
     }
 
-    /// Returns the value of an integer.
     pub fn int(&self) -> Option<i64> {
         match self {
             Self::Int(n) => Some(*n),
@@ -83,7 +72,6 @@ impl Edn {
         }
     }
 
-    /// Returns the elements of a vector.
     pub fn items(&self) -> Option<&[Edn]> {
         match self {
             Self::Vector(items) => Some(items),
@@ -110,9 +98,6 @@ impl Edn {
     }
 
     /// Parses `text` as exactly one value, ignoring surrounding whitespace.
-    ///
-    /// # Errors
-    /// Returns the offset of the error and the expected input.
     pub fn parse(text: &str) -> Result<Self, ParseEdnError> {
         let mut reader = Reader { text, at: 0 };
         let value = reader.value(0)?;
@@ -265,7 +250,6 @@ impl Reader<'_> {
         }
     }
 
-    /// Parses values up to the bracket `close`.
     fn sequence(&mut self, close: char, depth: usize) -> Result<Vec<Edn>, ParseEdnError> {
         self.at += 1;
         let mut items = Vec::new();
@@ -336,7 +320,6 @@ mod tests {
             prop_assert_eq!(Edn::parse(&value.to_string()).unwrap(), value);
         }
 
-        /// No text makes the reader panic.
         #[test]
         fn reading_never_panics(text: String) {
             if let Ok(value) = Edn::parse(&text) {

@@ -11,10 +11,8 @@ mod text_log;
 
 pub use text_log::MISMATCH;
 
-/// The type of an event: an invocation or one of three outcomes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// The operation starts.
     Invoke,
     /// The operation took effect between its invocation and this event.
     Ok,
@@ -25,7 +23,6 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Returns the name used in history files.
     pub fn name(self) -> &'static str {
         match self {
             Self::Invoke => "invoke",
@@ -42,7 +39,6 @@ impl Kind {
     }
 }
 
-/// The source of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Actor {
     /// A client with at most one pending operation. It takes a new number after an unknown outcome.
@@ -75,9 +71,7 @@ pub struct Event {
     pub index: usize,
     /// Nanoseconds since the run began.
     pub time_ns: i64,
-    /// The client or nemesis that performed the operation.
     pub actor: Actor,
-    /// The event's type: invocation or outcome.
     pub kind: Kind,
     /// The operation's name.
     pub f: String,
@@ -132,19 +126,14 @@ impl fmt::Display for Event {
     }
 }
 
-/// A finished history.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct History {
-    /// The events in chronological order.
     pub events: Vec<Event>,
 }
 
 impl History {
     /// Parses the output of a [`Recorder`], another tool's EDN history, or a text log of early Jepsen versions (`INFO
     /// jepsen.util - 3 :invoke :write 4`).
-    ///
-    /// # Errors
-    /// Fails if a line is not an event. The error includes the line number.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
         let mut events = Vec::new();
         for (number, line) in text.lines().enumerate() {
@@ -192,7 +181,6 @@ impl History {
 /// An invocation and its outcome.
 #[derive(Debug, Clone, Copy)]
 pub struct Operation<'a> {
-    /// The invocation event.
     pub invoke: &'a Event,
     /// The completion event, or `None` if the run ended first.
     pub outcome: Option<&'a Event>,
@@ -204,7 +192,6 @@ impl<'a> Operation<'a> {
         self.outcome.map_or(Kind::Info, |event| event.kind)
     }
 
-    /// Returns the result if the operation succeeded.
     pub fn ok_value(&self) -> Option<&'a Edn> {
         self.outcome
             .filter(|event| event.kind == Kind::Ok)
@@ -233,15 +220,10 @@ impl Recorder {
         }
     }
 
-    /// Returns the instant from which event times are measured.
     pub fn started(&self) -> Instant {
         self.started
     }
 
-    /// Records one event.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be written.
     pub fn record(
         &self,
         actor: Actor,
@@ -269,7 +251,6 @@ impl Recorder {
         Ok(())
     }
 
-    /// Returns a copy of the events recorded so far.
     pub fn history(&self) -> History {
         self.log
             .lock()

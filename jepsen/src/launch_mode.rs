@@ -16,7 +16,6 @@ const LIBRARIES: [&str; 4] = [
     "/usr/lib/faketime/libfaketimeMT.so.1",
 ];
 
-/// The way a node's process is launched.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum LaunchMode {
     /// The binary under test with the machine's clocks.
@@ -98,9 +97,6 @@ impl LaunchMode {
 }
 
 /// Sets the wall clock offset, in seconds, of the processes that read `file`.
-///
-/// # Errors
-/// Fails if the file cannot be written.
 pub fn set_wall(file: &Path, seconds: i64) -> anyhow::Result<()> {
     // Replace atomically, so that readers never see a partial line.
     let aside = file.with_extension("new");

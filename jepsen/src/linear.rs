@@ -11,38 +11,30 @@ use std::collections::HashSet;
 use std::hash::Hash;
 use std::time::{Duration, Instant};
 
-/// A sequential object.
 pub trait Sequential {
-    /// The object's state.
     type State: Clone + Eq + Hash;
     /// An operation together with the result that was seen.
     type Op;
 
-    /// Returns the initial state.
     fn initial(&self) -> Self::State;
 
     /// Returns the state after `op`, or `None` if the observed result is impossible in `state`.
     fn step(&self, state: &Self::State, op: &Self::Op) -> Option<Self::State>;
 
-    /// True if `op` never changes the state.
     fn is_read_only(&self, op: &Self::Op) -> bool;
 }
 
 /// An operation with its time interval. Only the ordering of times matters; equal times count as concurrent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timed<Op> {
-    /// The operation and its observed result.
     pub op: Op,
-    /// The time of the call.
     pub called: i64,
     /// The time of the return, or `None` for an unknown outcome, which may take effect at any later time or never.
     pub returned: Option<i64>,
 }
 
-/// The result of the search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Linearizability {
-    /// A valid ordering exists.
     Linearizable,
     /// No valid ordering exists. Holds the index of the operation that blocked the longest partial ordering.
     Violated(usize),
@@ -55,7 +47,6 @@ pub enum Linearizability {
 pub struct Budget {
     /// The maximum number of visited configurations. Each is kept in memory.
     pub configurations: usize,
-    /// The time limit.
     pub time: Duration,
 }
 
@@ -69,7 +60,6 @@ impl Default for Budget {
     }
 }
 
-/// Searches for a linearization of `operations` within `budget`.
 pub fn check<M: Sequential>(
     model: &M,
     operations: &[Timed<M::Op>],
@@ -209,7 +199,6 @@ impl<'a, M: Sequential> Search<'a, M> {
         }
     }
 
-    /// Takes a call and its return out of the list.
     fn lift(&mut self, call: usize) {
         self.unlink(call);
         if let Some(position) = self.nodes[call].returns_at {

@@ -21,7 +21,6 @@ use WorkloadKind::{Files, Lock, Members, Queue, Register, Repeat, Watch};
 /// The text that a node logs when a mutant is enabled. If it is missing, the run tested an unmodified build.
 const MUTANT_LOG_MARKER: &str = "breaks a rule on purpose";
 
-/// A mutant and the kind of run that should detect it.
 #[derive(Debug)]
 pub struct MutantTest {
     /// The mutant's name in `RIFTMESH_MUTANT`.
@@ -175,14 +174,11 @@ pub const MUTANT_TESTS: &[MutantTest] = &[
     },
 ];
 
-/// The outcome of testing one mutant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MutantOutcome {
-    /// A run detected the mutant.
     Caught {
         /// The time from the start of the first run to the verdict, including cluster setup and checking.
         after: Duration,
-        /// The violated properties.
         properties: Vec<String>,
     },
     /// No run within the budget detected the mutant.
@@ -191,7 +187,6 @@ pub enum MutantOutcome {
     Unobservable(&'static str),
 }
 
-/// A row of the result table.
 #[derive(Debug)]
 pub struct MutantRow {
     test: &'static MutantTest,
@@ -199,7 +194,6 @@ pub struct MutantRow {
     catch: MutantOutcome,
 }
 
-/// The time limit and seed for testing one mutant.
 #[derive(Debug, Clone, Copy)]
 pub struct MutantBudget {
     /// The time limit. The last run is allowed to finish.
@@ -235,10 +229,8 @@ impl MutantTest {
         })
     }
 
-    /// Executes runs until the mutant is detected or the budget is spent.
-    ///
-    /// # Errors
-    /// Fails if the binary does not enable the mutant, or the harness fails three times in a row.
+    /// Executes runs until the mutant is detected or the budget is spent. Fails if the binary does not enable the
+    /// mutant, or the harness fails three times in a row.
     pub fn run(
         &'static self,
         runner: &mut Runner,
@@ -280,13 +272,11 @@ impl MutantTest {
 }
 
 impl MutantRow {
-    /// True if an observable mutant went undetected.
     pub fn is_missed(&self) -> bool {
         self.catch == MutantOutcome::Missed
     }
 }
 
-/// The header of the result table.
 pub const HEAD: &str =
     "| Mutant | Workload | Faults | Noticed by | Runs | Seconds |\n|---|---|---|---|---|---|";
 
@@ -331,7 +321,6 @@ fn ensure_mutant_enabled(store: &Path, attempt: &Attempt) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Returns the properties that a run violated.
 fn broken(store: &Path, attempt: &Attempt) -> anyhow::Result<Vec<String>> {
     let folder = attempt.folder.as_ref().context("a verdict without a run")?;
     let text = std::fs::read_to_string(store.join(folder).join(RESULTS_FILE))?;
@@ -346,7 +335,6 @@ fn broken(store: &Path, attempt: &Attempt) -> anyhow::Result<Vec<String>> {
 mod tests {
     use super::*;
 
-    /// Every mutant has a valid plan or a reason for having none.
     #[test]
     fn mutant_plans_are_valid() {
         for test in MUTANT_TESTS {

@@ -17,10 +17,6 @@ const PROPERTIES: [(&str, &str); 2] = [
     ("committed entries stay", CONFLICT),
 ];
 
-/// Returns a finding for each property.
-///
-/// # Errors
-/// Fails if a log in `folder` cannot be read.
 pub fn check(folder: &Path, cluster: &Cluster) -> anyhow::Result<[Finding; 2]> {
     let mut logs = Vec::new();
     for plan in cluster.nodes() {
@@ -30,9 +26,6 @@ pub fn check(folder: &Path, cluster: &Cluster) -> anyhow::Result<[Finding; 2]> {
 }
 
 /// Checks that the worker of the old build took part. Otherwise the other workers would hide that it cannot.
-///
-/// # Errors
-/// Fails if its log in `folder` cannot be read.
 pub fn old_worker_got_jobs(folder: &Path, worker: &NodePlan) -> anyhow::Result<Finding> {
     const PROPERTY: &str = "old worker gets jobs";
     Ok(

@@ -19,7 +19,6 @@ const EASY: usize = 100_000;
 /// Operations of each register, by the text of its key.
 type Registers = BTreeMap<String, Vec<Timed<RegisterOp>>>;
 
-/// The way a history identifies its registers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Keys {
     /// The history has a single register.

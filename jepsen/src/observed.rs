@@ -14,18 +14,14 @@ pub use change::{ObservedChange, ObservedEffect};
 pub use model::ObservedModel;
 pub use position::ObservedPosition;
 
-/// A job in an API response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedJob {
     /// The job id without the `j` prefix.
     pub id: i64,
     /// The unique key with which the job was submitted, if any.
     pub key: Option<String>,
-    /// The job kind, such as `selfplay`.
     pub kind: String,
-    /// The configuration, such as `hex8_2p`.
     pub configuration: String,
-    /// The job state, such as `ready`.
     pub state: String,
     /// The fencing token of the last grant, if any, without the `t` prefix.
     pub token: Option<i64>,
@@ -33,13 +29,11 @@ pub struct ObservedJob {
     pub since: Option<i64>,
     /// The earliest cluster time at which the job may be granted; zero for no delay.
     pub not_before: i64,
-    /// The number of failed attempts.
     pub failures: i64,
     /// The number of leases that ended because the worker was lost.
     pub losses: i64,
     /// The cluster time of the last state change.
     pub changed: i64,
-    /// The number of outputs.
     pub output_count: i64,
     /// The number of self-play or match games in the outputs.
     pub games: i64,
@@ -47,7 +41,6 @@ pub struct ObservedJob {
     pub made: String,
 }
 
-/// A job list and its consistency.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedQueue {
     /// True if the response reflects every write acknowledged before the query.
@@ -56,33 +49,24 @@ pub struct ObservedQueue {
     pub jobs: Vec<ObservedJob>,
 }
 
-/// The leader as reported by one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedLeader {
-    /// The leader's name, if there is one.
     pub name: Option<String>,
     /// True if a quorum confirmed the leader during the query.
     pub confirmed: bool,
-    /// The Raft term.
     pub term: i64,
 }
 
-/// A node's own Raft status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedRaftStatus {
-    /// The node's id.
     pub node: String,
     /// True if the node considers itself a voter and is not in joint consensus.
     pub votes: bool,
     /// True if the node is in contact with a leader, or is the leader and has a quorum.
     pub has_leader: bool,
-    /// True if the node is the leader.
     pub leads: bool,
-    /// The node's current term.
     pub term: i64,
-    /// The node's commit index.
     pub committed: i64,
-    /// The index of the last applied entry.
     pub applied: i64,
 }
 
@@ -93,9 +77,6 @@ impl ObservedRaftStatus {
     }
 
     /// Parses a response of `/v1/raft`.
-    ///
-    /// # Errors
-    /// Fails if a field is missing or invalid. The error names the field.
     pub fn from_json(answer: &Value) -> anyhow::Result<Self> {
         let status = &answer["answer"]["status"];
         let node = status["node"].as_str().context("`node` is missing")?;
@@ -134,9 +115,6 @@ pub struct ObservedMembership {
 
 impl ObservedMembership {
     /// Parses a response of `/v1/raft`.
-    ///
-    /// # Errors
-    /// Fails if a field is missing or invalid. The error names the field.
     pub fn from_json(answer: &Value) -> anyhow::Result<Self> {
         let status = &answer["answer"]["status"];
         let members = status["members"]
@@ -170,9 +148,6 @@ impl ObservedQueue {
     }
 
     /// Parses a response of `/v1/jobs`.
-    ///
-    /// # Errors
-    /// Fails if a field is missing or invalid. The error names the field.
     pub fn from_json(answer: &Value) -> anyhow::Result<Self> {
         let jobs = answer["answer"]
             .as_array()
@@ -186,7 +161,6 @@ impl ObservedQueue {
         })
     }
 
-    /// Encodes the value for a history.
     pub fn to_edn(&self, node: &str) -> Edn {
         Edn::map([
             ("node", Edn::from(node)),
@@ -198,7 +172,6 @@ impl ObservedQueue {
         ])
     }
 
-    /// Decodes a history value. Returns `None` if it has another shape.
     pub fn from_edn(value: &Edn) -> Option<Self> {
         Some(Self {
             linearizable: *value.get("linearizable")? == Edn::Bool(true),
@@ -212,10 +185,6 @@ impl ObservedQueue {
     }
 }
 
-/// True if the response's `mode` is `linearizable`.
-///
-/// # Errors
-/// Fails if `mode` is missing.
 pub fn is_linearizable(answer: &Value) -> anyhow::Result<bool> {
     let mode = answer["mode"].as_str().context("`mode` is missing")?;
     Ok(mode == "linearizable")
@@ -223,9 +192,6 @@ pub fn is_linearizable(answer: &Value) -> anyhow::Result<bool> {
 
 impl ObservedLeader {
     /// Parses a response of `/v1/leader`.
-    ///
-    /// # Errors
-    /// Fails if a field is missing or invalid. The error names the field.
     pub fn from_json(answer: &Value) -> anyhow::Result<Self> {
         let leader = &answer["answer"];
         Ok(Self {
@@ -237,7 +203,6 @@ impl ObservedLeader {
         })
     }
 
-    /// Encodes the value for a history.
     pub fn to_edn(&self, node: &str) -> Edn {
         Edn::map([
             ("node", Edn::from(node)),
@@ -249,12 +214,10 @@ impl ObservedLeader {
 }
 
 impl ObservedJob {
-    /// True if the job is done, dead or cancelled.
     pub fn is_over(&self) -> bool {
         ["done", "dead", "cancelled"].contains(&self.state.as_str())
     }
 
-    /// Returns the job's outputs as JSON.
     pub fn outputs(&self) -> Vec<Value> {
         serde_json::from_str(&self.made).unwrap_or_default()
     }

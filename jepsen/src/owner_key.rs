@@ -28,10 +28,6 @@ pub fn find(address: SocketAddr) -> Option<String> {
     })
 }
 
-/// Adds the key to a request.
-///
-/// # Errors
-/// Fails if the request does.
 pub fn attach(
     mut request: Request<SendBody<'_>>,
     next: MiddlewareNext<'_>,

@@ -11,7 +11,6 @@ pub struct RunPhase {
 }
 
 impl RunPhase {
-    /// Ends the phase.
     pub fn end(&self) {
         *self.ended.lock().unwrap_or_else(PoisonError::into_inner) = true;
         self.changed.notify_all();
@@ -41,7 +40,6 @@ impl RunPhase {
     }
 }
 
-/// Waits for a thread of a phase, and returns its outcome.
 pub(crate) fn join(
     thread: std::thread::ScopedJoinHandle<'_, anyhow::Result<()>>,
 ) -> anyhow::Result<()> {

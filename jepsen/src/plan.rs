@@ -13,27 +13,21 @@ use crate::net::Isolation;
 use crate::site::SiteLayout;
 use crate::workload::WorkloadKind;
 
-/// Name of the plan in a run's folder.
 pub const PLAN_FILE: &str = "plan.json";
 
-/// The parameters of a run.
 #[derive(Debug, Clone)]
 pub struct RunPlan {
-    /// The number of nodes and their isolation.
     pub layout: SiteLayout,
     /// The duration of fault injection.
     pub time: Duration,
     /// The seed for clients and nemesis. It does not determine the timing of processes.
     pub seed: u64,
-    /// The client workloads.
     pub workloads: Vec<WorkloadKind>,
     /// The number of client threads per workload.
     pub clients: usize,
-    /// The kinds of fault to inject.
     pub faults: Vec<Fault>,
     /// An exact fault schedule. If empty, a schedule is generated from the seed.
     pub schedule: Vec<Planned>,
-    /// The configuration that the cluster trains on.
     pub configuration: String,
     /// A second build for mixed-version clusters.
     pub other: Option<PathBuf>,
@@ -88,15 +82,11 @@ impl RunPlan {
         self.old.is_some() && self.layout.workers > 1 && !self.faults.iter().any(replaces)
     }
 
-    /// Returns the command line that repeats this run.
     pub fn command(&self) -> String {
         format!("riftmesh-jepsen {}", self.arguments().join(" "))
     }
 
     /// Validates the parameters that are not checked elsewhere.
-    ///
-    /// # Errors
-    /// Fails if a parameter is out of range or conflicts with another.
     pub fn check(&self) -> anyhow::Result<()> {
         ensure!(!self.workloads.is_empty(), "--workload needs at least one");
         ensure!((1..=64).contains(&self.clients), "--clients takes 1 to 64");
@@ -127,10 +117,6 @@ impl RunPlan {
         Ok(())
     }
 
-    /// Writes the plan into `folder`.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be written.
     pub fn write(&self, folder: &Path) -> anyhow::Result<()> {
         let layout = &self.layout;
         let plan = json!({
@@ -154,10 +140,6 @@ impl RunPlan {
             .with_context(|| format!("cannot write {}", path.display()))
     }
 
-    /// Reads the plan from a run's folder.
-    ///
-    /// # Errors
-    /// Fails if the file or a field is missing or invalid.
     pub fn read(folder: &Path) -> anyhow::Result<Self> {
         let path = folder.join(PLAN_FILE);
         let text = std::fs::read_to_string(&path)
@@ -210,9 +192,6 @@ pub fn faults_of(schedule: &[Planned]) -> Vec<Fault> {
 }
 
 /// Parses comma-separated `QUIET:FAULT:HOLD:SEED` items.
-///
-/// # Errors
-/// Fails if an item is invalid.
 pub fn read_schedule(text: &str) -> anyhow::Result<Vec<Planned>> {
     let faults = text.split(',').filter(|fault| !fault.is_empty());
     faults.map(str::parse).collect()

@@ -13,10 +13,8 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process_group};
 
-/// The subcommand that runs the reaper.
 pub const COMMAND: &str = "reap";
 
-/// The harness's handle to the reaper process.
 pub struct Reaper {
     orders: Mutex<Option<ChildStdin>>,
     process: Child,
@@ -24,9 +22,6 @@ pub struct Reaper {
 
 impl Reaper {
     /// Starts the reaper. `program` is the path of the harness itself.
-    ///
-    /// # Errors
-    /// Fails if the process cannot be started.
     pub fn start(program: &Path) -> anyhow::Result<Self> {
         let mut process = Command::new(program)
             .arg(COMMAND)
@@ -43,17 +38,11 @@ impl Reaper {
     }
 
     /// Registers the process group `leader` to be killed when the harness exits.
-    ///
-    /// # Errors
-    /// Fails if the reaper has exited.
     pub fn adopt(&self, leader: u32) -> std::io::Result<()> {
         self.order('+', leader)
     }
 
     /// Unregisters a group that has exited, because its id may be reused.
-    ///
-    /// # Errors
-    /// Fails if the reaper has exited.
     pub fn release(&self, leader: u32) -> std::io::Result<()> {
         self.order('-', leader)
     }
@@ -82,9 +71,6 @@ impl Drop for Reaper {
 }
 
 /// Kills a process group. Succeeds if the group no longer exists.
-///
-/// # Errors
-/// Fails if the group belongs to another user.
 pub fn kill_group(leader: u32) -> std::io::Result<()> {
     let Some(pid) = i32::try_from(leader).ok().and_then(Pid::from_raw) else {
         return Ok(());
@@ -96,9 +82,6 @@ pub fn kill_group(leader: u32) -> std::io::Result<()> {
 }
 
 /// Runs the reaper: reads `+ID` and `-ID` lines until end of file, then kills the remaining groups.
-///
-/// # Errors
-/// Fails if the input cannot be read.
 pub fn reap(input: impl BufRead) -> std::io::Result<()> {
     let mut groups = BTreeSet::new();
     for line in input.lines() {

@@ -2,18 +2,14 @@
 
 use crate::linear::Sequential;
 
-/// A register operation with its observed result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RegisterOp {
     /// A read that returned this value, or `None` if the register was never written.
     Read(Option<i64>),
-    /// A write of this value.
     Write(i64),
     /// A compare-and-set that succeeded.
     CompareAndSet {
-        /// The value before the operation.
         expected: i64,
-        /// The value written.
         new: i64,
     },
     /// A compare-and-set that failed because the register did not hold this value.

@@ -21,7 +21,6 @@ use crate::site;
 use crate::verdict::Finding;
 use crate::workload::{Clients, Process, STORE, WorkloadKind, offer_tasks};
 
-/// The time allowed for the cluster to form.
 const FORM_MAX: Duration = Duration::from_secs(90);
 /// The interval at which exited nodes are restarted while the cluster recovers from the last fault.
 const SUPERVISED_EVERY: Duration = Duration::from_secs(5);
@@ -35,10 +34,7 @@ const STUCK_AFTER: Duration = Duration::from_secs(240);
 /// The time allowed for all jobs to finish. If they are still progressing after it, the verdict is unknown.
 const SETTLE_MAX: Duration = Duration::from_secs(600);
 
-/// Executes `plan` and returns the findings.
-///
-/// # Errors
-/// Fails if the harness itself fails, which says nothing about the cluster.
+/// An error means that the harness itself failed, which says nothing about the cluster.
 pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<Vec<Finding>> {
     plan.check()?;
     let folder = report::make_folder(store, &title(plan))?;
@@ -130,9 +126,6 @@ pub fn run(plan: &RunPlan, binaries: &Binaries, store: &Path) -> anyhow::Result<
 
 /// Rechecks the history in a run's folder without changing its results file. Omits the checks that need the live
 /// cluster, such as healing.
-///
-/// # Errors
-/// Fails if the folder has no valid plan or history.
 pub fn judge_again(folder: &Path) -> anyhow::Result<Vec<Finding>> {
     let plan = RunPlan::read(folder)?;
     let history = report::read_history(folder)?;
@@ -140,9 +133,6 @@ pub fn judge_again(folder: &Path) -> anyhow::Result<Vec<Finding>> {
 }
 
 /// Returns the binary to test: `named`, or else `riftmesh` next to this program.
-///
-/// # Errors
-/// Fails if the path cannot be resolved.
 pub fn binary(named: Option<PathBuf>) -> anyhow::Result<PathBuf> {
     match named {
         Some(path) => std::path::absolute(path).context("--binary"),

@@ -19,12 +19,9 @@ use crate::verdict::Validity;
 /// The maximum number of runs per shortened schedule.
 const CHANCES: usize = 2;
 
-/// A schedule that was tried.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tried {
-    /// The faults injected.
     pub schedule: Vec<Planned>,
-    /// The number of runs.
     pub runs: usize,
     /// The number of failed runs: 0 or 1, because the first failure ends the trial.
     pub failures: usize,
@@ -44,9 +41,6 @@ impl fmt::Display for Tried {
 
 /// Removes ever smaller chunks from `schedule` while it still fails, using at most `tries` runs. Returns the shortest
 /// failing schedule (`None` if the original did not fail) and all schedules tried.
-///
-/// # Errors
-/// Propagates errors from `fails`.
 pub fn shrink(
     schedule: &[Planned],
     tries: usize,
@@ -103,9 +97,6 @@ fn schedule_of(plan: &RunPlan, history: &History, until_ns: Option<i64>) -> Vec<
 }
 
 /// Shrinks the invalid run in `folder`, reporting progress to `print_line`. Returns the shortest failing plan.
-///
-/// # Errors
-/// Fails if the folder does not hold an invalid run, or the harness fails.
 pub fn shrink_run(
     folder: &Path,
     runner: &Runner,

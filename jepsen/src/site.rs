@@ -17,23 +17,18 @@ use crate::reaper::Reaper;
 /// The port of every node, which is possible because each has its own namespace.
 const PORT: u16 = 7_700;
 
-/// The number of nodes and their isolation.
 #[derive(Debug, Clone, Copy)]
 pub struct SiteLayout {
     /// The number of voters, 1 to 9.
     pub voters: u16,
     /// The number of workers, at most 16.
     pub workers: u16,
-    /// The network isolation of the nodes.
     pub net: Isolation,
     /// The first loopback port. Each node uses one.
     pub port: u16,
 }
 
 /// Builds the environment under `folder`. If `forgetful` is set, the voters' disks support power cuts.
-///
-/// # Errors
-/// Fails if a number is out of range, a port is in use, or the machine does not permit `layout`.
 pub fn build(
     layout: SiteLayout,
     folder: &Path,

@@ -7,13 +7,10 @@ use std::time::Duration;
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
 
-/// The system calls that flush data to disk.
 const SYNCS: &str = "fsync,fdatasync,sync_file_range,msync";
 
-/// The fault to inject into each fsync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SyncFate {
-    /// The call is delayed by this duration.
     Late(Duration),
     /// The call fails with `EIO` and flushes nothing.
     Fails,
@@ -28,9 +25,6 @@ pub struct Tampering {
 
 impl Tampering {
     /// Attaches to process `id` and writes the trace to `log`.
-    ///
-    /// # Errors
-    /// Fails if `strace` is missing or cannot be started.
     pub fn begin(id: u32, fate: SyncFate, log: &Path) -> anyhow::Result<Self> {
         let fate = match fate {
             SyncFate::Late(by) => format!("delay_enter={}", by.as_micros()),
@@ -54,9 +48,6 @@ impl Tampering {
     }
 
     /// Detaches and returns the number of affected calls.
-    ///
-    /// # Errors
-    /// Fails if `strace` cannot be stopped or its log cannot be read.
     pub fn end(mut self) -> anyhow::Result<usize> {
         self.detach()?;
         let log = match std::fs::read_to_string(&self.log) {
@@ -90,7 +81,6 @@ impl Drop for Tampering {
     }
 }
 
-/// True if `strace` is installed.
 pub fn is_possible() -> bool {
     let version = Command::new("strace")
         .arg("-V")

@@ -15,7 +15,6 @@ pub enum Validity {
 }
 
 impl Validity {
-    /// Returns the process exit code: 0 valid, 1 invalid, 2 unknown.
     pub fn exit_code(self) -> ExitCode {
         match self {
             Self::Valid => ExitCode::SUCCESS,
@@ -35,19 +34,15 @@ impl fmt::Display for Validity {
     }
 }
 
-/// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// The short name of the property.
     pub property: &'static str,
-    /// The check's verdict.
     pub validity: Validity,
-    /// Counts of the evidence, or the violation and its position in the history.
+    /// A summary of the evidence, the reason for an unknown verdict, or the violation and its position in the history.
     pub detail: String,
 }
 
 impl Finding {
-    /// Creates a valid finding. `detail` summarises the evidence.
     pub fn valid(property: &'static str, detail: impl Into<String>) -> Self {
         Self {
             property,
@@ -56,7 +51,6 @@ impl Finding {
         }
     }
 
-    /// Creates an unknown finding. `detail` gives the reason.
     pub fn unknown(property: &'static str, detail: impl Into<String>) -> Self {
         Self {
             property,
@@ -65,7 +59,6 @@ impl Finding {
         }
     }
 
-    /// Creates an invalid finding. `detail` describes the violation.
     pub fn invalid(property: &'static str, detail: impl Into<String>) -> Self {
         Self {
             property,
@@ -98,7 +91,6 @@ pub fn worst(findings: &[Finding]) -> Validity {
 mod tests {
     use super::*;
 
-    /// Invalid outranks unknown, which outranks valid. An empty list is unknown.
     #[test]
     fn worst_verdict_wins() {
         let valid = Finding::valid("a", "");

@@ -116,7 +116,6 @@ fn namespace_run_with_isolated_leader_is_valid() {
     assert_eq!(output.status.code(), Some(0), "{}", text(&output));
 }
 
-/// Each wiped voter is replaced before the next is wiped.
 #[test]
 fn two_voters_lose_their_disks_one_after_the_other() {
     let (Some(binary), true) = (binary(), permits_namespaces()) else {

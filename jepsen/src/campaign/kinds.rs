@@ -7,13 +7,9 @@ use crate::nemesis::{FAULTS, Fault, missing};
 use crate::net::Isolation;
 use crate::workload::WorkloadKind;
 
-/// A kind of run: voters, workers, workloads, faults, and whether nodes need disks of their own.
 pub struct RunKind {
-    /// The number of voters.
     pub voters: u16,
-    /// The number of workers.
     pub workers: u16,
-    /// The client workloads.
     pub workloads: &'static [WorkloadKind],
     faults: &'static str,
     disks: bool,

@@ -12,20 +12,17 @@ use crate::checker::{Outage, coverage, outages};
 use crate::plan::RunPlan;
 use crate::report::{self, RESULTS_FILE};
 
-/// The ledger's file name in the store.
 const NAME: &str = "campaign.json";
 
 /// Recorded in place of a verdict when the harness failed.
 pub const HARNESS_ERROR: &str = "harness error";
 
-/// The runs of a campaign so far.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Ledger {
     /// The parameters that must match on resume: fault time per run, first seed and isolation.
     pub terms: Value,
     /// The version and digest of the binary under test.
     pub subject: String,
-    /// Faults that the machine cannot inject, each with the reason.
     pub impossible: BTreeMap<String, String>,
     /// The total running time so far.
     pub seconds: u64,
@@ -34,10 +31,7 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Loads the ledger from the campaign's store, or returns an empty ledger if there is none.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read or belongs to a different campaign.
+    /// Returns an empty ledger if the store has none, and fails if the store holds a different campaign.
     pub fn open(
         campaign: &Campaign,
         subject: String,
@@ -73,10 +67,6 @@ impl Ledger {
         Ok(found)
     }
 
-    /// Saves the ledger.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be written.
     pub fn write(&self, store: &Path) -> anyhow::Result<()> {
         let text = format!("{:#}\n", self.to_json());
         // Replace atomically, so that a campaign killed here resumes from the previous ledger.
@@ -107,7 +97,6 @@ impl Ledger {
     }
 }
 
-/// Builds the ledger row of a finished run.
 pub fn row(store: &Path, plan: &RunPlan, attempt: &Attempt) -> Value {
     let word = attempt.validity.map(|of| of.to_string());
     let mut row = json!({
@@ -168,7 +157,6 @@ mod tests {
     use crate::cluster::Binaries;
     use crate::net::Isolation;
 
-    /// A stopped campaign resumes, but only with the same build and parameters.
     #[test]
     fn stopped_campaign_resumes() {
         let store = tempfile::tempdir().unwrap();

@@ -25,30 +25,21 @@ use crate::verdict::Validity;
 use kinds::{RunKind, impossible, possible};
 use ledger::Ledger;
 
-/// The summary's file in the store.
 const SUMMARY: &str = "campaign.md";
 
-/// The parameters of a campaign.
 #[derive(Debug, Clone)]
 pub struct Campaign {
-    /// The binaries under test.
     pub binaries: Binaries,
-    /// The folder that stores the runs.
     pub store: PathBuf,
-    /// The network isolation of the nodes.
     pub net: Isolation,
     /// The duration of fault injection in each run.
     pub time: Duration,
-    /// Seed of the first run.
     pub seed: u64,
     /// The total duration, including time spent before a resume. The last run is allowed to finish.
     pub length: Duration,
 }
 
 /// Starts or resumes the campaign, and writes its summary after every run.
-///
-/// # Errors
-/// Fails if a run cannot be started, the summary cannot be written, or the store holds another campaign.
 pub fn run(campaign: &Campaign) -> anyhow::Result<Validity> {
     let runner = Runner::new(&campaign.binaries, &campaign.store)?;
     let impossible = impossible(&campaign.binaries);

@@ -34,7 +34,6 @@ const OUTAGE_TARGETS: &[OutageTarget] = &[
     },
 ];
 
-/// A campaign's statistics for one fault.
 #[derive(Default)]
 struct FaultStats {
     /// Installed, indeterminate, skipped.
@@ -43,10 +42,6 @@ struct FaultStats {
     recoveries: Vec<i64>,
 }
 
-/// Renders the summary.
-///
-/// # Errors
-/// Never fails, because it writes to a `String`.
 pub fn page(ledger: &Ledger) -> Result<String, std::fmt::Error> {
     let mut text = String::new();
     let runs = &ledger.runs;
@@ -88,7 +83,6 @@ fn list<'a>(run: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> {
     run[field].as_array().into_iter().flatten()
 }
 
-/// Writes the table of invalid and unknown findings.
 fn wrong(text: &mut String, runs: &[Value]) -> std::fmt::Result {
     let mut rows = String::new();
     for run in runs {
@@ -115,7 +109,6 @@ fn wrong(text: &mut String, runs: &[Value]) -> std::fmt::Result {
     )
 }
 
-/// Writes the table of fault counts and write outages.
 fn faults(
     text: &mut String,
     runs: &[Value],

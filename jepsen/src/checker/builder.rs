@@ -27,7 +27,6 @@ impl HistoryBuilder {
         self
     }
 
-    /// Appends a client operation that succeeds immediately.
     pub fn ok(self, f: &str, value: Edn) -> Self {
         let node = Edn::map([("node", value.get("node").cloned().unwrap_or(Edn::Nil))]);
         self.event(Actor::Client(0), Kind::Invoke, f, node).event(
@@ -52,7 +51,6 @@ impl HistoryBuilder {
             .event(Actor::Nemesis, Kind::Info, HEAL, healed)
     }
 
-    /// Appends an acknowledged probe write at `node`.
     pub fn probed(self, node: &str) -> Self {
         self.ok("probe", Edn::map([("node", Edn::from(node))]))
     }
@@ -168,7 +166,6 @@ impl HistoryBuilder {
     }
 }
 
-/// Returns a self-play job.
 pub fn job(id: i64, state: &str, token: i64) -> ObservedJob {
     let done = state == "done";
     ObservedJob {

@@ -8,20 +8,15 @@ use crate::nemesis::{Fault, HEAL};
 use crate::verdict::Finding;
 use crate::workload::WorkloadKind;
 
-/// The outcomes of all attempts to inject one fault.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FaultCounts {
-    /// The number of attempts whose effect was observed.
     pub installed: usize,
-    /// The number of attempts whose effect is unknown.
     pub indeterminate: usize,
-    /// The number of attempts that could not be carried out.
     pub skipped: usize,
     /// The reason for the last skip.
     pub why: Option<String>,
 }
 
-/// Counts the outcomes of `fault` in the history.
 pub fn fired(history: &History, fault: Fault) -> FaultCounts {
     let (name, mut fired) = (fault.to_string(), FaultCounts::default());
     let events = history.events.iter();

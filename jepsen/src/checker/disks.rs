@@ -13,10 +13,8 @@ pub const POWER_CUTS: [Fault; 4] = [
     Fault::HeldVotes,
 ];
 
-/// Faults that make a voter's fsync fail.
 pub const SYNC_ERRORS: [Fault; 2] = [Fault::SyncError, Fault::SyncErrorLeader];
 
-/// Faults that fill a voter's disk.
 pub const FULL_DISKS: [Fault; 2] = [Fault::DiskFull, Fault::DiskFullLeader];
 
 /// Checks that a voter with a full disk goes on or waits for room, and does not exit.

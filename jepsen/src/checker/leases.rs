@@ -8,7 +8,6 @@ use crate::history::History;
 use crate::observed::{ObservedEffect, ObservedJob};
 use crate::verdict::Finding;
 
-/// The grants of one job.
 #[derive(Debug, Default)]
 struct Grants {
     /// The token and session of the current lease.

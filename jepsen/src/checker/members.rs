@@ -6,10 +6,8 @@ use crate::edn::Edn;
 use crate::history::{History, Kind, Operation};
 use crate::verdict::Finding;
 
-/// Operations that change the voter set.
 const CHANGES: [&str; 3] = ["remove-voter", "add-voter", "replace-voter"];
 
-/// A requested membership change.
 struct Change<'a> {
     operation: Operation<'a>,
     targets: Vec<(&'a str, bool)>,

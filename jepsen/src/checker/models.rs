@@ -14,7 +14,6 @@ use crate::verdict::Finding;
 /// The champion history of all configurations, built from watch events.
 #[derive(Debug, Default)]
 struct Succession {
-    /// The current champion of each configuration.
     champions: BTreeMap<String, String>,
     /// Maps each promoted model to the champion that it replaced.
     promoted: BTreeMap<String, Option<String>>,

@@ -8,7 +8,6 @@ use crate::nemesis::{Fault, HEAL};
 use crate::observed::ObservedPosition;
 use crate::verdict::Finding;
 
-/// The newest state seen so far.
 #[derive(Debug, Clone, Default)]
 struct Shown {
     /// The latest cluster time reported by any node.

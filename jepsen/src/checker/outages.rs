@@ -13,14 +13,11 @@ const OUTAGE_NS_MAX: i64 = 20_000_000_000;
 /// The time within which every voter must accept writes again after a fault is healed.
 const RECOVERY_NS_MAX: i64 = 60_000_000_000;
 
-/// The effect of one fault on write availability.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outage {
-    /// The fault's name.
     pub fault: String,
     /// The start of the fault, in nanoseconds since the run started.
     pub began_ns: i64,
-    /// The time at which the fault was healed.
     pub healed_ns: i64,
     /// True if a majority stayed alive and connected.
     pub had_majority: bool,

@@ -6,7 +6,6 @@ use crate::edn::Edn;
 use crate::history::{History, Kind};
 use crate::verdict::Finding;
 
-/// Checks that every repeat of an order gets the same reply, on any node.
 pub fn get_the_same_reply(history: &History) -> Finding {
     const PROPERTY: &str = "same reply to a repeat";
     let mut repeated = 0;

@@ -90,7 +90,6 @@ fn acknowledged(operations: &[Operation<'_>]) -> Result<BTreeMap<i64, String>, S
     Ok(jobs)
 }
 
-/// The operations that submit jobs.
 const SUBMISSIONS: [&str; 4] = ["submit", "parent", "chain", "delay"];
 
 /// Checks that every listed job with a harness key was submitted and not refused, and that a repeated order created

@@ -50,7 +50,6 @@ const JOB_EVENTS: [&str; 8] = [
     "job-done job=j4",
 ];
 
-/// Returns a short, correct history.
 fn valid_history() -> HistoryBuilder {
     let delayed = |f: &str, builder: HistoryBuilder| {
         let value = Edn::map([
@@ -138,7 +137,6 @@ fn a_lost_job_is_found() {
     assert_eq!(validity_of(shared, "no acked job lost"), Validity::Invalid);
 }
 
-/// A child that runs, or is done, before its parent is done.
 #[test]
 fn a_child_before_its_parent_is_found() {
     for (above, below) in [("leased", "leased"), ("ready", "done"), ("dead", "ready")] {

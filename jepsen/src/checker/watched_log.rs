@@ -6,7 +6,6 @@ use crate::edn::Edn;
 use crate::history::History;
 use crate::observed::{ObservedChange, ObservedEffect};
 
-/// The events of each entry, from the start of the log.
 #[derive(Debug, Default)]
 pub struct WatchedLog {
     steps: BTreeMap<i64, Vec<ObservedEffect>>,
@@ -15,7 +14,6 @@ pub struct WatchedLog {
 }
 
 impl WatchedLog {
-    /// Merges the events of all watches in a history.
     pub fn of(history: &History) -> Self {
         let (mut steps, mut covered) = (BTreeMap::new(), Vec::new());
         let operations = history.operations();
@@ -52,7 +50,6 @@ impl WatchedLog {
         whole.flat_map(|(index, steps)| steps.iter().map(|step| (*index, step)))
     }
 
-    /// Describes the range of entries covered.
     pub fn extent(&self) -> String {
         let last = self.steps.keys().next_back().copied().unwrap_or(0);
         match last > self.complete_until {

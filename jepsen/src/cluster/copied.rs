@@ -15,7 +15,6 @@ use crate::reaper::kill_group;
 /// The copy's QUIC and HTTP port, distinct from the ports of the voter whose namespace it shares.
 const PORT: u16 = 7_799;
 
-/// The copy of a node.
 pub struct CopiedNode {
     namespace: Arc<Namespace>,
     command: Command,
@@ -25,9 +24,6 @@ pub struct CopiedNode {
 
 impl Cluster {
     /// Copies the data directory of the stopped node `number`, to be run in the namespace of node `host`.
-    ///
-    /// # Errors
-    /// Fails if nodes have no namespaces or the directory cannot be copied.
     pub fn copy(&self, number: usize, host: usize) -> anyhow::Result<CopiedNode> {
         ensure!(!self.is_running(number), "cannot copy a running node");
         let plan = &self.nodes()[host];
@@ -66,10 +62,6 @@ impl Cluster {
 }
 
 impl CopiedNode {
-    /// Starts the copy.
-    ///
-    /// # Errors
-    /// Fails if the process cannot be started or its log cannot be created.
     pub fn start(&mut self) -> anyhow::Result<()> {
         let log = File::create(&self.log)?;
         self.command
@@ -82,13 +74,11 @@ impl CopiedNode {
         Ok(())
     }
 
-    /// True if the copy has exited.
     pub fn has_ended(&mut self) -> bool {
         let child = self.child.as_mut();
         child.is_some_and(|child| matches!(child.try_wait(), Ok(Some(_))))
     }
 
-    /// Returns the last error or panic in the copy's log, or else its last line.
     pub fn exit_message(&self) -> String {
         exit_message_in(&self.log)
     }

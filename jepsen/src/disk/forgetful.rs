@@ -22,7 +22,6 @@ const DEVICE: &str = "/dev/fuse";
 /// The disk's handling of fsync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
-    /// Persists the written data.
     Honest,
     /// Blocks until the power is cut, so that the latest writes are never reported as durable.
     Holds,
@@ -60,7 +59,6 @@ impl std::fmt::Debug for ForgetfulDisk {
     }
 }
 
-/// The data loss caused by a power cut.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PowerCut {
     /// The number of sectors that were written but not synced.
@@ -71,17 +69,14 @@ pub struct PowerCut {
     pub lies: usize,
 }
 
-/// Returns the reason why FUSE is unavailable, or `None` if it is available.
+/// Returns the reason why FUSE is unavailable, if it is.
 pub fn missing() -> Option<String> {
     let opened = OpenOptions::new().read(true).write(true).open(DEVICE);
     opened.err().map(|error| format!("{DEVICE}: {error}"))
 }
 
 impl ForgetfulDisk {
-    /// Mounts a disk with the contents of `volume` on the existing folder `at`.
-    ///
-    /// # Errors
-    /// Fails if the process is not root or the kernel lacks FUSE.
+    /// Mounts the disk on the existing folder `at`. Needs root and FUSE.
     pub fn mount(at: &Path, volume: Volume) -> anyhow::Result<Self> {
         let connection = OpenOptions::new().read(true).write(true).open(DEVICE);
         let connection = connection.context(DEVICE)?;
@@ -160,7 +155,6 @@ impl ForgetfulDisk {
         }
     }
 
-    /// Restores the power and normal fsync behaviour.
     pub fn restore_power(&self) {
         self.0.0.lock().mode = Mode::Honest;
     }
@@ -180,7 +174,6 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Serves FUSE requests until the disk is unmounted.
     fn serve(&self) {
         let mut buffer = vec![0; MESSAGE_BYTES_MAX];
         loop {
@@ -247,7 +240,6 @@ mod tests {
             .ok()
     }
 
-    /// Synced writes survive, later writes are lost, and I/O fails while the power is off.
     #[test]
     fn a_power_cut_keeps_what_was_synced() {
         let folder = tempfile::tempdir().unwrap();

@@ -4,9 +4,7 @@ use rustix::io::Errno;
 
 use super::volume::{Attributes, ROOT, Volume};
 
-/// The maximum payload of one write request.
 pub const WRITE_BYTES_MAX: usize = 128 << 10;
-/// The maximum size of a request.
 pub const MESSAGE_BYTES_MAX: usize = WRITE_BYTES_MAX + 4_096;
 
 const VERSION: (u32, u32) = (7, 31);
@@ -20,7 +18,6 @@ const SET_MODIFIED_NOW: u32 = 1 << 8;
 const FOLDER: u32 = 0o040_000;
 const FILE: u32 = 0o100_000;
 
-/// A FUSE opcode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verb {
     LookUp,
@@ -88,10 +85,8 @@ impl Verb {
     }
 }
 
-/// A FUSE request from the kernel.
 #[derive(Debug, Clone, Copy)]
 pub struct DiskRequest<'a> {
-    /// The requested operation.
     pub verb: Verb,
     /// The request id, echoed in the response.
     pub number: u64,
@@ -121,10 +116,6 @@ fn name(bytes: &[u8], at: usize) -> Result<&[u8], Errno> {
 }
 
 impl<'a> DiskRequest<'a> {
-    /// Parses a request.
-    ///
-    /// # Errors
-    /// Fails if the message is shorter than a header.
     pub fn read(message: &'a [u8]) -> Result<Self, Errno> {
         Ok(Self {
             verb: Verb::of(u32_at(message, 4)?),
@@ -134,10 +125,8 @@ impl<'a> DiskRequest<'a> {
         })
     }
 
-    /// Executes the request at `time` (Unix seconds) and returns the response body.
-    ///
-    /// # Errors
-    /// Returns the errno to report to the calling process.
+    /// Executes the request at `time` (Unix seconds) and returns the response body, or the errno for the calling
+    /// process.
     pub fn execute(&self, volume: &mut Volume, time: u64) -> Result<Vec<u8>, Errno> {
         let Self { entry, body, .. } = *self;
         let empty = Ok(Vec::new());
@@ -209,7 +198,6 @@ impl<'a> DiskRequest<'a> {
     }
 }
 
-/// Encodes the response to request `number`.
 pub fn answer(number: u64, outcome: Result<Vec<u8>, Errno>) -> Vec<u8> {
     let (error, content) = match outcome {
         Ok(content) => (0, content),
@@ -361,7 +349,6 @@ mod tests {
     }
 
     proptest! {
-        /// No message makes the disk panic.
         #[test]
         fn messages_never_panic(verb in 0_u32..50, entry in 0_u64..4, body in prop::collection::vec(any::<u8>(), 0..100)) {
             let volume = &mut Volume::new(1 << 20);

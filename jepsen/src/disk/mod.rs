@@ -17,7 +17,6 @@ pub use volume::{SectorLoss, Volume};
 
 /// The size of a disk, far more than a node writes in one run.
 const MIB: u32 = 192;
-/// The name of the file that fills the disk.
 const FILLER: &str = "filler";
 /// The file that a voter deletes when its disk is full.
 const BALLAST: &str = "ballast";
@@ -32,9 +31,7 @@ pub struct NodeDisk {
 
 impl NodeDisk {
     /// Mounts an empty disk at `at`: a [`ForgetfulDisk`] if `forgetful` is set and FUSE is available, else a tmpfs.
-    ///
-    /// # Errors
-    /// Fails if the process may not mount, which needs root or a sandbox.
+    /// Needs root or a sandbox.
     pub fn mount(at: &Path, forgetful: bool) -> anyhow::Result<Self> {
         std::fs::create_dir_all(at).with_context(|| format!("cannot create {}", at.display()))?;
         if forgetful && missing().is_none() {
@@ -59,20 +56,15 @@ impl NodeDisk {
         })
     }
 
-    /// Returns the handle for power cuts, if the disk supports them.
     pub fn power(&self) -> Option<&ForgetfulDisk> {
         self.power.as_ref()
     }
 
-    /// Returns the mount point.
     pub fn at(&self) -> &Path {
         &self.at
     }
 
     /// Fills the disk, except for a ballast that its voter releases meanwhile.
-    ///
-    /// # Errors
-    /// Fails if a write fails with an error other than `ENOSPC`.
     pub fn fill(&self) -> anyhow::Result<()> {
         write_until_full(File::create(self.at.join(FILLER))?).context("filling a disk")
     }
@@ -91,10 +83,6 @@ impl NodeDisk {
         self.at.join(FILLER).exists() && !self.at.join(BALLAST).exists()
     }
 
-    /// Removes the filler file, if there is one.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be removed.
     pub fn free(&self) -> std::io::Result<()> {
         match std::fs::remove_file(self.at.join(FILLER)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),

@@ -13,19 +13,16 @@ use rustix::io::Errno;
 /// The unit of atomic writes.
 pub const SECTOR_BYTES: usize = 512;
 
-/// The inode number of the root folder.
 pub const ROOT: u64 = 1;
 
 /// The unsynced sectors that a power cut loses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SectorLoss {
-    /// All unsynced sectors.
     All,
     /// A random, non-empty subset.
     Some,
 }
 
-/// The metadata of a file or folder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Attributes {
     /// The inode number.
@@ -34,13 +31,11 @@ pub struct Attributes {
     pub bytes: u64,
     /// The permission bits.
     pub mode: u32,
-    /// True for a folder.
     pub is_folder: bool,
     /// The modification time in Unix seconds.
     pub modified: u64,
 }
 
-/// A file's content.
 #[derive(Debug, Clone, Default)]
 struct FileData {
     now: Vec<u8>,
@@ -68,7 +63,7 @@ struct Entry {
     lookups: u64,
 }
 
-/// A disk with its files.
+/// A disk with its files. Sizes are in bytes, and file operations fail with the usual POSIX errno.
 #[derive(Debug, Clone)]
 pub struct Volume {
     entries: BTreeMap<u64, Entry>,
@@ -148,7 +143,6 @@ fn copy_sector(from: &[u8], to: &mut Vec<u8>, sector: usize) {
 }
 
 impl Volume {
-    /// Creates an empty disk of `size` bytes.
     pub fn new(size: usize) -> Self {
         let root = Entry {
             content: Content::Folder(BTreeMap::new()),
@@ -165,12 +159,10 @@ impl Volume {
         }
     }
 
-    /// Returns the free space in bytes.
     pub fn free(&self) -> usize {
         self.size.saturating_sub(self.used)
     }
 
-    /// Returns the capacity in bytes.
     pub fn size(&self) -> usize {
         self.size
     }
@@ -194,16 +186,12 @@ impl Volume {
     }
 
     /// Looks up a name and increments the inode's lookup count.
-    ///
-    /// # Errors
-    /// Returns the usual POSIX errno, as do all other file operations of this type.
     pub fn look_up(&mut self, folder: u64, name: &[u8]) -> Result<Attributes, Errno> {
         let id = *self.folder(folder)?.get(name).ok_or(Errno::NOENT)?;
         self.entry(id)?.lookups += 1;
         self.attributes(id)
     }
 
-    /// Decrements an inode's lookup count by `times`.
     pub fn forget(&mut self, id: u64, times: u64) {
         if let Some(entry) = self.entries.get_mut(&id) {
             entry.lookups = entry.lookups.saturating_sub(times);
@@ -222,7 +210,6 @@ impl Volume {
         }
     }
 
-    /// Returns an inode's metadata.
     pub fn attributes(&mut self, id: u64) -> Result<Attributes, Errno> {
         let entry = self.entry(id)?;
         let (is_folder, bytes) = match &entry.content {
@@ -269,7 +256,6 @@ impl Volume {
         self.attributes(id)
     }
 
-    /// Unlinks a file or an empty folder.
     pub fn remove(&mut self, folder: u64, name: &[u8], is_folder: bool) -> Result<(), Errno> {
         let id = *self.folder(folder)?.get(name).ok_or(Errno::NOENT)?;
         match (&self.entry(id)?.content, is_folder) {
@@ -318,7 +304,6 @@ impl Volume {
         Ok(&now[from..from.saturating_add(bytes).min(now.len())])
     }
 
-    /// Writes `bytes` at `offset`.
     pub fn write(&mut self, id: u64, offset: u64, bytes: &[u8], time: u64) -> Result<(), Errno> {
         let offset = usize::try_from(offset).map_err(|_| Errno::FBIG)?;
         let end = offset.checked_add(bytes.len()).ok_or(Errno::FBIG)?;
@@ -371,7 +356,6 @@ impl Volume {
         Ok(())
     }
 
-    /// Makes all writes to a file durable.
     pub fn sync(&mut self, id: u64) -> Result<(), Errno> {
         if let Content::File(data) = &mut self.entry(id)?.content {
             data.sync();
@@ -379,7 +363,6 @@ impl Volume {
         Ok(())
     }
 
-    /// Returns the number of unsynced sectors in all files.
     pub fn unsynced(&self) -> usize {
         let dirty = |entry: &Entry| match &entry.content {
             Content::File(data) => data.dirty.len(),

@@ -9,7 +9,6 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::phase::RunPhase;
 
-/// The interval between scans for jobs to suspend.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Background threads that run until this value is dropped.
@@ -54,7 +53,6 @@ impl Drop for Load {
     }
 }
 
-/// Returns the job processes of `binary`.
 fn jobs_of(binary: &Path) -> impl Iterator<Item = Pid> {
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     processes.filter_map(move |process| {

@@ -14,7 +14,6 @@ use serde_json::Value;
 use crate::net::namespace::{self, Namespace};
 use crate::reaper::kill_group;
 
-/// The port of every node.
 pub const PORT: u16 = 7_700;
 /// The timeout of a CLI command. Queries normally take under two seconds; the rest is margin for CPU load.
 const ANSWER_SECONDS: &str = "10";
@@ -23,7 +22,6 @@ const ANSWER_SECONDS: &str = "10";
 pub struct Machine {
     /// The name of the node and its namespace.
     pub name: String,
-    /// The address on which the node listens.
     pub address: Ipv4Addr,
     /// An unreachable address that the node advertises before its real address.
     pub unreachable_address: Option<Ipv4Addr>,
@@ -34,10 +32,6 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Creates a machine in `namespace`, with its files under `folder`.
-    ///
-    /// # Errors
-    /// Fails if the folder cannot be created.
     pub fn new(
         name: &str,
         number: u8,
@@ -60,9 +54,6 @@ impl Machine {
     }
 
     /// Starts `node run` with the machine's directory, name and address, plus `options`.
-    ///
-    /// # Errors
-    /// Fails if the process cannot be started.
     pub fn start(&mut self, options: &[&str]) -> anyhow::Result<()> {
         let path = self.folder.join("node.log");
         let log = OpenOptions::new().create(true).append(true).open(&path);
@@ -96,9 +87,6 @@ impl Machine {
     }
 
     /// Sends SIGKILL to the node and its jobs.
-    ///
-    /// # Errors
-    /// Fails if the node is not running.
     pub fn kill(&mut self) -> anyhow::Result<()> {
         let mut child = self.child.take().context("the node is not running")?;
         kill_group(child.id())?;
@@ -107,17 +95,11 @@ impl Machine {
     }
 
     /// Sends SIGSTOP to the node and its jobs.
-    ///
-    /// # Errors
-    /// Fails if the node is not running.
     pub fn freeze(&self) -> anyhow::Result<()> {
         self.signal(Signal::STOP)
     }
 
     /// Sends SIGCONT to the node and its jobs.
-    ///
-    /// # Errors
-    /// Fails if the node is not running.
     pub fn thaw(&self) -> anyhow::Result<()> {
         self.signal(Signal::CONT)
     }
@@ -129,9 +111,6 @@ impl Machine {
     }
 
     /// Spawns a streaming CLI command with piped stdout.
-    ///
-    /// # Errors
-    /// Fails if the process cannot be started.
     pub fn listen(&self, arguments: &[&str]) -> anyhow::Result<Child> {
         let mut command = Command::new(&self.binary);
         command
@@ -142,23 +121,18 @@ impl Machine {
         child.with_context(|| format!("cannot start {}", self.binary.display()))
     }
 
-    /// True if the node advertises `address`.
     pub fn is_at(&self, address: &str) -> bool {
         let advertised = [Some(self.address), self.unreachable_address];
         let mut advertised = advertised.into_iter().flatten();
         advertised.any(|own| format!("{own}:{PORT}") == address)
     }
 
-    /// True if the node is running.
     pub fn is_running(&mut self) -> bool {
         let child = self.child.as_mut();
         child.is_some_and(|child| matches!(child.try_wait(), Ok(None)))
     }
 
     /// Changes the machine's address. The node must then be restarted.
-    ///
-    /// # Errors
-    /// Fails if `ip` fails.
     pub fn move_to(&mut self, address: Ipv4Addr) -> anyhow::Result<()> {
         namespace::replace_address(&self.name, self.address, address)?;
         self.address = address;
@@ -166,9 +140,6 @@ impl Machine {
     }
 
     /// Runs a CLI command and returns its stdout.
-    ///
-    /// # Errors
-    /// Fails if the command fails or times out.
     pub fn cli(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let output = self.run(arguments)?;
         ensure!(
@@ -184,9 +155,6 @@ impl Machine {
 
     /// Runs a CLI command with `--json` and returns the `answer` field. Ignores the exit status, because an unhealthy
     /// cluster also answers.
-    ///
-    /// # Errors
-    /// Fails if the output contains no answer.
     pub fn cli_json(&self, arguments: &[&str]) -> anyhow::Result<Value> {
         let mut with_json = arguments.to_vec();
         with_json.push("--json");

@@ -46,11 +46,9 @@ const MOVING: usize = 6;
 const OUTSIDE: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 208);
 /// The unroutable address that one node advertises first.
 const UNROUTABLE: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 1);
-/// The new address of the machine that moves.
 const NEW_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 107);
 /// The duration of the network faults, which exceeds the time after which a silent member is declared down.
 const NETWORK_FAULT_TIME: Duration = Duration::from_secs(24);
-/// The interval at which the flapping link toggles.
 const FLAP: Duration = Duration::from_millis(1_500);
 /// The frame loss during the network faults, in thousandths.
 const LOSS: u32 = 50;
@@ -59,9 +57,6 @@ const LOSS: u32 = 50;
 const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Runs the scenario and passes progress lines to `report`. Must be called inside a sandbox.
-///
-/// # Errors
-/// Fails if a check fails or the machine does not permit the setup.
 pub fn run(binary: &Path, folder: &Path, report: &dyn Fn(&str)) -> anyhow::Result<()> {
     let mut scenario = Scenario::build(binary, folder, report)?;
     let outcome = scenario.run();
@@ -368,7 +363,6 @@ impl<'a> Scenario<'a> {
         self.sniffer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until `done` returns true, and reports the elapsed time.
     fn wait_for(&mut self, what: &str, mut done: impl FnMut(&Self) -> bool) -> anyhow::Result<()> {
         let begin = Instant::now();
         if !RunPhase::default().wait_until(STEP_TIMEOUT, || done(self)) {

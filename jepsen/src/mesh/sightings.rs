@@ -8,7 +8,6 @@ use serde_json::Value;
 
 use super::machine::Machine;
 
-/// A member's state as seen by another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SeenState {
     /// The member joined, returned or refuted a suspicion.
@@ -26,9 +25,7 @@ pub enum SeenState {
 pub struct Sighting {
     /// The time in Unix milliseconds, on the clock that all nodes share.
     pub at: u64,
-    /// The member's node id.
     pub node: String,
-    /// The member's new state.
     pub state: SeenState,
 }
 
@@ -43,9 +40,6 @@ pub fn now_ms() -> u64 {
 }
 
 /// Returns the membership events seen by the machine's node, oldest first.
-///
-/// # Errors
-/// Fails if the node does not respond or reports an unknown event.
 pub fn of(machine: &Machine) -> anyhow::Result<Vec<Sighting>> {
     let text = machine.cli(&["mesh", "events", "--json"])?;
     let lines = text.lines().filter(|line| !line.trim().is_empty());

@@ -23,7 +23,6 @@ use crate::net::wire::Wire;
 use crate::phase::RunPhase;
 
 const VOTERS: usize = 3;
-/// The timeout of each step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(180);
 /// The range of pauses, in milliseconds, that must not get a member declared down.
 const PAUSES: std::ops::RangeInclusive<u64> = 1_000..=10_000;
@@ -39,28 +38,20 @@ pub enum Ending {
     Paused,
 }
 
-/// The parameters of a series of trials.
 #[derive(Debug, Clone, Copy)]
 pub struct TrialPlan {
     /// The number of nodes, including three voters.
     pub members: u8,
     /// The total number of member failures.
     pub trials: usize,
-    /// The number of members that fail simultaneously.
     pub at_once: usize,
-    /// The failure to inject.
     pub ending: Ending,
-    /// The number of threads that generate CPU load.
     pub busy_threads: usize,
     /// True to suspend jobs, so that they stay leased but use no CPU.
     pub jobs_rest: bool,
 }
 
 impl TrialPlan {
-    /// Validates the parameters.
-    ///
-    /// # Errors
-    /// Fails if a parameter is out of range.
     pub fn check(&self) -> anyhow::Result<()> {
         ensure!(
             (5..=200).contains(&self.members),
@@ -78,9 +69,6 @@ impl TrialPlan {
 }
 
 /// Runs the trials and returns the measurements as one line of JSON. Must be called inside a sandbox.
-///
-/// # Errors
-/// Fails if a step times out or the machine does not permit the setup.
 pub fn run(binary: &Path, folder: &Path, plan: TrialPlan) -> anyhow::Result<String> {
     plan.check()?;
     let mut cluster = TrialCluster::build(binary, folder, plan.members)?;

@@ -10,7 +10,6 @@ use super::Fault;
 use crate::launch_mode::{LaunchMode, set_wall};
 use crate::phase::RunPhase;
 
-/// The largest wall clock jump.
 const JUMP_SECONDS_MAX: i64 = 2 * 86_400;
 
 /// The largest clock rate error, in thousandths.
@@ -29,9 +28,6 @@ pub struct WallClock {
 }
 
 /// Returns the launch mode for `fault`, plus a [`WallClock`] if the clock is to jump.
-///
-/// # Errors
-/// Fails if the offset file cannot be written.
 pub fn clock(
     fault: Fault,
     file: PathBuf,
@@ -68,9 +64,6 @@ pub fn clock(
 
 impl WallClock {
     /// Makes the clock jump during `time`, or until the phase ends.
-    ///
-    /// # Errors
-    /// Fails if the offset file cannot be written.
     pub fn drive(&self, time: Duration, phase: &RunPhase, rng: &mut StdRng) -> anyhow::Result<()> {
         let began = Instant::now();
         let mut jump = || rng.random_range(-JUMP_SECONDS_MAX..=JUMP_SECONDS_MAX);

@@ -18,10 +18,10 @@ const DETECTED: &str = "a data directory was copied";
 const PARTITION_DELAY: Duration = Duration::from_secs(4);
 /// The time within which the copy must exit after the network heals.
 const ENDS_MAX: Duration = Duration::from_secs(10);
-/// The time for which the original must then go on. It meets the voters of the copy's side only now.
+/// The time for which the original must keep running after the copy has exited. It meets the voters of the copy's side
+/// only after the network heals.
 const SURVIVES_MIN: Duration = Duration::from_secs(2);
 
-/// A voter whose copy runs.
 pub struct CopiedVoter {
     original: usize,
     node: CopiedNode,
@@ -30,7 +30,6 @@ pub struct CopiedVoter {
 
 /// Copies voter `number`, starts the copy in the namespace of voter `host`, and partitions it from the original.
 ///
-/// # Errors
 /// The outer error is a harness failure. The inner one is the outcome if the original has to start first and does not
 /// come back.
 pub fn copy_voter(

@@ -4,120 +4,70 @@ use std::fmt;
 
 use anyhow::bail;
 
-/// A kind of fault.
+/// A kind of fault. [`FAULTS`] describes each one. A killed node is restarted a few seconds later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Fault {
-    /// `kill -9` of the leader. As with all kills, the node is restarted a few seconds later.
     KillLeader,
-    /// `kill -9` of a follower.
     KillFollower,
-    /// `kill -9` of a worker.
     KillWorker,
-    /// `kill -9` of a majority of the voters.
     KillQuorum,
-    /// `kill -9` of every node.
     KillAll,
-    /// SIGSTOP of any node.
     Pause,
-    /// SIGSTOP of the leader.
     PauseLeader,
-    /// SIGSTOP of a worker until its session expires.
     PauseWorker,
-    /// A node runs for only a tenth of the time.
     Starve,
-    /// The voters are partitioned into two halves.
     Halves,
-    /// The leader is partitioned from all other nodes.
     IsolateLeader,
-    /// Two partitioned halves, and one voter connected to both.
     Bridge,
     /// The leader reaches only one voter, which belongs to a majority without the leader. Another voter is isolated.
     SingleLink,
-    /// All of the leader's incoming frames, or all of its outgoing frames, are dropped.
     OneWay,
-    /// Every voter reaches a different majority.
     Ring,
-    /// A voter's link repeatedly goes down and up.
     Flapping,
-    /// Frames are lost.
     Loss,
-    /// Frames are delayed.
     Delay,
-    /// Frames are duplicated.
     Duplicate,
-    /// Frames are reordered.
     Reorder,
-    /// Frames arrive with a flipped bit.
     Corrupt,
-    /// Bandwidth is limited.
     Rate,
-    /// Packets above a size limit are dropped.
     Mtu,
-    /// A voter's disk is full.
     DiskFull,
     /// A voter loses power during an fsync.
     PowerCut,
-    /// All voters lose power at once.
     PowerCutAll,
-    /// The leader is killed while the other voters' fsyncs block, and then they lose power.
     HeldVotes,
-    /// A voter's fsyncs report success without persisting data, and then it loses power.
     LyingSync,
-    /// Bits flip on a stopped voter's disk.
     BitFlip,
-    /// A voter's fsyncs are delayed.
     SlowSync,
-    /// A voter's fsyncs fail.
     SyncError,
     /// A voter is restarted with offset monotonic and boot clocks, and later with normal clocks.
     ClockBase,
     /// A voter is restarted with clocks that run fast or slow.
     ClockRate,
-    /// A voter's wall clock jumps.
     ClockJump,
-    /// A voter's wall clock jumps back and forth.
     ClockStrobe,
     /// A voter is restarted with a clock so far behind that its certificate has expired for all other nodes.
     Expire,
-    /// A worker's certificate is revoked, and a new node replaces the worker.
     Revoke,
-    /// A voter is restarted from another build, and later from the build under test.
     MixVersions,
-    /// The cluster is founded by an older build, and upgraded node by node to the build under test.
     Upgrade,
-    /// `riftmesh rollout` restarts every node.
     Rollout,
     /// A worker is drained with a deadline of up to two seconds, and later undrained.
     Drain,
-    /// SIGSTOP of a job's process, which the worker must then kill.
     HangJob,
-    /// A worker cannot open files or start processes.
     NoFiles,
-    /// A voter is restarted with an empty disk.
     Wipe,
-    /// A worker is killed, and a new one starts on an empty disk.
     WipeWorker,
-    /// A voter and a copy of its data directory run at the same time.
     Copy,
-    /// [`Fault::Starve`] on the leader.
     StarveLeader,
-    /// [`Fault::SlowSync`] on the leader.
     SlowSyncLeader,
-    /// [`Fault::SyncError`] on the leader.
     SyncErrorLeader,
-    /// [`Fault::ClockBase`] on the leader.
     ClockBaseLeader,
-    /// [`Fault::ClockRate`] on the leader.
     ClockRateLeader,
-    /// [`Fault::ClockJump`] on the leader.
     ClockJumpLeader,
-    /// [`Fault::ClockStrobe`] on the leader.
     ClockStrobeLeader,
-    /// [`Fault::DiskFull`] on the leader.
     DiskFullLeader,
-    /// [`Fault::PowerCut`] on the leader.
     PowerCutLeader,
-    /// [`Fault::Wipe`] on the leader.
     WipeLeader,
 }
 
@@ -458,9 +408,6 @@ pub const FAULTS: &[(Fault, &str, &str, &str)] = &[
 
 impl Fault {
     /// Parses comma-separated fault and group names. `all` selects every fault.
-    ///
-    /// # Errors
-    /// Fails if a name is unknown.
     pub fn parse_list(text: &str) -> anyhow::Result<Vec<Self>> {
         let mut faults = Vec::new();
         for name in text

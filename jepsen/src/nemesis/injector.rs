@@ -34,27 +34,19 @@ const BUSY_MAX: Duration = Duration::from_secs(10);
 /// The time allowed for undraining a worker, after which the fault is indeterminate.
 const UNDRAIN_MAX: Duration = Duration::from_secs(60);
 
-/// The result of starting a fault.
 pub enum FaultStart {
-    /// The fault cannot be injected, for the given reason.
     Skipped(String),
-    /// The fault is in effect.
     Active(Active),
 }
 
-/// A fault that is in effect.
 pub struct Active {
-    /// The names of the affected nodes.
     pub nodes: Vec<String>,
-    /// A short description for the history.
     pub what: String,
     undo: Undo,
 }
 
 enum Undo {
-    /// Restart these nodes.
     Start(Vec<usize>),
-    /// Resume this paused node.
     Resume(usize),
     /// Pause and resume this node repeatedly during the fault.
     Strobe(usize),
@@ -66,7 +58,6 @@ enum Undo {
     RestoreMtu(Tally, LongWrites),
     /// Restore the power or replace the disk.
     RepairDisk(BrokenDisk),
-    /// Free the space on this node's disk.
     Free(usize),
     /// Add this wiped node as a voter in place of its old id.
     Replace(usize, String),
@@ -91,7 +82,6 @@ enum Undo {
     Rollout,
 }
 
-/// Injects one fault.
 pub struct FaultInjector<'a> {
     cluster: &'a Cluster,
     admin: &'a Process<'a>,
@@ -99,7 +89,6 @@ pub struct FaultInjector<'a> {
 }
 
 impl<'a> FaultInjector<'a> {
-    /// Creates an injector whose random choices are determined by `seed`.
     pub fn new(cluster: &'a Cluster, admin: &'a Process<'a>, seed: u64) -> Self {
         Self {
             cluster,
@@ -108,10 +97,6 @@ impl<'a> FaultInjector<'a> {
         }
     }
 
-    /// Starts `fault`, or skips it if it cannot be injected.
-    ///
-    /// # Errors
-    /// Fails if the harness cannot control a process or disk.
     pub fn begin(&mut self, fault: Fault) -> anyhow::Result<FaultStart> {
         if let Some(why) = missing(fault, self.cluster.binaries()) {
             return Ok(FaultStart::Skipped(why));
@@ -146,9 +131,6 @@ impl<'a> FaultInjector<'a> {
     }
 
     /// Keeps the fault active for `time`, or until the phase ends.
-    ///
-    /// # Errors
-    /// Fails if a process that must be signalled has exited.
     pub fn hold(
         &mut self,
         active: &mut Active,
@@ -189,9 +171,6 @@ impl<'a> FaultInjector<'a> {
     }
 
     /// Heals the fault and reports whether it took effect.
-    ///
-    /// # Errors
-    /// Fails if a node cannot be restarted.
     pub fn end(&mut self, active: Active) -> anyhow::Result<FaultOutcome> {
         match active.undo {
             Undo::Start(numbers) => {

@@ -37,9 +37,6 @@ impl HungJob {
     }
 
     /// Sends SIGSTOP to the job.
-    ///
-    /// # Errors
-    /// Fails if the job has exited.
     pub fn begin(&self) -> anyhow::Result<()> {
         Ok(kill_process(self.0, Signal::STOP)?)
     }
@@ -63,9 +60,6 @@ pub struct FileLimit {
 
 impl FileLimit {
     /// Lowers the process's open-file limit. Files that are already open stay open.
-    ///
-    /// # Errors
-    /// Fails if the process has exited.
     pub fn begin(process: u32) -> anyhow::Result<Self> {
         let limit = Rlimit {
             current: Some(FILES),
@@ -75,15 +69,10 @@ impl FileLimit {
         Ok(Self { process, before })
     }
 
-    /// Returns the id of the limited process.
     pub fn process(&self) -> u32 {
         self.process
     }
 
-    /// Restores the previous limit.
-    ///
-    /// # Errors
-    /// Fails if the process has exited.
     pub fn lift(self) -> anyhow::Result<()> {
         prlimit(Some(pid(self.process)?), Resource::Nofile, self.before)?;
         Ok(())

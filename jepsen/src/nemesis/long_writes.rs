@@ -12,7 +12,6 @@ use crate::workload::Process;
 
 /// The value size: several packets, but below the 4,096-byte limit of a setting.
 const VALUE_BYTES: usize = 3_900;
-/// The interval between writes.
 const EVERY: Duration = Duration::from_millis(150);
 
 /// Counts the large writes sent and acknowledged during a fault.

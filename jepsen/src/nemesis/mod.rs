@@ -30,7 +30,6 @@ pub use replace::replace;
 pub use schedule::{Planned, Schedule, length};
 pub use upgrade::{old_commands_still_read, reach_own_level};
 
-/// Name of the event that ends a fault.
 pub const HEAL: &str = "heal";
 
 /// The outcome suffix for a process that kept running after a failed fsync. Checkers treat this suffix and the
@@ -55,7 +54,6 @@ pub const BLOCKED: &str = "; none came through";
 /// The outcome suffix for an upgrade in which a step failed.
 pub const NOT_UPGRADED: &str = "; the upgrade failed";
 
-/// The outcome of an injected fault, with details.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FaultOutcome {
     /// The fault's effect was observed.
@@ -64,7 +62,6 @@ pub enum FaultOutcome {
     Indeterminate(String),
 }
 
-/// Injects one fault at a time.
 pub struct Nemesis<'a> {
     cluster: Arc<Cluster>,
     recorder: Arc<Recorder>,
@@ -74,7 +71,6 @@ pub struct Nemesis<'a> {
 }
 
 impl<'a> Nemesis<'a> {
-    /// Creates a nemesis that follows `schedule`.
     pub fn new(
         cluster: Arc<Cluster>,
         recorder: Arc<Recorder>,
@@ -90,9 +86,6 @@ impl<'a> Nemesis<'a> {
     }
 
     /// Injects faults until the phase ends, and heals the last fault before returning.
-    ///
-    /// # Errors
-    /// Fails if a node cannot be restarted or the history cannot be written.
     pub fn run_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         while let Some(planned) = self.schedule.next() {
             if !phase.wait(planned.quiet / 2) {

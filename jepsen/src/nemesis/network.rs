@@ -18,12 +18,10 @@ pub struct Links {
     rules: Vec<Rule>,
     /// The most affected nodes.
     pub hit: Vec<usize>,
-    /// A short description for the history.
     pub what: String,
 }
 
 impl Links {
-    /// Applies the rules to `wire`.
     pub fn install(&self, wire: &Wire) {
         wire.set(|from, to| self.rules[from * self.nodes + to]);
     }
@@ -58,10 +56,8 @@ impl Links {
     }
 }
 
-/// Returns the link rules for `fault` among `nodes` nodes, of which the first `voters` are voters.
-///
-/// # Errors
-/// Returns the reason why the fault does not apply to this cluster.
+/// Returns the link rules for `fault` among `nodes` nodes, of which the first `voters` are voters, or the reason why
+/// the fault does not apply to this cluster.
 pub fn links(
     fault: Fault,
     voters: usize,

@@ -26,7 +26,6 @@ const BACK_MAX: Duration = Duration::from_secs(60);
 /// The number of bits to flip. Most of a log file is obsolete, so it takes many flips to hit live data.
 const BITS: usize = 64;
 
-/// An active disk fault.
 pub enum BrokenDisk {
     /// The voters that lost power, and the data lost.
     Off(Vec<usize>, PowerCut),
@@ -38,7 +37,6 @@ pub enum BrokenDisk {
     Decayed(usize, String),
 }
 
-/// The outcome of restarting a voter.
 pub enum RestartOutcome {
     /// The node is a voter, has a leader and has caught up.
     Back,
@@ -48,9 +46,6 @@ pub enum RestartOutcome {
     Late,
 }
 
-/// Injects `fault` into the disks of `victims`.
-///
-/// # Errors
 /// The outer error is a harness failure. The inner error is the reason for skipping the fault.
 pub fn break_disk(
     fault: Fault,
@@ -98,7 +93,6 @@ pub fn break_disk(
 }
 
 impl BrokenDisk {
-    /// Returns a short description for the history.
     pub fn what(&self) -> &'static str {
         match self {
             Self::Off(..) => "without power",
@@ -109,9 +103,6 @@ impl BrokenDisk {
     }
 
     /// Restarts or replaces the voters and returns the outcome.
-    ///
-    /// # Errors
-    /// Fails if a voter cannot be started.
     pub fn heal(
         self,
         cluster: &Cluster,

@@ -21,9 +21,6 @@ pub const VOTERS_MIN: usize = 3;
 
 /// Starts the wiped node `number` and makes it a voter in place of `old`. The outcome is indeterminate, with the
 /// reason, if the replacement does not finish in time.
-///
-/// # Errors
-/// Fails if the node cannot be started.
 pub fn replace(
     cluster: &Cluster,
     admin: &Process<'_>,

@@ -20,9 +20,6 @@ pub fn revoke(admin: &Process<'_>, id: &str) -> bool {
 }
 
 /// Waits until voters reject the queries of worker `number`, then replaces it with a new node.
-///
-/// # Errors
-/// Fails if the node cannot be started.
 pub fn readmit(
     cluster: &Cluster,
     admin: &Process<'_>,

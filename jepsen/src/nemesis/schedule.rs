@@ -11,14 +11,11 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::Fault;
 
-/// One fault of a schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Planned {
     /// The fault-free time before the fault.
     pub quiet: Duration,
-    /// The fault to inject.
     pub fault: Fault,
-    /// The duration of the fault.
     pub hold: Duration,
     /// The seed for the fault's random choices, such as its victim.
     pub seed: u64,
@@ -54,7 +51,6 @@ impl FromStr for Planned {
     }
 }
 
-/// A sequence of faults.
 #[derive(Debug)]
 pub struct Schedule {
     /// The faults to cycle through, each once per round.
@@ -77,7 +73,6 @@ impl Schedule {
         }
     }
 
-    /// Creates a schedule of exactly the `planned` faults.
     pub fn given(planned: &[Planned]) -> Self {
         Self {
             given: Some(planned.iter().rev().copied().collect()),
@@ -158,7 +153,6 @@ mod tests {
     use super::*;
     use crate::nemesis::fault::FAULTS;
 
-    /// The same seed gives the same schedule, and every round contains every fault.
     #[test]
     fn schedules_are_deterministic() {
         let faults: Vec<_> = FAULTS.iter().map(|(fault, ..)| *fault).collect();

@@ -14,11 +14,9 @@ use crate::phase::RunPhase;
 use crate::verdict::Finding;
 use crate::workload::Process;
 
-/// The time allowed for each step.
 const STEP_MAX: Duration = Duration::from_secs(90);
 /// The time for which the clients use each mix of builds.
 const BETWEEN_STEPS: Duration = Duration::from_secs(6);
-/// The timeout of a request for metrics.
 const SCRAPE_MAX: Duration = Duration::from_secs(3);
 
 /// The commands of the old build that must read the upgraded cluster. `job show` follows with the newest job.
@@ -105,9 +103,6 @@ fn take_steps(cluster: &Cluster, admin: &Process<'_>) -> anyhow::Result<String> 
 }
 
 /// Brings a new cluster to the level of its build. Its first leader does that too, but only while it leads.
-///
-/// # Errors
-/// Fails if the cluster stays below that level.
 pub fn reach_own_level(cluster: &Cluster, admin: &Process<'_>) -> anyhow::Result<()> {
     eventually(|| {
         let (level, own) = (cluster_level(cluster)?, build_level(&cluster.nodes()[0])?);

@@ -11,19 +11,13 @@ use super::frame::{self, Datagram, UDP_HEADERS};
 /// The largest UDP payload on Ethernet. Loopback allows more, but larger datagrams are dropped as on a real network.
 const PAYLOAD_MAX: usize = 1_472;
 
-/// One end of the wire.
 pub enum WireEnd {
-    /// A TAP device.
     Device(File),
     /// The loopback port through which other nodes reach a node.
     ProxyPort(ProxyPort),
 }
 
 impl WireEnd {
-    /// Reads the next frame and returns its length.
-    ///
-    /// # Errors
-    /// Fails if no frame is ready or the frame cannot be forwarded.
     pub fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Device(device) => (&*device).read(buffer),
@@ -31,10 +25,6 @@ impl WireEnd {
         }
     }
 
-    /// Delivers a frame to this end's node.
-    ///
-    /// # Errors
-    /// Fails if the device or socket rejects the frame.
     pub fn write(&self, frame: &mut [u8]) -> io::Result<()> {
         match self {
             Self::Device(device) => (&*device).write_all(frame),
@@ -66,10 +56,6 @@ struct ProxyPorts {
 }
 
 impl ProxyPort {
-    /// Binds a free proxy port for each listen address in `nodes`.
-    ///
-    /// # Errors
-    /// Fails if a port cannot be bound.
     pub fn make(nodes: Vec<SocketAddr>) -> io::Result<Vec<Self>> {
         let socket = |_: &_| {
             let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
@@ -85,10 +71,6 @@ impl ProxyPort {
         Ok((0..all.nodes.len()).map(proxy).collect())
     }
 
-    /// Returns the address through which other nodes reach the node.
-    ///
-    /// # Errors
-    /// Fails if the socket's address cannot be read.
     pub fn address(&self) -> io::Result<SocketAddr> {
         self.all.sockets[self.node].local_addr()
     }

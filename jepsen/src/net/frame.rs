@@ -8,10 +8,8 @@ const HEADER: usize = 14;
 const IPV4: [u8; 2] = [0x08, 0x00];
 const UDP: u8 = 17;
 
-/// The recipient of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Destination {
-    /// The node with this number.
     Node(usize),
     /// Every node but the sender.
     All,
@@ -19,7 +17,6 @@ pub enum Destination {
     Nobody,
 }
 
-/// Reads the destination of a frame.
 pub fn destination(frame: &[u8]) -> Destination {
     let Some(to) = frame.first_chunk::<6>().filter(|_| frame.len() >= HEADER) else {
         return Destination::Nobody;
@@ -30,18 +27,15 @@ pub fn destination(frame: &[u8]) -> Destination {
     node(*to).map_or(Destination::Nobody, Destination::Node)
 }
 
-/// Returns the node that sent a frame.
 pub fn sender(frame: &[u8]) -> Option<usize> {
     node(*frame.get(6..)?.first_chunk()?)
 }
 
-/// Returns the node with this MAC address.
 fn node(hardware: [u8; 6]) -> Option<usize> {
     let number = hardware[5].wrapping_sub(1);
     (hardware == hardware_address(number)).then_some(number.into())
 }
 
-/// The combined length of the Ethernet, IPv4 and UDP headers.
 pub const UDP_HEADERS: usize = HEADER + 20 + 8;
 
 /// Builds the headers for a payload of `length` bytes. Both node numbers must be below 255. Checksums are omitted
@@ -124,7 +118,6 @@ impl<'a> Datagram<'a> {
         (self.address(30), self.port(self.udp + 2))
     }
 
-    /// Returns the UDP payload.
     pub fn payload(&self) -> &[u8] {
         let length = usize::from(self.port(self.udp + 4)).max(8);
         let end = (self.udp + length).min(self.frame.len());
@@ -215,7 +208,6 @@ pub(super) mod tests {
         frame
     }
 
-    /// Truncated frames and unknown MAC addresses have no destination.
     #[test]
     fn destinations_are_read() {
         assert_eq!(destination(&datagram(b"x")), Destination::Node(2));

@@ -10,31 +10,23 @@ use anyhow::Context;
 
 use super::rule::Fate;
 
-/// Name of the file in a run's folder.
 pub const FRAMES_FILE: &str = "frames.log";
 /// The size limit of the file, enough for over a million frames.
 const BYTES_MAX: usize = 32 << 20;
 
-/// The effect of a link's rule on a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Treatment {
-    /// Delivered without delay.
     Passed,
-    /// Delivered with a delay.
     Late,
-    /// Delivered, then duplicated.
     Twice,
-    /// Delivered with a flipped bit.
     Flipped,
     /// Dropped by a partition.
     Cut,
-    /// Dropped for exceeding the MTU.
     TooLong,
     /// Dropped at random.
     Lost,
 }
 
-/// Every treatment with its name.
 const TREATMENTS: [(Treatment, &str); 7] = [
     (Treatment::Passed, "passed"),
     (Treatment::Late, "late"),
@@ -46,7 +38,6 @@ const TREATMENTS: [(Treatment, &str); 7] = [
 ];
 
 impl Treatment {
-    /// True if the frame is delivered.
     pub fn arrives(self) -> bool {
         !matches!(self, Self::Cut | Self::TooLong | Self::Lost)
     }
@@ -64,13 +55,9 @@ impl fmt::Display for Treatment {
 pub struct FrameRecord {
     /// The send time, in microseconds since the run started.
     pub at_us: u64,
-    /// The sender's node number.
     pub from: usize,
-    /// The receiver's node number.
     pub to: usize,
-    /// The frame's length.
     pub bytes: usize,
-    /// The effect of the link's rule.
     pub treatment: Treatment,
     /// The delivery delay in microseconds, or 0 for a dropped frame.
     pub after_us: u64,
@@ -139,7 +126,6 @@ impl fmt::Display for FrameRecord {
     }
 }
 
-/// The writer of the frame log.
 pub struct FrameLog {
     began: Instant,
     file: BufWriter<File>,
@@ -148,9 +134,6 @@ pub struct FrameLog {
 
 impl FrameLog {
     /// Creates the log in `folder`, with times relative to `began`. The first line lists the node names by number.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be written.
     pub fn create(folder: &Path, began: Instant, names: &[&str]) -> anyhow::Result<Self> {
         let path = folder.join(FRAMES_FILE);
         let file =
@@ -177,10 +160,8 @@ impl FrameLog {
     }
 }
 
-/// The frames of a run, and the names of the nodes.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Frames {
-    /// The node names, indexed by number.
     pub names: Vec<String>,
     /// The frames, roughly in send order.
     pub frames: Vec<FrameRecord>,
@@ -188,9 +169,6 @@ pub struct Frames {
 
 impl Frames {
     /// Reads the frames sent in `from_us..to_us`, ignoring a truncated last line.
-    ///
-    /// # Errors
-    /// Fails if the folder has no frame log.
     pub fn read(folder: &Path, from_us: u64, to_us: u64) -> anyhow::Result<Self> {
         let path = folder.join(FRAMES_FILE);
         let text = std::fs::read_to_string(&path)
@@ -211,7 +189,6 @@ impl Frames {
 mod tests {
     use super::*;
 
-    /// Only frames in the requested time range are returned.
     #[test]
     fn frames_are_read_back() {
         let folder = tempfile::tempdir().unwrap();

@@ -13,7 +13,6 @@ const FIRST_PORT: u16 = 40_000;
 /// The maximum number of flows. A packet that would open another is dropped.
 const FLOWS_MAX: usize = 1_024;
 
-/// A NAT router and its flow table.
 #[derive(Debug)]
 pub struct Masquerade {
     inside: Ipv4Addr,

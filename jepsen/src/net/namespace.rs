@@ -11,19 +11,13 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use super::end::WireEnd;
 use super::tap;
 
-/// Name of the device in every namespace.
 const DEVICE: &str = "wire0";
 
-/// A network namespace of a node.
 #[derive(Debug)]
 pub struct Namespace {
     handle: File,
 }
 
-/// Runs `ip` with `arguments`.
-///
-/// # Errors
-/// Fails if `ip` is missing or fails. The error includes its stderr.
 pub fn ip<'a>(arguments: impl IntoIterator<Item = &'a str>) -> anyhow::Result<()> {
     let arguments: Vec<_> = arguments.into_iter().collect();
     let output = Command::new("ip")
@@ -52,9 +46,6 @@ pub fn hardware_address(number: u8) -> [u8; 6] {
 }
 
 /// Adds a static ARP entry to namespace `name` that maps `address` to node `number`.
-///
-/// # Errors
-/// Fails if `ip` fails.
 pub fn add_arp_entry(name: &str, address: Ipv4Addr, number: u8) -> anyhow::Result<()> {
     let hardware = hardware_address(number).map(|byte| format!("{byte:02x}"));
     let (at, lladdr) = (address.to_string(), hardware.join(":"));
@@ -63,10 +54,6 @@ pub fn add_arp_entry(name: &str, address: Ipv4Addr, number: u8) -> anyhow::Resul
     ])
 }
 
-/// Changes the IP address of namespace `name`.
-///
-/// # Errors
-/// Fails if `ip` fails.
 pub fn replace_address(name: &str, old: Ipv4Addr, new: Ipv4Addr) -> anyhow::Result<()> {
     let (old, new) = (format!("{old}/24"), format!("{new}/24"));
     // Delete first, because deleting a subnet's primary address also deletes its secondary addresses.
@@ -75,10 +62,7 @@ pub fn replace_address(name: &str, old: Ipv4Addr, new: Ipv4Addr) -> anyhow::Resu
 }
 
 impl Namespace {
-    /// Creates the namespace and TAP device of node `number` out of `count`.
-    ///
-    /// # Errors
-    /// Fails if the process is not root or `ip` fails.
+    /// Creates the namespace and TAP device of node `number` out of `count`. Needs root.
     pub fn create(name: &str, number: u8, count: u8) -> anyhow::Result<(Self, WireEnd)> {
         ip(["netns", "add", name])?;
         let path = format!("/run/netns/{name}");
@@ -113,9 +97,6 @@ impl Namespace {
     }
 
     /// Runs `act` in this namespace, which its sockets and child processes inherit.
-    ///
-    /// # Errors
-    /// Fails if the namespace cannot be entered.
     pub fn within<T: Send>(&self, act: impl FnOnce() -> T + Send) -> std::io::Result<T> {
         // Use a temporary thread, so that no thread is left in the wrong namespace.
         std::thread::scope(|scope| {

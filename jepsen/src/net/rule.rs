@@ -8,25 +8,20 @@ use rand::rngs::StdRng;
 /// The longest queueing delay of a rate-limited link. Further frames are dropped, as in a router.
 const BACKLOG_MAX: Duration = Duration::from_secs(1);
 
-/// The length of the Ethernet header.
 const HEADER_BYTES: usize = 14;
 
-/// The faults on one direction of a link. The default forwards every frame immediately.
+/// The faults on one direction of a link. Probabilities are in thousandths. The default forwards every frame
+/// immediately.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Rule {
-    /// True to drop all frames.
     pub cut: bool,
-    /// The loss probability, in thousandths.
     pub loss: u32,
-    /// The fixed delay of every frame.
     pub delay: Duration,
     /// The maximum additional random delay, which also reorders frames.
     pub jitter: Duration,
-    /// The duplication probability, in thousandths.
     pub duplicate: u32,
-    /// The probability that a frame is held back behind later frames, in thousandths.
+    /// The probability that a frame is held back behind later frames.
     pub reorder: u32,
-    /// The probability of a flipped bit, in thousandths.
     pub corrupt: u32,
     /// The bandwidth in bytes per second, or `None` for no limit.
     pub rate: Option<u32>,
@@ -34,18 +29,13 @@ pub struct Rule {
     pub mtu: Option<u16>,
 }
 
-/// A rule's decision about one frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// Dropped by a partition.
     Cut,
-    /// Dropped for exceeding the MTU.
     TooLong,
     /// Dropped at random or because the queue is full.
     Lost,
-    /// The frame is delivered.
     Passes {
-        /// The delivery delay.
         after: Duration,
         /// The delay of a duplicate, if any.
         again: Option<Duration>,
@@ -99,7 +89,6 @@ impl Rule {
         }
     }
 
-    /// True if the rule injects any fault.
     pub fn is_broken(&self) -> bool {
         *self != Self::default()
     }

@@ -16,9 +16,6 @@ use super::namespace;
 pub const INSIDE: &str = "--in-room";
 
 /// Re-executes the current command in a new sandbox and exits with its status. Returns only on error.
-///
-/// # Errors
-/// Fails if the sandbox cannot be created or is killed by a signal.
 #[expect(
     clippy::exit,
     clippy::disallowed_methods,
@@ -60,9 +57,6 @@ pub fn enter() -> anyhow::Result<Infallible> {
 }
 
 /// Sets up the sandbox: mounts a private `/run` and brings up loopback.
-///
-/// # Errors
-/// Fails if the mount is refused or `ip` is missing.
 pub fn set_up() -> anyhow::Result<()> {
     // `ip netns` stores names under /run. A private mount keeps them separate from the host's.
     let none: Option<&CStr> = None;

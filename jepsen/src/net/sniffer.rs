@@ -7,7 +7,6 @@ use super::frame::{self, Datagram};
 
 /// The longest allowed run of printable characters. Longer runs are practically impossible in ciphertext.
 const READABLE_MAX: usize = 32;
-/// The maximum number of violations kept.
 const FOUND_MAX: usize = 20;
 /// The one-byte datagram with which nodes probe for a closed port.
 const PORT_PROBE: &[u8] = &[0];
@@ -22,7 +21,6 @@ pub struct Sniffer {
     port: u16,
     words: Vec<(String, Vec<u8>)>,
     frames: BTreeMap<&'static str, u64>,
-    /// The violations seen so far.
     found: Vec<String>,
 }
 
@@ -41,7 +39,6 @@ impl Sniffer {
         self.words.push((what.to_owned(), word.to_vec()));
     }
 
-    /// Inspects one frame.
     pub fn look(&mut self, frame: &[u8]) {
         let mut frame = frame.to_vec();
         let (kind, problem) = self.judge(&mut frame);
@@ -53,12 +50,10 @@ impl Sniffer {
         }
     }
 
-    /// Returns the violations seen so far.
     pub fn found(&self) -> &[String] {
         &self.found
     }
 
-    /// Returns the number of QUIC frames seen.
     pub fn quic(&self) -> u64 {
         self.frames.get("QUIC").copied().unwrap_or(0)
     }

@@ -35,22 +35,16 @@ pub struct Tally {
     pub passed: u64,
     /// Frames dropped by a partition or NAT.
     pub cut: u64,
-    /// Frames dropped for exceeding the MTU.
     pub too_long: u64,
     /// Frames dropped at random or because a queue was full.
     pub lost: u64,
-    /// Frames delivered with a delay.
     pub delayed: u64,
-    /// Frames delivered twice.
     pub doubled: u64,
-    /// Frames held back behind later frames.
     pub reordered: u64,
-    /// Frames delivered with a flipped bit.
     pub corrupted: u64,
 }
 
 impl Tally {
-    /// Returns the increase since `earlier`.
     pub fn since(&self, earlier: &Self) -> Self {
         Self {
             passed: self.passed - earlier.passed,
@@ -186,17 +180,14 @@ impl Wire {
         *lock(&self.shared.watch) = Some(Box::new(watch));
     }
 
-    /// Records every later frame in `log`.
     pub fn log(&self, log: FrameLog) {
         *lock(&self.shared.log) = Some(log);
     }
 
-    /// Removes the faults from all links.
     pub fn heal(&self) {
         self.set(|_, _| Rule::default());
     }
 
-    /// Returns the frame counts so far.
     pub fn tally(&self) -> Tally {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let counters = &self.shared.counters;

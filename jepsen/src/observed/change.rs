@@ -16,7 +16,6 @@ const LEADER_RECORDS: [&str; 3] = ["health.drained.", "health.silence.", "health
 /// One line of an event stream: the effects of one log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedChange {
-    /// The entry's index.
     pub index: i64,
     /// A digest of all effects.
     pub digest: String,
@@ -27,7 +26,6 @@ pub struct ObservedChange {
     pub steps: Vec<ObservedEffect>,
 }
 
-/// One effect of a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedEffect {
     /// The effect's name, such as `job-granted`.
@@ -68,9 +66,6 @@ impl ObservedEffect {
 
 impl ObservedChange {
     /// Parses a line of `/v1/events`. Returns `None` for a gap.
-    ///
-    /// # Errors
-    /// Fails if the line is neither an entry nor a gap.
     pub fn from_line(line: &str) -> anyhow::Result<Option<Self>> {
         let line: Value = serde_json::from_str(line)?;
         if line == "gap" {

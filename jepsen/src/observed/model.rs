@@ -6,14 +6,11 @@ use serde_json::Value;
 use super::state_name;
 use crate::edn::Edn;
 
-/// A model and its match results.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedModel {
-    /// The model's configuration, such as `hex8_2p`.
     pub configuration: String,
     /// The model's hash.
     pub model: String,
-    /// The model's state, such as `candidate`.
     pub state: String,
     /// True if the model is the champion.
     pub leads: bool,
@@ -21,19 +18,14 @@ pub struct ObservedModel {
     pub opponent: Option<String>,
     /// Simulations per decision in these games.
     pub simulations: i64,
-    /// Games won.
     pub wins: i64,
-    /// Games lost.
     pub losses: i64,
-    /// The openings in which it won no game, one game, and so on, if the matches counted them.
+    /// The numbers of openings in which the model won no game, one game, and so on, if the matches counted them.
     pub openings: Vec<i64>,
 }
 
 impl ObservedModel {
     /// Parses one element of a response of `/v1/models`.
-    ///
-    /// # Errors
-    /// Fails if a field is missing or invalid. The error names the field.
     pub fn from_json(answer: &Value) -> anyhow::Result<Self> {
         let entry = &answer["entry"];
         let evidence = &entry["evidence"];
@@ -61,7 +53,6 @@ impl ObservedModel {
         })
     }
 
-    /// Encodes the value for a history.
     pub fn to_edn(&self) -> Edn {
         Edn::map([
             ("configuration", Edn::from(self.configuration.as_str())),
@@ -79,7 +70,6 @@ impl ObservedModel {
         ])
     }
 
-    /// Decodes a history value. Returns `None` if it has another shape.
     pub fn from_edn(value: &Edn) -> Option<Self> {
         let text = |name: &str| Some(value.get(name)?.text()?.to_owned());
         let number = |name: &str| value.get(name)?.int();

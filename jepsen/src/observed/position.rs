@@ -6,7 +6,6 @@ use serde_json::Value;
 use super::is_linearizable;
 use crate::edn::Edn;
 
-/// The applied index and cluster time of the state that answered a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedPosition {
     /// The id of the node that answered. It differs from the queried node if the query was forwarded.
@@ -21,9 +20,6 @@ pub struct ObservedPosition {
 
 impl ObservedPosition {
     /// Parses a response of `/v1/queue`.
-    ///
-    /// # Errors
-    /// Fails if a field is missing or invalid. The error names the field.
     pub fn from_json(answer: &Value) -> anyhow::Result<Self> {
         let applied = answer["applied_index"].as_i64();
         Ok(Self {
@@ -39,7 +35,6 @@ impl ObservedPosition {
         })
     }
 
-    /// Encodes the value for a history.
     pub fn to_edn(&self, node: &str) -> Edn {
         Edn::map([
             ("node", Edn::from(node)),
@@ -50,7 +45,6 @@ impl ObservedPosition {
         ])
     }
 
-    /// Decodes a history value. Returns `None` if it has another shape.
     pub fn from_edn(value: &Edn) -> Option<Self> {
         Some(Self {
             by: value.get("by")?.text()?.to_owned(),

@@ -63,7 +63,6 @@ fn unknown_outcomes_stay_possible() {
     );
 }
 
-/// Running out of budget is neither a pass nor a failure.
 #[test]
 fn exhausted_budget_is_reported() {
     let history: Vec<_> = (0..12)

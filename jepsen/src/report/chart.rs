@@ -6,7 +6,6 @@ use super::svg::Chart;
 use crate::checker::outages;
 use crate::history::{Actor, History, Kind};
 
-/// The ticks of the logarithmic latency axis.
 const DECADES: [(f64, &str); 5] = [
     (0.0, "1 ms"),
     (1.0, "10 ms"),
@@ -97,7 +96,6 @@ fn seconds(history: &History) -> f64 {
 mod tests {
     use super::*;
 
-    /// Each completed operation is a dot, and each fault is a band.
     #[test]
     fn charts_show_operations_and_faults() {
         let history = History::parse(

@@ -19,21 +19,15 @@ use crate::net::frame_log::{FRAMES_FILE, Frames};
 use crate::plan::RunPlan;
 use crate::verdict::{Finding, worst};
 
-/// Name of the history in a run's folder.
 pub const HISTORY_FILE: &str = "history.edn";
-/// Name of the results.
 pub const RESULTS_FILE: &str = "results.json";
 /// Name of the link to the newest run, beside the runs.
 const LATEST: &str = "latest";
 /// The time span around a violation for which messages are drawn.
 const SHOWN: Duration = Duration::from_millis(200);
-/// The maximum number of runs in a store.
 const RUNS_MAX: u32 = 100_000;
 
 /// Creates a run folder in `store`, named by its number and `title`, and points `latest` to it.
-///
-/// # Errors
-/// Fails if the store is full or cannot be written.
 pub fn make_folder(store: &Path, title: &str) -> anyhow::Result<PathBuf> {
     std::fs::create_dir_all(store).with_context(|| format!("cannot create {}", store.display()))?;
     let last = run_folders(store)?.last().and_then(|name| number_of(name));
@@ -56,9 +50,6 @@ pub fn make_folder(store: &Path, title: &str) -> anyhow::Result<PathBuf> {
 }
 
 /// Returns the names of the run folders in a store, oldest first.
-///
-/// # Errors
-/// Fails if the store cannot be read.
 pub fn run_folders(store: &Path) -> anyhow::Result<BTreeSet<String>> {
     let entries = std::fs::read_dir(store);
     let entries = entries.with_context(|| format!("cannot read {}", store.display()))?;
@@ -74,9 +65,6 @@ fn number_of(name: &str) -> Option<u32> {
 }
 
 /// Writes the results and charts next to the history.
-///
-/// # Errors
-/// Fails if a file cannot be written.
 pub fn write(
     folder: &Path,
     plan: &RunPlan,
@@ -104,9 +92,6 @@ pub fn write(
 }
 
 /// Draws the messages between nodes in a span of length `time` centred on `at`.
-///
-/// # Errors
-/// Fails if the folder has no frame log or a file cannot be written.
 pub fn draw_messages(
     folder: &Path,
     history: &History,
@@ -136,10 +121,6 @@ pub fn violation_time(results: &Value, history: &History) -> Option<i64> {
     named.map(|event| event.time_ns)
 }
 
-/// Draws the timeline and the charts of a history.
-///
-/// # Errors
-/// Fails if a file cannot be written.
 pub fn draw(folder: &Path, history: &History) -> anyhow::Result<()> {
     put(folder, "timeline.html", &timeline::html(history))?;
     put(folder, "latency.svg", &chart::latency(history))?;
@@ -181,9 +162,6 @@ fn put(folder: &Path, name: &str, text: &str) -> anyhow::Result<()> {
 }
 
 /// Reads a history from a file or a run's folder.
-///
-/// # Errors
-/// Fails if the history is missing or invalid.
 pub fn read_history(path: &Path) -> anyhow::Result<History> {
     let path = match path.is_dir() {
         true => path.join(HISTORY_FILE),
@@ -198,7 +176,6 @@ pub fn read_history(path: &Path) -> anyhow::Result<History> {
 mod tests {
     use super::*;
 
-    /// Runs are numbered, and `latest` always points to the newest.
     #[test]
     fn folders_are_numbered() {
         let store = tempfile::tempdir().unwrap();

@@ -57,7 +57,6 @@ impl Chart {
         ));
     }
 
-    /// Draws a dot.
     pub fn dot(&mut self, second: f64, height: f64, colour: &str) {
         let (x, y) = (self.x(second), self.y(height));
         self.add(&format!(
@@ -65,7 +64,6 @@ impl Chart {
         ));
     }
 
-    /// Draws a line through `points`.
     pub fn line(&mut self, points: impl IntoIterator<Item = (f64, f64)>, colour: &str) {
         let mut path = String::new();
         for (second, height) in points {
@@ -80,7 +78,6 @@ impl Chart {
         ));
     }
 
-    /// Draws the legend item at position `number`.
     pub fn legend(&mut self, number: usize, name: &str, colour: &str) {
         let x = 420.0 + number as f64 * 110.0;
         self.add(&format!(
@@ -89,7 +86,6 @@ impl Chart {
         self.text(x + 13.0, 16.0, name);
     }
 
-    /// Returns the SVG document.
     pub fn finish(self) -> String {
         format!(
             r##"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" font-family="sans-serif" font-size="11"><style>.b{{font-size:8px;fill:#a04000}}</style><rect width="{WIDTH}" height="{HEIGHT}" fill="white"/>{}</svg>
@@ -117,7 +113,6 @@ impl Chart {
     }
 }
 
-/// Escapes text for XML and HTML.
 pub fn escape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {

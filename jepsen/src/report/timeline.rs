@@ -20,7 +20,6 @@ body{font:11px sans-serif;margin:8px}#t{position:relative}
 #t .f{background:#fbdcc8;color:#a04000}.ok{background:#bfe3c6}.fail{background:#f0b8b8}.info{background:#f3e0a0}.invoke{background:#ccc}
 </style>"#;
 
-/// Renders the timeline.
 pub fn html(history: &History) -> String {
     let operations = history.operations();
     let end = history.events.last().map_or(0, |event| event.time_ns);

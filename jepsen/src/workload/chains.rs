@@ -20,10 +20,6 @@ const REMEMBERED: usize = 3;
 const LEVELS: usize = 2;
 
 impl Process<'_> {
-    /// Submits pairs of jobs until the phase ends.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn chain_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         let configuration = self.clients.configuration.clone();
         let mut given = Vec::new();

@@ -18,9 +18,6 @@ const NEWEST: &str = "/v1/queue";
 
 impl Process<'_> {
     /// Reads the cluster time from each voter in turn until the phase ends. Half of the reads may be stale.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn look_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         for voter in self.voters().iter().cycle() {
             let path = match self.rng.random_bool(0.5) {
@@ -36,9 +33,6 @@ impl Process<'_> {
     }
 
     /// Submits jobs delayed by a few seconds of cluster time, until the phase ends.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn delay_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         let configuration = self.clients.configuration.clone();
         for count in 0_u64.. {

@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, NodePlan};
 use crate::edn::Edn;
 use crate::phase::RunPhase;
 
-/// The voters' budget. A few networks and a minute of games fill it.
+/// The size limit of each voter's store. A few networks and a minute of games fill it.
 pub const STORE: &str = "4MiB";
 /// The settings under which all games are protected, little else takes that room, and repairs begin at once.
 const SETTINGS: [(&str, &str); 4] = [
@@ -20,14 +20,11 @@ const SETTINGS: [(&str, &str); 4] = [
     ("blobs.keep-unnamed", "2s"),
     ("blobs.repair-after", "1s"),
 ];
-/// The newest files of a window are never merged.
+/// The number of newest segments to watch. The newest files of a window are never merged.
 const WATCHED_SEGMENTS: usize = 1_000;
 
 impl Process<'_> {
     /// Records the copies of the protected files twice a second, until the phase ends.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn count_copies_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         for (key, value) in SETTINGS {
             let order = Self::write_setting(key, value, &json!("any"), &Value::Null);

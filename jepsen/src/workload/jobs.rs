@@ -7,13 +7,10 @@ use super::queue::numbers;
 use super::{Process, unreadable};
 use crate::edn::Edn;
 
-/// A job to submit.
 pub(super) struct JobOrder<'a> {
-    /// The job's unique key.
     pub key: &'a str,
     /// `selfplay`, `train` or `evaluate`.
     pub kind: &'a str,
-    /// The configuration, such as `hex8_2p`.
     pub configuration: &'a str,
     /// The job's parameters, without the kind.
     pub payload: Value,
@@ -63,9 +60,7 @@ pub(super) fn selfplay(games: u32) -> Value {
     })
 }
 
-/// An acknowledged submission.
 pub(super) struct Submission {
-    /// The id of the created job.
     pub job: i64,
     key: String,
     client: u64,

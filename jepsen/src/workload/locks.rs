@@ -12,7 +12,6 @@ use crate::cluster::NodePlan;
 use crate::edn::Edn;
 use crate::phase::RunPhase;
 
-/// The number of locks that clients contend for.
 const LOCKS: u32 = 3;
 
 /// The external counters guarded by one lock.
@@ -59,9 +58,6 @@ impl Counters {
 
 impl Process<'_> {
     /// Acquires locks and increments their counters until the phase ends, sometimes after the lock has expired.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn use_locks_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         while phase.wait(Duration::from_millis(self.rng.random_range(50..300))) {
             let lock = format!("lock-{}", self.rng.random_range(0..LOCKS));

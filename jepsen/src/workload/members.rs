@@ -20,10 +20,8 @@ const ORDER_MAX: Duration = Duration::from_secs(40);
 /// The time allowed for restoring all voters after the faults.
 const RESTORE_MAX: Duration = Duration::from_secs(120);
 
-/// A membership change.
 #[derive(Debug, Clone)]
 struct VoterOrder {
-    /// Name of the operation.
     f: &'static str,
     /// The order as sent to the API.
     order: Value,
@@ -83,9 +81,6 @@ type Known = BTreeMap<String, String>;
 
 impl Process<'_> {
     /// Changes the voter set until the phase ends. At most one original voter is missing at a time.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn change_members_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         let mut known = Known::new();
         while phase.wait(Duration::from_millis(self.rng.random_range(500..2_500))) {
@@ -100,9 +95,6 @@ impl Process<'_> {
     }
 
     /// Reads the voter set from each voter in turn until the phase ends.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn read_members_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         for voter in self.voters().iter().cycle() {
             let node = Edn::map([("node", Edn::from(voter.name.as_str()))]);
@@ -128,9 +120,6 @@ impl Process<'_> {
     }
 
     /// Restores all original voters after the faults. Returns false on timeout.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn restore_members(&mut self) -> anyhow::Result<bool> {
         let (began, phase) = (Instant::now(), RunPhase::default());
         let mut known = Known::new();

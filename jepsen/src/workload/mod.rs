@@ -116,7 +116,6 @@ impl WorkloadKind {
 /// The body of a client thread, which runs until the phase ends.
 pub type Work = fn(&mut Process<'_>, &RunPhase) -> anyhow::Result<()>;
 
-/// The state shared by all clients.
 pub struct Clients {
     cluster: Arc<Cluster>,
     recorder: Arc<Recorder>,
@@ -138,7 +137,6 @@ pub struct Process<'a> {
 }
 
 impl Clients {
-    /// Creates the shared state for clients of `cluster` that record to `recorder`.
     pub fn new(cluster: Arc<Cluster>, recorder: Arc<Recorder>, configuration: String) -> Self {
         Self {
             cluster,
@@ -151,7 +149,6 @@ impl Clients {
         }
     }
 
-    /// Creates a client.
     pub fn process(&self, seed: u64) -> Process<'_> {
         let number = self.next_process.fetch_add(1, Ordering::Relaxed);
         let rng = StdRng::seed_from_u64(seed ^ number.unsigned_abs());
@@ -227,9 +224,6 @@ impl Clients {
 
 impl Process<'_> {
     /// Records the final reads from every voter after the faults.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn read_finally(&mut self, workloads: &[WorkloadKind]) -> anyhow::Result<()> {
         let has = |workload| workloads.contains(&workload);
         if has(WorkloadKind::Queue) || has(WorkloadKind::Model) {

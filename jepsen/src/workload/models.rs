@@ -21,19 +21,14 @@ const KEY_PREFIX: &str = "lesson";
 const CONFIGURATIONS: [&str; 2] = ["square8_2p", "hex8_2p"];
 /// Simulations per decision in matches; zero keeps matches short.
 const SIMULATIONS: i64 = 0;
-/// The number of games per match job.
 const MATCH_GAMES: i64 = 60;
-/// The number of games per self-play job.
 const PLAY_GAMES: u32 = 16;
-/// The number of segments needed before the first training.
 const SEGMENTS_MIN: usize = 2;
 /// The optimiser steps of the first training, which mostly beat an untrained network. Each later training doubles
 /// the steps, so that it sometimes beats its predecessor.
 const STEPS: u64 = 10;
-/// The maximum number of times that the steps double.
 const DOUBLINGS_MAX: usize = 6;
 
-/// The current state of this workload's models and jobs.
 #[derive(Debug, Default)]
 struct TrainingState {
     /// The hash and row count of each segment, oldest first.
@@ -55,7 +50,6 @@ impl TrainingState {
         models.filter(|model| model.state == "candidate").collect()
     }
 
-    /// Returns the former champions.
     fn former(&self) -> Vec<&ObservedModel> {
         let former =
             |model: &&ObservedModel| ["superseded", "rolled-back"].contains(&model.state.as_str());
@@ -96,9 +90,6 @@ impl TrainingState {
 
 impl Process<'_> {
     /// Submits self-play, training and match jobs until the phase ends, so that there are candidates to judge.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn train_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         let configuration = self.model_configuration();
         let mut count = 0;
@@ -125,9 +116,6 @@ impl Process<'_> {
     }
 
     /// Judges candidates until the phase ends, and occasionally rejects one or restores a former champion.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn judge_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         // The previous view, used to send some orders with a stale expected champion.
         let mut before = TrainingState::default();

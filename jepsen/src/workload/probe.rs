@@ -12,14 +12,10 @@ use crate::edn::Edn;
 use crate::observed::{ObservedLeader, ObservedRaftStatus};
 use crate::phase::RunPhase;
 
-/// Time between two writes of a probe.
 const WRITE_EVERY: Duration = Duration::from_millis(100);
 
 impl Process<'_> {
     /// Writes to voter `number` until the phase ends, to measure that voter's outages.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn probe_writes_until(&mut self, number: usize, phase: &RunPhase) -> anyhow::Result<()> {
         let Some(voter) = self.voters().get(number).cloned() else {
             return Ok(());
@@ -41,9 +37,6 @@ impl Process<'_> {
     }
 
     /// Queries each voter in turn for the leader, a few times per second, until the phase ends.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn ask_leader_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         let voters = self.voters();
         for voter in voters.iter().cycle() {
@@ -77,7 +70,6 @@ impl Process<'_> {
         })
     }
 
-    /// Returns the highest commit index that any voter reports.
     pub fn committed(&self) -> i64 {
         let statuses = self.voters();
         let statuses = statuses.iter().filter_map(|voter| self.raft_status(voter));
@@ -87,7 +79,6 @@ impl Process<'_> {
             .unwrap_or(0)
     }
 
-    /// Returns a voter's own Raft status, or `None` if the query fails.
     pub fn raft_status(&self, voter: &NodePlan) -> Option<ObservedRaftStatus> {
         let answer = self.api.get(voter, "/v1/raft").ok()?;
         ObservedRaftStatus::from_json(&answer).ok()
@@ -98,7 +89,6 @@ impl Process<'_> {
         self.voters().iter().find_map(|voter| self.leader_by(voter))
     }
 
-    /// True if `node` reports a quorum-confirmed leader.
     pub fn confirms_a_leader(&self, node: &NodePlan) -> bool {
         self.leader_by(node).is_some()
     }
@@ -142,9 +132,6 @@ impl Process<'_> {
     }
 
     /// Sends a membership order. The response says whether the change is complete.
-    ///
-    /// # Errors
-    /// Returns the error message if the request fails.
     pub fn change_members(&self, node: &NodePlan, order: &Value) -> Result<Value, String> {
         let request = json!({"order": order, "expected": null});
         match self.api.post(node, "/v1/raft/members", &request) {

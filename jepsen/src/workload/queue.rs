@@ -19,14 +19,9 @@ const FINAL_PAGES: usize = 5;
 /// The games per match; one pair keeps matches short.
 const MATCH_GAMES: i64 = 2;
 
-/// The key prefix of jobs submitted by the harness.
 pub const KEY_PREFIX: &str = "jepsen";
 
 impl Process<'_> {
-    /// Submits matches until the phase ends.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn submit_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         for count in 0_u64.. {
             let key = format!("{KEY_PREFIX}-{}-{count}", self.number);
@@ -38,10 +33,6 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// Lists the jobs repeatedly until the phase ends.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn read_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         while phase.wait(Duration::from_millis(self.rng.random_range(300..900))) {
             let voter = self.any_voter();
@@ -51,9 +42,6 @@ impl Process<'_> {
     }
 
     /// Records every voter's final game count between two reads of its queue.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn read_queue_finally(&mut self) -> anyhow::Result<()> {
         for voter in self.voters() {
             self.read_jobs("final-jobs", &voter, FINAL_PAGES)?;
@@ -164,14 +152,12 @@ impl Process<'_> {
     }
 }
 
-/// True if the harness submitted the job.
 fn is_ours(job: &ObservedJob) -> bool {
     job.key
         .as_deref()
         .is_some_and(|key| key.contains(KEY_PREFIX))
 }
 
-/// Returns the job ids in the response to a submission.
 fn job_numbers(answer: &Value) -> Option<Vec<i64>> {
     numbers(&answer["answer"])
 }

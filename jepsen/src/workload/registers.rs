@@ -18,7 +18,6 @@ const OPERATIONS_OF_REGISTER: i64 = 150;
 /// Fragments of the API errors that report a revision mismatch.
 const OTHER_REVISION: [&str; 3] = ["has revision", "exists with revision", "has no revision"];
 
-/// The result of a register read.
 #[derive(Debug, Clone, Copy)]
 struct Held {
     key: i64,
@@ -27,10 +26,6 @@ struct Held {
 }
 
 impl Process<'_> {
-    /// Performs reads, writes and compare-and-sets until the phase ends.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn use_registers_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         let mut held: Option<Held> = None;
         while phase.wait(Duration::from_millis(self.rng.random_range(10..120))) {

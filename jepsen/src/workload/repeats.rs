@@ -12,16 +12,11 @@ use crate::cluster::NodePlan;
 use crate::edn::Edn;
 use crate::phase::RunPhase;
 
-/// The number of settings that this workload writes.
 const KEYS: i64 = 4;
 /// The number of times that each order is sent.
 const TIMES: usize = 4;
 
 impl Process<'_> {
-    /// Sends repeated orders until the phase ends.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn repeat_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         while phase.wait(Duration::from_millis(self.rng.random_range(50..300))) {
             let number = self.next_turn();
@@ -60,9 +55,6 @@ impl Process<'_> {
     }
 
     /// Polls the bounded list of setting changes until the phase ends, so that changes are seen before eviction.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn read_changes_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         while phase.wait(Duration::from_millis(1_500)) {
             let voter = self.any_voter();

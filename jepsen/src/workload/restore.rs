@@ -12,7 +12,6 @@ use crate::edn::Edn;
 use crate::nemesis::{FaultOutcome, replace};
 use crate::phase::{RunPhase, join};
 
-/// The folder of the backup, inside the run's folder.
 const BACKUP: &str = "backup";
 /// The submissions right before the backup, after it, and after the restore. One of each five is late.
 const SUBMISSIONS: usize = 5;
@@ -20,9 +19,6 @@ const SUBMISSIONS: usize = 5;
 impl Process<'_> {
     /// Makes a backup with default options while jobs wait and run, and then submits jobs that it lacks.
     /// Returns the voters' ids if the backup succeeded.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn back_up(&mut self, folder: &Path) -> anyhow::Result<Option<Vec<String>>> {
         self.submit_some()?;
         // Whatever these reads return is acknowledged, and so it has to be in the backup.
@@ -36,9 +32,6 @@ impl Process<'_> {
     }
 
     /// Empties the disks of all nodes, which must be stopped, and restores the backup in place of the voters `lost`.
-    ///
-    /// # Errors
-    /// Fails if a node cannot be wiped or started, or the history cannot be written.
     pub fn lose_all_and_restore(&mut self, folder: &Path, lost: &[String]) -> anyhow::Result<()> {
         let (cluster, voters) = (&self.clients.cluster, self.voters());
         let (nodes, first) = (0..cluster.nodes().len(), &voters[0]);

@@ -15,9 +15,6 @@ const IDLE_MAX: Duration = Duration::from_secs(45);
 impl Process<'_> {
     /// Shuts the cluster down and records each voter's on-disk state. Kills the workers first, and the voters once they
     /// are idle at the same entry.
-    ///
-    /// # Errors
-    /// Fails if a process cannot be killed or the history cannot be written.
     pub fn examine_states(&mut self) -> anyhow::Result<()> {
         let clients = self.clients;
         let cluster = &clients.cluster;

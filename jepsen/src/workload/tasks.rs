@@ -52,7 +52,6 @@ impl TaskSubmission {
         parsed.collect()
     }
 
-    /// Describes the submission for the history.
     pub fn to_edn(self, id: Option<i64>) -> Edn {
         let (number, members) = (self.number.into(), self.members.into());
         Edn::map([("number", number), ("members", members), ("id", id.into())])
@@ -76,7 +75,6 @@ impl TaskSubmission {
     }
 }
 
-/// Returns the SHA-256 digest of `bytes` as the API writes it.
 pub fn sha256(bytes: &[u8]) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
     let digits = digest.as_ref().iter().map(|byte| format!("{byte:02x}"));
@@ -84,9 +82,6 @@ pub fn sha256(bytes: &[u8]) -> String {
 }
 
 /// Writes the workers' `--config` into `folder`, and returns its path.
-///
-/// # Errors
-/// Fails if the file cannot be written.
 pub fn offer_tasks(folder: &Path, is_restored: bool) -> anyhow::Result<PathBuf> {
     let table = |task| format!("[task.{task}]\ncommand = ['sh', '-c', '''{PROGRAM}''']\n");
     let offered = TASKS.iter().take(1 + usize::from(is_restored));
@@ -98,9 +93,6 @@ pub fn offer_tasks(folder: &Path, is_restored: bool) -> anyhow::Result<PathBuf> 
 
 impl Process<'_> {
     /// Makes repairs begin at once, and pauses learning unless one of the `workloads` needs it.
-    ///
-    /// # Errors
-    /// Fails if the cluster does not take the settings.
     pub fn prepare_for_tasks(&self, workloads: &[WorkloadKind]) -> anyhow::Result<()> {
         let state = format!("learning.{}.state", self.clients.configuration);
         let mut settings = vec![("blobs.repair-after", "1s")];
@@ -116,9 +108,6 @@ impl Process<'_> {
     }
 
     /// Submits tasks and reads them until the phase ends. A failed submission is repeated under its name.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn run_tasks_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         let (mut next, mut unfinished) = (self.new_task(), VecDeque::new());
         while phase.wait(Duration::from_millis(self.rng.random_range(200..800))) {

@@ -10,7 +10,6 @@ use crate::edn::Edn;
 use crate::observed::ObservedChange;
 use crate::phase::RunPhase;
 
-/// The position of a watch.
 #[derive(Debug, Clone)]
 struct Seen {
     index: i64,
@@ -20,14 +19,9 @@ struct Seen {
     by: Option<String>,
 }
 
-/// The duration of the final watch.
 const FINAL_WATCH: Duration = Duration::from_secs(2);
 
 impl Process<'_> {
-    /// Watches randomly chosen voters until the phase ends.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub fn watch_until(&mut self, phase: &RunPhase) -> anyhow::Result<()> {
         let mut seen = None;
         while phase.wait(Duration::from_millis(self.rng.random_range(20..300))) {
@@ -38,9 +32,6 @@ impl Process<'_> {
     }
 
     /// Reads the entries that no watch has seen yet, at the end of the run.
-    ///
-    /// # Errors
-    /// Fails if the history cannot be written.
     pub(super) fn watch_the_rest(&mut self) -> anyhow::Result<()> {
         let seen = Seen {
             index: self.clients.watched.load(Ordering::Relaxed),
@@ -91,7 +82,6 @@ impl Process<'_> {
     }
 }
 
-/// Advances a watch's position by one line.
 fn advance(seen: Option<Seen>, change: Option<ObservedChange>, by: &str) -> Option<Seen> {
     let Some(change) = change else {
         return seen.map(|seen| Seen {

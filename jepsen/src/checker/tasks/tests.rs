@@ -4,7 +4,6 @@ use super::*;
 use crate::checker::builder::HistoryBuilder;
 use crate::verdict::Validity::{self, Invalid, Unknown, Valid};
 
-/// The checks in the order right, whole, finish, ids.
 fn verdicts(history: &History) -> [Validity; 4] {
     let checks = [
         results_are_right,
@@ -15,8 +14,8 @@ fn verdicts(history: &History) -> [Validity; 4] {
     checks.map(|check| check(history).validity)
 }
 
-/// Returns a run with an array that is half done at the backup, a job that is lost, and a new one. `plant` gets each
-/// step's label, and may change the value that it returned or make it fail.
+/// Returns the verdicts on a run with an array that is half done at the backup, a job that is lost, and a new one.
+/// `plant` gets each step's label, and may change the value that it returned or make it fail.
 fn run(start: HistoryBuilder, plant: impl Fn(&str, Edn) -> Option<Edn>) -> [Validity; 4] {
     let [array, lost, new] =
         [(1, 2), (2, 0), (3, 0)].map(|(number, members)| TaskSubmission { number, members });
