@@ -17,10 +17,8 @@ use serde_json::Value;
 const NODES: u16 = 4;
 /// The number of ports to reserve, including one for a node that a test adds.
 const PORTS: u16 = NODES + 1;
-/// The polling interval of [`Cluster::wait`].
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// One `riftmesh up` in a directory of its own.
 pub struct Cluster {
     dir: tempfile::TempDir,
     port: u16,
@@ -29,12 +27,10 @@ pub struct Cluster {
     added: Option<Child>,
 }
 
-/// A process of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Process(i32);
 
 impl Cluster {
-    /// Creates an empty directory and picks free ports.
     pub fn new() -> Self {
         Self {
             dir: tempfile::tempdir().unwrap(),
@@ -44,12 +40,10 @@ impl Cluster {
         }
     }
 
-    /// Starts, or resumes, `up`.
     pub fn start(&mut self) {
         self.start_with(&[]);
     }
 
-    /// Starts, or resumes, `up` with further options.
     pub fn start_with(&mut self, options: &[&str]) {
         let log = File::options()
             .create(true)
@@ -98,17 +92,14 @@ impl Cluster {
         self.added = Some(node);
     }
 
-    /// Returns the address of the node that [`Cluster::add_voter`] starts.
     pub fn added_address(&self) -> String {
         format!("127.0.0.1:{}", self.port + NODES)
     }
 
-    /// Returns the data directory of `up`.
     pub fn data(&self) -> PathBuf {
         self.dir.path().join("data")
     }
 
-    /// HTTP addresses of all nodes.
     pub fn addresses(&self) -> Vec<String> {
         (self.port..self.port + NODES)
             .map(|port| format!("127.0.0.1:{port}"))
@@ -147,13 +138,11 @@ impl Cluster {
         self.addresses().into_iter().map(scrape).collect()
     }
 
-    /// Returns the progress of the learning loop.
     pub fn progress(&self) -> Option<Value> {
         let answer = self.ask("/v1/progress")?;
         answer.get(0).cloned()
     }
 
-    /// Returns the number of accepted games.
     pub fn games(&self) -> u64 {
         self.progress()
             .and_then(|progress| progress["games"].as_u64())
@@ -178,7 +167,6 @@ impl Cluster {
             .unwrap_or_default()
     }
 
-    /// Runs a command of the binary against this cluster.
     pub fn riftmesh(&self, args: &[&str]) -> std::process::Output {
         let addresses = self.addresses().join(",");
         Command::new(env!("CARGO_BIN_EXE_riftmesh"))
@@ -205,7 +193,6 @@ impl Cluster {
         }
     }
 
-    /// The process of the node called `name`.
     pub fn node(&self, name: &str) -> Option<Process> {
         let dir = self.data().join("nodes").join(name);
         let dir = dir.to_string_lossy().into_owned();
@@ -215,7 +202,6 @@ impl Cluster {
             .map(|(process, _)| process)
     }
 
-    /// Returns the job processes of the node `name`.
     pub fn children(&self, name: &str) -> Vec<Process> {
         self.node(name).map_or_else(Vec::new, Process::jobs)
     }
@@ -264,7 +250,6 @@ impl Cluster {
         self.up.take().unwrap().wait().unwrap().success()
     }
 
-    /// Returns all that `up` has printed.
     pub fn printed(&self) -> String {
         fs::read_to_string(self.dir.path().join("up.out")).unwrap()
     }
@@ -310,12 +295,10 @@ impl Process {
         Self(Pid::from_child(child).as_raw_nonzero().get())
     }
 
-    /// The job processes of this node.
     pub fn jobs(self) -> Vec<Self> {
         self.children("exec")
     }
 
-    /// True until the process has exited.
     pub fn is_running(self) -> bool {
         processes().iter().any(|(process, _)| *process == self)
     }
@@ -329,12 +312,10 @@ impl Process {
         found.map(|(process, _)| process).collect()
     }
 
-    /// Sends SIGSTOP.
     pub fn freeze(self) {
         kill_process(Pid::from_raw(self.0).unwrap(), Signal::STOP).unwrap();
     }
 
-    /// Sends SIGKILL.
     pub fn kill(self) {
         // The process may have exited already.
         if let Some(pid) = Pid::from_raw(self.0) {

@@ -28,7 +28,7 @@ use tokio::runtime::Runtime;
 use crate::cluster::free_ports;
 use crate::machine::{Machine, wait};
 
-/// The size of each file. It exceeds the voter's store, and the eight of them fill the other.
+/// The size of each file. It exceeds the voter's store, and the eight files together fill the store of the node `nas`.
 const FILE_BYTES: usize = 1_200_000;
 const STORE: &str = "10MiB";
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -241,7 +241,7 @@ fn contents(name: &str) -> Vec<u8> {
     name.bytes().cycle().take(FILE_BYTES).collect()
 }
 
-/// It begins like a batch of the archive, which must make no difference.
+/// The contents begin like a batch of the archive, which must make no difference.
 fn task_file() -> Vec<u8> {
     contents("RMja is how this text happens to begin. ")
 }

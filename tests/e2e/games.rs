@@ -181,7 +181,7 @@ fn contents(folder: &Path) -> BTreeSet<Vec<u8>> {
 
 #[test]
 fn pushed_games_are_checked_merged_trained_on_and_pulled_unchanged() {
-    /// The newest 1,024 stay as they are, and the others make one merged file.
+    /// The newest 1,024 files stay as they are, and the others make one merged file.
     const FILES: u64 = 1_056;
     let group = Group::start(&[("t", "--slots 1 --kinds train")]);
     let at = |path: &str| group.folder.path().join(path);

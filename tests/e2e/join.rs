@@ -19,7 +19,6 @@ pub struct ManualCluster {
     pub seeds: String,
     /// The path of the voters' credential.
     pub credential: String,
-    /// A machine that joins.
     pub worker: Machine,
     /// A machine for join attempts that should fail.
     pub intruder: Machine,
@@ -33,7 +32,6 @@ impl ManualCluster {
         Self::start_with(&[])
     }
 
-    /// Starts the voters with further options.
     pub fn start_with(options: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let credential = folder.path().join("cluster.credential");
@@ -80,7 +78,6 @@ impl ManualCluster {
         self.voters[0].ask(path)
     }
 
-    /// Runs `token create` and returns the token.
     pub fn token(&self, options: &[&str]) -> String {
         let output = self.voters[0].riftmesh(&[&["token", "create"], options].concat());
         assert!(output.status.success(), "{output:?}");

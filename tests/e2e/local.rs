@@ -11,7 +11,6 @@ use riftmesh_learning::games::segment::{SEGMENT_MAGIC, Segment};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-/// A folder in which commands run.
 struct WorkDir(tempfile::TempDir);
 
 impl WorkDir {
@@ -320,7 +319,6 @@ fn catches_interrupts(pid: u32) -> bool {
 }
 
 impl WorkDir {
-    /// True if a segment that is being written contains a game.
     fn has_game(&self) -> bool {
         let folders = fs::read_dir(self.path("runs"))
             .into_iter()
@@ -335,7 +333,6 @@ impl WorkDir {
     }
 }
 
-/// `play --against` accepts the same players as `match`.
 #[test]
 fn play_accepts_match_players() {
     let work_dir = WorkDir::new();

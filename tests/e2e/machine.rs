@@ -13,26 +13,20 @@ use serde_json::Value;
 use crate::cluster::Process;
 use crate::running::RunningCommand;
 
-/// The polling interval while waiting for a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The timeout for a node that is expected to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The maximum size of a plain text response.
 const TEXT_BYTES_MAX: u64 = 1 << 20;
 
-/// A machine with at most one node.
 pub struct Machine {
     pub name: String,
     pub dir: PathBuf,
     pub port: u16,
-    /// The executable that the node is started from.
     pub program: PathBuf,
     node: Option<Child>,
 }
 
 impl Machine {
-    /// A machine with an empty directory below `folder`.
     pub fn new(folder: &Path, name: &str, port: u16) -> Self {
         let dir = folder.join(name);
         fs::create_dir(&dir).unwrap();
@@ -64,7 +58,6 @@ impl Machine {
         command
     }
 
-    /// Starts the node; its log goes to a file.
     pub fn start(&mut self, seeds: &str, options: &[&str]) {
         let command = self.command(seeds, options);
         self.spawn(command);
@@ -128,18 +121,15 @@ impl Machine {
         String::from_utf8(stderr).unwrap()
     }
 
-    /// The processes of the jobs that its node runs.
     pub fn jobs(&self) -> Vec<Process> {
         let node = self.node.as_ref().map(Process::of);
         node.map_or_else(Vec::new, Process::jobs)
     }
 
-    /// The node's child processes that run `subcommand`.
     pub fn children(&self, subcommand: &str) -> Vec<Process> {
         Process::of(self.node.as_ref().unwrap()).children(subcommand)
     }
 
-    /// Sends SIGKILL to the node and waits for it.
     pub fn kill(&mut self) {
         if let Some(mut node) = self.node.take() {
             node.kill().ok();
@@ -147,7 +137,6 @@ impl Machine {
         }
     }
 
-    /// Sends SIGSTOP to the node.
     pub fn freeze(&self) {
         Process::of(self.node.as_ref().unwrap()).freeze();
     }
@@ -158,7 +147,6 @@ impl Machine {
         kill_process(pid, Signal::TERM).unwrap();
     }
 
-    /// Waits for the node to exit.
     pub fn wait_for_exit(&mut self) -> ExitStatus {
         let mut node = self.node.take().unwrap();
         let begin = Instant::now();
@@ -174,7 +162,6 @@ impl Machine {
         }
     }
 
-    /// Runs a command of the binary against this machine's node.
     pub fn riftmesh(&self, args: &[&str]) -> Output {
         Command::new(env!("CARGO_BIN_EXE_riftmesh"))
             .args(args)
@@ -195,7 +182,6 @@ impl Machine {
         String::from_utf8(text).ok()
     }
 
-    /// A client of this machine's node.
     pub fn client(&self) -> ApiClient {
         ApiClient::new(&[self.address()])
     }

@@ -273,7 +273,6 @@ struct DurableState {
 }
 
 impl DurableState {
-    /// Returns `None` if a question gets no answer.
     fn of(cluster: &Cluster) -> Option<Self> {
         let progress = cluster.progress()?;
         let done = cluster.jobs("&state=done");

@@ -63,12 +63,10 @@ pub fn node() -> String {
     node_with(recorded())
 }
 
-/// Returns the recorded responses by path.
 pub fn recorded() -> BTreeMap<String, Value> {
     serde_json::from_str(ANSWERS).unwrap()
 }
 
-/// Starts a fake node that serves `answers`, and returns its address.
 pub fn node_with(answers: BTreeMap<String, Value>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -100,7 +98,6 @@ fn query_output_matches_snapshot() {
     insta::assert_snapshot!(text.replace(&address, "ADDRESS"));
 }
 
-/// `config get` prints only the value, and with `--json` the usual envelope.
 #[test]
 fn config_get_prints_only_the_value() {
     let address = node();

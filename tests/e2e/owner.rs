@@ -19,14 +19,14 @@ use crate::join::make_credential;
 use crate::machine::{Machine, wait};
 
 const NOBODY: u32 = 65_534;
-/// It is in a task's parameters, input, result and error.
+/// This text is in a task's parameters, input, result and error.
 const SECRET: &str = "hush-hush";
 const TASKS: &str = r#"
 task.good.command = ["sh", "-c", "cat input/*; echo '{\"result\": \"hush-hush\"}' >&3"]
 task.bad.command = ["sh", "-c", "echo hush-hush >&2; exit 1"]
 "#;
 
-/// All that answers without a key. It is stated here again, so that a slip in the guard fails the test.
+/// The routes that answer without a key. They are stated here again, so that a slip in the guard fails the test.
 const OPEN: [&str; 18] = [
     "/",
     "/play",

@@ -63,7 +63,6 @@ fn submit<'a>(terms: &[&'a str]) -> Vec<&'a str> {
     [&words, terms].concat()
 }
 
-/// The files of the worker's blobs.
 fn blobs(cluster: &ManualCluster) -> BTreeSet<PathBuf> {
     let files = |dir: PathBuf| {
         std::fs::read_dir(dir)

@@ -286,7 +286,6 @@ fn only_a_quorum_says_that_something_does_not_exist() {
     }
 }
 
-/// Asserts success and returns stdout.
 fn assert_success(output: &Output) -> String {
     assert!(output.status.success(), "{output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
@@ -296,7 +295,6 @@ fn stderr_of(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// Names of the voters, as any node lists them.
 fn voters(cluster: &Cluster) -> Vec<String> {
     let quorum = cluster.ask("/v1/quorum").unwrap_or_default();
     let voters = quorum["voters"].as_array().cloned().unwrap_or_default();

@@ -11,7 +11,7 @@ use crate::join::make_credential;
 use crate::machine::{Machine, wait};
 
 const MATCH: &str = r#"{"do":"evaluate","seed":7,"shape":"tiny","candidate":"heuristic","opponent":"random","games":4}"#;
-/// Some seconds of work.
+/// A self-play job that takes some seconds.
 const GAMES: &str = r#"{"do":"selfplay","beginner":"heuristic","seed":7,"games":800,"simulations":4,"shape":"tiny"}"#;
 
 /// One voter and two workers.

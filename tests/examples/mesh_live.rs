@@ -32,7 +32,6 @@ const DIALS_AT_ONCE: usize = 16;
 /// The size of the transferred blob, which stands for a segment or a checkpoint.
 const BLOB_BYTES: usize = 64 << 20;
 const BLOB_RUNS: usize = 5;
-/// The duration of the idle measurement.
 const IDLE_TIME: Duration = Duration::from_secs(20);
 /// The number of members that join and are then killed, one at a time.
 const TRIALS: u64 = 10;
@@ -328,7 +327,6 @@ async fn mesh(count: u64) -> Outcome {
     Ok(())
 }
 
-/// Processor time that this process has used.
 fn processor_seconds() -> Outcome<f64> {
     let stat = std::fs::read_to_string("/proc/self/stat")?;
     // Skip the process name, which is in parentheses and may contain any character.

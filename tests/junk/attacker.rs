@@ -16,9 +16,7 @@ use tokio::net::UdpSocket;
 
 use riftmesh_tests::mesh::live::LiveMembers;
 
-/// The node id of the authenticated peer.
 const NODE: NodeId = NodeId(99);
-/// Longest packet sent.
 const PACKET_BYTES_MAX: usize = 1_400;
 /// The number of stream kinds to draw from: all valid ones and some invalid ones.
 const STREAM_KINDS: u8 = 9;
@@ -27,7 +25,6 @@ const RELAY: u8 = 6;
 /// The maximum number of packets recorded from a valid handshake, for replay with mutations.
 const RECORDED_MAX: usize = 64;
 
-/// A kind of junk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// Random bytes, from the unauthenticated socket.
@@ -254,7 +251,6 @@ async fn record(members: &LiveMembers, name: &str) -> Result<Vec<Bytes>, Box<dyn
     Ok(recorded)
 }
 
-/// Builds a QUIC client configuration from a node credential.
 fn client(members: &LiveMembers) -> Result<quinn::ClientConfig, Box<dyn Error>> {
     let pem = members.credential(NODE)?.to_pem();
     let sections = pem::parse_many(&pem)?;

@@ -122,7 +122,6 @@ fn check(members: &LiveMembers) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Returns the resident set size of this process.
 fn resident_kib() -> Result<u64, Box<dyn Error>> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));

@@ -65,7 +65,6 @@ pub fn free_address() -> SocketAddr {
     SocketAddr::new(LOOPBACK, ports.find(is_free).unwrap())
 }
 
-/// A temporary working directory with unpacked fixtures.
 pub struct Sandbox(tempfile::TempDir);
 
 impl Sandbox {

@@ -73,7 +73,8 @@ fn the_killed_voters_agree_as_the_release_did_and_keep_that_through_an_upgrade()
     voters.iter().for_each(check);
 }
 
-/// Unpacks an archive that the release wrote from the data outside the repository, and returns that folder.
+/// Unpacks an archive that the release wrote, from the data outside the repository. Returns a function that reads a
+/// JSON file beside the archive.
 fn unpack(sandbox: &Sandbox, archive: &str) -> impl Fn(&str) -> Value + use<> {
     let folder = Path::new(&std::env::var_os("RIFTMESH_SHARED").unwrap()).join("released/47a9616");
     let mut tar = Command::new("tar");

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 static STATE: AtomicU64 = AtomicU64::new(0);
 
-/// Seeds the entropy stream.
 pub fn plant(seed: u64) {
     STATE.store(seed, Ordering::SeqCst);
 }

@@ -113,7 +113,6 @@ fn mutant(text: &str) -> Result<Mutant, String> {
     })
 }
 
-/// Enables the mutant in this process.
 #[cfg(feature = "mutants")]
 fn plant(mutant: Option<Mutant>) {
     mutant.into_iter().for_each(riftmesh_raft::mutants::plant);

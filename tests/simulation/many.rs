@@ -11,23 +11,16 @@ use riftmesh_raft::mutants::Mutant;
 
 use crate::REPLAY;
 
-/// The maximum number of failures to print.
 const SHOWN: usize = 10;
 /// The interval between progress lines when stderr is not a terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
-/// The scenario to run with each seed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Job {
-    /// The random-fault simulation.
     Run,
-    /// The bridge partition.
     Bridge,
-    /// A leader that receives no messages.
     Deaf,
-    /// A follower that is cut off and comes back.
     Comeback,
-    /// A voter and a copy of it, running at the same time.
     Copied,
 }
 
@@ -43,7 +36,6 @@ impl Job {
     }
 }
 
-/// The parameters of a run over many seeds.
 #[derive(Debug, Clone)]
 pub struct Soak {
     pub job: Job,
@@ -55,23 +47,19 @@ pub struct Soak {
     pub jobs: Option<usize>,
     /// Runs the multiples of this number twice, and compares their traces.
     pub repeat_every: Option<u64>,
-    /// The deliberate bug to enable.
     pub mutant: Option<Mutant>,
     /// Stops at the first failure.
     pub first: bool,
 }
 
-/// The results of a run over many seeds.
 #[derive(Debug, Clone)]
 pub struct Summary {
     job: Job,
-    /// The number of seeds that ran.
     pub seeds: u64,
     asked: u64,
     pub took: Duration,
     /// The recovery time of each scenario run, in simulated milliseconds.
     after: Vec<u64>,
-    /// Seeds that failed, and why.
     pub failures: Vec<(u64, String)>,
 }
 
@@ -111,7 +99,6 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Shared by the threads that run processes.
 struct Shared {
     next: u64,
     summary: Summary,

@@ -15,9 +15,7 @@ use tokio::time::{Instant, sleep};
 use crate::faults::Faults;
 use crate::voters::{Voters, address};
 
-/// The timeout of one step of a membership change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The interval between autopilot rounds.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Unrealistically short delays, so that voters are often replaced before they restart.
 const POLICY: AutopilotPolicy = AutopilotPolicy {

@@ -17,7 +17,6 @@ use crate::disk::LogView;
 /// Identifies a leader by its term and its node id.
 pub type LeaderId = (Term, NodeId);
 
-/// A violation of a Raft invariant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SafetyBreach {
     /// Election safety: a node leads with the same leader id again after a restart, or with another node's leader id.
@@ -25,9 +24,7 @@ pub enum SafetyBreach {
         "election safety: {node} leads {leader_id:?} in generation {generation}, as it did in generation {earlier}"
     )]
     LedAgain {
-        /// The leading node.
         node: NodeId,
-        /// The leader id that it uses.
         leader_id: LeaderId,
         /// The node's restart counter.
         generation: u64,
@@ -39,37 +36,25 @@ pub enum SafetyBreach {
         "log matching: {node} holds another entry {index} of {leader_id:?} than was seen before"
     )]
     Mismatch {
-        /// The node with the conflicting entry.
         node: NodeId,
-        /// The entry's index.
         index: LogIndex,
-        /// The leader that wrote the entry.
         leader_id: LeaderId,
     },
     /// Leader completeness: a new leader lacks an entry that was committed before.
     #[error("leader completeness: {node} leads {leader_id:?} without the committed entry {index}")]
     Incomplete {
-        /// The new leader.
         node: NodeId,
-        /// Its leader id.
         leader_id: LeaderId,
-        /// The index of the missing entry.
         index: LogIndex,
     },
     /// A committed entry was replaced by another.
     #[error(
         "state machine safety: entry {index} is committed on {node} and was committed otherwise before"
     )]
-    Changed {
-        /// The node that committed a different entry.
-        node: NodeId,
-        /// The entry's index.
-        index: LogIndex,
-    },
+    Changed { node: NodeId, index: LogIndex },
     /// The newest committed entry is not durable on a quorum.
     #[error("entry {index} is committed and durable only on {holders:?}")]
     NoQuorum {
-        /// The entry's index.
         index: LogIndex,
         /// The nodes on which the entry is durable.
         holders: Vec<NodeId>,
@@ -79,17 +64,13 @@ pub enum SafetyBreach {
     Decreased {
         /// Term, vote, commit, applied or snapshot index.
         what: &'static str,
-        /// The affected node.
         node: NodeId,
-        /// The old value.
         before: String,
-        /// The new value.
         after: String,
     },
     /// A node acts in a term that it would not remember after a crash.
     #[error("{node} acts in term {term}, its durable vote is {durable:?}")]
     VoteNotDurable {
-        /// The affected node.
         node: NodeId,
         /// The term that the node reports.
         term: Term,
@@ -98,25 +79,14 @@ pub enum SafetyBreach {
     },
     /// A node violates `purged <= snapshot <= applied <= committed`.
     #[error("{node} has {what}")]
-    IndexOrder {
-        /// The affected node.
-        node: NodeId,
-        /// The four indexes, as text.
-        what: String,
-    },
+    IndexOrder { node: NodeId, what: String },
     /// Raft stopped with a fatal error that no injected fault explains.
     #[error("consensus died on {node}: {reason}")]
-    Died {
-        /// The affected node.
-        node: NodeId,
-        /// The fatal error.
-        reason: String,
-    },
+    Died { node: NodeId, reason: String },
 }
 
 /// The state of one voter at one tick.
 pub struct Observation<'a> {
-    /// The voter's id.
     pub node: NodeId,
     /// The voter's restart counter.
     pub generation: u64,
@@ -190,12 +160,10 @@ impl Checker {
         self.check_quorum(observations);
     }
 
-    /// Records that Raft stopped on `node` with a fatal error.
     pub fn died(&mut self, node: NodeId, reason: String) {
         self.breaches.push(SafetyBreach::Died { node, reason });
     }
 
-    /// Returns the violations found so far.
     pub fn breaches(&self) -> &[SafetyBreach] {
         &self.breaches
     }
@@ -207,7 +175,6 @@ impl Checker {
             .map_or(0, |(index, _)| *index)
     }
 
-    /// Returns the number of distinct leader ids seen.
     pub fn leaders(&self) -> usize {
         self.leaders.len()
     }

@@ -17,16 +17,13 @@ use crate::worker::Worker;
 /// The time after which a command is resent or abandoned.
 const REPLY_TIMEOUT: Millis = Millis(800);
 
-/// A client's action in one tick.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(
     clippy::large_enum_variant,
     reason = "a step is used at once, and never stored"
 )]
 pub enum ClientStep {
-    /// Do nothing in this tick.
     Idle,
-    /// Send a command.
     Send(Command),
     /// Send a keepalive to the leader.
     KeepAlive(SessionId),
@@ -52,7 +49,6 @@ struct Pending {
     sent: Millis,
 }
 
-/// A simulated worker, submitter or operator.
 #[derive(Debug)]
 pub struct SimulatedClient {
     rng: StdRng,
@@ -65,7 +61,6 @@ pub struct SimulatedClient {
 }
 
 impl SimulatedClient {
-    /// Creates a worker on `node`.
     pub fn worker(node: NodeId, seed: Seed) -> Self {
         let role = ClientRole::Work {
             worker: Worker::on(node),
@@ -80,7 +75,6 @@ impl SimulatedClient {
         Self::new(seed.derive("operator", 0), role)
     }
 
-    /// The `number`-th submitter.
     pub fn submitter(number: u64, seed: Seed) -> Self {
         let next_marker = number * 1_000_000;
         Self::new(
@@ -133,7 +127,6 @@ impl SimulatedClient {
         pending.is_some_and(|pending| pending.command.origin == Some(origin))
     }
 
-    /// True if this client is a worker.
     pub fn is_worker(&self) -> bool {
         matches!(self.role, ClientRole::Work { .. })
     }
@@ -286,7 +279,6 @@ impl SimulatedClient {
     }
 }
 
-/// The marker of a submission.
 fn marker_of(body: &Body) -> u64 {
     let spec = match body {
         Body::Submit(submission) => submission.jobs.first().map(|job| &job.request.spec),

@@ -19,7 +19,6 @@ use crate::voters::Voters;
 const NOTICED_MAX: Duration = Duration::from_secs(3);
 /// The duration of the partition: long enough for each side to elect a leader.
 const PARTITION_TIME: Duration = Duration::from_secs(5);
-/// The timeout of a write.
 const WRITE_MAX: Duration = Duration::from_millis(300);
 /// The time after healing by which there must be one leader with all acknowledged writes.
 const HEALED: Duration = Duration::from_secs(5);

@@ -29,11 +29,9 @@ const HEALTHY: RangeInclusive<Duration> = Duration::from_micros(300)..=Duration:
 /// The decoded contents of a log, for the checker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogView {
-    /// The entries by index.
     pub lines: BTreeMap<u64, StoredEntry>,
     /// The last index that was purged, zero for none.
     pub purged: u64,
-    /// The stored vote.
     pub vote: Option<StoredVote>,
 }
 
@@ -94,7 +92,6 @@ struct Shared {
 }
 
 impl SimulatedDisk {
-    /// An empty disk.
     pub fn new(seed: Seed) -> Self {
         Self(Arc::new(Shared {
             log: Arc::default(),
@@ -167,7 +164,6 @@ impl SimulatedDisk {
         self.0.wake.notify_one();
     }
 
-    /// From now on a write takes `factor` times as long as on a healthy disk.
     pub fn slow_down(&self, factor: u32) {
         self.content().speed = *HEALTHY.start() * factor..=*HEALTHY.end() * factor;
     }

@@ -16,10 +16,8 @@ use tokio::time::sleep;
 use crate::users::Users;
 use crate::voters::{FormError, Voters, address, lock};
 
-/// The timeout of one step of a membership change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The kinds of network partition.
 const PARTITIONS: [&str; 10] = [
     "isolate-leader",
     "isolate-one",
@@ -34,7 +32,6 @@ const PARTITIONS: [&str; 10] = [
 ];
 /// Network faults other than partitions.
 const LINK_FAULTS: [&str; 2] = ["loss", "delay"];
-/// Faults of individual nodes.
 const NODE_FAULTS: [&str; 8] = [
     "crash-leader",
     "crash-one",
@@ -48,7 +45,6 @@ const NODE_FAULTS: [&str; 8] = [
 const VOTERS_MAX: usize = 7;
 const VOTERS_MIN: usize = 3;
 
-/// Injects faults and counts them.
 pub struct Faults {
     users: Arc<Users>,
     fired: Mutex<BTreeMap<&'static str, usize>>,
@@ -69,17 +65,14 @@ impl Faults {
         })
     }
 
-    /// Returns the number of injected faults of each kind.
     pub fn fired(&self) -> BTreeMap<&'static str, usize> {
         lock(&self.fired).clone()
     }
 
-    /// Returns the first error from starting a node, if any.
     pub fn failure(&self) -> Option<FormError> {
         lock(&self.failure).clone()
     }
 
-    /// Records that a node failed to start.
     pub(crate) fn record_failure(&self, error: FormError) {
         lock(&self.failure).get_or_insert(error);
     }

@@ -27,23 +27,18 @@ impl Default for Gate {
 }
 
 impl Gate {
-    /// Opens or closes the gate.
     pub fn set_open(&self, open: bool) {
         self.0.send_replace(open);
     }
 
-    /// Waits until the gate is open.
     pub async fn pass(&self) {
         // The sender lives in `self`, so waiting cannot fail.
         self.0.subscribe().wait_for(|open| *open).await.ok();
     }
 }
 
-/// A link behind a gate.
 pub struct GatedLink {
-    /// The underlying link.
     pub link: Arc<MemoryLink>,
-    /// The gate that calls must pass.
     pub gate: Gate,
 }
 

@@ -10,15 +10,10 @@ use riftmesh_statemachine::roster::{NodeRecord, Role};
 use riftmesh_statemachine::terms::Offer;
 use riftmesh_statemachine::terms::{JobRequest, Terms};
 
-/// The number of games that each simulated job produces.
 pub const GAMES_PER_JOB: u32 = 3;
 /// Slots of a worker; every job takes one.
 pub const WORKER_SLOTS: u16 = 2;
 
-/// The configuration all jobs are for.
-///
-/// # Panics
-/// Never: the name is well formed.
 #[expect(clippy::expect_used, reason = "a literal that is well formed")]
 pub fn configuration() -> ConfigurationName {
     "hex8_2p".parse().expect("a well-formed name")
@@ -47,7 +42,6 @@ pub fn submission(marker: u64, rng: &mut StdRng) -> Body {
     }
 }
 
-/// Returns a checkpoint of `job` with progress `done`.
 pub fn checkpoint(job: JobId, done: u64, holder: NodeId) -> JobCheckpoint {
     JobCheckpoint {
         blob: BlobHash::of(format!("{job} at {done}").as_bytes()),
@@ -57,7 +51,6 @@ pub fn checkpoint(job: JobId, done: u64, holder: NodeId) -> JobCheckpoint {
     }
 }
 
-/// The marker of a job made by [`submission`].
 pub fn marker_of(record: &StoredJob) -> Option<u64> {
     record.spec.payload.parse().ok()
 }
@@ -68,7 +61,6 @@ pub fn completion(job: JobId, token: FencingToken, holder: NodeId) -> Body {
     Body::complete(job, token, outputs)
 }
 
-/// Returns the segment that `job` produces under `token`.
 pub fn segment(job: JobId, token: FencingToken, holder: NodeId) -> SegmentRecord {
     SegmentRecord {
         hash: BlobHash::of(format!("{job} under {token}").as_bytes()),
@@ -99,7 +91,6 @@ fn enter(node: NodeId, role: Role) -> Body {
     })
 }
 
-/// Returns the command that opens a worker's session.
 pub fn opening(node: NodeId, generation: u64) -> Body {
     Body::OpenSession {
         node,
@@ -108,7 +99,6 @@ pub fn opening(node: NodeId, generation: u64) -> Body {
     }
 }
 
-/// Returns the command that claims jobs for all of a worker's slots.
 pub fn claim(session: SessionId) -> Body {
     Body::Claim {
         session,

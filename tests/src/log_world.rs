@@ -25,12 +25,9 @@ const SUBMITTERS: u64 = 2;
 /// The number of clients. They are indexed in this order: workers, submitters, operator.
 const CLIENTS: usize = (WORKERS + SUBMITTERS + 1) as usize;
 
-/// The parameters of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct LogPlan {
-    /// The source of all randomness.
     pub seed: Seed,
-    /// The deliberate bug to enable.
     pub flaw: Flaw,
     /// The duration of the fault phase.
     pub chaos: Millis,
@@ -50,10 +47,8 @@ impl LogPlan {
     }
 }
 
-/// The results of a run.
 #[derive(Debug, Clone)]
 pub struct WorldReport {
-    /// The violations that the oracle found.
     pub breaches: Vec<Breach>,
     /// Submissions, grants and completions acknowledged.
     pub counts: (usize, usize, usize),
@@ -65,7 +60,6 @@ pub struct WorldReport {
     pub trace: BlobHash,
 }
 
-/// Runs a plan.
 pub fn run(plan: LogPlan) -> WorldReport {
     let mut world = LogWorld::new(plan);
     while world.now < plan.chaos {

@@ -57,7 +57,6 @@ fn guarantees_hold_behind_a_simulated_log() {
     );
 }
 
-/// Runs are deterministic, so that a failure can be replayed.
 #[test]
 fn a_seed_runs_the_same_twice() {
     for seed in [3, 4] {

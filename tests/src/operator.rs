@@ -23,7 +23,6 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// Creates an operator for these workers.
     pub fn of(workers: Vec<NodeId>) -> Self {
         Self {
             workers,
@@ -44,7 +43,6 @@ impl Operator {
         self.winding_down = true;
     }
 
-    /// Returns the next command to send, if any.
     pub fn next_command(&self, rng: &mut StdRng, oracle: &mut Oracle) -> Option<Body> {
         if let Some(node) = self.drained {
             oracle.undraining(node);

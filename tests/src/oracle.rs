@@ -17,26 +17,15 @@ use crate::jobs::{GAMES_PER_JOB, configuration, marker_of, segment};
 pub enum Breach {
     /// An acknowledged job is missing, or belongs to a different submission.
     #[error("lost: {job} was acknowledged for submission {marker}")]
-    LostJob {
-        /// The acknowledged job.
-        job: JobId,
-        /// The submission's marker.
-        marker: u64,
-    },
+    LostJob { job: JobId, marker: u64 },
     /// A job was never submitted, or its submission created two jobs.
     #[error(
         "invented: {job} carries submission {marker}, which nobody sent or which made another job"
     )]
-    InventedJob {
-        /// The unexpected job.
-        job: JobId,
-        /// The marker in the job's payload.
-        marker: u64,
-    },
+    InventedJob { job: JobId, marker: u64 },
     /// After the faults ended, a job was not done in time.
     #[error("stuck: {job} is {phase} after the heal phase")]
     Stuck {
-        /// The unfinished job.
         job: JobId,
         /// The job's phase at the end of the run.
         phase: JobPhase,
@@ -44,53 +33,36 @@ pub enum Breach {
     /// Completions of one job were acknowledged under different tokens.
     #[error("completed twice: {job} under {tokens:?}")]
     CompletedTwice {
-        /// The completed job.
         job: JobId,
-        /// The fencing tokens of the completions.
         tokens: Vec<FencingToken>,
     },
     /// A completion was acknowledged, but the job's recorded result does not come from it.
     #[error("a stale completion was acknowledged: {job} under {token}")]
-    StaleCompletion {
-        /// The completed job.
-        job: JobId,
-        /// The completion's fencing token.
-        token: FencingToken,
-    },
+    StaleCompletion { job: JobId, token: FencingToken },
     /// A fencing token was used for two grants.
     #[error("{token} was granted for {first} and for {second}")]
     TokenReused {
-        /// The reused token.
         token: FencingToken,
-        /// The job of the first grant.
         first: JobId,
-        /// The job of the second grant.
         second: JobId,
     },
     /// A fencing token encodes a later log index than that of the entry that granted it.
     #[error("{token} of {job} was granted by entry {index}")]
     TokenFromFuture {
-        /// The granted job.
         job: JobId,
-        /// The grant's fencing token.
         token: FencingToken,
-        /// The granting entry.
         index: LogIndex,
     },
     /// A job was granted under an older token than one that was granted before.
     #[error("{job} was granted under {later} after {earlier}")]
     TokenDecreased {
-        /// The granted job.
         job: JobId,
-        /// Granted by an earlier entry.
         earlier: FencingToken,
-        /// Granted by a later entry.
         later: FencingToken,
     },
     /// A checkpoint was acknowledged, and a later grant of its job does not carry it or a later one.
     #[error("{job} was saved at {saved} and granted from {from:?}")]
     CheckpointLost {
-        /// The affected job.
         job: JobId,
         /// The progress of the acknowledged checkpoint.
         saved: u64,
@@ -102,56 +74,36 @@ pub enum Breach {
         "{job} was granted to {node} by entry {index}, and the node was drained by entry {drained}"
     )]
     GrantedWhileDrained {
-        /// The granted job.
         job: JobId,
-        /// The drained node.
         node: NodeId,
-        /// The granting entry.
         index: LogIndex,
-        /// The draining entry.
         drained: LogIndex,
     },
     /// The state's game count does not match the completed jobs.
     #[error("{counted} games are counted, the jobs done made {made}")]
-    GamesMiscounted {
-        /// The count in the state.
-        counted: u64,
-        /// The count that the completed jobs imply.
-        made: u64,
-    },
-    /// Two replicas differ at the same index.
+    GamesMiscounted { counted: u64, made: u64 },
     #[error("replicas differ at entry {index}")]
-    Diverged {
-        /// The applied index at which they differ.
-        index: LogIndex,
-    },
+    Diverged { index: LogIndex },
     /// A linearizable read was answered from a state older than something acknowledged before the read began.
     #[error("a linearizable read saw entry {seen}; entry {acknowledged} had been acknowledged")]
     StaleRead {
-        /// The highest index acknowledged before the read began.
         acknowledged: LogIndex,
-        /// The applied index that the read saw.
         seen: LogIndex,
     },
     /// The state violates one of its own invariants.
     #[error("after entry {index}: {violation}")]
     Invariant {
-        /// The last applied entry.
         index: LogIndex,
-        /// The violated invariant.
         violation: Violation,
     },
     /// The log replay stopped early, so the invariants were checked for only part of the log.
     #[error("the log was replayed up to entry {replayed}, but the replicas are at {applied}")]
     ReplayIncomplete {
-        /// The last replayed entry.
         replayed: LogIndex,
-        /// The replicas' applied index.
         applied: LogIndex,
     },
 }
 
-/// The client-visible history of one run.
 #[derive(Debug, Clone, Default)]
 pub struct Oracle {
     sent: BTreeSet<u64>,
@@ -176,12 +128,10 @@ pub struct Oracle {
 }
 
 impl Oracle {
-    /// Records that a client is sending a submission.
     pub fn sending(&mut self, marker: u64) {
         self.sent.insert(marker);
     }
 
-    /// Records that a submission was acknowledged as `job`.
     pub fn submitted(&mut self, marker: u64, job: JobId) {
         if let Some(other) = self.submitted.insert(job, marker)
             && other != marker
@@ -233,32 +183,26 @@ impl Oracle {
         self.granted.entry(job).or_default().insert((index, token));
     }
 
-    /// Records an acknowledged completion.
     pub fn completed(&mut self, job: JobId, token: FencingToken) {
         self.completed.entry(job).or_default().insert(token);
     }
 
-    /// Records an acknowledged checkpoint.
     pub fn saved(&mut self, job: JobId, token: FencingToken, done: u64) {
         self.saved.insert(job, (token, done));
     }
 
-    /// Returns the number of grants that carried a checkpoint.
     pub fn resumed(&self) -> usize {
         self.resumed
     }
 
-    /// Records that the entry at `index` acknowledged a drain of `node`.
     pub fn drained(&mut self, node: NodeId, index: LogIndex) {
         self.drained.insert(node, index);
     }
 
-    /// Records that the operator is about to undrain `node`.
     pub fn undraining(&mut self, node: NodeId) {
         self.drained.remove(&node);
     }
 
-    /// Records that the entry at `index` was acknowledged to a client.
     pub fn acknowledged(&mut self, index: LogIndex) {
         self.acknowledged = self.acknowledged.max(index);
     }
@@ -276,7 +220,6 @@ impl Oracle {
         }
     }
 
-    /// Returns the number of successful linearizable reads.
     pub fn reads(&self) -> usize {
         self.reads
     }

@@ -29,7 +29,6 @@ struct WriteHistory {
     acknowledged: usize,
 }
 
-/// Hashes the engine's entire contents.
 fn content(engine: &dyn LogEngine) -> BlobHash {
     let entries = engine.read(0, u64::MAX, usize::MAX).unwrap();
     // Encoding the entries byte by byte would take most of the test's time.

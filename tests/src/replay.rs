@@ -9,11 +9,9 @@ use riftmesh_statemachine::{Batch, State};
 use crate::disk::LogView;
 use crate::oracle::Oracle;
 
-/// A state machine that applies every committed entry.
 #[derive(Debug, Default)]
 pub struct LogReplay {
     state: State,
-    /// The index of the next entry to apply.
     next: u64,
 }
 
@@ -37,7 +35,6 @@ impl LogReplay {
         }
     }
 
-    /// The state so far.
     pub fn state(&self) -> &State {
         &self.state
     }

@@ -6,10 +6,8 @@ use riftmesh_base::{LogIndex, Millis};
 use riftmesh_statemachine::job::JobState;
 use riftmesh_statemachine::{Batch, Body, Command, Reply, State};
 
-/// A deliberate bug in a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flaw {
-    /// The replica is correct.
     None,
     /// A completion is accepted with any fencing token.
     NoTokenCheck,
@@ -21,7 +19,6 @@ pub enum Flaw {
     LocalClock,
 }
 
-/// One replica of the state machine.
 #[derive(Debug, Clone)]
 pub struct SimulatedReplica {
     state: State,
@@ -31,7 +28,6 @@ pub struct SimulatedReplica {
 }
 
 impl SimulatedReplica {
-    /// Creates a replica with an empty state.
     pub fn new(flaw: Flaw, number: u64) -> Self {
         Self {
             state: State::new(),
@@ -40,12 +36,10 @@ impl SimulatedReplica {
         }
     }
 
-    /// Returns this replica with its state replaced, as after a restart.
     pub fn with_state(&self, state: State) -> Self {
         Self { state, ..*self }
     }
 
-    /// Returns the replica's state.
     pub fn state(&self) -> &State {
         &self.state
     }

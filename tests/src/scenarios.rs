@@ -14,7 +14,6 @@ use crate::voters::{Voters, lock};
 
 /// A connected majority must serve clients again within this time.
 const FAILOVER_MAX: Duration = Duration::from_secs(3);
-/// The time for which a follower is isolated.
 const ISOLATION_TIME: Duration = Duration::from_secs(4);
 /// A reconnected voter must catch up within this time, even if the leader started to send it a snapshot while it was
 /// isolated.
@@ -24,7 +23,6 @@ const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// A voter counts as caught up when it lags by at most this many entries.
 const BEHIND_MAX: u64 = 50;
 
-/// A fixed fault scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scenario {
     /// The leader reaches only one voter, the bridge, which also reaches two others. The fifth voter is isolated. The
@@ -38,14 +36,12 @@ pub enum Scenario {
     Copied,
 }
 
-/// The result of a scenario.
 #[derive(Debug, Clone)]
 pub struct ScenarioReport {
     /// The recovery time, or the reason for the failure.
     pub result: Result<Duration, String>,
     /// Hash of everything that happened, in order.
     pub trace: BlobHash,
-    /// The full trace.
     pub text: String,
 }
 

@@ -24,11 +24,9 @@ const HEAL_MAX: Duration = Duration::from_secs(30);
 /// The parameters of a run, all derived from its seed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Plan {
-    /// The source of all randomness.
     pub seed: Seed,
     /// Voters at the beginning, 3 to 7.
     pub voters: u64,
-    /// Workers, each with a client of its own.
     pub workers: u64,
     /// The duration of the fault phase.
     pub chaos: Duration,
@@ -39,7 +37,6 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The plan of a seed.
     pub fn of(seed: u64) -> Self {
         let seed = Seed(seed);
         let mut rng = StdRng::seed_from_u64(seed.derive("plan", 0).0);
@@ -54,26 +51,21 @@ impl Plan {
     }
 }
 
-/// The results of a run.
 #[derive(Debug, Clone)]
 pub struct SimulationReport {
-    /// A description of each violation.
     pub breaches: Vec<String>,
     /// Submissions, grants, completions and linearizable reads that were acknowledged.
     pub counts: (usize, usize, usize, usize),
     /// The number of distinct leader ids seen.
     pub leaders: usize,
-    /// The number of expired sessions.
     pub expired: usize,
     /// The newest entry committed.
     pub committed: u64,
-    /// The number of injected faults of each kind.
     pub faults: BTreeMap<&'static str, usize>,
     /// The time from the end of the faults to convergence.
     pub healed_after: Duration,
     /// Hash of everything that happened, in order.
     pub trace: BlobHash,
-    /// The full trace.
     pub text: String,
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use riftmesh_base::BlobHash;
 use riftmesh_raft::RaftStatus;
 
-/// The lines of one run.
 #[derive(Debug, Default)]
 pub struct Trace {
     text: String,
@@ -16,7 +15,6 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// Adds a line.
     pub fn note(&mut self, at: Duration, line: &str) {
         self.lines += 1;
         // Writing to a string cannot fail.
@@ -46,17 +44,14 @@ impl Trace {
         }
     }
 
-    /// Returns the whole trace.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// Returns the number of lines.
     pub fn lines(&self) -> usize {
         self.lines
     }
 
-    /// A hash of all lines.
     pub fn hash(&self) -> BlobHash {
         BlobHash::of(self.text.as_bytes())
     }

@@ -16,14 +16,10 @@ use tokio::time::{sleep, timeout};
 use crate::client::{ClientStep, SimulatedClient};
 use crate::voters::{Voters, lock};
 
-/// The timeout of one request.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(400);
-/// The maximum number of attempts per proposal.
 const TRIES: usize = 5;
 
-/// The state that the workload's tasks share.
 pub struct Users {
-    /// The voters under test.
     pub voters: Arc<Voters>,
     heard: Mutex<BTreeMap<SessionId, Millis>>,
     expired: AtomicUsize,
@@ -53,7 +49,6 @@ impl Users {
         self.chaos.store(false, Ordering::Relaxed);
     }
 
-    /// Tells every task to end.
     pub fn end(&self) {
         self.over.store(true, Ordering::Relaxed);
     }
@@ -62,12 +57,10 @@ impl Users {
         self.over.load(Ordering::Relaxed)
     }
 
-    /// Sessions that were expired so far.
     pub fn expired(&self) -> usize {
         self.expired.load(Ordering::Relaxed)
     }
 
-    /// Returns a random running node.
     fn random_node(&self, rng: &mut StdRng) -> Option<u64> {
         let running = self.voters.running();
         running

@@ -34,10 +34,8 @@ pub const SPEED: u64 = 20;
 /// The number of ticks between state comparisons. Hashing is expensive, and diverged states stay diverged.
 const COMPARE_EVERY: u64 = 5;
 
-/// A failure to start a voter or to initialise the group.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FormError {
-    /// A voter did not start.
     #[error(transparent)]
     Open(#[from] OpenError),
     /// The first entry was refused.
@@ -103,17 +101,13 @@ type VoterSample = (
     (Arc<LogView>, Arc<LogView>),
 );
 
-/// The simulated voters, with their disks, their network and their checkers.
 pub struct Voters {
-    /// The network between the voters.
     pub network: MemoryNetwork,
     /// Checks the guarantees given to clients.
     pub oracle: Mutex<Oracle>,
     /// Checks Raft's invariants.
     pub checker: Mutex<Checker>,
-    /// Replays the committed log.
     pub replay: Mutex<LogReplay>,
-    /// The event log of the run.
     pub trace: Mutex<Trace>,
     seed: Seed,
     timings: RaftTimings,
@@ -122,12 +116,10 @@ pub struct Voters {
     started: Instant,
 }
 
-/// Locks `mutex`, ignoring poisoning.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Returns the address of machine `number`.
 pub fn address(number: u64) -> SocketAddr {
     // The cast is safe, because a run starts only a few dozen machines.
     SocketAddr::from(([127, 0, 0, 1], 7_000 + number as u16))
@@ -150,10 +142,6 @@ fn timings(seed: Seed) -> RaftTimings {
 }
 
 impl Voters {
-    /// Starts `count` voters and initialises the group.
-    ///
-    /// # Errors
-    /// See [`FormError`].
     pub async fn form(count: u64, seed: Seed) -> Result<Arc<Self>, FormError> {
         let voters = Arc::new(Self {
             network: MemoryNetwork::new(seed.derive("network", 0)),
@@ -178,9 +166,6 @@ impl Voters {
     }
 
     /// Starts a machine with an empty disk and returns its number. It is not a member of the group yet.
-    ///
-    /// # Errors
-    /// [`FormError::Open`] if the voter does not start.
     pub async fn add_machine(&self) -> Result<u64, FormError> {
         let number = {
             let mut machines = lock(&self.machines);
@@ -207,9 +192,6 @@ impl Voters {
     }
 
     /// Starts a stopped machine's voter from its disk.
-    ///
-    /// # Errors
-    /// [`FormError::Open`] if the disk's contents are unusable.
     pub async fn start(&self, number: u64) -> Result<(), FormError> {
         let (node, store, gate) = {
             let mut machines = lock(&self.machines);
@@ -285,7 +267,6 @@ impl Voters {
         }
     }
 
-    /// Makes a machine's disk `factor` times as slow as a healthy one.
     pub fn slow_disk(&self, number: u64, factor: u32) {
         if let Some(machine) = lock(&self.machines).get(&number) {
             machine.disk.slow_down(factor);
@@ -316,7 +297,6 @@ impl Voters {
             .map(|(node, _)| node.clone())
     }
 
-    /// A machine's gate.
     pub fn gate(&self, number: u64) -> Option<Gate> {
         lock(&self.machines)
             .get(&number)
@@ -344,7 +324,6 @@ impl Voters {
         self.started.elapsed()
     }
 
-    /// Adds a line to the trace.
     pub fn note(&self, line: &str) {
         lock(&self.trace).note(self.started.elapsed(), line);
     }

@@ -8,10 +8,8 @@ use riftmesh_statemachine::{Body, Loss, Refusal, Reply};
 use crate::jobs;
 use crate::oracle::Oracle;
 
-/// Time between two checkpoints of one job.
 const SAVE_EVERY: Millis = Millis(700);
 
-/// The state of a simulated worker.
 #[derive(Debug, Clone)]
 pub struct Worker {
     node: NodeId,
@@ -21,7 +19,6 @@ pub struct Worker {
     running: Vec<Running>,
 }
 
-/// A job that the worker is running.
 #[derive(Debug, Clone)]
 struct Running {
     job: JobId,
@@ -30,12 +27,10 @@ struct Running {
     save_at: Millis,
     /// The progress at the last checkpoint.
     saved: u64,
-    /// True if the job is being preempted.
     preempted: bool,
 }
 
 impl Worker {
-    /// Creates a worker on `node`.
     pub fn on(node: NodeId) -> Self {
         Self {
             node,
@@ -63,7 +58,6 @@ impl Worker {
         self.generation += 1;
     }
 
-    /// Returns the next command to send, if any.
     pub fn next_command(&self, now: Millis) -> Option<Body> {
         if !self.admitted {
             return Some(jobs::admission(self.node));

@@ -13,7 +13,6 @@ const CONTINUATION: &str = "        ";
 /// An argument or option, and its description.
 type Entry = (String, String);
 
-/// The help of one command.
 #[derive(Default)]
 struct Help {
     path: String,

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 const MARKER: &str =
     "<!-- Generated from here on: RIFTMESH_BLESS=1 cargo test -p riftmesh --test e2e reference -->";
 
-/// A page of `docs/reference` as it was before the test.
 pub struct Page {
     path: PathBuf,
     introduction: String,

@@ -68,7 +68,6 @@ fn new_body_reaches_all_members_in_time() {
     }
 }
 
-/// A node behind a relay publishes and receives bodies like any other.
 #[test]
 fn relayed_node_exchanges_bodies() {
     let mut world = formed_with_bodies(22, 8, 0.0);

@@ -11,19 +11,14 @@ use super::World;
 /// One member declaring another down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DownVerdict {
-    /// The time of the verdict.
     pub at: Millis,
-    /// The observing member.
     pub by: NodeId,
-    /// The member that was declared down.
     pub about: NodeId,
 }
 
 /// A mesh under a virtual clock.
 pub trait SimulatedMesh {
-    /// Returns the virtual time.
     fn now(&self) -> Millis;
-    /// Advances the simulation by `length`.
     fn run(&mut self, length: Millis);
     /// Freezes a member.
     fn pause(&mut self, node: u64, length: Millis);
@@ -67,9 +62,7 @@ impl SimulatedMesh for World {
 /// The pause pattern of the slow members.
 #[derive(Debug, Clone, Copy)]
 pub struct Slowness {
-    /// The number of slow members.
     pub members: u64,
-    /// The length of each pause.
     pub pause: Millis,
     /// The running time between pauses.
     pub gap: Millis,
@@ -77,7 +70,6 @@ pub struct Slowness {
     pub span: Millis,
 }
 
-/// The results of the experiment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Accuracy {
     /// The number of down verdicts about live members, counted per observer: the paper's FP.

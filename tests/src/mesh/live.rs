@@ -29,27 +29,20 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The number of seed addresses that a joining member gets.
 const SEEDS: usize = 3;
 
-/// A failure to start a member, or a timeout while waiting for the members.
 #[derive(Debug, thiserror::Error)]
 pub enum LiveError {
-    /// The runtime could not be created.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// A certificate could not be issued.
     #[error(transparent)]
     Credential(#[from] CredentialError),
-    /// The QUIC endpoint could not be bound.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// The membership could not be started.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// A wait timed out.
     #[error("{observer} does not see {what} within {WAIT_TIMEOUT:?}")]
     Late {
         /// The member whose view did not meet the condition.
         observer: NodeId,
-        /// The condition that was awaited.
         what: String,
     },
 }
@@ -70,7 +63,6 @@ impl Drop for LiveMember {
     }
 }
 
-/// The running members and their certificate authority.
 pub struct LiveMembers {
     authority: ClusterAuthority,
     members: BTreeMap<NodeId, LiveMember>,
@@ -121,9 +113,6 @@ impl Generations for NoRestarts {
 
 impl LiveMembers {
     /// Starts the nodes 1 to `count`.
-    ///
-    /// # Errors
-    /// See [`LiveError`].
     pub fn start(count: u64) -> Result<Self, LiveError> {
         let mut all = Self {
             authority: ClusterAuthority::create(ClusterId([5; 16]), wall_clock())?,
@@ -135,10 +124,6 @@ impl LiveMembers {
         Ok(all)
     }
 
-    /// Starts one more member.
-    ///
-    /// # Errors
-    /// See [`LiveError`].
     pub fn join(&mut self, node: NodeId) -> Result<(), LiveError> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -180,9 +165,6 @@ impl LiveMembers {
     }
 
     /// Waits until every member sees all others and has their metadata.
-    ///
-    /// # Errors
-    /// [`LiveError::Late`] on timeout.
     pub async fn settle(&self) -> Result<(), LiveError> {
         let nodes: Vec<_> = self.nodes().collect();
         self.all_see("everybody", |view| {
@@ -199,9 +181,6 @@ impl LiveMembers {
     }
 
     /// Waits until no member is suspected. On a slow machine, this takes longer than [`Self::settle`].
-    ///
-    /// # Errors
-    /// [`LiveError::Late`] on timeout.
     pub async fn rest(&self) -> Result<(), LiveError> {
         let is_calm = |view: &MembershipView| view.suspicions(view.at).next().is_none();
         loop {
@@ -213,10 +192,6 @@ impl LiveMembers {
         }
     }
 
-    /// Waits until every member sees `node` in `state`.
-    ///
-    /// # Errors
-    /// [`LiveError::Late`] on timeout.
     pub async fn see(&self, node: NodeId, state: NodeState) -> Result<(), LiveError> {
         let what = format!("{node} {state}");
         let is_so = |view: &MembershipView| view.get(node).is_some_and(|seen| seen.state == state);
@@ -241,39 +216,30 @@ impl LiveMembers {
         Ok(())
     }
 
-    /// Issues a worker credential for `node`.
-    ///
-    /// # Errors
-    /// Fails if the certificate cannot be created.
     pub fn credential(&self, node: NodeId) -> Result<NodeCredential, CredentialError> {
         let lasting = Millis::from_secs(3_600);
         self.authority
             .issue(node, Role::Worker, lasting, wall_clock())
     }
 
-    /// Returns the cluster's id.
     pub fn cluster(&self) -> ClusterId {
         self.authority.cluster()
     }
 
-    /// Returns the ids of the running members.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.members.keys().copied()
     }
 
-    /// Returns the members' listen addresses.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         let members = self.members.values();
         members.map(|member| member.link.local_address()).collect()
     }
 
-    /// Returns each member's view of the mesh.
     pub fn views(&self) -> impl Iterator<Item = (NodeId, Arc<MembershipView>)> + '_ {
         let members = self.members.iter();
         members.map(|(node, member)| (*node, member.membership.view()))
     }
 
-    /// Returns the total number of calls received.
     pub fn calls(&self) -> u64 {
         let members = self.members.values();
         members
@@ -281,13 +247,11 @@ impl LiveMembers {
             .sum()
     }
 
-    /// Returns the total number of connections refused.
     pub fn refusals(&self) -> u64 {
         let counts = self.members.values().map(|member| member.link.refusals());
         counts.map(|counts| counts.values().sum::<u64>()).sum()
     }
 
-    /// Returns the total number of UDP bytes sent.
     pub fn bytes_sent(&self) -> u64 {
         let members = self.members.values();
         members.map(|member| member.link.bytes_sent()).sum()

@@ -88,10 +88,7 @@ pub struct PlainWorld {
 }
 
 impl PlainWorld {
-    /// Returns an idle mesh of the nodes 1 to `count`.
-    ///
-    /// # Panics
-    /// Panics if `count` is 0.
+    /// Returns an idle mesh of the nodes 1 to `count`, which must not be 0.
     #[expect(
         clippy::expect_used,
         reason = "an empty mesh is a bug in the experiment"

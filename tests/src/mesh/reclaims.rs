@@ -38,20 +38,17 @@ const RESTART_DELAY: Millis = Millis::from_secs(90);
 /// A job that was taken back from a worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reclaim {
-    /// The worker that held the job.
     pub node: u64,
     /// The time since the worker died. `None` if it was alive, which makes this a false reclaim.
     pub after: Option<Millis>,
 }
 
-/// The time and the kind of a worker's failure.
 #[derive(Debug, Clone, Copy)]
 struct Ended {
     at: Millis,
     how: FailureMode,
 }
 
-/// A running worker process.
 #[derive(Debug, Clone, Copy)]
 struct Working {
     generation: u64,
@@ -60,12 +57,10 @@ struct Working {
     heard_next: Millis,
 }
 
-/// The statistics of a [`SimulatedFleet`].
 #[derive(Debug, Default)]
 pub struct FleetRecord {
     /// The reclaimed jobs in order, each with the kind of its worker's failure.
     pub reclaims: Vec<(Reclaim, Option<FailureMode>)>,
-    /// The number of workers that were killed.
     pub kills: usize,
     /// The number of down verdicts about live processes.
     pub false_verdicts: usize,
@@ -74,7 +69,6 @@ pub struct FleetRecord {
 }
 
 impl FleetRecord {
-    /// Returns the number of jobs taken from live workers.
     pub fn false_reclaims(&self) -> usize {
         let taken = self.reclaims.iter();
         taken.filter(|(taken, _)| taken.after.is_none()).count()
@@ -141,12 +135,10 @@ impl SimulatedFleet {
         fleet
     }
 
-    /// Returns the statistics so far.
     pub fn record(&self) -> &FleetRecord {
         &self.record
     }
 
-    /// Advances the mesh and the fleet by `length`.
     pub fn run(&mut self, world: &mut World, length: Millis) {
         let end = world.now + length;
         while world.now < end {

@@ -357,7 +357,6 @@ fn metadata_changes_spread() {
     println!("described everywhere after {took}");
 }
 
-/// Two halves that declared each other down merge again when the partition heals.
 #[test]
 fn partitioned_halves_merge() {
     let mut world = formed(6);

@@ -15,7 +15,6 @@ const FORMING_MAX: Millis = Millis::from_secs(120);
 /// The time for the gossip about joins to end.
 const SETTLE_TIME: Millis = Millis::from_secs(10);
 
-/// The way in which a member fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailureMode {
     /// The process is killed, and its host reports the port as closed.
@@ -34,17 +33,10 @@ pub struct Detection {
 }
 
 /// Forms a mesh of `nodes` members and runs it until it is idle.
-///
-/// # Panics
-/// Panics if the mesh does not form in time.
 pub fn formed(seed: u64, nodes: u64, loss: f64) -> World {
     formed_with(MembershipSettings::default(), seed, nodes, loss)
 }
 
-/// Like [`formed`], with custom settings.
-///
-/// # Panics
-/// Panics if the mesh does not form in time.
 pub fn formed_with(settings: MembershipSettings, seed: u64, nodes: u64, loss: f64) -> World {
     let mut world = World::new(seed);
     world.settings = settings;
@@ -64,9 +56,6 @@ pub fn acquainted(seed: u64, nodes: u64) -> World {
 }
 
 /// Starts `nodes` nodes at once and returns the time until all have each other's metadata.
-///
-/// # Panics
-/// Panics if the mesh does not form in time.
 pub fn storm(world: &mut World, nodes: u64) -> Millis {
     world.start_all(nodes);
     world.run_until(FORMING_MAX, "forming", World::is_complete)
@@ -84,10 +73,8 @@ pub fn down_verdicts(world: &World) -> Vec<(Millis, NodeId)> {
         .collect()
 }
 
-/// Kills a member, waits until all others have declared it down, and restarts it.
-///
-/// # Panics
-/// Panics if detection takes longer than `limit`, or if another member is declared down.
+/// Kills a member, waits until all others have declared it down, and restarts it. Panics if that takes longer than
+/// `limit`, or if another member is declared down.
 pub fn detection(
     world: &mut World,
     node: u64,
@@ -118,12 +105,9 @@ pub fn detection(
     Detection { first, everywhere }
 }
 
-/// The length and the frequency of pauses.
 #[derive(Debug, Clone, Copy)]
 pub struct Pauses {
-    /// The shortest pause.
     pub shortest: Millis,
-    /// The longest pause.
     pub longest: Millis,
     /// The interval between the starts of two pauses.
     pub every: Millis,

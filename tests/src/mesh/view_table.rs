@@ -42,7 +42,6 @@ impl ViewTable {
         }
     }
 
-    /// Updates the table from an event of `observer`.
     pub(super) fn observe(&mut self, observer: NodeId, event: &MeshEvent) {
         match *event {
             MeshEvent::Changed {

@@ -18,7 +18,6 @@ use riftmesh_transport::relayed::{self, RelayRoute};
 
 use super::view_table::ViewTable;
 
-/// Messages kept in [`World::recent_messages`].
 const RECENT_MESSAGES_MAX: usize = 200;
 
 /// The time after which a node abandons an unresponsive relay.
@@ -68,7 +67,6 @@ struct Process {
 
 /// A simulated mesh: the agents and their event queue.
 pub struct World {
-    /// The virtual clock.
     pub now: Millis,
     /// The settings for agents that start from now on.
     pub settings: MembershipSettings,
@@ -76,7 +74,6 @@ pub struct World {
     pub loss: f64,
     /// The total bytes sent, including calls.
     pub bytes: u64,
-    /// The number of datagrams sent.
     pub datagrams: u64,
     /// True if the host of a dead process reports its port as closed.
     pub hosts_report_closed_ports: bool,
@@ -101,12 +98,10 @@ pub struct World {
     transcript: Option<String>,
 }
 
-/// Returns the default address of a node.
 pub fn address(node: u64) -> SocketAddr {
     ([10, 0, (node >> 8) as u8, node as u8], 7_000).into()
 }
 
-/// Returns the metadata that a simulated node gossips.
 pub fn metadata(node: u64) -> NodeMetadata {
     NodeMetadata {
         name: format!("node-{node}"),
@@ -142,7 +137,6 @@ impl World {
         }
     }
 
-    /// Starts recording the agents' effects.
     pub fn record(&mut self) {
         self.transcript = Some(String::new());
     }
@@ -160,7 +154,6 @@ impl World {
         self.transcript.take().unwrap_or_default()
     }
 
-    /// Resumes recording, appending to `so_far`.
     pub fn resume_recording(&mut self, so_far: String) {
         self.transcript = Some(so_far);
     }
@@ -204,7 +197,6 @@ impl World {
         self.start(node, generation, relayed::nowhere(NodeId(node)));
     }
 
-    /// Returns the relay of a hidden node.
     pub fn relay_of(&self, node: u64) -> Option<u64> {
         self.relays
             .get(&NodeId(node))
@@ -240,7 +232,6 @@ impl World {
         }
     }
 
-    /// Starts the nodes 1 to `count`.
     pub fn start_all(&mut self, count: u64) {
         for node in 1..=count {
             self.start(node, 1, address(node));
@@ -323,7 +314,6 @@ impl World {
         process.is_some_and(|process| process.identity.generation == generation)
     }
 
-    /// True if the node is frozen now.
     pub fn is_paused(&self, node: u64) -> bool {
         let process = self.processes.get(&NodeId(node));
         process.is_some_and(|process| process.paused_until > self.now)
@@ -338,7 +328,6 @@ impl World {
         })
     }
 
-    /// Gives a running node an input.
     pub fn input(&mut self, node: u64, input: Input) {
         if let Some(process) = self.processes.get_mut(&NodeId(node)) {
             let effects = process.agent.step(self.now, input);
@@ -346,15 +335,10 @@ impl World {
         }
     }
 
-    /// Returns a running node's agent.
-    ///
-    /// # Panics
-    /// Panics if the node is not running.
     pub fn agent(&self, node: u64) -> &Agent {
         &self.processes[&NodeId(node)].agent
     }
 
-    /// Advances the simulation by `length`.
     pub fn run(&mut self, length: Millis) {
         let end = self.now + length;
         while let Some(Reverse(event)) = self.queue.peek()
@@ -369,10 +353,7 @@ impl World {
         self.now = end;
     }
 
-    /// Runs until `done` is true and returns the elapsed time.
-    ///
-    /// # Panics
-    /// Panics if `limit` is reached first.
+    /// Runs until `done` is true and returns the elapsed time. Panics if `limit` is reached first.
     pub fn run_until(&mut self, limit: Millis, what: &str, done: impl Fn(&Self) -> bool) -> Millis {
         let start = self.now;
         while !done(self) {
