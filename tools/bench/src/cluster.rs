@@ -30,7 +30,6 @@ use tokio_util::sync::CancellationToken;
 use crate::Plan;
 use crate::servers::{Servers, free_ports, until};
 
-/// The task that the workers offer.
 pub const TASK: &str = "empty";
 /// The agents that start together. They share one thread, on which more handshakes would time out and be repeated.
 const STARTING_MAX: u16 = 40;

@@ -21,7 +21,6 @@ pub const PAYLOAD: &str = r#"{"picture":"0123456789abcdef0123456789abcdef.jpeg",
 /// The most jobs that are submitted and have not run.
 const AHEAD: usize = 4_096;
 
-/// The counts that submitters and workers share.
 pub struct Flow {
     room: Semaphore,
     submitted: AtomicU64,
@@ -132,7 +131,7 @@ impl QueueLoad {
     }
 }
 
-/// Returns the processor time of this program, which takes it from the servers.
+/// Returns this program's processor time, which is time that the servers cannot use.
 fn own_seconds() -> f64 {
     let used = clock_gettime(ClockId::ProcessCPUTime);
     used.tv_sec as f64 + used.tv_nsec as f64 / 1e9

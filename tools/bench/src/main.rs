@@ -20,7 +20,6 @@ use clap::{Parser, ValueEnum};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Measured values by name.
 type Figures = BTreeMap<&'static str, f64>;
 
 /// Measure the queue of three real voters beside NATS JetStream and RabbitMQ

@@ -74,7 +74,7 @@ async fn create(port: u16, what: &str, request: &Value) -> anyhow::Result<u16> {
 struct Connection {
     socket: BufReader<TcpStream>,
     inbox: String,
-    /// It is sent when there is nothing left to read.
+    /// Buffered output, which is sent when there is nothing left to read.
     unsent: String,
 }
 

@@ -115,7 +115,7 @@ fn long(bytes: &[u8]) -> Vec<u8> {
 
 struct Connection {
     socket: BufReader<TcpStream>,
-    /// It is sent when there is nothing left to read.
+    /// Buffered output, which is sent when there is nothing left to read.
     unsent: Vec<u8>,
 }
 

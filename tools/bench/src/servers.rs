@@ -18,7 +18,6 @@ const START_MAX: Duration = Duration::from_secs(120);
 #[derive(Default)]
 pub struct Servers(Vec<Child>);
 
-/// The resources that one server has taken.
 #[derive(Clone, Copy, Default)]
 pub struct ServerUsage {
     pub processor_seconds: f64,
@@ -88,7 +87,6 @@ pub fn free_ports(count: usize) -> Vec<u16> {
         .collect()
 }
 
-/// Repeats `attempt` until it succeeds.
 pub async fn until<T>(
     what: &str,
     attempt: impl AsyncFn() -> anyhow::Result<T>,

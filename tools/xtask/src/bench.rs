@@ -9,13 +9,13 @@ use serde_json::{Map, Value};
 
 use crate::shell;
 
-/// The results file, relative to the repository root.
 pub const HISTORY: &str = "tools/bench/history.ndjson";
 
 /// The benchmark of the queue, which is a program of its own.
 const QUEUE: &str = "bench/queue";
 
-/// The benchmarks; the others are named `folder/example`. Each prints one result per line, as JSON or as plain text.
+/// The benchmarks. All but [`QUEUE`] are named `folder/example`. Each prints one result per line, as JSON or as plain
+/// text.
 const PROGRAMS: &[&str] = &[
     "rules/playouts",
     "tests/mesh_simulation",
@@ -39,9 +39,6 @@ pub struct BenchArguments {
 }
 
 /// Runs the programs in release mode and appends what they print.
-///
-/// # Errors
-/// When a program is missing or fails, prints nothing, or the history cannot be written.
 pub fn run(root: &Path, arguments: &BenchArguments) -> anyhow::Result<()> {
     let date = match &arguments.date {
         Some(date) => date.clone(),
@@ -78,7 +75,6 @@ fn today(root: &Path) -> anyhow::Result<String> {
         .map_err(|problem| anyhow::anyhow!("`date` said `{}`: {problem}", date.trim()))
 }
 
-/// Date, revision and machine of this run.
 fn labels(root: &Path, date: &str) -> anyhow::Result<Map<String, Value>> {
     let revision = shell::capture(root, "git", &["rev-parse", "--short=12", "HEAD"])?;
     let changes = shell::capture(root, "git", &["status", "--porcelain"])?;
@@ -172,7 +168,6 @@ mod tests {
         assert_eq!(values[1]["text"], "8 clients: 900/s");
     }
 
-    /// A program that prints nothing is an error and not an empty record.
     #[test]
     fn empty_output_and_invalid_date_are_errors() {
         assert!(label("\n", "x", &Map::new()).is_err());

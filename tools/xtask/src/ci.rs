@@ -18,9 +18,6 @@ const LINT_VARIABLES: &[(&str, &str)] = &[
 ];
 
 /// Runs every check and stops at the first that fails.
-///
-/// # Errors
-/// Names the check that failed, or the tool that is missing and how to install it.
 pub fn run(root: &Path) -> anyhow::Result<()> {
     step("format");
     let setup = "install it with `rustup component add rustfmt`";
@@ -48,9 +45,6 @@ pub fn run(root: &Path) -> anyhow::Result<()> {
 }
 
 /// Runs clippy and rustdoc with the comma-separated `features`, and with warnings denied.
-///
-/// # Errors
-/// Names the missing tool or the failed check.
 pub fn lint(root: &Path, features: &str) -> anyhow::Result<()> {
     step("clippy");
     let setup = "install it with `rustup component add clippy`";

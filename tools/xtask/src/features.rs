@@ -21,9 +21,6 @@ const GPU_FEATURES: [(&str, &str); 4] = [
 ];
 
 /// Checks that CPU builds do not compile burn, and that GPU builds have all of [`GPU_FEATURES`].
-///
-/// # Errors
-/// Fails if either check fails, or if cargo cannot resolve the packages.
 pub fn run(root: &Path) -> anyhow::Result<()> {
     let burn = burn_packages(&resolved(root, &[])?);
     ensure!(

@@ -16,9 +16,6 @@ pub struct NetnsArguments {
 }
 
 /// Runs both tests. Prints a notice and succeeds if this machine does not support namespaces.
-///
-/// # Errors
-/// Fails if a binary is missing or a test fails.
 pub fn run(root: &Path, arguments: &NetnsArguments) -> anyhow::Result<()> {
     if let Some(reason) = missing(root) {
         eprintln!("SKIPPED: no nodes in network namespaces: {reason}");

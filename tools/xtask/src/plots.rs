@@ -7,15 +7,12 @@ use anyhow::{Context, ensure};
 use plotters::prelude::*;
 use serde_json::{Map, Value};
 
-/// The output directory, relative to the repository root.
 const MESH: &str = "docs/reference/mesh";
 /// The width and height of a plot, in pixels.
 const SIZE: (u32, u32) = (860, 420);
 
-/// The figures of one record.
 type Figures = Map<String, Value>;
 
-/// A named line through points.
 struct Line {
     name: String,
     points: Vec<(f64, f64)>,
@@ -30,10 +27,6 @@ struct Plot {
     lines: Vec<Line>,
 }
 
-/// Writes all plots.
-///
-/// # Errors
-/// Fails if the history is unreadable or lacks results, or if a plot cannot be written.
 pub fn run(root: &Path) -> anyhow::Result<()> {
     let path = root.join(crate::bench::HISTORY);
     let text = std::fs::read_to_string(&path)
@@ -225,7 +218,6 @@ mod tests {
 {"program":"raft/voters","figures":{"experiment":"idle","nodes":36,"bytes_per_second_per_node":5}}
 {"program":"tests/mesh_simulation","figures":{"experiment":"idle","nodes":36,"bytes_per_second_per_node":67}}"#;
 
-    /// Only the newest mesh result for each size is plotted.
     #[test]
     fn the_newest_figures_are_drawn() {
         let figures = newest(HISTORY).unwrap();
@@ -237,7 +229,6 @@ mod tests {
         assert!(!svg.contains("NaN") && !svg.contains("inf"));
     }
 
-    /// Missing data is an error that names the benchmark to run.
     #[test]
     fn missing_data_is_an_error() {
         for plot in mesh(&[]) {

@@ -24,9 +24,6 @@ fn command(root: &Path, program: &str, arguments: &[&str]) -> Command {
 }
 
 /// Runs `program` with inherited output. `setup` is the hint to show if it cannot be started.
-///
-/// # Errors
-/// Fails if the program cannot be started or exits with an error.
 pub fn run(
     root: &Path,
     program: &str,
@@ -47,9 +44,6 @@ pub fn run(
 }
 
 /// Runs `program` and returns its stdout. Its stderr is inherited.
-///
-/// # Errors
-/// Fails like [`run`], or if the output is not UTF-8.
 pub fn capture(root: &Path, program: &str, arguments: &[&str]) -> anyhow::Result<String> {
     let line = format!("{program} {}", arguments.join(" "));
     let output = command(root, program, arguments)

@@ -38,10 +38,6 @@ pub struct SoakArguments {
     twice: bool,
 }
 
-/// Runs a soak test, printing progress and a summary.
-///
-/// # Errors
-/// Fails if the test fails or does not build.
 pub fn run(root: &Path, arguments: &SoakArguments) -> anyhow::Result<()> {
     match arguments.subject {
         Subject::Sim => simulate(root, arguments),
@@ -87,9 +83,6 @@ fn simulate(root: &Path, arguments: &SoakArguments) -> anyhow::Result<()> {
 
 /// Checks that the tests detect each deliberate bug. The Raft bugs need the feature `mutants`. The state machine bugs
 /// are always compiled into `log_world`.
-///
-/// # Errors
-/// Fails if a bug goes undetected or the tests do not build.
 pub fn mutants(root: &Path) -> anyhow::Result<()> {
     let package = ["test", "--locked", "-p", "riftmesh-tests"];
     let log_world = ["--lib", "planted_bugs_are_found"];

@@ -97,7 +97,7 @@ pub fn build(root: &Path, only_native: bool) -> anyhow::Result<Vec<PathBuf>> {
 pub struct LinuxBinary {
     pub bytes: Vec<u8>,
     pub architecture: Architecture,
-    /// The oldest glibc with which it runs is 2.this.
+    /// The binary needs at least glibc `2.{glibc_minor}`.
     pub glibc_minor: u32,
 }
 

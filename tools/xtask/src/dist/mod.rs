@@ -32,7 +32,6 @@ pub struct DistArguments {
     out: PathBuf,
 }
 
-/// The things that all packages share.
 struct Release<'a> {
     root: &'a Path,
     out: PathBuf,
@@ -42,10 +41,6 @@ struct Release<'a> {
     help: PackageTree,
 }
 
-/// Builds and packs.
-///
-/// # Errors
-/// Names the tool that is missing or has failed.
 pub fn run(root: &Path, arguments: &DistArguments) -> anyhow::Result<()> {
     anyhow::ensure!(
         shell::succeeds("dpkg-deb", &["--version"]),
@@ -101,7 +96,7 @@ fn help_files(root: &Path, program: &str) -> anyhow::Result<PackageTree> {
     Ok(tree)
 }
 
-/// Its top folder is laid out like `/usr/local`.
+/// Writes the tarball, whose top folder is laid out like `/usr/local`, and returns its name.
 fn tarball(release: &Release, binary: &LinuxBinary) -> anyhow::Result<String> {
     let mut tree = release.help.clone();
     tree.add_program("bin/riftmesh", binary.bytes.clone());

@@ -30,7 +30,6 @@ impl PackageTree {
         Ok(())
     }
 
-    /// Moves all files into a folder.
     pub fn below(self, folder: &str) -> Self {
         Self(
             self.0

@@ -53,10 +53,8 @@ pub struct GpuCheckArguments {
     minutes: u64,
 }
 
-/// Builds the binary with both kinds of GPU and runs the parts.
-///
-/// # Errors
-/// Names the parts that failed. Their files stay in `target/gpu-check/runs`.
+/// Builds the binary with both kinds of GPU and runs the parts. The files of parts that failed stay in
+/// `target/gpu-check/runs`.
 pub fn check(root: &Path, arguments: &GpuCheckArguments) -> anyhow::Result<()> {
     let binary = match &arguments.binary {
         Some(binary) => std::path::absolute(binary)?,

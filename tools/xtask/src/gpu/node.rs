@@ -17,14 +17,11 @@ use serde_json::Value;
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(4 * 3_600);
 const NODE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// The pause between two looks at a node.
 pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The binary, with a working directory and environment variables.
 #[derive(Clone)]
 pub struct Riftmesh {
     binary: PathBuf,
-    /// The working directory.
     pub folder: PathBuf,
     variables: Vec<(&'static str, OsString)>,
 }
@@ -47,7 +44,6 @@ impl Riftmesh {
         })
     }
 
-    /// Sets an environment variable.
     pub fn with(mut self, name: &'static str, value: impl Into<OsString>) -> Self {
         self.variables.push((name, value.into()));
         self

@@ -7,11 +7,9 @@ use anyhow::{Context, ensure};
 
 use crate::shell;
 
-/// The output directory, relative to the repository root.
 const FOLDER: &str = "target/gpu";
 /// The archive's top-level directory.
 const PACKAGE: &str = "riftmesh-gpu";
-/// The benchmark script, relative to the repository root.
 const SCRIPT: &str = "tools/bench/gpu.sh";
 /// The maximum archive size, because uploads to rented machines are often slow.
 const BYTES_MAX: u64 = 60 << 20;
@@ -25,9 +23,6 @@ pub struct GpuArguments {
 }
 
 /// Builds and packs, or with `--cpu` builds and measures.
-///
-/// # Errors
-/// The build fails, the archive is too large, or the measuring program finds something wrong.
 pub fn run(root: &Path, arguments: &GpuArguments) -> anyhow::Result<()> {
     let package = root.join(FOLDER).join(PACKAGE);
     fs::create_dir_all(&package).with_context(|| package.display().to_string())?;

@@ -41,10 +41,8 @@ impl DeviceReading {
     }
 }
 
-/// Runs `binary` for `time` from its first batch, in a new folder below `scratch`, and prints the figures.
-///
-/// # Errors
-/// Fails if the device is not busy or its batches are not full enough, or if no job ended or the network never changed.
+/// Runs `binary` for `time` from its first batch, in a new folder below `scratch`, and prints the figures. Fails if the
+/// device is not busy or its batches are not full enough, or if no job ended or the network never changed.
 pub fn run(binary: &Path, scratch: &Path, time: Duration) -> anyhow::Result<()> {
     let program = Riftmesh::new(binary, scratch.join("simulation"))?
         .with("RIFTMESH_SIMULATED_BATCH_TIME", BATCH_TIME);

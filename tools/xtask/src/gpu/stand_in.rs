@@ -35,7 +35,6 @@ const WEIGHT_BYTES: u64 = 4_000_000;
 /// The options of a node that is a whole cluster.
 const GPU_NODE: &str = "--bootstrap-expect 1 --slots 6 --gpu cuda:0";
 
-/// A fault that the stand-in can inject.
 #[derive(Clone, Copy)]
 struct DriverFault {
     name: &'static str,

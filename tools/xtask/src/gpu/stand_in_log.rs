@@ -53,7 +53,6 @@ pub struct DriverCalls {
 }
 
 impl DriverCalls {
-    /// Sums up `log`.
     pub fn parse(log: &str) -> Self {
         let mut calls = Self::default();
         // For each stream, the work since its last read, and the index of that read while nothing has followed it.

@@ -14,7 +14,8 @@ use serde_json::json;
 use self::networks::SiteNetwork;
 use self::toolchain::{MISSING, TARGET, WasmToolchain, build_folder};
 
-/// A file server sends no policy, so the page has that of `game/selfplay/src/routes/pages.rs` as far as a page can.
+/// A file server sends no content security policy, so the page itself carries as much of the policy in
+/// `game/selfplay/src/routes/pages.rs` as a page can.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
     base-uri 'none'; form-action 'none'; require-trusted-types-for 'script'";
 /// The description of a build, for the workers. It also lists the files that the next build may delete.
@@ -34,10 +35,6 @@ pub struct SiteArguments {
     out: Option<PathBuf>,
 }
 
-/// Builds the site.
-///
-/// # Errors
-/// Fails for a bad network, a folder that holds something else, or without a toolchain.
 pub fn run(root: &Path, arguments: &SiteArguments) -> anyhow::Result<()> {
     let out = arguments.out.clone().unwrap_or(root.join("target/site"));
     let networks = networks::read_all(&arguments.networks)?;
@@ -66,9 +63,6 @@ pub fn run(root: &Path, arguments: &SiteArguments) -> anyhow::Result<()> {
 }
 
 /// Builds the module and runs clippy on it. Without a toolchain, it reports that this was skipped.
-///
-/// # Errors
-/// Fails if either finds a fault.
 pub fn check(root: &Path) -> anyhow::Result<()> {
     let Some(toolchain) = WasmToolchain::find(root)? else {
         eprintln!("SKIPPED: the site's WebAssembly: {MISSING}");

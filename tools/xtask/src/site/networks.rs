@@ -15,10 +15,7 @@ pub struct SiteNetwork {
     pub weights: Vec<u8>,
 }
 
-/// Reads one network from each folder.
-///
-/// # Errors
-/// Fails if one is missing or damaged, or if two play the same configuration.
+/// Reads one network from each folder. No two may play the same configuration.
 pub fn read_all(folders: &[PathBuf]) -> anyhow::Result<Vec<SiteNetwork>> {
     let mut networks: Vec<SiteNetwork> = Vec::new();
     for folder in folders {

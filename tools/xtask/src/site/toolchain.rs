@@ -22,9 +22,6 @@ pub struct WasmToolchain {
 impl WasmToolchain {
     /// Returns the toolchain in use if it has the target, or else conda-forge's, which is installed once. Returns
     /// `None` if that needs micromamba and there is none.
-    ///
-    /// # Errors
-    /// Fails if the installation does.
     pub fn find(root: &Path) -> anyhow::Result<Option<Self>> {
         let libraries = ["--print", "target-libdir", "--target", TARGET];
         if Path::new(shell::capture(root, "rustc", &libraries)?.trim()).is_dir() {
@@ -54,9 +51,6 @@ impl WasmToolchain {
     }
 
     /// Runs cargo's `command` on the site's module. It builds in [`build_folder`].
-    ///
-    /// # Errors
-    /// Fails if cargo does.
     pub fn cargo(&self, root: &Path, command: &str, options: &[&str]) -> anyhow::Result<()> {
         let module =
             format!("{command} --locked --package riftmesh-site --target {TARGET} --profile site");
@@ -81,7 +75,7 @@ impl WasmToolchain {
     }
 }
 
-/// A folder of its own, because two versions of Rust would replace each other's build scripts.
+/// WebAssembly is built in a folder of its own, because two versions of Rust would replace each other's build scripts.
 pub fn build_folder(root: &Path) -> PathBuf {
     root.join("target/wasm")
 }

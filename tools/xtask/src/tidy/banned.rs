@@ -169,7 +169,6 @@ fn text_finding(line: &str, rust: bool) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// Every ban fires on its own code in a place it covers.
     #[test]
     fn every_ban_fires() {
         for ban in BANS {

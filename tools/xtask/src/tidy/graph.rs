@@ -245,7 +245,6 @@ mod tests {
         );
     }
 
-    /// Dependencies for one platform are checked like any others.
     #[test]
     fn a_dependency_of_one_target_is_found() {
         let manifest = "[target.'cfg(unix)'.dependencies]\nriftmesh-raft = \"1\"\nrustix = \"1\"";

@@ -40,7 +40,6 @@ const ROOT: &[&str] = &[
 /// Prefixes of home directories.
 const MACHINE: &[&str] = &["/home/", "/root/", "/Users/", "C:\\Users\\"];
 
-/// Reports entries at the root that are not in [`ROOT`].
 pub fn root_entries(tree: &SourceTree) -> Vec<Finding> {
     let entries: BTreeSet<_> = tree
         .files
@@ -57,7 +56,6 @@ pub fn root_entries(tree: &SourceTree) -> Vec<Finding> {
         .collect()
 }
 
-/// Reports absolute paths into a developer's home directory.
 pub fn machine_paths(tree: &SourceTree) -> Vec<Finding> {
     let mut findings = Vec::new();
     // Skip this file, which lists the prefixes.

@@ -23,7 +23,6 @@ enum Severity {
     Error,
 }
 
-/// A place that breaks a rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Finding {
     severity: Severity,
@@ -65,7 +64,6 @@ impl fmt::Display for Finding {
     }
 }
 
-/// A rule returns all of its violations in the tree.
 type Rule = fn(&SourceTree) -> Vec<Finding>;
 
 const RULES: &[Rule] = &[
@@ -84,9 +82,6 @@ const RULES: &[Rule] = &[
 ];
 
 /// Checks the tree at `root`, printing every finding.
-///
-/// # Errors
-/// When the tree cannot be read, a Rust file cannot be tokenised, or a finding is an error.
 pub fn run(root: &Path) -> anyhow::Result<()> {
     let tree = SourceTree::read(root)?;
     let mut findings: Vec<_> = RULES.iter().flat_map(|rule| rule(&tree)).collect();

@@ -9,7 +9,6 @@ const FILE_LINES_AIM: usize = 400;
 const FUNCTION_LINES_AIM: usize = 70;
 const COMMENT_COLUMNS_MAX: usize = 120;
 
-/// Reports Rust files that are too long.
 pub fn file_length(tree: &SourceTree) -> Vec<Finding> {
     let advice = "split it by subject; tests move to a sibling file first";
     tree.rust()
@@ -27,7 +26,6 @@ pub fn file_length(tree: &SourceTree) -> Vec<Finding> {
         .collect()
 }
 
-/// Warns about functions that are too long.
 pub fn function_length(tree: &SourceTree) -> Vec<Finding> {
     let mut findings = Vec::new();
     for file in tree.rust() {

@@ -2,7 +2,6 @@
 
 use proc_macro2::{Delimiter, Group, TokenStream, TokenTree};
 
-/// One token of a source file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceToken {
     /// The token's text. Every literal becomes the single character `"`, so that string contents match no rule.
@@ -12,9 +11,6 @@ pub struct SourceToken {
 }
 
 /// Returns the tokens of `source`, without the bodies of `#[cfg(test)]` items.
-///
-/// # Errors
-/// Names the line that cannot be tokenised.
 pub fn tokens(source: &str) -> Result<Vec<SourceToken>, String> {
     let stream: TokenStream = source.parse().map_err(|error: proc_macro2::LexError| {
         format!("line {}: {error}", error.span().start().line)

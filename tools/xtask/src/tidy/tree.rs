@@ -5,7 +5,6 @@ use std::path::Path;
 use super::tokens::{SourceToken, tokens};
 use crate::shell;
 
-/// One tracked file.
 pub struct SourceFile {
     /// Relative to the root, with `/`.
     pub path: String,
@@ -37,10 +36,6 @@ pub struct SourceTree {
 }
 
 impl SourceTree {
-    /// Reads the tree at `root`.
-    ///
-    /// # Errors
-    /// Fails if git cannot list the files, or if a Rust file cannot be tokenised.
     pub fn read(root: &Path) -> anyhow::Result<Self> {
         let listing = [
             "ls-files",
@@ -65,9 +60,6 @@ impl SourceTree {
     }
 
     /// Builds a tree from `(path, text)` pairs.
-    ///
-    /// # Errors
-    /// Names the Rust file that cannot be tokenised.
     pub fn new(files: Vec<(String, String)>) -> Result<Self, String> {
         let mut files = files
             .into_iter()
