@@ -16,14 +16,13 @@ use crate::reply::{Refusal, Reply};
 use crate::state::{ApplyContext, State};
 
 impl State {
-    /// Applies the entry at `index`. Returns one reply per command, in order, and the effects.
+    /// Returns one reply per command, in order, and the effects.
     ///
     /// Cluster time first advances to the batch's time, and all deadlines that have passed take effect. After the last
     /// command a preemption may be requested. A refused command changes only the client table.
     ///
-    /// # Panics
-    /// If the index does not increase, or the batch raises the level beyond this build's, because this replica would
-    /// diverge from the others. Call [`State::check`] first to detect the latter.
+    /// Panics if the index does not increase, or the batch raises the level beyond this build's, because this replica
+    /// would diverge from the others. Call [`State::check`] first to detect the latter.
     pub fn apply(&mut self, index: LogIndex, batch: &Batch) -> (Vec<Reply>, Vec<Effect>) {
         assert!(
             index > self.head.applied,

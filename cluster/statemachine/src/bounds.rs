@@ -15,19 +15,15 @@ pub const NODES_MAX_BELOW_LEVEL_9: usize = 1_024;
 pub const JOBS_LIVE_MAX_BELOW_LEVEL_9: usize = 200_000;
 /// Waiting this long is worth one step of priority.
 pub const AGE_PER_PRIORITY: Millis = Millis(10_000);
-/// A refused submission may be repeated after this time.
 pub const RETRY_AFTER: Millis = Millis(5_000);
 /// The maximum number of slots that a session offers or a job needs.
 pub const SLOTS_MAX: u16 = 1_024;
 /// The maximum number of dependencies of a job.
 pub const AFTER_MAX: usize = 64;
-/// The maximum number of outputs of a job.
 pub const OUTPUTS_MAX: usize = 64;
 /// The maximum length of a unique key, a network shape, an address, or the name of a lock or setting.
 pub const NAME_BYTES_MAX: usize = 256;
-/// The maximum number of attempts in a retry policy.
 pub const ATTEMPTS_MAX: u32 = 1_000;
-/// The maximum number of recorded holders of a blob.
 pub const HOLDERS_MAX: usize = 64;
 /// The number of stores that should hold each file.
 pub const COPIES: usize = 2;
@@ -55,7 +51,6 @@ pub const CREDIT_MAX: Millis = Millis::from_secs(120);
 pub const QUOTAS_MAX: usize = 64;
 /// The maximum number of attempts in one report of processor time. A worker may hold more jobs than slots.
 pub const REPORTED_ATTEMPTS_MAX: usize = 16_384;
-/// The number of recent attempts that are kept per job.
 pub const ATTEMPTS_KEPT: usize = 8;
 /// The maximum length of an attempt's error. The job's note holds the last error and may be longer.
 pub const ATTEMPT_ERROR_BYTES_MAX: usize = 200;
@@ -63,7 +58,6 @@ pub const ATTEMPT_ERROR_BYTES_MAX: usize = 200;
 pub const ATTEMPT_ERRORS_BYTES_MAX: u64 = 8 << 20;
 /// The delay of a returned job that no other node can run. It doubles with each consecutive return.
 pub const RETURN_BACKOFF: Millis = Millis(2_000);
-/// The maximum delay of a returned job.
 pub const RETURN_BACKOFF_MAX: Millis = Millis(240_000);
 /// The maximum time that a ready job waits for a node on which it has had no fault.
 pub const PREFER_OTHERS_MAX: Millis = Millis(60_000);
@@ -73,15 +67,11 @@ pub const SKIPPED_JOBS_MAX: usize = 32;
 pub const FAULTS_BEFORE_COOLDOWN: usize = 5;
 /// The length of a node's cooldown, after which it gets one trial job.
 pub const NODE_COOLDOWN: Millis = Millis(600_000);
-/// Shortest time limit of a job.
 pub const TIME_LIMIT_MIN: Millis = Millis(1_000);
-/// Longest time limit of a job.
 pub const TIME_LIMIT_MAX: Millis = Millis::from_secs(365 * 24 * 3_600);
 /// The maximum number of marks that map cluster time to wall-clock time.
 pub const DATE_MARKS_MAX: usize = 1_024;
-/// Jobs in one batch of the archive.
 pub const ARCHIVE_BATCH_JOBS: usize = 1_024;
-/// The same below level 9.
 pub const ARCHIVE_BATCH_JOBS_BELOW_LEVEL_9: usize = 256;
 /// A batch of the archive is closed when its jobs' payloads, keys and outputs have this many bytes.
 pub const ARCHIVE_BATCH_BYTES: u64 = 1 << 20;
@@ -102,54 +92,39 @@ pub const TENANTS_MAX: usize = 256;
 /// The maximum number of classes (kind, slots, device, memory, labels, tenant) among unfinished jobs. Jobs with default
 /// terms are exempt. A claim examines the first job of each class, so this bounds its cost.
 pub const CLASSES_MAX: usize = 1_024;
-/// Largest weight of a tenant.
 pub const WEIGHT_MAX: u16 = 1_000;
 /// The shortest period of a recurring job.
 pub const EVERY_MIN: Millis = Millis(1_000);
-/// The maximum number of locks held at once.
 pub const LOCKS_MAX: usize = 1_024;
 /// The shortest time to live of a lock. It spans several entries of a busy leader.
 pub const LOCK_TTL_MIN: Millis = Millis(1_000);
-/// Longest time a lock is held for without being renewed.
 pub const LOCK_TTL_MAX: Millis = Millis(24 * 3_600_000);
-/// The maximum number of settings.
 pub const SETTINGS_MAX: usize = 1_024;
-/// The maximum length of a setting's value.
 pub const SETTING_BYTES_MAX: usize = 4 << 10;
-/// Changes of settings kept in the history.
 pub const SETTING_CHANGES_KEPT: usize = 1_024;
 
-/// The maximum number of stored join tokens.
 pub const TOKENS_MAX: usize = 256;
-/// The maximum number of nodes that one join token admits.
 pub const TOKEN_USES_MAX: u32 = 1_000;
-/// The maximum lifetime of a join token.
 pub const TOKEN_LIFETIME_MAX: Millis = Millis::from_secs(30 * 24 * 3_600);
 /// The maximum number of recorded certificates below level 9.
 pub const CERTIFICATES_MAX: usize = 4_096;
 /// The maximum number of forgotten nodes whose certificates are remembered in short.
 pub const FORGOTTEN_MAX: usize = 32_768;
-/// The maximum number of revoked nodes.
 pub const REVOCATIONS_MAX: usize = 4_096;
 
-/// The maximum length of a certificate authority's certificate.
 pub const AUTHORITY_BYTES_MAX: usize = 4 << 10;
-/// The longest grace period of a drain.
 pub const DRAIN_GRACE_MAX: Millis = Millis::from_secs(30 * 24 * 3_600);
 
 /// The maximum number of parts of a task's input folder.
 pub const INPUTS_MAX: usize = 64;
 /// The time for which a task's results stay, unless its submission names another.
 pub const KEEP_DEFAULT: Millis = Millis::from_secs(7 * 24 * 3_600);
-/// The shortest time for which a task's results stay.
 pub const KEEP_MIN: Millis = Millis(1_000);
-/// The longest time for which a task's results stay.
 pub const KEEP_MAX: Millis = Millis::from_secs(365 * 24 * 3_600);
 /// The maximum length of a task's result or error.
 pub const RESULT_BYTES_MAX: usize = 4 << 10;
 /// The maximum length of a log that is kept in the state.
 pub const LOG_TEXT_BYTES_MAX: usize = 2 << 10;
-/// The maximum number of members of an array.
 pub const MEMBERS_MAX: u32 = 10_000_000;
 /// The most jobs that one claim is granted beyond its slots.
 pub const AHEAD_JOBS_MAX: u16 = 192;
@@ -160,7 +135,6 @@ pub const EXCHANGE_BYTES: usize = 256 << 10;
 pub const ARRAY_FAILS_MAX: u32 = 100_000;
 /// The shortest turn of an array, after which it goes behind the jobs of its priority that have come since.
 pub const ARRAY_TURN_MIN: Millis = Millis(1_000);
-/// The longest turn of an array.
 pub const ARRAY_TURN_MAX: Millis = Millis(60_000);
 /// An array's results are not worth a file up to this size.
 pub const UNPAGED_BYTES_MIN: u64 = 16 << 10;
@@ -168,11 +142,11 @@ pub const UNPAGED_BYTES_MIN: u64 = 16 << 10;
 pub const UNPAGED_BYTES_MAX: u64 = 8 << 20;
 /// The number of deleted and expired tasks that are remembered.
 pub const REMOVED_TASKS_KEPT: usize = 10_000;
-/// The same at level 9.
+/// Takes the place of [`REMOVED_TASKS_KEPT`] at level 9.
 pub const DELETED_TASKS_KEPT: usize = 1_024;
 /// The room in the state for all tasks, with their results. It is half of the largest snapshot.
 pub const TASK_ROOM_BYTES: u64 = 128 << 20;
-/// The same at level 9, which deletes finished tasks early beyond it.
+/// Takes the place of [`TASK_ROOM_BYTES`] at level 9, which deletes finished tasks early beyond it.
 pub const KEPT_BYTES_MAX: u64 = 64 << 20;
 /// The time for which an upload waits for the job that will name it.
 pub const UPLOAD_LEASE: Millis = Millis::from_secs(24 * 3_600);
@@ -180,29 +154,24 @@ pub const UPLOAD_LEASE: Millis = Millis::from_secs(24 * 3_600);
 pub const GAME_FILES_MAX: usize = 32_768;
 /// The maximum number of tenants' files.
 pub const UPLOADS_MAX: usize = 250_000;
-/// The maximum number of pieces in a folder.
 pub const FOLDER_PARTS_MAX: usize = 4_096;
 /// The time for which a task rests on a node after `FAULTS_BEFORE_COOLDOWN` faults in a row.
 pub const TASK_REST: Millis = Millis(60_000);
 
-/// The caps of the maps in the state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bounds {
     /// The maximum number of nodes in the roster, and therefore of sessions.
     pub nodes_max: usize,
     /// The number of clients whose last reply is kept. The least recently active client is evicted first.
     pub clients_max: usize,
-    /// The maximum number of unfinished jobs.
     pub jobs_live_max: usize,
     /// The maximum estimated size of all unfinished jobs.
     pub jobs_live_bytes_max: u64,
-    /// The number of finished jobs kept for queries.
     pub jobs_finished_kept: usize,
     /// The maximum estimated size of the finished jobs that are kept.
     pub jobs_finished_bytes_kept: u64,
     /// The number of losses after which a job is quarantined.
     pub losses_max: u32,
-    /// The maximum number of configurations.
     pub configurations_max: usize,
     /// The number of segments listed per configuration below level 10. The totals still count the older ones.
     pub segments_kept: usize,

@@ -17,7 +17,6 @@ pub(crate) fn token_position(token: FencingToken) -> impl Display {
     TokenPosition(token)
 }
 
-/// Returns a short hash, or `none`.
 pub(crate) fn short(hash: Option<BlobHash>) -> String {
     hash.map_or_else(|| "none".to_owned(), |hash| hash.short())
 }

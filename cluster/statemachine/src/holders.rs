@@ -21,7 +21,6 @@ impl State {
         }
     }
 
-    /// Returns the nodes known to have a file.
     pub fn holders(&self, blob: BlobHash) -> Vec<NodeId> {
         match self.has_level_9() {
             true => self
@@ -77,7 +76,7 @@ impl State {
         )
     }
 
-    /// Lists a holder of a file. Returns false if the file is unknown.
+    /// Returns false if the file is unknown.
     pub(crate) fn list_holder(&mut self, blob: BlobHash, node: NodeId) -> bool {
         match self.has_level_9() {
             true => self.files.add_holder(blob, node),

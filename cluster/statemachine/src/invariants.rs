@@ -22,217 +22,131 @@ mod services;
 /// A broken invariant. It indicates a bug or a damaged snapshot, never a client's mistake.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
-    /// A leased job's session does not exist or does not list the job.
     #[error("{job} is leased to {session}, which does not hold it")]
-    LeaseNotHeld {
-        /// The job's id.
-        job: JobId,
-        /// The session of its lease.
-        session: SessionId,
-    },
-    /// A session lists a job that is not leased to it.
+    LeaseNotHeld { job: JobId, session: SessionId },
     #[error("{session} holds {job} without a lease")]
-    HeldWithoutLease {
-        /// The id of the worker's session.
-        session: SessionId,
-        /// The job's id.
-        job: JobId,
-    },
-    /// A session's reserved slots differ from the needs of its jobs, or exceed its offer.
+    HeldWithoutLease { session: SessionId, job: JobId },
     #[error("{session} has {reserved} slots reserved; its jobs need {needed} of {offered}")]
     Reservation {
-        /// The id of the worker's session.
         session: SessionId,
-        /// The number of reserved slots.
         reserved: u16,
-        /// The number of slots its jobs need.
         needed: u32,
-        /// The number of slots it offers.
         offered: u16,
     },
     /// A session's CUDA device is missing, overcommitted or wrongly accounted for.
     #[error("{session} has given its device to {jobs} jobs")]
-    Device {
-        /// The id of the worker's session.
-        session: SessionId,
-        /// The number of jobs that use the device.
-        jobs: usize,
-    },
-    /// A token belongs to an entry that has not been applied.
+    Device { session: SessionId, jobs: usize },
     #[error("{job} has token {token}, later than entry {applied}")]
     TokenFromFuture {
-        /// The job's id.
         job: JobId,
-        /// The holder's fencing token.
         token: FencingToken,
-        /// The last entry.
         applied: LogIndex,
     },
     /// Two jobs have the same token, or a lease's token is not the job's latest.
     #[error("token {token} of {job} is not its own last one")]
-    TokenReused {
-        /// The job's id.
-        job: JobId,
-        /// The holder's fencing token.
-        token: FencingToken,
-    },
-    /// The queue's indexes do not match its jobs.
+    TokenReused { job: JobId, token: FencingToken },
     #[error("the queue's indexes do not match its jobs")]
     QueueIndex,
-    /// Two unfinished jobs have the same unique key.
     #[error("two live jobs have the unique key `{0}`")]
     UniqueKey(String),
-    /// The list of finished jobs differs from the jobs that are finished.
     #[error("{0} is finished and not listed as finished, or the reverse")]
     FinishedRing(JobId),
-    /// A job's state contradicts the states of its dependencies.
     #[error("{0} is in the wrong state for the jobs it waits for")]
     Dependency(JobId),
-    /// A job is still delayed after its delay has ended.
     #[error("{0} is delayed until a time in the past")]
     Overdue(JobId),
-    /// A job is still being cancelled after the grace period.
     #[error("{0} was cancelled longer ago than its holder may take to answer")]
     CancelledTooLong(JobId),
-    /// An unfinished job has used up its attempts or losses.
     #[error("{0} has used up its attempts or losses and is alive")]
     Exhausted(JobId),
     /// A job, session or model has a number that has not been assigned yet.
     #[error("{0} was never given out")]
     UnknownId(String),
-    /// A session and its node's roster entry do not refer to each other.
     #[error("{session} and node {node} do not name each other")]
-    SessionNode {
-        /// The id of the worker's session.
-        session: SessionId,
-        /// The node's id.
-        node: NodeId,
-    },
-    /// A current or former champion is missing from the registry or in the wrong state.
+    SessionNode { session: SessionId, node: NodeId },
     #[error("champion {model} of {configuration} is not registered, or not in the right state")]
     Champion {
-        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
-        /// The hash of the model's weights.
         model: BlobHash,
     },
-    /// A model other than the champion is in the promoted state.
     #[error("{model} of {configuration} is promoted and not champion")]
     SecondChampion {
-        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
-        /// The hash of the model's weights.
         model: BlobHash,
     },
-    /// The ledger's totals do not match its listed and retired segments.
     #[error("the totals of {0} do not cover its segments")]
     LedgerTotals(ConfigurationName),
-    /// The hash index of a ledger or registry does not match its table.
     #[error("an index of {0} does not match its table")]
     ConfigurationIndex(ConfigurationName),
-    /// The names of matches and their index differ.
     #[error("the index of match names does not match its list")]
     MatchIndex,
-    /// A lock is held after its expiry or before its acquisition.
     #[error("lock `{0}` is held outside its time")]
     LockTime(String),
     /// A lock's token has not been issued yet or is not unique.
     #[error("lock `{name}` has token {token}, which is not its own")]
-    LockToken {
-        /// The lock's name.
-        name: String,
-        /// The holder's fencing token.
-        token: FencingToken,
-    },
-    /// The expiry index does not match the locks.
+    LockToken { name: String, token: FencingToken },
     #[error("the index of locks does not match its table")]
     LockIndex,
-    /// The history of settings has a gap or does not end at the current revision.
     #[error("the history of settings has a gap or misses the last revision")]
     SettingHistory,
-    /// A setting differs from its last recorded change, or is in the wrong table.
     #[error("setting `{0}` is not what its history says, or is in the wrong table")]
     Setting(String),
-    /// A join token admitted more nodes than it has uses.
     #[error("join token {0} let in more nodes than it was made for")]
     TokenOverspent(JoinTokenId),
-    /// A revoked node has a session.
     #[error("node {0} was revoked and has a session")]
     RevokedSession(NodeId),
-    /// A checkpoint belongs to a finished or unknown job.
     #[error("a checkpoint of {0}, which is over or unknown")]
     Checkpoint(JobId),
-    /// The index of leased preemptible jobs does not match the queue.
     #[error("the index of preemptible jobs does not match the jobs")]
     PreemptionIndex,
-    /// A preemption request has expired or does not match the lease of a preemptible job.
     #[error("the preemption request for {0} has expired or matches no preemptible lease")]
     PreemptionRequest(JobId),
-    /// A reservation has expired, or its job is not ready.
     #[error("the reservation for {0} has expired, or the job is not ready")]
     SlotReservation(JobId),
     /// A batch in the outbox does not fit the chain, or an archived job is still in the queue.
     #[error("the archive's chain does not end in {0}")]
     Archive(String),
-    /// An unknown node has reported progress in a rotation.
     #[error("node {0} is unknown and has reported in a rotation")]
     Adoption(NodeId),
-    /// A drain deadline has passed or belongs to a node that is not draining.
     #[error("node {0} has a drain deadline, but is not draining or the deadline has passed")]
     Drain(NodeId),
     /// A job's stored attempts are invalid, or belong to an unknown job.
     #[error("the stored attempts of {0} are invalid")]
     Attempts(JobId),
-    /// The index of attempts does not match its tables.
     #[error("the index of attempts does not match its tables")]
     AttemptIndex,
-    /// A preference for another node has expired, or its job is neither ready nor delayed.
     #[error("{0} prefers another node, but is not queued or the preference has expired")]
     Preference(JobId),
-    /// A node outside the roster has a work record.
     #[error("node {0} is unknown and has a record of its work")]
     WorkRecord(NodeId),
-    /// A finished job has a purpose.
     #[error("{0} has a purpose, but is finished")]
     Purpose(JobId),
     /// A user's job has a purpose, or a job has an owner that the cluster's level cannot store.
     #[error("{0} has the wrong owner")]
     Owner(JobId),
-    /// The accounts are beyond their bounds, or the state has those of another level.
     #[error("the accounts are invalid, or not those of the cluster's level")]
     Accounts,
     /// A file's owners differ from the segments, models and checkpoints that name it, or its holders are invalid.
     #[error("file {0} has the wrong owners or holders")]
     File(BlobHash),
-    /// The arrays or the uploads do not match the jobs.
     #[error("the arrays or the uploads do not match the jobs")]
     Tasks,
-    /// A node outside the roster is a store.
     #[error("node {0} is unknown and stores files")]
     Store(NodeId),
-    /// The date marks are not sorted.
     #[error("the dates of cluster time are not in order")]
     Dates,
     /// A table is in use below its level, where older builds would not have it.
     #[error("the cluster is at level {0} and has attempts, options, dates or a table of files")]
     TooEarly(u32),
-    /// A table exceeds its limit.
     #[error("{what}: {found} entries, at most {max} are allowed")]
     Bound {
-        /// The name of the table.
         what: &'static str,
-        /// The number of entries.
         found: usize,
-        /// The maximum number of entries.
         max: usize,
     },
 }
 
 impl State {
-    /// Checks every invariant.
-    ///
-    /// # Errors
-    /// Returns all violations.
     pub fn validate(&self) -> Result<(), Vec<Violation>> {
         let mut found = Vec::new();
         self.check_bounds(&mut found);

@@ -103,7 +103,6 @@ impl Body {
     }
 }
 
-/// The level a cluster is at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Level(pub u32);
 
@@ -114,16 +113,12 @@ impl Default for Level {
 }
 
 impl State {
-    /// Returns the level the cluster is at.
     pub fn level(&self) -> u32 {
         self.level.0
     }
 
-    /// Checks that the cluster's level allows a command. A leader must check before it writes the entry, because voters
-    /// of older builds stop at an entry that they cannot decode.
-    ///
-    /// # Errors
-    /// Fails until the level has been raised.
+    /// A leader must check this before it writes the entry, because voters of older builds stop at an entry that they
+    /// cannot decode.
     pub fn check_level(&self, body: &Body) -> Result<(), Cause> {
         let needed = body.first_level();
         if needed <= self.level.0.max(BASE_LEVEL) {
@@ -139,7 +134,6 @@ impl State {
         self.level.0 > BASE_LEVEL
     }
 
-    /// Returns true if the cluster has the behaviour of level 9.
     pub fn has_level_9(&self) -> bool {
         self.level.0 >= 9
     }
@@ -149,7 +143,6 @@ impl State {
         self.level.0 >= 10
     }
 
-    /// Returns the form in which the cluster writes entries and snapshots.
     pub fn form(&self) -> Form {
         match self.has_level_9() {
             true => Form::Tagged,
@@ -162,11 +155,10 @@ impl State {
         self.has_level_8()
     }
 
-    /// Checks that this build can apply a batch. Levels rise in steps of one, so only an upgrade to `LEVEL + 1` could
-    /// succeed on a newer build. All builds refuse larger steps.
+    /// Checks that this build can apply a batch. If not, the node must stop before this entry.
     ///
-    /// # Errors
-    /// Returns [`BatchError::Level`] for such an upgrade. The node must stop before this entry.
+    /// Levels rise in steps of one, so only an upgrade to `LEVEL + 1` could succeed on a newer build. All builds refuse
+    /// larger steps.
     pub fn check(&self, batch: &Batch) -> Result<(), BatchError> {
         let raises =
             |body: &Body| matches!(body, Body::UpgradeTo { level, .. } if *level == LEVEL + 1);
@@ -177,11 +169,8 @@ impl State {
         Ok(())
     }
 
-    /// Checks that the cluster may be upgraded to `level`. A leader must check before it writes the entry, because
-    /// builds that lack the level stop at it even if it is refused.
-    ///
-    /// # Errors
-    /// Fails if a level is skipped, there is no voter, or a voter is missing from `advertised`.
+    /// Refuses an upgrade if a level is skipped, there is no voter, or a voter is missing from `advertised`. A leader
+    /// must check before it writes the entry, because builds that lack the level stop at it even if it is refused.
     pub fn check_upgrade(&self, level: u32, advertised: &[NodeId]) -> Result<(), Cause> {
         let current = self.level.0;
         if level <= current {
@@ -204,8 +193,7 @@ impl State {
         Ok(())
     }
 
-    /// # Panics
-    /// If this build does not support the level. [`State::check`] detects that beforehand.
+    /// Panics if this build does not support the level. [`State::check`] detects that beforehand.
     pub(crate) fn upgrade(
         &mut self,
         context: &mut ApplyContext,

@@ -30,7 +30,7 @@ pub enum Note<T> {
 }
 
 impl<T> Note<T> {
-    /// Creates a note from text, truncated to `NOTE_BYTES_MAX`.
+    /// Truncates the text to `NOTE_BYTES_MAX`.
     pub fn text(text: &str) -> Self {
         Self::Text(truncate_note(text))
     }
@@ -40,7 +40,6 @@ impl<T> Note<T> {
         matches!(self, Self::Text(text) if text.is_empty())
     }
 
-    /// Returns the value, or `None` for text.
     pub fn value(&self) -> Option<&T> {
         match self {
             Self::Text(_) => None,
@@ -107,7 +106,6 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Note<T> {
 pub enum JobEvent {
     /// An operator gave an order about the job.
     Ordered {
-        /// The action that was ordered.
         what: Ordered,
         /// The name of the node at which the order was given.
         node: String,
@@ -121,36 +119,26 @@ pub enum JobEvent {
         /// True if the worker did not confirm within the grace period.
         timed_out: bool,
     },
-    /// The job's worker or process was lost.
     Lost(Loss),
-    /// The job was given up after too many losses.
     Quarantined {
-        /// The number of losses.
         losses: u32,
-        /// The cause of the last loss.
         last: Loss,
     },
     /// A worker returned the job because it could not run it.
     Returned(Loss),
-    /// An attempt exceeded the job's time limit.
     TimedOut,
-    /// The job was stopped to make room for a more urgent job.
     Preempted {
-        /// The more urgent job.
         by: JobId,
     },
     /// A dependency of the job died or was cancelled.
     DependencyEnded {
-        /// The job that this job waited for.
         job: JobId,
-        /// The final state of the dependency.
         phase: JobPhase,
     },
     /// An attempt failed because its replayed games differed. From level 9 on.
     ReplayDiffered(ReplayDifference),
     /// An array has ended with failed members. From level 9 on.
     MembersFailed {
-        /// Their number.
         failed: u32,
     },
 }
@@ -190,19 +178,15 @@ impl Display for JobEvent {
 pub enum ModelReason {
     /// The promotion test was applied to the model's games against the champion.
     Tested {
-        /// The number of games that the model won.
         wins: u32,
-        /// The number of games that the model lost.
         losses: u32,
     },
     /// A newer model was promoted first.
     Overtaken {
-        /// The model that was promoted.
         by: BlobHash,
     },
     /// The model was not evaluated, because a newer model is evaluated instead.
     PassedOver,
-    /// No node has the model's weights.
     WeightsLost,
     /// The candidate beats the champion, but scores clearly worse against a baseline.
     CandidateRegressed(Box<Regression>),
@@ -210,18 +194,14 @@ pub enum ModelReason {
     ChampionRegressed(Box<Regression>),
     /// The candidate beats the champion, but misses a win rate against a baseline that the champion reaches.
     BelowBaseline {
-        /// The baseline player.
         opponent: Player,
-        /// The required win rate, in percent.
         percent: u32,
     },
     /// An operator decided, and gave this text as the reason.
     Operator(String),
     /// The promotion test was applied to matches that counted their openings. From level 10 on.
     TestedInPairs {
-        /// The number of games that the model won.
         wins: u32,
-        /// The number of games that the model lost.
         losses: u32,
         /// The openings, by the model's wins.
         openings: Openings,
@@ -231,11 +211,9 @@ pub enum ModelReason {
 /// The scores of a model and of an earlier, better model against the same baseline.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Regression {
-    /// The baseline player.
     pub opponent: Player,
     /// The games that the model won, and the games that it played.
     pub score: (u32, u32),
-    /// The earlier model.
     pub earlier: BlobHash,
     /// The games that the earlier model won, and the games that it played.
     pub earlier_score: (u32, u32),

@@ -24,17 +24,13 @@ use crate::state::State;
 /// A filter for listing jobs. A field that is `None` matches every job.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobFilter {
-    /// Matches jobs in this state.
     pub phase: Option<JobPhase>,
-    /// Matches jobs of this kind.
     pub kind: Option<JobKind>,
-    /// Matches jobs of this configuration.
     pub configuration: Option<ConfigurationName>,
     /// Matches jobs that this node currently holds.
     pub node: Option<NodeId>,
     /// Matches jobs older than this job, for paging.
     pub before: Option<JobId>,
-    /// The maximum number of jobs to return.
     pub limit: usize,
 }
 
@@ -67,42 +63,30 @@ pub struct JobCount {
     pub jobs: u64,
 }
 
-/// A node of the roster with its session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RosterRow {
-    /// The node's roster entry.
     pub node: NodeEntry,
-    /// The node's open session, if any.
     pub session: Option<SessionView>,
     /// The cluster time at which the node's jobs are taken back, if it is draining with a deadline.
     pub drained_by: Option<Millis>,
 }
 
-/// A session with its leases.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionView {
-    /// The session as it was opened.
     pub record: SessionRecord,
-    /// The number of slots reserved by its jobs.
     pub slots_used: u16,
-    /// True if a job uses the CUDA device.
     pub cuda_used: bool,
-    /// The jobs it holds.
     pub jobs: Vec<JobId>,
 }
 
 /// The score between two players. External tools can fit their own ratings to these scores.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PairView {
-    /// The first player.
     pub first: Player,
-    /// The second player.
     pub second: Player,
-    /// The number of games the first won.
     pub first_wins: u64,
-    /// The number of games the second won.
     pub second_wins: u64,
-    /// Their openings, by the wins of the first.
+    /// The pair's openings, by the wins of the first player.
     pub openings: Openings,
 }
 
@@ -154,40 +138,26 @@ pub struct TenantView {
 /// The sizes of the state's tables, for the status line and for metrics.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateSummary {
-    /// The cluster, once founded.
     pub cluster: Option<ClusterId>,
-    /// The level of behaviour the cluster has agreed on.
     pub level: u32,
-    /// The current cluster time.
     pub now: Millis,
-    /// Last entry applied.
     pub applied: LogIndex,
-    /// The number of nodes in the roster.
     pub nodes: usize,
-    /// The number of open sessions.
     pub sessions: usize,
-    /// The number of slots that all sessions offer.
     pub slots: u64,
-    /// The number of reserved slots.
     pub slots_used: u64,
-    /// The number of clients whose last reply is kept.
     pub clients: usize,
     /// Jobs by state, every state listed.
     pub jobs: BTreeMap<JobPhase, u64>,
-    /// Bytes of the jobs that are not finished.
+    /// The estimated size of the unfinished jobs.
     pub jobs_live_bytes: u64,
-    /// The number of match ids that are kept for deduplication.
     pub match_names: usize,
-    /// The number of locks that are held.
     pub locks: usize,
-    /// The number of settings.
     pub settings: usize,
-    /// The names of all configurations.
     pub configurations: Vec<ConfigurationName>,
 }
 
 impl State {
-    /// Returns the sizes of the state's tables.
     pub fn summary(&self) -> StateSummary {
         let sessions = self.nodes.sessions.values();
         let (slots, slots_used) = sessions.fold((0, 0), |(all, used), session| {
@@ -231,7 +201,6 @@ impl State {
         deadlines.into_iter().flatten().min()
     }
 
-    /// Returns the link to the newest archive batch, if there is a batch.
     pub fn archive_head(&self) -> Option<ArchiveLink> {
         self.archive.head()
     }
@@ -241,7 +210,7 @@ impl State {
         self.archive.trimmed
     }
 
-    /// Returns the number of jobs in all archive batches, deleted ones included.
+    /// Counts the jobs of deleted batches too.
     pub fn archived_jobs(&self) -> u64 {
         self.archive.jobs()
     }
@@ -263,12 +232,10 @@ impl State {
         kept.chain(self.archive.open().iter().rev().map(AsRef::as_ref))
     }
 
-    /// Returns the latest checkpoint of an unfinished job.
     pub fn checkpoint(&self, job: JobId) -> Option<&JobCheckpoint> {
         self.preemptions.checkpoint(job)
     }
 
-    /// Returns the pending preemption request, if any.
     pub fn preemption_request(&self) -> Option<&PreemptionRequest> {
         self.preemptions.request()
     }
@@ -278,7 +245,6 @@ impl State {
         self.locks.records()
     }
 
-    /// Looks up a setting by its key.
     pub fn setting(&self, key: &str) -> Option<&SettingRecord> {
         self.settings_table(key).get(key)
     }
@@ -288,7 +254,6 @@ impl State {
         self.settings.records()
     }
 
-    /// Returns the settings and the leader's records.
     pub fn settings_and_records(&self) -> impl Iterator<Item = &SettingRecord> {
         self.settings().chain(self.leader_records.records())
     }
@@ -305,12 +270,10 @@ impl State {
         self.queue.get(job)
     }
 
-    /// Returns the number of jobs in a state.
     pub fn jobs_in(&self, phase: JobPhase) -> u64 {
         self.queue.count(phase)
     }
 
-    /// Returns the queue as a whole.
     pub fn queue_view(&self) -> QueueView {
         let summary = self.summary();
         let bounds = self.bounds();
@@ -365,17 +328,14 @@ impl State {
         self.nodes.roster.values()
     }
 
-    /// Returns a node of the roster.
     pub fn node(&self, node: NodeId) -> Option<&NodeEntry> {
         self.nodes.roster.get(&node)
     }
 
-    /// Returns a live session.
     pub fn session(&self, session: SessionId) -> Option<SessionView> {
         self.nodes.sessions.get(&session).map(session_view)
     }
 
-    /// Returns the node of an open session.
     pub fn session_node(&self, session: SessionId) -> Option<NodeId> {
         let known = self.nodes.sessions.get(&session)?;
         Some(known.record.node)
@@ -391,12 +351,10 @@ impl State {
         self.configurations.keys()
     }
 
-    /// Returns the champion of a configuration.
     pub fn champion(&self, name: &ConfigurationName) -> Option<BlobHash> {
         self.configurations.get(name)?.registry.champion()
     }
 
-    /// Returns the predecessor of the current champion.
     pub fn previous_champion(&self, name: &ConfigurationName) -> Option<BlobHash> {
         self.configurations.get(name)?.registry.previous()
     }
@@ -412,7 +370,6 @@ impl State {
         known.is_some_and(|known| known.registry.passes_promotion_test(model))
     }
 
-    /// Returns a model of a configuration.
     pub fn model(&self, name: &ConfigurationName, model: BlobHash) -> Option<&StoredModel> {
         self.configurations.get(name)?.registry.get(model)
     }
@@ -447,7 +404,6 @@ impl State {
         known.flat_map(|known| known.ledger.segments().rev())
     }
 
-    /// Returns all games of a configuration, per pair of players.
     pub fn pairs(&self, name: &ConfigurationName) -> Vec<PairView> {
         let known = self.configurations.get(name).into_iter();
         let scores = known.flat_map(|known| known.pairs.scores());

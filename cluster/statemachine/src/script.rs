@@ -56,13 +56,10 @@ use parse::{Words, parse_body, parse_time};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{line}`: {problem}")]
 pub struct ScriptError {
-    /// The invalid line.
     pub line: String,
-    /// A description of the error.
     pub problem: String,
 }
 
-/// A state that is driven by script lines.
 #[derive(Debug, Clone, Default)]
 pub struct Script {
     state: State,
@@ -72,20 +69,15 @@ pub struct Script {
 }
 
 impl Script {
-    /// Creates a script with an empty state.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Returns the state so far.
     pub fn state(&self) -> &State {
         &self.state
     }
 
     /// Runs one line and returns its output lines. Comments (`#`) and empty lines do nothing.
-    ///
-    /// # Errors
-    /// Fails if the line cannot be parsed.
     pub fn line(&mut self, line: &str) -> Result<Vec<String>, ScriptError> {
         self.run(line.trim()).map_err(|problem| ScriptError {
             line: line.to_owned(),
@@ -240,7 +232,6 @@ impl Script {
         attempts.collect()
     }
 
-    /// Lists the work records and cooldowns of the nodes.
     fn show_records(&self) -> Vec<String> {
         let nodes = self.state.nodes().map(|entry| entry.record.id);
         let records = nodes.filter_map(|node| {
@@ -312,7 +303,6 @@ impl Script {
         rows.collect()
     }
 
-    /// Lists the settings, followed by their history, newest first.
     fn show_settings(&self) -> Vec<String> {
         let settings = self.state.settings().map(|setting| {
             format!(

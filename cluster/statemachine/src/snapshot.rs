@@ -36,38 +36,23 @@ struct SectionHeader {
 /// An error for a snapshot that is damaged or was written by an incompatible build.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
-    /// The snapshot exceeds `SNAPSHOT_BYTES_MAX`.
     #[error("snapshot of {found} bytes: at most {SNAPSHOT_BYTES_MAX} are allowed")]
-    Large {
-        /// The snapshot's length in bytes.
-        found: usize,
-    },
-    /// The header is damaged or of another version.
+    Large { found: usize },
     #[error("snapshot header: {0}")]
     Header(DecodeError),
-    /// A section is missing, unexpected or of the wrong length.
     #[error("snapshot sections: {0}")]
     Sections(String),
-    /// A section's bytes do not have the hash the header gives.
     #[error("snapshot section `{0}` is damaged: its hash does not match")]
     Hash(&'static str),
-    /// A section does not decode.
     #[error("snapshot section `{section}`: {error}")]
     Section {
-        /// The name of the section.
         section: &'static str,
-        /// The decoder's error.
         error: DecodeError,
     },
-    /// The cluster is at a level that this build does not support.
     #[error(
         "snapshot of a cluster at level {found}: this build knows levels up to {LEVEL}; upgrade it"
     )]
-    Level {
-        /// The snapshot's level.
-        found: u32,
-    },
-    /// The decoded state violates invariants.
+    Level { found: u32 },
     #[error("the snapshot violates {} invariants, first: {}", .0.len(), .0[0])]
     Invalid(Vec<Violation>),
 }
@@ -97,10 +82,8 @@ impl State {
         concatenate(codec::seal(MAGIC, version, &encode(&headers)), snapshot)
     }
 
-    /// Decodes a snapshot: checks every hash, rebuilds the indexes and validates the result.
-    ///
-    /// # Errors
-    /// Fails if the snapshot is damaged or incompatible. Fetch it again or use an older snapshot.
+    /// Decodes a snapshot: checks every hash, rebuilds the indexes and validates the result. After an error, fetch it
+    /// again or use an older snapshot.
     pub fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
         if snapshot.len() > SNAPSHOT_BYTES_MAX {
             return Err(RestoreError::Large {

@@ -82,7 +82,7 @@ tables! {
     "tasks" => tasks: TaskTables;
 }
 
-/// The way of one table into a snapshot and back.
+/// The functions that write one table into a snapshot and read it back.
 pub(crate) struct Section {
     pub name: &'static str,
     pub is_empty: fn(&State) -> bool,
@@ -90,23 +90,19 @@ pub(crate) struct Section {
     pub decode: fn(&mut State, Form, &[u8]) -> Result<(), DecodeError>,
 }
 
-/// The state's limits, cluster id, time and log position.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Head {
     pub bounds: Bounds,
     pub cluster: Option<ClusterId>,
     /// Cluster time. Never goes back.
     pub now: Millis,
-    /// Index of the last entry applied.
     pub applied: LogIndex,
 }
 
 /// The context of the entry that is being applied. It collects the entry's effects.
 #[derive(Debug)]
 pub(crate) struct ApplyContext {
-    /// The current cluster time.
     pub now: Millis,
-    /// The entry's log index.
     pub index: LogIndex,
     /// The number of fencing tokens that this entry has issued so far.
     pub grants: u32,
@@ -122,12 +118,11 @@ impl ApplyContext {
 }
 
 impl State {
-    /// Creates an empty state with the default bounds.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Creates an empty state with custom bounds. Every replica must use the same bounds.
+    /// Every replica must use the same bounds.
     pub fn with_bounds(bounds: Bounds) -> Self {
         Self {
             head: Head {
@@ -139,7 +134,6 @@ impl State {
         }
     }
 
-    /// Returns the cluster's id, once it is founded.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.head.cluster
     }
@@ -154,7 +148,6 @@ impl State {
         self.head.applied
     }
 
-    /// Returns the limits of this state.
     pub fn bounds(&self) -> &Bounds {
         &self.head.bounds
     }

@@ -35,7 +35,6 @@ fn apply_at(state: &mut State, now: u64, bodies: Vec<Body>) -> Vec<Reply> {
     replies
 }
 
-/// Returns a cluster of two voters at `level`.
 fn cluster(level: u32) -> State {
     let mut state = State::with_bounds(Bounds {
         jobs_finished_kept: FINISHED_KEPT,

@@ -271,7 +271,6 @@ fn admit(node: u64) -> Body {
     })
 }
 
-/// Returns the state of a cluster with one voter.
 fn at_level(level: u32) -> State {
     let mut state = State::new();
     apply(&mut state, admit(0));

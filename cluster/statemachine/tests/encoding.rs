@@ -112,7 +112,7 @@ fn outputs() -> Vec<Output> {
     ]
 }
 
-/// Returns the exhaustive match is a reminder to add every new command to this test.
+/// The exhaustive match is a reminder to add every new command to this test.
 fn name(body: &Body) -> &'static str {
     match body {
         Body::FoundCluster { .. } => "FoundCluster",
@@ -309,7 +309,6 @@ fn services() -> Vec<Body> {
     ]
 }
 
-/// Returns commands about terms, offers and shares.
 fn work() -> Vec<Body> {
     let terms = Terms {
         tenant: "red".to_owned(),
@@ -361,7 +360,6 @@ fn work() -> Vec<Body> {
     ]
 }
 
-/// Returns commands about join tokens and certificates.
 fn trust() -> Vec<Body> {
     let (id, at) = (
         JoinTokenId(0xa1a2_a3a4_a5a6_a7a8),
@@ -398,7 +396,6 @@ fn trust() -> Vec<Body> {
     verbs.map(Body::Trust).into_iter().collect()
 }
 
-/// Returns commands about drain deadlines and rotations.
 fn rotation() -> Vec<Body> {
     let at = Millis(1_800_000_000_000);
     let change = AuthorityChange {
@@ -527,7 +524,6 @@ fn attempts() -> Vec<Body> {
         .collect()
 }
 
-/// Returns commands about checkpoints and preemption.
 fn preemption() -> Vec<Body> {
     vec![
         Body::UpgradeTo {

@@ -26,7 +26,6 @@ fn records(state: &State) -> impl DoubleEndedIterator<Item = &StoredJob> {
     (1..100).filter_map(|id| state.job_record(JobId(id)))
 }
 
-/// Applies the filter by scanning all jobs.
 fn naive(state: &State, filter: &JobFilter) -> Vec<JobId> {
     let all = records(state).rev();
     let some = all.filter(|record| filter.admits(record));

@@ -202,7 +202,6 @@ fn unknown_versions_are_refused() {
     }
 }
 
-/// Views round-trip through the tagged form.
 #[test]
 fn views_round_trip() {
     let state = populated_state();

@@ -18,7 +18,6 @@ use crate::queue::job::{JobKind, JobPhase, Player};
 
 pub use quantity::Quantity;
 
-/// The cause of a refusal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cause {
     Fenced {
@@ -229,7 +228,6 @@ pub enum Cause {
     },
 }
 
-/// A part of the state that holds a limited number of items.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Capacity {
     Queue,

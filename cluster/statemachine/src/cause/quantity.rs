@@ -59,7 +59,6 @@ pub enum Quantity {
 }
 
 impl Quantity {
-    /// Returns the lowest and the highest allowed value.
     pub(crate) fn range(self) -> (u64, u64) {
         match self {
             Self::SubmittedJobs => (0, SUBMIT_JOBS_MAX as u64),
@@ -101,10 +100,7 @@ impl Quantity {
         }
     }
 
-    /// Checks a value. Clients call it too, so that they can refuse before they upload.
-    ///
-    /// # Errors
-    /// Fails if the value is out of range.
+    /// Clients call this too, so that they can refuse before they upload.
     pub fn check(self, value: impl TryInto<u64>) -> Result<(), Cause> {
         let value = value.try_into().unwrap_or(u64::MAX);
         let (min, max) = self.range();

@@ -43,9 +43,7 @@ struct ClientEntry {
 pub(crate) enum StoredReply {
     Granted(Vec<StoredGrant>),
     Other(Reply),
-    /// Grants with checkpoints.
     GrantedFrom(Vec<StoredGrant>, Vec<(JobId, JobCheckpoint)>),
-    /// Grants with checkpoints and options.
     GrantedWith(
         Vec<StoredGrant>,
         Vec<(JobId, JobCheckpoint)>,
@@ -140,14 +138,13 @@ impl State {
     }
 }
 
-/// The result of looking up an origin.
 pub(crate) enum Seen<'a> {
-    /// The command has not been applied yet.
     New,
-    /// The command is a retry.
     Repeat(&'a StoredReply),
     /// The client has sent a later command already.
-    Stale { last: u64 },
+    Stale {
+        last: u64,
+    },
 }
 
 impl Clients {
@@ -173,7 +170,6 @@ impl Clients {
         (!is_known && earliest <= until).then_some(until)
     }
 
-    /// Removes a client that has ended.
     pub fn remove(&mut self, client: u64) {
         if let Some(entry) = self.entries.remove(&client) {
             self.oldest.remove(&entry.at);
@@ -181,7 +177,6 @@ impl Clients {
         }
     }
 
-    /// Remembers the reply to `origin`, the command at `at`.
     pub fn store(&mut self, origin: Origin, reply: StoredReply, at: Position, clients_max: usize) {
         let entry = ClientEntry {
             seq: origin.seq,
@@ -204,7 +199,6 @@ impl Clients {
         self.entries.len()
     }
 
-    /// Rebuilds the index, which snapshots do not store.
     pub fn rebuild(&mut self) {
         self.oldest = self.entries.iter().map(|(id, e)| (e.at, *id)).collect();
     }

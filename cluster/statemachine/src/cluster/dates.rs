@@ -15,7 +15,7 @@ const DRIFT_MAX: u64 = 1_000;
 /// mark does not, because an upgraded cluster may have been stopped for days just before it.
 const FOUNDING_MAX: Millis = Millis(5_000);
 
-/// Pairs of cluster time and wall-clock time, sorted by cluster time.
+/// Sorted by cluster time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Dates(Vec<DateMark>);
 
@@ -44,7 +44,6 @@ impl Dates {
         self.0.len()
     }
 
-    /// Returns true if each mark is later than the one before.
     pub fn is_ordered(&self) -> bool {
         self.0.is_sorted_by(|a, b| a.at < b.at)
     }
@@ -89,7 +88,6 @@ impl Dates {
 }
 
 impl State {
-    /// Records the date that a leader has stamped on an entry.
     pub(crate) fn record_date(&mut self, date: Option<Millis>) {
         if let Some(date) = date.filter(|_| self.has_dates()) {
             self.dates.note(self.head.now, date);

@@ -12,10 +12,8 @@ use serde::{Deserialize, Serialize};
 /// The low bits of a sequence number count the commands since the client last saw a new entry. The other 40 bits hold
 /// the log index, which lasts for thirty years at a thousand entries per second.
 const COUNT_BITS: u32 = 24;
-/// The highest log index that fits into a sequence number.
 const INDEX_MAX: u64 = (1 << (u64::BITS - COUNT_BITS)) - 1;
 
-/// The unique id of a client's command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Origin {
     /// A random number the client chose when it started.
@@ -34,12 +32,10 @@ impl Origin {
         (index > 0).then_some(LogIndex(index))
     }
 
-    /// Returns the counter in the low bits of the sequence number.
     fn count(self) -> u64 {
         self.seq & ((1 << COUNT_BITS) - 1)
     }
 
-    /// Creates an origin from the earliest possible log index and a counter.
     pub(crate) fn since(client: u64, earliest: LogIndex, count: u64) -> Self {
         let seq = (earliest.0.min(INDEX_MAX) << COUNT_BITS) + count;
         Self { client, seq }
@@ -55,7 +51,6 @@ impl fmt::Display for Origin {
     }
 }
 
-/// Numbers the commands of one client.
 #[derive(Debug, Clone)]
 pub struct Sequence {
     client: u64,
@@ -79,7 +74,6 @@ impl Sequence {
         self.last_seen = self.last_seen.max(index);
     }
 
-    /// Returns the origin of the next command.
     pub fn advance(&mut self) -> Origin {
         let earliest = LogIndex(self.last_seen.0.saturating_add(1));
         let fresh = Origin::since(self.client, earliest, 0);

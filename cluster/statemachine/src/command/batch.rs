@@ -20,7 +20,6 @@ pub struct Batch {
     /// The leader's wall-clock time in milliseconds since the Unix epoch, for display only. Needs level 8, because
     /// older builds cannot decode an entry with a date.
     pub date: Option<Millis>,
-    /// The commands, in the order in which they are applied.
     pub commands: Vec<Command>,
 }
 
@@ -35,7 +34,6 @@ impl Command {
 }
 
 impl Batch {
-    /// Returns a batch without a date.
     pub fn new(now: Millis, commands: Vec<Command>) -> Self {
         Self {
             now,
@@ -66,11 +64,8 @@ impl Batch {
         }
     }
 
-    /// Decodes the output of [`Batch::to_bytes`]. The version is checked first, so that an entry of a newer build is
-    /// never misread.
-    ///
-    /// # Errors
-    /// Fails if the version is unknown or the bytes are invalid. The node must stop before this entry.
+    /// The version is checked first, so that an entry of a newer build is never misread. On an error, the node must
+    /// stop before this entry.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, BatchError> {
         let (version, rest) = riftmesh_base::codec::decode_first::<u16>(bytes)?;
         let converted = |old: Vec<PositionalCommand>| old.into_iter().map(Command::from).collect();
@@ -97,27 +92,18 @@ impl Batch {
     }
 }
 
-/// An error for a log entry that is damaged or was written by a newer build. The state is unchanged.
+/// A log entry is damaged or was written by a newer build. The state is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// A version this build does not know.
     #[error(
         "log entry of command version {found}: this build applies versions up to {COMMAND_VERSION}; upgrade it"
     )]
-    Version {
-        /// The version found.
-        found: u16,
-    },
-    /// An upgrade to a level this build does not know.
+    Version { found: u16 },
     #[error(
         "log entry raises the cluster to level {found}: this build knows levels up to {}; upgrade it",
         crate::level::LEVEL
     )]
-    Level {
-        /// The unknown level.
-        found: u32,
-    },
-    /// The bytes are not a valid batch.
+    Level { found: u32 },
     #[error("log entry: {0}")]
     Decode(#[from] riftmesh_base::DecodeError),
 }

@@ -37,67 +37,53 @@ pub use loss::Loss;
 pub use crate::cluster::origin::{Origin, Sequence};
 pub use crate::legacy::commands::PositionalCommand;
 
-/// A command with its optional deduplication id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
     /// Set by clients that retry. A command with a known origin is not applied again: it gets the stored reply, or
     /// [`Refusal::Forgotten`](crate::Refusal::Forgotten) if that reply may have been evicted.
     pub origin: Option<Origin>,
-    /// The operation to apply.
     pub body: Body,
 }
 
 /// An operation on the replicated state. The names of its variants and fields are part of the log's format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Body {
-    /// Sets the cluster's id. Refused if the cluster already has a different id.
+    /// Refused if the cluster already has a different id.
     FoundCluster {
-        /// The new cluster's id.
         cluster: ClusterId,
     },
     /// Adds a node to the roster, or updates its record.
     AdmitNode(NodeRecord),
     /// Removes a node whose sessions are gone.
     ForgetNode {
-        /// The node to remove.
         node: NodeId,
     },
     /// Opens a worker's session. An older session of the same node ends and loses its jobs.
     OpenSession {
-        /// The admitted node.
         node: NodeId,
         /// The node's generation in the mesh; must not be lower than that of its last session.
         generation: u64,
-        /// The slots, device and labels that the worker offers.
         offer: Offer,
     },
     /// Ends a session. Its jobs become ready again, which counts as a loss but not as an attempt.
     ExpireSession {
-        /// The session to end.
         session: SessionId,
-        /// The cause of the loss.
         reason: Loss,
     },
-    /// Adds jobs to the queue, all or none.
+    /// Adds all of the jobs, or none.
     Submit(Submission),
-    /// Asks for work.
     Claim {
-        /// The session that will hold the leases.
         session: SessionId,
         /// Kinds the worker can run now.
         kinds: Vec<JobKind>,
-        /// The maximum number of jobs to grant.
         jobs_max: u16,
         /// By task, the most jobs to grant beyond `jobs_max`, of a class of which this claim gets one.
         /// They need no slot yet, because the worker runs them after that one. Needs level 9.
         #[serde(default, skip_serializing_if = "added::is_default")]
         ahead: BTreeMap<String, u16>,
     },
-    /// Reports the progress of a running job.
     Progress {
-        /// The job's id.
         job: JobId,
-        /// The holder's fencing token.
         token: FencingToken,
         /// The work done so far, in games or steps.
         done: u64,
@@ -106,11 +92,8 @@ pub enum Body {
     },
     /// Completes a job. Its outputs become visible in the same entry.
     Complete {
-        /// The job's id.
         job: JobId,
-        /// The holder's fencing token.
         token: FencingToken,
-        /// The results of the job.
         outputs: Vec<Output>,
         /// The processor time of this attempt, if its worker knows it. Needs level 9.
         #[serde(default, skip_serializing_if = "added::is_default")]
@@ -118,67 +101,51 @@ pub enum Body {
     },
     /// Reports a failed attempt. The job is retried if its policy and `retry` allow it.
     Fail {
-        /// The job's id.
         job: JobId,
-        /// The holder's fencing token.
         token: FencingToken,
-        /// The job's error message.
         error: String,
         /// True if another attempt could help.
         retry: bool,
     },
     /// Gives up a lease without counting a failure, for example because the process was lost or the worker is leaving.
     Release {
-        /// The job's id.
         job: JobId,
-        /// The holder's fencing token.
         token: FencingToken,
-        /// The cause of the loss.
         reason: Loss,
     },
     /// Stops a job in any state that is not final.
     Cancel {
-        /// The job to cancel.
         job: JobId,
         /// The node at which an operator gave the order. The leader fills it in.
         ordered_at: Option<NodeId>,
     },
     /// Makes a dead or cancelled job ready again with fresh counters.
     Requeue {
-        /// The job to requeue.
         job: JobId,
         /// The node at which an operator gave the order. The leader fills it in.
         ordered_at: Option<NodeId>,
     },
     /// Registers an imported model as a candidate.
     RegisterModel {
-        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
-        /// The model to register.
         model: ModelRecord,
     },
     /// Records a match that was not played by a job. Duplicates are detected by `id` and ignored.
     ReportMatch {
-        /// Unique name of the match.
         id: BlobHash,
-        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
-        /// The players and the score.
         result: MatchRecord,
     },
     /// Evaluates the promotion rule on the evidence in the state and, if it says so, moves the champion pointer.
     /// Compare-and-set: refused when the champion is not `expected`.
     Promote {
-        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
-        /// The candidate to test.
         model: BlobHash,
         /// The champion the proposer saw.
         expected: Option<BlobHash>,
     },
     /// Makes a former champion the champion again.
     Rollback {
-        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
         /// A model that was champion before.
         model: BlobHash,
@@ -187,52 +154,39 @@ pub enum Body {
         /// An operator's text, or the scheduler's reason as a value.
         reason: Note<ModelReason>,
     },
-    /// Records that a node has a copy of a blob.
     AddHolder {
-        /// The hash of the blob.
         blob: BlobHash,
-        /// The node that has the copy.
         node: NodeId,
     },
     /// Does nothing. Every batch advances cluster time, so an idle leader proposes this to make deadlines take effect.
     Tick,
-    /// Stops granting jobs to a node.
     DrainNode {
-        /// The node to drain.
         node: NodeId,
         /// The cluster time after which its running jobs are taken back, at most `DRAIN_GRACE_MAX`. `None` lets them
         /// finish.
         grace: Option<Millis>,
     },
-    /// Resumes granting jobs to a drained node.
     UndrainNode {
-        /// The drained node.
         node: NodeId,
     },
-    /// Acquires, renews or releases a lock.
     Lock(LockVerb),
-    /// Writes or deletes a setting.
     WriteSetting(SettingWrite),
     /// Takes a job from a stuck worker, as if the worker had been lost. The job becomes ready with one more loss, or
     /// cancelled if it was being cancelled.
     TakeBack {
-        /// The running job.
         job: JobId,
         /// The node at which an operator gave the order. The leader fills it in.
         ordered_at: Option<NodeId>,
     },
     /// Rejects a candidate regardless of its evidence, by decision of an operator or the scheduler.
     RejectModel {
-        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
-        /// The candidate to reject.
         model: BlobHash,
         /// An operator's text, or the scheduler's reason as a value.
         reason: Note<ModelReason>,
     },
     /// Gives a tenant its share of the cluster, or takes it away.
     SetTenant {
-        /// The tenant's name.
         tenant: String,
         /// The new share, or `None` to restore the default.
         share: Option<TenantShare>,
@@ -240,46 +194,34 @@ pub enum Body {
     /// Raises the cluster's [`level`](crate::level) by one. Refused unless every voter in the roster is in
     /// `advertised`. Idempotent.
     UpgradeTo {
-        /// The next level.
         level: u32,
         /// The voters whose builds support the level.
         advertised: Vec<NodeId>,
     },
-    /// Changes join tokens, certificates or the certificate authority.
     Trust(TrustVerb),
     /// Replaces the checkpoint of a running job. Later grants of the job carry it. The reply is that of `Progress`.
     Checkpoint {
-        /// The running job.
         job: JobId,
-        /// The fencing token of the job's lease.
         token: FencingToken,
-        /// The saved work from which another attempt can continue.
         checkpoint: JobCheckpoint,
     },
 
     /// Ends an attempt that took longer than the job's time limit. Like [`Body::Fail`] otherwise: the job is tried
     /// again if its policy allows. From level 8 on.
     TimedOut {
-        /// The job's id.
         job: JobId,
-        /// The holder's fencing token.
         token: FencingToken,
     },
     /// Ends an attempt whose replayed games differed, which counts against its node. Like [`Body::Fail`] otherwise.
     /// From level 9 on.
     ReplayDiffered {
-        /// The job's id.
         job: JobId,
-        /// The holder's fencing token.
         token: FencingToken,
-        /// The result of the check.
         difference: ReplayDifference,
     },
     /// Imports or merges games, or extends the curves. Needs level 8.
     Data {
-        /// The configuration whose data changes.
         configuration: ConfigurationName,
-        /// The change.
         verb: DataVerb,
     },
     /// Replaces the accounts for time slicing with empty ones. Only level 8 acts on it.
@@ -310,14 +252,11 @@ pub enum Body {
     Files {
         /// The node, which must be in the roster.
         node: NodeId,
-        /// The change.
         verb: FileVerb,
     },
     /// Moves a configuration's training window, and retires games and models beyond its limits. Needs level 9.
     Retain {
-        /// The configuration's name, such as `hex8_2p`.
         configuration: ConfigurationName,
-        /// The window and the limits.
         retention: Retention,
     },
     /// Lets voters delete the oldest batches of the archive. The newest and those in the outbox stay. Needs level 9.
@@ -325,12 +264,11 @@ pub enum Body {
         /// The number of the newest batch to delete.
         through: u64,
     },
-    /// Changes users' tasks or their files. Needs level 9.
+    /// Needs level 9.
     Task(TaskVerb),
 }
 
 impl Body {
-    /// Returns a report of a job's work done and its total work.
     pub fn progress(job: JobId, token: FencingToken, (done, total): (u64, u64)) -> Self {
         Self::Progress {
             job,
@@ -340,7 +278,6 @@ impl Body {
         }
     }
 
-    /// Returns a completion whose processor time is unknown.
     pub fn complete(job: JobId, token: FencingToken, outputs: Vec<Output>) -> Self {
         Self::Complete {
             job,

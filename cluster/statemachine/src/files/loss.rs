@@ -14,16 +14,13 @@ const JOBS_NAMED_MAX: usize = 3;
 /// The files that have no copy, and whose they are.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FileLoss {
-    /// The files.
     pub files: BTreeSet<BlobHash>,
     /// The same files by class and loser, the most valuable first. A file with several owners is in several parts.
     pub parts: Vec<LossPart>,
 }
 
-/// The party that a loss concerns.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Loser {
-    /// A configuration of the workload.
     Configuration(ConfigurationName),
     /// A tenant. The default tenant's name is empty.
     Tenant(String),
@@ -31,16 +28,11 @@ pub enum Loser {
     Queue,
 }
 
-/// The lost files of one class and loser.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LossPart {
-    /// Their class.
     pub class: FileClass,
-    /// The party that loses them.
     pub loser: Loser,
-    /// The files.
     pub files: BTreeSet<BlobHash>,
-    /// Their size.
     pub bytes: u64,
     /// The jobs and arrays that name them.
     pub jobs: BTreeSet<JobId>,
@@ -121,7 +113,6 @@ impl State {
 }
 
 impl FileLoss {
-    /// True if nothing is lost.
     pub fn is_empty(&self) -> bool {
         self.files.is_empty()
     }

@@ -38,11 +38,9 @@ pub enum FileClass {
     OldGames,
     /// A merged file whose parts are still listed, so that losing it loses nothing.
     Merge,
-    /// Games of a training window.
     Games,
     /// An input, an output, a log or results of a user's task.
     Task,
-    /// A job's checkpoint.
     Checkpoint,
     /// A model's weights or manifest, which every voter keeps.
     Network,
@@ -73,7 +71,6 @@ impl FileClass {
 }
 
 impl FileOwner {
-    /// Returns the class that this owner gives a file.
     pub fn class(&self) -> FileClass {
         match self {
             Self::OldGames(_) => FileClass::OldGames,
@@ -86,7 +83,6 @@ impl FileOwner {
     }
 }
 
-/// A file of the table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct FileRecord {

@@ -19,7 +19,6 @@ pub struct FileTable {
     stores: OrdMap<NodeId, StoreOffer>,
 }
 
-/// A file as one of its owners describes it.
 #[derive(Debug, Clone)]
 pub(crate) struct OwnedFile {
     pub hash: BlobHash,
@@ -29,7 +28,6 @@ pub(crate) struct OwnedFile {
 }
 
 impl FileTable {
-    /// Looks up a file.
     pub fn get(&self, file: BlobHash) -> Option<&FileRecord> {
         self.records.get(&file)
     }
@@ -52,7 +50,6 @@ impl FileTable {
         self.stores.iter().map(|(node, offer)| (*node, offer))
     }
 
-    /// Returns a node's offer, if it is a store.
     pub fn store(&self, node: NodeId) -> Option<&StoreOffer> {
         self.stores.get(&node)
     }
@@ -62,7 +59,7 @@ impl FileTable {
         self.records.ptr_eq(&other.records) && self.stores == other.stores
     }
 
-    /// Gives a file an owner, entering it if it is new.
+    /// Enters the file if it is new.
     pub(crate) fn own(&mut self, file: OwnedFile) {
         let record = self.records.entry(file.hash).or_insert_with(|| FileRecord {
             bytes: file.bytes,
@@ -162,7 +159,6 @@ impl State {
         self.files.store(node).is_some()
     }
 
-    /// True if the roster has the node as a voter.
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.node(node)
             .is_some_and(|entry| entry.record.role == Role::Voter)

@@ -21,10 +21,7 @@ pub enum Form {
 }
 
 impl Form {
-    /// Encodes `value`.
-    ///
-    /// # Panics
-    /// If `value` refuses to be serialized. No type that is stored or sent does.
+    /// Panics if `value` refuses to be serialized. No type that is stored or sent does.
     pub fn encode<T: Serialize>(self, value: &T) -> Vec<u8> {
         if self == Self::Positional {
             return riftmesh_base::encode(value);
@@ -39,11 +36,8 @@ impl Form {
         bytes
     }
 
-    /// Decodes a value that must fill `bytes` exactly.
-    ///
-    /// # Errors
-    /// Fails if the bytes are malformed, or name a field or variant that this build lacks. Skipping such a field would
-    /// let replicas diverge, or carry out half of a request.
+    /// Decodes a value that must fill `bytes` exactly. A field or variant that this build lacks is an error, because
+    /// skipping it would let replicas diverge, or carry out half of a request.
     pub fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, DecodeError> {
         match self {
             Self::Positional => riftmesh_base::decode(bytes),
@@ -80,15 +74,11 @@ pub mod added {
     use serde::de::{SeqAccess, Visitor};
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    /// Returns true if the field is left out.
     pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
         *value == T::default()
     }
 
     /// Writes the field as a tuple of one, or as itself in JSON.
-    ///
-    /// # Errors
-    /// Passes on the serializer's error.
     pub fn serialize<T: Serialize, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
         match to.is_human_readable() {
             true => value.serialize(to),
@@ -97,9 +87,6 @@ pub mod added {
     }
 
     /// Asks for an empty tuple. The positional form then consumes nothing, while the tagged form gives what it has.
-    ///
-    /// # Errors
-    /// Passes on the deserializer's error.
     pub fn deserialize<'de, T, D>(from: D) -> Result<T, D::Error>
     where
         T: Deserialize<'de> + Default,

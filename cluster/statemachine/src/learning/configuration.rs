@@ -24,11 +24,10 @@ pub(crate) struct Configuration {
     pub pairs: Pairs,
 }
 
-/// The configurations by name.
 pub(crate) type Configurations = BTreeMap<ConfigurationName, Shared<Configuration>>;
 
 impl State {
-    /// Returns the configuration, creating it if necessary.
+    /// Creates the configuration if it is new.
     pub(crate) fn configuration_mut(
         &mut self,
         name: &ConfigurationName,

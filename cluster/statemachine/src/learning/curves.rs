@@ -43,12 +43,9 @@ pub struct CurveSample {
     pub against_two_turn: (u64, u64),
 }
 
-/// Sums over a sample of games.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GameTally {
-    /// The number of games.
     pub games: u32,
-    /// Their moves.
     pub moves: u64,
     /// The games won by each seat.
     pub wins: [u32; 4],
@@ -56,16 +53,14 @@ pub struct GameTally {
     pub endings: [u32; 8],
 }
 
-/// A sample, with the time and the ledger's totals when it was recorded.
+/// A sample, with the cluster time and the ledger's totals when it was recorded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CurvePoint {
-    /// The cluster time.
     pub at: Millis,
     /// All games accepted until then.
     pub games: u64,
     /// Their training rows.
     pub rows: u64,
-    /// The measurement.
     pub sample: CurveSample,
 }
 

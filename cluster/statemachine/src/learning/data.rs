@@ -35,9 +35,7 @@ pub enum DataVerb {
 pub struct SegmentMerge {
     /// The replaced files, oldest first.
     pub parts: Vec<BlobHash>,
-    /// The hash of the merged file.
     pub hash: BlobHash,
-    /// Its size in bytes.
     pub bytes: u64,
     /// The node that played or imported the parts, and has the merged file.
     pub holder: NodeId,

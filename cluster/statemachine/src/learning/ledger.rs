@@ -47,24 +47,18 @@ fn mark(segment: BlobHash) -> u64 {
 /// Everything ever accepted, retired segments included.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LedgerTotals {
-    /// The number of segments.
     pub segments: u64,
-    /// The number of games.
     pub games: u64,
-    /// The number of training rows.
     pub rows: u64,
-    /// The total size in bytes.
     pub bytes: u64,
     /// The number of segments that are no longer listed, or were merged into another entry.
     pub retired: u64,
 }
 
-/// An accepted segment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentEntry {
     /// Counts the segments of a configuration from 1, in the order they were accepted.
     pub serial: u64,
-    /// The segment as its job reported it.
     pub record: SegmentRecord,
     /// The job that made it, or [`NO_JOB`] for an imported or merged file.
     pub job: JobId,
@@ -112,7 +106,6 @@ impl Ledger {
         self.window_start = serial;
     }
 
-    /// Describes the file of one of its segments.
     pub fn file(&self, name: &ConfigurationName, entry: &SegmentEntry) -> OwnedFile {
         OwnedFile {
             hash: entry.record.hash,
@@ -225,7 +218,6 @@ impl Ledger {
         }
     }
 
-    /// Takes a segment off the list.
     fn retire(&mut self, segment: BlobHash) -> Option<Arc<SegmentEntry>> {
         let entry = self.segments.remove(&self.by_hash.remove(&segment)?)?;
         self.merged.remove(&segment);
@@ -257,7 +249,6 @@ impl Ledger {
         &self.by_hash
     }
 
-    /// Rebuilds the index, which snapshots do not store.
     pub fn rebuild(&mut self) {
         self.by_hash = self.derived_index();
     }

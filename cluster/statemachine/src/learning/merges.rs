@@ -24,7 +24,7 @@ impl Ledger {
 }
 
 impl State {
-    /// Returns the merges whose files wait for their copies, oldest first.
+    /// Oldest first.
     pub fn waiting_merges(&self, name: &ConfigurationName) -> &[SegmentMerge] {
         self.configurations
             .get(name)

@@ -19,7 +19,6 @@ use crate::queue::tenant_key::TenantKey;
 use crate::reply::Reply;
 use crate::state::State;
 
-/// The weights by which configurations divide the time of the learning loop's jobs.
 pub type ConfigurationWeights = BTreeMap<ConfigurationName, NonZeroU16>;
 
 /// The account that pays for a job. A job of the learning loop is charged to its tenant and to its configuration.

@@ -45,11 +45,9 @@ pub struct ArchiveBatch {
     pub number: u64,
     /// The hash of the previous batch, or `None` in the first batch.
     pub previous: Option<BlobHash>,
-    /// The cluster that ran the jobs.
     pub cluster: Option<ClusterId>,
     /// Cluster time at which it was closed.
     pub closed: Millis,
-    /// The archived jobs, oldest first.
     pub jobs: Vec<StoredJob>,
 }
 
@@ -65,26 +63,17 @@ pub struct ArchiveLink {
 /// An error from verifying a batch: its file is damaged or belongs elsewhere.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ArchiveError {
-    /// The bytes do not have the expected hash.
     #[error(
         "batch {number} of the archive has the hash {found}, and the chain has {expected} there"
     )]
     Hash {
-        /// The batch's number.
         number: u64,
-        /// The hash that the chain records.
         expected: BlobHash,
-        /// Hash of the bytes.
         found: BlobHash,
     },
     /// The hash matches, but this build cannot decode the batch.
     #[error("batch {number} of the archive cannot be read: {error}")]
-    Decode {
-        /// The batch's number.
-        number: u64,
-        /// The decoder's error.
-        error: DecodeError,
-    },
+    Decode { number: u64, error: DecodeError },
     /// The batch's number or predecessor does not fit its position in the chain.
     #[error("batch {number} of the archive says that it is number {found} and follows {previous}")]
     Order {
@@ -126,10 +115,6 @@ impl ArchiveBatch {
         })
     }
 
-    /// Decodes the batch that `link` refers to.
-    ///
-    /// # Errors
-    /// Fails if the bytes do not match the link or cannot be decoded.
     pub fn from_bytes(link: &ArchiveLink, bytes: &[u8]) -> Result<Self, ArchiveError> {
         let ArchiveLink { number, hash } = *link;
         let found = BlobHash::of(bytes);
@@ -205,13 +190,12 @@ impl Display for ArchiveLink {
 /// The part of the archive that is kept in the state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Archive {
-    /// The last batch.
     pub head: Option<ArchiveLink>,
     /// The number of jobs in all batches.
     pub jobs: u64,
     /// Jobs that have left the queue since the last batch was closed, oldest first.
     pub open: Vec<Arc<StoredJob>>,
-    /// Their estimated size.
+    /// The estimated size of the jobs in `open`.
     #[serde(skip)]
     open_bytes: u64,
     /// Batches that too few nodes have stored, by number.
@@ -226,11 +210,9 @@ pub(crate) struct Archive {
 pub(crate) struct Outgoing {
     pub hash: BlobHash,
     pub bytes: Vec<u8>,
-    /// Nodes that have it.
     pub holders: Vec<NodeId>,
 }
 
-/// Returns the number of jobs that fill a batch at `level`.
 pub(crate) fn batch_jobs(level: u32) -> usize {
     match level {
         9.. => ARCHIVE_BATCH_JOBS,
@@ -268,7 +250,6 @@ impl Archive {
             && oldest.is_some_and(|(.., closed)| now.since(closed) >= ARCHIVE_COPY_TIMEOUT)
     }
 
-    /// Computes what snapshots do not store.
     pub fn rebuild(&mut self) {
         self.open_bytes = self.open.iter().map(|job| weight(job)).sum();
     }
@@ -277,7 +258,6 @@ impl Archive {
         self.open.len() >= batch_jobs(level) || self.open_bytes >= ARCHIVE_BATCH_BYTES
     }
 
-    /// Closes a batch with the open jobs.
     fn close(&mut self, cluster: Option<ClusterId>, now: Millis, level: u32) -> ArchiveLink {
         let batch = ArchiveBatch {
             number: self.head.map_or(0, |head| head.number) + 1,
@@ -355,7 +335,6 @@ impl State {
         true
     }
 
-    /// Removes a node from the holders of all batches in the outbox.
     pub(crate) fn drop_archive_holder(&mut self, context: &mut ApplyContext, node: NodeId) {
         for outgoing in self.archive.outbox.values_mut() {
             outgoing.holders.retain(|holder| *holder != node);

@@ -40,7 +40,6 @@ pub struct SessionWatch {
 /// An open session and the evidence that its node has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpenSessionFact {
-    /// The session's id.
     pub session: SessionId,
     /// True if gossip reports the node as gone, in the session's generation or a later one.
     pub down: bool,
@@ -66,7 +65,6 @@ impl SessionWatch {
         }
     }
 
-    /// Records a keep-alive.
     pub fn heard(&mut self, session: SessionId, now: Millis) {
         self.heard.insert(session, now);
     }

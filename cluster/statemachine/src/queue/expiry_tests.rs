@@ -20,7 +20,6 @@ struct Fleet {
 }
 
 impl Fleet {
-    /// Starts with a fresh keep-alive from every worker.
     fn new(workers: u64, speaking: usize) -> Self {
         let fact = |session| OpenSessionFact {
             session: SessionId(session),
@@ -38,7 +37,6 @@ impl Fleet {
         fleet
     }
 
-    /// Sets the gossip and port evidence for the silent workers.
     fn silent_are(&mut self, down: bool, refused: bool) {
         for fact in self.facts.iter_mut().skip(self.speaking) {
             (fact.down, fact.refused) = (down, refused);

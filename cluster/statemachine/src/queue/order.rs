@@ -42,7 +42,6 @@ impl Display for Ordered {
 }
 
 impl Body {
-    /// Creates a submission of jobs with default terms that cannot be preempted.
     pub fn submit(jobs: Vec<JobSpec>) -> Self {
         let request = |spec| JobRequest {
             spec,
@@ -51,7 +50,6 @@ impl Body {
         Self::submit_with(jobs.into_iter().map(request).collect(), false)
     }
 
-    /// Creates a submission of jobs without options. More urgent jobs may preempt them if `preemptible` is set.
     pub fn submit_with(jobs: Vec<JobRequest>, preemptible: bool) -> Self {
         Self::Submit(Submission {
             jobs: jobs.into_iter().map(NewJob::from).collect(),
@@ -60,7 +58,6 @@ impl Body {
         })
     }
 
-    /// Creates a [`Body::Cancel`] as a client sends it.
     pub fn cancel(job: JobId) -> Self {
         Self::Cancel {
             job,
@@ -68,7 +65,6 @@ impl Body {
         }
     }
 
-    /// Creates a [`Body::Requeue`] as a client sends it.
     pub fn requeue(job: JobId) -> Self {
         Self::Requeue {
             job,
@@ -76,7 +72,6 @@ impl Body {
         }
     }
 
-    /// Creates a [`Body::TakeBack`] as a client sends it.
     pub fn take_back(job: JobId) -> Self {
         Self::TakeBack {
             job,

@@ -40,18 +40,14 @@ pub struct NewJob {
     pub purpose: Option<JobPurpose>,
 }
 
-/// A job of any task, as [`Body::SubmitTasks`](crate::Body::SubmitTasks) holds it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTask {
-    /// The work to do.
     pub spec: TaskSpec,
-    /// The conditions under which the job is scheduled.
     #[serde(default, skip_serializing_if = "Terms::is_default")]
     pub terms: Terms,
     /// The job's options, at most one of each kind.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub options: Vec<JobOption>,
-    /// True if more urgent jobs may preempt it.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub is_preemptible: bool,
 }
@@ -107,7 +103,6 @@ pub enum JobOption {
 }
 
 impl JobOption {
-    /// Returns the trace id, if this option is one.
     pub fn trace(&self) -> Option<TraceId> {
         match self {
             Self::Trace(trace) => Some(*trace),
@@ -123,7 +118,6 @@ impl JobOption {
     }
 }
 
-/// Returns the time limit among some options.
 pub fn time_limit(options: &[JobOption]) -> Option<Millis> {
     let limits = options.iter().filter_map(|option| match option {
         JobOption::TimeLimit(limit) => Some(*limit),
@@ -206,13 +200,11 @@ impl State {
         Reply::Submitted { jobs: ids }
     }
 
-    /// Returns the trace of the request that submitted the job.
     pub fn trace(&self, job: JobId) -> Option<TraceId> {
         // Voters ask this for every effect, and a record is seldom in the cache.
         (self.queue.index().traced > 0).then(|| self.queue.get(job)?.trace())?
     }
 
-    /// Returns the maximum duration of an attempt at the job, if it has one.
     pub fn time_limit(&self, job: JobId) -> Option<Millis> {
         self.queue.get(job)?.time_limit()
     }

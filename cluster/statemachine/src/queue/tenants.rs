@@ -15,7 +15,6 @@ use crate::queue::terms::{TenantShare, Terms};
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 
-/// The shares of the tenants.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tenants {
     shares: BTreeMap<String, TenantShare>,
@@ -101,7 +100,6 @@ impl State {
     }
 }
 
-/// Checks that the terms are within their limits and consistent with the job.
 pub(crate) fn check_terms(spec: &TaskSpec, terms: &Terms) -> Result<(), Cause> {
     if !terms.tenant.is_empty() {
         check_label(NameKind::Tenant, &terms.tenant)?;
@@ -127,10 +125,7 @@ pub(crate) fn check_labels(labels: &[String]) -> Result<(), Cause> {
         .try_for_each(|label| check_label(NameKind::Label, label))
 }
 
-/// Checks a label or a tenant's name.
-///
-/// # Errors
-/// Fails if [`check_name`] fails or the text is longer than `LABEL_BYTES_MAX`.
+/// Checks a label or a tenant's name: like [`check_name`], but of at most `LABEL_BYTES_MAX` bytes.
 pub fn check_label(kind: NameKind, label: &str) -> Result<(), Cause> {
     check_name(kind, label)?;
     Quantity::LabelBytes(kind).check(label.len())

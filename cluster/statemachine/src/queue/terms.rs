@@ -92,12 +92,9 @@ pub enum KeyScope {
     Tenant,
 }
 
-/// The resources and labels that a worker offers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
-    /// The number of slots.
     pub slots: u16,
-    /// True if it has a CUDA device.
     pub cuda: bool,
     /// The memory of the CUDA device in MiB. Zero means unknown, and fits no job that declares its memory.
     pub gpu_memory_mib: u32,

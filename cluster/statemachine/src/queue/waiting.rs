@@ -15,13 +15,11 @@ use crate::state::State;
 /// A worker that would claim if there were work for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IdleWorker {
-    /// The node's id.
     pub node: NodeId,
-    /// Kinds that it can run now.
+    /// The kinds that the worker can run now.
     pub kinds: Vec<JobKind>,
-    /// The number of slots that it has free.
+    /// The free slots.
     pub slots: u16,
-    /// True if it has a CUDA device.
     pub cuda: bool,
 }
 
@@ -40,7 +38,6 @@ impl IdleWorker {
 /// Ready jobs that no worker could run, even when idle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnschedulableJobs {
-    /// The number of such jobs.
     pub jobs: usize,
     /// The job that ranks first among them.
     pub first: JobId,

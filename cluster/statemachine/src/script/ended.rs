@@ -61,10 +61,6 @@ pub fn apply_one(state: &mut State, body: Body) -> Reply {
     state.apply(index, &batch).0.remove(0)
 }
 
-/// Submits a job and cancels it.
-///
-/// # Panics
-/// If the submission is refused.
 pub fn end_one_job(state: &mut State) -> JobId {
     let configuration = "hex8_2p".parse();
     #[expect(clippy::expect_used, reason = "a name that is written here")]

@@ -18,7 +18,6 @@ use super::services::parse_service;
 use super::trust::parse_trust;
 use super::work::{parse_checkpoint, parse_open, parse_share, parse_submit, parse_upgrade};
 
-/// The words of a line, read from the left.
 pub(super) struct Words<'a> {
     words: Vec<&'a str>,
     at: usize,
@@ -64,7 +63,6 @@ impl<'a> Words<'a> {
         found
     }
 
-    /// Returns the rest of the line as one text.
     pub fn rest(&mut self) -> String {
         let rest = self.words[self.at.min(self.words.len())..].join(" ");
         self.at = self.words.len();
@@ -103,7 +101,6 @@ impl<'a> Words<'a> {
         parse_hash(self.next("a hash")?)
     }
 
-    /// Fails if any words are left.
     pub fn end(&mut self) -> Result<(), String> {
         match self.take() {
             None => Ok(()),

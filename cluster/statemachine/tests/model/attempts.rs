@@ -57,7 +57,6 @@ impl Reference {
         Ok(answer)
     }
 
-    /// Records the outcome of an attempt.
     pub fn note(&mut self, id: JobId, word: &'static str) {
         self.note_with(id, word, true);
     }
@@ -124,7 +123,6 @@ impl Reference {
         })
     }
 
-    /// Returns the number of jobs that a session may claim at once.
     pub fn claim_limit(&self, session: &PlainSession) -> usize {
         let node = &self.nodes[&session.node];
         match node.cooldown_until {
@@ -146,7 +144,6 @@ impl Reference {
         healthy.any(|session| self.suits(session, job) && !Self::had_fault(job, session.node))
     }
 
-    /// Returns true if the job prefers a node other than `node`.
     pub fn prefers_other_node(&self, job: &PlainJob, node: NodeId) -> bool {
         job.elsewhere.is_some() && Self::had_fault(job, node) && self.has_alternative_node(job)
     }

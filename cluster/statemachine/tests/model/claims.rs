@@ -97,7 +97,6 @@ impl Reference {
         None
     }
 
-    /// Returns true if an idle session could run the job.
     pub fn suits(&self, session: &PlainSession, job: &PlainJob) -> bool {
         job.spec.needs.slots <= session.slots
             && (!is_cuda(job) || session.cuda && job.terms.gpu_memory_mib <= session.memory)

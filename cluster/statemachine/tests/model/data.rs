@@ -163,7 +163,6 @@ pub fn has_merged_file(state: &State) -> bool {
     records.any(|record| record.hash.0[0] >= MERGED && record.rows > 50)
 }
 
-/// A template for a data command.
 #[derive(Debug, Clone)]
 pub enum DataAction {
     Import { file: u8, games: u32, holder: u64 },

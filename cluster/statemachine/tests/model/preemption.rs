@@ -28,7 +28,6 @@ impl Reference {
         Ok(self.progress_reply(job))
     }
 
-    /// Returns the reply to a progress report.
     pub fn progress_reply(&self, id: JobId) -> Answer {
         match self.preemption.filter(|preemption| preemption.job == id) {
             _ if self.job(id).unwrap().phase == JobPhase::Cancelling => Answer::Cancelled,

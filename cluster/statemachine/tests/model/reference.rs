@@ -85,7 +85,6 @@ impl Reference {
         }
     }
 
-    /// Begins an entry.
     pub fn begin(&mut self, index: u64, now: u64) {
         self.index = index;
         self.ordinal = 0;
@@ -471,7 +470,6 @@ impl Reference {
         id
     }
 
-    /// Returns true if a job must wait for its dependencies.
     fn waits(&self, id: JobId) -> bool {
         let job = self.job(id).unwrap();
         let phase = |id: &JobId| self.job(*id).map(|job| job.phase);

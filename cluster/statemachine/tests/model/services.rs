@@ -43,7 +43,7 @@ impl Services {
         self.held(name).is_some_and(|lock| lock.token == token)
     }
 
-    /// `token` is what an acquisition would get.
+    /// `token` is the one that an acquisition would get.
     pub fn lock(&mut self, verb: &LockVerb, now: u64, token: FencingToken) -> Answered {
         match verb {
             LockVerb::Acquire { name, owner, ttl } => {
@@ -126,7 +126,6 @@ impl Services {
     }
 }
 
-/// A template for a command about a lock or a setting.
 #[derive(Debug, Clone)]
 pub enum ServiceAction {
     Acquire {

@@ -106,7 +106,6 @@ impl Reference {
     }
 }
 
-/// A command template for time slicing.
 #[derive(Debug, Clone)]
 pub enum SlicingAction {
     /// The quotas of two configurations; 0 leaves one out.

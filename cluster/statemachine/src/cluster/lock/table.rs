@@ -30,7 +30,6 @@ impl Locks {
         self.held.get(name)
     }
 
-    /// Returns the earliest time at which a lock runs out.
     pub fn next_deadline(&self) -> Option<Millis> {
         self.expiring.first().map(|(until, _)| *until)
     }
@@ -61,7 +60,6 @@ impl Locks {
         &self.expiring
     }
 
-    /// Rebuilds the index, which snapshots do not store.
     pub fn rebuild(&mut self) {
         self.expiring = self.derived_index();
     }
@@ -150,7 +148,6 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Checks that `token` is the fencing token of the lock's current holder.
     fn check_held(&self, name: &str, token: FencingToken) -> Result<(), Cause> {
         match self.locks.get(name) {
             Some(record) if record.token == token => Ok(()),

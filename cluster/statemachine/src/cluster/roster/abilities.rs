@@ -32,26 +32,22 @@ pub fn node_label(node: NodeId) -> String {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Abilities {
-    /// The kinds of jobs that it does not claim.
     pub refused_kinds: BTreeSet<JobKind>,
     /// The number of CUDA devices beyond the first.
     pub further_gpus: u16,
     /// True if each of its GPUs runs several jobs in one process.
     pub warm_gpu: bool,
-    /// True if it reads segment lists and merged files.
     pub reads_lists: bool,
     /// The named tasks that it runs, at most `TASKS_MAX`. Below level 9 there are none.
     pub tasks: BTreeSet<String>,
     /// The most jobs at once, for those tasks that have a limit.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub task_slots: BTreeMap<String, u16>,
-    /// True if it reads networks of version 2.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub reads_networks_2: bool,
 }
 
 impl Abilities {
-    /// Returns the abilities of a worker of this build.
     pub fn new(kinds: &[JobKind], gpus: usize) -> Self {
         let refused = JobKind::ALL
             .into_iter()
@@ -76,7 +72,6 @@ impl SessionRecord {
         }
     }
 
-    /// Returns true if the worker claims jobs of this kind.
     pub fn takes(&self, kind: JobKind) -> bool {
         !self.abilities().refused_kinds.contains(&kind)
     }
@@ -116,7 +111,6 @@ impl State {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct AbilityIndex {
     pub refused_kinds: BTreeSet<JobKind>,
-    /// The number of CUDA devices beyond the first.
     pub further_gpus: u32,
     pub implied_labels: Vec<String>,
 }

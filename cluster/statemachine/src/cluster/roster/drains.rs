@@ -10,7 +10,7 @@ use crate::command::Loss;
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 
-/// When the jobs of draining nodes are taken back, in cluster time. A node that is drained without such a time may
+/// The cluster times at which the jobs of draining nodes are taken back. A node that is drained without such a time may
 /// finish whatever it holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Drains(BTreeMap<NodeId, Millis>);
@@ -24,7 +24,6 @@ impl Drains {
         self.0.iter().map(|(node, until)| (*node, *until))
     }
 
-    /// Returns the earliest deadline.
     pub fn next_deadline(&self) -> Option<Millis> {
         self.0.values().min().copied()
     }
@@ -68,7 +67,6 @@ impl State {
         }
     }
 
-    /// Returns the cluster time at which a draining node's remaining jobs are taken back.
     pub fn drained_by(&self, node: NodeId) -> Option<Millis> {
         self.drains.of(node)
     }

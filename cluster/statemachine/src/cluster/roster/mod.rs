@@ -14,20 +14,16 @@ use self::abilities::Abilities;
 use crate::bounds::HOLDERS_MAX;
 use crate::form::added;
 
-/// A node in the roster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
-    /// The node's id.
     pub id: NodeId,
     /// The node's display name. It need not be unique.
     pub name: String,
-    /// The node's role: voter or worker.
     pub role: Role,
     /// `host:port` of its QUIC endpoint when it was admitted.
     pub address: String,
 }
 
-/// A node's record and status in the roster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeEntry {
     /// The record from the node's latest admission.
@@ -36,26 +32,20 @@ pub struct NodeEntry {
     pub admitted: Millis,
     /// The mesh generation of its last session, zero before the first.
     pub generation: u64,
-    /// True if the node gets no new jobs.
+    /// A draining node gets no new jobs.
     pub draining: bool,
-    /// The node's open session, if any.
     pub session: Option<SessionId>,
 }
 
-/// A worker's session and the resources that it offers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionRecord {
-    /// The id of the worker's session.
     pub id: SessionId,
-    /// The worker's node.
     pub node: NodeId,
     /// The node's generation in the mesh.
     pub generation: u64,
-    /// The number of slots offered.
     pub slots: u16,
-    /// True if it has a CUDA device.
     pub cuda: bool,
-    /// Cluster time of its opening.
+    /// Cluster time.
     pub opened: Millis,
     /// The memory of the CUDA device in MiB, or zero if unknown.
     #[serde(default)]

@@ -20,12 +20,10 @@ use crate::reply::Reply;
 use crate::shared::change_values;
 use crate::state::{ApplyContext, State};
 
-/// The admitted nodes and their open sessions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Nodes {
     pub roster: OrdMap<NodeId, NodeEntry>,
     pub sessions: OrdMap<SessionId, Session>,
-    /// The number of sessions opened so far.
     pub opened: u64,
     /// The nodes that have closed their session on purpose, and not returned. From level 9 on.
     #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
@@ -45,7 +43,7 @@ pub(crate) struct Session {
     pub record: SessionRecord,
     #[serde(skip)]
     pub held: BTreeSet<JobId>,
-    /// Those of them that wait for a slot, in the order of their grants.
+    /// The session's jobs that wait for a slot, in the order of their grants.
     #[serde(skip)]
     pub ahead: BTreeMap<FencingToken, JobId>,
     #[serde(skip)]
@@ -55,7 +53,7 @@ pub(crate) struct Session {
     /// The number of jobs that have a device, or a part of one.
     #[serde(skip)]
     pub cuda_jobs: u32,
-    /// Memory of the device that is reserved, in MiB.
+    /// The reserved memory of the device, in MiB.
     #[serde(skip)]
     pub gpu_memory_used: u64,
     /// The number of jobs that share the device.

@@ -13,7 +13,6 @@ use riftmesh_base::{BlobHash, Millis, NodeId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A request to replace the current certificate authority.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthorityChange {
     /// The certificate of the current authority, as DER.
@@ -45,7 +44,6 @@ impl Display for RotationPhase {
     }
 }
 
-/// A step of a rotation; part of [`TrustVerb`](crate::cluster::trust::TrustVerb).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RotationVerb {
@@ -53,11 +51,9 @@ pub enum RotationVerb {
     Begin(AuthorityChange),
     /// Records that a node has completed a phase.
     Adopt {
-        /// The node's id.
         node: NodeId,
         /// The hash of the next authority's certificate.
         authority: BlobHash,
-        /// The completed phase.
         step: RotationPhase,
     },
     /// Ends a phase. Refused until all nodes have completed it, unless forced.
@@ -73,7 +69,6 @@ pub enum RotationVerb {
     Abort,
 }
 
-/// An authority whose certificates are trusted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthorityRecord {
     /// The hash of its certificate, as join tokens carry it.
@@ -91,20 +86,15 @@ impl AuthorityRecord {
     }
 }
 
-/// A rotation that is under way.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RotationView {
-    /// The current authority.
     pub present: AuthorityRecord,
-    /// The new authority.
     pub next: AuthorityRecord,
-    /// The current phase.
     pub phase: RotationPhase,
     /// The start of the rotation, in milliseconds since the Unix epoch.
     pub begun: Millis,
     /// The nodes that have completed the current phase.
     pub done: Vec<NodeId>,
-    /// The nodes for which the current phase still waits.
     pub awaited: Vec<NodeId>,
 }
 

@@ -14,7 +14,6 @@ use crate::effect::Effect;
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 
-/// The current certificate authority and the rotation in progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Authorities {
     /// `None` before the first rotation, when nodes trust the authority that they were set up with.
@@ -24,7 +23,6 @@ pub(crate) struct Authorities {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Rotation {
-    /// The authority that is being replaced.
     present: AuthorityRecord,
     next: AuthorityRecord,
     phase: RotationPhase,
@@ -34,7 +32,6 @@ struct Rotation {
 }
 
 impl Authorities {
-    /// Returns the nodes whose reports are kept.
     pub fn reports(&self) -> impl Iterator<Item = NodeId> {
         let rotation = self.rotation.iter();
         rotation.flat_map(|rotation| rotation.adopted.keys().copied())
@@ -206,7 +203,6 @@ impl State {
         }
     }
 
-    /// Drops the reports of nodes that the cluster has forgotten.
     pub(crate) fn forget_reports(&mut self) {
         let (roster, trust) = (&self.nodes.roster, &self.trust);
         if let Some(rotation) = &mut self.authorities.rotation {

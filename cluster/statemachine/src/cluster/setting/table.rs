@@ -76,7 +76,6 @@ impl State {
         self.has_level_9() && is_leader_record(key)
     }
 
-    /// Returns the table that holds `key`.
     pub(crate) fn settings_table(&self, key: &str) -> &Settings {
         match self.is_kept_apart(key) {
             true => &self.leader_records,

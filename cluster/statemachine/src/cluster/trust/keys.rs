@@ -19,7 +19,6 @@ use crate::state::{ApplyContext, State};
 
 /// The maximum number of keys. Expired and revoked keys make room for new ones.
 pub const KEYS_MAX: usize = 1_024;
-/// The maximum length of a key's name.
 const KEY_NAME_BYTES_MAX: usize = 64;
 
 /// The stored form of an API key. Times are wall-clock milliseconds since the Unix epoch.
@@ -50,10 +49,6 @@ pub struct KeyRecord {
 }
 
 impl KeyRecord {
-    /// Checks that the key is in force at `now`.
-    ///
-    /// # Errors
-    /// [`KeyFault::Revoked`] or [`KeyFault::Expired`].
     pub fn check_active(&self, now: Millis) -> Result<(), KeyFault> {
         if self.revoked {
             return Err(KeyFault::Revoked(self.id));
@@ -120,28 +115,21 @@ impl Display for KeyVerb {
     }
 }
 
-/// The reason why a key is not accepted or cannot be stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum KeyFault {
     /// No key has this id, or the secret is wrong.
     #[error("key {0} is not known; `riftmesh key list` shows the keys")]
     Unknown(ApiKeyId),
-    /// The key's time has passed.
     #[error("key {0} has expired; `riftmesh key rotate {0}` replaces it")]
     Expired(ApiKeyId),
-    /// An operator revoked the key.
     #[error("key {0} was revoked; `riftmesh key create` makes a new one")]
     Revoked(ApiKeyId),
-    /// Another key has the id.
     #[error("another key has the id {0}; choose a random id")]
     IdTaken(ApiKeyId),
-    /// The table is full of active keys.
     #[error("there are {KEYS_MAX} active keys already; revoke one first")]
     Full,
-    /// The name is too long or not printable.
     #[error("the name of a key has at most {KEY_NAME_BYTES_MAX} bytes and no control characters")]
     InvalidName,
-    /// No job could have this tenant.
     #[error(
         "the name of a tenant has 1 to {} printable ASCII characters and no spaces",
         crate::bounds::LABEL_BYTES_MAX
@@ -154,7 +142,7 @@ pub enum KeyFault {
     AdminWithTenant,
 }
 
-/// API keys by id. It is encoded as a list.
+/// Encoded as a list.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<KeyRecord>", into = "Vec<KeyRecord>")]
 pub struct KeyTable(BTreeMap<ApiKeyId, KeyRecord>);
@@ -182,16 +170,12 @@ impl KeyTable {
         }
     }
 
-    /// Returns the name of a key that has one.
     pub fn name(&self, id: ApiKeyId) -> Option<&str> {
         let name = self.0.get(&id)?.name.as_str();
         Some(name).filter(|name| !name.is_empty())
     }
 
-    /// Returns the record of the key that has this id and hash.
-    ///
-    /// # Errors
-    /// Fails if the key is unknown, revoked, or expired at the wall-clock time `now`.
+    /// `now` is wall-clock time.
     pub fn verify(
         &self,
         id: ApiKeyId,
@@ -203,10 +187,7 @@ impl KeyTable {
         key.check_active(now).map(|()| key)
     }
 
-    /// Applies a change, and returns its event unless it was a repeat.
-    ///
-    /// # Errors
-    /// See [`KeyFault`]. The table is then unchanged.
+    /// Returns the change's event, unless it was a repeat. A refused change leaves the table as it was.
     pub fn apply(&mut self, verb: &KeyVerb) -> Result<Option<TrustEvent>, KeyFault> {
         let event = match verb {
             KeyVerb::Create(new) | KeyVerb::Rotate { new, .. }
@@ -274,7 +255,6 @@ impl KeyTable {
 }
 
 impl State {
-    /// Returns the API keys.
     pub fn api_keys(&self) -> &KeyTable {
         &self.keys
     }
@@ -287,7 +267,6 @@ impl State {
         new.settle_tenant(&self.tenants_in_use());
     }
 
-    /// Returns the tenants that have jobs, a share or a key.
     pub(super) fn tenants_in_use(&self) -> BTreeSet<String> {
         let of_jobs = self.queue.records().map(|job| &job.terms.tenant);
         let of_keys = self.keys.0.values().filter_map(|key| key.tenant.as_ref());

@@ -30,16 +30,14 @@ pub enum TrustVerb {
     CreateToken(NewToken),
     /// Revokes a join token. Nodes that have already joined with it stay.
     RevokeToken {
-        /// The join token's id.
         id: JoinTokenId,
     },
     /// Admits a node. Until the token expires, the same node may retry with the same key without spending another use.
     SpendToken(Spend),
     /// Records that a node's certificate was renewed for the same key.
     RenewCertificate {
-        /// The node's id.
         node: NodeId,
-        /// The hash of its public key.
+        /// The hash of the node's public key.
         key: BlobHash,
         /// The proposing voter's wall-clock time.
         at: Millis,
@@ -47,22 +45,18 @@ pub enum TrustVerb {
     /// Revokes a node permanently: its session ends, other nodes reject it, and its id cannot join again. Refused for
     /// voters, because that would change the quorum.
     RevokeCertificate {
-        /// The node's id.
         node: NodeId,
         /// The operator's reason, at most `NOTE_BYTES_MAX` bytes.
         reason: String,
         /// The proposing voter's wall-clock time.
         at: Millis,
     },
-    /// Replaces the authority, step by step.
     Rotate(RotationVerb),
     /// Creates, revokes or rotates an API key. From level 8 on.
     Key(KeyVerb),
     /// Replaces the rights of a node that joined with a token. The jobs that it holds go on. From level 10 on.
     Allow {
-        /// The node's id.
         node: NodeId,
-        /// All its rights.
         rights: NodeRights,
     },
 }
@@ -88,16 +82,13 @@ pub struct NewToken {
     pub rights: NodeRights,
 }
 
-/// A token being redeemed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spend {
-    /// The join token's id.
     pub token: JoinTokenId,
     /// The hash of the secret that was shown.
     pub secret: BlobHash,
-    /// The node that wants to join.
     pub node: NodeId,
-    /// The hash of its public key.
+    /// The hash of the node's public key.
     pub key: BlobHash,
     /// The proposing voter's wall-clock time.
     pub at: Millis,

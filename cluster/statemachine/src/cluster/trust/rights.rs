@@ -43,7 +43,6 @@ impl NodeRights {
         (lacking != PLAIN).then_some(lacking)
     }
 
-    /// Returns these rights together with `other`.
     #[must_use]
     pub fn and(&self, other: &Self) -> Self {
         Self {

@@ -185,7 +185,6 @@ impl Trust {
         Ok(())
     }
 
-    /// Fails if the node was revoked.
     pub fn check_not_revoked(&self, node: NodeId) -> Result<(), JoinFault> {
         if self.revoked.contains_key(&node) {
             return Err(JoinFault::NodeRevoked);
@@ -269,10 +268,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Checks that a join token would be accepted. A voter calls this before it proposes the command.
-    ///
-    /// # Errors
-    /// Returns the reason why the node may not join.
+    /// A voter calls this before it proposes the command.
     pub fn check_join(&self, spend: &Spend) -> Result<(), JoinFault> {
         let token = self.trust.tokens.get(&spend.token);
         let token = token.ok_or(JoinFault::UnknownToken)?;
@@ -337,10 +333,6 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Checks that a node's certificate would be renewed.
-    ///
-    /// # Errors
-    /// Fails if the node was revoked, has no recorded certificate, or has a different key.
     pub fn check_renewal(&self, node: NodeId, key: BlobHash) -> Result<(), JoinFault> {
         self.trust.check_not_revoked(node)?;
         match self.trust.has_key(node, key) {
@@ -431,7 +423,6 @@ impl State {
         self.trust.certificates()
     }
 
-    /// Returns the revocations, sorted by node.
     pub fn revocations(&self) -> impl ExactSizeIterator<Item = &Revocation> {
         self.trust.revocations()
     }

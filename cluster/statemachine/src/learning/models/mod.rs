@@ -16,17 +16,13 @@ use crate::legacy::level7;
 use crate::note::{ModelReason, Note};
 use crate::queue::job::{ModelRecord, Openings};
 
-/// The category of a candidate's rejection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RejectReason {
-    /// The candidate failed the promotion test against the champion.
     FailedTest,
     /// A newer candidate was promoted first, which made this candidate's games obsolete.
     Overtaken,
-    /// The candidate was skipped in favour of a newer model.
     PassedOver,
-    /// No node has the candidate's weights.
     WeightsLost,
     /// The candidate beats the champion, but does worse against a baseline.
     Regressed,
@@ -82,7 +78,6 @@ pub struct ModelEntry<N = String> {
 pub type StoredModel = ModelEntry<Note<ModelReason>>;
 
 impl StoredModel {
-    /// Returns the kind of rejection, if the model was rejected.
     pub fn rejected_for(&self) -> Option<RejectReason> {
         let ModelState::Rejected { reason } = &self.state else {
             return None;

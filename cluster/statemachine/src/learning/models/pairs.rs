@@ -19,20 +19,16 @@ use crate::state::{ApplyContext, State};
 pub(crate) struct Pairs {
     /// The smaller player of a pair comes first.
     scores: BTreeMap<(Player, Player), PairScore>,
-    /// The number of matches counted so far.
     matches: u64,
 }
 
-/// The games between the two players of a pair.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PairScore {
-    /// The wins of the first player.
     pub first: u64,
-    /// The wins of the second player.
     pub second: u64,
-    /// Number of the last match between them.
+    /// The number of the pair's last match.
     last: u64,
-    /// Their openings, by the wins of the first player.
+    /// The pair's openings, by the wins of the first player.
     #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
     pub openings: Openings,
 }
@@ -46,7 +42,6 @@ impl Pairs {
         self.scores.len()
     }
 
-    /// Returns the matches counted so far.
     pub fn matches(&self) -> u64 {
         self.matches
     }
@@ -73,7 +68,6 @@ impl Pairs {
         }
     }
 
-    /// Forgets the games of a model that left the registry.
     pub fn drop_model(&mut self, model: BlobHash) {
         self.scores
             .retain(|(a, b), _| a.model() != Some(model) && b.model() != Some(model));
@@ -107,12 +101,10 @@ impl MatchIds {
         self.order.len()
     }
 
-    /// Returns true if the index agrees with the list.
     pub fn is_consistent(&self) -> bool {
         self.known.len() == self.order.len() && self.order.iter().all(|id| self.known.contains(id))
     }
 
-    /// Rebuilds the index, which snapshots do not store.
     pub fn rebuild(&mut self) {
         self.known = self.order.iter().copied().collect();
     }

@@ -11,8 +11,8 @@ use crate::queue::job::Openings;
 
 /// A lead or deficit of three standard errors ends the test at once. This is its square, in tenths.
 const CLEAR_SQUARED_TENTHS: i128 = 90;
-/// The same for the lead that suffices after the last game, 1.82 standard errors. Both bounds together promote at most
-/// 5 % of the candidates that are as strong as the champion.
+/// The square, in tenths, of the lead that suffices after the last game: 1.82 standard errors. Both bounds together
+/// promote at most 5 % of the candidates that are as strong as the champion.
 const FINAL_SQUARED_TENTHS: i128 = 33;
 
 /// Returns `Some(true)` to promote, `Some(false)` to reject, or `None` if more games are needed.
@@ -33,7 +33,6 @@ pub(crate) fn decide(wins: u32, losses: u32, openings: &Openings) -> Option<bool
     (games >= sprt::GAMES_MAX.into()).then(|| lead > 0 && reaches(FINAL_SQUARED_TENTHS))
 }
 
-/// Returns the reason that records a test of this score.
 pub(crate) fn tested(wins: u32, losses: u32, openings: Openings) -> ModelReason {
     if openings.0.is_empty() {
         return ModelReason::Tested { wins, losses };
@@ -45,7 +44,6 @@ pub(crate) fn tested(wins: u32, losses: u32, openings: Openings) -> ModelReason 
     }
 }
 
-/// Returns the verdict on a score, with `reason` as its explanation.
 pub(crate) fn verdict(wins: u32, losses: u32, openings: &Openings, reason: String) -> Verdict {
     match decide(wins, losses, openings) {
         Some(true) => Verdict::Promoted { reason },

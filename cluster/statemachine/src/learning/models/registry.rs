@@ -21,13 +21,11 @@ use crate::queue::job::{MatchRecord, ModelRecord, Player};
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 
-/// Champions remembered for rollback.
+/// The number of champions that are remembered for rollback.
 const CHAMPIONS_KEPT: usize = 64;
 
-/// The models of a configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Registry {
-    /// The number of models registered so far.
     registered: u32,
     /// The models by sequence number.
     models: BTreeMap<u32, StoredModel>,
@@ -112,7 +110,6 @@ impl Registry {
         Some(number)
     }
 
-    /// Returns the size of all weights.
     pub fn bytes(&self) -> u64 {
         self.models()
             .map(|model| model.record.bytes)
@@ -267,7 +264,6 @@ impl Registry {
         &self.by_hash
     }
 
-    /// Rebuilds the index, which snapshots do not store.
     pub fn rebuild(&mut self) {
         self.by_hash = self.derived_index();
     }
@@ -286,7 +282,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Registers a model as a candidate, unless it is registered already.
+    /// Does nothing if the model is registered already.
     pub(crate) fn enter_model(
         &mut self,
         context: &mut ApplyContext,
@@ -503,7 +499,6 @@ impl Registry {
     }
 }
 
-/// Describes a model's weights and its manifest.
 pub(crate) fn model_files(name: &ConfigurationName, model: &StoredModel) -> [OwnedFile; 2] {
     let (record, made) = (&model.record, model.registered);
     [
@@ -531,7 +526,6 @@ fn check_candidate(entry: &StoredModel) -> Result<(), Cause> {
     })
 }
 
-/// Checks that the champion is the model that the proposer expected.
 fn check_champion(registry: &Registry, expected: Option<BlobHash>) -> Result<(), Cause> {
     let champion = registry.champion();
     if champion == expected {

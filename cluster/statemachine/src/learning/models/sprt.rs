@@ -11,7 +11,6 @@ const WIN: i64 = 95_673;
 const LOSS: i64 = -105_804;
 /// ln 19, in millionths of a nat.
 const BOUND: i64 = 2_944_439;
-/// Games after which the test ends.
 pub(crate) const GAMES_MAX: u32 = 400;
 
 /// The lowest ratio that promotes a candidate after [`GAMES_MAX`] games, in millionths of a nat.

@@ -2,7 +2,6 @@
 
 /// A score of one, in the units of the table.
 const ONE: i64 = 1_000_000;
-/// Milli-Elo per Elo.
 const MILLI: i64 = 1_000;
 
 /// Distance between two entries of [`EXPECTATION`], in Elo.

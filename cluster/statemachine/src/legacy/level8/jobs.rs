@@ -96,12 +96,10 @@ pub(crate) static SECTIONS: &[Section] = &[
     },
 ];
 
-/// Encodes the jobs of an archive batch.
 pub(crate) fn encode_jobs(jobs: &[StoredJob]) -> Vec<u8> {
     encode(&jobs.iter().filter_map(old).collect::<Vec<_>>())
 }
 
-/// Decodes the jobs of an archive batch.
 pub(crate) fn decode_jobs(bytes: &[u8]) -> Result<Vec<StoredJob>, DecodeError> {
     let jobs: Vec<OldJob> = decode(bytes)?;
     Ok(jobs.into_iter().map(new).collect())

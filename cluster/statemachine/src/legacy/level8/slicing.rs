@@ -33,13 +33,10 @@ pub struct TimeAccount {
 /// The times of an attempt so far. They are totals, so that a lost or repeated report does no harm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttemptTime {
-    /// The job's id.
     pub job: JobId,
-    /// The fencing token of the attempt.
     pub token: FencingToken,
     /// The processor time of all its threads.
     pub processor: Millis,
-    /// The time for which it was suspended.
     pub suspended: Millis,
 }
 
@@ -70,7 +67,6 @@ impl Slicing {
 }
 
 impl State {
-    /// Returns the accounts for time slicing.
     pub fn time_accounts(&self) -> &TimeAccounts {
         &self.slicing.accounts
     }

@@ -9,37 +9,28 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::Loss;
 
-/// A finished attempt at a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobAttempt {
-    /// The node that held the job.
     pub node: NodeId,
-    /// Cluster time of the grant.
+    /// The cluster time of the grant.
     pub began: Millis,
-    /// Cluster time of its end.
     pub ended: Millis,
-    /// The outcome of the attempt.
     pub end: AttemptEnd,
 }
 
-/// The outcome of an attempt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AttemptEnd {
-    /// The job was done.
     Done,
     /// The job failed. The error is truncated to `ATTEMPT_ERROR_BYTES_MAX`, or empty if the stored errors have reached
     /// `ATTEMPT_ERRORS_BYTES_MAX`.
     Failed(String),
-    /// The job took longer than its time limit.
     TimedOut,
     /// The node was lost, or the job was taken from it.
     Lost(Loss),
     /// The node gave the job back because it could not run it there.
     Returned(Loss),
-    /// The job was preempted by a more urgent job.
     Preempted,
-    /// The job was cancelled.
     Cancelled,
     /// The job failed because its node computed the same thing twice with different results. From level 9 on.
     ReplayDiffered(ReplayDifference),
@@ -72,7 +63,6 @@ impl AttemptEnd {
         )
     }
 
-    /// Returns `done`, `failed`, `lost`, `returned`, `preempted` or `cancelled`.
     pub fn word(&self) -> &'static str {
         match self {
             Self::Done => "done",
@@ -113,9 +103,8 @@ impl Display for AttemptEnd {
 /// The outcomes of a node's attempts since the cluster reached level 8.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkRecord {
-    /// The number of completed jobs.
     pub done: u64,
-    /// The number of attempts that failed or timed out.
+    /// Includes the attempts that timed out.
     pub failed: u64,
     /// The number of jobs that were lost with the node, or taken from it.
     pub lost: u64,
@@ -123,7 +112,6 @@ pub struct WorkRecord {
     pub returned: u64,
     /// The last `FAULTS_BEFORE_COOLDOWN` distinct jobs that failed or were returned since the node completed a job.
     pub consecutive_faults: Vec<JobId>,
-    /// The outcome of the most recent fault.
     pub last_fault: Option<AttemptEnd>,
     /// The cluster time at which the node's cooldown ends. It then gets one job at a time until it completes a job,
     /// which resets this to `None`.
@@ -133,10 +121,8 @@ pub struct WorkRecord {
 /// The cooldown of a node: it gets no jobs for a while because of repeated faults.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeCooldown {
-    /// The node's id.
     pub node: NodeId,
     /// The remaining cluster time. Zero if the node may now run one trial job.
     pub left: Millis,
-    /// A description of the faults.
     pub reason: String,
 }

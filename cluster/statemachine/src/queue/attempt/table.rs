@@ -26,7 +26,6 @@ use crate::queue::job::{JobKind, JobState};
 use crate::shared::change_values;
 use crate::state::{ApplyContext, State};
 
-/// The recent attempts of each job, and the record of each node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Attempts {
     /// The attempts of the jobs in the queue, oldest first. Shared with frozen copies.
@@ -42,7 +41,6 @@ pub(crate) struct Attempts {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct AttemptIndex {
     preferences: OrdSet<(Millis, JobId)>,
-    /// Bytes of all errors.
     error_bytes: u64,
 }
 
@@ -54,7 +52,6 @@ fn error_bytes(attempt: &JobAttempt) -> u64 {
 }
 
 impl Attempts {
-    /// Returns the last attempts at a job, the oldest first.
     pub fn of(&self, job: JobId) -> &[JobAttempt] {
         self.jobs.get(&job).map_or(&[], |known| known)
     }
@@ -76,7 +73,6 @@ impl Attempts {
         &self.index
     }
 
-    /// Computes the index from the tables.
     pub fn derived_index(&self) -> AttemptIndex {
         let preferences = self.preferences.iter();
         let attempts = self.jobs.values().flat_map(|known| known.iter());
@@ -86,7 +82,6 @@ impl Attempts {
         }
     }
 
-    /// Rebuilds the index, which snapshots do not store.
     pub fn rebuild(&mut self) {
         self.index = self.derived_index();
     }
@@ -118,14 +113,12 @@ impl Attempts {
         self.rebuild();
     }
 
-    /// Drops the attempts of a job that has left the queue.
     pub fn forget_job(&mut self, job: JobId) {
         if let Some(known) = self.jobs.remove(&job) {
             self.index.error_bytes -= known.iter().map(error_bytes).sum::<u64>();
         }
     }
 
-    /// Drops the record of a node that has left the roster.
     pub fn forget_node(&mut self, node: NodeId) {
         self.nodes.remove(&node);
     }
@@ -157,7 +150,6 @@ impl Attempts {
         }
     }
 
-    /// Drops the preferences that have expired.
     pub fn end_preferences(&mut self, now: Millis) {
         while let Some((until, job)) = self.index.preferences.get_min().copied()
             && until <= now
@@ -444,7 +436,6 @@ impl State {
         is_in_cooldown.then_some(NodeCooldown { node, left, reason })
     }
 
-    /// Returns the cooldowns of all nodes.
     pub fn node_cooldowns(&self) -> Vec<NodeCooldown> {
         let nodes = self.attempts.nodes.keys();
         nodes.filter_map(|node| self.node_cooldown(*node)).collect()

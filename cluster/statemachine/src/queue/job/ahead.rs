@@ -35,7 +35,6 @@ impl TaskSpec {
         })
     }
 
-    /// True while a job that was claimed ahead waits for a slot.
     pub fn is_ahead(&self) -> bool {
         self.needs.slots == 0 && self.task.name().is_some()
     }

@@ -44,7 +44,7 @@ impl Class {
         }
     }
 
-    /// Returns what tells classes apart for the limit on their number.
+    /// Returns the fields that tell classes apart for the limit on their number.
     pub(super) fn without_configuration(&self) -> impl Ord + use<'_> {
         let needs = (self.device, self.slots, self.gpu_memory_mib);
         (self.kind, &self.task, needs, &self.labels, &self.tenant)
@@ -62,13 +62,12 @@ impl Class {
         &self.tenant
     }
 
-    /// Returns the account of the configuration, if these are jobs of the learning loop.
+    /// Only the jobs of the learning loop have such an account.
     pub fn configuration_account(&self) -> Option<Account> {
         let name = self.configuration.clone()?;
         Some(Account::Configuration(self.device, name))
     }
 
-    /// Returns the accounts that are charged for such a job.
     pub fn accounts(&self) -> impl Iterator<Item = Account> + use<> {
         let tenant = Account::Tenant(self.tenant.clone());
         self.configuration_account().into_iter().chain([tenant])

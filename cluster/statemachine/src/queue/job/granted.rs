@@ -12,12 +12,9 @@ use crate::queue::preemption::JobCheckpoint;
 use crate::queue::submission::{JobOption, time_limit};
 use crate::reply::Reply;
 
-/// A granted job with its owner, checkpoint and time limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantedJob {
-    /// The job and its token.
     pub grant: TaskGrant,
-    /// The owner of the job.
     pub owner: JobOwner,
     /// The checkpoint from which to resume.
     #[serde(default, skip_serializing_if = "added::is_default")]
@@ -90,10 +87,8 @@ impl Reply {
         }
     }
 
-    /// Returns the jobs of a reply from a leader of da96ae3, whose keys tell their owners.
-    ///
-    /// # Errors
-    /// The reply itself, if it is not the answer to a claim.
+    /// Returns the jobs of a reply from a leader of da96ae3, whose keys tell their owners. Gives the reply back if it
+    /// is not the answer to a claim.
     pub fn granted(self) -> Result<Vec<GrantedJob>, Self> {
         let (grants, checkpoints, options) = match self {
             Self::Granted { grants } => (grants, Vec::new(), Vec::new()),

@@ -58,7 +58,6 @@ impl JobGroups {
         }
     }
 
-    /// Returns the jobs of one configuration, kind and state.
     fn of(
         &self,
         name: &ConfigurationName,
@@ -96,13 +95,9 @@ impl JobGroups {
 /// The dead jobs of one configuration and kind that are newer than its last completed job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadJobs {
-    /// The configuration's name, such as `hex8_2p`.
     pub configuration: ConfigurationName,
-    /// The kind of the jobs.
     pub kind: JobKind,
-    /// The number of dead jobs.
     pub jobs: u64,
-    /// The most recently submitted dead job.
     pub newest: JobId,
 }
 
@@ -127,7 +122,7 @@ impl State {
         matching.take(filter.limit).cloned()
     }
 
-    /// Returns the jobs of one configuration, kind and device that are done, newest first.
+    /// Newest first.
     pub fn done_jobs(
         &self,
         name: &ConfigurationName,
@@ -139,7 +134,6 @@ impl State {
         done.filter_map(|(.., job)| self.queue.get(*job))
     }
 
-    /// Counts the jobs of built-in tasks by configuration, kind and state.
     pub fn job_counts(&self) -> Vec<JobCount> {
         let groups = self.groups().groups.iter();
         let groups = groups.map(|((name, kind, phase), jobs)| JobCount {
@@ -172,7 +166,6 @@ impl State {
         self.dead_since_done(name, kind).count() as u64
     }
 
-    /// Returns the dead jobs that are newer than the last completed job of their configuration and kind.
     pub fn dead_jobs(&self) -> Vec<DeadJobs> {
         let groups = self.groups().groups.keys();
         let groups = groups.filter(|(.., phase)| *phase == JobPhase::Dead);

@@ -11,7 +11,7 @@ use crate::queue::job::{JobPhase, JobState, StoredJob};
 use crate::queue::task::room::RoomIndex;
 use crate::queue::tenant_key::TenantKey;
 
-/// Indexes that are derived from the jobs and updated incrementally.
+/// Derived from the jobs and updated incrementally.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct QueueIndex {
     /// True from level 9 on, where the ready jobs of each learning configuration have classes of their own.
@@ -23,7 +23,6 @@ pub(crate) struct QueueIndex {
     /// Cancelled and still held, by the time of the cancellation.
     pub(super) cancelling: OrdSet<(Millis, JobId)>,
     pub(super) keys: OrdMap<Key, JobId>,
-    /// The unfinished jobs that have a purpose.
     pub(super) purposeful: OrdSet<JobId>,
     /// The number of unfinished jobs per class that are not ready. A backlog thus does not slow its updates.
     pub(super) unready: OrdMap<Class, u64>,
@@ -31,7 +30,6 @@ pub(crate) struct QueueIndex {
     pub(super) tenants: OrdMap<TenantKey, QueueUse>,
     /// Maps a job to the waiting jobs that depend on it.
     pub(super) dependants: OrdMap<JobId, OrdSet<JobId>>,
-    /// The number of jobs in each phase.
     pub(super) counts: [u64; JobPhase::ALL.len()],
     pub(super) groups: JobGroups,
     /// The number of jobs with a trace.
@@ -41,14 +39,13 @@ pub(crate) struct QueueIndex {
     /// Users' tasks and arrays, finished or not.
     pub tasks: OrdSet<JobId>,
     pub room: RoomIndex,
-    /// The finished ones, by the time until which they are kept.
+    /// The finished tasks and arrays, by the time until which they are kept.
     pub kept: OrdSet<(Millis, JobId)>,
     pub kept_bytes: u64,
-    /// The same tasks for each tenant. Only level 9 needs them.
+    /// The tasks of `kept` for each tenant. Only level 9 needs them.
     pub(super) kept_of: OrdMap<String, KeptTasks>,
 }
 
-/// The finished tasks of one tenant.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct KeptTasks {
     jobs: OrdSet<(Millis, JobId)>,
@@ -201,13 +198,11 @@ fn kept_until(record: &StoredJob) -> Option<Millis> {
     Some(record.changed + record.spec.setup.as_ref()?.keep)
 }
 
-/// Returns the slots that a job holds now.
 fn held_slots(record: &StoredJob) -> u64 {
     let held = record.state.lease().is_some();
     u64::from(held) * u64::from(record.spec.needs.slots)
 }
 
-/// Returns true if a job keeps its accounts active.
 fn is_active(record: &StoredJob) -> bool {
     record.state == JobState::Ready || record.state.lease().is_some()
 }

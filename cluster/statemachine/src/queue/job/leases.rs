@@ -420,7 +420,6 @@ impl State {
             .change(job, context.now, |record| record.note = note);
     }
 
-    /// Ends a cancelled job whose worker has stopped it or is gone.
     fn end_cancelled(&mut self, context: &mut ApplyContext, job: JobId) -> Reply {
         self.stop(context, job, false);
         Reply::Cancelled { job }
@@ -441,7 +440,6 @@ impl State {
     }
 }
 
-/// The reason why a job is granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Turn {
     /// It is next by rank and share.
@@ -452,7 +450,6 @@ pub(super) enum Turn {
     Ahead,
 }
 
-/// Removes duplicates from a list of kinds.
 fn deduplicate(named: &[JobKind]) -> Vec<JobKind> {
     let all = JobKind::ALL.into_iter();
     all.filter(|kind| named.contains(kind)).collect()
@@ -467,7 +464,6 @@ pub(crate) enum Completion {
     Ignored(Reply),
 }
 
-/// The status of a valid lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Held {
     Leased,

@@ -63,7 +63,6 @@ impl State {
         job
     }
 
-    /// Returns the initial state of a job.
     pub(crate) fn first_state(
         &self,
         spec: &TaskSpec,
@@ -81,7 +80,6 @@ impl State {
         }
     }
 
-    /// Returns true if a job must wait for its dependencies.
     pub(crate) fn waits(&self, spec: &TaskSpec, policy: AfterPolicy) -> bool {
         let live = spec.after.iter().any(|job| self.queue.is_live(*job));
         match policy {
@@ -151,7 +149,6 @@ impl State {
         self.check_shares(&fresh)
     }
 
-    /// Makes the jobs whose delay has ended ready.
     pub(crate) fn wake_delayed(&mut self, context: &mut ApplyContext) {
         for job in self.queue.due(context.now) {
             self.make_ready(context, job);
@@ -302,7 +299,6 @@ impl State {
     }
 }
 
-/// Checks that a table has room for `wanted` entries.
 pub(crate) fn check_full(table: Capacity, wanted: u64, max: u64) -> Result<(), Cause> {
     if wanted <= max {
         return Ok(());
@@ -310,10 +306,7 @@ pub(crate) fn check_full(table: Capacity, wanted: u64, max: u64) -> Result<(), C
     Err(Cause::Full { table, max })
 }
 
-/// Checks that a name can be typed on a command line.
-///
-/// # Errors
-/// Fails unless the name is 1 to `NAME_BYTES_MAX` bytes of printable ASCII without spaces.
+/// Checks that a name can be typed on a command line: 1 to `NAME_BYTES_MAX` bytes of printable ASCII without spaces.
 pub fn check_name(kind: NameKind, name: &str) -> Result<(), Cause> {
     Quantity::NameBytes(kind).check(name.len())?;
     if !name.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -323,9 +316,6 @@ pub fn check_name(kind: NameKind, name: &str) -> Result<(), Cause> {
 }
 
 /// Runs the checks on a job that do not depend on the state, so that a client can run them before submitting.
-///
-/// # Errors
-/// Fails if a field is invalid or out of range.
 pub fn check_job(spec: &JobSpec, terms: &Terms) -> Result<(), Cause> {
     let spec = &spec.clone().into();
     check_spec(spec, false)?;
@@ -347,7 +337,6 @@ fn check_spec(spec: &TaskSpec, may_be_guest: bool) -> Result<(), Cause> {
     Quantity::Attempts.check(spec.retry.attempts_max)
 }
 
-/// Truncates a note to `NOTE_BYTES_MAX` at a character boundary.
 pub(crate) fn truncate_note(note: &str) -> String {
     note[..note.floor_char_boundary(NOTE_BYTES_MAX)].to_owned()
 }

@@ -45,7 +45,6 @@ pub enum JobKind {
 }
 
 impl JobKind {
-    /// All job kinds.
     pub const ALL: [Self; 3] = [Self::Selfplay, Self::Train, Self::Evaluate];
 }
 
@@ -69,7 +68,6 @@ impl FromStr for JobKind {
     }
 }
 
-/// A text that is not the name of a kind of job.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a kind of job: self-play, train or evaluate")]
 pub struct ParseKindError(String);
@@ -219,7 +217,6 @@ pub enum JobState {
 }
 
 impl JobState {
-    /// Returns the state without its data.
     pub fn phase(&self) -> JobPhase {
         match self {
             Self::Waiting => JobPhase::Waiting,
@@ -233,7 +230,6 @@ impl JobState {
         }
     }
 
-    /// Returns the lease, if a worker holds the job.
     pub fn lease(&self) -> Option<&Lease> {
         match self {
             Self::Leased(lease) | Self::Cancelling(lease) => Some(lease),
@@ -273,7 +269,7 @@ pub enum JobPhase {
 }
 
 impl JobPhase {
-    /// All phases, in lifecycle order.
+    /// In lifecycle order.
     pub const ALL: [Self; 8] = [
         Self::Waiting,
         Self::Delayed,
@@ -285,7 +281,6 @@ impl JobPhase {
         Self::Dead,
     ];
 
-    /// Returns true if the job has ended.
     pub fn is_final(self) -> bool {
         match self {
             Self::Done | Self::Cancelled | Self::Dead => true,
@@ -325,7 +320,6 @@ impl FromStr for JobPhase {
     }
 }
 
-/// A text that is not the name of a job state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{0}` is not a job state: waiting, delayed, ready, running (or leased), cancelling, done, cancelled or dead"

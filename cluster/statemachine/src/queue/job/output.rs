@@ -12,7 +12,6 @@ use crate::form::added;
 use crate::queue::job::JobKind;
 use crate::queue::job::Task;
 
-/// The maximum number of games in one match record.
 pub(crate) const MATCH_GAMES_MAX: u32 = 1_000_000;
 
 /// The most games that share an opening, which are those of three and of four players.
@@ -304,7 +303,6 @@ impl fmt::Display for MatchRecord {
     }
 }
 
-/// Checks that a job of this kind may report these outputs.
 pub(super) fn check_outputs(task: &Task, outputs: &[Output]) -> Result<(), Cause> {
     Quantity::Outputs.check(outputs.len())?;
     let Task::BuiltIn(kind, _) = *task else {
@@ -329,7 +327,6 @@ fn check_output(kind: JobKind, output: &Output) -> Result<(), Cause> {
     }
 }
 
-/// Checks that a match has a valid number of games, openings that add up to them, and two different players.
 pub(crate) fn check_match(result: &MatchRecord) -> Result<(), Cause> {
     let games = u64::from(result.wins) + u64::from(result.losses);
     Quantity::MatchGames.check(games)?;

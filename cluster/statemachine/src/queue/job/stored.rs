@@ -17,7 +17,6 @@ use crate::queue::terms::Terms;
 pub enum JobOwner {
     /// A user, through the API or the command line.
     User,
-    /// The workload's planner.
     Planner,
 }
 
@@ -26,46 +25,38 @@ pub enum JobOwner {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StoredJob {
-    /// The job's id.
     pub id: JobId,
-    /// The owner, which a recurring job passes on to its successor.
+    /// A recurring job passes its owner on to its successor.
     pub owner: JobOwner,
-    /// The specification as it was submitted.
     pub spec: TaskSpec,
-    /// The terms it was submitted on.
     #[serde(default, skip_serializing_if = "Terms::is_default")]
     pub terms: Terms,
-    /// Its time limit and trace, in the order in which they were submitted.
+    /// The job's time limit and trace, in the order in which they were submitted.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub options: Vec<JobOption>,
-    /// True if more urgent jobs may preempt it.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub is_preemptible: bool,
-    /// Its part in the learning loop, while it is unfinished.
+    /// The job's part in the learning loop, while it is unfinished.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub purpose: Option<JobPurpose>,
-    /// The job's current state.
     pub state: JobState,
     /// The token of its last grant. It is kept after the end, so that a repeated completion is recognised.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub last_token: Option<FencingToken>,
-    /// The number of attempts that failed.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub failures: u32,
-    /// The number of times that the job lost its worker.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub losses: u32,
     /// The work done and the total work of the current grant.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub progress: (u64, u64),
-    /// Cluster time of submission.
+    /// Cluster time.
     pub submitted: Millis,
-    /// Cluster time of the last change of state.
+    /// The cluster time of the last change of state.
     pub changed: Millis,
     /// The last error or reason.
     #[serde(default, skip_serializing_if = "Note::is_empty")]
     pub note: Note<JobEvent>,
-    /// The job's results, once it is done.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub outputs: Vec<Output>,
     /// The processor time of the attempt that completed it, if that was reported.
@@ -101,17 +92,14 @@ impl StoredJob {
         }
     }
 
-    /// Returns true if the workload's planner owns the job.
     pub fn is_planned(&self) -> bool {
         self.owner == JobOwner::Planner
     }
 
-    /// Returns the maximum duration of an attempt, if the job has one.
     pub fn time_limit(&self) -> Option<Millis> {
         time_limit(&self.options)
     }
 
-    /// Returns the trace of the request that submitted the job.
     pub fn trace(&self) -> Option<TraceId> {
         self.options.iter().find_map(JobOption::trace)
     }

@@ -20,7 +20,6 @@ use crate::queue::terms::{KeyScope, Terms};
 /// The unfinished jobs and a bounded number of finished jobs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Queue {
-    /// The number of jobs entered so far.
     pub entered: u64,
     /// Records are shared with frozen copies and copied on write.
     pub jobs: OrdMap<JobId, Arc<StoredJob>>,
@@ -47,12 +46,9 @@ pub(crate) fn key_of(job: &StoredJob) -> Option<Key> {
     Some((job.terms.scope, space, key, job.owner))
 }
 
-/// A tenant's or an account's usage of the queue.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct QueueUse {
-    /// The number of its jobs.
     pub jobs: u64,
-    /// The number of slots that its jobs hold.
     pub slots: u64,
 }
 
@@ -92,9 +88,7 @@ pub(crate) fn weight(record: &StoredJob) -> u64 {
     estimated_bytes(&record.spec, &record.terms) + ending + 150 * record.outputs.len() as u64
 }
 
-/// The result of looking for a session's next job.
 pub(crate) enum Head {
-    /// A job the session has room for.
     Fits(JobId),
     /// No job suits the session, or the first suitable job needs more slots than are free.
     Nothing,
@@ -164,7 +158,6 @@ impl Queue {
         self.index.accounts.len() > 1
     }
 
-    /// Returns the slots that an account's jobs hold.
     pub fn slots_of(&self, account: &Account) -> u64 {
         self.index
             .accounts
@@ -172,7 +165,6 @@ impl Queue {
             .map_or(0, |used| used.slots)
     }
 
-    /// Returns the ready jobs of each class.
     pub fn ready_classes(&self) -> impl Iterator<Item = (&Class, &OrdSet<(Rank, JobId)>)> {
         self.index.ready.iter()
     }
@@ -190,7 +182,6 @@ impl Queue {
         suitable
     }
 
-    /// Returns the number of ready jobs of a class.
     pub fn ready_of(&self, class: &Class) -> usize {
         self.index.ready.get(class).map_or(0, OrdSet::len)
     }
@@ -218,12 +209,10 @@ impl Queue {
         last.is_some_and(|(tenant, _)| !tenant.is_empty())
     }
 
-    /// Returns the number of named tenants with unfinished jobs.
     pub fn tenants(&self) -> usize {
         self.index.tenants.len() - usize::from(self.index.tenants.contains_key(""))
     }
 
-    /// Returns the usage of every tenant with unfinished jobs.
     pub fn tenant_uses(&self) -> impl Iterator<Item = (&str, QueueUse)> {
         let uses = self.index.tenants.iter();
         uses.map(|(tenant, used)| (&**tenant, *used))
@@ -242,7 +231,6 @@ impl Queue {
             || self.index.unready.contains_key(class)
     }
 
-    /// Returns true if `job` is known and not finished.
     pub fn is_live(&self, job: JobId) -> bool {
         self.get(job).is_some_and(|r| !r.state.phase().is_final())
     }
@@ -252,7 +240,6 @@ impl Queue {
         self.index.delayed.get_min().map(|(until, _)| *until)
     }
 
-    /// Returns the delayed jobs whose time has come.
     pub fn due(&self, now: Millis) -> Vec<JobId> {
         let due = self.index.delayed.iter();
         due.take_while(|(until, _)| *until <= now)
@@ -289,7 +276,7 @@ impl Queue {
             .filter_map(|job| self.get(*job))
     }
 
-    /// Adds a job and assigns its id.
+    /// Assigns the job's id.
     pub fn enter(&mut self, mut record: StoredJob) -> JobId {
         self.entered += 1;
         record.id = JobId(self.entered);
@@ -319,10 +306,7 @@ impl Queue {
         });
     }
 
-    /// Applies `change` to a job, and updates the indexes and the list of finished jobs.
-    ///
-    /// # Panics
-    /// If the job does not exist.
+    /// Applies `change` to a job, which must exist, and updates the indexes and the list of finished jobs.
     pub fn amend(&mut self, job: JobId, change: impl FnOnce(&mut StoredJob)) {
         #[expect(clippy::expect_used, reason = "callers have just looked the job up")]
         let record = self.jobs.get_mut(&job).expect("a job that was looked up");
@@ -339,14 +323,12 @@ impl Queue {
         }
     }
 
-    /// Records the progress of a job, which no index depends on.
     pub fn set_progress(&mut self, job: JobId, progress: (u64, u64)) {
         if let Some(record) = self.jobs.get_mut(&job) {
             Arc::make_mut(record).progress = progress;
         }
     }
 
-    /// Returns true if the finished jobs exceed their bounds.
     pub fn has_too_many_finished(&self, bounds: &Bounds) -> bool {
         self.unarchived(bounds) != (0, 0)
     }
@@ -491,7 +473,6 @@ impl Queue {
         index
     }
 
-    /// Builds the indexes, which are not part of the snapshot.
     pub fn rebuild(&mut self, has_accounts: bool) {
         self.index = self.derived_index(has_accounts);
     }

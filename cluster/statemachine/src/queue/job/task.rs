@@ -10,7 +10,6 @@ use crate::form::added;
 use crate::queue::job::{DeviceNeed, Grant, JobKind, JobSpec, Needs, RetryPolicy};
 use crate::queue::task::{ArrayMember, ArraySpec, TaskSetup};
 
-/// The program that a job runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Task {
     /// Self-play, training or a match, whose outputs go to the configuration.
@@ -20,7 +19,6 @@ pub enum Task {
 }
 
 impl Task {
-    /// Returns the kind and the configuration of a built-in task.
     pub fn built_in(&self) -> Option<(JobKind, &ConfigurationName)> {
         match self {
             Self::BuiltIn(kind, configuration) => Some((*kind, configuration)),
@@ -28,7 +26,6 @@ impl Task {
         }
     }
 
-    /// Returns the name of any other task.
     pub fn name(&self) -> Option<&str> {
         match self {
             Self::BuiltIn(..) => None,
@@ -41,25 +38,20 @@ impl Task {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TaskSpec {
-    /// The program to run.
     pub task: Task,
     /// The parameters, which only the task understands.
     pub payload: SmolStr,
     /// Higher is granted first.
     pub priority: u8,
-    /// The deduplication key.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub unique_key: Option<String>,
-    /// The job's dependencies.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub after: Vec<JobId>,
     /// The cluster time before which the job is not granted.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub not_before: Millis,
-    /// The resources that the job needs.
     #[serde(default = "plain_needs", skip_serializing_if = "are_plain_needs")]
     pub needs: Needs,
-    /// The policy for retries after a failure.
     #[serde(default = "plain_retry", skip_serializing_if = "is_plain_retry")]
     pub retry: RetryPolicy,
     /// The inputs and the retention of a user's task.
@@ -91,7 +83,6 @@ fn is_plain_retry(retry: &RetryPolicy) -> bool {
     *retry == plain_retry()
 }
 
-/// A grant of any task.
 pub type TaskGrant = Grant<TaskSpec>;
 
 impl TaskSpec {
@@ -111,27 +102,22 @@ impl TaskSpec {
         }
     }
 
-    /// Returns the kind of a built-in task.
     pub fn kind(&self) -> Option<JobKind> {
         Some(self.task.built_in()?.0)
     }
 
-    /// Returns the size and the items of an array.
     pub fn array(&self) -> Option<ArraySpec> {
         self.setup.as_ref()?.array
     }
 
-    /// Returns the place of an array's member.
     pub fn member(&self) -> Option<ArrayMember> {
         self.setup.as_ref()?.member
     }
 
-    /// Returns the tenant of a user's task.
     pub fn tenant(&self) -> &str {
         self.setup.as_ref().map_or("", |setup| &setup.tenant)
     }
 
-    /// Returns the configuration of a built-in task.
     pub fn configuration(&self) -> Option<&ConfigurationName> {
         Some(self.task.built_in()?.1)
     }

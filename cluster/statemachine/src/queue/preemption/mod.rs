@@ -24,9 +24,7 @@ pub struct JobCheckpoint {
 /// A request to a worker to release a job for a more urgent job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreemptionRequest {
-    /// The job that is being preempted.
     pub job: JobId,
-    /// The fencing token of its lease.
     pub token: FencingToken,
     /// The more urgent job, which fits on no worker.
     pub urgent: JobId,

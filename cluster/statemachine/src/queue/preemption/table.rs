@@ -26,7 +26,6 @@ use crate::queue::preemption::{JobCheckpoint, PreemptionRequest};
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 
-/// The checkpoints and the preemption in progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Preemptions {
     /// The latest checkpoint of each unfinished job.
@@ -40,19 +39,15 @@ pub(crate) struct Preemptions {
     held: BTreeSet<(Rank, JobId)>,
 }
 
-/// The progress of the current preemption.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum PreemptionPhase {
-    /// No preemption is in progress.
     #[default]
     Idle,
-    /// A worker was asked to release a job.
     Requested(PreemptionRequest),
     /// The job was released, and its slots are reserved.
     Reserved(SlotReservation),
 }
 
-/// A reservation of freed slots for an urgent job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SlotReservation {
     /// The ready job that is granted before all others on any worker where it fits.
@@ -88,7 +83,6 @@ impl Preemptions {
         &self.held
     }
 
-    /// Returns the preemption request for this lease, if there is one.
     fn request_for(&self, job: JobId, token: FencingToken) -> Option<PreemptionRequest> {
         let request = self.request().copied();
         request.filter(|request| (request.job, request.token) == (job, token))
@@ -114,26 +108,22 @@ impl Preemptions {
         self.withdraw(record.id);
     }
 
-    /// Withdraws the preemption request for `job`, if there is one.
     pub fn withdraw(&mut self, job: JobId) {
         if self.request().is_some_and(|request| request.job == job) {
             self.phase = PreemptionPhase::Idle;
         }
     }
 
-    /// Computes `held` from the jobs.
     pub fn derived<'a>(records: impl Iterator<Item = &'a StoredJob>) -> BTreeSet<(Rank, JobId)> {
         let held = records.filter(|record| record.state.lease().is_some() && record.is_preemptible);
         held.map(|record| (rank(record), record.id)).collect()
     }
 
-    /// Rebuilds the index, which snapshots do not store.
     pub fn rebuild<'a>(&mut self, records: impl Iterator<Item = &'a StoredJob>) {
         self.held = Self::derived(records);
     }
 }
 
-/// Describes the file of a job's checkpoint.
 pub(crate) fn checkpoint_file(job: JobId, checkpoint: &JobCheckpoint, made: Millis) -> OwnedFile {
     OwnedFile {
         hash: checkpoint.blob,
@@ -450,7 +440,6 @@ impl State {
         less_urgent.find_map(|(_, job)| makes_room(job))
     }
 
-    /// Returns the cluster time at which the preemption request or the reservation expires.
     pub(crate) fn preemption_deadline(&self) -> Option<Millis> {
         match self.preemptions.phase {
             PreemptionPhase::Idle => None,

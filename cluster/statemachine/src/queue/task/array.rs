@@ -19,7 +19,6 @@ use crate::queue::job::{JobPhase, JobState, StoredJob};
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 
-/// The progress and the results of an array.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArrayRun {
     /// The first index that has never been given out.
@@ -28,7 +27,6 @@ pub struct ArrayRun {
     again: OrdSet<u32>,
     /// The number of members that are jobs now.
     pub live: u32,
-    /// The number of members that are done.
     pub done: u32,
     /// The members that have failed for good.
     pub failed: OrdSet<u32>,
@@ -51,7 +49,6 @@ pub struct ArrayRun {
 /// A file with consecutive results of an array.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResultFile {
-    /// The file.
     pub file: BlobHash,
     /// The `seq` after its last result.
     pub end: u64,
@@ -65,7 +62,6 @@ impl ArrayRun {
         self.pages.last().map_or(0, |page| page.end)
     }
 
-    /// Returns the number of results so far.
     pub fn results(&self) -> u64 {
         self.paged() + self.unpaged.len() as u64
     }
@@ -88,7 +84,6 @@ impl ArrayRun {
         self.turn_ends.take_if(|end| *end <= now).is_some()
     }
 
-    /// Estimates the size in the state.
     pub(super) fn bytes(&self) -> u64 {
         let indexes = self.again.len() + self.failed.len();
         self.unpaged_bytes + (8 * indexes + 100 * self.pages.len() + 40 * self.files.len()) as u64
@@ -103,12 +98,10 @@ impl ArrayRun {
 }
 
 impl State {
-    /// Returns the progress of an array.
     pub fn array(&self, array: JobId) -> Option<&ArrayRun> {
         self.tasks.arrays.get(&array)
     }
 
-    /// Returns all arrays that run or are kept.
     pub fn arrays(&self) -> impl Iterator<Item = (JobId, &ArrayRun)> {
         self.tasks.arrays.iter().map(|(array, run)| (*array, run))
     }
@@ -121,7 +114,6 @@ impl State {
         (index < record.spec.array()?.count).then_some((record, index))
     }
 
-    /// Returns the members of an array that are jobs now.
     pub fn live_members(&self, array: &StoredJob) -> impl Iterator<Item = &StoredJob> + use<'_> {
         let count = array.spec.array().map_or(0, |spec| spec.count);
         let ids = JobId(array.id.0 + 1)..JobId(array.id.0 + 1 + u64::from(count));

@@ -19,12 +19,11 @@ pub(super) const ENDING_BYTES_MAX: u64 = (100 + RESULT_BYTES_MAX + LOG_TEXT_BYTE
 /// A worker's report that an attempt at a task has ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskEnding {
-    /// The outcome.
     pub result: TaskResult,
     /// The uploaded output folder.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub output: Option<BlobHash>,
-    /// What the program printed.
+    /// The text that the program printed.
     #[serde(default, skip_serializing_if = "added::is_default")]
     pub log: Option<EndingLog>,
     /// The uploaded folder from which the next attempt goes on.
@@ -35,30 +34,25 @@ pub struct TaskEnding {
     pub token: Option<FencingToken>,
 }
 
-/// The outcome of an attempt at a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TaskResult {
     /// The task is done. Its result is JSON of at most `RESULT_BYTES_MAX`, or empty.
     Done(String),
-    /// The attempt failed.
     Failed {
         /// The error, of which the state keeps the last `RESULT_BYTES_MAX`.
         error: String,
         /// True if another attempt could help.
         retry: bool,
     },
-    /// The attempt took longer than the job's time limit.
     TimedOut,
     /// The worker stopped it on request. Unless the job was cancelled, it runs again without a failure or a loss.
     Cancelled,
 }
 
-/// The log of an attempt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EndingLog {
     /// A short log, of which the state keeps the last `LOG_TEXT_BYTES_MAX`. It costs no file.
     Text(String),
-    /// An uploaded file.
     File(BlobHash),
 }
 
@@ -97,7 +91,6 @@ impl TaskEnding {
         self.output.filter(|_| is_stand_in).zip(Some(name))
     }
 
-    /// Estimates its size in the state.
     pub(crate) fn bytes(&self) -> u64 {
         let result = match &self.result {
             TaskResult::Done(text) | TaskResult::Failed { error: text, .. } => text.len(),
@@ -132,7 +125,7 @@ pub(super) fn last_bytes(text: &str, max: usize) -> &str {
 }
 
 impl TaskResult {
-    /// Creates a failure with the end of `error`.
+    /// Keeps only the end of a long `error`.
     pub fn failed(error: impl AsRef<str>, retry: bool) -> Self {
         let error = last_bytes(error.as_ref(), RESULT_BYTES_MAX).to_owned();
         Self::Failed { error, retry }
@@ -165,7 +158,6 @@ impl Display for TaskResult {
 pub struct MemberEnding {
     /// The number of the array's endings before this one.
     pub seq: u64,
-    /// The member's index.
     pub index: u32,
     /// Done, dead or cancelled.
     pub phase: JobPhase,
@@ -176,26 +168,20 @@ pub struct MemberEnding {
     pub failures: u32,
     /// The cluster time of its end.
     pub at: Millis,
-    /// Its result, output and log.
     pub ending: TaskEnding,
 }
 
 impl MemberEnding {
-    /// Estimates its size in the state.
     pub fn bytes(&self) -> u64 {
         self.ending.bytes()
     }
 }
 
-/// Encodes a page for [`decode_page`].
 pub fn encode_page(results: &[&MemberEnding]) -> Vec<u8> {
     codec::seal(PAGE_MAGIC, PAGE_VERSION, &Form::Tagged.encode(&results))
 }
 
 /// Decodes a page: a file with consecutive endings of one array.
-///
-/// # Errors
-/// Fails if the bytes are damaged or of an unknown version.
 pub fn decode_page(bytes: &[u8]) -> Result<Vec<MemberEnding>, DecodeError> {
     let (payload, _) = codec::open(PAGE_MAGIC, PAGE_VERSION, bytes)?;
     Form::Tagged.decode(payload)

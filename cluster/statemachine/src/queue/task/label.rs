@@ -9,17 +9,13 @@ use crate::form::added;
 use crate::queue::job::{JobPhase, StoredJob};
 use crate::state::State;
 
-/// The identity of a task or an array.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskLabel {
-    /// Its id.
     pub job: JobId,
-    /// The name of its task.
     pub task: String,
-    /// Its tenant.
     pub tenant: String,
     members: u32,
-    /// How it has left the state, from level 10 on.
+    /// The way in which the task has left the state, from level 10 on.
     #[serde(default, skip_serializing_if = "added::is_default")]
     removal: Option<Removal>,
 }

@@ -31,7 +31,6 @@ use crate::display::token_position;
 use crate::reply::Reply;
 use crate::state::{ApplyContext, State};
 
-/// The tables for tasks, apart from their job records.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TaskTables {
     pub arrays: OrdMap<JobId, ArrayRun>,
@@ -42,7 +41,6 @@ pub(crate) struct TaskTables {
     pub deleted: Vector<TaskLabel>,
 }
 
-/// A command about users' tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TaskVerb {
     /// Enters files for a tenant, each with a lease. A file stays while it has a lease, or a job or a folder names it.
@@ -56,38 +54,24 @@ pub enum TaskVerb {
         /// The most bytes that the tenant may have. The leader fills it in.
         quota: u64,
     },
-    /// Ends an attempt.
     End {
-        /// The job's id.
         job: JobId,
-        /// The holder's fencing token.
         token: FencingToken,
         /// The outcome, whose files must have been uploaded.
         ending: TaskEnding,
     },
     /// Replaces an array's oldest results in the state by an uploaded file.
     Page {
-        /// The array's id.
         array: JobId,
         /// The `seq` of the first result in the file.
         first: u64,
-        /// The number of results in the file.
         count: u32,
-        /// The file.
         file: BlobHash,
     },
     /// Deletes a finished job or array with its results and files.
-    Delete {
-        /// The job's id.
-        job: JobId,
-    },
+    Delete { job: JobId },
     /// Gives a tenant's file one more lease, as if it had been uploaded again. It needs level 10.
-    Renew {
-        /// The tenant.
-        tenant: String,
-        /// The file.
-        file: BlobHash,
-    },
+    Renew { tenant: String, file: BlobHash },
 }
 
 impl TaskVerb {

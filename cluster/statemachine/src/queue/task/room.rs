@@ -60,7 +60,6 @@ impl RoomIndex {
 /// The use that a tenant makes of the room for tasks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TenantRoom {
-    /// The tenant's name.
     pub tenant: String,
     /// The bytes that its tasks take.
     pub used: u64,
@@ -69,10 +68,8 @@ pub struct TenantRoom {
 }
 
 impl State {
-    /// Checks that the tasks which a command submits can be kept, and that those which it retries may run.
-    ///
-    /// # Errors
-    /// Fails if they lack the room, or a retried job might run although a dependency has not succeeded.
+    /// Checks that the tasks which a command submits have room to be kept, and that no job which it retries might run
+    /// although a dependency has not succeeded.
     pub fn check_admission(&self, body: &Body) -> Result<(), Cause> {
         match body {
             Body::SubmitTasks { owner, jobs } => {

@@ -71,7 +71,6 @@ pub struct ArraySpec {
 /// The place of a job in an array.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArrayMember {
-    /// The array's id.
     pub array: JobId,
     /// The member's index, from 0.
     pub index: u32,

@@ -21,26 +21,19 @@ use crate::queue::tenants::check_label;
 use crate::reply::Reply;
 use crate::state::State;
 
-/// The tenant to whom new files belong.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Uploader {
-    /// The tenant with this name.
     Tenant(String),
     /// The tenant of a running job.
     Attempt {
-        /// The job's id.
         job: JobId,
-        /// The holder's fencing token.
         token: FencingToken,
     },
 }
 
-/// A file that a node has stored for a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewUpload {
-    /// Its hash.
     pub hash: BlobHash,
-    /// Its size.
     pub bytes: u64,
     /// The SHA-256 by which a client names it.
     pub sha256: Option<BlobHash>,
@@ -48,10 +41,8 @@ pub struct NewUpload {
     pub parts: Vec<BlobHash>,
 }
 
-/// A tenant's file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upload {
-    /// Its size.
     pub bytes: u64,
     #[serde(default, skip_serializing_if = "added::is_default")]
     sha256: Option<BlobHash>,
@@ -322,9 +313,6 @@ impl State {
 
     /// Checks that a tenant may have `more` bytes. What is left over from its deleted jobs does not count, up to the
     /// size of the quota, because no order could remove it.
-    ///
-    /// # Errors
-    /// Fails if they exceed its quota.
     pub fn check_quota(&self, tenant: &str, more: u64, quota: u64) -> Result<(), Cause> {
         let excess = (self.uploaded_bytes(tenant) + more).saturating_sub(quota);
         if excess > 0 && excess > self.tasks.uploads.leftover_bytes(tenant).min(quota) {
@@ -357,7 +345,6 @@ impl State {
         }
     }
 
-    /// Looks up a tenant's file.
     pub fn upload(&self, tenant: &str, file: BlobHash) -> Option<&Upload> {
         self.tasks.uploads.files.get(&(tenant.to_owned(), file))
     }
@@ -409,7 +396,6 @@ impl State {
         })
     }
 
-    /// Returns the size of a tenant's files.
     pub fn uploaded_bytes(&self, tenant: &str) -> u64 {
         let bytes = self.tasks.uploads.index.bytes.get(tenant);
         bytes.copied().unwrap_or(0)

@@ -12,33 +12,31 @@ use crate::state::State;
 /// The reason why a worker does not start a job. Lasting reasons come first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Obstacle {
-    /// It does not offer the job's task or kind.
+    /// The worker does not offer the job's task or kind.
     NotOffered,
-    /// It offers the task, but its token does not allow that.
+    /// The worker offers the task, but its token does not allow that.
     NotAllowed,
-    /// It lacks this label.
+    /// The worker lacks this label.
     Label(String),
-    /// It has no GPU with enough memory.
+    /// The worker has no GPU with enough memory.
     NoGpu,
-    /// It has only this many slots.
+    /// The worker has only this many slots.
     TooSmall(u16),
-    /// Its build cannot read the cluster's networks.
+    /// The worker's build cannot read the cluster's networks.
     Outdated,
-    /// It is being drained.
     Draining,
-    /// It is in a cooldown.
     Cooldown,
     /// The task rests there for this long.
     Resting(Millis),
     /// The job has failed there, and waits for another worker.
     FailedThere,
-    /// Its result could not be kept for now.
+    /// The job's result could not be kept for now.
     HeldBack,
     /// The tenant holds all the slots that it may.
     TenantLimit,
-    /// It runs as many jobs of the task as it allows.
+    /// The worker runs as many jobs of the task as it allows.
     TaskLimit,
-    /// Its slots or its GPU are in use.
+    /// The worker's slots or its GPU are in use.
     Busy,
     /// This job goes first.
     Behind(JobId),

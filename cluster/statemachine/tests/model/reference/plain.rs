@@ -68,7 +68,6 @@ pub struct PlainJob {
     pub limit: Option<u64>,
 }
 
-/// A pending preemption request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PreemptionRequest {
     pub job: JobId,
