@@ -19,7 +19,6 @@ const HEAD_START: Duration = Duration::from_millis(250);
 /// their ports are never probed.
 const NODES_MAX: usize = 16_384;
 
-/// The known addresses of peers and of this node.
 #[derive(Debug)]
 pub(crate) struct AddressBook {
     own: NodeId,
@@ -40,7 +39,6 @@ struct Known {
 }
 
 impl AddressBook {
-    /// Creates the address book of node `own`, which listens on `address`.
     pub(crate) fn new(own: NodeId, address: SocketAddr) -> Self {
         let home = match address.ip() {
             // `[::]` is dual-stack, and a relay needs an IPv4 address.
@@ -54,7 +52,6 @@ impl AddressBook {
         }
     }
 
-    /// Returns this node's canonical address as a relay.
     pub(crate) fn home(&self) -> SocketAddr {
         self.home
     }
@@ -70,7 +67,6 @@ impl AddressBook {
         }
     }
 
-    /// Records that `node` responded at `address`.
     pub(crate) fn answered(&self, node: NodeId, address: SocketAddr) {
         let reached = |known: &Known| known.reached;
         if self.read().get(&node).and_then(reached) != Some(address) {
@@ -90,7 +86,7 @@ impl AddressBook {
         }
     }
 
-    /// Returns the addresses to try for `target`, the most likely first.
+    /// The most likely address comes first.
     pub(crate) fn to(&self, target: Target) -> Vec<SocketAddr> {
         let mut addresses = vec![self.canonical_route(target.address)];
         let nodes = self.read();
@@ -127,14 +123,12 @@ impl AddressBook {
         owners.map(|(node, _)| *node).collect()
     }
 
-    /// Returns true if both addresses belong to the same node.
     pub(crate) fn same_node(&self, one: SocketAddr, other: SocketAddr) -> bool {
         let nodes = self.read();
         let mut all = nodes.values().map(|known| &known.addresses);
         one == other || all.any(|of| of.contains(&one) && of.contains(&other))
     }
 
-    /// Returns true if `address` belongs to this node.
     pub(crate) fn is_own(&self, address: SocketAddr) -> bool {
         let nodes = self.read();
         let own = nodes.get(&self.own);

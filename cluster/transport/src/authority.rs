@@ -40,10 +40,7 @@ impl fmt::Debug for ClusterAuthority {
 }
 
 impl ClusterAuthority {
-    /// Creates a certificate authority for `cluster`. `now` is wall-clock time.
-    ///
-    /// # Errors
-    /// [`CredentialError::Crypto`] if the system's random number generator fails.
+    /// `now` is wall-clock time.
     pub fn create(cluster: ClusterId, now: Millis) -> Result<Self, CredentialError> {
         let key = KeyPair::generate().map_err(crypto)?;
         let mut params = authority_params(cluster);
@@ -56,7 +53,6 @@ impl ClusterAuthority {
         })
     }
 
-    /// Returns the id of the authority's cluster.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
@@ -73,9 +69,6 @@ impl ClusterAuthority {
 
     /// Generates a key and certificate for `node`, valid for `lifetime` from `now` (wall-clock time). Meant for the
     /// node that holds the authority. Other nodes generate their own keys; see [`ClusterAuthority::certify`].
-    ///
-    /// # Errors
-    /// [`CredentialError::Crypto`] if the system's random number generator fails.
     pub fn issue(
         &self,
         node: NodeId,
@@ -91,9 +84,6 @@ impl ClusterAuthority {
 
     /// Issues a DER certificate for a signing request. Only the public key is taken from the request; the caller
     /// chooses the node id and role.
-    ///
-    /// # Errors
-    /// [`CredentialError::Crypto`].
     pub fn certify(
         &self,
         request: &KeyRequest,
@@ -155,9 +145,6 @@ impl ClusterAuthority {
     }
 
     /// Signs that nodes may begin to run the binary with this hash until `expires`. The signature is in hex.
-    ///
-    /// # Errors
-    /// [`CredentialError::Crypto`].
     pub fn sign_build(&self, hash: BlobHash, expires: Millis) -> Result<String, CredentialError> {
         let signature = self
             .key
@@ -175,10 +162,7 @@ impl ClusterAuthority {
         .concat()
     }
 
-    /// Parses the output of [`ClusterAuthority::to_pem`].
-    ///
-    /// # Errors
-    /// [`CredentialError::Malformed`] if the text is invalid or the key does not match the certificate.
+    /// Parses the output of [`ClusterAuthority::to_pem`], and checks that the key matches the certificate.
     pub fn from_pem(text: &str) -> Result<Self, CredentialError> {
         let key = KeyPair::try_from(&read_key(text)?).map_err(crypto)?;
         let [certificate] = read_certificates(text)?;
@@ -195,26 +179,17 @@ impl ClusterAuthority {
     }
 
     /// Returns the start of the certificate's validity, in milliseconds since the Unix epoch.
-    ///
-    /// # Errors
-    /// [`CredentialError::Malformed`].
     pub fn begins(&self) -> Result<Millis, CredentialError> {
         let begins = parse(&self.certificate)?.validity().not_before.timestamp();
         Ok(Millis::from_secs(u64::try_from(begins).unwrap_or(0)))
     }
 
     /// Writes the authority to `path`, readable by its owner only.
-    ///
-    /// # Errors
-    /// [`CredentialError::Disk`].
     pub fn write(&self, path: &Path) -> Result<(), CredentialError> {
         secret::write(path, &self.to_pem())
     }
 
-    /// Reads an authority from `path`.
-    ///
-    /// # Errors
-    /// [`CredentialError::Permissions`] if other users can read the file. See [`CredentialError`] for other failures.
+    /// Refuses a file that other users can read.
     pub fn read(path: &Path) -> Result<Self, CredentialError> {
         Self::from_pem(&secret::read(path)?)
     }
@@ -272,7 +247,6 @@ fn authority_params(cluster: ClusterId) -> CertificateParams {
     params
 }
 
-/// Makes certificates issued at `now` valid for `lifetime`.
 fn set_validity(params: &mut CertificateParams, now: Millis, lifetime: Millis) {
     let epoch = date_time_ymd(1970, 1, 1);
     params.not_before = epoch + now.since(CLOCK_SKEW).duration();

@@ -15,9 +15,8 @@ use crate::link::{CallError, Target};
 /// A download. Only one may write to a path at a time.
 #[derive(Debug, Clone, Copy)]
 pub struct BlobFetch<'a> {
-    /// The blob.
     pub hash: BlobHash,
-    /// The path at which it appears.
+    /// The path at which the finished blob appears.
     pub into: &'a Path,
     /// The time without a byte after which the download ends.
     pub silence: Duration,
@@ -74,7 +73,6 @@ impl BlobSink {
             .map_err(|error| CallError::Local(error.to_string()))?
     }
 
-    /// Returns the number of bytes that it has.
     pub(crate) fn length(&self) -> u64 {
         self.hasher.count()
     }

@@ -25,26 +25,12 @@ const REALM: &str = "riftmesh";
 /// The first label of the name that all nodes of a cluster share.
 const ANY_NODE: &str = "node";
 
-/// An error from reading, creating or verifying a credential or certificate.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialError {
-    /// The file could not be read or written.
     #[error("{path}: {error}", path = .path.display())]
-    Disk {
-        /// The path of the file.
-        path: PathBuf,
-        /// The operating system's error message.
-        error: String,
-    },
-    /// Other users can read the key file.
+    Disk { path: PathBuf, error: String },
     #[error("{path} has mode {mode:o}: others may read this key; set it to 600 (`defaultMode: 0400` for a Kubernetes secret), and replace the key if others had access", path = .path.display())]
-    Permissions {
-        /// The path of the key file.
-        path: PathBuf,
-        /// The file's permission bits.
-        mode: u32,
-    },
-    /// The credential cannot be parsed.
+    Permissions { path: PathBuf, mode: u32 },
     #[error("malformed credential: {0}")]
     Malformed(String),
     /// The certificate is valid but is not a node certificate.
@@ -53,7 +39,6 @@ pub enum CredentialError {
     /// The certificate was issued by another cluster's authority.
     #[error("{0}: issued by another cluster's authority")]
     WrongCluster(String),
-    /// The certificate has expired and must be renewed.
     #[error("the certificate has expired")]
     Expired,
     /// The certificate is not valid yet, so this machine's clock or the issuer's is wrong.
@@ -61,17 +46,13 @@ pub enum CredentialError {
         "the certificate is not valid yet: compare the clocks of this machine and of the issuer"
     )]
     NotYetValid,
-    /// A cryptographic operation failed.
     #[error("cryptography: {0}")]
     Crypto(String),
 }
 
-/// The identity in a node certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeName {
-    /// The node's id.
     pub node: NodeId,
-    /// The node's cluster.
     pub cluster: ClusterId,
 }
 
@@ -119,9 +100,7 @@ pub(crate) const TOKEN_UNIT: &str = "joined with a token";
 /// The fields of a node certificate that riftmesh uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CertificateFacts {
-    /// The holder's identity.
     pub name: NodeName,
-    /// The holder's role.
     pub role: Role,
     /// True if it says that its holder joined with a token. Those of earlier builds never do.
     pub has_token: bool,
@@ -137,9 +116,6 @@ pub struct CertificateFacts {
 
 impl CertificateFacts {
     /// Parses a DER certificate. Does not verify the signature or validity period, which the TLS handshake does.
-    ///
-    /// # Errors
-    /// [`CredentialError::Malformed`] or [`CredentialError::NotANode`].
     pub fn read(certificate: &[u8]) -> Result<Self, CredentialError> {
         let parsed = parse(certificate)?;
         let names = parsed
@@ -183,7 +159,6 @@ fn date(time: ASN1Time) -> Millis {
     Millis::from_secs(u64::try_from(time.timestamp()).unwrap_or(0))
 }
 
-/// Returns the hash of the certificate's authority key identifier.
 fn issuer(certificate: &X509Certificate<'_>) -> Option<BlobHash> {
     let named =
         certificate
@@ -209,7 +184,6 @@ pub(crate) fn key_of_authority(certificate: &[u8]) -> Result<BlobHash, Credentia
     key.ok_or_else(|| CredentialError::Malformed(missing()))
 }
 
-/// Returns the item if the iterator has exactly one.
 fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
     let first = items.next()?;
     items.next().is_none().then_some(first)
@@ -262,10 +236,8 @@ impl NodeCredential {
         Ok(credential)
     }
 
-    /// Returns a copy that trusts exactly its issuer and the given DER `authorities`.
-    ///
-    /// # Errors
-    /// Fails if there are too many authorities, or if one is not an authority of this cluster.
+    /// Returns a copy that trusts exactly its issuer and the given DER `authorities`. Fails if they are too many, or if
+    /// one is not an authority of this cluster.
     pub fn trusting(&self, authorities: &[Vec<u8>]) -> Result<Self, CredentialError> {
         let others = authorities.iter();
         let others: Vec<_> = others
@@ -311,17 +283,14 @@ impl NodeCredential {
             .collect()
     }
 
-    /// Returns the parsed fields of the certificate.
     pub fn facts(&self) -> &CertificateFacts {
         &self.facts
     }
 
-    /// Returns the node id in the certificate.
     pub fn node(&self) -> NodeId {
         self.facts.name.node
     }
 
-    /// Returns the cluster id in the certificate.
     pub fn cluster(&self) -> ClusterId {
         self.facts.name.cluster
     }
@@ -344,25 +313,17 @@ impl NodeCredential {
 
     /// Returns the issuing authority's expiry, in milliseconds since the Unix epoch. All its certificates are invalid
     /// after that.
-    ///
-    /// # Errors
-    /// [`CredentialError::Malformed`], which should not occur because the credential was validated on creation.
     pub fn authority_expires(&self) -> Result<Millis, CredentialError> {
         Ok(date(parse(&self.authority)?.validity().not_after))
     }
 
     /// Creates a certificate signing request for the same key; see [`NodeKey::request`].
-    ///
-    /// # Errors
-    /// [`CredentialError::Crypto`].
     pub fn renewal_request(&self) -> Result<Vec<u8>, CredentialError> {
         NodeKey::from_der(&self.key)?.request()
     }
 
-    /// Returns a copy with the certificate issued for [`NodeCredential::renewal_request`]. `now` is wall-clock time.
-    ///
-    /// # Errors
-    /// Fails if the certificate has a different node, key or role, or an untrusted issuer.
+    /// Returns a copy with the certificate issued for [`NodeCredential::renewal_request`], unless it has a different
+    /// node, key or role, or an untrusted issuer. `now` is wall-clock time.
     pub fn renewed(&self, certificate: &[u8], now: Millis) -> Result<Self, CredentialError> {
         let facts = CertificateFacts::read(certificate)?;
         let mut authorities = self.roots();
@@ -392,9 +353,6 @@ impl NodeCredential {
     }
 
     /// Parses and verifies the output of [`NodeCredential::to_pem`]. `now` is wall-clock time.
-    ///
-    /// # Errors
-    /// See [`CredentialError`].
     pub fn from_pem(text: &str, now: Millis) -> Result<Self, CredentialError> {
         let key = read_key(text)?;
         let mut found = all_certificates(text)?.into_iter();
@@ -408,9 +366,6 @@ impl NodeCredential {
 
     /// Reads the authorities' DER certificates, the issuer's first, from a file written by [`NodeCredential::write`].
     /// Works even if the node's certificate has expired.
-    ///
-    /// # Errors
-    /// See [`CredentialError`].
     pub fn authorities_in(path: &Path) -> Result<Vec<Vec<u8>>, CredentialError> {
         let text = secret::read(path)?;
         let found = all_certificates(&text)?.into_iter().skip(1);
@@ -418,17 +373,11 @@ impl NodeCredential {
     }
 
     /// Writes the credential to `path`, readable by its owner only.
-    ///
-    /// # Errors
-    /// [`CredentialError::Disk`].
     pub fn write(&self, path: &Path) -> Result<(), CredentialError> {
         secret::write(path, &self.to_pem())
     }
 
-    /// Reads a credential from `path`. `now` is wall-clock time.
-    ///
-    /// # Errors
-    /// [`CredentialError::Permissions`] if other users can read the file. See [`CredentialError`] for other failures.
+    /// Refuses a file that other users can read. `now` is wall-clock time.
     pub fn read(path: &Path, now: Millis) -> Result<Self, CredentialError> {
         Self::from_pem(&secret::read(path)?, now)
     }
@@ -443,13 +392,11 @@ fn without_bom(text: &str) -> &[u8] {
     text.trim_start_matches('\u{feff}').as_bytes()
 }
 
-/// Parses the private key in a PEM text.
 pub(crate) fn read_key(text: &str) -> Result<PrivatePkcs8KeyDer<'static>, CredentialError> {
     PrivatePkcs8KeyDer::from_pem_slice(without_bom(text))
         .map_err(|e| CredentialError::Malformed(format!("private key: {e}")))
 }
 
-/// Parses exactly `N` certificates from a PEM text.
 pub(crate) fn read_certificates<const N: usize>(
     text: &str,
 ) -> Result<[CertificateDer<'static>; N], CredentialError> {

@@ -20,7 +20,6 @@ use crate::secret::{self, pem};
 /// The size of an uncompressed P-256 point. Only P-256 keys are certified.
 const PUBLIC_KEY_BYTES: usize = 65;
 
-/// A node's private key.
 pub struct NodeKey(KeyPair);
 
 impl fmt::Debug for NodeKey {
@@ -31,10 +30,6 @@ impl fmt::Debug for NodeKey {
 }
 
 impl NodeKey {
-    /// Generates a key.
-    ///
-    /// # Errors
-    /// [`CredentialError::Crypto`] if the system's random number generator fails.
     pub fn generate() -> Result<Self, CredentialError> {
         KeyPair::generate().map(Self).map_err(crypto)
     }
@@ -58,9 +53,6 @@ impl NodeKey {
     }
 
     /// Creates a certificate signing request (PKCS #10, DER). It proves possession of the key and claims nothing else.
-    ///
-    /// # Errors
-    /// [`CredentialError::Crypto`].
     pub fn request(&self) -> Result<Vec<u8>, CredentialError> {
         let request = CertificateParams::default()
             .serialize_request(&self.0)
@@ -68,11 +60,8 @@ impl NodeKey {
         Ok(request.der().to_vec())
     }
 
-    /// Builds a credential from this key, its certificate and the issuing authority (both DER). `now` is wall-clock
-    /// time.
-    ///
-    /// # Errors
-    /// Fails unless `certificate` is a currently valid node certificate for this key, issued by `authority`.
+    /// Builds a credential from this key, its certificate and the issuing authority (both DER). The certificate must be
+    /// a node certificate for this key, issued by `authority` and valid at the wall-clock time `now`.
     pub fn certified(
         &self,
         certificate: &[u8],
@@ -88,17 +77,11 @@ impl NodeKey {
     }
 
     /// Writes the key to `path`, readable by its owner only.
-    ///
-    /// # Errors
-    /// [`CredentialError::Disk`].
     pub fn write(&self, path: &Path) -> Result<(), CredentialError> {
         secret::write(path, &pem("PRIVATE KEY", self.0.serialized_der()))
     }
 
-    /// Reads a key from `path`.
-    ///
-    /// # Errors
-    /// [`CredentialError::Permissions`] if other users can read the file. See [`CredentialError`] for other failures.
+    /// Refuses a file that other users can read.
     pub fn read(path: &Path) -> Result<Self, CredentialError> {
         Self::from_der(&read_key(&secret::read(path)?)?)
     }
@@ -109,10 +92,8 @@ impl NodeKey {
 pub struct KeyRequest(PublicKey);
 
 impl KeyRequest {
-    /// Parses and verifies the output of [`NodeKey::request`]. Requested names and key usages are ignored.
-    ///
-    /// # Errors
-    /// [`CredentialError::Malformed`] if the request or its signature is invalid, or the key is not P-256.
+    /// Parses and verifies the output of [`NodeKey::request`]. The key must be P-256. Requested names and key usages
+    /// are ignored.
     pub fn read(request: &[u8]) -> Result<Self, CredentialError> {
         let malformed = |reason: String| {
             CredentialError::Malformed(format!("request for a certificate: {reason}"))

@@ -14,7 +14,6 @@ use tokio::time::Instant;
 
 use crate::blob::BlobFetch;
 
-/// A boxed future, for traits used as objects.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// An address to dial and the node expected there. Seeds are dialled with `node: None`, which accepts any node of the
@@ -23,12 +22,10 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 pub struct Target {
     /// The id that the peer's certificate must carry, if known.
     pub node: Option<NodeId>,
-    /// The address to dial.
     pub address: SocketAddr,
 }
 
 impl Target {
-    /// Returns a target that accepts any node of the cluster at `address`.
     pub fn any_node_at(address: SocketAddr) -> Self {
         Self {
             node: None,
@@ -49,9 +46,7 @@ impl fmt::Display for Target {
 /// A peer whose certificate was checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Peer {
-    /// The node id in the peer's certificate.
     pub node: NodeId,
-    /// The role in the peer's certificate.
     pub role: Role,
     /// True if that certificate says that the peer joined with a token.
     pub has_token: bool,
@@ -63,9 +58,7 @@ pub struct Peer {
 /// own connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Lane {
-    /// Raft RPCs.
     Raft,
-    /// Client and worker calls.
     Client,
     /// Membership calls too large for a datagram: metadata bodies, stream pings, push-pull.
     Mesh,
@@ -112,20 +105,10 @@ impl fmt::Display for Lane {
 pub enum CallError {
     /// Connecting was refused, unroutable or timed out. The peer did not receive the request.
     #[error("{target} is unreachable: {reason}")]
-    Unreachable {
-        /// The peer that was dialled.
-        target: Target,
-        /// The network error.
-        reason: String,
-    },
+    Unreachable { target: Target, reason: String },
     /// The peer is not the expected node, or a certificate was rejected. Retrying will not help.
     #[error("{target} was refused: {reason}")]
-    Untrusted {
-        /// The peer that was dialled.
-        target: Target,
-        /// The check that failed.
-        reason: String,
-    },
+    Untrusted { target: Target, reason: String },
     /// The request was sent, but the response timed out or was invalid. The peer may have executed the request.
     #[error("no answer in time: {0}; the request may have been carried out")]
     Unknown(String),
@@ -142,19 +125,12 @@ pub enum CallError {
     TooLarge {
         /// The kind of message: `request`, `reply`, `datagram` or `blob`.
         what: &'static str,
-        /// The message's size in bytes.
         bytes: u64,
-        /// The limit in bytes.
         max: u64,
     },
     /// A received blob does not match its hash and was discarded. The peer's copy is corrupt, so try another peer.
     #[error("{target} sent a damaged blob: {reason}")]
-    Corrupt {
-        /// The peer that sent the blob.
-        target: Target,
-        /// A description of the mismatch.
-        reason: String,
-    },
+    Corrupt { target: Target, reason: String },
     /// Writing a blob to the local disk failed, and it was discarded. Trying another peer will not help.
     #[error("storing the blob failed here: {0}")]
     Local(String),
@@ -219,7 +195,6 @@ impl Attachment {
         }
     }
 
-    /// Returns the relay's id and address.
     pub fn relay(&self) -> Target {
         self.relay
     }
@@ -338,12 +313,10 @@ pub trait Link: Send + Sync + 'static {
         within: Duration,
     ) -> BoxFuture<'_, Result<Attachment, CallError>>;
 
-    /// Returns the address that this node listens on.
     fn local_address(&self) -> SocketAddr;
 
     /// Stops listening and closes all connections, notifying the peers. Later calls fail with `Unreachable`.
     fn close(&self) -> BoxFuture<'_, ()>;
 }
 
-/// A link shared by the parts of a node.
 pub type SharedLink = Arc<dyn Link>;

@@ -8,13 +8,11 @@ use std::sync::{Mutex, PoisonError};
 pub struct RejectedPeers(Mutex<BTreeMap<&'static str, u64>>);
 
 impl RejectedPeers {
-    /// Counts one rejection.
     pub fn note(&self, reason: &'static str) {
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *counts.entry(reason).or_default() += 1;
     }
 
-    /// Returns the count of each reason that has occurred.
     pub fn counts(&self) -> BTreeMap<&'static str, u64> {
         self.0
             .lock()

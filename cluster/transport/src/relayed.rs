@@ -13,12 +13,10 @@ use riftmesh_base::NodeId;
 /// A prefix from the unique local address range (RFC 4193).
 const PREFIX: [u8; 4] = [0xfd, b'r', b'm', b'r'];
 
-/// A decoded relayed address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct RelayRoute {
     /// The relay's address, or `None` if the node has no known relay.
     pub relay: Option<SocketAddr>,
-    /// The node behind the relay.
     pub node: NodeId,
 }
 
@@ -63,7 +61,6 @@ fn address(relay: Ipv4Addr, port: u16, node: NodeId) -> SocketAddr {
 mod tests {
     use super::*;
 
-    /// Routes round-trip through addresses, and ordinary addresses do not decode as routes.
     #[test]
     fn routes_round_trip() {
         let node = NodeId(0x0123_4567_89ab_cdef);

@@ -12,9 +12,7 @@ use rustix::process::geteuid;
 
 use crate::identity::CredentialError;
 
-/// The permission bits of group and others.
 const OTHERS: u32 = 0o077;
-/// The group's read permission bit.
 const GROUP_READS: u32 = 0o040;
 /// The size limit of a secret file. A PEM file with a key and a few certificates is a few KiB.
 const SECRET_BYTES_MAX: u64 = 64 << 10;
@@ -54,7 +52,6 @@ fn is_secret(mode: u32, can_change: bool) -> bool {
     others == 0 || others == GROUP_READS && !can_change
 }
 
-/// Returns true if this process could change the file's permissions.
 fn can_change(file: &File, owner: u32) -> io::Result<bool> {
     let user = geteuid();
     let may = user.is_root() || user.as_raw() == owner;
@@ -98,7 +95,6 @@ pub(crate) fn read(path: &Path) -> Result<String, CredentialError> {
     })
 }
 
-/// Encodes `der` as a PEM section.
 pub(crate) fn pem(label: &str, der: &[u8]) -> String {
     let config = EncodeConfig::new().set_line_ending(LineEnding::LF);
     pem::encode_config(&Pem::new(label, der), config)

@@ -8,10 +8,8 @@ use crate::secret::pem;
 use crate::{ClusterAuthority, CredentialError, KeyRequest, NodeCredential};
 
 impl ClusterAuthority {
-    /// Issues a DER certificate for a server with these host names and IP addresses. `now` is wall-clock time.
-    ///
-    /// # Errors
-    /// [`CredentialError::Crypto`], also if a name is not ASCII.
+    /// Issues a DER certificate for a server with these host names and IP addresses, which must be ASCII. `now` is
+    /// wall-clock time.
     pub fn certify_server(
         &self,
         request: &KeyRequest,

@@ -235,7 +235,6 @@ async fn calls_are_answered(rig: &impl Rig) {
     assert_eq!(reply.unwrap().len(), MESSAGE_BYTES_MAX);
 }
 
-/// A call to a slow handler fails at its deadline with an unknown outcome.
 async fn deadlines_hold(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let started = Instant::now();
@@ -251,7 +250,6 @@ async fn deadlines_hold(rig: &impl Rig) {
         .unwrap();
 }
 
-/// Oversized requests, responses and datagrams fail with an error that gives the limit.
 async fn size_limits_are_enforced(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let huge = Bytes::from(vec![0; MESSAGE_BYTES_MAX + 1]);
@@ -279,7 +277,6 @@ async fn size_limits_are_enforced(rig: &impl Rig) {
     );
 }
 
-/// A refusal reaches the caller with its reason, whereas a handler's panic gives an unknown outcome.
 async fn refusals_and_panics_give_different_errors(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let error = alice
@@ -328,7 +325,6 @@ async fn the_wrong_node_is_noticed(rig: &impl Rig) {
     );
 }
 
-/// `identify` returns the id of the node at an address.
 async fn addresses_are_identified(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let anyone = Target::any_node_at(bob.address);
@@ -339,7 +335,6 @@ async fn addresses_are_identified(rig: &impl Rig) {
         .unwrap();
 }
 
-/// Datagrams up to the size limit arrive with their sender's id.
 async fn datagrams_arrive(rig: &impl Rig) {
     let (sender, mut datagrams) = mpsc::channel(16);
     let script = Script {
@@ -355,7 +350,6 @@ async fn datagrams_arrive(rig: &impl Rig) {
     }
 }
 
-/// A thousand concurrent calls each get their own response.
 async fn many_calls_run_at_once(rig: &impl Rig) {
     let (alice, bob) = pair(rig, Script::default());
     let calls = (0..1_000).map(|size| {
@@ -369,7 +363,6 @@ async fn many_calls_run_at_once(rig: &impl Rig) {
     futures::future::join_all(calls).await;
 }
 
-/// Calls to and from a closed link fail promptly.
 async fn closing_is_final(rig: &impl Rig) {
     let alice = rig.start(ALICE, None, Script::default());
     let bob = rig.start(BOB, None, Script::default());
@@ -521,7 +514,6 @@ async fn dial_out_nodes_are_reached_through_a_relay(rig: &impl Rig) {
     assert_eq!(reply.await.unwrap(), format!("{BOB} client 5"));
 }
 
-/// Two dial-out nodes reach each other, each through the other's relay.
 async fn dial_out_nodes_reach_each_other(rig: &impl Rig) {
     let alice = rig.start(ALICE, None, Script::default());
     let bob = rig.start(BOB, None, Script::default());
@@ -568,7 +560,6 @@ async fn a_relay_cannot_substitute_another_node(rig: &impl Rig) {
     assert!(matches!(error, CallError::Unreachable { .. }), "{error}");
 }
 
-/// An attached node detects the loss of its relay and can attach to another.
 async fn a_lost_relay_is_replaced(rig: &impl Rig) {
     let alice = rig.start(ALICE, None, Script::default());
     let bob = rig.start(BOB, None, Script::default());

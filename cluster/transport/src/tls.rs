@@ -23,7 +23,6 @@ const PROTOCOL: &[u8] = b"riftmesh/4";
 /// The version of the protocol between nodes. A build supports exactly one.
 pub const PROTOCOL_VERSION: u16 = 4;
 
-/// The ALPN protocol of the join endpoint.
 const JOIN_PROTOCOL: &[u8] = b"riftmesh-join/1";
 
 /// Builds the server configuration, which requires a client certificate of this cluster. Session tickets, and therefore
@@ -104,7 +103,6 @@ pub(crate) fn join_client(
     Ok(config)
 }
 
-/// Builds the client configuration, which presents this node's certificate and verifies the server's.
 pub(crate) fn client(credential: &NodeCredential) -> Result<ClientConfig, CredentialError> {
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
@@ -127,7 +125,6 @@ pub(crate) fn check(credential: &NodeCredential, now: Millis) -> Result<(), Cred
     server(credential).map(drop)
 }
 
-/// Converts a verification error to a [`CredentialError`].
 fn classify(error: &rustls::Error, name: &str) -> CredentialError {
     let rustls::Error::InvalidCertificate(reason) = error else {
         return CredentialError::Crypto(error.to_string());

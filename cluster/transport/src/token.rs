@@ -32,7 +32,6 @@ const CONTEXT: &str = "riftmesh 2026 join token secret";
 pub struct TokenSecret(pub(crate) Zeroizing<[u8; 32]>);
 
 impl TokenSecret {
-    /// Generates a random secret.
     pub fn generate() -> Self {
         Self(Zeroizing::new(rand::rng().random()))
     }
@@ -70,14 +69,10 @@ impl fmt::Debug for TokenSecret {
     }
 }
 
-/// A join token with its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinToken {
-    /// The cluster to join.
     pub cluster: ClusterId,
-    /// The token's public id.
     pub id: JoinTokenId,
-    /// The secret that the joining node presents.
     pub secret: TokenSecret,
     /// The role given to nodes that join with this token.
     pub role: Role,
@@ -95,18 +90,13 @@ pub struct JoinToken {
 /// An error from parsing a [`JoinToken`]. It never includes the input, which may contain a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// The input is not a join token.
     #[error("not a join token: one begins with `{PREFIX}`; `riftmesh token create` makes one")]
     NotAToken,
     /// The token is truncated or mistyped.
     #[error("damaged join token: {0}; copy it again, all of it")]
     Damaged(String),
-    /// The token has an unsupported format version.
     #[error("join token of version {found}: this build knows version {VERSION}")]
-    Version {
-        /// The token's version.
-        found: u16,
-    },
+    Version { found: u16 },
 }
 
 impl JoinToken {

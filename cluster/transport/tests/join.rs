@@ -187,7 +187,6 @@ mod cases {
         assert!(error.to_string().contains("accepts no joins"), "{error}");
     }
 
-    /// Invalid, truncated and oversized certificate requests are rejected.
     #[tokio::test]
     async fn malformed_requests_are_refused() {
         let authority = authority();
@@ -264,7 +263,6 @@ mod cases {
         assert!(worker.call(&voter, Lane::Client).await.is_ok());
     }
 
-    /// A connection is closed when its certificate expires, even if it is in constant use.
     #[tokio::test]
     async fn connections_end_with_their_certificate() {
         let authority = authority();

@@ -32,12 +32,10 @@ mod cases {
         ExtendedKeyUsagePurpose::ClientAuth,
     ];
 
-    /// Returns this build's ALPN protocol.
     fn protocol() -> Vec<u8> {
         format!("riftmesh/{}", riftmesh_transport::PROTOCOL_VERSION).into_bytes()
     }
 
-    /// Counts the calls and datagrams that it receives.
     #[derive(Default)]
     struct Counting {
         times: AtomicUsize,
@@ -160,7 +158,6 @@ mod cases {
         (link, counting)
     }
 
-    /// Returns the reason given for closing a connection.
     fn close_reason(error: &ConnectionError) -> String {
         match error {
             ConnectionError::ApplicationClosed(close) => {

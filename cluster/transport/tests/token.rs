@@ -66,7 +66,6 @@ mod cases {
         }
     }
 
-    /// A token from a newer build fails with a version error.
     #[test]
     fn newer_token_versions_are_rejected() {
         let text = |sealed: &[u8]| {
@@ -83,7 +82,6 @@ mod cases {
         assert_eq!(text(&seal(*b"RMjt", 1, payload)), PINNED);
     }
 
-    /// The `Debug` output omits the secret.
     #[test]
     fn secrets_are_not_printed() {
         let text = format!("{:?}", token());

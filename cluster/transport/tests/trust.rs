@@ -68,7 +68,6 @@ mod cases {
         NodeCredential::from_pem(&edited(issue(&ours, NODE).to_pem()), wall_clock()).unwrap();
     }
 
-    /// Each kind of invalid credential fails with its own error variant.
     #[test]
     fn invalid_credentials_give_specific_errors() {
         let (ours, theirs) = (authority(1), authority(2));
@@ -166,7 +165,6 @@ mod cases {
         assert!(ours.refusals()["wrong-cluster"] >= 2);
     }
 
-    /// Peers reject a running node's expired certificate until the node renews it.
     #[tokio::test]
     async fn certificates_run_out_and_are_renewed() {
         let authority = authority(1);

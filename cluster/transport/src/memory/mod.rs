@@ -33,14 +33,12 @@ const DATAGRAM_DIAL: Duration = Duration::from_secs(1);
 /// The heartbeat interval of a relay attachment. The relay is considered lost after `SILENCE_MAX` without a response.
 const HEARTBEAT_EVERY: Duration = Duration::from_millis(500);
 const SILENCE_MAX: Duration = Duration::from_millis(2_500);
-/// The chunk size for copying blobs.
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// A simulated network within this process. Clones share the same network.
 #[derive(Clone)]
 pub struct MemoryNetwork(Arc<Mutex<NetworkState>>);
 
-/// The network's fault settings and endpoints.
 struct NetworkState {
     rng: StdRng,
     latency: RangeInclusive<Duration>,
@@ -83,10 +81,7 @@ impl MemoryNetwork {
         self.state().latency = latency;
     }
 
-    /// Sets the probability of losing a packet.
-    ///
-    /// # Panics
-    /// Panics unless `loss` is in `0.0..1.0`.
+    /// Sets the probability of losing a packet, which must be in `0.0..1.0`.
     pub fn set_loss(&self, loss: f64) {
         assert!((0.0..1.0).contains(&loss), "loss is a share below 1");
         self.state().loss = loss;
@@ -133,7 +128,6 @@ impl MemoryNetwork {
         self.state().cuts.insert((from, to));
     }
 
-    /// Undoes [`MemoryNetwork::cut`].
     pub fn heal(&self, from: NodeId, to: NodeId) {
         self.state().cuts.remove(&(from, to));
     }
@@ -153,7 +147,6 @@ impl MemoryNetwork {
         self.state().hidden.insert(node);
     }
 
-    /// Removes all cuts.
     pub fn heal_all(&self) {
         self.state().cuts.clear();
     }
@@ -196,7 +189,6 @@ impl Endpoint {
         *self.running.borrow()
     }
 
-    /// Waits until this endpoint stops.
     async fn stopped(&self) {
         // The sender lives in `self`, so waiting cannot fail.
         self.running
@@ -206,7 +198,6 @@ impl Endpoint {
             .ok();
     }
 
-    /// Waits until the node has a handler.
     async fn handler(&self) -> Option<Arc<dyn Handler>> {
         let mut handler = self.handler.subscribe();
         let served = handler.wait_for(Option::is_some).await.ok()?;
@@ -214,13 +205,11 @@ impl Endpoint {
     }
 }
 
-/// One node's endpoint on a [`MemoryNetwork`].
 pub struct MemoryLink {
     network: MemoryNetwork,
     endpoint: Arc<Endpoint>,
 }
 
-/// The endpoint that was reached, and the relay used, if any.
 struct Reached {
     endpoint: Arc<Endpoint>,
     relay: Option<NodeId>,
@@ -240,7 +229,6 @@ impl MemoryLink {
         self.network.state().endpoints.get(&address).cloned()
     }
 
-    /// Sleeps for the delay of the return path.
     async fn back(&self, from: &Reached) {
         let own = self.endpoint.machine;
         match from.relay {
@@ -305,7 +293,6 @@ impl MemoryLink {
         }
     }
 
-    /// Connects directly to an address.
     async fn dial(&self, to: Target) -> Result<Arc<Endpoint>, CallError> {
         let unreachable = |reason: &str| CallError::Unreachable {
             target: to,
@@ -428,7 +415,6 @@ impl MemoryLink {
         ))
     }
 
-    /// Makes a round trip to `at` and returns the node's id.
     async fn ping(&self, at: Target) -> Result<NodeId, CallError> {
         let reached = self.reach(at).await?;
         self.back(&reached).await;

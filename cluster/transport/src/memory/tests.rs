@@ -81,7 +81,6 @@ async fn cuts_have_a_direction() {
     call(&pair, 1).await.unwrap();
 }
 
-/// Loss delays calls and drops about the configured fraction of datagrams.
 #[tokio::test]
 async fn loss_delays_calls_and_drops_datagrams() {
     let pair = pair(2);
@@ -102,7 +101,6 @@ async fn loss_delays_calls_and_drops_datagrams() {
     );
 }
 
-/// Restarting a node stops its previous endpoint, so its old address becomes unreachable.
 #[tokio::test]
 async fn restart_stops_the_previous_endpoint() {
     let pair = pair(3);

@@ -14,12 +14,11 @@ use super::chunks::{self, Chunk, ChunkReader, Message};
 use super::frame::{self, FrameError, Kind, Outcome};
 use crate::link::Lane;
 
-/// The capacity of the write queue. Callers wait when it is full.
+/// Callers wait when the write queue is full.
 const QUEUE_MAX: usize = 1_024;
 
 type Answer = Result<(Outcome, Bytes), FrameError>;
 
-/// A stream that multiplexes calls.
 pub(super) struct Calls {
     queue: mpsc::Sender<Message>,
     pending: Arc<Mutex<PendingCalls>>,
@@ -30,7 +29,6 @@ pub(super) struct Calls {
 struct PendingCalls {
     last: u32,
     waiting: HashMap<u32, Waiting>,
-    /// True once the stream has failed or ended.
     lost: bool,
 }
 
@@ -44,7 +42,6 @@ struct Waiting {
 pub(super) struct NotSent;
 
 impl Calls {
-    /// Opens a stream on `connection` and spawns its reader and writer on `runtime`.
     pub(super) async fn open(
         connection: &Connection,
         runtime: &Handle,
@@ -66,18 +63,15 @@ impl Calls {
         Ok(Self { queue, pending })
     }
 
-    /// Returns true if the stream has failed or ended.
     pub(super) fn is_lost(&self) -> bool {
         self.queue.is_closed() || lock(&self.pending).lost
     }
 
-    /// Returns the number of pending calls.
     #[cfg(test)]
     pub(super) fn waiting(&self) -> usize {
         lock(&self.pending).waiting.len()
     }
 
-    /// Queues a request and returns a handle for awaiting its response.
     pub(super) async fn ask(&self, lane: Lane, body: Bytes) -> Result<PendingCall, NotSent> {
         let permit = self.queue.reserve().await.map_err(|_| NotSent)?;
         let (caller, answer) = oneshot::channel();
@@ -144,10 +138,7 @@ pub(super) struct PendingCall {
 }
 
 impl PendingCall {
-    /// Waits for the response.
-    ///
-    /// # Errors
-    /// Fails if the stream is lost or the response is too large. The request may have been executed.
+    /// After an error, the request may have been executed.
     pub(super) async fn answer(&mut self) -> Answer {
         let lost = |_| FrameError::Lost("the connection was lost".to_owned());
         (&mut self.answer).await.map_err(lost)?

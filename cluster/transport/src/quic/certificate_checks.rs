@@ -18,7 +18,6 @@ use super::pool::DialFailure;
 use crate::identity::{CertificateFacts, CredentialError};
 use crate::rejected_peers::RejectedPeers;
 
-/// The nodes whose certificates were revoked.
 pub(super) type Revoked = Arc<BTreeSet<NodeId>>;
 
 /// The reason for rejecting a peer: a metric label, and a message for both sides.
@@ -28,14 +27,12 @@ pub(super) struct Reason {
     pub(super) text: String,
 }
 
-/// Checks peers' certificates against the current revocations and trusted authorities.
 pub(super) struct CertificateChecks {
     cluster: ClusterId,
     revoked: watch::Sender<Revoked>,
     /// The hashed key identifiers of the trusted authorities.
     trusted: watch::Sender<BTreeSet<BlobHash>>,
     pub(super) refusals: RejectedPeers,
-    /// Traffic statistics of accepted peers.
     pub(super) peer_stats: EndpointStats,
 }
 

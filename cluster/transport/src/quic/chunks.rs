@@ -21,14 +21,12 @@ pub(super) const CHUNK_BYTES_MAX: usize = 16 << 10;
 const INTERLEAVED_MAX: usize = 512;
 /// Chunks are batched into writes of about this size.
 const WRITE_BYTES: usize = 64 << 10;
-/// The write timeout.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Set in a tag if more chunks follow.
 const MORE: u8 = 0x80;
 /// The size of the tag (1), call number (4) and length (4).
 const HEADER_BYTES: usize = 9;
 
-/// A message to be sent in chunks.
 #[derive(Debug)]
 pub(super) struct Message {
     /// The kind of a request or the outcome of a reply.
@@ -40,7 +38,6 @@ pub(super) struct Message {
     pub(super) _permit: Option<OwnedSemaphorePermit>,
 }
 
-/// A received chunk.
 #[derive(Debug)]
 pub(super) struct Chunk {
     pub(super) tag: u8,
@@ -98,7 +95,6 @@ fn put_chunk(mut message: Message, buffer: &mut BytesMut) -> Option<Message> {
     (more != 0).then_some(message)
 }
 
-/// Reads chunks from a stream.
 pub(super) struct ChunkReader {
     stream: RecvStream,
     unread: BytesMut,
@@ -111,9 +107,6 @@ impl ChunkReader {
     }
 
     /// Returns the next chunk, or `None` at the end of the stream. Cancel safe.
-    ///
-    /// # Errors
-    /// Fails if the stream fails or a chunk is invalid.
     pub(super) async fn next(&mut self) -> Result<Option<Chunk>, FrameError> {
         loop {
             if let Some(chunk) = take_chunk(&mut self.unread)? {
@@ -171,7 +164,6 @@ mod tests {
         }
     }
 
-    /// Chunks round-trip even if they arrive one byte at a time.
     #[test]
     fn chunks_round_trip() {
         let mut bytes = BytesMut::new();

@@ -19,7 +19,6 @@ const PROBE: [u8; 1] = [0];
 pub(super) const REPORT_TTL: Duration = Duration::from_secs(2);
 /// A packet read this soon after a report may have arrived before it, so it does not clear the report.
 const REORDER_WINDOW: Duration = Duration::from_millis(50);
-/// The maximum number of closed ports remembered.
 const PORTS_MAX: usize = 1_024;
 
 /// The addresses that recently responded with "port unreachable", and when.
@@ -27,7 +26,6 @@ const PORTS_MAX: usize = 1_024;
 pub(super) struct ClosedPorts(watch::Sender<BTreeMap<SocketAddr, Instant>>);
 
 impl ClosedPorts {
-    /// Records a "port unreachable" error from `address`.
     pub(super) fn note(&self, address: SocketAddr) {
         let now = Instant::now();
         self.0.send_modify(|ports| {

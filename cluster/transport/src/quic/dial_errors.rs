@@ -8,7 +8,6 @@ use super::pool::DialFailure;
 /// QUIC reports a TLS alert as this number plus the alert's code.
 const TLS_ALERT_BASE: u64 = 0x100;
 
-/// Classifies a connection error as unreachable or untrusted.
 pub(super) fn classify(error: &ConnectionError) -> DialFailure {
     match error {
         ConnectionError::TransportError(ours) => match alert(ours.code.into()) {

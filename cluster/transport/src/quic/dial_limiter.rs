@@ -11,7 +11,6 @@ use tokio::pin;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout};
 
-/// The initial number of slots.
 const INITIAL_SLOTS: usize = 4;
 /// Maximum dials waiting for a slot. Gossip can report any number of dead addresses, which would otherwise delay dials
 /// to live members without bound.
@@ -21,16 +20,12 @@ const SILENCE_MAX: Duration = Duration::from_millis(500);
 /// A dial that got a response but took longer than this counts as slow.
 const SLOW_AFTER: Duration = Duration::from_secs(2);
 
-/// Limits the number of concurrent dials.
 pub(super) struct DialLimiter {
     window: Mutex<Window>,
-    /// Wakes the dials that wait for a slot.
     freed: Notify,
-    /// Bounds the number of waiting dials.
     waiting: Semaphore,
 }
 
-/// The current limit and its usage.
 struct Window {
     slots: usize,
     slots_max: usize,
@@ -100,7 +95,6 @@ impl DialLimiter {
     }
 }
 
-/// The permit of a dial in progress.
 pub(super) struct DialPermit<'a> {
     dials: &'a DialLimiter,
     begin: Instant,
@@ -173,7 +167,6 @@ mod tests {
         peak_concurrency
     }
 
-    /// With fast dials, the limit grows to its maximum.
     #[tokio::test(start_paused = true)]
     async fn limit_grows_while_dials_are_fast() {
         let peak_concurrency = peak_concurrency(16, |_| QUICK).await;
@@ -219,7 +212,6 @@ mod tests {
         assert_eq!(dials.lock().slots, INITIAL_SLOTS);
     }
 
-    /// Dials beyond `WAITING_MAX` are rejected until the queue drains.
     #[tokio::test(start_paused = true)]
     async fn dial_queue_is_bounded() {
         let dials = DialLimiter::new(1);

@@ -10,7 +10,6 @@ use super::frame::{self, FrameError, Kind, Outcome};
 use super::pool::Dialled;
 use crate::link::{CallError, Lane, Target};
 
-/// One request's stream and the connection it runs on.
 pub(super) struct Stream {
     pub(super) dialled: Arc<Dialled>,
     pub(super) send: SendStream,
@@ -31,7 +30,6 @@ impl Stream {
     }
 }
 
-/// Checks that the peer's role may serve `lane`.
 pub(super) fn may_answer(to: Target, lane: Lane, dialled: &Dialled) -> Result<(), CallError> {
     let role = dialled.peer.role;
     if lane.may_answer(role) {
@@ -41,7 +39,6 @@ pub(super) fn may_answer(to: Target, lane: Lane, dialled: &Dialled) -> Result<()
     Err(CallError::Untrusted { target: to, reason })
 }
 
-/// Converts a response or read error to the result of the call.
 pub(super) fn call_result(
     to: Target,
     reply: Result<(Outcome, Bytes), FrameError>,
@@ -62,7 +59,6 @@ fn unanswered(to: Target, error: &FrameError) -> CallError {
     }
 }
 
-/// Converts the outcome in a response to the result of the call.
 pub(super) fn check_outcome(to: Target, outcome: Outcome, body: Bytes) -> Result<Bytes, CallError> {
     let text = || String::from_utf8_lossy(&body).into_owned();
     match outcome {

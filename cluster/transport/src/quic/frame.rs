@@ -14,7 +14,6 @@ const GROW_BYTES: usize = 64 << 10;
 pub(super) enum Kind {
     /// Sent once on each new connection: the reply shows that the peer accepted our certificate.
     Hello,
-    /// A call on a lane.
     Call(Lane),
     /// A request for a blob by its hash.
     Blob,
@@ -29,7 +28,7 @@ pub(super) enum Kind {
 /// The status of a response, which is its first byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// Success. The body is the response.
+    /// The body is the response.
     Done,
     /// The request was not executed. The body is the reason.
     Refused,
@@ -41,16 +40,12 @@ pub(super) enum Outcome {
     Died,
 }
 
-/// An error from reading or writing a frame.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FrameError {
-    /// The stream or its connection ended.
     #[error("{0}")]
     Lost(String),
-    /// The type byte is unknown.
     #[error("unknown frame type {0}")]
     Unknown(u8),
-    /// The frame exceeds the size limit.
     #[error("a frame of {0} bytes exceeds the limit of {MESSAGE_BYTES_MAX}")]
     TooLarge(u64),
 }
@@ -122,7 +117,6 @@ impl Outcome {
     }
 }
 
-/// Writes the header of a long-lived stream.
 pub(super) async fn write_opening(send: &mut SendStream, kind: Kind) -> Result<(), FrameError> {
     write_open(send, kind.byte(), Bytes::new()).await
 }
@@ -170,13 +164,11 @@ async fn write_open(send: &mut SendStream, first: u8, body: Bytes) -> Result<(),
     Ok(())
 }
 
-/// Reads the kind of a request and the length of its body.
 pub(super) async fn read_kind(recv: &mut RecvStream) -> Result<(Kind, u32), FrameError> {
     let (first, length) = read_header(recv).await?;
     Ok((Kind::of(first)?, length))
 }
 
-/// Reads a whole reply.
 pub(super) async fn read_reply(recv: &mut RecvStream) -> Result<(Outcome, Bytes), FrameError> {
     let (first, length) = read_header(recv).await?;
     Ok((Outcome::of(first)?, read_body(recv, length).await?))
@@ -189,7 +181,6 @@ async fn read_header(recv: &mut RecvStream) -> Result<(u8, u32), FrameError> {
     Ok((first, u32::from_be_bytes(length)))
 }
 
-/// Reads a body of `length` bytes. Fails if `length` exceeds the limit.
 pub(super) async fn read_body(recv: &mut RecvStream, length: u32) -> Result<Bytes, FrameError> {
     let length = length as usize;
     if length > MESSAGE_BYTES_MAX {

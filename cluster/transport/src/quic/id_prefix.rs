@@ -9,9 +9,7 @@ use rand::RngExt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct IdPrefix([u8; 8]);
 
-/// Marks a connection to the join endpoint.
 pub(super) const JOINING: IdPrefix = IdPrefix(*b"rm-join1");
-/// Marks a gossip connection.
 pub(super) const GOSSIP: IdPrefix = IdPrefix(*b"rm-mesh1");
 
 impl IdPrefix {

@@ -28,14 +28,12 @@ use crate::identity::{CredentialError, NodeCredential, NodeName};
 use crate::link::{CallError, JoinHandler, Refused, Target};
 use crate::tls;
 
-/// Maximum concurrent join connections.
 pub(super) const JOINS_MAX: usize = 32;
 /// The timeout for the handshake, and again for reading the request.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for handling a request, which commits a log entry, and sending the response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The server side of the join endpoint.
 pub(super) struct JoinEndpoint {
     config: Mutex<Arc<ServerConfig>>,
     /// Credentials for joining nodes that trust a different authority than the issuer of this node's certificate.
@@ -127,10 +125,7 @@ async fn listen(
 
 /// Sends a join request to the voter at `address` and returns the response. Each is limited to `JOIN_BYTES_MAX`. The
 /// request is sent only after the server has proved that it is a voter of `cluster`, certified by the authority with
-/// the given fingerprint.
-///
-/// # Errors
-/// [`CallError::Untrusted`] if the server fails that check. See [`CallError`] for other failures.
+/// the given fingerprint. If it has not, the error is [`CallError::Untrusted`].
 pub async fn request_join(
     address: SocketAddr,
     cluster: ClusterId,

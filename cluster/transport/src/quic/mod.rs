@@ -76,18 +76,13 @@ const CLOSED: VarInt = VarInt::from_u32(0);
 const REJECTED: VarInt = VarInt::from_u32(1);
 const GONE: VarInt = VarInt::from_u32(2);
 
-/// An error from [`QuicLink::bind`].
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// The socket could not be bound.
     #[error("cannot listen on {address}: {error}")]
     Socket {
-        /// The requested listen address.
         address: SocketAddr,
-        /// The operating system's error.
         error: std::io::Error,
     },
-    /// The credential is not usable.
     #[error(transparent)]
     Credential(#[from] CredentialError),
 }
@@ -105,7 +100,6 @@ pub struct QuicLink {
     sent: Arc<AtomicU64>,
     checks: Arc<CertificateChecks>,
     join_endpoint: Arc<JoinEndpoint>,
-    /// The server configuration for gossip connections.
     gossip: watch::Sender<Arc<ServerConfig>>,
     download_pace: Option<pace::Pace>,
     settings: QuicSettings,
@@ -116,9 +110,6 @@ pub struct QuicLink {
 impl QuicLink {
     /// Listens on `address` (port 0 picks a free port) as the node in `credential`. Must be called within a tokio
     /// runtime, which then runs the endpoint's tasks. Incoming calls wait until [`Link::serve`].
-    ///
-    /// # Errors
-    /// See [`BindError`].
     pub fn bind(
         address: SocketAddr,
         credential: &NodeCredential,
@@ -184,17 +175,12 @@ impl QuicLink {
         }))
     }
 
-    /// Returns this node's id.
     pub fn node(&self) -> NodeId {
         self.node
     }
 
     /// Uses `credential` for new connections. Existing connections stay open unless their peer's authority is no longer
-    /// trusted.
-    ///
-    /// # Errors
-    /// Fails with [`CredentialError::WrongCluster`], changing nothing, if the credential is for another node or
-    /// cluster.
+    /// trusted. A credential for another node or cluster is refused, and nothing changes.
     pub fn renew(&self, credential: &NodeCredential) -> Result<(), CredentialError> {
         let trusted = credential.trusted_keys()?;
         if (credential.node(), credential.cluster()) != (self.node, self.cluster) {
@@ -215,9 +201,6 @@ impl QuicLink {
 
     /// Like [`QuicLink::renew`], but also sets credentials from other authorities. The join endpoint presents the one
     /// whose authority the joining node trusts.
-    ///
-    /// # Errors
-    /// See [`QuicLink::renew`].
     pub fn renew_with_others(
         &self,
         credential: &NodeCredential,
@@ -239,7 +222,7 @@ impl QuicLink {
         self.checks.refusals.counts()
     }
 
-    /// Returns the total bytes sent in UDP datagrams.
+    /// Counts the bytes of UDP datagrams.
     pub fn bytes_sent(&self) -> u64 {
         self.sent.load(Ordering::Relaxed)
     }
@@ -249,17 +232,14 @@ impl QuicLink {
         self.checks.peer_stats.peer(peer)
     }
 
-    /// Returns the total traffic exchanged with all peers.
     pub fn total_traffic(&self) -> PeerTraffic {
         self.checks.peer_stats.total()
     }
 
-    /// Returns the counts of oversized datagrams.
     pub fn oversize(&self) -> OversizeCounts {
         self.checks.peer_stats.oversize()
     }
 
-    /// Returns this node's statistics as a relay.
     pub fn relay_counts(&self) -> RelayCounts {
         self.relay_server.counts()
     }
@@ -403,7 +383,6 @@ impl QuicLink {
             .await
     }
 
-    /// Sends a hello on a connection of `class` and returns the peer's id.
     async fn greet(
         &self,
         at: Target,

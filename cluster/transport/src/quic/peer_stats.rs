@@ -16,7 +16,6 @@ use crate::link::Lane;
 /// counts are moved to a shared entry. If all peers are connected, new ones use the shared entry.
 const PEERS_MAX: usize = 16_384;
 
-/// Counts of oversized datagrams since the endpoint was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct OversizeCounts {
     /// Outgoing datagrams that exceeded the size limit and were refused.
@@ -27,7 +26,6 @@ pub struct OversizeCounts {
     pub dropped: u64,
 }
 
-/// The statistics of all peers of an endpoint.
 #[derive(Default)]
 pub(super) struct EndpointStats {
     peers: Mutex<BTreeMap<NodeId, Arc<PeerStats>>>,
@@ -94,7 +92,6 @@ impl EndpointStats {
         stats.map(|stats| stats.read())
     }
 
-    /// Returns the total traffic of all peers.
     pub(super) fn total(&self) -> PeerTraffic {
         let all: Vec<_> = lock(&self.peers).values().cloned().collect();
         let all = all.iter().chain([&self.others]);
@@ -132,7 +129,6 @@ impl EndpointStats {
     }
 }
 
-/// The statistics and call limits of one peer.
 #[derive(Default)]
 pub(super) struct PeerStats {
     calls_made: AtomicU64,
@@ -243,7 +239,6 @@ impl PeerStats {
     }
 }
 
-/// A connection whose traffic is counted for its peer.
 pub(super) struct ConnectionStats {
     connection: Connection,
     stats: Arc<PeerStats>,

@@ -29,8 +29,8 @@ use crate::relayed;
 
 /// A connection is dropped from the pool after being unused for this long.
 const UNUSED_MAX: Duration = Duration::from_secs(300);
-/// The same limit for gossip connections. In a mesh of 2,000 a node probes each peer every 23 minutes, and keeping the
-/// connection alive for that long is cheaper than a new handshake.
+/// The limit on unused time for gossip connections. In a mesh of 2,000 a node probes each peer every 23 minutes, and
+/// keeping the connection alive for that long is cheaper than a new handshake.
 const UNUSED_GOSSIP_MAX: Duration = Duration::from_secs(1_800);
 /// A connection with pending calls is replaced after receiving nothing for this long. A shorter time would affect busy
 /// or distant peers, which may miss a few short deadlines.
@@ -44,7 +44,6 @@ pub(super) enum Class {
     General,
     Gossip,
     Bulk,
-    /// A tunnel to a relay.
     Relay,
 }
 
@@ -59,7 +58,6 @@ impl From<Lane> for Class {
 }
 
 impl Class {
-    /// Returns the time after which an unused connection is dropped.
     fn unused_max(self) -> Duration {
         match self {
             Self::Gossip => UNUSED_GOSSIP_MAX,
@@ -71,18 +69,14 @@ impl Class {
 /// A connection on which both sides accepted the other's certificate.
 pub(super) struct Dialled {
     pub(super) connection: Connection,
-    /// The address that was dialled.
     pub(super) address: SocketAddr,
-    /// The peer's certificate.
     pub(super) peer: CertificateFacts,
-    /// Counts this connection's traffic.
     pub(super) traffic: Arc<ConnectionStats>,
     /// The end of the handshake.
     since: Instant,
     progress: Mutex<Progress>,
     /// The multiplexed stream for small calls, opened on first use.
     calls: Mutex<Option<Arc<Calls>>>,
-    /// The runtime for this connection's tasks.
     runtime: Handle,
 }
 
@@ -109,7 +103,6 @@ impl Dialled {
         Ok(calls)
     }
 
-    /// Returns the number of packets received.
     pub(super) fn packets(&self) -> u64 {
         self.connection.stats().udp_rx.datagrams
     }
@@ -190,13 +183,11 @@ impl Entry {
     }
 }
 
-/// All dialled connections.
 pub(super) struct Pool {
     endpoint: Endpoint,
     cluster: ClusterId,
     checks: Arc<CertificateChecks>,
     address_book: Arc<AddressBook>,
-    /// Recent "port unreachable" errors.
     pub(super) ports: Arc<ClosedPorts>,
     configs: Mutex<DialConfigs>,
     dial_timeout: Duration,
@@ -232,7 +223,6 @@ impl Pool {
         }
     }
 
-    /// Dials with `configs` from now on.
     pub(super) fn replace_configs(&self, configs: DialConfigs) {
         *lock(&self.configs) = configs;
     }
@@ -501,7 +491,6 @@ async fn greet(connection: &Connection) -> Result<Outcome, String> {
     Ok(outcome)
 }
 
-/// Formats a connection error for callers.
 pub(super) fn lost(error: &ConnectionError) -> String {
     format!("connection lost: {error}")
 }

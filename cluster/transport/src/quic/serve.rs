@@ -42,13 +42,11 @@ const ONE_WAY_BYTES_MAX: usize = if DATAGRAM_BYTES_MAX > FRAME_BYTES_MAX {
     FRAME_BYTES_MAX
 };
 
-/// The state of an accepted connection.
 #[derive(Clone)]
 struct Caller {
     from: Peer,
     connection: Connection,
     checks: Arc<CertificateChecks>,
-    /// Counts this connection's traffic.
     traffic: Arc<ConnectionStats>,
     /// Set once the connection has become a relay tunnel.
     tunnel: Arc<OnceCell<TunnelEnd>>,
@@ -76,11 +74,9 @@ impl Caller {
     }
 }
 
-/// Serves an endpoint's incoming connections.
 pub(super) struct Server {
     checks: Arc<CertificateChecks>,
     join_endpoint: Arc<JoinEndpoint>,
-    /// The server configuration for gossip connections.
     gossip: watch::Receiver<Arc<ServerConfig>>,
     address_book: Arc<AddressBook>,
     relay_server: Arc<RelayServer>,
@@ -128,7 +124,6 @@ impl Server {
         }
     }
 
-    /// Accepts connections until the endpoint is closed.
     pub(super) async fn run(self: Arc<Self>, endpoint: Endpoint) {
         while let Some(incoming) = endpoint.accept().await {
             // Under load, validate the source address with a Retry, so that spoofed packets cannot occupy slots. Always
@@ -451,7 +446,6 @@ impl Server {
     }
 }
 
-/// The pending response to a multiplexed call.
 struct Answer {
     permit: Option<OwnedPermit<Message>>,
     number: u32,

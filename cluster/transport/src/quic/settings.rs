@@ -25,14 +25,12 @@ use crate::tls;
 pub struct QuicSettings {
     /// The interval at which the dialling side sends keep-alives.
     pub keep_alive: Duration,
-    /// The idle timeout of a connection.
     pub idle: Duration,
     /// The keep-alive interval of gossip connections. A node eventually has one to every member and uses each once per
     /// probe round, so frequent keep-alives would cost more than the gossip.
     pub gossip_keep_alive: Duration,
     /// The idle timeout of gossip connections. Failures are detected by probes, not by this timeout.
     pub gossip_idle: Duration,
-    /// The timeout for establishing a connection.
     pub dial: Duration,
     /// The upper bound of the adaptive limit on concurrent gossip dials.
     pub gossip_dials_max: usize,
@@ -40,11 +38,9 @@ pub struct QuicSettings {
     pub connections_dialled_max: usize,
     /// Maximum incoming connections. Further ones are refused.
     pub connections_accepted_max: usize,
-    /// Maximum concurrent incoming calls on each lane.
     pub calls_per_lane_max: usize,
     /// Maximum concurrent calls from one peer on each lane, so that a peer cannot monopolise a lane.
     pub calls_per_peer_max: usize,
-    /// Maximum blobs served concurrently.
     pub blobs_served_max: usize,
     /// The bytes of blobs that are sent per second, to all peers together.
     pub upload_limit: Option<NonZeroU64>,
@@ -105,13 +101,11 @@ const ACK_WITHIN: Duration = Duration::from_millis(5);
 /// The requested socket buffer size. The operating system may grant less.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 
-/// Converts a size limit to the `u32` that quinn expects.
 pub(super) const fn bytes_u32(bytes: usize) -> u32 {
     assert!(bytes <= 1 << 24, "small enough for every window");
     bytes as u32
 }
 
-/// The keep-alive interval and idle timeout of a connection.
 struct Timeouts {
     keep_alive: Option<Duration>,
     idle: Duration,
@@ -158,7 +152,6 @@ fn bulk_transport(timeouts: &Timeouts) -> TransportConfig {
     config
 }
 
-/// The configurations for incoming connections.
 pub(super) struct AcceptConfigs {
     pub(super) usual: ServerConfig,
     pub(super) gossip: Arc<ServerConfig>,
@@ -187,7 +180,6 @@ pub(super) fn server(
     })
 }
 
-/// The configurations for outgoing connections.
 #[derive(Clone)]
 pub(super) struct DialConfigs {
     pub(super) usual: ClientConfig,

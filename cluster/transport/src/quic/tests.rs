@@ -98,7 +98,6 @@ impl Pair {
         }
     }
 
-    /// Starts another node of the cluster with `handler`.
     fn link(&self, node: u64, handler: Arc<dyn Handler>) -> Arc<QuicLink> {
         self.link_at((Ipv4Addr::LOCALHOST, 0).into(), node, handler)
     }
@@ -350,7 +349,6 @@ async fn connections_are_shared_and_bounded() {
     timeout(DEADLINE, settled).await.unwrap();
 }
 
-/// Gossip connections do not use the short keep-alive interval of other connections.
 #[tokio::test]
 async fn gossip_connections_send_fewer_keep_alives() {
     let pair = Pair::new(&QuicSettings {
@@ -454,7 +452,6 @@ async fn record(tap: &UdpSocket, server: SocketAddr, stop: oneshot::Receiver<()>
     packets
 }
 
-/// Replaying recorded packets, from the same or another address, does not repeat the call.
 #[tokio::test]
 async fn replayed_packets_are_ignored() {
     let pair = Pair::new(&QuicSettings::default());
@@ -539,7 +536,6 @@ async fn relays_enforce_their_rate_limit() {
     assert_eq!(call.await.unwrap(), "x");
 }
 
-/// Attaching fails if the relay is full, has no IPv4 address, or is the node itself.
 #[tokio::test]
 async fn attaching_to_a_full_or_invalid_relay_fails() {
     let pair = Pair::new(&QuicSettings {

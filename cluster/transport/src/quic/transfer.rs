@@ -34,7 +34,6 @@ const BULK_PRIORITY: i32 = -1;
 /// The deadline of a transfer that never falls silent. The next one resumes it.
 const RANGE_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// A request for a part of a blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct BlobRange {
     pub(super) hash: BlobHash,

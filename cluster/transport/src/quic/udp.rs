@@ -35,18 +35,15 @@ const UNREACHABLE_RETRIES_MAX: usize = 8;
 /// does not work, because the socket always reports writable after an error.
 const FULL_PAUSE: Duration = Duration::from_millis(1);
 
-/// A UDP socket that records "port unreachable" errors.
 pub(super) struct Udp {
     socket: Arc<UdpSocket>,
     state: UdpSocketState,
     ports: Arc<ClosedPorts>,
-    /// True if the last send found the buffer full.
     is_full: AtomicBool,
     listening: AbortHandle,
 }
 
 impl Udp {
-    /// Wraps `socket` and records closed ports in `ports`.
     pub(super) fn new(socket: std::net::UdpSocket, ports: Arc<ClosedPorts>) -> io::Result<Self> {
         let state = UdpSocketState::new((&socket).into())?;
         // Elsewhere a closed port is as silent as a lost machine, and timeouts find both.
@@ -170,7 +167,6 @@ impl AsyncUdpSocket for Udp {
     }
 }
 
-/// Waits for space in the socket's send buffer.
 struct WritePoller {
     socket: Arc<Udp>,
     waiting: Option<Pin<Box<Sleep>>>,

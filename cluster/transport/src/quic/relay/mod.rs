@@ -25,21 +25,18 @@ pub(super) use self::server::{RelayServer, TunnelEnd};
 pub(super) use self::socket::{RelaySocket, canonical};
 pub(super) use self::tunnel::Tunnels;
 
-/// The largest packet that can be relayed.
 const PACKET_BYTES_MAX: usize = 1_500;
 /// The packet size that every QUIC path must support (RFC 9000 section 14). Such packets fall back to a stream if they
 /// do not fit a tunnel datagram. Larger ones are MTU probes and may be dropped.
 const PACKET_BYTES_GUARANTEED: usize = 1_200;
 /// The size of the node id that precedes each packet in a tunnel.
 const HEAD_BYTES: usize = 8;
-/// The largest message in a tunnel.
 pub(super) const FRAME_BYTES_MAX: usize = HEAD_BYTES + PACKET_BYTES_MAX;
 /// The capacity of the queue of received packets. Further packets are dropped.
 const ARRIVALS_MAX: usize = 1_024;
 /// The timeout for operations on a tunnel's streams.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A packet received through a tunnel.
 #[derive(Debug)]
 pub(super) struct Arrival {
     /// The sender's relayed address.
@@ -93,7 +90,6 @@ fn pass(tunnel: &Connection, frame: Bytes) -> bool {
 mod tests {
     use super::*;
 
-    /// Tunnel messages round-trip, and empty or oversized ones are rejected.
     #[test]
     fn frames_are_bounded() {
         let (node, packet) = open(frame(NodeId(7), b"packet")).unwrap();

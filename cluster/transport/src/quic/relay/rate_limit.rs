@@ -4,20 +4,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::time::Instant;
 
-/// A node's statistics as a relay.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RelayCounts {
     /// The number of nodes that currently have a tunnel to this relay.
     pub tunnels: u64,
-    /// The number of packets relayed.
     pub passed: u64,
-    /// The total size of the relayed packets.
     pub bytes: u64,
     /// Packets dropped because their sender exceeded its rate limit.
     pub over_budget: u64,
     /// Packets dropped because the recipient has no tunnel or they do not fit its tunnel.
     pub undeliverable: u64,
-    /// Messages dropped because they could not be parsed.
     pub malformed: u64,
 }
 
@@ -97,7 +93,6 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    /// The bucket starts full, refills at its rate, and holds at most one second's worth.
     #[test]
     fn rate_limit_allows_a_one_second_burst() {
         let mut now = Instant::now();

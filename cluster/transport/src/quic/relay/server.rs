@@ -36,7 +36,6 @@ pub(in crate::quic) struct RelayServer {
 
 struct Tunnel {
     connection: Connection,
-    /// The time of the last heartbeat.
     heartbeat: Option<Instant>,
 }
 
@@ -57,7 +56,6 @@ pub(in crate::quic) struct TunnelEnd {
 }
 
 impl RelayServer {
-    /// Creates the relay and spawns the task that sends this node's own packets.
     pub(in crate::quic) fn start(
         node: NodeId,
         address_book: Arc<AddressBook>,
@@ -81,10 +79,8 @@ impl RelayServer {
     }
 
     /// Registers `connection` as the tunnel of `from`, replacing any earlier one. This resets the node's rate limit,
-    /// which gains it no more than the handshake costs.
-    ///
-    /// # Errors
-    /// Returns a message for the peer if this relay is full or has no IPv4 address.
+    /// which gains it no more than the handshake costs. The error is a message for the peer: this relay is full or has
+    /// no IPv4 address.
     pub(in crate::quic) fn connect(
         self: &Arc<Self>,
         from: NodeId,
@@ -153,7 +149,6 @@ impl RelayServer {
     }
 }
 
-/// Sends this node's own packets until the relay is dropped.
 async fn pass_on(relay_server: Weak<RelayServer>, mut waiting: mpsc::Receiver<(NodeId, Bytes)>) {
     while let Some((to, message)) = waiting.recv().await
         && let Some(relay_server) = relay_server.upgrade()
@@ -163,7 +158,6 @@ async fn pass_on(relay_server: Weak<RelayServer>, mut waiting: mpsc::Receiver<(N
 }
 
 impl TunnelEnd {
-    /// Records a heartbeat from the tunnel's node.
     pub(in crate::quic) fn heartbeat(&self) {
         if let Some(tunnel) = self.relay_server.tunnels().get_mut(&self.from) {
             tunnel.heartbeat = Some(Instant::now());

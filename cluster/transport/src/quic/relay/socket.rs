@@ -29,7 +29,6 @@ pub(in crate::quic) struct RelaySocket {
 }
 
 impl RelaySocket {
-    /// Creates the queue for packets received through tunnels.
     pub(in crate::quic) fn queue() -> (mpsc::Sender<Arrival>, mpsc::Receiver<Arrival>) {
         mpsc::channel(ARRIVALS_MAX)
     }

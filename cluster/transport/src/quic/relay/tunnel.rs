@@ -29,7 +29,6 @@ const TUNNELS_MAX: usize = 256;
 const WAITING_MAX: usize = 256;
 /// The idle timeout of a tunnel without an attachment.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
-/// The heartbeat interval of a tunnel with an attachment.
 const HEARTBEAT_EVERY: Duration = Duration::from_millis(500);
 /// An attached tunnel is closed after receiving nothing for this long, which is far below the suspicion timeout.
 /// Switching relays is cheap, and a paused relay is as useless as a dead one.
@@ -45,7 +44,6 @@ pub(in crate::quic) struct Tunnels {
     runtime: Handle,
 }
 
-/// A handle to a tunnel's task.
 #[derive(Clone)]
 struct Tunnel {
     packets: mpsc::Sender<(NodeId, Bytes)>,
@@ -79,7 +77,6 @@ impl Tunnels {
         }
     }
 
-    /// Dials through `pool` from now on.
     pub(in crate::quic) fn dial_with(&self, pool: &Arc<Pool>) {
         self.pool.get_or_init(|| Arc::downgrade(pool));
     }
@@ -188,10 +185,8 @@ impl Tunnels {
     }
 }
 
-/// The task that opens, runs and closes a tunnel.
 struct Task {
     tunnels: Arc<Tunnels>,
-    /// The relay's address.
     to: Target,
     inlet: Inlet,
     held: Arc<()>,
@@ -218,7 +213,6 @@ impl Task {
         self.report.send_replace(TunnelState::Closed(ended));
     }
 
-    /// Dials the relay and requests a tunnel.
     async fn open_tunnel(&self) -> Result<(Connection, NodeId), CallError> {
         let to = self.to;
         let pool = self.tunnels.pool.get().and_then(Weak::upgrade);

@@ -2,7 +2,6 @@
 
 use super::*;
 
-/// Gossip switches to another address when the current one silently stops working.
 #[tokio::test]
 async fn gossip_fails_over_to_another_address() {
     let mut pair = Pair::new(&QuicSettings {

@@ -168,7 +168,6 @@ async fn a_blob_does_not_block_a_relay_tunnel() {
     }
 }
 
-/// The response to a ping does not wait until a large view has been sent completely.
 #[tokio::test]
 async fn a_large_view_does_not_block_pings() {
     let folder = tempfile::tempdir().unwrap();

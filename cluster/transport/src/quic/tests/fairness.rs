@@ -2,7 +2,6 @@
 
 use super::*;
 
-/// Requests a tunnel on the connection and returns the outcome.
 async fn request_tunnel(dialled: &Dialled) -> Outcome {
     let (mut send, mut recv) = dialled.connection.open_bi().await.unwrap();
     frame::write_request(&mut send, Kind::Relay, Bytes::new())
@@ -12,7 +11,6 @@ async fn request_tunnel(dialled: &Dialled) -> Outcome {
     answer.expect("the relay did not respond").unwrap().0
 }
 
-/// A retried tunnel request succeeds and creates no second tunnel.
 #[tokio::test]
 async fn tunnel_request_is_idempotent() {
     let pair = Pair::new(&QuicSettings::default());
@@ -203,7 +201,6 @@ async fn one_peer_does_not_take_all_connections() {
     assert_eq!(call.await.unwrap(), "x");
 }
 
-/// Initial packets with spoofed source addresses cannot fill the join endpoint's slots.
 #[tokio::test]
 async fn unvalidated_addresses_cannot_fill_join_slots() {
     let pair = Pair::new(&QuicSettings::default());
@@ -230,7 +227,6 @@ async fn unvalidated_addresses_cannot_fill_join_slots() {
     assert_eq!(knock_at(server).await.unwrap(), "let me in");
 }
 
-/// Tunnels of callers do not count towards the limit on attached nodes.
 #[tokio::test]
 async fn caller_tunnels_use_no_attachment_slots() {
     let pair = Pair::new(&QuicSettings {

@@ -16,7 +16,6 @@ async fn greeted(pair: &Pair, class: Class, times: usize) -> (u64, u64) {
     (stats.udp_rx.bytes, stats.path.sent_plpmtud_probes)
 }
 
-/// Neither side runs MTU discovery on a gossip connection, unlike on other connections.
 #[tokio::test]
 async fn gossip_connections_skip_mtu_discovery() {
     let pair = Pair::new(&QuicSettings::default());

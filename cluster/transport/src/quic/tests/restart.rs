@@ -62,7 +62,6 @@ impl KillableNode {
     }
 }
 
-/// Runs a test with an ordinary node and a killable node.
 fn with_killable_node(
     settings: &QuicSettings,
     scene: impl AsyncFnOnce(Arc<QuicLink>, KillableNode),
@@ -82,7 +81,6 @@ fn with_killable_node(
     });
 }
 
-/// A restarted peer receives the first datagram, even though the sender does not know about the restart.
 #[test]
 fn first_datagram_reaches_a_restarted_peer() {
     let settings = QuicSettings {
@@ -102,7 +100,6 @@ fn first_datagram_reaches_a_restarted_peer() {
     });
 }
 
-/// `prepare` and `identify` recover from a stale connection to a restarted peer.
 #[test]
 fn prepare_and_identify_survive_a_peer_restart() {
     with_killable_node(&QuicSettings::default(), async |alice, bob| {
