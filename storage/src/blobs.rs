@@ -26,7 +26,6 @@ fn parse_name(name: &str) -> Option<(BlobHash, bool)> {
     Some((stem.unwrap_or(name).parse().ok()?, stem.is_some()))
 }
 
-/// The files of a store.
 #[derive(Debug, Default)]
 pub struct BlobListing {
     /// The blobs, sorted by hash.
@@ -49,7 +48,6 @@ pub struct BlobStore {
     stopped: AtomicBool,
 }
 
-/// Returns the path of a blob in the store at `root`.
 pub(crate) fn place(root: &Path, hash: &BlobHash) -> PathBuf {
     let name = hash.to_string();
     root.join(&name[..2]).join(name)
@@ -57,14 +55,10 @@ pub(crate) fn place(root: &Path, hash: &BlobHash) -> PathBuf {
 
 impl BlobStore {
     /// Opens the store at `root`, creating it if needed, and removes what interrupted writes left behind.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`].
     pub fn open(root: &Path) -> Result<Self, StorageError> {
         Self::open_on(Arc::new(HostDisk), root)
     }
 
-    /// As [`Self::open`], on any file system.
     pub(crate) fn open_on(disk: Arc<dyn FileSystem>, root: &Path) -> Result<Self, StorageError> {
         durable::create_directory(&*disk, root)?;
         let store = Self {
@@ -99,16 +93,12 @@ impl BlobStore {
         place(&self.root, hash)
     }
 
-    /// Returns true if the store has the blob.
     pub fn contains(&self, hash: &BlobHash) -> bool {
         self.disk.is_file(&self.path(hash))
     }
 
-    /// Stores `bytes` durably and returns their hash. An existing blob is only touched and its directory synced.
-    ///
-    /// # Errors
-    /// [`StorageError::TooLarge`] over `BLOB_BYTES_MAX`, [`StorageError::Stopped`] after a failed sync, else
-    /// [`StorageError::Io`].
+    /// Stores `bytes`, at most `BLOB_BYTES_MAX`, durably and returns their hash. An existing blob is only touched and
+    /// its directory synced.
     pub fn put(&self, bytes: &[u8]) -> Result<BlobHash, StorageError> {
         let hash = BlobHash::of(bytes);
         if !self.contains(&hash) {
@@ -123,18 +113,12 @@ impl BlobStore {
     }
 
     /// Stores a copy of a file durably. Returns its hash and length.
-    ///
-    /// # Errors
-    /// As [`Self::put`].
     pub fn put_file(&self, path: &Path) -> Result<(BlobHash, u64), StorageError> {
         let file = File::open(path).map_err(|e| StorageError::io("open", path, &e))?;
         self.put_reader(file)
     }
 
     /// Reads `reader` to the end and stores the bytes durably. Returns their hash and length.
-    ///
-    /// # Errors
-    /// As [`Self::put`].
     pub fn put_reader(&self, reader: impl Read) -> Result<(BlobHash, u64), StorageError> {
         self.check_running()?;
         let number = self.next.fetch_add(1, Ordering::Relaxed);
@@ -151,10 +135,7 @@ impl BlobStore {
         written
     }
 
-    /// Returns the content of a blob after verifying its hash.
-    ///
-    /// # Errors
-    /// [`StorageError::Damaged`] on a hash mismatch, else [`StorageError::Io`].
+    /// Returns the content of a blob after verifying its hash. A mismatch is [`StorageError::Damaged`].
     pub fn read(&self, hash: &BlobHash) -> Result<Vec<u8>, StorageError> {
         let path = self.path(hash);
         let missing = || StorageError::io("read", &path, &std::io::ErrorKind::NotFound.into());
@@ -164,9 +145,6 @@ impl BlobStore {
     }
 
     /// Verifies the blob's hash without keeping its content in memory.
-    ///
-    /// # Errors
-    /// As [`Self::read`].
     pub fn verify(&self, hash: &BlobHash) -> Result<(), StorageError> {
         let path = self.path(hash);
         let file = self
@@ -182,9 +160,6 @@ impl BlobStore {
     }
 
     /// Lists the store without opening any file. It makes the folders again that someone has deleted inside it.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`].
     pub fn list(&self) -> Result<BlobListing, StorageError> {
         let mut listing = BlobListing::default();
         for shard in self.shards().chain([self.temp_directory()]) {
@@ -206,9 +181,6 @@ impl BlobStore {
     }
 
     /// Returns the blob's length, and its first bytes.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`], also if the blob is missing.
     pub fn peek(&self, hash: &BlobHash) -> Result<(u64, [u8; 32]), StorageError> {
         let (path, mut start) = (self.path(hash), [0; 32]);
         let file = self.disk.open(&path, true);
@@ -220,9 +192,6 @@ impl BlobStore {
     }
 
     /// Turns a damaged blob into a leftover. It is not deleted at once, because no other node may have a better copy.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`], also if the blob is missing.
     pub fn set_aside(&self, hash: &BlobHash) -> Result<(), StorageError> {
         self.touch(hash)?;
         let path = self.path(hash);
@@ -234,9 +203,6 @@ impl BlobStore {
     }
 
     /// Returns the wall-clock time at which the blob was last stored or touched.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`], also if the blob is missing.
     pub fn last_use(&self, hash: &BlobHash) -> Result<Millis, StorageError> {
         let path = self.path(hash);
         let modified = self.disk.modified(&path);
@@ -248,10 +214,7 @@ impl BlobStore {
         self.stopped.load(Ordering::Relaxed)
     }
 
-    /// Sets the blob's time of last use to now.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`], also if the blob is missing.
+    /// Sets the blob's time of last use to now. Fails if the blob is missing.
     pub fn touch(&self, hash: &BlobHash) -> Result<(), StorageError> {
         let path = self.path(hash);
         let touched = self.disk.touch(&path);
@@ -259,9 +222,6 @@ impl BlobStore {
     }
 
     /// Removes a blob. A missing blob is not an error.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`].
     pub fn remove(&self, hash: &BlobHash) -> Result<(), StorageError> {
         durable::remove_if_present(&*self.disk, &self.path(hash))
     }
@@ -374,7 +334,6 @@ mod tests {
 
     use super::*;
 
-    /// A blob is found by its hash however it was stored, and storing it twice is harmless.
     #[test]
     fn blobs_round_trip() {
         let dir = tempfile::tempdir().unwrap();
@@ -400,7 +359,6 @@ mod tests {
         assert!(!store.contains(&hash) && store.contains(&empty));
     }
 
-    /// A reader that fails half-way leaves nothing behind.
     #[test]
     fn a_failed_put_leaves_nothing() {
         struct Broken(u32);
@@ -440,7 +398,6 @@ mod tests {
         store.put(b"another").unwrap();
     }
 
-    /// A flipped bit is found by `verify` and never served by `read`.
     #[test]
     fn damage_is_found() {
         let dir = tempfile::tempdir().unwrap();

@@ -48,7 +48,6 @@ fn stopped_log(path: &Path, open: fn(&Path) -> Opened) -> Model {
     Model::of(&*log)
 }
 
-/// The result of opening a damaged copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
     Refused,

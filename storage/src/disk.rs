@@ -11,10 +11,8 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use riftmesh_base::Millis;
 use riftmesh_base::time::wall_clock;
 
-/// A file system. Nothing is durable before it is synced: content by [`DiskFile::sync`], names by
-/// [`FileSystem::sync_directory`].
+/// Nothing is durable before it is synced: content by [`DiskFile::sync`], names by [`FileSystem::sync_directory`].
 pub trait FileSystem: Debug + Send + Sync + 'static {
-    /// Opens an existing file for reading, and also for writing unless `read_only` is set.
     fn open(&self, path: &Path, read_only: bool) -> io::Result<Arc<dyn DiskFile>>;
     /// Creates an empty file, truncating any existing one.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
@@ -22,13 +20,10 @@ pub trait FileSystem: Debug + Send + Sync + 'static {
     fn create_directory(&self, path: &Path) -> io::Result<()>;
     /// Renames a file or directory, replacing any file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Removes a file.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
     /// The names in a directory, in no particular order.
     fn list(&self, path: &Path) -> io::Result<Vec<String>>;
-    /// Returns true if `path` is a directory.
     fn is_directory(&self, path: &Path) -> bool;
-    /// Returns true if `path` is a file.
     fn is_file(&self, path: &Path) -> bool;
     /// Makes the names in a directory durable.
     fn sync_directory(&self, path: &Path) -> io::Result<()>;
@@ -40,7 +35,6 @@ pub trait FileSystem: Debug + Send + Sync + 'static {
 
 /// An open file, usable from many threads. It stays readable when its name is removed.
 pub trait DiskFile: Debug + Send + Sync {
-    /// Returns the file's length in bytes.
     fn length(&self) -> io::Result<u64>;
     /// Reads at `offset` and returns the number of bytes read, or zero at the end of the file.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
@@ -54,10 +48,7 @@ pub trait DiskFile: Debug + Send + Sync {
 }
 
 impl dyn DiskFile {
-    /// Writes all of `bytes` at `offset`.
-    ///
-    /// # Errors
-    /// The first error of [`DiskFile::write_at`]. Some bytes may have been written.
+    /// After an error, some bytes may have been written.
     pub fn write_all_at(&self, mut bytes: &[u8], mut offset: u64) -> io::Result<()> {
         while !bytes.is_empty() {
             match self.write_at(bytes, offset) {
@@ -74,9 +65,6 @@ impl dyn DiskFile {
     }
 
     /// Reads at `offset` until `buffer` is full or the file ends. Returns the number of bytes read.
-    ///
-    /// # Errors
-    /// The first error of [`DiskFile::read_at`].
     pub fn fill_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut filled = 0;
         while filled < buffer.len() {
@@ -93,7 +81,6 @@ impl dyn DiskFile {
 
 /// The longest wait for a free file descriptor. Running out of descriptors is usually brief and is not a disk failure.
 const DESCRIPTOR_WAIT_MAX: Duration = Duration::from_secs(10);
-/// Time between two attempts.
 const TRY_EVERY: Duration = Duration::from_millis(20);
 /// `EMFILE`: too many open files in this process; and `ENFILE`: on this machine.
 const TOO_MANY_OPEN_FILES: [i32; 2] = [24, 23];
@@ -113,7 +100,6 @@ fn retry_until_descriptor_free<T>(open: impl Fn() -> io::Result<T>) -> io::Resul
     }
 }
 
-/// The file system of the machine.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HostDisk;
 

@@ -16,9 +16,8 @@ pub fn temp_path(path: &Path) -> PathBuf {
 /// Atomically and durably replaces the file at `path` with `content`. Writes and syncs a temporary file (see
 /// [`temp_path`]), renames it to `path` and syncs the directory.
 ///
-/// # Errors
-/// [`StorageError::Io`]. `path` then holds either the old or the new content. A partly written temporary file is
-/// removed if possible.
+/// After an error, `path` holds either the old or the new content. A partly written temporary file is removed if
+/// possible.
 pub fn replace_file(
     disk: &dyn FileSystem,
     path: &Path,
@@ -49,9 +48,6 @@ fn write_file(disk: &dyn FileSystem, path: &Path, content: &[&[u8]]) -> Result<(
 }
 
 /// Reads a whole file. Returns `None` if it does not exist.
-///
-/// # Errors
-/// [`StorageError::Io`].
 pub fn read_file(disk: &dyn FileSystem, path: &Path) -> Result<Option<Vec<u8>>, StorageError> {
     let failed = |e| StorageError::io("read", path, &e);
     let file = match disk.open(path, true) {
@@ -69,9 +65,6 @@ pub fn read_file(disk: &dyn FileSystem, path: &Path) -> Result<Option<Vec<u8>>, 
 }
 
 /// Renames `from` to `to` within one file system and syncs the target's directory.
-///
-/// # Errors
-/// [`StorageError::Io`].
 pub fn rename(disk: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), StorageError> {
     disk.rename(from, to)
         .map_err(|e| StorageError::io("rename", from, &e))?;
@@ -79,9 +72,6 @@ pub fn rename(disk: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), Stora
 }
 
 /// Makes the names in a directory durable.
-///
-/// # Errors
-/// [`StorageError::Io`].
 pub fn sync_directory(disk: &dyn FileSystem, path: &Path) -> Result<(), StorageError> {
     disk.sync_directory(path)
         .map_err(|e| StorageError::io("sync", path, &e))
@@ -89,9 +79,6 @@ pub fn sync_directory(disk: &dyn FileSystem, path: &Path) -> Result<(), StorageE
 
 /// Durably creates a directory and its parents. Existing directories are synced too, because an earlier process may
 /// have crashed between creating and syncing them.
-///
-/// # Errors
-/// [`StorageError::Io`].
 pub fn create_directory(disk: &dyn FileSystem, path: &Path) -> Result<(), StorageError> {
     let above = parent(path);
     // Visit existing parents too, because a failed start may have left any of them unsynced.
@@ -123,9 +110,6 @@ fn can_be_synced(error: &std::io::Error) -> bool {
 }
 
 /// Removes a file that may be absent; the removal need not be durable.
-///
-/// # Errors
-/// [`StorageError::Io`].
 pub fn remove_if_present(disk: &dyn FileSystem, path: &Path) -> Result<(), StorageError> {
     match disk.remove_file(path) {
         Err(e) if e.kind() != ErrorKind::NotFound => Err(StorageError::io("remove", path, &e)),

@@ -9,17 +9,13 @@ use crate::log::{LogEngine, LogOp, each_batch};
 use crate::segments::{self, SegmentLog};
 use crate::sled_log::{self, SledLog};
 
-/// The engine that stores a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogKind {
-    /// A sled database; see [`SledLog`].
     Sled,
-    /// Append-only files; see [`SegmentLog`].
     Segments,
 }
 
 impl LogKind {
-    /// Returns the engine called `name`, if there is one.
     pub fn named(name: &str) -> Option<Self> {
         let mut all = [Self::Sled, Self::Segments].into_iter();
         all.find(|kind| kind.name() == name)
@@ -33,7 +29,6 @@ impl LogKind {
         }
     }
 
-    /// Detects the engine of the log in `path`.
     fn found(path: &Path) -> Option<Self> {
         let mut kinds = [
             (segments::exists_in(path), Self::Segments),
@@ -60,10 +55,8 @@ impl LogKind {
 }
 
 /// Opens the log in `path`, creating it if needed. If `wanted` differs from the engine that wrote the log, the log is
-/// migrated first. Without `wanted`, an existing log keeps its engine and a new log uses sled.
-///
-/// # Errors
-/// As [`SledLog::open`] and [`SegmentLog::open`]. A failed migration leaves the original log in place.
+/// migrated first. A failed migration leaves the original in place. Without `wanted`, an existing log keeps its engine
+/// and a new log uses sled.
 pub fn open_log(path: &Path, wanted: Option<LogKind>) -> Result<Arc<dyn LogEngine>, StorageError> {
     directory_swap::finish(path)?;
     let found = LogKind::found(path);

@@ -8,39 +8,27 @@ use std::path::{Path, PathBuf};
 /// could not write.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StorageError {
-    /// An operating system error, such as a failing disk, a missing permission or no free space.
     #[error("could not {doing} {}: {reason}", path.display())]
     Io {
         /// The operation that failed, such as `write`.
         doing: &'static str,
-        /// The affected file or directory.
         path: PathBuf,
-        /// The operating system's error message.
         reason: String,
     },
     /// Stored data is corrupt, because the disk failed or the file was edited.
     #[error("{} is damaged: {reason}", path.display())]
-    Damaged {
-        /// The corrupt file or directory.
-        path: PathBuf,
-        /// A description of the corruption.
-        reason: String,
-    },
+    Damaged { path: PathBuf, reason: String },
     /// The directory belongs to another program, another node or an incompatible riftmesh version. Its data is
     /// unchanged.
     #[error("{} cannot be used: {reason}", path.display())]
     Foreign {
-        /// The rejected directory.
         path: PathBuf,
         /// The problem and how to fix it.
         reason: String,
     },
     /// Another process uses the directory. Nothing was touched.
     #[error("{} is in use by another riftmesh process; stop it, or use another data directory", path.display())]
-    InUse {
-        /// The locked directory.
-        path: PathBuf,
-    },
+    InUse { path: PathBuf },
     /// The caller made an invalid change, such as appending an entry that leaves a gap. Nothing was written.
     #[error("invalid log operation: {0}")]
     Misuse(String),
@@ -49,9 +37,8 @@ pub enum StorageError {
     TooLarge {
         /// The kind of value, such as `blob`.
         what: &'static str,
-        /// Its size, or the size at which reading stopped.
+        /// The value's size, or the size at which reading stopped.
         bytes: u64,
-        /// The limit in bytes.
         max: u64,
     },
     /// An earlier write failed, or the store was closed. Nothing was written.
@@ -60,7 +47,6 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// An operating system error while `doing` something to `path`.
     pub fn io(doing: &'static str, path: &Path, error: &io::Error) -> Self {
         Self::Io {
             doing,
@@ -73,7 +59,6 @@ impl StorageError {
     pub(crate) const REPLACE: &str =
         "Remove this node from the cluster and let it join again with an empty directory";
 
-    /// Creates an error for corrupt data at `path`.
     pub fn damaged(path: &Path, reason: impl ToString) -> Self {
         Self::Damaged {
             path: path.to_owned(),

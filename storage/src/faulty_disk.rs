@@ -17,7 +17,6 @@ use crate::disk::{DiskFile, FileSystem};
 /// The disk's write unit in bytes.
 const SECTOR: usize = 512;
 
-/// A disk image: all files and directories.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Image {
     pub files: BTreeMap<PathBuf, Vec<u8>>,
@@ -39,7 +38,6 @@ pub enum PowerLoss {
     Zeroed(usize),
 }
 
-/// A fault to inject into a modifying operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DiskFault {
     /// One write accepts only half of its bytes.
@@ -119,7 +117,6 @@ impl TestRng {
         z ^ (z >> 31)
     }
 
-    /// Returns a random number in `0..end`.
     pub fn below(&mut self, end: usize) -> usize {
         (self.next() % end as u64) as usize
     }

@@ -24,13 +24,9 @@ const UNFINISHED: &str = "riftmesh.unfinished";
 /// The bits of a mode that concern the group and everybody else.
 const OTHER_ACCOUNTS: u32 = 0o077;
 pub(crate) const LOCK: &str = "lock";
-/// The subdirectory for the Raft log and the snapshot.
 pub(crate) const RAFT: &str = "raft";
-/// The subdirectory for blobs.
 pub(crate) const BLOBS: &str = "blobs";
-/// The name of the log directory under [`DataDir::raft`].
 pub const LOG: &str = "log";
-/// The name of the snapshot directory under [`DataDir::raft`].
 pub const SNAPSHOTS: &str = "snapshots";
 
 /// The node and cluster that own a data directory.
@@ -45,7 +41,6 @@ pub(crate) struct Marker {
 pub struct DataDir {
     path: PathBuf,
     marker: Marker,
-    /// Holds the file lock.
     _lock: File,
 }
 
@@ -53,9 +48,7 @@ impl DataDir {
     /// Opens the data directory at `path`. If it is missing or empty, it is initialized with the node id from
     /// `new_id()`, which is not called otherwise. Every opening makes the directory [private](make_private).
     ///
-    /// # Errors
-    /// [`StorageError::InUse`] when another process holds it, [`StorageError::Foreign`] when it holds other files or
-    /// was written by another format version, [`StorageError::Damaged`] for a damaged marker.
+    /// Refuses a directory that another process holds, that has other files, or that is of another format version.
     pub fn open(path: &Path, new_id: impl FnOnce() -> NodeId) -> Result<Self, StorageError> {
         durable::create_directory(&HostDisk, path)?;
         refuse_foreign_files(path)?;
@@ -87,9 +80,6 @@ impl DataDir {
 
     /// Starts restoring `node` into an empty directory. The directory cannot be opened until [`DataDir::finish`] is
     /// called. Files left by an interrupted restore are removed; no other files are.
-    ///
-    /// # Errors
-    /// As for [`DataDir::open`].
     pub fn begin(path: &Path, node: NodeId) -> Result<Self, StorageError> {
         durable::create_directory(&HostDisk, path)?;
         let ours = [MARKER, RAFT, BLOBS];
@@ -116,9 +106,6 @@ impl DataDir {
     }
 
     /// Marks the restore as complete.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`].
     pub fn finish(&self) -> Result<(), StorageError> {
         durable::remove_if_present(&HostDisk, &self.path.join(UNFINISHED))?;
         durable::sync_directory(&HostDisk, &self.path)
@@ -129,7 +116,6 @@ impl DataDir {
         path.join(UNFINISHED).is_file()
     }
 
-    /// Returns the id of the node that owns the directory.
     pub fn node(&self) -> NodeId {
         self.marker.node
     }
@@ -139,7 +125,6 @@ impl DataDir {
         self.marker.cluster
     }
 
-    /// Returns the path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -149,15 +134,11 @@ impl DataDir {
         self.path.join(RAFT)
     }
 
-    /// Returns the directory of the blob store.
     pub fn blobs(&self) -> PathBuf {
         self.path.join(BLOBS)
     }
 
-    /// Records the cluster, durable on return. A directory never changes its cluster.
-    ///
-    /// # Errors
-    /// [`StorageError::Foreign`] when it belongs to another cluster, else [`StorageError::Io`].
+    /// Records the cluster, durable on return. A directory never changes its cluster, so another one is refused.
     pub fn join_cluster(&mut self, cluster: ClusterId) -> Result<(), StorageError> {
         match self.marker.cluster {
             Some(own) if own == cluster => Ok(()),
@@ -184,9 +165,6 @@ impl DataDir {
 ///
 /// The root of a container's volume often belongs to another account, so that its mode cannot be changed. Then its
 /// entries are closed instead, and the umask of this process closes those that are made later.
-///
-/// # Errors
-/// [`StorageError::Io`].
 pub fn make_private(path: &Path) -> Result<(), StorageError> {
     let close = |path: &Path| {
         let mode = fs::metadata(path)?.permissions().mode();
@@ -356,7 +334,6 @@ mod tests {
         }
     }
 
-    /// The root of a dedicated disk always contains some system files.
     #[test]
     fn a_new_disk_can_be_a_data_directory() {
         let dir = tempfile::tempdir().unwrap();
@@ -405,7 +382,6 @@ mod tests {
         assert!(matches!(error, StorageError::Damaged { .. }), "{error}");
     }
 
-    /// An interrupted restore cannot be opened and has to start over.
     #[test]
     fn interrupted_restore_must_be_repeated() {
         let dir = tempfile::tempdir().unwrap();
@@ -429,7 +405,6 @@ mod tests {
         );
     }
 
-    /// A first start that was killed before it wrote its marker can be repeated.
     #[test]
     fn an_interrupted_first_start_can_be_repeated() {
         let dir = tempfile::tempdir().unwrap();

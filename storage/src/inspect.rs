@@ -44,25 +44,17 @@ pub struct StoppedNode {
 /// Statistics of a log. Producing them reads every entry and verifies its checksum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogReport {
-    /// The log's directory.
     pub path: PathBuf,
-    /// The engine that wrote the log.
     pub kind: LogKind,
     /// Bytes of its files as allocated on disk.
     pub disk_bytes: u64,
-    /// Vote, commit mark, purge point, and first and last index.
     pub head: LogHead,
-    /// Number of entries.
     pub entries: u64,
-    /// Bytes of all entries.
     pub entry_bytes: u64,
-    /// Bytes of the longest entry.
     pub entry_bytes_max: u64,
 }
 
-/// A log opened for inspection.
 pub struct StoppedLog {
-    /// The log's statistics.
     pub report: LogReport,
     engine: Box<dyn LogEngine>,
     /// The temporary copy of the log, for an engine that writes when it opens.
@@ -72,35 +64,24 @@ pub struct StoppedLog {
 /// The sizes and hashes of a snapshot file's sections.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotReport {
-    /// The path of the snapshot file.
     pub path: PathBuf,
-    /// The file's length in bytes.
     pub file_bytes: u64,
-    /// Bytes of the meta section.
     pub meta_bytes: u64,
     /// BLAKE3 of the meta section.
     pub meta_hash: BlobHash,
-    /// The size of the encoded state in bytes.
     pub image_bytes: u64,
     /// BLAKE3 of the encoded state. It is equal on all nodes at the same index.
     pub image_hash: BlobHash,
 }
 
-/// A snapshot with its report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoppedSnapshot {
-    /// The sizes and hashes of the sections.
     pub report: SnapshotReport,
-    /// The content of the sections.
     pub saved: SavedSnapshot,
 }
 
 impl StoppedNode {
-    /// Opens the data directory at `path` for inspection.
-    ///
-    /// # Errors
-    /// [`StorageError::Foreign`] if it is not a data directory or has another format version, [`StorageError::InUse`]
-    /// if a node is running on it, [`StorageError::Damaged`] for a damaged marker, else [`StorageError::Io`].
+    /// Fails if `path` is not a data directory of this format version, or if a node is running on it.
     pub fn open(path: &Path) -> Result<Self, StorageError> {
         let marker = format::read_marker(path)?.ok_or_else(|| StorageError::Foreign {
             path: path.to_owned(),
@@ -113,7 +94,6 @@ impl StoppedNode {
         })
     }
 
-    /// Returns the id of the node that owns the directory.
     pub fn node(&self) -> NodeId {
         self.marker.node
     }
@@ -123,16 +103,12 @@ impl StoppedNode {
         self.marker.cluster
     }
 
-    /// Returns the path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
     /// Opens the log, or returns `None` if the node has none. A sled log is copied to the temporary directory and
     /// opened there, because sled writes when it opens.
-    ///
-    /// # Errors
-    /// [`StorageError::Foreign`] for an unsupported layout, [`StorageError::Damaged`] or [`StorageError::Io`].
     pub fn log(&self) -> Result<Option<StoppedLog>, StorageError> {
         let path = self.path.join(format::RAFT).join(format::LOG);
         let Some(place) = directory_swap::current_location(&path) else {
@@ -152,9 +128,6 @@ impl StoppedNode {
     }
 
     /// Reads the snapshot, or returns `None` if the node has none.
-    ///
-    /// # Errors
-    /// [`StorageError::Damaged`], which names the corrupt section, or [`StorageError::Io`].
     pub fn snapshot(&self) -> Result<Option<StoppedSnapshot>, StorageError> {
         let directory = self.path.join(format::RAFT).join(format::SNAPSHOTS);
         let path = DiskSnapshots::file(&directory);
@@ -178,11 +151,8 @@ impl StoppedNode {
         blobs::place(&self.path.join(format::BLOBS), hash)
     }
 
-    /// Reads a blob without verifying its hash. Returns `None` if the file does not exist.
-    ///
-    /// # Errors
-    /// [`StorageError::Damaged`] if the file is longer than `bytes_max`, the limit for this kind of blob, or
-    /// [`StorageError::Io`].
+    /// Reads a blob without verifying its hash. Returns `None` if the file does not exist. A file longer than
+    /// `bytes_max`, the limit for this kind of blob, counts as damaged.
     pub fn blob(&self, hash: &BlobHash, bytes_max: u64) -> Result<Option<Vec<u8>>, StorageError> {
         let path = self.blob_path(hash);
         let length = fs::metadata(&path).map_or(0, |data| data.len());
@@ -196,9 +166,6 @@ impl StoppedNode {
 
 impl StoppedLog {
     /// Reads entries `from..to` like [`LogEngine::read`].
-    ///
-    /// # Errors
-    /// [`StorageError::Damaged`] or [`StorageError::Io`].
     pub fn entries(
         &self,
         from: u64,
@@ -353,7 +320,6 @@ mod tests {
         log.head().unwrap()
     }
 
-    /// Inspection returns the log and snapshot as they were written and modifies no file.
     #[test]
     fn inspection_is_complete_and_read_only() {
         check_inspection(sled, LogKind::Sled);
@@ -416,7 +382,6 @@ mod tests {
         assert!(one.log().unwrap().is_none() && two.snapshot().unwrap().is_none());
     }
 
-    /// A directory that is not a data directory is rejected and left unchanged.
     #[test]
     fn other_directories_are_refused() {
         let dir = tempfile::tempdir().unwrap();

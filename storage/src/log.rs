@@ -15,9 +15,8 @@ pub enum LogOp {
     /// Appends an entry. `index` must directly follow the last entry. In an empty log it can be any index after the
     /// purge point.
     Append {
-        /// The entry's log index.
         index: u64,
-        /// Its content, at most [`ENTRY_BYTES_MAX`].
+        /// At most [`ENTRY_BYTES_MAX`].
         bytes: Vec<u8>,
     },
     /// Removes the entry at this index and all later entries.
@@ -25,7 +24,6 @@ pub enum LogOp {
     /// Removes all entries up to and including the purge point, which may be past the last entry. Has no effect unless
     /// the point is higher than the current one.
     Purge(PurgePoint),
-    /// Replaces the vote.
     Vote(Vec<u8>),
     /// Replaces the commit mark, the caller's record of the last committed entry.
     Committed(Vec<u8>),
@@ -43,21 +41,15 @@ pub struct PurgePoint {
 /// A log's metadata: everything except the content of its entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogHead {
-    /// The vote, if one was written.
     pub vote: Option<Vec<u8>>,
-    /// The commit mark, if one was written.
     pub committed: Option<Vec<u8>>,
-    /// The purge point, if something was purged.
     pub purged: Option<PurgePoint>,
     /// First and last index of the entries held, if any.
     pub entries: Option<(u64, u64)>,
 }
 
 impl LogHead {
-    /// Applies `op` to the metadata. Storing the entries is left to the engine.
-    ///
-    /// # Errors
-    /// [`StorageError::Misuse`] or [`StorageError::TooLarge`], which leave the head unchanged.
+    /// Applies `op` to the metadata, which stays unchanged after an error. Storing the entries is left to the engine.
     pub fn apply(&mut self, op: &LogOp) -> Result<(), StorageError> {
         match op {
             LogOp::Append { index, bytes } => self.append(*index, bytes.len())?,
@@ -111,24 +103,16 @@ impl LogHead {
 
 /// A durable log. Writes come from one thread; reads from any.
 pub trait LogEngine: Send + Sync + 'static {
-    /// Returns the log's metadata.
-    ///
-    /// # Errors
-    /// [`StorageError::Damaged`] or [`StorageError::Io`].
     fn head(&self) -> Result<LogHead, StorageError>;
 
     /// Applies `ops` in order, atomically and durably.
     ///
-    /// # Errors
     /// [`StorageError::Misuse`] and [`StorageError::TooLarge`] leave the log unchanged. After any other error the
     /// engine rejects further writes with [`StorageError::Stopped`], and the process must exit.
     fn write(&self, ops: &[LogOp]) -> Result<(), StorageError>;
 
     /// Returns the stored entries in `from..to`, consecutively from the lowest. Stops once their size exceeds
     /// `bytes_max`, but returns at least one entry if the range has any.
-    ///
-    /// # Errors
-    /// [`StorageError::Damaged`] or [`StorageError::Io`].
     fn read(
         &self,
         from: u64,
@@ -137,13 +121,10 @@ pub trait LogEngine: Send + Sync + 'static {
     ) -> Result<Vec<(u64, Vec<u8>)>, StorageError>;
 }
 
-/// The batch size of [`each_batch`] in bytes.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// Passes all entries of `engine` to `take`, in order and in batches. `path` is used in errors.
-///
-/// # Errors
-/// Any error of the engine or of `take`, and [`StorageError::Damaged`] if an entry is missing.
+/// Passes all entries of `engine` to `take`, in order and in batches. A missing entry counts as damage. `path` is used
+/// in errors.
 pub(crate) fn each_batch(
     engine: &dyn LogEngine,
     path: &Path,

@@ -49,7 +49,6 @@ pub struct Model {
 }
 
 impl Model {
-    /// Reads the whole content of `engine`.
     pub fn of(engine: &dyn LogEngine) -> Self {
         let head = engine.head().unwrap();
         let read = engine.read(0, u64::MAX, usize::MAX).unwrap();

@@ -12,7 +12,6 @@ struct Content {
     entries: BTreeMap<u64, Vec<u8>>,
 }
 
-/// An in-memory log. Its content is lost when it is dropped.
 #[derive(Debug, Default)]
 pub struct MemoryLog(Mutex<Content>);
 

@@ -29,7 +29,6 @@ pub(crate) fn catch_panic<T>(
     outcome.unwrap_or_else(|panic| Err(StorageError::damaged(path, panic_message(&*panic))))
 }
 
-/// Builds the error text from a panic payload.
 fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
     let text = text.or_else(|| panic.downcast_ref::<String>().cloned());

@@ -232,7 +232,6 @@ fn the_log_refuses_missing_and_cut_files() {
     }
 }
 
-/// The error names the foreign file.
 #[test]
 fn the_log_refuses_other_files() {
     let mut image = run(1, 3).disk.image();

@@ -14,7 +14,6 @@ const META_MAGIC: [u8; 4] = *b"RMsm";
 const IMAGE_MAGIC: [u8; 4] = *b"RMsi";
 const VERSION: u16 = 1;
 
-/// A snapshot as it was saved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedSnapshot {
     /// Caller-defined metadata about the snapshot.
@@ -27,16 +26,10 @@ pub struct SavedSnapshot {
 pub trait SnapshotSlot: Send + Sync + 'static {
     /// Replaces the snapshot atomically and durably.
     ///
-    /// # Errors
-    /// [`StorageError::TooLarge`] if `image` exceeds `SNAPSHOT_BYTES_MAX`; nothing is changed. After
-    /// [`StorageError::Io`] either the old or the new snapshot is stored, all further calls fail with
-    /// [`StorageError::Stopped`], and the process must exit.
+    /// If `image` exceeds `SNAPSHOT_BYTES_MAX`, nothing is changed. After [`StorageError::Io`] either the old or the
+    /// new snapshot is stored, all further calls fail with [`StorageError::Stopped`], and the process must exit.
     fn save(&self, meta: &[u8], image: &[u8]) -> Result<(), StorageError>;
 
-    /// Checks that an encoded state is small enough to be saved.
-    ///
-    /// # Errors
-    /// [`StorageError::TooLarge`].
     fn check_size(&self, image: &[u8]) -> Result<(), StorageError> {
         if image.len() <= SNAPSHOT_BYTES_MAX {
             return Ok(());
@@ -48,10 +41,7 @@ pub trait SnapshotSlot: Send + Sync + 'static {
         })
     }
 
-    /// Returns the snapshot, if one was saved.
-    ///
-    /// # Errors
-    /// [`StorageError::Damaged`] on a checksum mismatch, else [`StorageError::Io`].
+    /// Returns the snapshot, if one was saved. A checksum mismatch is [`StorageError::Damaged`].
     fn load(&self) -> Result<Option<SavedSnapshot>, StorageError>;
 }
 
@@ -67,14 +57,10 @@ pub struct DiskSnapshots {
 impl DiskSnapshots {
     /// Uses the file `snapshot` in `directory`, creating the directory if needed. Removes the temporary file of an
     /// interrupted save.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`].
     pub fn open(directory: &Path) -> Result<Self, StorageError> {
         Self::open_on(Arc::new(HostDisk), directory)
     }
 
-    /// As [`Self::open`], on any file system.
     pub(crate) fn open_on(
         disk: Arc<dyn FileSystem>,
         directory: &Path,
@@ -93,12 +79,10 @@ impl DiskSnapshots {
         self.stopped.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The snapshot's file in `directory`.
     pub(crate) fn file(directory: &Path) -> PathBuf {
         directory.join("snapshot")
     }
 
-    /// The snapshot in `file`, if there is one.
     pub(crate) fn read(
         disk: &dyn FileSystem,
         file: &Path,
@@ -142,7 +126,6 @@ impl SnapshotSlot for DiskSnapshots {
     }
 }
 
-/// A snapshot in memory.
 #[derive(Debug, Default)]
 pub struct MemorySnapshots(Mutex<Option<SavedSnapshot>>);
 
@@ -188,7 +171,6 @@ mod tests {
         keeps_the_last(&DiskSnapshots::open(dir.path()).unwrap());
     }
 
-    /// An interrupted save leaves the old snapshot, and opening removes the temporary file.
     #[test]
     fn an_interrupted_save_leaves_the_old_one() {
         let dir = tempfile::tempdir().unwrap();

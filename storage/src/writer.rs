@@ -28,9 +28,7 @@ struct Request {
 /// The latency of recent writes, including fsync.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SyncTimes {
-    /// The median latency.
     pub p50: Duration,
-    /// The 99th percentile latency.
     pub p99: Duration,
     /// Writes since the thread started.
     pub writes: u64,
@@ -57,10 +55,6 @@ pub struct LogWriter {
 }
 
 impl LogWriter {
-    /// Starts the thread with a queue for `queue_max` requests.
-    ///
-    /// # Errors
-    /// [`StorageError::Stopped`] if the thread cannot be spawned.
     pub fn start(engine: Arc<dyn LogEngine>, queue_max: usize) -> Result<Self, StorageError> {
         let (queue, requests) = sync_channel(queue_max);
         let times = Arc::new(Mutex::new(Times::default()));
@@ -77,7 +71,6 @@ impl LogWriter {
         })
     }
 
-    /// Returns the capacity of the request queue.
     pub fn queue_max(&self) -> usize {
         self.queue_max
     }
@@ -102,7 +95,6 @@ impl LogWriter {
         }
     }
 
-    /// Returns the latency of recent writes.
     pub fn times(&self) -> SyncTimes {
         let times = self.times.lock().unwrap_or_else(PoisonError::into_inner);
         let mut sorted: Vec<Duration> = times.last.iter().copied().collect();

@@ -10,7 +10,6 @@ use crate::log::{LogHead, LogOp};
 
 use super::sector::{self, PAYLOAD_BYTES, SECTOR_BYTES, Sector};
 
-/// A file of the log.
 #[derive(Debug, Clone)]
 pub struct SegmentFile {
     pub path: PathBuf,
@@ -20,14 +19,12 @@ pub struct SegmentFile {
     pub highest: Option<u64>,
 }
 
-/// The location of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchLocation {
-    /// Number of the file.
+    /// The number of the file.
     pub segment: u64,
     /// Offset in the file.
     pub start: u64,
-    /// Number of the batch.
     pub batch: u64,
 }
 
@@ -37,26 +34,18 @@ pub struct EntryLocation {
     pub batch: BatchLocation,
     /// The entry's offset in the payload.
     pub skip: usize,
-    /// The entry's length in bytes.
     pub len: usize,
 }
 
 /// The head, the entry locations and the files, kept consistent with each other.
 #[derive(Debug, Clone, Default)]
 pub struct Index {
-    /// Vote, commit mark, purge point and range.
     pub head: LogHead,
-    /// The entries held, by their index.
     pub entries: BTreeMap<u64, EntryLocation>,
-    /// The files, by their number.
     pub segments: BTreeMap<u64, SegmentFile>,
 }
 
 impl Index {
-    /// Records an appended entry.
-    ///
-    /// # Errors
-    /// As [`LogHead::apply`].
     pub fn append(&mut self, index: u64, place: EntryLocation) -> Result<(), StorageError> {
         self.head.append(index, place.len)?;
         self.entries.insert(index, place);
@@ -67,9 +56,6 @@ impl Index {
     }
 
     /// Records a change other than an append.
-    ///
-    /// # Errors
-    /// As [`LogHead::apply`].
     pub fn change(&mut self, op: &LogOp) -> Result<(), StorageError> {
         self.head.apply(op)?;
         match op {
@@ -90,9 +76,6 @@ impl Index {
 }
 
 /// Reads an entry and verifies each of its sectors.
-///
-/// # Errors
-/// [`StorageError::Damaged`] with file and offset, or [`StorageError::Io`].
 pub fn read_entry(segment: &SegmentFile, place: &EntryLocation) -> Result<Vec<u8>, StorageError> {
     let (first, count, within) = sector::locate(place.skip, place.len);
     let start = place.batch.start + (first * SECTOR_BYTES) as u64;
@@ -130,7 +113,6 @@ pub fn read_entry(segment: &SegmentFile, place: &EntryLocation) -> Result<Vec<u8
         })
 }
 
-/// Builds the error for an unexpected sector at `offset`.
 pub fn unexpected_sector(
     segment: &SegmentFile,
     offset: u64,

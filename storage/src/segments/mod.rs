@@ -37,7 +37,6 @@ use replay::{LastBatch, Replayed, replay};
 const SEGMENT_BYTES: u64 = 16 << 20;
 const SUFFIX: &str = ".segment";
 
-/// A durable log in files in a directory of their own.
 #[derive(Debug)]
 pub struct SegmentLog {
     disk: Arc<dyn FileSystem>,
@@ -47,7 +46,6 @@ pub struct SegmentLog {
     writer: Mutex<Writer>,
 }
 
-/// The position of the next batch.
 #[derive(Debug)]
 struct Writer {
     segment: u64,
@@ -63,15 +61,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl SegmentLog {
     /// Opens the log in `directory`, creating it if needed. Removes a partial, unacknowledged write left by a crash.
-    ///
-    /// # Errors
-    /// [`StorageError::Damaged`] with file and offset if acknowledged data is missing or corrupt,
-    /// [`StorageError::Foreign`] if the directory holds other files, else [`StorageError::Io`].
+    /// Fails if acknowledged data is missing or corrupt, or if the directory holds other files.
     pub fn open(directory: &Path) -> Result<Self, StorageError> {
         Self::open_on(Arc::new(HostDisk), directory, SEGMENT_BYTES)
     }
 
-    /// As [`Self::open`], on any file system, with files of about `segment_bytes`.
+    /// The files grow to about `segment_bytes`.
     pub(crate) fn open_on(
         disk: Arc<dyn FileSystem>,
         directory: &Path,
@@ -96,10 +91,6 @@ impl SegmentLog {
         Ok(log)
     }
 
-    /// Opens the log in `directory` read-only.
-    ///
-    /// # Errors
-    /// As [`Self::open`].
     pub(crate) fn open_read_only(directory: &Path) -> Result<Self, StorageError> {
         let disk = Arc::new(HostDisk);
         let numbers = segment_numbers(&*disk, directory)?;
@@ -165,7 +156,6 @@ impl SegmentLog {
             })
     }
 
-    /// Begins a new file.
     fn roll(&self, writer: &mut Writer) -> Result<(), StorageError> {
         let number = writer.segment + 1;
         let path = segment_path(&self.directory, number);
@@ -335,7 +325,6 @@ fn segment_numbers(disk: &dyn FileSystem, directory: &Path) -> Result<Vec<u64>, 
     Ok(numbers)
 }
 
-/// Returns true if `directory` holds a segmented log.
 pub(crate) fn exists_in(directory: &Path) -> bool {
     HostDisk
         .list(directory)

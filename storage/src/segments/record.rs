@@ -20,19 +20,16 @@ const PURGE: u8 = 3;
 const VOTE: u8 = 4;
 const COMMITTED: u8 = 5;
 
-/// A decoded change.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Record {
     /// An appended entry, as a range of the payload.
     Entry {
-        /// Its position in the log.
+        /// The entry's log index.
         index: u64,
         /// The entry's offset in the payload.
         skip: usize,
-        /// The entry's length in bytes.
         len: usize,
     },
-    /// Any other change.
     Other(LogOp),
 }
 
@@ -102,7 +99,6 @@ pub fn read_opening(payload: &[u8]) -> Result<(u64, LogHead), DecodeFailure> {
     Ok((number, head))
 }
 
-/// Decodes a [`payload`].
 pub fn read(payload: &[u8]) -> Result<Vec<Record>, DecodeFailure> {
     let mut rest = Reader { payload, at: 0 };
     let mut records = Vec::new();

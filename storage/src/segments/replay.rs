@@ -13,10 +13,8 @@ use super::record::{self, Record};
 use super::sector::{self, SECTOR_BYTES, Sector};
 use super::segment_path;
 
-/// The number of sectors read at a time.
 const READ_SECTORS: usize = 512;
 
-/// The result of replaying the files.
 #[derive(Debug)]
 pub struct Replayed {
     /// The index of all complete batches.
@@ -38,9 +36,6 @@ pub struct LastBatch {
 }
 
 /// Replays the files with the given numbers, which must be ascending.
-///
-/// # Errors
-/// [`StorageError::Damaged`] with file and offset, or [`StorageError::Io`].
 pub fn replay(
     disk: &dyn FileSystem,
     directory: &Path,

@@ -9,9 +9,7 @@
 //! prefix of its bytes. In the last two cases the last byte is zero or missing. A sector with a nonzero last byte and a
 //! wrong checksum was therefore once complete and may have been acknowledged.
 
-/// Bytes of a sector.
 pub const SECTOR_BYTES: usize = 512;
-/// Bytes of payload in a sector.
 pub const PAYLOAD_BYTES: usize = 496;
 /// The last byte of a whole sector; no single flipped bit makes it zero.
 const MARK: u8 = 0xA5;
@@ -20,18 +18,14 @@ const FIRST: u16 = 1 << 15;
 /// The flag of a batch's last sector.
 const LAST: u16 = 1 << 14;
 
-/// A parsed sector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sector<'a> {
     /// Complete, with a valid checksum.
     Whole {
-        /// Number of its batch.
         batch: u64,
-        /// True for the first sector of the batch.
         first: bool,
-        /// True for the last sector of the batch.
         last: bool,
-        /// Its part of the batch's payload.
+        /// The sector's part of the batch's payload.
         payload: &'a [u8],
     },
     /// Never completely written.
@@ -130,7 +124,6 @@ mod tests {
         (0..len).map(|i| (i % 251) as u8).collect()
     }
 
-    /// Batches of any length survive framing, and `locate` finds ranges of their payload.
     #[test]
     fn batches_round_trip() {
         for len in [0, 1, 495, 496, 497, 992, 5_000] {

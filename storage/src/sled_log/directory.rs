@@ -12,7 +12,6 @@ use crate::durable;
 use crate::error::StorageError;
 use crate::segments;
 
-/// The size of a sled segment.
 const SEGMENT_BYTES: usize = 2 << 20;
 /// The size of sled's page cache. It is small, because Raft keeps the recent entries itself.
 const CACHE_BYTES: u64 = 8 << 20;
@@ -20,7 +19,6 @@ const CACHE_BYTES: u64 = 8 << 20;
 const PIECE_BYTES: usize = 1 << 20;
 /// The longest wait for the lock on sled's file.
 const LOCK_WAIT: Duration = Duration::from_secs(5);
-/// Time between two attempts to lock the directory.
 const LOCK_RETRY: Duration = Duration::from_millis(20);
 
 /// An open sled database, with a separate handle to its file for fsync.
@@ -79,7 +77,6 @@ impl Watermark {
 }
 
 impl OpenSled {
-    /// Opens `path`, creating it if needed.
     pub fn open(path: &Path) -> Result<Self, StorageError> {
         durable::create_directory(&HostDisk, path)?;
         if segments::exists_in(path) {
@@ -110,7 +107,6 @@ impl OpenSled {
         })
     }
 
-    /// Updates the watermark to `writes` durable writes.
     pub fn set_watermark(&self, writes: u64) -> Result<(), StorageError> {
         self.watermark.write(writes)
     }
@@ -296,7 +292,6 @@ pub fn size_on_disk(path: &Path) -> Result<u64, StorageError> {
     Ok(sum)
 }
 
-/// Converts a sled error into a [`StorageError`].
 pub fn engine_error(doing: &'static str, path: &Path, error: &sled::Error) -> StorageError {
     match error {
         sled::Error::Io(io) if io.kind() == ErrorKind::WouldBlock => StorageError::InUse {

@@ -9,12 +9,10 @@ use crate::log::LogHead;
 use super::directory::engine_error;
 use super::writes::{Span, split_key, unpack};
 
-/// The location of an entry.
 #[derive(Debug, Clone, Copy)]
 pub struct SledLocation {
     /// The number of the write that added it.
     pub write: u64,
-    /// The entry's position within that write.
     pub span: Span,
 }
 
@@ -27,10 +25,8 @@ struct StoredWrite {
     highest: Option<u64>,
 }
 
-/// The head, the entry locations and the stored writes.
 #[derive(Debug, Default)]
 pub struct SledIndex {
-    /// Vote, commit mark, purge point and range.
     pub head: LogHead,
     entries: BTreeMap<u64, SledLocation>,
     /// Keyed by write number. The numbers are consecutive.
@@ -38,10 +34,7 @@ pub struct SledIndex {
 }
 
 impl SledIndex {
-    /// Builds the index from `tree`. `path` is used in errors.
-    ///
-    /// # Errors
-    /// [`StorageError::Damaged`] if data is missing or corrupt.
+    /// `path` is only used in errors.
     pub fn read(tree: &sled::Db, path: &Path) -> Result<Self, StorageError> {
         let mut index = Self::default();
         let mut open: Option<(u64, u16, Vec<u8>)> = None;
@@ -172,7 +165,6 @@ impl SledIndex {
         wanted.map(|(index, place)| (*index, *place)).collect()
     }
 
-    /// Bytes of the entries held.
     pub fn live_bytes(&self) -> u64 {
         self.entries
             .values()

@@ -42,7 +42,6 @@ const REWRITE_RATIO: u64 = 20;
 /// The number of writes between two checks of the directory's size.
 const SIZE_CHECK_EVERY: u64 = 256;
 
-/// A durable log in a directory of its own.
 #[derive(Debug)]
 pub struct SledLog {
     path: PathBuf,
@@ -59,15 +58,10 @@ impl SledLog {
     /// Opens the log in `path`, creating the directory if needed, and checks that its entries have no gap. Waits up to
     /// five seconds for a previous user to release the lock. A directory that is far larger than its content is
     /// rewritten, both now and during later writes.
-    ///
-    /// # Errors
-    /// [`StorageError::Damaged`] if the content is inconsistent, [`StorageError::Foreign`] if the directory holds
-    /// another kind of log, else [`StorageError::Io`].
     pub fn open(path: &Path) -> Result<Self, StorageError> {
         Self::open_bounded(path, REWRITE_BYTES)
     }
 
-    /// Like [`Self::open`], with a custom size threshold for rewriting the directory.
     pub(crate) fn open_bounded(path: &Path, rewrite_bytes: u64) -> Result<Self, StorageError> {
         directory_swap::finish(path)?;
         let mut log = Self::open_as_is(path)?;
@@ -96,14 +90,10 @@ impl SledLog {
     }
 
     /// Bytes of the directory's files, as allocated on disk.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`].
     pub fn disk_bytes(&self) -> Result<u64, StorageError> {
         size_on_disk(&self.path)
     }
 
-    /// Bytes of the entries held.
     pub fn live_bytes(&self) -> u64 {
         self.index().live_bytes()
     }

@@ -29,7 +29,6 @@ const PREFIX: u8 = b'w';
 pub struct Span {
     /// The offset of the entry's content, just past its header.
     pub skip: usize,
-    /// The length of the content in bytes.
     pub len: usize,
 }
 
@@ -60,7 +59,6 @@ impl Span {
     }
 }
 
-/// The key of a part.
 pub fn key(write: u64, part: u16) -> [u8; 11] {
     let mut key = [PREFIX; 11];
     key[1..9].copy_from_slice(&write.to_be_bytes());
@@ -68,7 +66,6 @@ pub fn key(write: u64, part: u16) -> [u8; 11] {
     key
 }
 
-/// Parses a key into its write number and part number.
 pub fn split_key(key: &[u8]) -> Option<(u64, u16)> {
     let (write, part) = key.strip_prefix(&[PREFIX])?.split_first_chunk::<8>()?;
     Some((
@@ -77,7 +74,6 @@ pub fn split_key(key: &[u8]) -> Option<(u64, u16)> {
     ))
 }
 
-/// The parts of a write, with their keys.
 pub fn parts(write: u64, bytes: &[u8]) -> impl Iterator<Item = ([u8; 11], &[u8])> {
     let parts = (0..=u16::MAX).zip(bytes.chunks(PART_BYTES));
     parts.map(move |(part, bytes)| (key(write, part), bytes))
@@ -206,7 +202,6 @@ mod tests {
         }
     }
 
-    /// Decoding never panics on truncated or corrupt input.
     #[test]
     fn malformed_writes_are_errors() {
         let (write, _) = pack(&LogHead::default(), &[append(1, b"one")]);
