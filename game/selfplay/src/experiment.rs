@@ -31,9 +31,7 @@ pub struct ExperimentRun {
     segments: Vec<(BlobHash, PathBuf, u64)>,
     new_rows: u64,
     jobs: u64,
-    /// The newest network.
     pub network: Option<Checkpoint>,
-    /// The games played.
     pub games: u64,
     /// The work done, in positions that a search with the tiny network evaluates.
     pub work: u64,
@@ -41,9 +39,6 @@ pub struct ExperimentRun {
 
 impl ExperimentRun {
     /// Creates a run that starts from `network`, or as the preset says.
-    ///
-    /// # Errors
-    /// Fails if `folder` cannot be written.
     pub fn new(
         entry: ListEntry,
         network: Option<Checkpoint>,
@@ -68,9 +63,6 @@ impl ExperimentRun {
     }
 
     /// Plays and trains until this much `work` is done in all, or `stop` is set. Calls `trained` after each training.
-    ///
-    /// # Errors
-    /// Passes on the error of a job or of `trained`.
     pub fn advance(
         &mut self,
         work: u64,

@@ -18,14 +18,11 @@ use riftmesh_node::health::tracker::RuleFinding;
 /// Learning stands still after this many rejections in a row.
 const REJECTIONS_MAX: usize = 20;
 
-/// The progress of a configuration that should learn.
 struct LoopProgress {
     name: ConfigurationName,
     games: u64,
     is_ledger_full: bool,
-    /// The newest completed job.
     last_done: Option<JobId>,
-    /// The number of the newest model.
     last_model: Option<u32>,
     /// The number of candidates in a row that lost their matches since the last promotion.
     rejections: usize,
@@ -73,7 +70,6 @@ fn progress(state: &State, name: &ConfigurationName) -> LoopProgress {
     }
 }
 
-/// Describes the matching unfinished jobs, if there are any.
 fn unfinished(facts: &HealthFacts, matches: impl Fn(&JobCount) -> bool) -> Option<String> {
     let all = facts.jobs(|count| matches(count) && !count.phase.is_final());
     let running = facts.jobs(|count| matches(count) && count.phase == JobPhase::Leased);

@@ -23,9 +23,6 @@ const MODULES: [&str; 6] = [
 ];
 
 /// Returns the page that shows `report`, whose form is `Report` in `pages/report/types.d.ts`.
-///
-/// # Errors
-/// Fails if `report` cannot be written as JSON.
 pub fn page(report: &impl Serialize) -> serde_json::Result<String> {
     // A browser loads no modules from a file, so they are joined into one.
     let lines = MODULES.iter().flat_map(|module| module.lines());

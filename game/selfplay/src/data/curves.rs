@@ -18,7 +18,7 @@ const RATE_SPAN: Millis = Millis::from_secs(60);
 
 /// A run has stopped if no game has arrived for this many of its usual intervals.
 const STOPPED_AFTER_INTERVALS: u64 = 3;
-/// The usual interval is the median of this many.
+/// The usual interval is the median of this many intervals.
 const INTERVALS_COMPARED: usize = 9;
 
 /// Returns the curves of one configuration. They end with a point for the present, because none is recorded while

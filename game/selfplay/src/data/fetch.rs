@@ -47,9 +47,6 @@ pub(super) fn reachable(mesh: &SharedMesh, nodes: &[NodeId]) -> Vec<Holder> {
 }
 
 /// Returns the hashes of the files that `list` names, oldest first.
-///
-/// # Errors
-/// Fails if no voter answers.
 pub async fn resolve_list(
     client: &NodeClient,
     name: &ConfigurationName,
@@ -59,10 +56,6 @@ pub async fn resolve_list(
     Ok(files.iter().map(|file| file.hash).collect())
 }
 
-/// Returns the version of the networks that the cluster trains.
-///
-/// # Errors
-/// Fails if no voter answers.
 pub async fn fetch_network_version(client: &NodeClient) -> Result<NetVersion, CallFailure> {
     let settings: Vec<SettingAnswer> = answer(client, Query::Settings).await?;
     let mut records = settings.iter().map(|setting| &setting.record);

@@ -77,7 +77,6 @@ fn groups<T>(files: impl Iterator<Item = (T, u64)>) -> Vec<Vec<T>> {
     full
 }
 
-/// The task that merges one node's files.
 pub struct SegmentMerger {
     pub node: NodeId,
     pub blobs: Arc<BlobAccess>,
@@ -85,7 +84,6 @@ pub struct SegmentMerger {
 }
 
 impl SegmentMerger {
-    /// Merges for ever.
     pub async fn run(self) {
         loop {
             sleep(INTERVAL).await;

@@ -5,10 +5,8 @@ use riftmesh_api::answers::ModelAnswer;
 use riftmesh_httpd::answer::AnswerError;
 
 /// Finds a model by hash prefix, number, `champion` or `latest`, each optionally followed by `:CONFIGURATION`. Each
-/// configuration's `models` are listed newest first.
-///
-/// # Errors
-/// Fails if no model fits, or different models of several configurations do.
+/// configuration's `models` are listed newest first. A name that fits different models of several configurations is an
+/// error.
 pub fn named<'a>(models: &'a [ModelAnswer], wanted: &str) -> Result<&'a ModelAnswer, AnswerError> {
     let (name, configuration) = match wanted.split_once(':') {
         Some((name, configuration)) => (name, Some(configuration)),

@@ -28,7 +28,6 @@ pub struct RatingInput {
     recorded: BTreeMap<u32, (i64, u64)>,
 }
 
-/// A model with its promotion match.
 #[derive(PartialEq)]
 struct Contender {
     number: u32,
@@ -53,17 +52,14 @@ impl Contender {
     }
 }
 
-/// The fitted ratings of a configuration.
 pub struct Ratings {
     input: RatingInput,
-    /// The rated players.
     pub table: RatingsAnswer,
     /// Each model's place in the table, at the budget of its promotion match or else at the best known one.
     rows: BTreeMap<u32, usize>,
 }
 
 impl RatingInput {
-    /// Copies the input out of the state.
     pub fn of(state: &State, name: &ConfigurationName) -> Self {
         let samples = state.curve(name).iter().map(|point| &point.sample);
         let mut recorded = samples
@@ -122,7 +118,6 @@ impl RatingInput {
         }
     }
 
-    /// Fits the ratings to all games.
     pub fn fit(self) -> Ratings {
         let table = self.table();
         let mut places = Vec::from_iter(table.players.iter().zip(0..));
@@ -210,7 +205,6 @@ impl Ratings {
     }
 }
 
-/// Converts Elo to milli-Elo.
 pub fn milli(elo: f64) -> i64 {
     (elo * 1e3).round() as i64
 }

@@ -67,7 +67,6 @@ impl Marks {
     }
 }
 
-/// The task that measures all configurations.
 pub struct CurveRecorder {
     pub raft: RaftNode,
     pub mesh: SharedMesh,
@@ -76,7 +75,6 @@ pub struct CurveRecorder {
 }
 
 impl CurveRecorder {
-    /// Records whenever this voter leads.
     pub async fn run(self) {
         let mut leadership = Leadership::new(self.raft.clone());
         let mut recorded = BTreeMap::new();

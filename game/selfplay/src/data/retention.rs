@@ -99,7 +99,6 @@ pub fn due_commands(state: &State, gone: &BTreeSet<NodeId>) -> Vec<Body> {
     due.collect()
 }
 
-/// Takes the self-play out of the planner's commands for each configuration that `lacks_room` for more games.
 pub fn hold_back_games(bodies: &mut Vec<Body>, lacks_room: impl Fn(&ConfigurationName) -> bool) {
     bodies.retain_mut(|body| {
         let Body::Submit(submission) = body else {
@@ -131,7 +130,6 @@ pub fn limits_that_keep(state: &State) -> Vec<Body> {
     writes.flatten().collect()
 }
 
-/// Describes the `lost` files of each configuration that has some.
 pub fn losses(state: &State, lost: &BTreeSet<BlobHash>) -> Vec<ConfigurationLoss> {
     if lost.is_empty() {
         return Vec::new();

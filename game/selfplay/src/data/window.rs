@@ -27,7 +27,6 @@ pub fn keepers(state: &State) -> impl Iterator<Item = NodeId> {
     nodes.map(|node| node.record.id)
 }
 
-/// Decides which of the ledger's files can be trained on.
 pub struct UsableFiles<'a> {
     state: &'a State,
     running: BTreeSet<NodeId>,
@@ -45,7 +44,6 @@ impl<'a> UsableFiles<'a> {
         }
     }
 
-    /// Returns true if the node's files can be fetched.
     pub fn is_running(&self, node: NodeId) -> bool {
         self.running.contains(&node)
     }
@@ -84,7 +82,6 @@ impl<'a> UsableFiles<'a> {
         entries
     }
 
-    /// Describes a file for clients.
     pub fn describe(&self, entry: &SegmentEntry) -> GameFile {
         let holders = self
             .state
@@ -109,7 +106,6 @@ impl<'a> UsableFiles<'a> {
 pub struct TrainingInputs {
     pub segments: Vec<BlobHash>,
     pub list: Option<SegmentList>,
-    /// The labels that the job must require.
     pub labels: Vec<String>,
 }
 

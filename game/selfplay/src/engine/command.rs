@@ -21,7 +21,6 @@ pub const OPTIONS: [&str; 8] = [
     "skip_forced type check",
 ];
 
-/// The answer to `help`.
 pub const HELP: &str = "\
 Commands, one per line:
   hello                                   list the models and options
@@ -35,7 +34,6 @@ Commands, one per line:
   go [simulations N] [movetime MS] [level 1-10], or go infinite
   stop, quit, help";
 
-/// A line sent to an engine.
 #[derive(Debug, PartialEq)]
 pub enum EngineCommand {
     Hello,
@@ -63,7 +61,6 @@ pub enum EngineCommand {
 }
 
 impl EngineCommand {
-    /// Parses a line. The error says what was expected.
     pub fn parse(line: &str) -> Result<Self, String> {
         let words: Vec<_> = line.split_whitespace().collect();
         let position = |start: &str, moves: &[&str]| Self::Position {
@@ -186,7 +183,6 @@ impl GoLimits {
     }
 }
 
-/// The values of the options.
 #[derive(Debug, Default)]
 pub struct EngineOptions {
     /// The limits that a `go` does not name.

@@ -18,7 +18,6 @@ pub struct EncodedDecision {
     pub actions: Vec<IndexedAction>,
 }
 
-/// A legal action and its place in the policy.
 #[derive(Debug, Serialize)]
 pub struct IndexedAction {
     pub index: u32,
@@ -26,21 +25,18 @@ pub struct IndexedAction {
     pub meaning: ActionMeaning,
 }
 
-/// Describes the effect of choosing an action index.
 #[derive(Debug, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ActionMeaning {
-    /// It plays this move.
+    /// The action plays this move.
     Move(String),
-    /// It begins a recovery with this slide, which a second decision completes.
+    /// The action begins a recovery with this slide, which a second decision completes.
     Slide(String),
 }
 
 impl EncodedDecision {
-    /// Encodes the decision in `position`, or the second decision of the recovery that begins with `slide`.
-    ///
-    /// # Errors
-    /// Fails if the move is forced, because networks never see such positions, or if there is no such slide.
+    /// Encodes the decision in `position`, or the second decision of the recovery that begins with `slide`. A forced
+    /// move is an error, because networks never see such positions.
     pub fn new(position: &Position, slide: Option<&str>) -> Result<Self, String> {
         if let [forced] = legal_moves(position)[..] {
             return Err(format!(

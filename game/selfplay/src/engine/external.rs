@@ -36,9 +36,6 @@ pub struct ExternalEngine {
 
 impl ExternalEngine {
     /// Starts `command`, a program with its arguments. Without `simulations` it sets its own limits.
-    ///
-    /// # Errors
-    /// Fails if the program does not start or does not answer `hello`.
     pub fn start(command: &str, simulations: Option<u32>) -> anyhow::Result<Self> {
         let words = words_of(command)?;
         let (program, arguments) = words
@@ -70,10 +67,6 @@ impl ExternalEngine {
         Ok(engine)
     }
 
-    /// Announces a game.
-    ///
-    /// # Errors
-    /// Fails if the engine cannot play `configuration`.
     pub fn new_game(&mut self, configuration: Configuration, seed: Seed) -> anyhow::Result<()> {
         let mut request = format!("newgame {configuration}\nisready");
         if self.takes_seed {
@@ -82,10 +75,7 @@ impl ExternalEngine {
         self.ask(&request, "readyok", READY_DEADLINE).map(drop)
     }
 
-    /// Returns the engine's move.
-    ///
-    /// # Errors
-    /// Fails if the engine exits, reports an error, misses the deadline or plays an illegal move.
+    /// Waits for the engine's move. A missed deadline or an illegal move is an error.
     pub fn action(&mut self, position: &Position) -> anyhow::Result<Action> {
         let limit = self
             .simulations

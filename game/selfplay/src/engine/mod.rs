@@ -11,7 +11,6 @@ pub mod tests;
 
 pub use riftmesh_play::{game, levels, models};
 
-/// The version of the text protocol.
 const PROTOCOL: u32 = 1;
 
 /// The size of the search trees that a thread keeps, in simulations times cells of the board. One takes at most about

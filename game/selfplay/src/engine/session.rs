@@ -23,12 +23,10 @@ use super::{PROTOCOL, TREE_CELLS_MAX};
 const INFO_INTERVAL: Duration = Duration::from_millis(100);
 const NO_POSITION: &str = "there is no position; send `newgame` or `position`";
 
-/// An engine that answers commands.
 pub struct EngineSession<'a> {
     models: ModelSet,
     backend: Backend,
     options: EngineOptions,
-    /// The current game's configuration and evaluator.
     game: Option<(Configuration, Box<dyn CountingEvaluator>)>,
     position: Option<Position>,
     /// The moves that `skip_forced` played to reach the position.
@@ -37,7 +35,6 @@ pub struct EngineSession<'a> {
 }
 
 impl<'a> EngineSession<'a> {
-    /// Creates an engine that passes each line of its output to `say`.
     pub fn new(models: ModelSet, backend: Backend, say: &'a dyn Fn(&str)) -> Self {
         Self {
             models,
@@ -50,18 +47,11 @@ impl<'a> EngineSession<'a> {
         }
     }
 
-    /// Sets an option, as `setoption` does.
-    ///
-    /// # Errors
-    /// Fails if the name or the value is invalid.
     pub fn set_option(&mut self, name: &str, value: &str) -> Result<(), String> {
         self.options.set(name, value)
     }
 
     /// Executes commands until `quit` or the end of `input`.
-    ///
-    /// # Errors
-    /// Fails if the reading thread cannot start.
     pub fn run(mut self, input: impl Read + Send + 'static) -> std::io::Result<()> {
         let mut inbox = Inbox::new(read_lines(input)?);
         while let Some(line) = inbox.next_line() {

@@ -22,7 +22,6 @@ use super::levels::effort_of;
 use super::models::ModelSet;
 use super::session::EngineSession;
 
-/// Returns each position of a random game with the move played in it.
 pub fn random_game(configuration: &str, seed: u64) -> Vec<(Position, Action)> {
     let mut position = Position::start(configuration.parse().unwrap(), RuleOptions::default());
     let (mut rng, mut game) = (StdRng::seed_from_u64(seed), Vec::new());

@@ -41,7 +41,6 @@ pub struct LoopPlanner {
     transfers: BTreeSet<(BlobHash, ConfigurationName)>,
     /// The applied index of the last plan.
     planned: LogIndex,
-    /// The time at which the windows are moved next.
     next_retention: Instant,
 }
 

@@ -21,7 +21,6 @@ pub struct EffortRules {
     pub weight: u32,
     /// The champion's win rate against the heuristic, in percent, at which `at_target` applies.
     pub target: Option<u32>,
-    /// The consequence of reaching the target.
     pub at_target: AtTarget,
     /// The number of candidates rejected in a row at which the weight is halved. A narrow lead ends such a row.
     pub stall_after: Option<u32>,
@@ -50,10 +49,8 @@ pub enum AtTarget {
     Stop,
 }
 
-/// A configuration's share of time.
 #[derive(Debug, Clone)]
 pub struct Effort {
-    /// The configuration's name.
     pub name: ConfigurationName,
     /// Only a learning configuration has a share.
     pub state: LearningState,
@@ -61,11 +58,9 @@ pub struct Effort {
     pub share: f64,
     /// The explanation of the state or share, for people.
     pub reason: String,
-    /// The settings behind it.
     pub entry: ListEntry,
 }
 
-/// The results that the rules look at.
 #[derive(Debug, Clone, Default)]
 struct Results {
     against_heuristic: MatchScore,
@@ -101,7 +96,6 @@ impl Results {
     }
 }
 
-/// Returns the share of each configuration on the cluster's list.
 pub fn efforts(state: &State) -> Vec<Effort> {
     efforts_of(state, LearningList::of(state).entries())
 }

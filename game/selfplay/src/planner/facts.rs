@@ -38,7 +38,6 @@ pub struct OwnJob {
     pub parent: Option<BlobHash>,
 }
 
-/// The part of the state that decides what the loop of one configuration needs.
 #[derive(Debug, Clone)]
 pub struct LoopSnapshot {
     /// The loop's unfinished jobs, newest first.
@@ -62,7 +61,6 @@ pub struct LoopSnapshot {
     pub previous_champion: Option<BlobHash>,
     /// The number of consecutive dead jobs among the most recently finished, by kind.
     pub deaths: BTreeMap<JobKind, u32>,
-    /// The current cluster time.
     pub now: Millis,
     /// The last entry applied.
     pub serial: u64,
@@ -160,7 +158,6 @@ fn own_jobs(state: &State, name: &ConfigurationName) -> Vec<OwnJob> {
 /// A model older than this with no live holder is lost, because voters normally copy it within seconds.
 const LOST_AFTER: Millis = Millis::from_secs(60);
 
-/// The facts of one configuration.
 pub fn of(copy: &LoopSnapshot, sizing: &Sizing<'_>) -> LoopFacts {
     let (settings, fleet) = (sizing.settings, sizing.fleet);
     let judges = fleet.available(JobKind::Evaluate, sizing.match_device());

@@ -72,7 +72,6 @@ impl FleetWorker {
         }
     }
 
-    /// True if the worker has all these labels.
     fn offers(&self, labels: &[String]) -> bool {
         let own = node_label(self.session.node);
         labels
@@ -81,14 +80,14 @@ impl FleetWorker {
     }
 }
 
-/// The capacity of all workers for one kind of job is added up here, once a round.
+/// The capacity of all workers for one kind of job, added up once a round.
 #[derive(Debug, Clone, Copy)]
 struct FleetTotals {
     /// The number of jobs that can run at once if they need no GPU.
     anywhere: u32,
     /// The part of `anywhere` that is on workers without a GPU.
     without_gpus: u32,
-    /// The parts of those two that get no jobs now, or run other people's.
+    /// The parts of `anywhere` and `without_gpus` that get no jobs now, or run other people's.
     withheld: u32,
     withheld_without_gpus: u32,
     on_gpus: u32,
@@ -132,7 +131,6 @@ pub struct Fleet {
     totals: BTreeMap<JobKind, FleetTotals>,
     /// True if the state machine knows the labels that sessions imply.
     has_implied_labels: bool,
-    /// True if the cluster trains networks of version 2.
     pub needs_networks_2: bool,
     /// True if the loop's jobs carry their recipe, which workers of 47a9616 refuse.
     pub has_recipes: bool,
@@ -190,7 +188,6 @@ impl Fleet {
         self.workers.is_empty()
     }
 
-    /// Returns the number of such jobs that can run at once.
     pub fn capacity(&self, kind: JobKind, device: DeviceNeed) -> u32 {
         match device {
             DeviceNeed::Any => self.totals[&kind].anywhere,
@@ -218,7 +215,6 @@ impl Fleet {
         self.reliable(kind, device).next().is_some()
     }
 
-    /// Returns the device for a training or a match.
     pub fn device(&self, kind: JobKind, policy: DevicePolicy) -> DeviceNeed {
         match (policy, self.totals[&kind].has_reliable_gpu) {
             (DevicePolicy::Cuda, _) | (DevicePolicy::Auto, true) => DeviceNeed::Cuda,

@@ -29,7 +29,6 @@ pub fn grow(entry: &mut ListEntry, state: &State) {
     }
 }
 
-/// Adjusts `entry` to a run that has played this many `games`.
 pub fn grow_with_games(entry: &mut ListEntry, games: u64, has_gpu: bool) {
     if entry.settings.outgrows_material {
         entry.settings.recipe.material_percent = Recipe::material_percent_after(games);

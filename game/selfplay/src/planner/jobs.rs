@@ -14,7 +14,6 @@ use riftmesh_statemachine::terms::{JobRequest, Terms};
 use super::settings::{DevicePolicy, LoopSettings};
 use crate::runner::run::CONCURRENT;
 
-/// A job that the learning loop needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlannedJob {
     pub spec: JobSpec,
@@ -107,7 +106,6 @@ fn is_preemptible(payload: &Payload) -> bool {
     }
 }
 
-/// Returns the payload of a match between any two players.
 pub fn match_payload(
     settings: &LoopSettings,
     candidate: Player,
@@ -123,7 +121,6 @@ pub fn match_payload(
     }
 }
 
-/// Returns a job with the device and the retry policy of the learning loop.
 pub fn job_spec(settings: &LoopSettings, payload: &Payload, priority: u8, key: String) -> JobSpec {
     JobSpec {
         priority,

@@ -45,7 +45,6 @@ pub enum ListState {
     Removed,
 }
 
-/// A parameter that operators can set.
 pub struct LearningKey {
     /// The last part of the setting's key.
     pub name: &'static str,
@@ -57,7 +56,6 @@ pub struct LearningKey {
     pub(super) write: fn(&mut LoopSettings, &str) -> Result<(), String>,
 }
 
-/// Declares the key for a number of the recipe.
 macro_rules! recipe_key {
     ($name:literal, $field:ident, $least:literal, $help:literal) => {
         LearningKey {
@@ -439,16 +437,11 @@ fn parameter_specs(
     specs.collect()
 }
 
-/// Parses a configuration's weight.
-///
-/// # Errors
-/// Fails unless `text` is a whole number from 1 to 1000.
 pub fn parse_weight(text: &str) -> Result<u32, String> {
     within(text, 1..=1_000)
         .map_err(|_| format!("`{text}` is not a weight: expected a whole number from 1 to 1000"))
 }
 
-/// Returns the word for a choice, as settings hold it.
 pub fn word(choice: &impl ValueEnum) -> String {
     let value = choice.to_possible_value();
     value.map_or_else(String::new, |value| value.get_name().to_owned())

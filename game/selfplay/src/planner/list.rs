@@ -12,7 +12,6 @@ use super::keys::{self, KEYS, ListState, PREFIX, START, STATE, setting_key};
 use super::settings::{LoopSettings, Preset};
 use super::start::StartOptions;
 
-/// A copy of the learning settings.
 #[derive(Debug, Clone)]
 pub struct LearningList(BTreeMap<String, String>);
 
@@ -21,21 +20,17 @@ pub struct LearningList(BTreeMap<String, String>);
 pub struct ListEntry {
     /// The operator's decision.
     pub state: ListState,
-    /// The effective parameters.
     pub settings: LoopSettings,
     /// The error in one of the configuration's own values, which stops it.
     pub invalid: Option<String>,
-    /// The effective value of each key.
     pub values: Vec<LearningValue>,
 }
 
 impl LearningList {
-    /// Copies the settings from the state.
     pub fn of(state: &State) -> Self {
         Self::new(state.settings())
     }
 
-    /// Copies the learning settings among `records`.
     pub fn new<'a>(records: impl Iterator<Item = &'a SettingRecord>) -> Self {
         let own = records.filter(|record| record.key.starts_with(PREFIX));
         Self(
@@ -69,15 +64,11 @@ impl LearningList {
             .collect()
     }
 
-    /// Returns the entry of one configuration.
     pub fn entry(&self, name: &ConfigurationName) -> Option<ListEntry> {
         self.resolve(name, &self.start()?)
     }
 
     /// Returns the entry of a cluster that has only these `values` set, each written as `KEY=VALUE`.
-    ///
-    /// # Errors
-    /// Names an unknown key or an invalid value.
     pub fn entry_with(
         preset: Preset,
         name: &ConfigurationName,

@@ -12,10 +12,8 @@ use riftmesh_statemachine::{Body, State};
 
 use super::keys::START;
 
-/// The setting that holds the version.
 pub const KEY: &str = NETWORK_VERSION_KEY;
 
-/// Describes the setting.
 pub(super) fn spec() -> SettingSpec {
     SettingSpec::new(
         KEY,

@@ -31,19 +31,14 @@ const LATE_TRAINING_FACTOR: u64 = 2;
 /// The number of games after which the promotion rule always reaches a verdict.
 pub const EVIDENCE_GAMES_MAX: u32 = 400;
 
-/// The number of consecutive dead jobs of one kind at which backoff starts.
 const DEATHS_BEFORE_BACKOFF: u32 = 3;
-/// The maximum backoff after consecutive dead jobs.
 const BACKOFF_MAX: Millis = Millis::from_secs(60);
 
-/// The planner's input.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LoopFacts {
     /// Evaluation jobs that can run at once. Zero only without workers.
     pub slots: u32,
-    /// Games per evaluation job.
     pub match_games: u32,
-    /// New rows between two verdicts.
     pub verdict_rows: u64,
     /// The rows that a training can draw in the time of one job, once its speed is known.
     pub draws_in_time: Option<u64>,
@@ -62,7 +57,6 @@ pub struct LoopFacts {
     /// Models, oldest first.
     pub models: Vec<ModelFact>,
     pub champion: Option<BlobHash>,
-    /// The current cluster time.
     pub now: Millis,
     /// The number of consecutive dead jobs among the most recently finished, by kind.
     pub deaths: BTreeMap<JobKind, u32>,
@@ -74,7 +68,6 @@ pub struct LoopFacts {
     pub unmeasured_rows: u64,
 }
 
-/// An available replay segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentFact {
     pub rows: u32,
@@ -82,21 +75,17 @@ pub struct SegmentFact {
     pub end: u64,
 }
 
-/// A model in the registry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelFact {
     pub hash: BlobHash,
-    /// True if the model has no verdict yet.
     pub is_candidate: bool,
     /// True if no live node holds the weights.
     pub is_lost: bool,
     /// True if the model is or was the champion.
     pub was_promoted: bool,
-    /// The network architecture.
     pub shape: String,
     /// Ledger rows when its training was planned.
     pub rows: u64,
-    /// The model's place in its lineage.
     pub lineage: Lineage,
     /// Results against the current champion. Games with a smaller budget do not count.
     pub evidence: Evidence,
@@ -104,14 +93,12 @@ pub struct ModelFact {
     pub bare_match: bool,
     /// True if the model has beaten the champion.
     pub passes_promotion_test: bool,
-    /// The model's status for each baseline requirement.
     pub baselines: Vec<BaselineStatus>,
     /// The scores, if the model beats the champion but does clearly worse against a baseline.
     pub regression: Option<Box<Regression>>,
 }
 
 impl ModelFact {
-    /// Returns the number of games against the current champion.
     pub fn evidence_games(&self) -> u32 {
         self.evidence.wins.saturating_add(self.evidence.losses)
     }

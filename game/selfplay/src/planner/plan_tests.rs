@@ -39,7 +39,6 @@ fn model(n: u8, is_candidate: bool) -> ModelFact {
     }
 }
 
-/// Splits `rows` rows into segments of 500.
 fn segments(rows: u64) -> Vec<SegmentFact> {
     let segment = |n: u64| SegmentFact {
         rows: 500,
@@ -109,7 +108,6 @@ fn enough_new_rows_trigger_training_with_bounded_steps() {
     assert_eq!((order.steps, order.parent, order.rows), (375, None, 8_000));
 }
 
-/// Lost segments do not count towards the next training job.
 #[test]
 fn lost_rows_do_not_trigger_training() {
     let mut facts = facts(18_000);
@@ -344,8 +342,6 @@ fn a_trainer_that_is_behind_publishes_in_time() {
     assert!(draws(64_000, Vec::new()) > 250_000, "without a parent");
 }
 
-/// A kind of job that always dies (a configuration that workers do not know, a damaged window) does not flood the
-/// queue.
 #[test]
 fn consecutive_dead_jobs_cause_backoff() {
     let mut facts = facts(14_000);

@@ -28,7 +28,6 @@ use super::usage::{LoopUsage, node_speeds};
 /// Queued self-play is replaced at this age if a training or match is due, before ageing lifts it over such jobs.
 const SELFPLAY_AGE_MAX: Millis = Millis::from_secs(150);
 
-/// The planner's input for one configuration.
 pub struct LoopInput {
     pub effort: Effort,
     pub copy: LoopSnapshot,
@@ -53,7 +52,6 @@ impl LoopInput {
     }
 }
 
-/// The planner's input for all configurations.
 pub struct RoundInput {
     pub loops: Vec<LoopInput>,
     pub fleet: Fleet,
@@ -90,7 +88,6 @@ impl RoundInput {
         }
     }
 
-    /// Returns the configurations that get jobs.
     pub fn learning(&self) -> impl Iterator<Item = &LoopInput> {
         self.loops
             .iter()

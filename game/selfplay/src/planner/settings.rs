@@ -11,16 +11,12 @@ use super::effort::EffortRules;
 use crate::promotion::baseline::BaselineRequirement;
 use riftmesh_api::payload::{InitialPlayer, Payload, TrainParameters};
 
-/// The parameters of one configuration's learning loop.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LoopSettings {
-    /// The board and number of players.
     pub configuration: ConfigurationName,
-    /// The run's seed.
     pub seed: Seed,
     /// The network architecture. A new shape starts its own lineage, from a smaller champion if it can.
     pub shape: NetShape,
-    /// The rules of self-play and training.
     pub recipe: Recipe,
     /// True if jobs carry the recipe. Without it, they mean what they meant to 47a9616.
     pub sends_recipe: bool,
@@ -28,17 +24,12 @@ pub struct LoopSettings {
     pub outgrows_material: bool,
     /// True if budget and batch rise as the run matures, and the shape follows the champion's.
     pub grows: bool,
-    /// The weight, and the rules that adjust it.
     pub effort: EffortRules,
-    /// The devices that play self-play games.
     pub selfplay_device: DevicePolicy,
-    /// The devices that train.
     pub train_device: DevicePolicy,
-    /// The devices that play matches.
     pub match_device: DevicePolicy,
     /// True if the champion of two players, or of the small board, is entered as a candidate.
     pub transfer: bool,
-    /// The engines that choose moves in self-play.
     pub engines: EngineMix,
     /// The temperature in self-play. `None` uses the default schedule.
     pub temperature: Option<TemperatureSchedule>,
@@ -79,7 +70,6 @@ pub struct LoopSettings {
     pub reuse_percent: u64,
     /// The maximum optimiser steps per training job while the window is small, which keeps rounds short.
     pub steps_max: u64,
-    /// Rows in one optimiser step.
     pub batch: u32,
     /// The window never shrinks below this many rows.
     pub window_floor: u64,
@@ -136,7 +126,6 @@ impl LoopSettings {
         settings
     }
 
-    /// Returns a job of self-play.
     pub fn selfplay(&self, games: u32, simulations: u32) -> Payload {
         let has_two_players =
             Configuration::try_from(&self.configuration).is_ok_and(|known| known.players() == 2);
@@ -176,7 +165,6 @@ impl LoopSettings {
         self.window(rows).max(self.rows_first).max(self.rows_step)
     }
 
-    /// Returns the device policy for a kind of job.
     pub fn device(&self, kind: JobKind) -> DevicePolicy {
         match kind {
             JobKind::Selfplay => self.selfplay_device,

@@ -15,7 +15,6 @@ const UNEQUAL: [&str; 2] = [
     "hex8_2p=4,square8_2p=2,hexagonal_4p=1",
 ];
 
-/// Returns a cluster with a CPU worker for each number of slots.
 fn cpus(configurations: &str, workers: &[u16]) -> VirtualCluster {
     let empty = VirtualCluster::new(configurations);
     (workers.iter()).fold(empty, |cluster, slots| cluster.cpu(*slots, 1.0))

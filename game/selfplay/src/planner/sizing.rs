@@ -37,7 +37,6 @@ const BUSY_PART_PER_SLOT: f64 = 1.0 / 60.0;
 const BUSY_PART_MIN: f64 = 1.0 / 12.0;
 const BUSY_PART_MAX: f64 = 1.0 / 3.0;
 
-/// The inputs for sizing the jobs of one configuration.
 pub struct Sizing<'a> {
     pub settings: &'a LoopSettings,
     /// The configuration's share of the time, from 0 to 1.
@@ -146,7 +145,6 @@ impl Sizing<'_> {
             .unwrap_or_else(|| self.job_time(device).0 as f64)
     }
 
-    /// Returns the number of self-play jobs that should run at once.
     pub fn slots(&self, device: DeviceNeed) -> u32 {
         self.fleet
             .selfplay_slots(self.settings.selfplay_device, device)
@@ -158,7 +156,6 @@ impl Sizing<'_> {
             .playing_slots(self.settings.selfplay_device, device)
     }
 
-    /// Returns the games of the next self-play job.
     pub fn selfplay_games(&self, device: DeviceNeed) -> u32 {
         let settings = self.settings;
         let first = match device {
@@ -224,7 +221,6 @@ impl Sizing<'_> {
         Some((time.0 as f64 / self.usage.unit_cost(JobKind::Train, device)?) as u64)
     }
 
-    /// Returns the new rows between two verdicts.
     pub fn verdict_rows(&self) -> u64 {
         let device = self.match_device();
         let costs = self.match_game_cost(device).zip(self.game_cost(device));

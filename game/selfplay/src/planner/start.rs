@@ -14,14 +14,11 @@ use super::tuning::Tuning;
 /// The first values of the learning settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartOptions {
-    /// The configurations to learn.
     pub configurations: WeightedConfigurations,
     /// The source of all values that nobody has set.
     pub preset: Preset,
-    /// Overrides of the preset.
     #[serde(default)]
     pub tuning: Tuning,
-    /// The run's seed.
     pub seed: Seed,
 }
 
@@ -63,7 +60,6 @@ impl WeightedConfigurations {
         self.0.iter().map(|(name, _)| name)
     }
 
-    /// Returns the weight that was written after `name`, if any.
     pub fn weight(&self, name: &ConfigurationName) -> Option<u32> {
         self.0.iter().find(|(known, _)| known == name)?.1
     }

@@ -132,7 +132,6 @@ mod tests {
     const B1: BlobHash = BlobHash([0xb1; 32]);
     const B2: BlobHash = BlobHash([0xb2; 32]);
 
-    /// A state and the scheduler's record of verdict requests.
     struct Cluster {
         script: Script,
         settings: LoopSettings,
@@ -179,7 +178,6 @@ mod tests {
         asked.collect()
     }
 
-    /// Counts the submitted promotion match jobs.
     fn chunks(steps: &[Body]) -> usize {
         let jobs = steps
             .iter()
@@ -215,7 +213,6 @@ mod tests {
         assert_eq!(verdicts(&cluster.steps()), [(b3, Some(B1))]);
     }
 
-    /// No games start while a verdict is pending, or beyond the promotion rule's game limit.
     #[test]
     fn matches_wait_for_the_verdict_and_respect_the_game_limit() {
         let mut cluster = Cluster::after(&["register hex8_2p b1"]);

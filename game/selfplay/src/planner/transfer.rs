@@ -21,7 +21,6 @@ use riftmesh_node::blobs::BlobAccess;
 /// result inherits the steps, so a transfer is not repeated until the source has pulled as far ahead again.
 const STEPS_AHEAD: u64 = 2;
 
-/// A transfer that is due.
 #[derive(Debug, Clone)]
 pub struct DueTransfer {
     pub source: ModelRecord,
@@ -40,7 +39,6 @@ fn sources_of<'a>(round: &'a RoundInput, input: &LoopInput) -> impl Iterator<Ite
     names.filter_map(|name| round.loops.iter().find(|other| other.effort.name == name))
 }
 
-/// Returns the transfers that are due.
 pub fn due_transfers(round: &RoundInput) -> Vec<DueTransfer> {
     let due = round.learning().filter_map(|input| {
         let teacher = sources_of(round, input).find(|source| source.copy.champion.is_some())?;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// A search needs two simulations to compare any actions.
 const SIMULATIONS_MIN: u32 = 2;
-/// Smaller batches are too noisy, and larger ones do not fit in device memory with the larger networks.
+/// Batches below this range are too noisy, and those above it do not fit in device memory with the larger networks.
 const BATCH_MIN: u32 = 16;
 const BATCH_MAX: u32 = 8_192;
 
@@ -45,7 +45,6 @@ pub(super) fn rows(text: &str) -> Result<u32, String> {
 }
 
 impl Tuning {
-    /// Fills unset overrides from `others`.
     #[must_use]
     pub fn or(self, others: Self) -> Self {
         Self {
@@ -55,7 +54,6 @@ impl Tuning {
         }
     }
 
-    /// Returns the overrides as command-line option names and values.
     pub fn options(&self) -> Vec<(&'static str, String)> {
         let options = [
             ("shape", self.shape.map(|shape| shape.to_string())),

@@ -116,7 +116,6 @@ impl LoopUsage {
         Some(recent.iter().map(|sample| sample.millis).sum::<f64>() / recent.len() as f64)
     }
 
-    /// Returns the rows of a recent game.
     pub fn rows_per_game(&self) -> Option<f64> {
         (self.rows > 0).then(|| self.rows as f64 / self.games.max(1) as f64)
     }

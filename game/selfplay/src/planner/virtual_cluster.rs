@@ -19,19 +19,15 @@ use super::round::{RoundInput, record_start};
 use super::start::StartOptions;
 use super::steps::Judged;
 
-/// The step of the virtual time.
 const STEP: Millis = Millis(100);
 
-/// A job that a worker has started.
 #[derive(Debug, Clone)]
 pub struct VirtualRun {
     pub grant: Grant,
     pub node: NodeId,
     pub waited: Millis,
     pub began: Millis,
-    /// The time that the job needs.
     pub length: Millis,
-    /// The time for which it has run.
     worked: Millis,
     /// `None` once the attempt is over.
     output: Option<Output>,
@@ -115,7 +111,6 @@ impl VirtualCluster {
         cluster
     }
 
-    /// Adds a worker that takes all kinds of jobs.
     pub fn cpu(self, slots: u16, speed: f64) -> Self {
         self.worker(slots, speed, 0, &JobKind::ALL)
     }

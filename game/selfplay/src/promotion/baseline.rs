@@ -11,21 +11,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::data::ratings;
 
-/// A fixed opponent whose strength never changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum BaselineOpponent {
-    /// Chooses among the legal actions at random.
     Random,
     /// Looks one ply ahead with a fixed evaluation.
     Heuristic,
 }
 
 impl BaselineOpponent {
-    /// All baseline opponents.
     pub const ALL: [Self; 2] = [Self::Random, Self::Heuristic];
 
-    /// The player as match records name it.
     pub fn player(self) -> Player {
         match self {
             Self::Random => Player::Random,
@@ -34,11 +30,9 @@ impl BaselineOpponent {
     }
 }
 
-/// A minimum win rate against a baseline opponent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BaselineRequirement {
-    /// The opponent to measure against.
     pub against: BaselineOpponent,
     /// The required win rate with [a single seat](crate::runner::judge::seating). Chance is 100 divided by the number
     /// of players.
@@ -47,7 +41,6 @@ pub struct BaselineRequirement {
     pub games_max: u32,
 }
 
-/// A model's result for a baseline requirement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BaselineStatus {
     /// The whole 95 % interval is above the threshold. For a champion, this makes the requirement binding.
@@ -74,7 +67,6 @@ impl BaselineRequirement {
         ]
     }
 
-    /// Compares `score` with this requirement.
     pub fn status(&self, score: &MatchScore) -> BaselineStatus {
         let bar = f64::from(self.percent) / 100.0;
         let (low, high) = score.wilson();
@@ -98,7 +90,6 @@ fn single_seat_percent(percent: u32, players: usize) -> u32 {
     (100.0 * ours / (ours + theirs * (players as f64 - 1.0))).round() as u32
 }
 
-/// Returns the score of `model`, with this search budget, against `opponent`.
 pub fn score(
     model: BlobHash,
     simulations: u32,
@@ -112,7 +103,6 @@ pub fn score(
 mod tests {
     use super::*;
 
-    /// The lower end of the 95 % interval clears a requirement. At the game limit, the win rate decides.
     #[test]
     fn baseline_is_cleared_by_the_lower_confidence_bound() {
         let [random, heuristic] = BaselineRequirement::defaults(2)[..] else {

@@ -50,7 +50,6 @@ pub fn gate(facts: &LoopFacts, settings: &LoopSettings, candidate: &ModelFact) -
     gate
 }
 
-/// The minimum number of games per model for a comparison.
 const GAMES_MIN: u32 = 40;
 
 /// Returns a description if `later` scores worse than `earlier` against a baseline at the same budget, with disjoint 95
@@ -105,7 +104,6 @@ mod tests {
         }
     }
 
-    /// Small differences, games at another budget and too few games are not regressions.
     #[test]
     fn regression_requires_a_significant_difference() {
         let judge = |pairs: &[PairView]| regression(NEW, OLD, 16, pairs);

@@ -31,16 +31,12 @@ pub enum Ancestry {
     Rejected,
 }
 
-/// A network's place in its lineage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lineage {
-    /// The network's own or inherited verdict.
     pub ancestry: Ancestry,
-    /// Where its training began.
     pub origin: NetworkOrigin,
     /// True if the parent is the previous network of this shape, as is usual in the learning loop.
     pub continues_parent: bool,
-    /// True if a later network was trained from this one.
     pub has_successor: bool,
 }
 
@@ -275,7 +271,6 @@ mod tests {
         assert_eq!(players(&script), [None, None, None, a1, a2, a3, a3]);
     }
 
-    /// A clearly worse network is abandoned with its descendants. An equally strong one is not.
     #[test]
     fn clear_loss_rejects_all_descendants() {
         let mut script = FOUNDED.to_vec();
@@ -292,7 +287,6 @@ mod tests {
         assert_eq!(players(&script)[8..], [Some(0xa4), Some(0xa5)]);
     }
 
-    /// The lineage stays trusted when the registry drops its oldest networks.
     #[test]
     fn lineage_survives_registry_eviction() {
         let mut script = vec!["bounds models_kept=6"];
@@ -422,7 +416,6 @@ mod tests {
         }
     }
 
-    /// An operator's rejection counts regardless of the score.
     #[test]
     fn operator_rejection_ends_a_lineage() {
         let mut script = FOUNDED.to_vec();
@@ -442,7 +435,6 @@ mod tests {
         assert_eq!(ancestries(&script)[&0xa2], Ancestry::Rejected);
     }
 
-    /// A rollback over several champions also abandons those in between.
     #[test]
     fn rollback_rejects_skipped_champions() {
         let mut script = FOUNDED.to_vec();
@@ -454,7 +446,6 @@ mod tests {
         assert_eq!(players(&script)[4..], [0xa2, 0xa3, 0xa1].map(Some));
     }
 
-    /// A model is reliably available only once voters hold it.
     #[test]
     fn unreplicated_model_is_not_used_for_selfplay() {
         let mut script = Script::new();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use riftmesh_statemachine::models::StoredModel;
 
-/// Where a network's training began.
+/// The point at which a network's training began.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NetworkOrigin {
     /// At an earlier network of this configuration.

@@ -12,11 +12,9 @@ use riftmesh_statemachine::query::{JobFilter, LedgerTotals};
 
 use crate::data::ratings::{RatingCache, Ratings};
 
-/// The parts of the state that progress queries need.
 pub struct StateFacts {
     /// Cluster time, including the time since the last entry.
     pub now: Millis,
-    /// Configurations with their models and ratings.
     pub configurations: Vec<RatedConfiguration>,
     /// The newest leased jobs.
     pub running: Vec<Arc<StoredJob>>,
@@ -57,7 +55,6 @@ fn newest(
     state.shared_jobs(&filter).collect()
 }
 
-/// A configuration with its models and their ratings.
 pub struct RatedConfiguration {
     pub name: ConfigurationName,
     /// The models, oldest first.

@@ -34,7 +34,6 @@ use riftmesh_node::health::tracker::RuleFinding;
 use riftmesh_node::queries::records;
 use riftmesh_node::view::{VoterServices, WorkloadView};
 
-/// A voter's view of the learning loops.
 pub struct LearningView {
     raft: RaftNode,
     mesh: SharedMesh,

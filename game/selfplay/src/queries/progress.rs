@@ -21,7 +21,6 @@ use riftmesh_node::blobs::BlobAccess;
 /// The prefix of the manifest metrics to show: each head's mean loss over the last training steps.
 const LOSS_PREFIX: &str = "training_";
 
-/// One answer per configuration.
 pub fn all(facts: &StateFacts, blobs: &BlobAccess) -> Vec<ProgressAnswer> {
     facts
         .configurations
@@ -179,7 +178,6 @@ fn last_match(job: &StoredJob) -> Option<String> {
     })
 }
 
-/// Formats a player for display.
 fn player(player: &Player) -> String {
     match player {
         Player::Random => "random".to_owned(),

@@ -43,7 +43,6 @@ const DECODERS_MAX: usize = 2;
 type Answer = Result<Response, AnswerError>;
 type Decoder = State<(Arc<ModelHandler>, Arc<Semaphore>)>;
 
-/// Returns the routes of this module.
 pub fn routes(node: &HttpHandlers, models: &Arc<ModelHandler>) -> Vec<Route> {
     let queries = [
         Route::get(

@@ -16,12 +16,10 @@ use riftmesh_httpd::answer::{Answer, AnswerError, from_json};
 
 /// Requested matches run before the learning loop's jobs, because a user is waiting.
 const PRIORITY: u8 = 200;
-/// The maximum number of games per request.
 const GAMES_MAX: u32 = 10_000;
 /// Games per job. Small, so that a match spreads evenly over the slots.
 const GAMES_PER_JOB: u32 = 20;
 
-/// Returns the error for a configuration that is not on the cluster's list.
 pub(crate) fn not_learned(name: &ConfigurationName) -> AnswerError {
     AnswerError::Invalid(format!(
         "this cluster does not learn {name}; `riftmesh learn add {name}` starts it"
@@ -42,7 +40,6 @@ impl ModelHandler {
             .ok_or_else(|| not_learned(name))
     }
 
-    /// Submits a match. The answer lists its jobs.
     pub async fn submit_match(&self, request: MatchRequest) -> Answer<Vec<JobId>> {
         let settings = &self.loop_settings(&request.configuration).await?;
         if request.candidate == request.opponent {

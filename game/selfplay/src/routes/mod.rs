@@ -15,7 +15,6 @@ use super::planner::start::StartOptions;
 use riftmesh_httpd::route::Route;
 use riftmesh_node::workload::NodeServices;
 
-/// Returns the routes that the workload adds to a node.
 pub(crate) fn all(node: &NodeServices, start: &StartOptions) -> Vec<Route> {
     let models = Arc::new(ModelHandler {
         responder: node.responder.clone(),

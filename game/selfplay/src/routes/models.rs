@@ -26,7 +26,6 @@ use riftmesh_node::service::QueryService;
 /// The timeout for registering a model once its files are stored, or for submitting a match.
 pub const DEADLINE: std::time::Duration = Millis(1_550).duration();
 
-/// Handles model import and export on any node.
 pub struct ModelHandler {
     pub responder: Responder,
     pub blobs: Arc<BlobAccess>,
@@ -156,7 +155,6 @@ impl ModelHandler {
     }
 }
 
-/// Validates a model's files and returns the manifest.
 fn check(manifest: &[u8], weights: &[u8]) -> Result<Manifest, AnswerError> {
     let invalid = |reason: String| AnswerError::Invalid(reason);
     let checkpoint =

@@ -151,7 +151,6 @@ async fn forward(
     })
 }
 
-/// Returns a 503 error that asks for a retry after a second.
 pub fn try_later(code: &'static str, message: impl Into<String>) -> ApiError {
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, code, message)
         .retry_after(Duration::from_secs(1))

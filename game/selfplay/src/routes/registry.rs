@@ -26,7 +26,6 @@ use riftmesh_node::http::consistency::{ReadParameter, Reader};
 use riftmesh_node::http::lists::Since;
 use riftmesh_node::http::routes::query_route;
 
-/// Returns the routes of this module.
 pub fn routes(node: &HttpHandlers, models: &Arc<ModelHandler>) -> Vec<Route> {
     vec![
         query_route::<Vec<ProgressDetails>>(

@@ -16,13 +16,9 @@ use super::replay_check::ReplayCheck;
 /// The line that starts a job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Assignment {
-    /// The job's id.
     pub job: JobId,
-    /// The board and number of players.
     pub configuration: ConfigurationName,
-    /// The kind of job and its parameters.
     pub payload: Payload,
-    /// The job's own seed.
     pub seed: Seed,
     /// The least version of the network that a training makes.
     #[serde(default)]
@@ -53,10 +49,8 @@ pub struct Assignment {
     pub save_every: Option<Millis>,
 }
 
-/// A runner's report of a finished job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FinishedJob {
-    /// The job's output.
     #[serde(flatten)]
     pub output: JobOutput,
     /// The processor time of all its threads, or `None` on a GPU, whose jobs share a process.
@@ -68,13 +62,9 @@ pub struct FinishedJob {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "made")]
 pub enum JobOutput {
-    /// A replay segment.
     Segment {
-        /// The segment file.
         file: PathBuf,
-        /// The number of games in the segment.
         games: u32,
-        /// The number of training rows in the segment.
         rows: u32,
         /// The number of those games that earlier attempts played.
         #[serde(default)]
@@ -88,15 +78,12 @@ pub enum JobOutput {
         /// The positions that the cache answered instead of the network.
         #[serde(default)]
         cache_hits: u64,
-        /// The result of the determinism check.
         #[serde(default)]
         again: ReplayCheck,
     },
-    /// A trained network.
     Model {
         /// The weights file, in safetensors format.
         weights: PathBuf,
-        /// The JSON manifest file.
         manifest: PathBuf,
         /// Optimiser steps since the weights were initialized.
         steps: u64,

@@ -36,13 +36,11 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 /// The events that may wait for the main thread.
 const EVENTS_MAX: usize = 16;
 
-/// A message to the main thread.
 enum Event {
     Run(Box<Addressed<Assignment>>),
     Save(Option<u64>),
     /// The last line of a job.
     Ended(Option<u64>, ChildLine),
-    /// The result of the self-test.
     Tested(ChildLine),
     Malformed(anyhow::Error),
     NodeGone,
@@ -68,9 +66,6 @@ pub fn run(warm: Option<&WarmSettings>) -> bool {
 }
 
 /// Makes a node's child process yield the processor to the node, and die first when memory runs out.
-///
-/// # Errors
-/// Fails if the priority cannot be set.
 pub fn lower_priority() -> std::io::Result<()> {
     rustix::process::nice(NICE)?;
     if uses_linux()
@@ -243,7 +238,6 @@ fn spawn(
     thread.spawn(move || drop(sender.send(task()))).map(drop)
 }
 
-/// Runs a job and returns its last line.
 fn work(assignment: &Assignment, mut node: ToNode, stop: &AtomicBool) -> ChildLine {
     run::run(assignment, &mut node, stop)
         .and_then(|outcome| Ok(last_line(outcome, &assignment.out, node.is_warm)?))

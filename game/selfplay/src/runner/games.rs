@@ -27,9 +27,7 @@ use super::run::{
 };
 use riftmesh_api::payload::InitialPlayer;
 
-/// A job's finished games, and the callbacks for new games.
 struct Games<'a> {
-    /// Games finished by an earlier attempt.
     earlier: Vec<GameRecord>,
     finished: &'a mut dyn FnMut(GameRecord) -> Result<(), SegmentError>,
     report: &'a mut dyn FnMut(SelfPlayProgress),
@@ -206,7 +204,6 @@ impl JobContext<'_> {
     }
 }
 
-/// Reports self-play progress, and device utilization if a network plays.
 fn report_progress(
     progress: &mut Progress<'_>,
     done: SelfPlayProgress,

@@ -249,7 +249,6 @@ async fn store(
     }
 }
 
-/// Logs a finished job's processor time, device utilization and check results.
 fn log_output(grant: &TaskGrant, finished: &FinishedJob) {
     let (job, processor_ms) = (grant.job, finished.processor_ms);
     match &finished.output {

@@ -61,11 +61,8 @@ pub fn job_sizes(
     (0..jobs).map(|job| (groups + job) / jobs * group).collect()
 }
 
-/// The two players of a match.
 pub(super) struct Pairing<'a> {
-    /// The seed of the learning run.
     pub run_seed: Seed,
-    /// Shape of untrained networks.
     pub shape: NetShape,
     /// The player whose wins are counted.
     pub candidate: &'a Player,
@@ -169,7 +166,6 @@ impl JobContext<'_> {
         Ok(result.score)
     }
 
-    /// Finds the network and the search behind a player.
     fn entrant(
         &self,
         player: &Player,
@@ -317,7 +313,6 @@ mod tests {
         assert_ne!(wins([1.0, 0.6]), without);
     }
 
-    /// A match against untrained networks sums all rounds and is deterministic.
     #[test]
     fn rounds_add_up() {
         let bare = Player::Untrained { simulations: 0 };
@@ -342,7 +337,6 @@ mod tests {
         }
     }
 
-    /// Among random players, each side's win rate equals its share of the seats.
     #[test]
     fn random_win_rate_equals_the_share_of_seats() {
         let network = Player::Engine {

@@ -14,12 +14,9 @@ use serde::{Deserialize, Serialize};
 /// One in this many games is replayed.
 const ONE_IN: u64 = 100;
 
-/// The result of replaying a sample of games.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ReplayCheck {
-    /// The number of games replayed.
     pub games: u32,
-    /// The number of games that differed from the original.
     pub differed: u32,
 }
 
@@ -41,7 +38,6 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    /// Creates an empty sample that excludes the games of earlier attempts.
     pub(super) fn new(earlier: &[GameRecord]) -> Self {
         Self {
             foreign: earlier.iter().map(|game| game.number).collect(),
@@ -95,7 +91,6 @@ mod tests {
 
     use super::*;
 
-    /// A corrupted game is detected, and games of earlier attempts are skipped.
     #[test]
     fn a_game_that_differs_is_noticed() {
         let job = SelfPlayJob {

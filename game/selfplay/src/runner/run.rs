@@ -36,16 +36,12 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval between heartbeats when there is no progress to report.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The error of a failed job.
 #[derive(Debug)]
 pub struct JobError {
-    /// The underlying error.
     pub error: anyhow::Error,
-    /// The cause, which decides whether the job is retried.
     pub cause: FailureCause,
 }
 
-/// The cause of a job's failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailureCause {
     /// The cause is unknown, so a retry may help.
@@ -113,22 +109,17 @@ fn panicked(text: &str) -> JobError {
     }
 }
 
-/// A progress report, in games or training steps.
+/// The progress of a job, in games or training steps.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ProgressReport {
-    /// The games or steps completed.
     pub done: u64,
-    /// The games or steps planned.
     pub total: u64,
     /// Named statistics, such as training losses, self-play rows or match wins.
     pub figures: Vec<(&'static str, f64)>,
 }
 
-/// Receives the events of a running job.
 pub trait JobListener {
-    /// Called with each progress report.
     fn advance(&mut self, advance: ProgressReport);
-    /// Called after the job has written a checkpoint.
     fn saved(&mut self, saved: Saved);
     /// Called as a heartbeat when there is no progress to report.
     fn working(&mut self) {}
@@ -184,7 +175,6 @@ impl Progress<'_> {
     }
 }
 
-/// The context shared by all job runners.
 pub(super) struct JobContext<'a> {
     pub(super) assignment: &'a Assignment,
     pub(super) configuration: Configuration,
@@ -192,16 +182,13 @@ pub(super) struct JobContext<'a> {
     pub(super) tuning: TrainTuning,
 }
 
-/// The result of a job that finished or was stopped.
 #[derive(Debug)]
 pub struct JobOutcome {
     /// The output, which is partial if the job was stopped.
     pub made: JobOutput,
-    /// The work that remains.
     pub left: RemainingWork,
 }
 
-/// The work that remains after a run.
 #[derive(Debug)]
 pub enum RemainingWork {
     /// The job is complete.
@@ -212,7 +199,6 @@ pub enum RemainingWork {
     All,
 }
 
-/// The point at which a job was stopped.
 #[derive(Debug)]
 pub enum ResumePoint {
     /// The output segment holds this many finished games.
@@ -224,8 +210,7 @@ pub enum ResumePoint {
 /// Runs an assignment. When `stop` is set, returns soon with the partial output: finished games, the current network,
 /// or finished pairs of match games.
 ///
-/// # Errors
-/// See [`JobError`]; a panic becomes one too. Files may be left in the scratch directory.
+/// A panic becomes a [`JobError`]. After a failure, files may be left in the scratch directory.
 pub fn run(
     assignment: &Assignment,
     listener: &mut dyn JobListener,
@@ -234,10 +219,6 @@ pub fn run(
     run_tuned(assignment, TrainTuning::default(), listener, stop)
 }
 
-/// Like [`run`], with overrides for training.
-///
-/// # Errors
-/// See [`run`].
 pub fn run_tuned(
     assignment: &Assignment,
     tuning: TrainTuning,
@@ -333,7 +314,6 @@ fn run_on(
 }
 
 impl JobContext<'_> {
-    /// One of a run's untrained networks.
     pub(super) fn untrained(&self, shape: NetShape, run_seed: Seed, draw: u64) -> Checkpoint {
         untrained(
             self.configuration,

@@ -83,7 +83,6 @@ impl TrainObserver for Saver<'_, '_> {
     }
 }
 
-/// Writes a training checkpoint to `file`.
 pub fn write_checkpoint(pause: &TrainResumeState, file: PathBuf) -> anyhow::Result<Saved> {
     write_atomically(&file, &pause.to_bytes()).context("checkpoint")?;
     let done = pause.steps();

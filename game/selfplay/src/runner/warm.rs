@@ -9,13 +9,11 @@ use riftmesh_learning::device::{fault_of, load_of};
 use riftmesh_node::job::fault::MachineFault;
 use riftmesh_node::job::wire::{ChildLine, DeviceTotals};
 
-/// The interval between two looks at the kernel cache.
 const CACHE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The settings of a runner that stays alive between jobs.
 #[derive(Debug, Clone)]
 pub struct WarmSettings {
-    /// The GPU that it owns.
     pub gpu: Gpu,
     /// The folder for compiled and tuned kernels.
     pub kernels: PathBuf,
@@ -97,7 +95,6 @@ impl<'a> GpuWatch<'a> {
     }
 }
 
-/// Returns the time at which a file below `folder` was last written.
 fn last_write(folder: &Path) -> Option<SystemTime> {
     let entries = std::fs::read_dir(folder).ok()?.flatten();
     let times = entries.filter_map(|entry| {

@@ -12,10 +12,8 @@ use serde::de::DeserializeOwned;
 /// Larger bodies take long enough to parse that other requests would notice.
 const SMALL_BYTES: usize = 32 << 10;
 
-/// Reads the body of a route whose limit is `bytes_max`.
-///
-/// # Errors
-/// 400 for malformed JSON or fields, 413 for a body over the limit, and 415 for another content type.
+/// Reads the body of a route whose limit is `bytes_max`. Fails with status 400 for malformed JSON or fields, 413 for a
+/// body over the limit, and 415 for another content type.
 pub async fn read_json<T: DeserializeOwned>(
     request: Request,
     bytes_max: usize,
@@ -24,9 +22,6 @@ pub async fn read_json<T: DeserializeOwned>(
 }
 
 /// Reads a body of up to `sent_max` bytes, of which `append` may keep `kept_max` as the JSON to be parsed.
-///
-/// # Errors
-/// See [`read_json`].
 pub async fn read_filtered<T: DeserializeOwned>(
     request: Request,
     sent_max: usize,
@@ -79,7 +74,6 @@ pub fn blocking_if<T>(is_long: bool, work: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Returns the error for a malformed request.
 pub fn invalid(message: impl AsRef<str>) -> ApiError {
     ApiError::new(
         StatusCode::BAD_REQUEST,
@@ -88,7 +82,6 @@ pub fn invalid(message: impl AsRef<str>) -> ApiError {
     )
 }
 
-/// Returns the error for a position or move that breaks the rules.
 pub fn invalid_position(message: impl AsRef<str>) -> ApiError {
     ApiError::new(
         StatusCode::UNPROCESSABLE_ENTITY,

@@ -42,7 +42,6 @@ pub struct ChampionFollower {
     /// The configurations that have a network from the command line.
     pinned: Vec<Configuration>,
     models: ModelSet,
-    /// True once the server plays the cluster's champions.
     has_champions: bool,
     state: Arc<ServeState>,
 }
@@ -68,9 +67,6 @@ impl ChampionFollower {
     }
 
     /// Fetches the champions once, and then goes on in a thread until the process ends.
-    ///
-    /// # Errors
-    /// Fails if the thread cannot start.
     pub fn start(mut self) -> std::io::Result<()> {
         self.poll();
         let follow = move || loop {

@@ -17,7 +17,6 @@ use riftmesh_rules::Configuration;
 use super::state::{ServeCall, ServeState};
 use super::{metrics, moves, ringrift};
 
-/// Returns the routes of a listener, behind its `guard`.
 pub fn router(state: &Arc<ServeState>, http: &HttpMetrics, guard: &Guard) -> Router {
     let mut routes = play::routes_with(
         moves::choose_move,

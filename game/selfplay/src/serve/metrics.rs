@@ -9,7 +9,6 @@ use riftmesh_httpd::metrics::process::write_process;
 
 use super::state::ServeState;
 
-/// Returns all metrics.
 pub fn gather(state: &ServeState, http: &HttpMetrics, guard: &Guard) -> Exposition {
     let mut out = Exposition::default();
     http.write(&mut out);

@@ -23,11 +23,8 @@ const POSITIONS_PER_PLACE: usize = 16;
 /// The work of all threads since the start.
 #[derive(Debug, Default)]
 pub struct PoolCounters {
-    /// Positions that a model evaluated.
     pub evaluations: AtomicU64,
-    /// The batches that these positions were in.
     pub batches: AtomicU64,
-    /// Positions answered from a cache.
     pub cache_hits: AtomicU64,
 }
 
@@ -38,9 +35,7 @@ pub struct SearchPool {
     capacity: u32,
     /// One permit per thread, for [`compute`](Self::compute).
     computations: Arc<Semaphore>,
-    /// The device that evaluates positions.
     pub backend: Backend,
-    /// The work done so far.
     pub counters: Arc<PoolCounters>,
 }
 
@@ -50,7 +45,6 @@ struct ThreadHandle {
     load: Arc<AtomicUsize>,
 }
 
-/// A task's model, arrival time, reply channel and place in the queue.
 pub(super) struct TaskContext {
     /// The model at the request's arrival. A new champion does not affect a running search.
     pub model: Arc<LoadedModel>,
@@ -75,9 +69,6 @@ impl Drop for Reservation {
 
 impl SearchPool {
     /// Starts `threads` threads, at least one, for `capacity` waiting and running requests.
-    ///
-    /// # Errors
-    /// Fails if a thread cannot start.
     pub fn start(threads: usize, capacity: u32, backend: Backend) -> std::io::Result<Self> {
         let counters = Arc::<PoolCounters>::default();
         let start = |_| {
@@ -102,10 +93,8 @@ impl SearchPool {
         })
     }
 
-    /// Returns the results of one request's tasks, in order. Dropping the future abandons them.
-    ///
-    /// # Errors
-    /// 503 if the queue is full or the deadline passes, and 500 if an evaluation fails.
+    /// Returns the results of one request's tasks, in order. Dropping the future abandons them. Fails with status 503
+    /// if the queue is full or the deadline passes, and 500 if an evaluation fails.
     pub async fn analyse(
         &self,
         tasks: Vec<(Arc<LoadedModel>, AnalysisTask)>,
@@ -149,10 +138,7 @@ impl SearchPool {
     }
 
     /// Runs `work` beside the searches, which it would hold up. It takes a place in their queue, and no more run at
-    /// once than there are search threads.
-    ///
-    /// # Errors
-    /// Those of [`analyse`](Self::analyse).
+    /// once than there are search threads. Fails as [`analyse`](Self::analyse) does.
     pub async fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

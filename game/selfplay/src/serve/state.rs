@@ -21,11 +21,9 @@ use tokio::sync::watch;
 use super::pool::SearchPool;
 use super::ringrift::GameNotices;
 
-/// The state of a server.
 pub struct ServeState {
     /// The current models. `None` until the cluster has named its champions.
     pub models: watch::Sender<Option<Arc<ModelSet>>>,
-    /// The threads that search.
     pub pool: SearchPool,
     /// The most simulations of a request, whatever its key.
     pub simulations_max: u32,
@@ -33,17 +31,12 @@ pub struct ServeState {
     pub is_stopping: AtomicBool,
     /// True if the last attempt to fetch the champions failed.
     pub is_stale: AtomicBool,
-    /// The number of requests being handled.
     pub calls: AtomicUsize,
-    /// The counts and logged warnings about the games of RingRift's game server.
     pub notices: GameNotices,
 }
 
 impl ServeState {
-    /// Returns the current models.
-    ///
-    /// # Errors
-    /// 503 if the server is not ready for requests.
+    /// Fails with status 503 if the server is not ready for requests.
     pub fn ready_models(&self) -> Result<Arc<ModelSet>, ApiError> {
         if self.is_stopping.load(Ordering::Relaxed) {
             return Err(try_later("stopping", "the server is stopping"));
@@ -60,7 +53,6 @@ impl ServeState {
 /// One request's view of the server. Its models do not change.
 pub struct ServeCall {
     state: Arc<ServeState>,
-    /// The models at the request's arrival.
     pub models: Arc<ModelSet>,
     /// The lower of the server's and the key's limit.
     pub simulations_max: u32,
@@ -101,10 +93,7 @@ impl Drop for ServeCall {
 }
 
 impl ServeCall {
-    /// Searches one position.
-    ///
-    /// # Errors
-    /// 403 if the effort exceeds the limit, 404 without a model, and those of [`SearchPool::analyse`].
+    /// Fails with status 403 if the effort exceeds the limit, 404 without a model, or as [`SearchPool::analyse`] does.
     pub async fn search(
         &self,
         mut task: AnalysisTask,
@@ -122,9 +111,6 @@ impl ServeCall {
     }
 
     /// Evaluates positions without a search.
-    ///
-    /// # Errors
-    /// 404 without a model, and those of [`SearchPool::analyse`].
     pub async fn evaluate(&self, positions: &[Position]) -> Result<Vec<AnalysisResult>, ApiError> {
         let task = |position: &Position| {
             Ok((
@@ -140,9 +126,6 @@ impl ServeCall {
     }
 
     /// Estimates who will own each cell.
-    ///
-    /// # Errors
-    /// 404 without a model, and those of [`SearchPool::compute`].
     pub async fn territory(
         &self,
         position: &Position,
@@ -153,17 +136,12 @@ impl ServeCall {
         self.state.pool.compute(estimate, self.arrived).await
     }
 
-    /// Returns the model that plays `position`.
-    ///
-    /// # Errors
-    /// 404 if there is none.
     pub fn model(&self, position: &Position) -> Result<&Arc<LoadedModel>, ApiError> {
         self.models
             .get(position.configuration())
             .map_err(|message| ApiError::new(StatusCode::NOT_FOUND, "no-model", message))
     }
 
-    /// The notices about the games of RingRift's game server.
     pub fn notices(&self) -> &GameNotices {
         &self.state.notices
     }

@@ -16,7 +16,6 @@ use riftmesh_search::Step;
 use super::pool::{PoolCounters, TaskContext};
 use crate::engine::TREE_CELLS_MAX;
 
-/// The most analyses in progress on a thread.
 const RUNNING_MAX: usize = 256;
 /// The size of a full batch on a CPU, in positions times cells. Larger ones are no faster and delay time limits.
 const CPU_BATCH_CELLS: usize = 32 * 64;

@@ -21,7 +21,6 @@ use crate::serve::state::ServeCall;
 /// More than the largest board has cells.
 const OPTIONS_MAX: usize = 512;
 
-/// The subject of a choice.
 #[derive(Debug, Clone, Copy, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChoiceKind {

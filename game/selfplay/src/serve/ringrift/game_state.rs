@@ -126,7 +126,6 @@ fn mover_has_stack(position: &Position) -> bool {
 }
 
 impl ServerGame {
-    /// True if nobody is to move any more.
     pub fn is_over(&self) -> bool {
         self.current_phase == "game_over"
             || matches!(self.game_status.as_str(), "completed" | "abandoned")
@@ -173,18 +172,14 @@ impl ServerGame {
         self.board_type.parse().map_err(unknown)
     }
 
-    /// Returns the board and the number of players.
     pub fn configuration(&self) -> Result<Configuration, String> {
         let players = self.players.len();
         Configuration::new(self.board()?, players)
             .ok_or_else(|| format!("game_state.players: expected 2 to 4, found {players}"))
     }
 
-    /// Returns the position under the game's own rules. It need not be reachable, because the game server's local
-    /// moves can break the rules.
-    ///
-    /// # Errors
-    /// The message starts with the field at fault.
+    /// Returns the position under the game's own rules. It need not be reachable, because the game server's local moves
+    /// can break the rules. An error starts with the field at fault.
     pub fn position(&self) -> Result<Position, String> {
         let (board, players, mover) = (
             self.board()?,

@@ -42,7 +42,7 @@ use super::state::{ServeCall, ServeState};
 
 /// A request's history takes up to 10 kB a move. It is not kept.
 const BODY_BYTES_MAX: usize = 256 << 20;
-/// The rest takes about 200 bytes a move.
+/// Without its history, a request takes about 200 bytes a move.
 const KEPT_BYTES_MAX: usize = 8 << 20;
 const DIFFICULTY_DEFAULT: u8 = 5;
 /// The game server's name for our search.
@@ -52,7 +52,6 @@ const AI_TYPE: &str = "gumbel_mcts";
 type Call = Result<ServeCall, ApiError>;
 type Answer<T = Value> = Result<Json<T>, DetailError>;
 
-/// Returns the game server's routes.
 pub fn routes(state: &Arc<ServeState>) -> Vec<Route> {
     let routes = [
         Route::get(
@@ -231,10 +230,8 @@ fn describe(game: &ServerGame, position: &Position, action: Action) -> Option<Va
     }
 }
 
-/// Reads the body of `POST /ai/move`, and describes every legal move of its position.
-///
-/// # Errors
-/// The message starts with the field at fault.
+/// Reads the body of `POST /ai/move`, and describes every legal move of its position. An error starts with the field at
+/// fault.
 pub fn legal_answers(body: &[u8]) -> Result<Vec<Value>, String> {
     let mut kept = Vec::new();
     HistoryFilter::default().append(&mut kept, body);

@@ -15,7 +15,6 @@ pub struct Coordinates {
 }
 
 impl Coordinates {
-    /// Returns the coordinates of `cell`.
     pub fn of(geometry: &Geometry, cell: Cell) -> Self {
         let (x, y) = geometry.coordinates(cell);
         let (x, y) = (x as i16, y as i16);
@@ -36,7 +35,6 @@ impl Coordinates {
         })
     }
 
-    /// Returns the text that [`Self::from_key`] reads.
     pub fn key(self) -> String {
         match self.z {
             Some(z) => format!("{},{},{z}", self.x, self.y),
@@ -44,7 +42,6 @@ impl Coordinates {
         }
     }
 
-    /// Returns the cell, if the board has one here.
     pub fn cell(self, geometry: &Geometry) -> Option<Cell> {
         let cell = geometry.cell_at(self.x.into(), self.y.into())?;
         (self.z.is_none() || self.z == Self::of(geometry, cell).z).then_some(cell)

@@ -27,10 +27,7 @@ pub struct GameNotices {
 
 impl GameNotices {
     /// Returns the reason why `game` is not supported, for an answer with status 200. After five errors in a row the
-    /// game server would stop asking for the moves of all its games.
-    ///
-    /// # Errors
-    /// Returns `error` if the game is not its cause.
+    /// game server would stop asking for the moves of all its games. Fails with `error` if the game is not its cause.
     pub(super) fn unsupported(
         &self,
         game: &ServerGame,

@@ -67,7 +67,6 @@ fn read(state: &Value) -> Result<Position, String> {
         .position()
 }
 
-/// Returns the game server's state after `moves` random moves.
 fn state_after(moves: usize) -> Value {
     let game = random_game("hex8_2p", 1);
     let history: Vec<_> = game[..moves]
