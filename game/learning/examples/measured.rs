@@ -29,7 +29,6 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 
 /// The average number of legal actions in a decision.
 const ACTIONS: u32 = 40;
-/// The largest batch that is measured.
 const BATCH_MAX: usize = 128;
 
 fn main() -> Outcome<()> {
@@ -49,7 +48,6 @@ fn main() -> Outcome<()> {
     }
 }
 
-/// Returns the indices of the actions to compute logits for.
 fn actions(configuration: Configuration) -> Vec<u32> {
     let size = Codec::of(configuration.board()).size() as u32;
     (0..ACTIONS).map(|index| index * (size / ACTIONS)).collect()
@@ -89,7 +87,6 @@ struct Server {
 }
 
 struct Positions {
-    /// The squares and globals of each position.
     encoded: Vec<(Vec<PackedSquare>, Vec<f32>)>,
     actions: Vec<u32>,
     players: usize,

@@ -28,7 +28,6 @@ const MEASURE: Duration = Duration::from_secs(1);
 
 /// The number of measurements per engine. Engines alternate so that background load affects both equally.
 const ROUNDS: usize = 3;
-/// The number of rows per training step.
 const BATCH: usize = 128;
 
 fn main() -> Result<(), Box<dyn Error>> {

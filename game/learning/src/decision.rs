@@ -14,13 +14,10 @@ use riftmesh_search::{Game, SeatValues, fixed_action};
 /// two steps: first the slide, then the action that completes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Choice {
-    /// A complete action.
     Act(Action),
-    /// The first step of every recovery that slides the marker on `from` to `to`.
+    /// The first step of every recovery that slides the marker on `from` to `to`, or strikes the stack there.
     Slide {
-        /// The cell of the marker.
         from: Cell,
-        /// The cell that the marker slides to, or the cell of the stack it strikes.
         to: Cell,
     },
 }
@@ -28,9 +25,7 @@ pub enum Choice {
 /// A recovery slide that was chosen and is not completed yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct SlidePrefix {
-    /// The cell of the marker.
     pub from: Cell,
-    /// The cell that the marker slides to, or the cell of the stack it strikes.
     pub to: Cell,
 }
 
@@ -61,7 +56,6 @@ pub struct Decision {
 }
 
 impl Decision {
-    /// The first decision of a standard game.
     pub fn start(configuration: Configuration, options: RuleOptions) -> Self {
         Self::after(Position::start(configuration, options), &mut |_| {})
     }
@@ -154,10 +148,8 @@ impl Decision {
         }
     }
 
-    /// The choice of an engine that [needs no network](Engine::is_fixed); `rng` breaks ties.
-    ///
-    /// # Panics
-    /// Panics if the game is over, or if the engine needs a network.
+    /// The choice of an engine that [needs no network](Engine::is_fixed); `rng` breaks ties. Panics for any other
+    /// engine, or if the game is over.
     pub fn fixed_choice(&self, engine: Engine, rng: &mut impl Rng) -> Choice {
         let mut actions = Vec::new();
         self.position.legal(&mut actions);
@@ -175,7 +167,6 @@ impl Decision {
         &self.position
     }
 
-    /// The slide that waits for its second step.
     pub fn prefix(&self) -> Option<SlidePrefix> {
         self.prefix
     }

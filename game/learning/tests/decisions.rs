@@ -52,7 +52,6 @@ fn walk(configuration: Configuration, count: usize, mut visit: impl FnMut(&Decis
     }
 }
 
-/// Returns the variant name of a choice.
 fn kind(choice: Choice) -> String {
     let text = format!("{choice:?}");
     let name = text.trim_start_matches("Act(");

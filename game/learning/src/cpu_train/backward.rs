@@ -172,7 +172,6 @@ impl TrainNet<'_> {
     }
 }
 
-/// Zeroes the gradients where the ReLU output is not positive.
 #[inline(always)]
 pub(super) fn relu_mask(outputs: &[f32], grads: &mut [f32]) {
     for (output, grad) in outputs.iter().zip(grads) {

@@ -92,7 +92,6 @@ impl TrainNet<'_> {
         }
     }
 
-    /// The mean of each channel over the position's cells, `[width]`.
     #[inline(always)]
     pub(super) fn means(&self, slot: usize, features: &[f32]) -> Vec<f32> {
         let (mut all, stride) = (Vec::with_capacity(self.width), self.width / GROUP);

@@ -20,7 +20,6 @@ pub(super) struct HeadOutputs {
     pub(super) scores: Vec<f32>,
 }
 
-/// The input of the pooled heads for one position.
 struct Pooled {
     /// Mean and maximum of each channel, then the globals, padded to whole groups.
     values: Vec<f32>,

@@ -39,7 +39,6 @@ pub(super) enum GradientMapping {
 }
 
 impl GradientMapping {
-    /// Copies the tensor from `sums` to `gradient`.
     pub(super) fn copy(&self, sums: &[f32], gradient: &mut [f32]) {
         match self {
             Self::Rows {
@@ -89,7 +88,6 @@ pub(super) struct ConvLayer {
 }
 
 impl ConvLayer {
-    /// Adds the gradient of the weights.
     pub(super) fn add_weights(
         &self,
         windows: &Windows<'_>,
@@ -107,13 +105,11 @@ impl ConvLayer {
         });
     }
 
-    /// Adds `grad`, the output gradient summed over cells, to the gradient of the bias.
     #[inline(always)]
     pub(super) fn add_bias(&self, grad: &[f32], sums: &mut [f32]) {
         add(grad, &mut sums[self.sums.bias.clone()]);
     }
 
-    /// Computes the gradient of the `input` from those of the outputs.
     pub(super) fn back(
         &self,
         windows: &Windows<'_>,
@@ -125,13 +121,11 @@ impl ConvLayer {
     }
 }
 
-/// The ranges of a layer's gradients in `sums`.
 pub(super) struct LayerSums {
     pub(super) weight: Range<usize>,
     pub(super) bias: Range<usize>,
 }
 
-/// A linear layer.
 pub(super) struct MatrixLayer {
     /// `[out][in]`, with the inputs padded to whole groups, because most of these layers have few outputs.
     weights: AVec<Group>,
@@ -169,13 +163,11 @@ impl MatrixLayer {
     }
 }
 
-/// Returns the whole groups of `values`.
 #[inline(always)]
 pub(super) fn groups(values: &[f32]) -> &[Group] {
     values.as_chunks().0
 }
 
-/// Like [`groups`].
 #[inline(always)]
 pub(super) fn groups_mut(values: &mut [f32]) -> &mut [Group] {
     values.as_chunks_mut().0
@@ -241,7 +233,6 @@ impl<'a> Loader<'a> {
         sums
     }
 
-    /// Allocates the gradients of a matrix and its bias.
     pub(super) fn matrix_sums(&mut self, name: &str, is_transposed: bool) -> LayerSums {
         LayerSums {
             weight: self.row_sums(&format!("{name}.weight"), is_transposed),
@@ -270,7 +261,6 @@ impl<'a> Loader<'a> {
         LayerSums { weight, bias }
     }
 
-    /// Loads the convolution `name`.
     pub(super) fn conv(&mut self, name: &str) -> ConvLayer {
         let (spec, weight) = self.find(&format!("{name}.weight"));
         let bias = self.find(&format!("{name}.bias")).1;
@@ -285,7 +275,6 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// Loads the linear layer `name`.
     pub(super) fn matrix(&mut self, name: &str) -> MatrixLayer {
         let (spec, values) = self.find(&format!("{name}.weight"));
         let (length, outputs) = (padded(spec.shape[0]), spec.shape[1]);

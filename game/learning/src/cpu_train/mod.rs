@@ -38,7 +38,7 @@ const CHUNKS: usize = 16;
 /// The number of gradient elements that one task sums across chunks.
 const PART: usize = 8_192;
 
-/// Losses and gradients on the CPU, on as many threads as rayon's pool has.
+/// Computes on as many threads as rayon's pool has.
 pub struct CpuGradient {
     grid: Grid,
     /// The sizes that the workspaces were made for.
@@ -50,7 +50,6 @@ pub struct CpuGradient {
 }
 
 impl CpuGradient {
-    /// Creates an engine for `frame`.
     pub fn new(frame: &Frame) -> Self {
         Self {
             grid: Grid::new(frame, CHUNK_ROWS),
@@ -60,7 +59,6 @@ impl CpuGradient {
         }
     }
 
-    /// Drops the buffers if they were allocated for other network dimensions.
     fn fit(&mut self, dims: NetDims) {
         if self.dims != Some(dims) {
             self.dims = Some(dims);
@@ -70,7 +68,6 @@ impl CpuGradient {
     }
 }
 
-/// The forward and optional backward pass of one chunk.
 struct Pass<'a, 'n> {
     net: &'a TrainNet<'n>,
     rows: &'a [TrainingRow],
@@ -123,7 +120,6 @@ fn run(
     losses
 }
 
-/// Adds up the losses of chunks, in their order.
 fn total(parts: &[HeadLosses]) -> HeadLosses {
     let mut total = HeadLosses::default();
     for part in parts {

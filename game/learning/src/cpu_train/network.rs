@@ -12,7 +12,6 @@ use crate::net::grid::Grid;
 use crate::net::stem::{SparseStem, StemBuffers};
 use crate::net::weights::{NetDims, Weights};
 
-/// A residual block.
 pub(super) struct BlockLayers {
     pub(super) conv1: ConvLayer,
     pub(super) conv2: ConvLayer,
@@ -38,7 +37,6 @@ pub(super) struct TrainNet<'a> {
     pub(super) rank: MatrixLayer,
     pub(super) scores: MatrixLayer,
     pub(super) soft: PolicyLayers,
-    /// The length of a chunk's gradient accumulator.
     pub(super) sums_len: usize,
     mappings: Vec<GradientMapping>,
 }
@@ -129,7 +127,6 @@ pub(super) struct Gates {
     pub(super) shift: Vec<f32>,
 }
 
-/// The activations of a block that the backward pass needs.
 pub(super) struct BlockActivations {
     /// The output of the first convolution and its ReLU.
     pub(super) inner: AVec<f32>,
@@ -153,7 +150,6 @@ pub(super) struct Workspace {
     pub(super) grads: ActivationGrads,
 }
 
-/// The gradients of the loss with respect to the activations.
 pub(super) struct ActivationGrads {
     pub(super) trunk: AVec<f32>,
     pub(super) inner: AVec<f32>,

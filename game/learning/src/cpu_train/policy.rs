@@ -6,7 +6,6 @@ use crate::encode::codec::Codec;
 use crate::net::policy::{CellHead, PolicyHead, PolicyOutputs};
 use crate::step::rows::TrainingRow;
 
-/// The output layers of the policy, or of the softened policy.
 pub(super) struct PolicyLayers {
     head: PolicyHead,
     planes: LayerSums,

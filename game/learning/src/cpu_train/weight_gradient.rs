@@ -13,12 +13,10 @@ use crate::net::kernels::{PackedConv, Pair, Windows, multiply_add, pairs, pairs_
 /// The number of cells in a run. 64 cells of 64 channels take 16 KiB.
 const CELLS: usize = 64;
 
-/// An operation that adds the gradient of the weights of `conv` to `sums`.
 pub(super) struct WeightGradient<'a> {
     pub conv: &'a PackedConv,
     pub windows: &'a Windows<'a>,
     pub input: &'a [f32],
-    /// The gradients of the outputs.
     pub grads: &'a [f32],
     /// In the order of the packed weights.
     pub sums: &'a mut [f32],

@@ -36,10 +36,8 @@ pub fn load_of(gpu: Gpu) -> DeviceLoad {
     find(&lock(&BATCHERS), gpu).map_or_else(DeviceLoad::default, |batcher| batcher.load())
 }
 
-/// Runs `work`, which may evaluate positions on a GPU. Other panics pass through.
-///
-/// # Errors
-/// The device failed, and `work` was unwound.
+/// Runs `work`, which may evaluate positions on a GPU. If the device fails, `work` is unwound and the fault is
+/// returned. Other panics pass through.
 pub fn catch_fault<T>(work: impl FnOnce() -> T) -> Result<T, DeviceFault> {
     catch_unwind(AssertUnwindSafe(work)).map_err(|panic| match panic.downcast() {
         Ok(fault) => *fault,
@@ -73,10 +71,8 @@ type LoadNetwork = dyn Fn(&Weights, &Frame) -> Result<Box<dyn GpuNet>, DeviceFau
 /// The copies of networks that one lane has on the device.
 type LaneNetworks = Vec<(Weak<BatchedNetwork>, Box<dyn GpuNet>)>;
 
-/// The queue and the lanes of one GPU.
 pub(super) struct Batcher {
     state: Mutex<BatcherState>,
-    /// Wakes a lane when a batch is due.
     due: Condvar,
     /// This has its own lock, because comparing weights takes as long as a batch.
     networks: Mutex<KeptNetworks>,
@@ -215,7 +211,6 @@ impl Batcher {
     }
 }
 
-/// One thread's way to a network on a GPU.
 pub(crate) struct BatcherHandle {
     batcher: Arc<Batcher>,
     network: Arc<BatchedNetwork>,

@@ -21,7 +21,6 @@ pub enum Precision {
     Bf16,
 }
 
-/// The way in which a GPU is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum GpuKind {
     /// NVIDIA's driver and compiler.
@@ -79,7 +78,6 @@ impl fmt::Display for GpuKind {
 /// A GPU and its precision, such as `cuda:0`, `cuda:0:bf16` or `wgpu:1`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Gpu {
-    /// The runtime that opens the GPU.
     pub kind: GpuKind,
     /// The ordinal among the devices of that kind that this process sees, fastest first. The driver's tools use
     /// another order.
@@ -89,7 +87,6 @@ pub struct Gpu {
 }
 
 impl Gpu {
-    /// The first device of `kind`, with 32 bits.
     pub fn first(kind: GpuKind) -> Self {
         Self {
             kind,
@@ -98,7 +95,6 @@ impl Gpu {
         }
     }
 
-    /// The runtime that runs networks on this device.
     pub(crate) fn runtime(self) -> &'static dyn GpuRuntime {
         #[expect(
             clippy::expect_used,
@@ -141,13 +137,11 @@ pub enum DeviceChoice {
     /// The first GPU if this build and machine have one, otherwise the CPU. The result is shown to the user.
     #[default]
     Auto,
-    /// The CPU.
     Cpu,
     /// A specific GPU. It is an error if the device is missing.
     Gpu(Gpu),
 }
 
-/// The error for an invalid device name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{0}` is not a device: expected auto, cpu, cuda, cuda:<number>, cuda:<number>:bf16 or wgpu:<number>"
@@ -200,11 +194,9 @@ impl<'de> Deserialize<'de> for DeviceChoice {
     }
 }
 
-/// The reason that a device is unavailable. The cause is the settings or the machine, never the job, which has not
-/// started.
+/// The cause is the settings or the machine, never the job, which has not started.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DeviceError {
-    /// The program was built without this kind of GPU.
     #[error(
         "{0} was asked for, but this program was built without the `{kind}` feature: build it with `--features {kind}`, \
          or let it run on the CPU",
@@ -214,27 +206,18 @@ pub enum DeviceError {
     /// The machine has fewer devices, or no driver.
     #[error("{wanted} was asked for, but this machine shows {found} {} devices", .wanted.kind)]
     Missing {
-        /// The device that was asked for.
         wanted: Gpu,
         /// The number of devices of its kind.
         found: usize,
     },
-    /// The device exists but fails or returns wrong results.
     #[error("{device} failed its self-test: {reason}")]
-    Broken {
-        /// The device that failed.
-        device: Gpu,
-        /// Description of the failure.
-        reason: String,
-    },
+    Broken { device: Gpu, reason: String },
 }
 
 /// A device that exists on this machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Backend {
-    /// The CPU, using this crate's native inference and training code.
     Cpu,
-    /// A GPU.
     Gpu(Gpu),
 }
 
@@ -254,10 +237,6 @@ impl Serialize for Backend {
 }
 
 impl Backend {
-    /// Resolves the user's choice to a device.
-    ///
-    /// # Errors
-    /// [`DeviceError`] if an explicitly requested GPU is unavailable.
     pub fn resolve(choice: DeviceChoice) -> Result<Self, DeviceError> {
         match choice {
             DeviceChoice::Cpu => Ok(Self::Cpu),
@@ -277,9 +256,6 @@ impl Backend {
     }
 
     /// Runs a small self-test on a GPU, to detect a broken device or toolkit before a job starts.
-    ///
-    /// # Errors
-    /// [`DeviceError::Broken`], with the message of the driver or its compiler.
     pub fn self_test(self) -> Result<Self, DeviceError> {
         if let Self::Gpu(device) = self {
             let tested = device.runtime().self_test(device);

@@ -12,16 +12,13 @@ use crate::device::load_of;
 use crate::net::batch::{NetEvaluations, PositionBatch};
 use crate::net::infer::{Inference, PositionInput};
 
-/// Counters of a device's work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DeviceLoad {
-    /// The number of batches computed.
     pub batches: u64,
     /// The number of requests in all batches. One that was split counts once.
     pub requests: u64,
     /// The number of positions in all batches, excluding padding.
     pub positions: u64,
-    /// The number of positions in all batches, including padding.
     pub padded_positions: u64,
     /// The time in which the device computed at least one batch, by its own clock.
     pub busy: Duration,
@@ -29,18 +26,13 @@ pub struct DeviceLoad {
     pub waited: Duration,
 }
 
-/// Throughput and utilisation statistics of an evaluator.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 pub struct EvaluatorStats {
-    /// The number of positions evaluated.
     pub evaluations: u64,
-    /// The number of positions evaluated per second.
     pub evaluations_per_second: f64,
-    /// The mean batch size.
     pub batch: f64,
     /// The fraction of computed positions that were not padding, from 0 to 1.
     pub batch_fill: f64,
-    /// Mean time that a request waited for the device, in milliseconds.
     pub queue_wait_ms: f64,
     /// The fraction of time that the device was busy, from 0 to 1.
     pub busy: f64,
@@ -58,7 +50,6 @@ impl AddAssign for DeviceLoad {
 }
 
 impl DeviceLoad {
-    /// Returns the work done since the totals were `earlier`.
     pub fn since(&self, earlier: &Self) -> Self {
         Self {
             batches: self.batches.saturating_sub(earlier.batches),
@@ -156,7 +147,6 @@ pub struct LoadMeter {
 }
 
 impl LoadMeter {
-    /// Starts to measure `backend`.
     pub fn start(backend: Backend) -> Self {
         Self {
             backend,

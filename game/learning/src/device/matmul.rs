@@ -38,7 +38,6 @@ impl PackedMatrix {
     }
 }
 
-/// Returns a closure that runs a chain of `length` multiplications of `side` by `side` matrices.
 pub(crate) fn products(side: usize, length: usize) -> Products {
     // Each column sums to one, so that the products stay matrices of ones.
     let mean = PackedMatrix::new(&vec![1.0 / side as f32; side * side], side);

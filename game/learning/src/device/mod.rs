@@ -41,7 +41,6 @@ pub struct DeviceFault {
     pub reason: String,
 }
 
-/// The result of one batch.
 #[derive(Debug, Clone)]
 pub struct ComputedBatch {
     /// One evaluation per position, in order.
@@ -55,10 +54,8 @@ pub struct ComputedBatch {
 /// thread's batch is uploaded while another's is computed.
 pub trait GpuNet {
     /// Evaluates `batch`, padded to `size` positions, and waits for the result. Kernels are compiled and tuned for each
-    /// `size`, which can take minutes the first time, so callers use few.
-    ///
-    /// # Errors
-    /// The device is out of memory, is lost, or cannot compile a kernel.
+    /// `size`, which can take minutes the first time, so callers use few. Fails if the device is out of memory, is
+    /// lost, or cannot compile a kernel.
     fn compute(
         &mut self,
         batch: &[PositionInput<'_>],
@@ -71,13 +68,11 @@ pub type Products = Box<dyn FnMut() -> Result<(), DeviceFault>>;
 
 /// Runs networks on the GPUs of one kind.
 pub(crate) trait GpuRuntime: Sync {
-    /// Returns the number of devices.
     fn devices(&self) -> usize;
 
     /// Returns the number of real GPUs. They come before a driver that computes on the CPU, whose batches are small.
     fn hardware_devices(&self) -> usize;
 
-    /// Returns the PCI address of a device, if the driver reports it.
     fn pci_address(&self, gpu: Gpu) -> Option<String>;
 
     /// Compiles and runs a few kernels, and checks their results.
@@ -86,7 +81,6 @@ pub(crate) trait GpuRuntime: Sync {
     /// Returns a closure that runs `length` multiplications of `side` by `side` matrices and waits for the result.
     fn products(&self, gpu: Gpu, side: usize, length: usize) -> Result<Products, DeviceFault>;
 
-    /// Loads a network for inference on `frame`.
     fn network(
         &self,
         gpu: Gpu,
@@ -94,7 +88,6 @@ pub(crate) trait GpuRuntime: Sync {
         frame: &Frame,
     ) -> Result<Box<dyn GpuNet>, DeviceFault>;
 
-    /// Moves a training run to the device.
     fn trainer(
         &self,
         gpu: Gpu,

@@ -30,7 +30,6 @@ impl BatchSizes {
         is_padded: false,
     };
 
-    /// The sizes that `gpu` computes.
     pub(crate) fn on(gpu: Gpu, frame: &Frame) -> Self {
         match usize::from(gpu.number) < gpu.runtime().hardware_devices() {
             true => Self::of(frame),
@@ -50,7 +49,6 @@ impl BatchSizes {
         }
     }
 
-    /// Returns every size that a batch can have.
     pub(crate) fn all(self) -> impl Iterator<Item = usize> {
         (1..=self.full).filter(move |size| self.padded(*size) == *size)
     }

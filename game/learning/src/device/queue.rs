@@ -58,7 +58,6 @@ impl PendingRequest {
     }
 }
 
-/// Positions of one network, from one or more requests.
 pub(super) struct TakenBatch {
     pub(super) network: Arc<BatchedNetwork>,
     /// The number of positions after padding.

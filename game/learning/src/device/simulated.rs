@@ -93,11 +93,9 @@ impl GpuRuntime for SimulatedGpus {
     }
 }
 
-/// The settings and the state of a process's simulated GPUs.
 struct GpuSimulation {
     batch_time: Option<Duration>,
     fault: Option<(u64, Option<PathBuf>)>,
-    /// The number of batches and steps so far.
     calls: AtomicU64,
     /// For each device, the time at which its queue will be empty.
     free_at: Mutex<BTreeMap<u16, Instant>>,

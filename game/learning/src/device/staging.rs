@@ -14,7 +14,6 @@ pub(crate) const fn padded(channels: usize) -> usize {
     channels.next_multiple_of(8)
 }
 
-/// The inputs of a padded batch.
 #[cfg_attr(
     not(feature = "burn"),
     expect(dead_code, reason = "a simulated device uploads nothing")

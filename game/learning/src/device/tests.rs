@@ -268,7 +268,6 @@ fn networks_stay_on_the_device_until_they_are_pushed_out() {
     assert!(Arc::strong_count(&before) - 2 <= LANES * (NETWORKS_KEPT + 1));
 }
 
-/// One lane hangs in the driver and the other fails. The requests of both end, and so does every later one.
 #[test]
 fn a_fault_ends_every_request() {
     let (entered, has_entered) = sync_channel(1);

@@ -9,7 +9,6 @@ use crate::step::loss::{HeadLosses, LossWeights};
 use crate::step::optimizer::{BETA_1, OptimizerSettings, OptimizerState};
 use crate::step::rows::TrainingRow;
 
-/// The numbers that a training run changes.
 #[derive(Debug, Clone)]
 pub struct TrainerState {
     /// The live weights and Adam's moments.
@@ -21,7 +20,6 @@ pub struct TrainerState {
 }
 
 impl TrainerState {
-    /// The state before the first step from `weights`.
     pub fn fresh(weights: &Weights) -> Self {
         Self {
             optimizer: OptimizerState::fresh(weights),
@@ -44,7 +42,6 @@ pub trait Trainer {
         settings: &OptimizerSettings,
     ) -> Result<(), DeviceFault>;
 
-    /// Returns the losses of each step since the last call.
     fn take_losses(&mut self) -> Result<Vec<HeadLosses>, DeviceFault>;
 
     /// Returns the mean losses of the averaged weights on `rows`, which must not be empty.
@@ -54,7 +51,6 @@ pub trait Trainer {
         loss: &LossWeights,
     ) -> Result<HeadLosses, DeviceFault>;
 
-    /// Remembers the averaged weights as the best.
     fn keep_best(&mut self);
 
     /// Sets the averaged and the live weights to the best.
@@ -65,9 +61,6 @@ pub trait Trainer {
 }
 
 /// Creates the trainer for `backend`, which takes at most `batch` rows at a time.
-///
-/// # Errors
-/// The device cannot take the state.
 pub fn trainer(
     backend: Backend,
     state: TrainerState,
@@ -82,9 +75,6 @@ pub fn trainer(
 
 /// Returns the losses and the gradient on `rows` of a trainer that has taken no step. A trainer does not show its
 /// gradients, but after one step without clipping, Adam's first moment is a known multiple of it.
-///
-/// # Errors
-/// The device fails.
 pub fn first_gradient(
     trainer: &mut dyn Trainer,
     rows: &[TrainingRow],

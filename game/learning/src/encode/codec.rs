@@ -46,7 +46,6 @@ pub(crate) enum ActionPath {
     BestFrom(Cell),
 }
 
-/// The mapping between choices and policy indices for one board.
 #[derive(Debug)]
 pub struct Codec {
     geometry: &'static Geometry,
@@ -66,7 +65,6 @@ pub struct Codec {
 }
 
 impl Codec {
-    /// Returns the codec for `board`.
     pub fn of(board: Board) -> &'static Self {
         &CODECS[board as usize]
     }
@@ -102,7 +100,6 @@ impl Codec {
         self.planes
     }
 
-    /// Number of cells of the board.
     pub fn cells(&self) -> usize {
         self.cells
     }
@@ -160,10 +157,8 @@ impl Codec {
         (0..PLACE_PLANES).chain(rays).chain(rest).collect()
     }
 
-    /// Returns the index of one of the decision's choices.
-    ///
-    /// # Panics
-    /// Panics if `choice` has no index on this board, because continuing would train on a wrong move.
+    /// Returns the index of one of the decision's choices. Panics if `choice` has no index on this board, because
+    /// continuing would train on a wrong move.
     pub fn encode(&self, decision: &Decision, choice: Choice) -> u32 {
         let index = match choice {
             Choice::Slide { from, to } => self.ray(from, to),
@@ -175,13 +170,11 @@ impl Codec {
         index as u32
     }
 
-    /// Overwrites `indices` with the indices of all choices, in order.
     pub fn encode_all(&self, decision: &Decision, indices: &mut Vec<u32>) {
         indices.clear();
         self.append(decision, decision.choices(), indices);
     }
 
-    /// Appends the indices of some of the decision's `choices` to `indices`.
     pub fn append(&self, decision: &Decision, choices: &[Choice], indices: &mut Vec<u32>) {
         indices.extend(choices.iter().map(|&choice| match choice {
             // Nearly all choices are placements, which are not worth a call.

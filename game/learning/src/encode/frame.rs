@@ -20,7 +20,6 @@ pub struct Frame {
 static FRAMES: LazyLock<[Frame; 4]> = LazyLock::new(|| Board::ALL.map(Frame::new));
 
 impl Frame {
-    /// Returns the frame for `board`.
     pub fn of(board: Board) -> &'static Self {
         &FRAMES[board as usize]
     }
@@ -35,7 +34,6 @@ impl Frame {
         }
     }
 
-    /// A square board of `side` x `side` cells.
     fn square(board: Board, side: usize) -> Self {
         let squares = (0..side * side).map(narrow).collect();
         Self {
@@ -67,22 +65,18 @@ impl Frame {
         }
     }
 
-    /// Returns the board that lies on the frame.
     pub fn board(&self) -> Board {
         self.board
     }
 
-    /// Returns the side length of the frame.
     pub fn side(&self) -> usize {
         self.side
     }
 
-    /// Returns the number of squares, including off-board squares.
     pub fn area(&self) -> usize {
         self.side * self.side
     }
 
-    /// Returns the number of board cells.
     pub fn cells(&self) -> usize {
         self.squares.len()
     }
@@ -116,7 +110,6 @@ fn narrow(square: usize) -> u16 {
 mod tests {
     use super::*;
 
-    /// The cells are counted and numbered as in the rules.
     #[test]
     fn hexagon_cell_numbers_match_the_rules() {
         let hex8 = Frame::of(Board::Hex8);

@@ -46,10 +46,8 @@ use crate::encode::frame::Frame;
 /// Changes whenever an input feature moves or changes its meaning. Stored with weights; games do not depend on it.
 pub const ENCODER_VERSION: u16 = 1;
 
-/// The number of input planes.
 pub const PLANES: usize = 36;
 
-/// The number of global (non-spatial) input features.
 pub const GLOBALS: usize = 66;
 
 /// The only plane that an empty cell has.
@@ -78,7 +76,6 @@ const PHASES: usize = 7;
 
 static ENCODERS: LazyLock<[Encoder; 4]> = LazyLock::new(|| Board::ALL.map(Encoder::new));
 
-/// The encoder of one board.
 #[derive(Debug)]
 pub struct Encoder {
     frame: &'static Frame,
@@ -87,7 +84,6 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// The encoder of `board`.
     pub fn of(board: Board) -> &'static Self {
         &ENCODERS[board as usize]
     }
@@ -101,16 +97,12 @@ impl Encoder {
         Self { frame, empty }
     }
 
-    /// Returns the number of squares per decision: `side * side`.
     pub fn area(&self) -> usize {
         self.frame.area()
     }
 
     /// Encodes `decision` from the decider's perspective: `squares` as `[side, side]`, row-major, and `globals` as
-    /// `[GLOBALS]`. Both are overwritten completely.
-    ///
-    /// # Panics
-    /// Panics if a slice has the wrong length or the game is over.
+    /// `[GLOBALS]`. Both are overwritten completely. The game must not be over.
     pub fn encode_into(
         &self,
         decision: &Decision,
@@ -201,7 +193,6 @@ impl View<'_> {
     }
 }
 
-/// The planes of one decision.
 struct PlaneWriter<'a> {
     frame: &'static Frame,
     squares: &'a mut [PackedSquare],

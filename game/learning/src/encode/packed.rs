@@ -5,19 +5,17 @@ use std::ops::BitOrAssign;
 
 use super::{BURIED, CAP_SCALED, HEIGHT_SCALED, PLANES};
 
-/// The number of 32-bit words of a [`PackedSquare`].
 pub const WORDS: usize = 3;
 
 /// The values of all planes on one square, as the bit fields of [`PLANE_FIELDS`]. A square off the board is zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PackedSquare(pub [u32; WORDS]);
 
-/// Where a plane's count lies in a [`PackedSquare`], and how it becomes the plane's value.
+/// The bit field that holds a plane's count in a [`PackedSquare`], and the rule that turns the count into the plane's
+/// value.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct PlaneField {
-    /// The index of the word.
     pub word: usize,
-    /// The position of the lowest bit in the word.
     pub shift: u32,
     /// The largest count, which has all bits set.
     pub mask: u32,
@@ -102,7 +100,6 @@ impl PackedSquare {
         }));
     }
 
-    /// Returns the value that the network sees in `plane`.
     #[inline]
     pub fn value(self, plane: usize) -> f32 {
         let field = &PLANE_FIELDS[plane];

@@ -145,7 +145,6 @@ impl Columns {
         })
     }
 
-    /// Returns the number of rows added so far.
     pub(super) fn rows(&self) -> usize {
         self.row_game.length
     }
@@ -201,7 +200,6 @@ impl Columns {
         Ok(())
     }
 
-    /// Writes all arrays to `archive`. `side` is the side length of the board's frame.
     pub(super) fn finish(mut self, archive: &mut NpzWriter, side: usize) -> io::Result<()> {
         // Each offset array has one extra element: the end of the last item.
         self.policy_start.push(&[self.policy_index.length as u64])?;

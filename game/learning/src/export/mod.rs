@@ -27,7 +27,6 @@ use crate::games::replay::{GameDefect, replay};
 use crate::games::segment::{SegmentError, SegmentIndex};
 use crate::step::rows::{expected_values, rows_as_played};
 
-/// The version of the export format.
 pub const EXPORT_VERSION: u16 = 1;
 /// The maximum number of rows per archive. Readers load whole arrays, and the planes of this many rows take 12 GB on
 /// the smallest board.
@@ -39,40 +38,29 @@ const EARLIER_EXPORT: Replace = Replace::SameKind {
     recognises: |start| starts_with_array(start, FIRST_ARRAY),
 };
 
-/// Progress of an export.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ExportProgress {
-    /// The number of rows written so far.
     pub rows: u64,
-    /// The total number of rows to write.
     pub rows_planned: u64,
 }
 
-/// Describes an archive that was written.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ExportSummary {
-    /// Board and number of players.
     pub configuration: String,
-    /// The number of segments read.
     pub segments: usize,
-    /// Games in the archive.
     pub games: usize,
-    /// Rows in the archive.
     pub rows: usize,
-    /// The size of the archive in bytes.
     pub bytes: u64,
     /// The number of rejected games, by reason. A damaged segment counts as one.
     pub rejected: BTreeMap<GameDefect, u64>,
     /// The number of games of each other configuration, which were left out.
     pub other_configurations: BTreeMap<String, usize>,
-    /// A summary of each array in the archive.
     pub arrays: Vec<ArraySummary>,
 }
 
 /// The reason that an export failed. No archive is written.
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
-    /// A segment could not be read from disk.
     #[error("{0}")]
     Segment(#[from] SegmentError),
     /// The first valid segment has a configuration that this build does not know.
@@ -81,7 +69,6 @@ pub enum ExportError {
     /// No game passed validation.
     #[error("none of {segments} segments has a valid game{}", refusals(rejected))]
     NoGames {
-        /// The number of input segments.
         segments: usize,
         /// The number of rejected games, by reason. A damaged segment counts as one.
         rejected: BTreeMap<GameDefect, u64>,
@@ -91,10 +78,8 @@ pub enum ExportError {
         "{0} rows are more than the {EXPORT_ROWS_MAX} of one archive: export fewer segments at a time"
     )]
     TooManyRows(usize),
-    /// The archive could not be written.
     #[error("{0}")]
     Io(io::Error),
-    /// The stop flag was set.
     #[error("stopped before the archive was complete; nothing was kept")]
     Stopped,
 }
@@ -106,7 +91,6 @@ fn refusals(rejected: &BTreeMap<GameDefect, u64>) -> String {
     each.collect()
 }
 
-/// The description in the archive's manifest.
 #[derive(Serialize)]
 struct Description {
     format: &'static str,
@@ -127,7 +111,6 @@ struct Description {
     revision: String,
 }
 
-/// A validated game, with the job id and rule options from its segment header.
 #[derive(Clone, Copy)]
 struct SegmentGame<'a> {
     job: JobId,
@@ -148,9 +131,6 @@ struct Selection {
 
 /// Writes the games of `segments` to the archive `out`, which may replace an earlier export. Without a `configuration`,
 /// the first valid segment sets it. `revision` is the program revision recorded in the manifest.
-///
-/// # Errors
-/// [`ExportError`].
 pub fn export(
     segments: &[PathBuf],
     configuration: Option<Configuration>,
@@ -211,7 +191,6 @@ fn describe(configuration: Configuration, revision: &str) -> Description {
     }
 }
 
-/// Finds the games that pass validation.
 fn select(
     segments: &[PathBuf],
     mut configuration: Option<Configuration>,

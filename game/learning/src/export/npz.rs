@@ -11,7 +11,6 @@ use rawzip::{CompressionMethod, ZipArchiveWriter};
 use riftmesh_userio::output::OutputFile;
 use serde::Serialize;
 
-/// The file name of the manifest in the archive.
 pub const MANIFEST_NAME: &str = "manifest.json";
 
 /// Returns true if a file that begins with `start` is an archive whose first array is `name`.
@@ -24,7 +23,6 @@ pub fn starts_with_array(start: &[u8], name: &str) -> bool {
 
 /// A numeric type with a numpy dtype.
 pub trait Element: Copy {
-    /// numpy's name of the type, little-endian.
     const DTYPE: &'static str;
 
     /// Appends the value's little-endian bytes.
@@ -44,20 +42,15 @@ macro_rules! elements {
 }
 elements!(f32 = "<f4", u8 = "|u1", u32 = "<u4", u64 = "<u8");
 
-/// An array that was written.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ArraySummary {
-    /// The array's key in the archive.
     pub name: String,
-    /// numpy's name of the type.
     pub dtype: String,
-    /// Its shape, row-major.
     pub shape: Vec<usize>,
     /// The CRC-32 of the array's data.
     pub crc32: u32,
 }
 
-/// The contents of `manifest.json`.
 #[derive(Serialize)]
 struct ArchiveManifest<'a, T> {
     #[serde(flatten)]
@@ -72,7 +65,6 @@ pub struct NpzWriter {
 }
 
 impl NpzWriter {
-    /// Starts an archive in `file`.
     pub fn new(file: OutputFile) -> Self {
         Self {
             archive: ZipArchiveWriter::new(BufWriter::new(file)),
@@ -80,11 +72,8 @@ impl NpzWriter {
         }
     }
 
-    /// Writes the array `name`. `fill` passes the elements to its callback in row-major chunks.
-    ///
-    /// # Errors
-    /// Returns any error from writing or from `fill`, or [`io::ErrorKind::InvalidData`] if the length does not match
-    /// `shape`.
+    /// Writes the array `name`. `fill` passes the elements to its callback in row-major chunks, and their number must
+    /// match `shape`.
     pub fn array<T: Element>(
         &mut self,
         name: &str,
@@ -101,12 +90,8 @@ impl NpzWriter {
         })
     }
 
-    /// Writes the array `name` from the raw bytes that `fill` writes. `dtype` is a numpy type such as `<f4` or `|S12`,
-    /// and `width` is the size of one element in bytes.
-    ///
-    /// # Errors
-    /// Returns any error from writing or from `fill`, or [`io::ErrorKind::InvalidData`] if the length does not match
-    /// `shape`.
+    /// Writes the array `name` from the raw bytes that `fill` writes, whose length must match `shape`. `dtype` is a
+    /// numpy type such as `<f4` or `|S12`, and `width` is the size of one element in bytes.
     pub fn bytes(
         &mut self,
         name: &str,
@@ -141,9 +126,6 @@ impl NpzWriter {
     }
 
     /// Writes the manifest and completes the file. Returns the array summaries and the file size.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be written.
     pub fn finish<T: Serialize>(mut self, description: &T) -> io::Result<(Vec<ArraySummary>, u64)> {
         let arrays = &self.arrays;
         let list = serde_json::to_vec_pretty(&ArchiveManifest {
@@ -157,7 +139,6 @@ impl NpzWriter {
     }
 }
 
-/// A writer that tracks the checksum and length of the bytes written through it.
 struct ChecksumWriter<'a> {
     out: &'a mut dyn Write,
     hasher: crc32fast::Hasher,

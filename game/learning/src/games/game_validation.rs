@@ -36,7 +36,6 @@ impl fmt::Display for GameFlag {
 /// A seat that wins more often than this multiple of its fair share is reported.
 const SHARES_MAX: f64 = 1.3;
 
-/// Returns the anomalies of a game.
 pub fn flags(game: &GameRecord) -> Vec<GameFlag> {
     const DECISIONS_FEW: usize = 10;
     const ENTROPY_LOW: f64 = 0.05;
@@ -60,35 +59,28 @@ pub fn flags(game: &GameRecord) -> Vec<GameFlag> {
 pub struct GameValidator {
     /// Ids with final positions, because imported games of another cluster have the same job ids.
     seen: HashSet<(BlobHash, u64)>,
-    /// The number of accepted games.
     pub accepted: u64,
     /// The number of rejected games, by reason. A damaged segment counts as one.
     pub rejected: BTreeMap<GameDefect, u64>,
-    /// The number of accepted games with each anomaly.
     pub flagged: BTreeMap<GameFlag, u64>,
-    /// The number of accepted games won by each seat.
     pub wins: [u64; SEATS],
     /// The job and number of the first game rejected for each reason, for debugging.
     pub samples: BTreeMap<GameDefect, (JobId, u64)>,
 }
 
-/// A summary of game validation, stored with the training outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct GameValidationReport {
-    /// The number of accepted games.
     pub accepted: u64,
     /// The number of rejected games, by reason. A damaged segment counts as one.
     pub rejected: BTreeMap<GameDefect, u64>,
     /// The job and number of the first game rejected for each reason.
     pub samples: BTreeMap<GameDefect, (JobId, u64)>,
-    /// The number of accepted games with each anomaly.
     pub flagged: BTreeMap<GameFlag, u64>,
     /// A seat that wins unusually often. See [`GameValidator::favoured_seat`].
     pub favoured_seat: Option<usize>,
 }
 
 impl GameValidationReport {
-    /// Adds the results for more games.
     pub(crate) fn add(&mut self, later: Self) {
         self.accepted += later.accepted;
         for (defect, count) in later.rejected {
@@ -129,12 +121,10 @@ impl fmt::Display for GameValidationReport {
 }
 
 impl GameValidator {
-    /// Creates a validator with all counts at zero.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Summarises the findings on games with `players` players.
     pub fn report(self, players: usize) -> GameValidationReport {
         GameValidationReport {
             favoured_seat: self.favoured_seat(players),
@@ -145,10 +135,8 @@ impl GameValidator {
         }
     }
 
-    /// Checks that a segment was written by a compatible program for this configuration.
-    ///
-    /// # Errors
-    /// The reason for refusing it, which is counted once for each of its `games`.
+    /// Checks that a segment was written by a compatible program for this configuration. A refusal is counted once for
+    /// each of its `games`.
     pub fn admit_segment(
         &mut self,
         header: &SegmentHeader,
@@ -170,10 +158,8 @@ impl GameValidator {
         })
     }
 
-    /// Replays a game and compares the outcome with its record.
-    ///
-    /// # Errors
-    /// Returns the rejection reason and counts it. The first game rejected for each reason is kept as a sample.
+    /// Replays a game and compares the outcome with its record. A rejection is counted, and the first for each reason
+    /// is kept as a sample.
     pub fn admit_game(
         &mut self,
         header: &SegmentHeader,
@@ -226,7 +212,6 @@ impl GameValidator {
         favoured.filter(|_| self.accepted >= GAMES_MIN)
     }
 
-    /// Counts a rejection detected elsewhere, such as a corrupt file.
     pub fn count(&mut self, reject: GameDefect) {
         *self.rejected.entry(reject).or_default() += 1;
     }
@@ -263,7 +248,6 @@ mod tests {
         assert!(gate.report(2).is_clean());
     }
 
-    /// The report is a single line that names every finding.
     #[test]
     fn report_lists_all_findings() {
         let mut gate = GameValidator::new();

@@ -14,29 +14,23 @@ pub(crate) const PROBABILITY_MIN: f32 = 1e-7;
 /// Version of the rules that recorded games were played by. Raised when a rule changes.
 pub const RULES_VERSION: u16 = 1;
 
-/// The maximum number of decisions in a game: several times the longest game seen on the largest board.
+/// Several times the longest game seen on the largest board.
 pub const DECISIONS_MAX: usize = 20_000;
-/// The maximum number of moves in a game.
 pub const MOVES_MAX: usize = 40_000;
-/// The maximum length of a policy target. No position has this many legal actions.
+/// No position has this many legal actions.
 pub const POLICY_MAX: usize = 8_192;
 
-/// The properties that all games of a segment share.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentHeader {
-    /// The [`RULES_VERSION`] that the games were played with.
     pub rules: u16,
-    /// The version of the codec that produced the action indices.
     pub codec: u16,
     /// Version of the input encoder of the network that played.
     pub encoder: u16,
-    /// Board and number of players.
     pub configuration: ConfigurationName,
     /// True if the second player could swap seats (pie rule).
     pub swap: bool,
     /// The model that played, or `None` for an untrained network or the heuristic.
     pub model: Option<BlobHash>,
-    /// The job that produced the games.
     pub job: JobId,
     /// The job's seed: game `n` is played from `seed.derive("game", n)`.
     pub seed: Seed,
@@ -44,7 +38,6 @@ pub struct SegmentHeader {
     pub simulations: u32,
 }
 
-/// A finished game.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GameRecord {
     /// The zero-based index of the game within its job.
@@ -82,14 +75,12 @@ pub const FLAG_SAMPLED: u8 = 1;
 pub const FLAG_ROW: u8 = 2;
 
 impl DecisionRecord {
-    /// True if the decision is a training row.
     pub fn is_row(&self) -> bool {
         self.flags & FLAG_ROW != 0
     }
 }
 
 impl GameRecord {
-    /// Returns the number of training rows.
     pub fn rows(&self) -> usize {
         self.decisions
             .iter()
@@ -97,7 +88,6 @@ impl GameRecord {
             .count()
     }
 
-    /// True if all its lengths are within bounds.
     pub fn is_bounded(&self) -> bool {
         self.moves.len() <= MOVES_MAX
             && self.decisions.len() <= DECISIONS_MAX

@@ -13,21 +13,14 @@ use crate::encode::codec::Codec;
 pub enum GameDefect {
     /// The file is corrupt or is not a segment.
     Damaged,
-    /// The segment has a different rules version.
     RulesVersion,
-    /// The segment has a different action codec version.
     CodecVersion,
-    /// The segment is for a different board or number of players.
     WrongConfiguration,
-    /// A move is not legal in replay.
     IllegalMove,
-    /// The recorded moves do not match the recorded decisions.
     MovesDiffer,
     /// The game does not end where its record ends.
     Unfinished,
-    /// The winner differs from replay.
     WinnerDiffers,
-    /// The final position differs from replay.
     EndDiffers,
     /// A policy target has an illegal, repeated or unsorted action.
     PolicyIllegal,
@@ -35,7 +28,6 @@ pub enum GameDefect {
     PolicySum,
     /// A number is not finite, or a value is outside 0 to 1.
     NotANumber,
-    /// The game was already seen.
     Duplicate,
 }
 
@@ -68,14 +60,11 @@ impl std::fmt::Display for GameDefect {
 
 impl std::error::Error for GameDefect {}
 
-/// The result of replaying a game.
 #[derive(Debug, Clone)]
 pub struct ReplayedGame<T = Decision> {
     /// The position of each recorded decision, or in a [`GameOutline`] the place of each training row.
     pub decisions: Vec<T>,
-    /// The final position.
     pub end: Position,
-    /// The result of the game.
     pub outcome: Outcome,
     /// The number of decisions up to and including a seat swap (pie rule), or 0 without a swap. Their targets follow
     /// the player to the new seat.
@@ -85,10 +74,9 @@ pub struct ReplayedGame<T = Decision> {
 /// A checked game without its positions, which take far more memory than its record.
 pub type GameOutline = ReplayedGame<RowPlace>;
 
-/// Where a training row lies in its game. The moves alone lead there, without listing the choices on the way.
+/// The place of a training row in its game. The moves alone lead there, without listing the choices on the way.
 #[derive(Debug, Clone, Copy)]
 pub struct RowPlace {
-    /// The index of the decision.
     pub(crate) decision: usize,
     /// The number of moves before it, forced ones included.
     pub(crate) moves: usize,
@@ -96,13 +84,9 @@ pub struct RowPlace {
     pub(crate) prefix: Option<SlidePrefix>,
 }
 
-/// The tolerance on the sum of a policy target.
 const POLICY_SUM_TOLERANCE: f32 = 1e-3;
 
-/// Replays a game and checks its record.
-///
-/// # Errors
-/// Returns the first mismatch.
+/// Replays a game and checks its record, up to the first mismatch.
 pub fn replay(
     configuration: Configuration,
     options: RuleOptions,
@@ -114,9 +98,6 @@ pub fn replay(
 }
 
 /// Checks a game as [`replay`] does, and keeps only what is needed to build its training rows.
-///
-/// # Errors
-/// Returns the first mismatch.
 pub fn outline(
     configuration: Configuration,
     options: RuleOptions,

@@ -26,9 +26,7 @@ use super::record::{GameRecord, SegmentHeader};
 pub use index::{SegmentIndex, is_finished};
 pub use merged::{MERGED_MAGIC, merge, split};
 
-/// Version of the format.
 pub const SEGMENT_VERSION: u16 = 1;
-/// The first bytes of every segment.
 pub const SEGMENT_MAGIC: [u8; 4] = *b"RMsh";
 const GAME: [u8; 4] = *b"RMsg";
 const FOOTER: [u8; 4] = *b"RMsf";
@@ -44,7 +42,6 @@ struct Footer {
     hash: BlobHash,
 }
 
-/// An error from reading or writing a segment.
 #[derive(Debug, thiserror::Error)]
 pub enum SegmentError {
     /// A file could not be read or written. This does not imply that the data is corrupt.
@@ -52,9 +49,7 @@ pub enum SegmentError {
     Io {
         /// `read`, `write` or `finish`.
         act: &'static str,
-        /// The path of the file.
         path: PathBuf,
-        /// The error of the operating system.
         reason: std::io::Error,
     },
     /// The file exceeds the size limit and was not read.
@@ -65,12 +60,7 @@ pub enum SegmentError {
     Foreign(DecodeError),
     /// The file has corruption that a torn write cannot explain. It should be quarantined.
     #[error("damaged at byte {at}: {what}")]
-    Damaged {
-        /// The byte offset of the corruption.
-        at: u64,
-        /// Description of the damage.
-        what: String,
-    },
+    Damaged { at: u64, what: String },
 }
 
 impl SegmentError {
@@ -80,16 +70,12 @@ impl SegmentError {
     }
 }
 
-/// Describes a segment that was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentSummary {
     /// BLAKE3 hash of the file.
     pub hash: BlobHash,
-    /// The file size in bytes.
     pub bytes: u64,
-    /// The number of games.
     pub games: u32,
-    /// The number of training rows.
     pub rows: u64,
 }
 
@@ -106,10 +92,6 @@ pub struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    /// Starts the segment that will be at `path`.
-    ///
-    /// # Errors
-    /// [`SegmentError::Io`].
     pub fn create(path: &Path, header: &SegmentHeader) -> Result<Self, SegmentError> {
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(".part");
@@ -132,25 +114,19 @@ impl SegmentWriter {
         Ok(writer)
     }
 
-    /// Appends a game.
-    ///
-    /// # Errors
-    /// [`SegmentError::Io`]. Earlier games stay readable.
+    /// Appends a game. If that fails, earlier games stay readable.
     pub fn push(&mut self, game: &GameRecord) -> Result<(), SegmentError> {
         self.starts.push(self.length);
         self.rows += game.rows() as u64;
         self.append(&seal(GAME, SEGMENT_VERSION, &encode(game)))
     }
 
-    /// Returns the number of games written so far.
     pub fn games(&self) -> usize {
         self.starts.len()
     }
 
-    /// Writes the footer and trailer, fsyncs, and renames the file to its final path.
-    ///
-    /// # Errors
-    /// [`SegmentError::Io`]. The file keeps its temporary name.
+    /// Writes the footer and trailer, fsyncs, and renames the file to its final path. After a failure the file keeps
+    /// its temporary name.
     pub fn finish(mut self) -> Result<SegmentSummary, SegmentError> {
         let footer = Footer {
             starts: std::mem::take(&mut self.starts),
@@ -194,10 +170,8 @@ impl SegmentWriter {
     }
 }
 
-/// The parsed contents of a segment file.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Segment {
-    /// The properties that all its games share.
     pub header: SegmentHeader,
     /// Its games, in the order they were finished.
     pub games: Vec<GameRecord>,
@@ -206,10 +180,6 @@ pub struct Segment {
 }
 
 impl Segment {
-    /// Reads the file at `path`.
-    ///
-    /// # Errors
-    /// [`SegmentError`].
     pub fn read(path: &Path) -> Result<Self, SegmentError> {
         let io = |reason| SegmentError::Io {
             act: "read",
@@ -223,10 +193,6 @@ impl Segment {
         Self::from_bytes(&fs::read(path).map_err(io)?)
     }
 
-    /// Reads a segment from memory.
-    ///
-    /// # Errors
-    /// [`SegmentError`], never [`SegmentError::Io`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, SegmentError> {
         let (header, rest) =
             open(SEGMENT_MAGIC, SEGMENT_VERSION, bytes).map_err(SegmentError::Foreign)?;
@@ -310,7 +276,6 @@ impl Segment {
         })
     }
 
-    /// Returns the total number of training rows.
     pub fn rows(&self) -> usize {
         self.games.iter().map(GameRecord::rows).sum()
     }

@@ -15,7 +15,6 @@ use super::restrictions::{MoveRestrictions, narrow};
 use crate::decision::{Choice, Decision};
 use crate::players::heuristic_evaluator::log_odds;
 
-/// The first budget of a deepening search.
 const FIRST_BUDGET: u32 = 16;
 /// The number of random moves of which a mistake is the worst. Merely random moves are too strong for ten levels.
 const MISTAKE_DRAWS: usize = 8;
@@ -27,7 +26,6 @@ const EXCLUDED: f64 = -1e9;
 /// The limits and the handicap of an analysis. The default plays the network's most probable move.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct SearchEffort {
-    /// The most simulations of a search.
     pub simulations: u32,
     /// The time after which the best move so far is played.
     pub time: Option<Duration>,
@@ -39,12 +37,10 @@ pub struct SearchEffort {
     pub mistakes: f64,
 }
 
-/// The input of an analysis.
 #[derive(Debug, Clone)]
 pub struct AnalysisTask {
     /// The position, which must not be a finished game.
     pub position: Position,
-    /// The limits and the handicap.
     pub effort: SearchEffort,
     /// The seed of noise and mistakes. It is mixed with the position, so one seed can serve a whole game.
     pub seed: u64,
@@ -55,7 +51,6 @@ pub struct AnalysisTask {
 }
 
 impl AnalysisTask {
-    /// Creates a task that chooses from all legal moves.
     pub fn new(position: Position, effort: SearchEffort, seed: u64) -> Self {
         Self {
             position,
@@ -67,7 +62,6 @@ impl AnalysisTask {
     }
 }
 
-/// The result of an analysis.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AnalysisResult {
     /// The expected moves, forced ones included. Never empty: the first is the move to play.
@@ -93,7 +87,6 @@ impl AnalysisResult {
     }
 }
 
-/// An analysis in progress.
 #[derive(Debug)]
 pub struct Analysis {
     task: AnalysisTask,
@@ -214,15 +207,11 @@ impl Analysis {
         Step::Evaluate
     }
 
-    /// The positions whose evaluations are awaited.
     pub fn leaves(&self) -> impl Iterator<Item = Leaf<'_, Decision>> {
         self.search.iter().flat_map(Search::leaves)
     }
 
-    /// Supplies the evaluations of [`leaves`](Self::leaves), in order.
-    ///
-    /// # Panics
-    /// See [`Search::resume`].
+    /// Supplies the evaluations of [`leaves`](Self::leaves), in order. Panics as [`Search::resume`] does.
     pub fn resume(&mut self, mut evaluations: Vec<Evaluation>) {
         // Logits are masked here, because an evaluator's cache expects the same moves whenever it meets a position.
         for (leaf, evaluation) in self.leaves().zip(&mut evaluations) {
@@ -238,10 +227,8 @@ impl Analysis {
         self.is_root_evaluated = true;
     }
 
-    /// Returns the best result so far.
-    ///
-    /// # Panics
-    /// Panics if called before both the first [`resume`](Self::resume) and [`Step::Done`].
+    /// Returns the best result so far. Panics if called before both the first [`resume`](Self::resume) and
+    /// [`Step::Done`].
     pub fn result(&self) -> AnalysisResult {
         if let Some(completed) = &self.completed {
             return completed.clone();

@@ -19,15 +19,11 @@ use crate::players::engine::{Play, Turn, narrowed, without_noise};
 use crate::players::evaluator::NetEvaluator;
 use crate::players::game_threads;
 
-/// A player in a match.
 pub enum MatchPlayer<'a> {
-    /// An engine that [needs no network](Engine::is_fixed).
     Fixed(Engine),
     /// A network, searched without noise.
     Network {
-        /// Evaluates the leaves of the search.
         evaluator: &'a mut NetEvaluator,
-        /// The search that makes its decisions.
         play: Play,
     },
 }
@@ -35,13 +31,11 @@ pub enum MatchPlayer<'a> {
 /// A player whose network is not loaded yet, so that each thread can make its own [`MatchPlayer`].
 #[derive(Debug, Clone)]
 pub enum MatchEntrant {
-    /// An engine that [needs no network](Engine::is_fixed).
     Fixed(Engine),
     /// A network, searched without noise.
     Network {
         /// Weights that fit the match's configuration.
         weights: Weights,
-        /// The search that makes its decisions.
         play: Play,
     },
 }
@@ -94,19 +88,15 @@ impl Seating {
     }
 }
 
-/// Settings of a match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct MatchSettings {
     /// The minimum number of games. It is rounded up to whole groups (one opening in all seatings).
     pub games: u32,
-    /// The number of games played concurrently.
     pub concurrent: usize,
-    /// The minimum number of random decisions in an opening.
+    /// An opening has from `opening_min` to `opening_max` random decisions.
     pub opening_min: u32,
-    /// The maximum number of random decisions in an opening.
     pub opening_max: u32,
-    /// The assignment of seats to candidate and opponent.
     pub seating: Seating,
     /// True if the second player may swap seats (pie rule). The random opening is then the first turn.
     pub swap: bool,
@@ -142,7 +132,6 @@ impl MatchSettings {
     }
 }
 
-/// The result of a match.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct MatchResult {
     /// The candidate's score in the complete groups.
@@ -154,10 +143,8 @@ pub struct MatchResult {
 }
 
 /// Plays a match. Calls `progress` with the candidate's score after every game and every batch of evaluations. If
-/// `stop` is set, returns early and counts only complete groups.
-///
-/// # Panics
-/// Panics if `opening_min > opening_max`. The caller validates the settings.
+/// `stop` is set, returns early and counts only complete groups. The caller must ensure that `opening_min <=
+/// opening_max`.
 pub fn play_match(
     configuration: Configuration,
     candidate: MatchPlayer<'_>,
@@ -175,9 +162,6 @@ pub fn play_match(
 
 /// Like [`play_match`], for the candidate and the opponent in `entrants`. A GPU plays all games at once, as far as
 /// memory allows, with the use of `cores` cores, or all if that is zero. The number of threads changes no game.
-///
-/// # Panics
-/// See [`play_match`].
 pub fn play_match_on(
     backend: Backend,
     cores: usize,
@@ -211,12 +195,15 @@ pub fn play_match_on(
     results.finish()
 }
 
-/// An event from a thread that plays games of a match.
 enum MatchEvent {
-    /// A game of `group` is over.
-    Game { group: u32, candidate_won: bool },
+    Game {
+        group: u32,
+        candidate_won: bool,
+    },
     /// The pending leaves were evaluated, after this many decisions since the last time.
-    Batch { decisions: u64 },
+    Batch {
+        decisions: u64,
+    },
 }
 
 /// The games of a match, which threads take in order.
@@ -434,7 +421,6 @@ impl MatchGame {
     }
 }
 
-/// Wins and losses by group.
 struct Results {
     groups: Vec<MatchScore>,
     size: u32,

@@ -9,12 +9,9 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use super::stats::{ELO_PER_LOGIT, MatchScore};
 
-/// Games of one player against another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pairing<P> {
-    /// The player whose wins are counted.
     pub player: P,
-    /// The other player.
     pub opponent: P,
     /// Wins and losses of `player`.
     pub score: MatchScore,
@@ -22,20 +19,17 @@ pub struct Pairing<P> {
     pub is_promotion: bool,
 }
 
-/// A rating on the Elo scale, relative to the reference.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct FittedRating {
-    /// Elo points; the reference has 0.
     pub elo: f64,
     /// The standard error of the difference to the reference, in Elo points.
     pub standard_error: f64,
-    /// The number of games played.
     pub games: u64,
 }
 
 /// The wins that both sides get in the link by which a player is attached. They keep an unbeaten player finite.
 const PRIOR_WINS: f64 = 0.5;
-/// The same for players whom no games connect to the reference. Their error is thousands of Elo.
+/// Replaces [`PRIOR_WINS`] for players whom no games connect to the reference. Their error is thousands of Elo.
 const UNCONNECTED_WINS: f64 = 0.005;
 /// The standard error of the luck that is taken back, as a share of it. It errs the same way for all champions.
 const LUCK_DOUBT: f64 = 0.5;
@@ -349,7 +343,8 @@ mod tests {
         assert!((3_000.0..4_000.0).contains(&ratings["c"].standard_error));
     }
 
-    /// Each is 35 Elo above the one before it, and wins all games against player 0. A dense fit would take hours.
+    /// Each champion is 35 Elo above the one before it, and wins all games against player 0. A dense fit would take
+    /// hours.
     #[test]
     fn thousands_of_champions_keep_their_distances() {
         let matches = |at| [pairing(at, at - 1, 220, 180), pairing(at, 0, 40, 0)];

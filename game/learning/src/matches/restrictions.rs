@@ -12,15 +12,11 @@ const LOOKAHEAD_MAX: u32 = 512;
 /// A restriction that would leave no move does not apply.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MoveRestrictions {
-    /// It never declines a capture.
     pub must_capture: bool,
-    /// It never declines a region.
     pub must_take_regions: bool,
-    /// It never declines to place.
     pub must_place: bool,
-    /// It places one ring at a time.
     pub places_single_rings: bool,
-    /// It plays no move after which its turn must come to a line that is longer than needed.
+    /// Forbids a move after which the turn must come to a line that is longer than needed.
     pub avoids_long_lines: bool,
     /// The first of these stacks that can pay for a line or a region does so.
     pub payers: Vec<Cell>,

@@ -5,15 +5,12 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The z-score of a two-sided 95 % confidence interval.
 pub const Z_95: f64 = 1.959_963_984_540_054;
 
 /// Wins and losses. There are no draws.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct MatchScore {
-    /// The number of games won.
     pub wins: u32,
-    /// The number of games lost.
     pub losses: u32,
     /// The number of openings in which no game was won, one game, and so on. Games that it does not cover count as if
     /// each had its own opening.
@@ -22,7 +19,6 @@ pub struct MatchScore {
 }
 
 impl MatchScore {
-    /// Creates a score.
     pub fn new(wins: u32, losses: u32, openings: &[u32]) -> Self {
         Self {
             wins,
@@ -40,7 +36,6 @@ impl MatchScore {
         }
     }
 
-    /// Returns the number of games played.
     pub fn games(&self) -> u32 {
         self.wins.saturating_add(self.losses)
     }
@@ -151,7 +146,6 @@ impl std::ops::AddAssign<&Self> for MatchScore {
     }
 }
 
-/// Elo points per natural logarithm of the odds: 400 / ln 10.
 pub const ELO_PER_LOGIT: f64 = 400.0 / std::f64::consts::LN_10;
 
 #[cfg(test)]

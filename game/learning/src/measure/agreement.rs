@@ -21,13 +21,10 @@ use crate::{CpuNet, CpuPrecision};
 const POSITIONS_MAX: usize = 16;
 /// Large networks are compared on fewer positions, which together take about this many operations.
 const OPERATIONS: f64 = 4e8;
-/// The number of optimiser steps that are compared.
 const STEPS: usize = 20;
 
-/// The differences between a device and the reference.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Disagreement {
-    /// The number of positions compared.
     pub positions: usize,
     /// The largest logit difference, relative to the largest logit magnitude.
     pub logits: f64,
@@ -42,9 +39,6 @@ pub struct Disagreement {
 impl NetBenchmark {
     /// Compares the device with the reference. A GPU picks its kernels by size, so it gets the positions among others
     /// in a batch of `batch` and in those that jobs use, and repeated to fill `training_batch`.
-    ///
-    /// # Errors
-    /// The device fails.
     pub fn disagreement(
         &self,
         batch: usize,

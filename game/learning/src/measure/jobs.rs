@@ -25,17 +25,13 @@ use crate::train::{
     train_resumable,
 };
 
-/// The fewest games whose rows are trained on.
 const TRAINING_GAMES_MIN: usize = 16;
 /// The most games. They fill a block of rows on every board.
 const TRAINING_GAMES_MAX: usize = 1_024;
 
-/// End-to-end self-play throughput.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct SelfPlayRate {
-    /// The number of threads that play.
     pub threads: usize,
-    /// The number of games in play at a time.
     pub concurrent: usize,
     /// Decisions per second.
     pub decisions: f64,
@@ -43,11 +39,9 @@ pub struct SelfPlayRate {
     pub games: Option<f64>,
     /// The processor time of the whole process, divided by the time that passed.
     pub cores_used: f64,
-    /// The device's throughput and utilisation.
     pub evaluator: EvaluatorStats,
 }
 
-/// End-to-end training throughput.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct TrainingRate {
     /// Rows trained on per second.
@@ -57,10 +51,7 @@ pub struct TrainingRate {
 }
 
 impl NetBenchmark {
-    /// Lets the network play against itself. `processor_time` reads this process's.
-    ///
-    /// # Errors
-    /// The device fails.
+    /// Lets the network play against itself. `processor_time` returns the processor time of this process.
     pub fn self_play(
         &self,
         simulations: u32,
@@ -113,9 +104,6 @@ impl NetBenchmark {
     }
 
     /// Trains in batches of `batch` on a few games, which it writes into the folder `scratch`.
-    ///
-    /// # Errors
-    /// The device fails, or the games cannot be written.
     pub fn training(
         &self,
         batch: usize,

@@ -25,7 +25,6 @@ use crate::{CpuNet, CpuPrecision};
 /// The number of different positions in a batch.
 const POSITIONS: usize = 64;
 
-/// A benchmark fixture: a network, a device and sample positions.
 pub struct NetBenchmark {
     configuration: Configuration,
     shape: NetShape,
@@ -33,7 +32,6 @@ pub struct NetBenchmark {
     weights: Weights,
     backend: Backend,
     rows: Vec<TrainingRow>,
-    /// For each row, its legal actions.
     actions: Vec<Vec<u32>>,
 }
 
@@ -62,9 +60,6 @@ impl NetBenchmark {
     }
 
     /// Positions evaluated per second, `batch` at a time, one batch after the other.
-    ///
-    /// # Errors
-    /// The device fails.
     pub fn evaluations(&self, batch: usize, time: Duration) -> Result<f64, DeviceFault> {
         let (inputs, mut evaluate) = (self.inputs(batch), self.network(CpuPrecision::Int8)?);
         Ok(batch as f64 * per_second(time, || evaluate(&inputs, batch).map(drop))?)
@@ -100,9 +95,6 @@ impl NetBenchmark {
 
 /// Returns the FLOP/s of multiplying `side` by `side` matrices on the device, in its precision. The CPU uses one thread
 /// and the network's convolution kernel.
-///
-/// # Errors
-/// The device fails.
 pub fn matrix_product(backend: Backend, side: usize, time: Duration) -> Result<f64, DeviceFault> {
     /// The number of multiplications per read-back, to amortise launch and read overhead.
     const CHAIN: usize = 8;

@@ -14,7 +14,7 @@ pub struct PositionBatch {
     squares: Vec<PackedSquare>,
     globals: Vec<f32>,
     actions: Vec<u32>,
-    /// Where each position ends in the three vectors.
+    /// The end of each position in `squares`, `globals` and `actions`.
     ends: Vec<[usize; 3]>,
     players: Vec<usize>,
     /// Room for the position being encoded. The encoder changes squares one by one, which is slow in memory that a
@@ -83,7 +83,6 @@ impl PositionBatch {
     }
 }
 
-/// The evaluations of several positions, in order.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct NetEvaluations {
     logits: Vec<f32>,
@@ -92,7 +91,6 @@ pub struct NetEvaluations {
 }
 
 impl NetEvaluations {
-    /// Creates an empty list with room for the evaluations of `batch`.
     pub fn with_room_for(batch: &[PositionInput<'_>]) -> Self {
         Self {
             logits: Vec::with_capacity(batch.iter().map(|one| one.actions.len()).sum()),
@@ -100,14 +98,12 @@ impl NetEvaluations {
         }
     }
 
-    /// Appends an evaluation.
     #[inline]
     pub fn push(&mut self, NetEvaluation { logits, values }: NetEvaluation<'_>) {
         self.logits.extend_from_slice(logits);
         self.entries.push((self.logits.len(), values));
     }
 
-    /// Appends a part of `other`.
     pub(crate) fn extend_from(&mut self, other: &Self, range: Range<usize>) {
         let (before, start) = (self.logits.len(), other.start(range.start));
         (self.logits).extend_from_slice(&other.logits[start..other.start(range.end)]);
@@ -128,10 +124,6 @@ impl NetEvaluations {
         self.entries[..index].last().map_or(0, |entry| entry.0)
     }
 
-    /// Returns the evaluation of a position.
-    ///
-    /// # Panics
-    /// Panics if there is no such position.
     #[inline]
     pub fn at(&self, index: usize) -> NetEvaluation<'_> {
         let (end, values) = self.entries[index];
@@ -139,14 +131,12 @@ impl NetEvaluations {
         NetEvaluation { logits, values }
     }
 
-    /// Returns all evaluations.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = NetEvaluation<'_>> + Clone {
         (0..self.len()).map(|index| self.at(index))
     }
 }
 
 impl FromIterator<(Vec<f32>, [f32; SEATS])> for NetEvaluations {
-    /// Collects the logits and the values of each position.
     fn from_iter<I: IntoIterator<Item = (Vec<f32>, [f32; SEATS])>>(evaluations: I) -> Self {
         let mut all = Self::default();
         for (ref logits, values) in evaluations {

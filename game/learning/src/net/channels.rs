@@ -21,7 +21,6 @@ pub(crate) fn zeros<T: Clone + Default>(length: usize) -> AVec<T> {
     zeros
 }
 
-/// Rounds channels up to whole groups.
 pub(crate) fn padded(channels: usize) -> usize {
     channels.next_multiple_of(GROUP)
 }
@@ -32,7 +31,6 @@ pub(crate) fn larger(known: f32, other: f32) -> f32 {
     if known < other { other } else { known }
 }
 
-/// Applies ReLU.
 #[inline(always)]
 pub(crate) fn rectify(values: &mut [f32]) {
     for value in values {
@@ -40,7 +38,6 @@ pub(crate) fn rectify(values: &mut [f32]) {
     }
 }
 
-/// Adds `values` times `factor` to `sums`.
 #[inline(always)]
 pub(crate) fn add_scaled(sums: &mut Group, values: &Group, factor: f32) {
     // With a copy, the compiler need not prove that the two do not overlap.
@@ -114,7 +111,6 @@ pub(crate) fn grouped(values: &[f32], length: usize) -> AVec<Group> {
     aligned(parts.map(pad))
 }
 
-/// An affine layer.
 pub(crate) struct GroupedAffine {
     /// `[input][output group]`.
     weights: AVec<Group>,

@@ -19,7 +19,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::weights::{Layout, NetDims, NetShape, Weights};
 
-/// The maximum size of a weights or optimiser file.
 pub const WEIGHTS_BYTES_MAX: usize = 1 << 30;
 /// More than the names and shapes of the largest network's tensors take in a weights file.
 const HEADER_BYTES_MAX: usize = 1 << 20;
@@ -35,7 +34,6 @@ pub enum NetVersion {
 }
 
 impl NetVersion {
-    /// Returns the version of a network with these dimensions.
     pub fn of(dims: NetDims) -> Self {
         if dims.has_rays { Self::Two } else { Self::One }
     }
@@ -64,17 +62,13 @@ impl FromStr for NetVersion {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DataRange {
-    /// Segments in the window.
     pub segments: u64,
-    /// Games in the window.
     pub games: u64,
-    /// Rows in the window.
     pub rows: u64,
     /// The rows of all segments that the training was given. A cluster gives it only the window.
     pub rows_available: u64,
 }
 
-/// Describes a network: its origin, its sizes and the configuration it plays.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, remote = "Self")]
 pub struct Manifest {
@@ -84,13 +78,10 @@ pub struct Manifest {
     pub weights: BlobHash,
     /// The configuration it plays, such as `hex8_2p`.
     pub configuration: ConfigurationName,
-    /// Shape of the network.
     pub shape: NetShape,
     /// The sizes that follow from shape, board, encoder and codec.
     pub dims: NetDims,
-    /// Version of the action codec.
     pub codec: u16,
-    /// Version of the input encoder.
     pub encoder: u16,
     /// The model that training started from, or `None` if it started from random weights.
     pub parent: Option<BlobHash>,
@@ -126,110 +117,63 @@ impl<'de> Deserialize<'de> for Manifest {
     }
 }
 
-/// An error from reading or writing a checkpoint, such as a corrupt file or a file for another program version.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckpointError {
-    /// A file could not be read or written.
     #[error("cannot {act} {}: {reason}", path.display())]
     Io {
         /// `read` or `write`.
         act: &'static str,
-        /// The path of the file.
         path: PathBuf,
-        /// The error of the operating system.
         reason: std::io::Error,
     },
-    /// A file exceeds its size limit.
     #[error("{what} has {found} bytes, more than the {limit} allowed")]
     TooLarge {
         /// The kind of file, such as "the manifest".
         what: &'static str,
-        /// The file size in bytes.
         found: u64,
-        /// The maximum size in bytes.
         limit: usize,
     },
-    /// The manifest is not valid JSON of the expected form.
     #[error("the manifest cannot be read: {0}")]
     Manifest(#[from] JsonTextError),
-    /// The manifest's version is not known.
     #[error("manifest version {found} cannot be read: this build reads 1 and 2")]
-    Version {
-        /// The version found.
-        found: u16,
-    },
-    /// The hash of the weights does not match the manifest.
+    Version { found: u16 },
     #[error("the weights are {found}, the manifest is for {expected}")]
-    Hash {
-        /// The hash in the manifest.
-        expected: BlobHash,
-        /// The actual hash.
-        found: BlobHash,
-    },
+    Hash { expected: BlobHash, found: BlobHash },
     /// A weights file on disk does not match the hash in its manifest.
     #[error("{} is damaged or incomplete: its hash is {found}, and {expected} in its manifest", path.display())]
     Damaged {
-        /// The path of the weights file.
         path: PathBuf,
-        /// The hash in the manifest.
         expected: BlobHash,
-        /// The actual hash.
         found: BlobHash,
     },
-    /// The file is not in safetensors format.
     #[error("not a safetensors file: {0}")]
     Format(String),
-    /// A tensor of the architecture is missing.
     #[error("tensor `{0}` is missing")]
     MissingTensor(String),
-    /// A tensor does not belong to the architecture.
     #[error("tensor `{0}` is unknown to this architecture")]
     UnknownTensor(String),
-    /// A tensor has the wrong shape or element type.
     #[error("tensor `{name}` is {found}, expected {expected}")]
     Shape {
-        /// The name of the tensor.
         name: String,
-        /// The actual type and shape.
         found: String,
-        /// The type and shape that the architecture needs.
         expected: String,
     },
-    /// A tensor contains NaN or infinity.
     #[error("tensor `{0}` has a number that is not finite")]
     NotFinite(String),
-    /// A tensor contains a value outside its valid range.
     #[error("tensor `{name}` has {what}")]
-    Impossible {
-        /// The name of the tensor.
-        name: String,
-        /// Description of the fault.
-        what: &'static str,
-    },
+    Impossible { name: String, what: &'static str },
     /// The manifest was made for another configuration, codec or encoder.
     #[error("the network is for {found}, this is {expected}")]
-    Mismatch {
-        /// The value in the manifest.
-        found: String,
-        /// The value that was needed.
-        expected: String,
-    },
+    Mismatch { found: String, expected: String },
 }
 
-/// A network with its manifest.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Checkpoint {
-    /// The network's metadata.
     pub manifest: Manifest,
-    /// The network's parameters.
     pub weights: Weights,
 }
 
 impl Checkpoint {
-    /// Parses a checkpoint from the contents of its two files.
-    ///
-    /// # Errors
-    /// [`CheckpointError`] if either file is invalid or they do not match.
     pub fn from_bytes(manifest: &[u8], weights: &[u8]) -> Result<Self, CheckpointError> {
         Self::with_weights(parse_manifest(manifest)?, weights)
     }
@@ -247,10 +191,6 @@ impl Checkpoint {
         Ok(Self { manifest, weights })
     }
 
-    /// Reads a checkpoint from two files.
-    ///
-    /// # Errors
-    /// [`CheckpointError`] if either file is unreadable or invalid, or they do not match.
     pub fn read(manifest: &Path, weights: &Path) -> Result<Self, CheckpointError> {
         let manifest = parse_manifest(&read_manifest_bytes(manifest)?)?;
         check_dims(&manifest.dims)?;
@@ -284,9 +224,6 @@ impl Checkpoint {
     }
 
     /// Writes the weights and then the manifest, each atomically (temporary file, fsync, rename).
-    ///
-    /// # Errors
-    /// [`CheckpointError::Io`]. A partially written file never has the final name.
     pub fn write(&self, manifest: &Path, weights: &Path) -> Result<(), CheckpointError> {
         write_atomically(weights, &self.weights_bytes())?;
         write_atomically(manifest, &self.manifest_bytes())
@@ -294,9 +231,6 @@ impl Checkpoint {
 }
 
 /// Reads a manifest's file as UTF-8, without parsing it.
-///
-/// # Errors
-/// [`CheckpointError`] if the file is unreadable or too large for a manifest.
 pub fn read_manifest_bytes(path: &Path) -> Result<Vec<u8>, CheckpointError> {
     let stored = read_bounded(path, "the manifest", MANIFEST_BYTES_MAX)?;
     let mut text = Vec::new();
@@ -328,7 +262,6 @@ fn parse_manifest(bytes: &[u8]) -> Result<Manifest, CheckpointError> {
     Ok(manifest)
 }
 
-/// Rejects implausible network dimensions.
 fn check_dims(dims: &NetDims) -> Result<(), CheckpointError> {
     let sane = (1..=1024).contains(&dims.channels)
         && dims.blocks <= 128
@@ -356,9 +289,6 @@ pub fn weights_to_bytes(weights: &Weights) -> Vec<u8> {
 }
 
 /// Reads the weights for `layout`.
-///
-/// # Errors
-/// [`CheckpointError`] naming the first tensor that is missing, unknown, of another shape or not finite.
 pub fn weights_from_bytes(bytes: &[u8], layout: Layout) -> Result<Weights, CheckpointError> {
     let file = parse(bytes)?;
     let names = layout.tensors().iter().map(|tensor| tensor.name.as_str());
@@ -505,9 +435,6 @@ fn read_bounded(path: &Path, what: &'static str, limit: usize) -> Result<Vec<u8>
 }
 
 /// Writes a file under a temporary name, syncs and renames it.
-///
-/// # Errors
-/// [`CheckpointError::Io`].
 pub fn write_atomically(path: &Path, bytes: &[u8]) -> Result<(), CheckpointError> {
     let io = |reason| CheckpointError::Io {
         act: "write",

@@ -23,9 +23,6 @@ pub fn dims_of(shape: NetShape, configuration: Configuration) -> NetDims {
 }
 
 /// Checks that a checkpoint matches `configuration` and this build's codec, encoder and network dimensions.
-///
-/// # Errors
-/// [`CheckpointError::Mismatch`].
 pub fn check_compatible(
     checkpoint: &Checkpoint,
     configuration: Configuration,

@@ -41,7 +41,6 @@ struct CpuBlock {
     excite: GroupedAffine,
 }
 
-/// A network with packed weights and scratch buffers for CPU inference.
 pub struct CpuNet {
     layers: CpuLayers,
     buffers: Buffers,
@@ -62,7 +61,8 @@ struct CpuLayers {
     owner_out: CellHead,
 }
 
-/// The first three are `[cell of the padded grid][group]`. Cells off the board are never written and stay zero.
+/// `trunk`, `inner` and `branch` are `[cell of the padded grid][group]`. Cells off the board are never written and stay
+/// zero.
 struct Buffers {
     trunk: AVec<Group>,
     inner: AVec<Group>,
@@ -117,12 +117,10 @@ impl Packer<'_> {
 }
 
 impl CpuNet {
-    /// Packs `weights` for `frame`, in `f32`.
     pub fn new(weights: &Weights, frame: &Frame) -> Self {
         Self::with_precision(weights, frame, CpuPrecision::F32)
     }
 
-    /// Packs `weights` for `frame`.
     pub fn with_precision(weights: &Weights, frame: &Frame, precision: CpuPrecision) -> Self {
         let (dims, grid) = (weights.layout.dims, Grid::new(frame, 1));
         let groups = dims.channels.div_ceil(GROUP);

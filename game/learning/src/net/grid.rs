@@ -13,7 +13,6 @@ pub(crate) struct Grid {
 }
 
 impl Grid {
-    /// The grid of `frame` for chunks of `chunk` positions.
     pub(crate) fn new(frame: &Frame, chunk: usize) -> Self {
         let side = frame.side() + 2;
         Self {
@@ -23,7 +22,6 @@ impl Grid {
         }
     }
 
-    /// The frame without its border.
     pub(crate) fn frame(&self) -> &Frame {
         &self.frame
     }

@@ -6,20 +6,16 @@ use super::batch::{NetEvaluations, PositionBatch};
 use super::weights::SEATS;
 use crate::encode::PackedSquare;
 
-/// An encoded position.
 #[derive(Debug, Clone, Copy)]
 pub struct PositionInput<'a> {
     /// The input planes of each of the `side * side` squares.
     pub squares: &'a [PackedSquare],
-    /// The global (non-spatial) input features.
     pub globals: &'a [f32],
     /// Dense indices of the legal actions: `plane * cells + cell`, then the specials.
     pub actions: &'a [u32],
-    /// The number of players.
     pub players: usize,
 }
 
-/// A network's evaluation of a position.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct NetEvaluation<'a> {
     /// One logit per legal action, in their order.
@@ -28,7 +24,6 @@ pub struct NetEvaluation<'a> {
     pub values: [f32; SEATS],
 }
 
-/// A network that evaluates positions.
 pub trait Inference {
     /// One evaluation per position, in order.
     fn infer(&mut self, batch: &[PositionInput<'_>]) -> NetEvaluations;
@@ -47,7 +42,6 @@ pub(crate) fn softmax_present(logits: &[f32], players: usize) -> [f32; SEATS] {
     values
 }
 
-/// Replaces logits by their probabilities.
 pub(crate) fn softmax(logits: &mut [f32]) {
     let largest = logits.iter().copied().fold(f32::MIN, f32::max);
     for logit in &mut *logits {

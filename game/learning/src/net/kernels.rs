@@ -25,16 +25,13 @@ pub(crate) struct PackedConv {
 /// The last operation on the sums of a convolution, before they are stored.
 #[derive(Clone, Copy)]
 pub(crate) enum Finish {
-    /// Stores the sums unchanged.
     Plain,
-    /// Applies ReLU to the sums.
     Rectified,
     /// Adds the sums to the stored values.
     Added,
 }
 
 impl Finish {
-    /// Writes `sums` to `place`.
     #[inline(always)]
     pub(super) fn store<S: Simd>(self, simd: S, sums: &[S::f32s], place: &mut [S::f32s]) {
         for (place, &sum) in place.iter_mut().zip(sums) {
@@ -128,17 +125,14 @@ impl PackedConv {
         }
     }
 
-    /// Returns the offset of each used tap from the window's corner, in grid cells.
     pub(crate) fn offsets(&self) -> &[usize] {
         &self.offsets
     }
 
-    /// Returns the weights as `[group of outputs][tap][input]`.
     pub(crate) fn weights(&self) -> &[Group] {
         &self.weights
     }
 
-    /// Returns the number of input channels, including padding.
     pub(crate) fn inputs(&self) -> usize {
         self.inputs
     }
@@ -162,19 +156,16 @@ pub(crate) struct Windows<'a> {
 /// The output channels that a tile has for each cell.
 pub(crate) type Pair<S> = [<S as Simd>::f32s; 2];
 
-/// Cuts a group into [`Pair`]s.
 #[inline(always)]
 pub(crate) fn pairs<S: Simd>(group: &Group) -> &[Pair<S>] {
     S::as_simd_f32s(group).0.as_chunks().0
 }
 
-/// Like [`pairs`].
 #[inline(always)]
 pub(crate) fn pairs_mut<S: Simd>(group: &mut Group) -> &mut [Pair<S>] {
     S::as_mut_simd_f32s(group).0.as_chunks_mut().0
 }
 
-/// Adds `values` times `factor` to `sums`.
 #[inline(always)]
 pub(crate) fn multiply_add<S: Simd>(simd: S, factor: f32, values: Pair<S>, sums: &mut Pair<S>) {
     let factor = simd.splat_f32s(factor);
@@ -182,7 +173,6 @@ pub(crate) fn multiply_add<S: Simd>(simd: S, factor: f32, values: Pair<S>, sums:
     sums[1] = simd.mul_add_e_f32s(factor, values[1], sums[1]);
 }
 
-/// Convolves `input` into `output`.
 pub(crate) fn convolve(
     conv: &PackedConv,
     windows: &Windows<'_>,
@@ -316,7 +306,7 @@ mod tests {
         pub(super) static NARROWER: Cell<Option<pulp::x86::V3>> = const { Cell::new(None) };
     }
 
-    /// Other workers resume games and trainings.
+    /// A game or a training may be resumed by a worker with another processor.
     #[test]
     fn avx2_and_avx512_compute_the_same_bits() {
         if pulp::x86::V4::try_new().is_none() {

@@ -25,7 +25,6 @@ impl CellHead {
         }
     }
 
-    /// Returns the weights of one output.
     #[inline(always)]
     pub(crate) fn weights(&self, output: usize) -> &[Group] {
         &self.weights[output * self.groups..][..self.groups]
@@ -52,7 +51,6 @@ pub(crate) struct PolicyHead {
     pub codec: &'static Codec,
 }
 
-/// A policy's results for one position.
 #[derive(Default)]
 pub(crate) struct PolicyOutputs {
     /// One logit per legal action.

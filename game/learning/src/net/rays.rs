@@ -12,14 +12,12 @@ use super::channels::larger;
 use crate::encode::codec::{ActionPath, Codec};
 use crate::encode::frame::Frame;
 
-/// The number of scores of a cell.
 pub(crate) const RAY_SCORES: usize = 2;
 /// The index of the score for landing on a cell.
 pub(crate) const LANDING: usize = 0;
 /// The index of the score for passing a cell.
 pub(crate) const PASSING: usize = 1;
 
-/// The ray scores of one position.
 #[derive(Debug, Default)]
 pub(crate) struct RayScores {
     /// The network's outputs for each cell.

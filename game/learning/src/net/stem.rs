@@ -8,7 +8,6 @@ use super::grid::Grid;
 use super::weights::Weights;
 use crate::encode::{ON_BOARD, PLANES, PackedSquare};
 
-/// The stem's weights.
 pub(crate) struct SparseStem {
     /// For each tap, the cell that sees an input through it, as an offset from the corner of the input's window.
     targets: Vec<usize>,
@@ -20,7 +19,6 @@ pub(crate) struct SparseStem {
     empty: AVec<Group>,
 }
 
-/// The memory in which a [`SparseStem`] computes.
 pub(crate) struct StemBuffers {
     /// `[cell of the padded grid][group]`. Cells off the board collect numbers that nobody reads.
     sums: AVec<Group>,

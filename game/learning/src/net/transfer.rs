@@ -25,21 +25,16 @@ const GLOBALS_LAYERS: [&str; 4] = [
     "aux.soft_special",
 ];
 
-/// The reason that a transfer failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TransferError {
-    /// The network's configuration is unknown to this build.
     #[error("{0}")]
     Configuration(#[from] UnknownConfiguration),
-    /// The network was made for another codec or encoder.
     #[error("{0}")]
     Checkpoint(#[from] CheckpointError),
     /// One board has square cells and the other has hexagons.
     #[error("a network for {from} cannot play {to}: both boards must be square, or both hexagonal")]
     OtherBoard {
-        /// The configuration that the network plays.
         from: Configuration,
-        /// The requested configuration.
         to: Configuration,
     },
 }
@@ -60,9 +55,6 @@ pub fn teachers(configuration: Configuration) -> impl Iterator<Item = Configurat
 
 /// Adapts `parent` to the configuration `to`, without training. The result inherits the parent's step and row counts,
 /// and has an empty data range and no metrics. A network that already plays `to` is returned as it is.
-///
-/// # Errors
-/// [`TransferError`].
 pub fn transfer(
     parent: &Checkpoint,
     to: Configuration,

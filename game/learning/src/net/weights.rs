@@ -11,27 +11,19 @@ use serde::{Deserialize, Serialize};
 
 use super::rays::RAY_SCORES;
 
-/// The maximum number of players that a network supports.
 pub const SEATS: usize = 4;
-/// Width of the hidden layer of the value head.
 pub const VALUE_HIDDEN: usize = 64;
 /// The number of classes of the owner head: unowned, then the players relative to the decider.
 pub const OWNER_CLASSES: usize = 1 + SEATS;
 /// The number of scores predicted per seat: eliminated rings and territory, each divided by its victory threshold.
 pub const SCORES_PER_SEAT: usize = 2;
 
-/// The dimensions that determine the shapes of all parameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetDims {
-    /// The number of trunk channels.
     pub channels: usize,
-    /// The number of residual blocks.
     pub blocks: usize,
-    /// The number of input planes.
     pub planes: usize,
-    /// The number of global input features.
     pub globals: usize,
-    /// The number of policy output planes.
     pub action_planes: usize,
     /// The number of actions without a cell.
     pub specials: usize,
@@ -52,16 +44,16 @@ impl NetDims {
     }
 }
 
-/// The initial distribution of a parameter.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Init {
-    /// All zeros, used for biases.
     Zero,
     /// Normal with deviation `gain * sqrt(2 / fan_in)`.
-    Normal { fan_in: usize, gain: f32 },
+    Normal {
+        fan_in: usize,
+        gain: f32,
+    },
 }
 
-/// Describes one parameter tensor and its range in the flat vector.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TensorSpec {
     /// Its name in checkpoints, such as `block.0.conv1.weight`.
@@ -81,14 +73,12 @@ pub struct TensorSpec {
 /// linear layers `[in, out]`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Layout {
-    /// The dimensions that all sizes follow from.
     pub dims: NetDims,
     tensors: Vec<TensorSpec>,
     len: usize,
 }
 
 impl Layout {
-    /// The layout for `dims`.
     pub fn new(dims: NetDims) -> Self {
         let mut layout = Self {
             dims,
@@ -100,12 +90,10 @@ impl Layout {
         layout
     }
 
-    /// The tensors, in order.
     pub fn tensors(&self) -> &[TensorSpec] {
         &self.tensors
     }
 
-    /// Returns the total number of parameter values.
     pub fn len(&self) -> usize {
         self.len
     }
@@ -115,7 +103,6 @@ impl Layout {
         self.len == 0
     }
 
-    /// The tensor called `name`.
     pub fn get(&self, name: &str) -> Option<&TensorSpec> {
         self.tensors.iter().find(|tensor| tensor.name == name)
     }
@@ -222,12 +209,9 @@ impl Layout {
     }
 }
 
-/// A network's parameters.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Weights {
-    /// The names, shapes and ranges of the tensors.
     pub layout: Layout,
-    /// All values, as [`Layout`] orders them.
     pub values: Vec<f32>,
 }
 
@@ -249,10 +233,7 @@ impl Weights {
         Self { layout, values }
     }
 
-    /// The values of the tensor called `name`.
-    ///
-    /// # Panics
-    /// Panics if the layout has no such tensor: callers name tensors of the architecture only.
+    /// Panics if the layout has no such tensor, because callers name only tensors of the architecture.
     pub fn tensor(&self, name: &str) -> &[f32] {
         let found = self.layout.get(name);
         assert!(found.is_some(), "no parameter is called {name}");
@@ -283,7 +264,6 @@ mod tests {
         }
     }
 
-    /// The parameter counts, in millions, are close to the documented values.
     #[test]
     fn parameter_counts_match_documented_sizes() {
         let millions = NetShape::ALL.map(|shape| Layout::new(dims(shape)).len() as f64 / 1e6);

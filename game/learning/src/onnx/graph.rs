@@ -52,7 +52,6 @@ impl GraphProto {
         self.apply("Reshape", &[value, &shape])
     }
 
-    /// Selects `indices` along `axis`.
     pub fn gather(
         &mut self,
         value: &str,

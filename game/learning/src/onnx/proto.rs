@@ -9,7 +9,6 @@ pub const INT64: i32 = 7;
 pub const INT: i32 = 2;
 pub const INTS: i32 = 7;
 
-/// The whole file.
 #[derive(Clone, PartialEq, Message)]
 pub struct ModelProto {
     #[prost(int64, tag = "1")]
@@ -24,14 +23,12 @@ pub struct ModelProto {
     pub metadata_props: Vec<PropertyProto>,
 }
 
-/// A version of the standard operators.
 #[derive(Clone, PartialEq, Message)]
 pub struct OperatorSetProto {
     #[prost(int64, tag = "2")]
     pub version: i64,
 }
 
-/// An item of metadata.
 #[derive(Clone, PartialEq, Message)]
 pub struct PropertyProto {
     #[prost(string, tag = "1")]
@@ -55,7 +52,6 @@ pub struct GraphProto {
     pub output: Vec<ValueInfoProto>,
 }
 
-/// One operation.
 #[derive(Clone, PartialEq, Message)]
 pub struct NodeProto {
     #[prost(string, repeated, tag = "1")]
@@ -68,7 +64,6 @@ pub struct NodeProto {
     pub attribute: Vec<AttributeProto>,
 }
 
-/// A parameter of an operation.
 #[derive(Clone, PartialEq, Message)]
 pub struct AttributeProto {
     #[prost(string, tag = "1")]
@@ -94,7 +89,6 @@ pub struct TensorProto {
     pub raw_data: Vec<u8>,
 }
 
-/// An input or output of the graph.
 #[derive(Clone, PartialEq, Message)]
 pub struct ValueInfoProto {
     #[prost(string, tag = "1")]
@@ -110,7 +104,6 @@ pub struct TypeProto {
     pub tensor: TensorTypeProto,
 }
 
-/// The element type and shape of a tensor.
 #[derive(Clone, PartialEq, Message)]
 pub struct TensorTypeProto {
     #[prost(int32, tag = "1")]
@@ -119,7 +112,6 @@ pub struct TensorTypeProto {
     pub shape: ShapeProto,
 }
 
-/// The dimensions of a tensor.
 #[derive(Clone, PartialEq, Message)]
 pub struct ShapeProto {
     #[prost(message, repeated, tag = "1")]

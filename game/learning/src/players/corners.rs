@@ -14,7 +14,6 @@ pub(super) struct CornerWall {
 }
 
 impl CornerWall {
-    /// Returns a wall for each corner of `board`.
     pub(super) fn all(board: Board) -> &'static [Self] {
         &WALLS[board as usize]
     }

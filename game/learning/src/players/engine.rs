@@ -7,17 +7,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::decision::{Choice, Decision};
 
-/// The engine or engines of a player.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Play {
-    /// Every decision uses the same search.
     Search(SearchSettings),
     /// Each decision uses a randomly drawn engine with its default settings.
     Mix {
-        /// The engines and their shares.
         engines: EngineMix,
-        /// The simulations per decision, for engines that search.
         simulations: u32,
     },
 }
@@ -48,7 +44,6 @@ impl From<Engine> for Play {
 }
 
 impl Play {
-    /// Simulations per decision of engines that search.
     pub fn simulations(&self) -> u32 {
         match self {
             Self::Search(search) => search.simulations,
@@ -57,10 +52,7 @@ impl Play {
     }
 
     /// Returns a choice, or the settings of the search to run. Uses `rng` only for a mix of several engines and for the
-    /// engines without a network.
-    ///
-    /// # Panics
-    /// Panics if the game is over.
+    /// engines without a network. The game must not be over.
     pub fn turn(&self, decision: &Decision, rng: &mut impl Rng) -> Turn {
         let (engines, simulations) = match self {
             Self::Search(search) => return Turn::Search(*search),

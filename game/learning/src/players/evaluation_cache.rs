@@ -24,13 +24,11 @@ struct CacheGeneration {
 }
 
 impl EvaluationCache {
-    /// Returns the evaluation that was stored under `key`.
     pub(crate) fn get(&self, key: u64) -> Option<NetEvaluation<'_>> {
         let mut generations = [&self.young, &self.old].into_iter();
         generations.find_map(|kept| Some(kept.evaluations.at(*kept.places.get(&key)?)))
     }
 
-    /// Stores an evaluation.
     pub(crate) fn insert(&mut self, key: u64, evaluation: NetEvaluation<'_>) {
         if self.young.places.len() >= GENERATION_POSITIONS {
             std::mem::swap(&mut self.young, &mut self.old);

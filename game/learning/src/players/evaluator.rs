@@ -18,14 +18,10 @@ use crate::net::cpu::CpuPrecision;
 use crate::net::infer::{Inference, NetEvaluation};
 use crate::net::weights::{SEATS, Weights};
 
-/// Counters of an evaluator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct EvaluatorCounts {
-    /// The number of positions evaluated by the network.
     pub evaluations: u64,
-    /// The number of batches sent to the network.
     pub batches: u64,
-    /// The number of positions answered from the cache.
     pub cache_hits: u64,
 }
 
@@ -50,7 +46,6 @@ pub trait CountingEvaluator: Evaluator<Decision> {
     /// Adds a leaf to the next batch. The caller must [`flush`](Self::flush) before it uses the evaluator otherwise.
     fn queue(&mut self, leaf: Leaf<'_, Decision>);
 
-    /// Evaluates the queued leaves.
     fn flush(&mut self) -> BatchAnswers;
 
     /// Counters since the evaluator was made.
@@ -73,7 +68,6 @@ enum AnswerPlace {
     Computed(usize),
 }
 
-/// A network that plays one configuration.
 pub struct NetEvaluator {
     inference: Box<dyn Inference>,
     counts: EvaluatorCounts,
@@ -84,7 +78,6 @@ pub struct NetEvaluator {
 }
 
 impl NetEvaluator {
-    /// Loads `weights` for `configuration`.
     pub fn new(weights: &Weights, configuration: Configuration, backend: Backend) -> Self {
         Self::with_inference(load_network(
             weights,
@@ -104,7 +97,6 @@ impl NetEvaluator {
         ))
     }
 
-    /// Creates an evaluator from any [`Inference`] implementation.
     pub fn with_inference(inference: Box<dyn Inference>) -> Self {
         Self {
             inference,
@@ -115,10 +107,7 @@ impl NetEvaluator {
         }
     }
 
-    /// Loads a checkpoint.
-    ///
-    /// # Errors
-    /// [`CheckpointError::Mismatch`] when it was made for another configuration, codec or encoder.
+    /// Fails if the checkpoint was made for another configuration, codec or encoder.
     pub fn from_checkpoint(
         checkpoint: &Checkpoint,
         configuration: Configuration,
@@ -157,7 +146,6 @@ impl Evaluator<Decision> for NetEvaluator {
     }
 }
 
-/// Evaluates `leaves` as one batch.
 pub(super) fn evaluate_at_once(
     evaluator: &mut impl CountingEvaluator,
     leaves: &[Leaf<'_, Decision>],
@@ -206,7 +194,6 @@ impl CountingEvaluator for NetEvaluator {
     }
 }
 
-/// Where the decider sits among the players.
 #[derive(Clone, Copy)]
 struct DeciderSeat {
     decider: usize,

@@ -11,11 +11,10 @@ use riftmesh_rules::Board;
 const THREADS_MIN: usize = 3;
 /// A further thread is started only for this many games.
 const GAMES_PER_THREAD_MIN: usize = 8;
-/// The capacity of the event channel.
 const EVENTS_MAX: usize = 64;
 
-/// Returns the number of threads, and the games on each, with which `games` are played at once. Fewer are if their
-/// trees would take too much memory. Zero `cores` means all of this machine's.
+/// Returns the number of threads, and the games on each, with which `games` are played at once. Each thread gets fewer
+/// games if their trees would take too much memory. Zero `cores` means all of this machine's.
 pub(crate) fn spread(games: usize, cores: usize, board: Board, simulations: u32) -> (usize, usize) {
     /// A tree on the largest board takes about 40 kB per simulation, so 16 threads stay below 6 GB.
     const TREE_CELLS_PER_THREAD: usize = 8_192 * 469;

@@ -18,7 +18,6 @@ const LOG_ODDS_MAX: f64 = 6.0;
 pub struct HeuristicEvaluator {
     evaluate: fn(&Leaf<'_, Decision>) -> Evaluation,
     counts: EvaluatorCounts,
-    /// The evaluations of the queued leaves.
     answers: Vec<Evaluation>,
 }
 

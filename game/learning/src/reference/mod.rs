@@ -22,7 +22,6 @@ use crate::net::weights::{Layout, SCORES_PER_SEAT, SEATS, Weights};
 use crate::step::loss::{LossWeights, softened};
 use crate::step::rows::TrainingRow;
 
-/// A loss and its directional derivative.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct LossDerivative {
     /// The mean over the rows of the weighted sum of all heads' losses.
@@ -31,14 +30,12 @@ pub struct LossDerivative {
     pub derivative: f64,
 }
 
-/// The reference implementation of the network.
 pub struct ReferenceNet {
     weights: Weights,
     frame: Frame,
 }
 
 impl ReferenceNet {
-    /// Creates a network with `weights` for `frame`.
     pub fn new(weights: &Weights, frame: &Frame) -> Self {
         Self {
             weights: weights.clone(),
@@ -126,7 +123,6 @@ struct Heads<T> {
     scores: Vec<T>,
 }
 
-/// Logits of all actions.
 struct ActionLogits<T> {
     /// `[cell][action plane]`.
     cells: Vec<Vec<T>>,
@@ -186,7 +182,7 @@ impl<'a, T: Number> GenericNet<'a, T> {
         ])
     }
 
-    /// Computes all heads. `planes` is `[plane][square]`; activations are `[cell][channel]`.
+    /// Computes all heads. Activations are `[cell][channel]`.
     fn heads(&self, squares: &[PackedSquare], globals: &[f32]) -> Heads<T> {
         let number = |value: &f32| T::constant((*value).into());
         let of_cell = |square: &u16| -> Vec<T> {
@@ -254,7 +250,6 @@ impl<'a, T: Number> GenericNet<'a, T> {
         logits
     }
 
-    /// A residual block with squeeze and excitation.
     fn block(&self, number: usize, input: &[Vec<T>]) -> Vec<Vec<T>> {
         let name = |layer: &str| format!("block.{number}.{layer}");
         let inner = self.convolution(&name("conv1"), input);

@@ -141,7 +141,6 @@ pub(super) fn sigmoid<T: Number>(logit: T) -> T {
     one / (one + (T::constant(0.0) - logit).exp())
 }
 
-/// The mean of each channel over the cells.
 pub(super) fn mean<T: Number>(cells: &[Vec<T>]) -> Vec<T> {
     let count = T::constant(cells.len() as f64);
     let channels = 0..cells[0].len();
@@ -149,7 +148,6 @@ pub(super) fn mean<T: Number>(cells: &[Vec<T>]) -> Vec<T> {
     channels.map(mean).collect()
 }
 
-/// Returns the maximum of each channel over the cells.
 pub(super) fn largest<T: Number>(cells: &[Vec<T>]) -> Vec<T> {
     let larger = |a: T, b: T| if b.value() > a.value() { b } else { a };
     let of_channel = |channel: usize| {
@@ -186,7 +184,6 @@ pub(super) fn class<T: Number>(logits: &[T], class: u8) -> T {
 mod tests {
     use super::*;
 
-    /// Compares with known analytic derivatives.
     #[test]
     fn dual_numbers_differentiate() {
         let x = Dual {

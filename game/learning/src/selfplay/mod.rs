@@ -27,11 +27,9 @@ use crate::players::evaluator::{BatchAnswers, CountingEvaluator, EvaluatorCounts
 use crate::players::game_threads;
 use crate::selfplay::running_game::{RunningGame, play_batch};
 
-/// Settings of self-play.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct SelfPlaySettings {
-    /// Games to play.
     pub games: u64,
     /// The number of games played concurrently on each thread.
     pub concurrent: usize,
@@ -94,20 +92,15 @@ fn leaves_per_game(play: Play) -> usize {
 /// Everything that determines the games of a self-play job.
 #[derive(Debug, Clone)]
 pub struct SelfPlayJob {
-    /// Board and number of players.
     pub configuration: Configuration,
-    /// The job the games belong to.
     pub job: JobId,
-    /// Seed of the job.
     pub seed: Seed,
     /// The model that plays, or `None` for an untrained network or the count of material.
     pub model: Option<BlobHash>,
-    /// The number of games and their search settings.
     pub settings: SelfPlaySettings,
 }
 
 impl SelfPlayJob {
-    /// Returns the header for the job's segment.
     pub fn header(&self) -> SegmentHeader {
         SegmentHeader {
             rules: RULES_VERSION,
@@ -123,26 +116,19 @@ impl SelfPlayJob {
     }
 }
 
-/// The cumulative counters of a running job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SelfPlayProgress {
-    /// The number of finished games.
     pub games: u64,
-    /// Games to play.
     pub games_planned: u64,
     /// Decisions made, those of unfinished games included.
     pub decisions: u64,
     /// Training rows in finished games.
     pub rows: u64,
-    /// Counters of the evaluator.
     pub evaluator: EvaluatorCounts,
 }
 
 /// Plays the job's games and hands each to `finished` when it is over. Stops early, dropping unfinished games, when
 /// `stop` is set. `progress` is called after every batch.
-///
-/// # Errors
-/// Passes on the error of `finished`.
 pub fn play(
     job: &SelfPlayJob,
     evaluator: &mut dyn CountingEvaluator,
@@ -155,9 +141,6 @@ pub fn play(
 
 /// Like [`play`], but resumes after the games that an earlier attempt finished. These are counted and passed to
 /// `finished` first. Games with a duplicate or out-of-range number are ignored.
-///
-/// # Errors
-/// Returns any error from `finished`.
 pub fn play_remaining(
     job: &SelfPlayJob,
     earlier: Vec<GameRecord>,
@@ -182,9 +165,6 @@ pub fn play_remaining(
 
 /// Like [`play_remaining`], but on threads that each have their own evaluator, and take the next game when they have
 /// room. The games are the same as on one thread, and are passed to `finished` in order of completion.
-///
-/// # Errors
-/// Returns any error from `finished`.
 pub fn play_on_threads<E: CountingEvaluator>(
     job: &SelfPlayJob,
     earlier: Vec<GameRecord>,
@@ -211,9 +191,7 @@ pub fn play_on_threads<E: CountingEvaluator>(
     tally.result()
 }
 
-/// An event from a self-play thread.
 enum PlayEvent {
-    /// A game is over.
     Game(GameRecord),
     /// A batch was evaluated.
     Batch {

@@ -186,7 +186,6 @@ impl RunningGame {
         self.choose(outcome.actions[index], record);
     }
 
-    /// Plays `choice` and stores its `record`.
     fn choose(&mut self, choice: Choice, record: DecisionRecord) {
         let codec = Codec::of(self.decision.position().configuration().board());
         let chosen = codec.encode(&self.decision, choice);

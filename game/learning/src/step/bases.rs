@@ -46,7 +46,6 @@ pub(super) fn flushed(value: f32) -> f32 {
     if value.abs() < 1e-24 { 0.0 } else { value }
 }
 
-/// Two square matrices of one axis.
 struct Axis<'a> {
     size: usize,
     /// Its columns are the vectors of the basis.
@@ -55,7 +54,6 @@ struct Axis<'a> {
     covariance: &'a mut [f32],
 }
 
-/// The bases of one tensor.
 pub(super) struct TensorBases<'a>(Vec<Axis<'a>>);
 
 impl<'a> TensorBases<'a> {

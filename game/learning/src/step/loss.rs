@@ -8,15 +8,10 @@ use crate::games::record::PROBABILITY_MIN;
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LossWeights {
-    /// The weight of the value.
     pub value: f32,
-    /// The weight of the head that predicts each cell's final owner.
     pub owner: f32,
-    /// The weight of the head that predicts the final ranks.
     pub rank: f32,
-    /// The weight of the head that predicts eliminated rings and territory.
     pub scores: f32,
-    /// The weight of the softened policy head.
     pub soft: f32,
 }
 
@@ -41,26 +36,20 @@ impl LossWeights {
     }
 }
 
-/// Temperature of the softened policy.
 pub(crate) const SOFT_TEMPERATURE: f32 = 4.0;
 
-/// The number of heads with a loss in [`HeadLosses`].
 pub const HEADS: usize = 6;
 
-/// Mean losses over rows, in nats (scores: mean squared error).
+/// Mean losses over rows. They are cross-entropies in nats, except for `scores`, which is a mean squared error.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 pub struct HeadLosses {
-    /// Cross-entropy of the policy.
     pub policy: f32,
-    /// Cross-entropy of the value.
     pub value: f32,
     /// Cross-entropy per cell of the owner.
     pub owner: f32,
     /// Cross-entropy per player of the rank.
     pub rank: f32,
-    /// Mean squared error of the scores.
     pub scores: f32,
-    /// Cross-entropy of the softened policy.
     pub soft: f32,
     /// The entropy of the policy targets, which is the lower bound of the policy loss.
     pub policy_entropy: f32,
@@ -77,7 +66,6 @@ impl HeadLosses {
             + weights.soft * self.soft
     }
 
-    /// Returns every field with its name.
     pub fn named(&self) -> [(&'static str, f32); HEADS + 1] {
         let Self {
             policy,

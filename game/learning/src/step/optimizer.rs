@@ -14,7 +14,6 @@ use crate::net::weights::{Layout, NetShape, TensorSpec, Weights};
 pub(crate) const BETA_1: f32 = 0.9;
 /// The decay of Adam's moving average of the squared gradients.
 pub(crate) const BETA_2: f32 = 0.99;
-/// Keeps Adam from dividing by zero.
 pub(crate) const EPSILON: f32 = 1e-8;
 /// Whatever the gradients, Adam's squared first moment is at most this many times its second. That bounds its steps.
 const MOMENT_RATIO_MAX: f32 =
@@ -34,7 +33,6 @@ pub(crate) struct StepFactors {
     pub keep: f32,
 }
 
-/// Settings of the optimiser.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct OptimizerSettings {
@@ -121,12 +119,10 @@ pub struct OptimizerState {
     pub second_moment: Vec<f32>,
     /// A basis and a covariance for each axis of each weight tensor, or nothing for the standard basis.
     pub bases: Vec<f32>,
-    /// The number of steps taken.
     pub steps: u64,
 }
 
 impl OptimizerState {
-    /// The state before the first step from `weights`.
     pub fn fresh(weights: &Weights) -> Self {
         Self {
             live: weights.values.clone(),
@@ -137,10 +133,8 @@ impl OptimizerState {
         }
     }
 
-    /// Takes one optimiser step and updates the moving `average`. Returns the gradient's norm before clipping.
-    ///
-    /// # Panics
-    /// Panics if the lengths differ.
+    /// Takes one optimiser step and updates the moving `average`. Returns the gradient's norm before clipping. Panics
+    /// if the lengths differ.
     pub fn step(
         &mut self,
         settings: &OptimizerSettings,
@@ -214,7 +208,6 @@ impl OptimizerState {
     }
 }
 
-/// One tensor's part of an [`OptimizerState`].
 struct TensorState<'a> {
     spec: &'a TensorSpec,
     live: &'a mut [f32],
@@ -289,7 +282,6 @@ mod tests {
         Weights::fresh(dims, Seed(3))
     }
 
-    /// When minimising the squared distance to 1, the parameters and their averages converge to 1.
     #[test]
     fn descends_to_the_minimum() {
         let mut weights = small();
@@ -400,7 +392,6 @@ mod tests {
         }
     }
 
-    /// With a zero gradient, only weight decay changes the parameters.
     #[test]
     fn decays_weights_and_not_biases() {
         let mut weights = small();

@@ -38,10 +38,6 @@ pub(crate) fn flat_views<'a>(
     (tensors.iter()).map(|(name, part)| ((*name).to_owned(), view(vec![part.len() / 4], part)))
 }
 
-/// Parses the optimiser state of a network with this `layout`.
-///
-/// # Errors
-/// [`CheckpointError`] if the file is invalid or does not belong to `model`.
 pub fn optimizer_from_bytes(
     bytes: &[u8],
     layout: &Layout,

@@ -18,7 +18,6 @@ use crate::net::weights::{SCORES_PER_SEAT, SEATS};
 pub struct TrainingRow {
     /// The input planes of each of the `side * side` squares.
     pub squares: Vec<PackedSquare>,
-    /// The global input features, `[GLOBALS]`.
     pub globals: Vec<f32>,
     /// Every legal action's dense index with its probability in the target.
     pub policy: Vec<(u32, f32)>,
@@ -30,7 +29,6 @@ pub struct TrainingRow {
     pub rank: [u8; SEATS],
     /// Final eliminated rings and territory, divided by their victory thresholds.
     pub scores: [[f32; SCORES_PER_SEAT]; SEATS],
-    /// The number of players.
     pub players: usize,
 }
 

@@ -16,7 +16,8 @@ use crate::games::values::mixed;
 pub struct ValueTarget {
     /// The share of the return, from 0 to 1. The rest is the winner, which carries a lead through a long game.
     pub search_share: f64,
-    /// Each search counts this much of the one before it, from 0 to 1. With 0, only the row's own search counts.
+    /// The factor, from 0 to 1, by which a search counts less than the one before it. With 0, only the row's own search
+    /// counts.
     pub lambda: f64,
 }
 
@@ -30,7 +31,6 @@ impl Default for ValueTarget {
 }
 
 impl ValueTarget {
-    /// The winner alone.
     pub const WINNER: Self = Self {
         search_share: 0.0,
         lambda: 0.0,

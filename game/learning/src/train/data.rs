@@ -40,7 +40,6 @@ pub(super) struct Data {
     pub gate: GameValidationReport,
 }
 
-/// Validated games, split into training and validation sets.
 pub(super) struct GameSample {
     pub training: Arc<[WindowGame]>,
     pub validation: Arc<[WindowGame]>,
@@ -173,7 +172,6 @@ fn index(job: &TrainJob, gate: &mut GameValidator) -> Result<Vec<SegmentIndex>, 
     Ok(intact)
 }
 
-/// A game with the result of replaying it.
 type CheckedGame = (GameRecord, Result<GameOutline, GameDefect>);
 
 /// Returns a function that says of one game after another whether it is in the sample with this `number`. Each game has

@@ -38,17 +38,13 @@ pub use growth::trained_dims;
 use run::Run;
 pub use stream::{RowStream, RowStreamSettings};
 
-/// Settings of a training run.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct TrainSettings {
     /// Rows per step.
     pub batch: usize,
-    /// The maximum number of steps.
     pub steps_max: u64,
-    /// The optimiser settings; see [`OptimizerSettings::of`].
     pub optimizer: OptimizerSettings,
-    /// The loss weights of the heads.
     pub loss: LossWeights,
     /// The value target of the training rows. Validation always uses the winner alone.
     pub value_target: ValueTarget,
@@ -59,7 +55,6 @@ pub struct TrainSettings {
     pub sample_bytes_max: u64,
     /// The fraction of games held out for validation.
     pub validation_share: f64,
-    /// The maximum number of validation rows.
     pub validation_rows_max: usize,
     /// The number of steps between validations, in a run long enough to stop early. Every run validates at its end.
     pub validate_every: u64,
@@ -112,7 +107,6 @@ impl TrainSettings {
 /// Everything that determines a training run.
 #[derive(Debug, Clone)]
 pub struct TrainJob {
-    /// Board and number of players.
     pub configuration: Configuration,
     /// Shape of the network. A parent may have a smaller one.
     pub shape: NetShape,
@@ -126,31 +120,23 @@ pub struct TrainJob {
     pub optimizer: Option<OptimizerState>,
     /// The seed for the initial weights and the row order.
     pub seed: Seed,
-    /// The hyperparameters.
     pub settings: TrainSettings,
-    /// Source revision, for the manifest.
     pub revision: String,
 }
 
-/// Progress of a run.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct TrainProgress {
-    /// Steps taken in this run.
     pub steps: u64,
-    /// Steps this run will take.
     pub steps_planned: u64,
     /// Mean losses since the last report.
     pub losses: HeadLosses,
 }
 
-/// The outcome of a run.
 #[derive(Debug)]
 pub struct TrainOutcome {
     /// The averaged network with its manifest.
     pub checkpoint: Checkpoint,
-    /// The optimiser's state after the last step.
     pub optimizer: OptimizerState,
-    /// Steps of this run.
     pub steps: u64,
     /// Losses of the averaged network on the validation games, none if there were none.
     pub validation: Option<HeadLosses>,
@@ -171,10 +157,8 @@ impl TrainOutcome {
     }
 }
 
-/// The reason that a training run failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TrainError {
-    /// The parent does not fit the job.
     #[error("the parent cannot be trained on: {0}")]
     Parent(#[from] CheckpointError),
     /// The parent has this shape, and the job a smaller one.
@@ -188,7 +172,6 @@ pub enum TrainError {
     /// The segments contain no valid training rows.
     #[error("none of {segments} segments has a valid training row; refused: {rejected:?}")]
     NoRows {
-        /// The number of input segments.
         segments: usize,
         /// The number of rejected games and segments, by reason.
         rejected: BTreeMap<GameDefect, u64>,
@@ -207,28 +190,21 @@ pub enum TrainError {
     Threads(#[from] rayon::ThreadPoolBuildError),
 }
 
-/// The instruction that a [`TrainObserver`] gives before each step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TrainControl {
-    /// Take the step.
     Continue,
     /// Pass the current state to [`TrainObserver::save`], then take the step.
     Save,
-    /// Stop the run.
     Stop,
 }
 
-/// Observes a training run and can save or stop it between steps.
 pub trait TrainObserver {
-    /// Called periodically with the run's progress.
     fn progress(&mut self, progress: TrainProgress);
-    /// Called before every step to decide whether to continue, save or stop.
     fn control(&mut self) -> TrainControl;
     /// Receives the state from which another attempt of the same job can resume.
     fn save(&mut self, pause: TrainResumeState);
 }
 
-/// Adapts a progress callback and a stop flag to [`TrainObserver`].
 struct CallbackObserver<'a> {
     progress: &'a mut dyn FnMut(TrainProgress),
     stop: &'a AtomicBool,
@@ -251,9 +227,6 @@ impl TrainObserver for CallbackObserver<'_> {
 }
 
 /// Trains until the step limit is reached, the validation loss rises, or `stop` is set. Writes no files.
-///
-/// # Errors
-/// [`TrainError`].
 pub fn train(
     job: &TrainJob,
     backend: Backend,
@@ -265,9 +238,6 @@ pub fn train(
 
 /// Like [`train`], but controlled by `observer` and resumed from `pause` if given. On the CPU the outcome is identical
 /// to an uninterrupted run.
-///
-/// # Errors
-/// [`TrainError`].
 pub fn train_resumable(
     job: &TrainJob,
     pause: Option<TrainResumeState>,

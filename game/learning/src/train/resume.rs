@@ -23,7 +23,6 @@ const NOTES: &str = "notes";
 /// The size limit of the metadata, which holds only a few counters and recent losses.
 const NOTES_BYTES_MAX: usize = 64 << 10;
 
-/// The saved state of a training run between two steps.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TrainResumeState {
     /// The averaged parameters.
@@ -37,13 +36,9 @@ pub struct TrainResumeState {
 /// The metadata of a saved run. The fields up to `first_step` must match the run that resumes it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ResumeMetadata {
-    /// Seed of the job.
     pub seed: Seed,
-    /// The model that the run started from.
     pub parent: Option<BlobHash>,
-    /// The size of the training window.
     pub data: DataRange,
-    /// Rows in one step.
     pub batch: u64,
     /// Steps of the optimiser before this run.
     pub first_step: u64,
@@ -60,12 +55,10 @@ pub(crate) struct ResumeMetadata {
 }
 
 impl TrainResumeState {
-    /// Steps that the run has taken.
     pub fn steps(&self) -> u64 {
         self.notes.steps.saturating_sub(self.notes.first_step)
     }
 
-    /// Serialises the state as a safetensors file.
     pub fn to_bytes(&self) -> Vec<u8> {
         self.to_bytes_of(VERSION)
     }
@@ -78,10 +71,8 @@ impl TrainResumeState {
         serialize(flat_views(&tensors).chain([(NOTES.to_owned(), u8_view(&notes))]))
     }
 
-    /// Parses the output of [`TrainResumeState::to_bytes`] for a network with this `layout`.
-    ///
-    /// # Errors
-    /// [`CheckpointError`] if the file is invalid. The run must then start from the beginning.
+    /// Parses the output of [`TrainResumeState::to_bytes`] for a network with this `layout`. After an error, the run
+    /// must start from the beginning.
     pub fn from_bytes(bytes: &[u8], layout: &Layout) -> Result<Self, CheckpointError> {
         bounded("the paused run", bytes.len() as u64, WEIGHTS_BYTES_MAX)?;
         let file = parse(bytes)?;

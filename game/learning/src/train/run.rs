@@ -27,7 +27,6 @@ use super::{
     TrainControl, TrainError, TrainJob, TrainObserver, TrainOutcome, TrainProgress, TrainSettings,
 };
 
-/// The number of steps between two progress reports.
 const REPORT_EVERY: u64 = 20;
 
 pub(super) struct Run<'a> {
@@ -80,7 +79,6 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Steps of this run so far.
     pub fn taken(&self) -> u64 {
         self.notes.steps - self.notes.first_step
     }

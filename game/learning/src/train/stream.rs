@@ -30,12 +30,10 @@ const BLOCK_ROWS_MAX: usize = 10_000;
 /// More threads would draw faster than the one thread that takes the steps can upload.
 const THREADS_MAX: usize = 8;
 
-/// Determines the rows of a [`RowStream`], and how many threads draw them.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct RowStreamSettings {
     /// The seed of the order and of the symmetries.
     pub seed: Seed,
-    /// The value target of the rows.
     pub value_target: ValueTarget,
     /// The number of rows to skip. The cost does not depend on it.
     pub start: u64,
@@ -81,10 +79,6 @@ pub struct RowStream {
 }
 
 impl RowStream {
-    /// Starts to draw the rows of `games`.
-    ///
-    /// # Errors
-    /// [`TrainError::Threads`].
     pub fn new(games: Arc<[WindowGame]>, settings: RowStreamSettings) -> Result<Self, TrainError> {
         let pool = ThreadPoolBuilder::new()
             .num_threads(settings.threads)
@@ -214,7 +208,6 @@ impl Visit {
 struct Passes {
     games: Arc<[WindowGame]>,
     seed: Seed,
-    /// The number of the next pass.
     next: u64,
     /// The rest of the current pass, from its end.
     left: Vec<Visit>,

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use crate::games::record::{GameRecord, SegmentHeader, game_id};
 use crate::games::replay::GameOutline;
 
-/// The size of the training window.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct WindowSettings {
@@ -27,7 +26,6 @@ impl Default for WindowSettings {
 }
 
 impl WindowSettings {
-    /// Rows in the window when `total` rows exist.
     pub fn rows(&self, total: u64) -> u64 {
         if total <= self.floor_rows {
             return total;
@@ -52,18 +50,13 @@ impl WindowSettings {
 /// A validated game, with what is needed to build its rows.
 #[derive(Debug, Clone)]
 pub struct WindowGame {
-    /// Rule options it was played with.
     pub options: RuleOptions,
-    /// The id from [`game_id`].
     pub id: BlobHash,
-    /// The game's moves and search results.
     pub record: GameRecord,
-    /// The result of validating the record.
     pub outline: GameOutline,
 }
 
 impl WindowGame {
-    /// Wraps a `record` from the segment with this `header`, and its [`outline`](crate::games::replay::outline).
     pub fn new(header: &SegmentHeader, record: GameRecord, outline: GameOutline) -> Self {
         Self {
             options: RuleOptions { swap: header.swap },
@@ -73,7 +66,6 @@ impl WindowGame {
         }
     }
 
-    /// Returns the number of training rows.
     pub fn rows(&self) -> usize {
         self.outline.decisions.len()
     }

@@ -54,7 +54,6 @@ fn altered(change: impl Fn(&mut Vec<(String, Vec<usize>, Vec<u8>)>)) -> Vec<u8> 
     safetensors::serialize(views, None).unwrap()
 }
 
-/// Every error names the tensor.
 #[test]
 fn invalid_tensor_errors_name_the_tensor() {
     let layout = checkpoint().weights.layout;

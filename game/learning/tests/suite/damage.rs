@@ -6,10 +6,8 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 /// The number of corrupted copies per test.
 pub const COPIES: u64 = 1_000;
 
-/// The number of kinds of corruption.
 const KINDS: u32 = 8;
 
-/// Returns the random generator for copy `number`.
 pub fn generator(number: u64) -> Xoshiro256PlusPlus {
     Xoshiro256PlusPlus::seed_from_u64(number)
 }

@@ -165,7 +165,6 @@ fn material_replaces_its_share_of_each_value() {
     assert_eq!(plain, replaced);
 }
 
-/// Every engine plays complete, valid games. Decisions without a search produce no rows.
 #[test]
 fn every_engine_plays() {
     for engine in Engine::ALL {
@@ -226,7 +225,6 @@ fn stopped_self_play_resumes() {
     assert_eq!(all, whole);
 }
 
-/// Games pass validation with two to four players, on both small boards, and with a mix of full and reduced searches.
 #[test]
 fn recorded_games_replay() {
     for (board, players) in [
@@ -250,7 +248,6 @@ fn recorded_games_replay() {
     }
 }
 
-/// Each kind of invalid record is rejected with the matching reason.
 #[test]
 fn invalid_records_get_specific_reasons() {
     let job = job(hex8(), 1, 4, 11);
@@ -333,7 +330,6 @@ fn duplicates_and_incompatible_segments_are_rejected() {
     assert_eq!(report.samples[&GameDefect::Duplicate], (job.job, 0));
 }
 
-/// A two-player match consists of pairs of games, and the same seed gives the same result.
 #[test]
 fn matches_are_paired_and_reproducible() {
     let settings = MatchSettings {

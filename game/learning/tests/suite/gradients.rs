@@ -125,7 +125,6 @@ mod with_burn {
 
     use super::*;
 
-    /// Returns a trainer on burn's CPU device.
     fn with_burn(
         weights: &Weights,
         frame: &Frame,

@@ -237,7 +237,6 @@ fn kind(error: &CheckpointError) -> String {
     text[..end].to_owned()
 }
 
-/// A manifest that claims the largest network for a small file is rejected without allocating the claimed size.
 #[test]
 fn manifest_with_inflated_dimensions_is_rejected() {
     let mut model = model();
@@ -248,7 +247,6 @@ fn manifest_with_inflated_dimensions_is_rejected() {
     assert!(matches!(error, CheckpointError::Shape { .. }), "{error}");
 }
 
-/// A corrupted optimiser state is either rejected or gives finite weights after a step.
 #[test]
 fn corrupt_optimiser_state_is_rejected_or_stays_finite() {
     let model = model();

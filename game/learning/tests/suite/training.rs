@@ -70,7 +70,6 @@ fn network_can_overfit_a_few_games() {
     assert!(outcome.training.value < 0.2, "{:?}", outcome.training);
 }
 
-/// The same seed and segments give the same checkpoint, and training can continue from that checkpoint.
 #[test]
 fn training_is_reproducible_and_resumes() {
     let folder = tempfile::tempdir().unwrap();
@@ -261,7 +260,6 @@ fn a_device_fault_is_the_source_of_its_error() {
     assert!(source.is::<DeviceFault>());
 }
 
-/// After early stopping, the result is the network with the lowest validation loss.
 #[test]
 fn early_stopping_restores_best_weights() {
     let folder = tempfile::tempdir().unwrap();
@@ -328,7 +326,6 @@ fn a_larger_shape_trains_on_from_a_smaller_parent() {
     assert_eq!((manifest.dims.channels, manifest.steps), (64, 3));
 }
 
-/// Without window settings all segments are used. With them, only the newest are.
 #[test]
 fn all_segments_are_used_without_window_settings() {
     let folder = tempfile::tempdir().unwrap();
@@ -347,7 +344,6 @@ fn all_segments_are_used_without_window_settings() {
     assert_eq!(segments_used(&spec), 2);
 }
 
-/// A run without valid rows reports the reason instead of producing a network.
 #[test]
 fn training_without_valid_rows_fails() {
     let folder = tempfile::tempdir().unwrap();

@@ -11,7 +11,6 @@ use super::runtime::{BurnGpus, kernel_folder};
 use super::transfer::{fault, guarded};
 use crate::device::DeviceFault;
 
-/// The devices `cuda:N`.
 pub(crate) static CUDA: BurnGpus = BurnGpus {
     devices,
     hardware_devices: devices,

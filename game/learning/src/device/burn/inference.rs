@@ -17,7 +17,6 @@ use crate::net::batch::NetEvaluations;
 use crate::net::infer::{NetEvaluation, PositionInput, softmax_present};
 use crate::net::weights::{SEATS, Weights};
 
-/// A network on any burn device.
 pub struct BurnNet {
     net: Net,
     frame: NetFrame,
@@ -26,10 +25,6 @@ pub struct BurnNet {
 }
 
 impl BurnNet {
-    /// Loads `weights` on `device`.
-    ///
-    /// # Errors
-    /// The device cannot take them.
     pub fn new(
         weights: &Weights,
         frame: &Frame,

@@ -6,10 +6,8 @@ use super::transfer::{floats, integers};
 use crate::device::staging::{StagedInput, padded};
 use crate::encode::{GLOBALS, PLANE_FIELDS, PLANES, PackedSquare, PlaneField, WORDS};
 
-/// The number of input planes on a device.
 const PADDED_PLANES: usize = padded(PLANES);
 
-/// The input of the network for a batch of positions.
 #[derive(Debug, Clone)]
 pub struct NetInput {
     /// `[batch, side, side, PADDED_PLANES]`; squares off the board are zero.
@@ -28,7 +26,6 @@ impl NetInput {
     }
 }
 
-/// A batch of positions on a device, as it was uploaded.
 pub struct PackedInput {
     /// `[batch * side * side * WORDS]`. A flat tensor is copied in one piece; the rows of any other are padded one by
     /// one.
@@ -40,7 +37,6 @@ pub struct PackedInput {
 pub struct Unpacker {
     device: Device,
     side: usize,
-    /// The float type of the planes.
     wide: FloatDType,
     words: Tensor<1, Int>,
     shifts: Tensor<4, Int>,
@@ -51,7 +47,6 @@ pub struct Unpacker {
 }
 
 impl Unpacker {
-    /// Prepares for frames of `side` by `side` squares.
     pub fn new(side: usize, wide: FloatDType, device: &Device) -> Self {
         fn column<T: Clone + Default>(entry: impl Fn(&PlaneField) -> T) -> Vec<T> {
             let mut column: Vec<_> = PLANE_FIELDS.iter().map(entry).collect();
@@ -93,7 +88,6 @@ impl Unpacker {
         }
     }
 
-    /// Computes the input planes.
     pub fn expand(&self, PackedInput { words, globals }: PackedInput) -> NetInput {
         let counts = words
             .reshape([globals.dims()[0], self.side, self.side, WORDS])

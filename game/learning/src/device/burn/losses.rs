@@ -108,7 +108,6 @@ pub fn total(terms: Tensor<2>) -> Tensor<1> {
     terms.sum_dim(1).sum_dim(0).reshape([1])
 }
 
-/// Names the numbers of [`Targets::losses`].
 pub fn head_losses(numbers: &[f32; LOSS_NUMBERS]) -> HeadLosses {
     let [policy, value, owner, rank, scores, soft, policy_entropy] = *numbers;
     HeadLosses {
@@ -122,7 +121,6 @@ pub fn head_losses(numbers: &[f32; LOSS_NUMBERS]) -> HeadLosses {
     }
 }
 
-/// Rows that are padded to `size` on their way to a device.
 struct Padded<'a> {
     rows: &'a [TrainingRow],
     size: usize,

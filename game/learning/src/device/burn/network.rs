@@ -30,10 +30,8 @@ pub struct PlayOutput {
     pub value: Tensor<2>,
 }
 
-/// The outputs that training needs.
 #[derive(Debug, Clone)]
 pub struct TrainOutput {
-    /// The policy and value outputs.
     pub play: PlayOutput,
     /// Logits of the policy softened with temperature 4, shaped as the policy.
     pub soft: Tensor<2>,
@@ -48,7 +46,6 @@ pub struct TrainOutput {
 /// The board's mask, the places of the logits and the float type, which all networks of one shape share.
 #[derive(Clone)]
 pub struct NetFrame {
-    /// The network's dimensions.
     pub dims: NetDims,
     /// The float type of convolutions and the activations between them.
     pub wide: FloatDType,
@@ -62,7 +59,6 @@ pub struct NetFrame {
 }
 
 impl NetFrame {
-    /// Prepares networks of `dims` on `frame`.
     pub fn new(dims: NetDims, frame: &Frame, device: &Device, precision: Precision) -> Self {
         let (wide, side) = (float_type(precision), frame.side());
         let mask = || floats(frame.mask(), [1, side, side, 1], device).cast(wide);
@@ -97,14 +93,12 @@ struct Block {
     shift: Affine,
 }
 
-/// The output layers of the policy, or of the softened policy.
 struct PolicyHead {
     planes: Affine,
     rays: Option<(Affine, DeviceRays)>,
     special: Affine,
 }
 
-/// The layers that play, on a device.
 pub struct Net {
     wide: FloatDType,
     mask: Option<Tensor<4>>,
@@ -141,7 +135,6 @@ impl Loader<'_> {
         }
     }
 
-    /// Loads a 1x1 convolution.
     fn point(&self, name: &str) -> Affine {
         let Affine { weight, bias } = self.affine(name);
         Affine {
@@ -215,12 +208,10 @@ impl Net {
         }
     }
 
-    /// Computes the policy and value heads.
     pub fn play(&self, input: NetInput) -> PlayOutput {
         self.play_heads(&self.body(input))
     }
 
-    /// Computes all heads, including the auxiliary heads in `parameters`.
     pub fn train(parameters: &Parameters, frame: &NetFrame, input: NetInput) -> TrainOutput {
         let (net, wide) = (Self::new(parameters, frame), frame.wide);
         let loader = Loader { parameters, wide };
@@ -277,7 +268,6 @@ impl Net {
         self.on_board(relu(input + inner * gain + shift))
     }
 
-    /// Sets the squares off the board to zero.
     fn on_board(&self, features: Tensor<4>) -> Tensor<4> {
         match &self.mask {
             Some(mask) => features * mask.clone(),
@@ -338,7 +328,6 @@ impl PolicyHead {
     }
 }
 
-/// Returns burn's float type for `precision`.
 pub fn float_type(precision: Precision) -> FloatDType {
     match precision {
         Precision::F32 => FloatDType::F32,
@@ -346,7 +335,6 @@ pub fn float_type(precision: Precision) -> FloatDType {
     }
 }
 
-/// Converts to 32 bits.
 pub fn to_f32<const D: usize>(tensor: Tensor<D>) -> Tensor<D> {
     tensor.cast(FloatDType::F32)
 }

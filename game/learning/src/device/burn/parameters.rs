@@ -47,7 +47,6 @@ struct Part {
 }
 
 impl DeviceLayout {
-    /// Arranges the tensors of `layout` for `frame`.
     pub fn new(layout: &Layout, frame: &Frame) -> Self {
         let mut this = Self {
             parts: Vec::new(),
@@ -121,17 +120,14 @@ impl DeviceLayout {
         }
     }
 
-    /// Returns 1 for each place that affects the network, and 0 for the others.
     pub fn used(&self) -> &[f32] {
         &self.used
     }
 
-    /// Returns 1 for each place to which weight decay applies, and 0 for the others.
     pub fn decays(&self) -> &[f32] {
         &self.decays
     }
 
-    /// Reorders one value per parameter for the device.
     pub fn to_device(&self, values: &[f32]) -> Vec<f32> {
         let value = |source: &Option<u32>| source.map_or(0.0, |index| values[index as usize]);
         self.sources.iter().map(value).collect()

@@ -7,18 +7,13 @@ use super::transfer::{fault, floats, guarded, read};
 use crate::device::choice::Precision;
 use crate::device::{DeviceFault, Products};
 
-/// The side length of the matrices in the self-test.
 const SELF_TEST_SIDE: usize = 16;
 
-/// Returns a square matrix filled with `value`.
 fn filled(device: &Device, precision: Precision, side: usize, value: f32) -> Tensor<2> {
     floats(vec![value; side * side], [side, side], device).cast(float_type(precision))
 }
 
 /// Checks the product of two all-ones matrices. Small integers are exact in every precision.
-///
-/// # Errors
-/// The device fails, or the result is wrong.
 pub fn self_test(device: &Device, precision: Precision) -> Result<(), DeviceFault> {
     let product = guarded(|| {
         let ones = filled(device, precision, SELF_TEST_SIDE, 1.0);
@@ -31,9 +26,6 @@ pub fn self_test(device: &Device, precision: Precision) -> Result<(), DeviceFaul
 }
 
 /// Returns a closure that runs a chain of `length` matrix multiplications and waits for the result.
-///
-/// # Errors
-/// The device cannot take the matrices.
 pub fn chain(
     device: &Device,
     precision: Precision,
@@ -57,7 +49,7 @@ pub fn chain(
 mod tests {
     use super::*;
 
-    /// The GPU self-test passes in every precision. burn's CPU device stands in for the GPU.
+    /// burn's CPU device stands in for the GPU.
     #[test]
     fn working_device_passes_self_test() {
         for precision in [Precision::F32, Precision::Bf16] {

@@ -7,7 +7,6 @@ use crate::encode::codec::PLACE_PLANES;
 use crate::encode::frame::Frame;
 use crate::net::rays::{LANDING, PASSING, RAY_SCORES, RayTable};
 
-/// A [`RayTable`] on a device.
 #[derive(Clone)]
 pub struct DeviceRays {
     targets: Tensor<1, Int>,
@@ -18,7 +17,6 @@ pub struct DeviceRays {
 }
 
 impl DeviceRays {
-    /// Uploads the table for all squares of `frame`.
     pub fn new(frame: &Frame, device: &Device) -> Self {
         let table = RayTable::new(frame);
         let shape = [1, frame.area(), table.directions * table.distances];

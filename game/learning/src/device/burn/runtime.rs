@@ -16,11 +16,9 @@ use crate::device::{DeviceFault, GpuNet, GpuRuntime, KERNEL_FOLDER, Products};
 use crate::encode::frame::Frame;
 use crate::net::weights::Weights;
 
-/// The GPUs of one kind.
 pub(crate) struct BurnGpus {
     /// Counts the devices without opening them.
     pub(super) devices: fn() -> usize,
-    /// Counts the real GPUs among them.
     pub(super) hardware_devices: fn() -> usize,
     /// Opens the device with a number below that count.
     pub(super) open: fn(usize) -> Result<cubecl::Device, DeviceFault>,
@@ -52,7 +50,6 @@ fn select_kernel_cache(device: &cubecl::Device) {
     }
 }
 
-/// Returns the folder for compiled and tuned kernels.
 pub(super) fn kernel_folder() -> PathBuf {
     let default = || CacheConfig::Global.root().join("riftmesh");
     KERNEL_FOLDER.get_or_init(default).clone()

@@ -17,7 +17,6 @@ use crate::step::loss::{HeadLosses, LossWeights};
 use crate::step::optimizer::{BETA_1, BETA_2, EPSILON, OptimizerSettings, OptimizerState};
 use crate::step::rows::TrainingRow;
 
-/// A [`Trainer`] on any burn device.
 pub struct BurnTrainer {
     device: Device,
     frame: NetFrame,
@@ -58,9 +57,6 @@ impl Drop for MemoryCleanup {
 
 impl BurnTrainer {
     /// Moves `state` to `device`, for batches of at most `batch` rows.
-    ///
-    /// # Errors
-    /// The device cannot take it.
     pub fn new(
         mut state: TrainerState,
         frame: &Frame,

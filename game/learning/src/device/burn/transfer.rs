@@ -11,12 +11,10 @@ use crate::device::choice::panic_text;
 /// The length at which a fault's message is cut. The compiler's messages end with the whole source of the kernel.
 const REASON_BYTES_MAX: usize = 600;
 
-/// Uploads `values` as a tensor of `shape`.
 pub fn floats<const D: usize>(values: Vec<f32>, shape: [usize; D], device: &Device) -> Tensor<D> {
     Tensor::from_data(TensorData::new(values, shape), (device, DType::F32))
 }
 
-/// Uploads `values` as a tensor of `shape`.
 pub fn integers<const D: usize>(
     values: Vec<i32>,
     shape: [usize; D],

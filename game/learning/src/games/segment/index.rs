@@ -19,9 +19,7 @@ use crate::games::record::{DECISIONS_MAX, GameRecord, SegmentHeader};
 /// The places of a segment's games in a file. It keeps no file open.
 #[derive(Debug)]
 pub struct SegmentIndex {
-    /// The properties that all its games share.
     pub header: SegmentHeader,
-    /// The number of training rows.
     pub rows: u64,
     path: PathBuf,
     /// The offset of the segment in the file.
@@ -34,9 +32,6 @@ pub struct SegmentIndex {
 
 impl SegmentIndex {
     /// Indexes a segment file, or each segment of a merged file.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read, or a header or footer is damaged.
     pub fn of_file(path: &Path) -> Result<Vec<Self>, SegmentError> {
         let file = Source::open(path)?;
         let length = file.length()?;
@@ -93,7 +88,6 @@ impl SegmentIndex {
         })
     }
 
-    /// Returns the number of games.
     pub fn games(&self) -> usize {
         self.bounds.len() - 1
     }
@@ -104,9 +98,6 @@ impl SegmentIndex {
     }
 
     /// Checks all games against the footer's hash.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read or is damaged.
     pub fn verify(&self) -> Result<(), SegmentError> {
         let Some(expected) = self.hash else {
             return Ok(());
@@ -121,10 +112,7 @@ impl SegmentIndex {
         ))
     }
 
-    /// Reads, one at a time, the games whose position in the segment is `wanted`.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be opened. An item fails if its game cannot be read or has a wrong checksum.
+    /// Reads, one at a time, the games whose position in the segment is `wanted`, and checks the checksum of each.
     pub fn read_games(
         &self,
         mut wanted: impl FnMut(usize) -> bool,
@@ -143,9 +131,6 @@ impl SegmentIndex {
 }
 
 /// True if a file of games ends with a trailer. Otherwise it is still being written, or was cut short.
-///
-/// # Errors
-/// Fails if the file cannot be read.
 pub fn is_finished(path: &Path) -> Result<bool, SegmentError> {
     let file = Source::open(path)?;
     let length = file.length()?;

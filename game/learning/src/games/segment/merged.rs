@@ -11,14 +11,10 @@ use riftmesh_base::{decode, encode};
 
 use super::SegmentError;
 
-/// The first bytes of every merged file.
 pub const MERGED_MAGIC: [u8; 4] = *b"RMsm";
 const VERSION: u16 = 1;
 
 /// Returns a merged file with the segments of `files`, which may be merged files themselves.
-///
-/// # Errors
-/// Fails if a merged file among them is damaged.
 pub fn merge(files: &[Vec<u8>]) -> Result<Vec<u8>, SegmentError> {
     let mut segments = Vec::new();
     for file in files {
@@ -33,9 +29,6 @@ pub fn merge(files: &[Vec<u8>]) -> Result<Vec<u8>, SegmentError> {
 }
 
 /// Returns the segments of a merged file, or any other file as it is.
-///
-/// # Errors
-/// Fails if the list of lengths is damaged or does not match the file.
 pub fn split(file: &[u8]) -> Result<Vec<&[u8]>, SegmentError> {
     let ranges = ranges(file, file.len() as u64)?.into_iter();
     Ok(ranges

@@ -15,7 +15,8 @@ use super::channels::{GROUP, Group, larger};
 use super::grid::Grid;
 use super::weights::TensorSpec;
 
-/// So many pairs of cells go through one term before the next, because the fastest cache may hold only one's weights.
+/// The number of pairs of cells that go through one term before the next, because the fastest cache may hold the
+/// weights of only one term.
 const BAND: usize = 16;
 
 /// A convolution whose inputs are never negative.

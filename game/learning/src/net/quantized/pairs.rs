@@ -91,7 +91,6 @@ pub(super) struct CellPair {
     pub has_right: bool,
 }
 
-/// The buffers in which an input is rounded and combined.
 pub(crate) struct PairedInput {
     groups: usize,
     /// The places of each row of the board in an input.
@@ -140,7 +139,7 @@ impl PairedInput {
         largest / f32::from(INPUT_MAX)
     }
 
-    /// Compares bits, which vectorises. Those of numbers that are not negative have the same order.
+    /// Compares the bits as integers, which vectorises. For numbers that are not negative, that gives the same order.
     #[inline(always)]
     fn maximum(&self, input: &[Group]) -> f32 {
         let (first, last) = (&self.rows[0], &self.rows[self.rows.len() - 1]);

@@ -5,7 +5,6 @@ use super::products::ByteMatrix;
 use crate::net::channels::{GROUP, Group, larger};
 use crate::net::grid::Grid;
 
-/// The weights of one group of output channels.
 #[derive(Default)]
 pub(super) struct OutputGroup {
     pub terms: [TermWeights; TERMS.len()],
