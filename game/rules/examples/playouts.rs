@@ -55,7 +55,6 @@ fn on_processor() -> Option<Duration> {
     Some(Duration::from_nanos(nanoseconds))
 }
 
-/// Plays one game and records its moves in `played`.
 fn play(
     configuration: Configuration,
     random: &mut Random,

@@ -15,7 +15,6 @@ use riftmesh_rules::{Action, Configuration, Position, RuleOptions};
 /// Far above the length of any real game. Reaching it indicates an endless loop.
 const PLIES_MAX: u64 = 50_000;
 
-/// The counts of the games of one configuration.
 #[derive(Default)]
 struct Seen {
     plies: u64,

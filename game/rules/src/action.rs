@@ -14,9 +14,7 @@ pub type Cell = u16;
 pub enum Action {
     /// Place `count` (1 to 3) rings on `to`.
     Place {
-        /// The target cell.
         to: Cell,
-        /// The number of rings.
         count: u8,
     },
     /// Do not place although rings are in hand.
@@ -25,47 +23,32 @@ pub enum Action {
     NoPlacement,
     /// Take the other seat (pie rule).
     Swap,
-    /// Move a stack.
     Move {
-        /// The origin cell.
         from: Cell,
-        /// The landing cell.
         to: Cell,
     },
     /// Overtaking capture, first segment of the turn.
     Capture {
-        /// The origin cell.
         from: Cell,
-        /// The stack jumped over.
         over: Cell,
-        /// The landing cell.
         to: Cell,
     },
     /// Overtaking capture, later segment.
     ContinueCapture {
-        /// The origin cell.
         from: Cell,
-        /// The stack jumped over.
         over: Cell,
-        /// The landing cell.
         to: Cell,
     },
-    /// Decline the optional capture.
     SkipCapture,
     /// Recovery slide that makes a line: collapse the run and extract a ring from the stack on `pay`.
     RecoverLineAll {
-        /// The marker's cell.
         from: Cell,
-        /// The marker's destination.
         to: Cell,
-        /// The stack to extract a ring from.
         pay: Cell,
     },
     /// Recovery slide that makes a line longer than needed: collapse a window of it, extract nothing.
     RecoverLineWindow {
-        /// The marker's cell.
         from: Cell,
-        /// The marker's destination.
         to: Cell,
         /// Axis of the window, by its number in the board's order of axes.
         axis: u8,
@@ -74,11 +57,8 @@ pub enum Action {
     },
     /// Recovery slide without a line: extract a ring from the stack on `pay`.
     RecoverFallback {
-        /// The marker's cell.
         from: Cell,
-        /// The marker's destination.
         to: Cell,
-        /// The stack to extract a ring from.
         pay: Cell,
     },
     /// Recovery by striking the stack on `to`; extract a ring from the stack on `pay`.
@@ -87,58 +67,46 @@ pub enum Action {
         from: Cell,
         /// The stack that loses its top ring.
         to: Cell,
-        /// The stack to extract a ring from.
         pay: Cell,
     },
-    /// Do not recover.
     SkipRecovery,
     /// Forced: nothing can move.
     NoMovement,
     /// Collapse a whole line, of exact length or longer.
     LineAll {
-        /// The index of the line's axis.
         axis: u8,
-        /// Lowest cell of the line.
         low: Cell,
     },
     /// Collapse only a window of a longer line.
     LineWindow {
-        /// The index of the window's axis.
         axis: u8,
-        /// Lowest cell of the window.
         low: Cell,
     },
     /// Forced: no line.
     NoLine,
     /// Pay the line price: the top ring of the stack.
     PayLine {
-        /// The stack that pays.
         from: Cell,
     },
     /// Process a region.
     Territory {
         /// The one-based seat whose markers enclose the region, or 0 for none.
         wall: u8,
-        /// Lowest cell of the region.
         low: Cell,
     },
     /// Pay the territory price: the cap of the stack.
     PayTerritory {
-        /// The stack that pays.
         from: Cell,
     },
     /// Pay the territory price in a turn with a recovery: extract a ring.
     PayExtraction {
-        /// The stack to extract a ring from.
         from: Cell,
     },
-    /// Decline to process any further region.
     SkipTerritory,
     /// Forced: no region.
     NoTerritory,
     /// Forced elimination of the cap of a stack.
     Eliminate {
-        /// The stack that loses its cap.
         from: Cell,
     },
 }

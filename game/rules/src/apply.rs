@@ -7,7 +7,6 @@ use crate::territory::Region;
 use crate::turn::{Flags, Phase};
 use crate::{Action, Cell, Position, notation};
 
-/// The error for an action that is not legal in a position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{action} is not legal in {position}; legal: {}", legal.join(" "))]
 pub struct IllegalAction {
@@ -33,7 +32,6 @@ impl IllegalAction {
 }
 
 impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CELLS, RINGS> {
-    /// Replaces the content of `actions` by the legal actions.
     pub(crate) fn legal(&self, actions: &mut Vec<Action>) {
         actions.clear();
         match self.phase {
@@ -186,14 +184,12 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         }
     }
 
-    /// Records a recovery slide and enters the line phase.
     pub(crate) fn recovered(&mut self) {
         self.flags.acted = true;
         self.flags.recovered = true;
         self.enter(Phase::Lines, NO_CELL);
     }
 
-    /// Makes an empty cell territory of the mover.
     pub(crate) fn collapse_empty(&mut self, cell: Cell) {
         self.pieces.collapse(cell, self.mover);
         self.mover_score().territory += 1;
@@ -257,7 +253,6 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         }
     }
 
-    /// Removes the top ring of the stack on `cell`, credited to the mover.
     pub(crate) fn eliminate_top(&mut self, cell: Cell) {
         self.eliminate(cell, 1);
     }

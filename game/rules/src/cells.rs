@@ -13,7 +13,6 @@ pub struct BitSet<const WORDS: usize>([u64; WORDS]);
 pub type CellSet = BitSet<8>;
 
 impl<const WORDS: usize> BitSet<WORDS> {
-    /// The empty set.
     pub const EMPTY: Self = Self([0; WORDS]);
 
     /// The cells `0..cells`.
@@ -21,37 +20,31 @@ impl<const WORDS: usize> BitSet<WORDS> {
         (0..cells as Cell).collect()
     }
 
-    /// True if `cell` is in the set.
     #[inline]
     pub fn contains(&self, cell: Cell) -> bool {
         self.0[usize::from(cell) / 64] >> (cell % 64) & 1 != 0
     }
 
-    /// Adds `cell` to the set.
     #[inline]
     pub fn insert(&mut self, cell: Cell) {
         self.0[usize::from(cell) / 64] |= 1 << (cell % 64);
     }
 
-    /// Removes `cell` from the set.
     #[inline]
     pub fn remove(&mut self, cell: Cell) {
         self.0[usize::from(cell) / 64] &= !(1 << (cell % 64));
     }
 
-    /// Number of cells.
     #[inline]
     pub fn len(&self) -> usize {
         self.0.iter().map(|word| word.count_ones() as usize).sum()
     }
 
-    /// True if the set has no cells.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(|&word| word == 0)
     }
 
-    /// The lowest cell.
     #[inline]
     pub fn first(&self) -> Option<Cell> {
         self.iter().next()
@@ -77,7 +70,6 @@ impl<const WORDS: usize> BitSet<WORDS> {
         bits as u32 & (u32::MAX >> (32 - length))
     }
 
-    /// Converts the set to a [`CellSet`].
     #[inline]
     pub fn widen(&self) -> CellSet {
         let mut words = [0; 8];
@@ -86,7 +78,6 @@ impl<const WORDS: usize> BitSet<WORDS> {
     }
 }
 
-/// Iterator over the cells of a set.
 #[derive(Debug, Clone)]
 pub struct CellIter<const WORDS: usize> {
     words: [u64; WORDS],
@@ -160,7 +151,6 @@ impl<const WORDS: usize> BitAnd for BitSet<WORDS> {
     }
 }
 
-/// Set difference.
 impl<const WORDS: usize> Sub for BitSet<WORDS> {
     type Output = Self;
     #[inline]

@@ -6,16 +6,12 @@ use std::str::FromStr;
 use riftmesh_base::ConfigurationName;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The maximum number of players.
 pub const PLAYERS_MAX: usize = 4;
 
-/// A board type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Board {
-    /// 8 by 8 squares.
     Square8,
-    /// 19 by 19 squares.
     Square19,
     /// A hexagon of radius 4.
     Hex8,
@@ -24,7 +20,6 @@ pub enum Board {
 }
 
 impl Board {
-    /// All board types.
     pub const ALL: [Self; 4] = [Self::Square8, Self::Square19, Self::Hex8, Self::Hexagonal];
 
     /// The name used in records, such as `hex8`.
@@ -42,7 +37,6 @@ impl Board {
         matches!(self, Self::Hex8 | Self::Hexagonal)
     }
 
-    /// Number of cells.
     pub const fn cells(self) -> usize {
         match self {
             Self::Square8 => 64,
@@ -86,7 +80,6 @@ impl FromStr for Board {
     }
 }
 
-/// The error for an unknown board or configuration name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{0}` is not a configuration: expected square8, square19, hex8 or hexagonal, then `_2p`, `_3p` or `_4p`"
@@ -135,12 +128,10 @@ impl Configuration {
         }
     }
 
-    /// Returns the board type.
     pub const fn board(self) -> Board {
         self.board
     }
 
-    /// Number of players, 2 to 4.
     pub const fn players(self) -> usize {
         self.players as usize
     }
@@ -237,7 +228,6 @@ impl<'de> Deserialize<'de> for Configuration {
 pub struct Seat(pub u8);
 
 impl Seat {
-    /// Returns the index into per-seat arrays.
     pub const fn index(self) -> usize {
         self.0 as usize
     }
@@ -254,7 +244,6 @@ impl fmt::Display for Seat {
     }
 }
 
-/// Rules that are chosen per game.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RuleOptions {
     /// The pie rule: in a two-player game player 2 may take player 1's seat as the first thing it does.

@@ -2,12 +2,9 @@
 
 use crate::configuration::Seat;
 
-/// The content of a cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum CellContent {
-    /// An empty cell.
     Empty,
-    /// A marker of this seat.
     Marker(Seat),
     /// A stack controlled by this seat.
     Stack(Seat),

@@ -19,11 +19,9 @@ pub struct ContractCases {
     vectors: Vec<Case>,
 }
 
-/// A failed contract case.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("case {case}: {problem}")]
 pub struct ContractMismatch {
-    /// The id of the case.
     pub case: String,
     /// The expected and the computed value, or the reason why the case cannot be played.
     pub problem: String,
@@ -56,7 +54,6 @@ struct Ending {
 }
 
 impl Ending {
-    /// The end of the game in `position`, if it is over.
     fn of(position: &Position) -> Option<Self> {
         position.outcome().map(|outcome| Self {
             reason: outcome.rule.reason(),

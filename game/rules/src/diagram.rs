@@ -11,19 +11,15 @@ use crate::{Cell, Position, Row, TextError};
 /// Columns per cell: a gap that holds the anchor's mark, and three characters. A stack of ten rings or more has four
 /// and fills the gap. Even, so that rows of hexagons can be shifted by half a cell.
 const CELL_WIDTH: usize = 4;
-/// The escape that ends a colour.
 const RESET: &str = "\x1b[0m";
 
-/// The colour mode of a diagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ColourMode {
-    /// Text without escape codes.
     Plain,
     /// ANSI colours: one per player, empty cells dim.
     Ansi,
 }
 
-/// A drawable position of a running or finished game.
 #[derive(Debug, Clone)]
 pub struct Diagram {
     position: Position,
@@ -32,7 +28,6 @@ pub struct Diagram {
 }
 
 impl Diagram {
-    /// The diagram of `position`.
     pub fn of(position: &Position) -> Self {
         Self {
             position: position.clone(),
@@ -41,9 +36,6 @@ impl Diagram {
     }
 
     /// The diagram of a canonical text. Rings need not add up, and the game may be over.
-    ///
-    /// # Errors
-    /// The text is malformed or contradicts itself.
     pub fn read(text: &str) -> Result<Self, TextError> {
         let fields: Vec<&str> = text.split(';').collect();
         let options = RuleOptions::default();
@@ -78,7 +70,6 @@ impl Diagram {
         &self.position
     }
 
-    /// True if the game is over.
     pub fn finished(&self) -> bool {
         self.finished
     }

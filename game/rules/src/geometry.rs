@@ -82,7 +82,6 @@ impl Neighbours {
 }
 
 impl Geometry {
-    /// The tables of `board`.
     pub fn of(board: Board) -> &'static Self {
         &GEOMETRIES[board as usize]
     }
@@ -146,12 +145,10 @@ impl Geometry {
         }))
     }
 
-    /// The board these tables describe.
     pub fn board(&self) -> Board {
         self.board
     }
 
-    /// Number of cells.
     pub fn cells(&self) -> usize {
         self.coordinates.len()
     }
@@ -163,7 +160,6 @@ impl Geometry {
         (i32::from(x), i32::from(y))
     }
 
-    /// The cell at `(x, y)`, if the board has one there.
     pub fn cell_at(&self, x: i32, y: i32) -> Option<Cell> {
         let offset = self.offset();
         let row = self
@@ -184,7 +180,6 @@ impl Geometry {
         self.rows.len()
     }
 
-    /// The rows from top to bottom.
     pub fn rows(&self) -> &[Row] {
         &self.rows
     }
@@ -195,12 +190,10 @@ impl Geometry {
         self.steps.len()
     }
 
-    /// The step `(dx, dy)` of `direction`.
     pub fn step(&self, direction: usize) -> (i32, i32) {
         self.steps[direction]
     }
 
-    /// The direction that undoes `direction`.
     #[inline]
     pub fn opposite(&self, direction: usize) -> usize {
         (direction + self.steps.len() / 2) % self.steps.len()
@@ -230,7 +223,6 @@ impl Geometry {
         Some((direction.into(), distance.into()))
     }
 
-    /// Number of line axes: 4 or 3.
     #[inline]
     pub fn axes(&self) -> usize {
         self.axes.len()
@@ -292,7 +284,6 @@ fn bearings(steps: &[(i32, i32)]) -> Vec<Option<(u8, u8)>> {
     bearings
 }
 
-/// Radius of a hexagonal board.
 fn radius(board: Board) -> Option<i32> {
     match board {
         Board::Square8 | Board::Square19 => None,
@@ -338,7 +329,6 @@ fn coordinates(board: Board) -> Vec<(i8, i8)> {
 mod tests {
     use super::*;
 
-    /// Checks known cell numbers, and that every cell round-trips through its coordinates.
     #[test]
     fn cells_are_numbered_row_by_row() {
         let hex8 = Geometry::of(Board::Hex8);
@@ -360,7 +350,6 @@ mod tests {
         }
     }
 
-    /// The opposite ray leads back to the origin, and distances match the index along the ray.
     #[test]
     fn rays_and_distances_agree() {
         for board in Board::ALL {

@@ -20,7 +20,6 @@ pub(crate) const fn mix(number: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// The check values of the recorded games' format.
     #[test]
     fn fnv1a_matches_test_vectors() {
         assert_eq!(text_hash(""), 0xcbf2_9ce4_8422_2325);

@@ -15,7 +15,6 @@ pub struct Line {
     pub axis: u8,
     /// The lowest-numbered cell of the line.
     pub low: Cell,
-    /// Number of cells.
     pub length: usize,
 }
 

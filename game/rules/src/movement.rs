@@ -79,7 +79,6 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         self.could_act(cell, stack.height, stack.cap)
     }
 
-    /// True if the stack on `cell` has a capture.
     pub(crate) fn can_capture(&self, cell: Cell) -> bool {
         let stack = self.pieces.stack(cell);
         let captures = |landing: Landing| {
@@ -93,7 +92,6 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
             .is_break()
     }
 
-    /// True if any stack that `seat` controls can act.
     pub(crate) fn any_stack_can_act(&self, seat: Seat) -> bool {
         self.pieces
             .stacks_of(seat)

@@ -5,10 +5,8 @@ use std::fmt::Write;
 use crate::ranges::{self, number};
 use crate::{Action, Cell, Position};
 
-/// An error from parsing an action.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotationError {
-    /// The text does not have the syntax of any action.
     #[error("`{0}` is not the text of an action")]
     Malformed(String),
     /// Names a cell that the board does not have.
@@ -16,9 +14,7 @@ pub enum NotationError {
     OffBoard {
         /// The input, truncated to 80 characters.
         text: String,
-        /// The out-of-range cell.
         cell: Cell,
-        /// Number of cells on the board.
         cells: usize,
     },
     /// Names a line, window or region that the position does not have.
@@ -124,9 +120,6 @@ fn write_line(
 
 /// Parses an action, looking up lines and regions in `position`. Legality is checked by [`Position::try_apply`], not
 /// here.
-///
-/// # Errors
-/// The text is malformed, or names cells, lines or regions that do not exist.
 pub fn parse(position: &Position, text: &str) -> Result<Action, NotationError> {
     let reader = Reader { position, text };
     if let Some((_, action)) = WORDS.iter().find(|(word, _)| *word == text) {
@@ -174,7 +167,6 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// The text as it appears in errors.
     fn shown(&self) -> String {
         self.text.chars().take(80).collect()
     }

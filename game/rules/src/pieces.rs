@@ -9,14 +9,12 @@ use crate::content::{CellContent, Content};
 use crate::hash::mix;
 use crate::{Cell, Geometry};
 
-/// The null link.
 const NIL: u16 = u16::MAX;
 
 /// A stack of rings. Height 0 means no stack.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Stack {
     top: u16,
-    /// The number of rings.
     pub(crate) height: u16,
     /// The number of consecutive rings of one colour at the top.
     pub(crate) cap: u16,
@@ -73,10 +71,7 @@ impl<const RINGS: usize> Pool<RINGS> {
         }
     }
 
-    /// Allocates a list node.
-    ///
-    /// # Panics
-    /// Panics if the pool is exhausted, which ring conservation rules out.
+    /// Allocates a list node. Ring conservation ensures that the pool is never exhausted.
     fn take(&mut self, colour: Seat, below: u16) -> u16 {
         let node = self.free;
         let i = usize::from(node);
@@ -187,13 +182,11 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, C
         self.rings_of[seat.index()]
     }
 
-    /// Hash of everything on the board.
     #[inline]
     pub(crate) fn key(&self) -> u64 {
         self.key
     }
 
-    /// The stack on `cell`, if there is one.
     #[inline]
     pub(crate) fn stack_on(&self, cell: Cell) -> Option<Stack> {
         self.content(cell).is_stack().then(|| self.stack(cell))
@@ -245,7 +238,6 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> Pieces<WORDS, C
         self.key ^= Self::simple_key(cell, content);
     }
 
-    /// Takes the marker off `cell`.
     pub(crate) fn take_marker(&mut self, cell: Cell) {
         let content = self.content(cell);
         self.content[usize::from(cell)] = Content::EMPTY;

@@ -74,14 +74,11 @@ macro_rules! on_state {
 pub struct ProcessableRegion {
     /// The one-based seat whose markers enclose the region, or 0 if no marker borders it.
     pub wall: u8,
-    /// The lowest-numbered cell of the region.
     pub low: Cell,
-    /// All cells of the region.
     pub cells: CellSet,
 }
 
 impl Position {
-    /// The standard start position.
     pub fn start(configuration: Configuration, options: RuleOptions) -> Self {
         Self(match configuration.board() {
             Board::Square8 | Board::Hex8 => Inner::Small(State::start(configuration, options)),
@@ -94,8 +91,7 @@ impl Position {
     /// Parses a canonical text as the start of a game. With the pie rule, player 2 may swap in its first turn if player
     /// 1 moves first or has made the standard game's first turn. Disable the pie rule for later positions.
     ///
-    /// # Errors
-    /// The text is malformed, describes a finished game, or contradicts the rules (ring conservation included).
+    /// A finished game is an error, and so is a text that contradicts the rules, ring conservation included.
     pub fn parse(text: &str, options: RuleOptions) -> Result<Self, TextError> {
         let position = Self::parse_fields(text, options)?;
         position
@@ -105,9 +101,6 @@ impl Position {
     }
 
     /// Like [`Self::parse`], but does not check ring conservation. For hand-made positions.
-    ///
-    /// # Errors
-    /// The same as [`Self::parse`], except for ring conservation.
     pub fn parse_partial(text: &str, options: RuleOptions) -> Result<Self, TextError> {
         let position = Self::parse_fields(text, options)?;
         on_state!(&position.0, state => state.validate_structure())
@@ -139,7 +132,6 @@ impl Position {
         on_state!(&self.0, state => u16::from(state.last_standing_rounds))
     }
 
-    /// The canonical text of the position.
     pub fn canonical_text(&self) -> String {
         self.to_string()
     }
@@ -155,10 +147,7 @@ impl Position {
         on_state!(&self.0, state => state.key())
     }
 
-    /// Checks the position for consistency.
-    ///
-    /// # Errors
-    /// The first contradiction found; after legal moves from a valid position there is none.
+    /// Returns the first contradiction in the position. After legal moves from a valid position there is none.
     pub fn validate(&self) -> Result<(), Inconsistency> {
         on_state!(&self.0, state => state.validate())
     }
@@ -173,10 +162,8 @@ impl Position {
     }
 
     /// Plays `action`, which must be legal. An illegal action may corrupt the position or panic, so use
-    /// [`Self::try_apply`] for untrusted input.
-    ///
-    /// # Panics
-    /// With the `validate` feature, panics if the action makes a valid position invalid. A legal action never does.
+    /// [`Self::try_apply`] for untrusted input. With the `validate` feature, panics if the action makes a valid
+    /// position invalid.
     pub fn apply(&mut self, action: Action) {
         if cfg!(feature = "validate") && self.validate().is_ok() {
             let before = self.clone();
@@ -193,10 +180,7 @@ impl Position {
         on_state!(&mut self.0, state => state.apply(action));
     }
 
-    /// Plays `action` if it is legal.
-    ///
-    /// # Errors
-    /// If the action is illegal, the error lists the legal actions and the position is unchanged.
+    /// Plays `action` if it is legal. Otherwise the error lists the legal actions and the position is unchanged.
     pub fn try_apply(&mut self, action: Action) -> Result<(), IllegalAction> {
         let mut legal = Vec::new();
         self.legal(&mut legal);
@@ -208,13 +192,11 @@ impl Position {
         }
     }
 
-    /// Board and number of players.
     #[inline]
     pub fn configuration(&self) -> Configuration {
         on_state!(&self.0, state => state.configuration)
     }
 
-    /// The tables of the board.
     pub fn geometry(&self) -> &'static Geometry {
         on_state!(&self.0, state => state.geometry)
     }
@@ -225,13 +207,11 @@ impl Position {
         on_state!(&self.0, state => (state.phase != Phase::Over).then_some(state.mover))
     }
 
-    /// The result, once the game is over.
     #[inline]
     pub fn outcome(&self) -> Option<&Outcome> {
         on_state!(&self.0, state => state.outcome.as_ref())
     }
 
-    /// The phase of the turn.
     #[inline]
     pub fn phase(&self) -> Phase {
         on_state!(&self.0, state => state.phase)
@@ -243,13 +223,11 @@ impl Position {
         on_state!(&self.0, state => (state.anchor != NO_CELL).then_some(state.anchor))
     }
 
-    /// Returns the flags of the current turn: actions taken and prices due.
     #[inline]
     pub fn flags(&self) -> Flags {
         on_state!(&self.0, state => state.flags)
     }
 
-    /// The last-player-standing tracker.
     #[inline]
     pub fn tracker(&self) -> Tracker {
         on_state!(&self.0, state => state.tracker)
@@ -261,12 +239,10 @@ impl Position {
         on_state!(&self.0, state => state.swap_open)
     }
 
-    /// True if the seats were swapped.
     pub fn swapped(&self) -> bool {
         on_state!(&self.0, state => state.swapped)
     }
 
-    /// Hand, eliminated rings and territory of `seat`.
     #[inline]
     pub fn score(&self, seat: Seat) -> Score {
         on_state!(&self.0, state => *state.score(seat))
@@ -278,12 +254,10 @@ impl Position {
         on_state!(&self.0, state => state.pieces.rings_of(seat))
     }
 
-    /// The content of `cell`.
     pub fn content(&self, cell: Cell) -> CellContent {
         on_state!(&self.0, state => state.pieces.content(cell).describe())
     }
 
-    /// Number of rings on `cell`.
     #[inline]
     pub fn height(&self, cell: Cell) -> u16 {
         on_state!(&self.0, state => state.pieces.stack_on(cell).map_or(0, |stack| stack.height))
@@ -307,13 +281,11 @@ impl Position {
         on_state!(&self.0, state => state.pieces.stacks_of(seat).widen())
     }
 
-    /// Cells with markers of `seat`.
     #[inline]
     pub fn markers_of(&self, seat: Seat) -> CellSet {
         on_state!(&self.0, state => state.pieces.markers_of(seat).widen())
     }
 
-    /// Cells that are territory of `seat`.
     #[inline]
     pub fn territory_of(&self, seat: Seat) -> CellSet {
         on_state!(&self.0, state => state.pieces.collapsed_of(seat).widen())
@@ -381,7 +353,6 @@ impl PartialEq for Position {
 impl Eq for Position {}
 
 impl fmt::Display for Position {
-    /// The canonical text.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         on_state!(&self.0, state => state.write_text(f))
     }

@@ -32,7 +32,6 @@ pub(crate) fn write(out: &mut impl Write, cells: impl Iterator<Item = Cell>) -> 
     Ok(())
 }
 
-/// An error from parsing a list of cells.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RangesError {
     #[error("`{0}` is neither a cell nor a range of cells")]

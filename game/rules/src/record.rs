@@ -26,34 +26,26 @@ pub struct RecordedGame {
     /// `standard`, or the family of artificial positions that the start belongs to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start: Option<String>,
-    /// The board type.
     pub board: Board,
-    /// Number of players.
     pub players: usize,
     /// A human-readable name of the player or program that chose the moves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
-    /// The rule options of the game.
     pub rules: RecordedRules,
     /// Canonical text of the start position.
     pub init: String,
     /// The hash of `init`, in hex.
     pub init_hash: String,
-    /// The moves in playing order.
     pub plies: Vec<RecordedPly>,
-    /// The number of moves.
     pub n_plies: usize,
     /// The result; absent when the game was cut off.
     pub end: Option<RecordedEnd>,
-    /// True if the game was cut off.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub truncated: bool,
 }
 
-/// Rule options of a recorded game.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct RecordedRules {
-    /// True if the pie rule is enabled.
     pub swap: bool,
     /// Rounds until last-player-standing wins.
     pub lps_rounds: u16,
@@ -61,7 +53,6 @@ pub struct RecordedRules {
     pub rings_per_player: Option<usize>,
 }
 
-/// One move of a recorded game.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RecordedPly {
     /// The zero-based ply number.
@@ -89,7 +80,6 @@ pub struct RecordedPly {
     pub s: Option<String>,
 }
 
-/// The result of a recorded game.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordedEnd {
     /// Winner, from 1.
@@ -106,22 +96,18 @@ pub struct RecordedEnd {
     pub rank: Vec<u8>,
 }
 
-/// The final counts of one seat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordedScore {
     /// Eliminated rings credited.
     pub elim: u16,
     /// The number of territory cells.
     pub terr: u16,
-    /// The number of markers on the board.
     pub markers: u16,
     /// Rings of its colour on the board.
     pub on_board: u16,
-    /// Rings in hand.
     pub hand: u16,
 }
 
-/// The error for a line that is not a valid game record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{head}` does not begin a recorded game: {problem}")]
 pub struct UnreadableRecord {
@@ -131,10 +117,6 @@ pub struct UnreadableRecord {
     pub problem: String,
 }
 
-/// Reads a line of a file of recorded games.
-///
-/// # Errors
-/// The line is not such a record.
 pub fn parse_game(line: &str) -> Result<RecordedGame, UnreadableRecord> {
     serde_json::from_str(line).map_err(|error| UnreadableRecord {
         head: line.trim().chars().take(60).collect(),
@@ -182,7 +164,6 @@ fn hex(hash: u64) -> String {
     format!("{hash:016x}")
 }
 
-/// The result of a finished position in the form of the records.
 pub fn end_of(position: &Position) -> Option<RecordedEnd> {
     let outcome = position.outcome()?;
     let seats = || position.configuration().seats();

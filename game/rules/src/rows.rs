@@ -157,7 +157,6 @@ mod tests {
         reached == open
     }
 
-    /// The row-wise and cell-wise flood fills agree, on many connected and many disconnected sets.
     #[test]
     fn connectivity_matches_naive_flood_fill() {
         let mut whole = 0;

@@ -19,9 +19,6 @@ pub struct PieceSetup {
 
 impl PieceSetup {
     /// Returns the last four fields of the canonical text: counts, stacks, markers and collapsed cells.
-    ///
-    /// # Errors
-    /// Fails if a piece belongs to none of the players.
     pub fn text(&self) -> Result<String, String> {
         let mut owners = self
             .stacks

@@ -33,7 +33,6 @@ pub(crate) struct State<const WORDS: usize, const CELLS: usize, const RINGS: usi
 }
 
 impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CELLS, RINGS> {
-    /// The standard start position.
     pub(crate) fn start(configuration: Configuration, options: RuleOptions) -> Self {
         let hand = configuration.board().rings_per_player() as u16;
         let mut scores = [Score::default(); PLAYERS_MAX];
@@ -68,13 +67,11 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         &mut self.scores[self.mover.index()]
     }
 
-    /// Cells with stacks that the player to move controls.
     #[inline]
     pub(crate) fn own_stacks(&self) -> &BitSet<WORDS> {
         self.pieces.stacks_of(self.mover)
     }
 
-    /// True if `seat` controls a stack.
     #[inline]
     pub(crate) fn controls_any(&self, seat: Seat) -> bool {
         !self.pieces.stacks_of(seat).is_empty()

@@ -72,7 +72,6 @@ impl Symmetry {
         &SYMMETRIES[board as usize]
     }
 
-    /// Returns the cell that `cell` maps to.
     pub fn cell(&self, cell: Cell) -> Cell {
         self.cells[usize::from(cell)]
     }
@@ -82,7 +81,6 @@ impl Symmetry {
         &self.cells
     }
 
-    /// Returns the axis that `axis` maps to.
     pub fn axis(&self, axis: u8) -> u8 {
         let geometry = Geometry::of(self.board);
         let [a, b, c, d] = self.matrix;
@@ -99,7 +97,6 @@ impl Symmetry {
             .map_or(axis, |found| found as u8)
     }
 
-    /// Returns the transformed position.
     pub fn position(&self, position: &Position) -> Position {
         position.mapped(&self.cells)
     }

@@ -77,7 +77,6 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         self.processable(|_| Break(())).is_break()
     }
 
-    /// The cells of `region`, in ascending order as a set.
     pub(crate) fn region_cells(&self, region: Region) -> BitSet<WORDS> {
         let wall = region.wall.checked_sub(1).map(Seat);
         let closed = |cell: Cell| {

@@ -10,7 +10,6 @@ use crate::turn::{Flags, Phase, Score, Tracker};
 use crate::validate::Inconsistency;
 use crate::{Cell, ranges};
 
-/// The maximum length of a position text.
 const TEXT_BYTES_MAX: usize = 1 << 14;
 
 /// The error for text that is not the canonical form of a valid, unfinished position.
@@ -19,7 +18,6 @@ const TEXT_BYTES_MAX: usize = 1 << 14;
 pub struct TextError {
     /// The name of the invalid field, or `all`.
     pub field: &'static str,
-    /// A description of the problem.
     pub problem: String,
 }
 
@@ -336,7 +334,6 @@ impl<const WORDS: usize, const CELLS: usize, const RINGS: usize> State<WORDS, CE
         }
     }
 
-    /// Writes the canonical text.
     pub(crate) fn write_text(&self, out: &mut impl Write) -> fmt::Result {
         let board = self.configuration.board();
         let over = self.phase == Phase::Over;

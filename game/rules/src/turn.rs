@@ -19,12 +19,10 @@ pub enum Phase {
     Territory,
     /// Give up a cap because nothing else could be done.
     ForcedElimination,
-    /// The game is over.
     Over,
 }
 
 impl Phase {
-    /// All phases, in turn order.
     pub const ALL: [Self; 8] = [
         Self::Placement,
         Self::Movement,
@@ -50,13 +48,11 @@ impl Phase {
         }
     }
 
-    /// The phase with this two-letter code.
     pub fn from_code(code: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|phase| phase.code() == code)
     }
 }
 
-/// The actions taken and the prices due in the current turn.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Flags {
     /// A move of this turn changed the board (or swapped seats).
@@ -83,10 +79,8 @@ pub struct Tracker {
     pub rounds: u16,
 }
 
-/// Rings and cells of one player.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Score {
-    /// Rings in hand.
     pub hand: u16,
     /// Eliminated rings credited to the player, whatever their colour.
     pub eliminated: u16,

@@ -12,7 +12,6 @@ use crate::turn::{Flags, Phase, Tracker};
 #[error("inconsistent position: {0}")]
 pub struct Inconsistency(pub String);
 
-/// Returns an [`Inconsistency`] unless the condition holds.
 macro_rules! ensure {
     ($condition:expr, $($message:tt)+) => {
         if !$condition {

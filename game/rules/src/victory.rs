@@ -11,7 +11,6 @@ use crate::turn::{Flags, Phase, Tracker};
 /// Rounds in a row in which only one player has real actions, after which that player wins.
 pub const LAST_STANDING_ROUNDS: u16 = 3;
 
-/// The rule that decided a game.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum VictoryRule {
     /// Enough rings eliminated.
@@ -33,7 +32,6 @@ pub enum VictoryRule {
 }
 
 impl VictoryRule {
-    /// All victory rules.
     pub const ALL: [Self; 8] = [
         Self::RingElimination,
         Self::TerritoryControl,
@@ -81,9 +79,8 @@ impl fmt::Display for VictoryRule {
 /// The result of a game. The final position has the ring, territory and marker counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Outcome {
-    /// The winner. There are no draws.
+    /// There are no draws.
     pub winner: Seat,
-    /// The rule that decided the game.
     pub rule: VictoryRule,
     /// True if a stalemate tie-break counted rings in hand as eliminated.
     pub hand_counted: bool,

@@ -63,7 +63,6 @@ pub fn describe(position: &Position, action: Action) -> String {
     }
 }
 
-/// Tells the player to move what to do in `phase`.
 pub const fn describe_phase(phase: Phase) -> &'static str {
     match phase {
         Phase::Placement => "place rings, or skip",

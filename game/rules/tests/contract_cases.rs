@@ -322,7 +322,6 @@ fn every_type_of_move_is_read() {
     assert_eq!(kinds.into_iter().collect::<Vec<_>>(), expected);
 }
 
-/// After a resignation or timeout, the opponent wins a two-player game, and a three-player game has no winner.
 #[test]
 fn resignation_or_timeout_ends_the_game() {
     for (players, winner) in [(2, json!("2")), (3, Value::Null)] {
@@ -337,7 +336,6 @@ fn resignation_or_timeout_ends_the_game() {
     }
 }
 
-/// A wrong expectation, an impossible move and an unknown type are each reported with the case's id.
 #[test]
 fn failing_cases_are_reported_by_id() {
     let right = Script::board(2, "3:1,11:11;0-2/;/").play("np M3-4 L0,1,2,3");

@@ -42,7 +42,6 @@ stack on 21: 112 from the top, height 3, cap 2
 numbers: empty cells  (1) marker  [1] territory  1:3 stack of 3 rings  1*3 with a lower cap, see the list
 ";
 
-/// Checks the row offsets of an empty hexagonal board.
 #[test]
 fn hexagons_are_shifted() {
     let configuration: Configuration = "hex8_3p".parse().unwrap();
@@ -121,7 +120,6 @@ fn finished_games_are_drawn() {
     assert!(Diagram::read("").is_err());
 }
 
-/// Two positions one move apart differ on the cells of that move.
 #[test]
 fn differences_are_found() {
     let configuration: Configuration = "square8_2p".parse().unwrap();

@@ -22,7 +22,6 @@ use mutate::Mutator;
 /// Mutations tried; about ten seconds in the development profile.
 const MUTATIONS: usize = 100_000;
 
-/// Every input of the corpus with its file's name, in the order of the names.
 fn corpus() -> Vec<(String, Vec<u8>)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus/parsers");
     let mut inputs: Vec<_> = fs::read_dir(&folder)

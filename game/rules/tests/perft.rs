@@ -14,7 +14,6 @@ fn middle_game(configuration: Configuration, plies: usize) -> Position {
     position
 }
 
-/// The counts from start positions and from the middle of games for every configuration.
 #[test]
 fn counts_are_as_pinned() {
     let mut computed = String::new();
@@ -53,7 +52,6 @@ hexagonal_3p 70062 25508 5a9e12c0df3206ed
 hexagonal_4p 70062 248 d94b9ba5974e1ad7
 ";
 
-/// The pie rule adds one choice to player 2's first turn.
 #[test]
 fn the_pie_rule_adds_a_choice() {
     let configuration = Configuration::ALL[0];

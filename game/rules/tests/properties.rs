@@ -68,7 +68,6 @@ proptest! {
         });
     }
 
-    /// A position read from its text is the same position: same text, key and actions.
     #[test]
     fn canonical_text_round_trips(configuration in configurations(), choices in choices()) {
         play(start(configuration), &choices, 300, |position, actions| {
@@ -115,7 +114,6 @@ proptest! {
         });
     }
 
-    /// Random text never makes a parser panic.
     #[test]
     fn parsers_do_not_panic_on_garbage(text in ".{0,80}", near in "[PMCKRLOTEFS0-9x@=,\\-al]{0,20}", configuration in configurations()) {
         let position = start(configuration);
@@ -128,7 +126,6 @@ proptest! {
         }
     }
 
-    /// A canonical text with a few bytes changed is either rejected or parsed as a valid position.
     #[test]
     fn corrupt_text_is_rejected_or_valid(
         configuration in configurations(),

@@ -21,7 +21,6 @@ fn shared(path: &str) -> PathBuf {
     Path::new(&std::env::var_os("RIFTMESH_SHARED").unwrap()).join(path)
 }
 
-/// The recorded games in `folder`, sorted.
 fn files(folder: &Path) -> Vec<PathBuf> {
     let entries =
         fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));

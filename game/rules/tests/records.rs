@@ -29,7 +29,6 @@ fn short() -> RecordedGame {
     recorded(Configuration::ALL[0], RuleOptions::default(), 30)
 }
 
-/// The writer and the verifier agree on every configuration, for finished and truncated games.
 #[test]
 fn written_games_verify() {
     for configuration in Configuration::ALL {
@@ -53,7 +52,6 @@ fn mismatch(change: impl Fn(&mut RecordedGame)) -> Mismatch {
     verify_game(&game).unwrap_err()
 }
 
-/// A mismatch includes the recorded position, the computed position and the position before the move.
 #[test]
 fn mismatch_includes_both_positions() {
     let right = short();
@@ -72,7 +70,6 @@ fn mismatch_includes_both_positions() {
     );
 }
 
-/// A mismatch in the legal moves lists only the moves that differ.
 #[test]
 fn differing_lists_name_the_difference() {
     let found = mismatch(|game| {
@@ -86,7 +83,6 @@ fn differing_lists_name_the_difference() {
     assert!(found.states.is_some());
 }
 
-/// A move that is malformed or not legal is refused with its ply, its text and what would have been legal.
 #[test]
 fn invalid_move_error_lists_legal_moves() {
     for (wrong, problem) in [("M0-1", "is not legal"), ("nonsense", "cannot be read")] {
@@ -110,7 +106,6 @@ fn invalid_move_error_lists_legal_moves() {
     }
 }
 
-/// Unsupported rules and incomplete records get specific errors, and an illegal game cannot be recorded.
 #[test]
 fn other_versions_are_refused() {
     let mut game = short();

@@ -7,15 +7,11 @@
 use riftmesh_rules::diagram::{ColourMode, Diagram};
 use riftmesh_rules::{Configuration, Position, RuleOptions, contract, notation, record, words};
 
-/// Longer inputs are ignored.
 const INPUT_BYTES_MAX: usize = 1 << 16;
 /// Moves played from a position that was accepted.
 const PLIES: usize = 12;
 
-/// Feeds one input to the parser that it names.
-///
-/// # Panics
-/// Panics if a parser panics or an accepted input fails a consistency check.
+/// Feeds one input to the parser that it names, and panics if an accepted input fails a consistency check.
 pub fn run(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else {
         return;

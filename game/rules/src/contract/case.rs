@@ -106,7 +106,6 @@ struct CaseMove {
     extraction_stacks: Option<Vec<String>>,
 }
 
-/// The reason for eliminating rings from a stack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum EliminationContext {
@@ -116,7 +115,6 @@ enum EliminationContext {
     Recovery,
 }
 
-/// The class of a recovery slide.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum RecoveryMode {

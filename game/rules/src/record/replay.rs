@@ -5,34 +5,25 @@ use crate::configuration::RuleOptions;
 use crate::text::TextError;
 use crate::{Action, Position, notation};
 
-/// The maximum number of legal moves listed in an error.
 const LISTED_MOVES_MAX: usize = 40;
 
 /// The moves of a recorded game, each of them legal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordedMoves {
-    /// The start position.
     pub start: Position,
-    /// The rule options of the game.
     pub options: RuleOptions,
-    /// The moves in playing order.
     pub actions: Vec<Action>,
 }
 
-/// The reason that a record cannot be replayed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
     /// The record is of another version or of rules that are not supported.
     #[error("{what} {recorded}: only {supported} can be read")]
     Unsupported {
-        /// The property that differs.
         what: &'static str,
-        /// The value in the record.
         recorded: String,
-        /// The value that this crate supports.
         supported: String,
     },
-    /// The start position is invalid.
     #[error("start position: {0}")]
     Start(#[from] TextError),
     /// A move is malformed or not legal.
@@ -42,7 +33,6 @@ pub enum ReplayError {
         ply: usize,
         /// The text of the move.
         read: String,
-        /// The reason that the move was rejected.
         problem: String,
         /// Up to 40 legal moves, followed by a count of the rest.
         legal: Vec<String>,
@@ -52,9 +42,6 @@ pub enum ReplayError {
 impl RecordedGame {
     /// Plays the record's moves. Hashes, legal lists, positions and the result are checked only by
     /// [`super::verify_game`].
-    ///
-    /// # Errors
-    /// Fails if the rules are unsupported, the start position is invalid, or a move cannot be played.
     pub fn replay(&self) -> Result<RecordedMoves, ReplayError> {
         self.supported()
             .map_err(|(what, recorded, supported)| ReplayError::Unsupported {

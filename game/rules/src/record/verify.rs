@@ -8,14 +8,10 @@ use crate::{Action, Outcome, Position, notation};
 /// The maximum number of moves listed when two lists of legal moves differ.
 const LISTED_MOVES_MAX: usize = 20;
 
-/// A summary of a game that passed verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VerifiedGame {
-    /// The game's name.
     pub id: String,
-    /// Board and players.
     pub configuration: Configuration,
-    /// The number of moves replayed.
     pub plies: usize,
     /// The number of plies with two or more legal moves.
     pub decisions: usize,
@@ -23,19 +19,14 @@ pub struct VerifiedGame {
     pub outcome: Option<Outcome>,
 }
 
-/// A difference between a recorded game and this crate.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("game {id}, ply {}: {what}: recorded `{recorded}`, computed `{computed}`", ply.map_or("-".to_owned(), |n| n.to_string()))]
 pub struct Mismatch {
-    /// The game's name.
     pub id: String,
     /// The ply, or `None` for a mismatch in the header or the result.
     pub ply: Option<usize>,
-    /// The part of the record that differs.
     pub what: &'static str,
-    /// The value in the record.
     pub recorded: String,
-    /// The value computed by this crate.
     pub computed: String,
     /// The positions before and after the ply, if the mismatch is in a ply.
     pub states: Option<Box<MismatchStates>>,
@@ -46,7 +37,6 @@ pub struct Mismatch {
 pub struct MismatchStates {
     /// The position before the ply, where the record and this crate still agree.
     pub before: String,
-    /// The move of the record.
     pub played: String,
     /// The recorded position after the ply, or `None` if the record has only its hash.
     pub recorded: Option<String>,
@@ -92,10 +82,7 @@ impl Check<'_> {
 }
 
 /// Replays a recorded game and compares the legal list (text, number, hash), the position (text, hash), player and
-/// phase at every ply, and the result.
-///
-/// # Errors
-/// The first difference.
+/// phase at every ply, and the result. Stops at the first difference.
 pub fn verify_game(game: &RecordedGame) -> Result<VerifiedGame, Mismatch> {
     let mut check = Check {
         id: &game.id,
@@ -164,7 +151,6 @@ fn start_of(game: &RecordedGame, check: &Check<'_>) -> Result<Position, Mismatch
     Ok(position)
 }
 
-/// The buffers and counters of a replay.
 #[derive(Default)]
 struct Replay {
     legal: Vec<Action>,

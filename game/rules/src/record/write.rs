@@ -13,9 +13,6 @@ const TEXT_EVERY: usize = 10;
 ///
 /// `id` names the game and `policy` names the player. [`super::verify_game`] accepts the record if `start` round-trips
 /// through its canonical text, as a standard start does.
-///
-/// # Errors
-/// Fails if an action is illegal.
 pub fn record_game(
     id: &str,
     policy: &str,
@@ -52,7 +49,6 @@ pub fn record_game(
     })
 }
 
-/// Plays one move and records it.
 fn record_ply(
     position: &mut Position,
     n: usize,
