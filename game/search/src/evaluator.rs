@@ -4,7 +4,6 @@ use crate::game::Game;
 use crate::search::{Search, SearchOutcome, Step};
 use crate::values::SeatValues;
 
-/// A position that waits for its evaluation.
 #[derive(Debug)]
 pub struct Leaf<'a, G: Game> {
     /// The position; not a finished game.
@@ -21,7 +20,6 @@ impl<G: Game> Clone for Leaf<'_, G> {
 
 impl<G: Game> Copy for Leaf<'_, G> {}
 
-/// The priors and values of a position.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Evaluation {
     /// One finite logit per legal move, in the order of [`Leaf::actions`].
@@ -30,13 +28,11 @@ pub struct Evaluation {
     pub values: SeatValues,
 }
 
-/// Evaluates many positions at once.
 pub trait Evaluator<G: Game> {
     /// One evaluation per leaf, in their order.
     fn evaluate(&mut self, leaves: &[Leaf<'_, G>]) -> Vec<Evaluation>;
 }
 
-/// An evaluator that returns equal logits and equal values for all seats.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct UniformEvaluator;
 
@@ -50,7 +46,6 @@ impl<G: Game> Evaluator<G> for UniformEvaluator {
     }
 }
 
-/// An evaluator that calls a closure for each position.
 #[derive(Debug, Clone)]
 pub struct ScriptedEvaluator<F>(pub F);
 

@@ -22,7 +22,6 @@ struct HeuristicWeights {
     eliminated: f64,
     /// For territory, as a fraction of the victory threshold.
     territory: f64,
-    /// Per controlled stack.
     stack: f64,
     /// Per ring in a cap.
     cap: f64,
@@ -32,14 +31,12 @@ struct HeuristicWeights {
     target: f64,
     /// Per controlled stack that a rival can overtake.
     exposed: f64,
-    /// Per own marker.
     marker: f64,
     /// Per pair of own markers next to each other along an axis: runs grow into lines, and markers that touch
     /// into borders.
     marker_pair: f64,
     /// Per own ring below the top of a stack.
     buried: f64,
-    /// Per ring in hand.
     hand: f64,
     /// For the player to move: share of the gain from the best processable region, which may be taken this turn.
     region: f64,
@@ -70,10 +67,6 @@ const WEIGHTS: HeuristicWeights = HeuristicWeights {
 /// The score of a won game, above any sum of features.
 const WON: f64 = 1e6;
 
-/// Picks one of `actions` uniformly at random.
-///
-/// # Panics
-/// Panics if `actions` is empty.
 pub fn random_action(actions: &[Action], rng: &mut impl Rng) -> Action {
     actions[rng.random_range(0..actions.len())]
 }
@@ -81,10 +74,7 @@ pub fn random_action(actions: &[Action], rng: &mut impl Rng) -> Action {
 /// Returns the action with the best score for the mover, breaking ties at random. Forced follow-up actions are played
 /// before scoring, so the score reflects the end of a turn or game.
 ///
-/// `actions` must be legal in `position`, and may be a subset of the legal actions.
-///
-/// # Panics
-/// Panics if `actions` is empty.
+/// `actions` may be any non-empty subset of the legal actions of `position`.
 pub fn heuristic_action(position: &Position, actions: &[Action], rng: &mut impl Rng) -> Action {
     let mut scratch = Vec::new();
     let scores: Vec<f64> = actions
@@ -96,7 +86,6 @@ pub fn heuristic_action(position: &Position, actions: &[Action], rng: &mut impl 
     actions[equals[rng.random_range(0..equals.len())]]
 }
 
-/// Returns the mover's score after `action`.
 fn action_score(position: &Position, action: Action, scratch: &mut Vec<Action>) -> f64 {
     let Some(mover) = position.to_move() else {
         return 0.0;
@@ -194,7 +183,6 @@ fn best_region(position: &Position) -> f64 {
         .fold(0.0, f64::max)
 }
 
-/// Scores the material of `seat`: eliminated rings, territory, markers and rings in hand.
 fn material_score(position: &Position, seat: Seat) -> f64 {
     let configuration = position.configuration();
     let score = position.score(seat);

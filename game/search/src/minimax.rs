@@ -7,7 +7,6 @@ use crate::game::Game;
 use crate::transform::{TreeNodeView, argmax, highest};
 use crate::tree::{NodeIndex, ROOT, Tree};
 
-/// The nodes to expand next, and the maximum number of children for each.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Expansion {
     pub nodes: Vec<NodeIndex>,

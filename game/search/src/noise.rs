@@ -16,10 +16,8 @@ pub fn gumbel(count: usize, scale: f64, rng: &mut impl Rng) -> Vec<f64> {
     (0..count).map(|_| scale * standard.sample(rng)).collect()
 }
 
-/// Samples the symmetric Dirichlet distribution over `count` moves whose parameters sum to `total`.
-///
-/// # Panics
-/// Panics if `total` is not positive and finite.
+/// Samples the symmetric Dirichlet distribution over `count` moves whose parameters sum to `total`, which must be
+/// positive and finite.
 pub fn dirichlet(count: usize, total: f64, rng: &mut impl Rng) -> Vec<f64> {
     #[expect(clippy::expect_used, reason = "documented panic")]
     let gamma =
@@ -52,7 +50,6 @@ mod tests {
         assert_eq!(gumbel(3, 0.0, &mut rng), [0.0; 3]);
     }
 
-    /// Samples are valid distributions, even with tiny parameters.
     #[test]
     fn dirichlet_points_sum_to_one() {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);

@@ -24,7 +24,6 @@ pub enum TurnGoal {
 }
 
 impl TurnGoal {
-    /// All goals, in declaration order.
     pub const ALL: [Self; 3] = [Self::Win, Self::Defend, Self::WinInTwo];
 
     /// The name in files of positions.
@@ -93,7 +92,7 @@ fn random_turn(position: &Position, rng: &mut impl Rng) -> Position {
 
 fn keep_all(_: &Position, _: &mut Vec<Action>) {}
 
-/// Its answers mean nothing once it has run out of time.
+/// The solver's answers mean nothing once it has tried more than [`TURNS_MAX`] turns.
 #[derive(Default)]
 struct Solver {
     wins: TurnWalker,

@@ -20,7 +20,6 @@ thread_local! {
     static SHORTLIST: Cell<Shortlist> = Cell::default();
 }
 
-/// The result of [`Search::step`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     /// The caller must evaluate [`Search::leaves`] and pass the results to [`Search::resume`].
@@ -53,7 +52,6 @@ pub struct Search<G: Game> {
     pending: Vec<NodeIndex>,
 }
 
-/// The result of a search.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SearchOutcome<A> {
     /// The legal moves of the root, in the game's order; the vectors below are indexed alike.
@@ -62,7 +60,6 @@ pub struct SearchOutcome<A> {
     pub chosen: usize,
     /// The training target, sums to 1. PUCT: the shares of visits. Others: the improved policy.
     pub policy: Vec<f64>,
-    /// The visit count of each move.
     pub visits: Vec<u32>,
     /// The value of each move, none where unvisited.
     pub move_values: Vec<Option<SeatValues>>,
@@ -71,31 +68,23 @@ pub struct SearchOutcome<A> {
     pub values: SeatValues,
     /// The evaluator's values of the root.
     pub raw_values: SeatValues,
-    /// Positions in the tree.
     pub nodes: usize,
 }
 
 impl<A: Copy> SearchOutcome<A> {
-    /// Returns the chosen move.
     pub fn action(&self) -> A {
         self.actions[self.chosen]
     }
 }
 
 impl<G: Game> Search<G> {
-    /// Starts a search from `root`. `rng` is used only for root noise.
-    ///
-    /// # Panics
-    /// Panics if `root` is a finished game.
+    /// Starts a search from `root`, which must not be a finished game. `rng` is used only for root noise.
     pub fn new(root: G, settings: SearchSettings, rng: &mut impl Rng) -> Self {
         let noise = Self::draw_noise(&root, settings, rng);
         Self::with_noise(root, settings, noise)
     }
 
     /// Like [`new`](Self::new), but reuses the memory of this search, which saves most allocations.
-    ///
-    /// # Panics
-    /// Panics if `root` is a finished game.
     #[must_use]
     pub fn restart(self, root: G, settings: SearchSettings, rng: &mut impl Rng) -> Self {
         let noise = Self::draw_noise(&root, settings, rng);
@@ -113,11 +102,8 @@ impl<G: Game> Search<G> {
         }
     }
 
-    /// Starts a search with explicit root noise, or without noise if `noise` is empty. Gumbel adds it to the root
-    /// logits, PUCT mixes it into the root priors, and minimax ignores it.
-    ///
-    /// # Panics
-    /// Panics if `root` is a finished game, or if `noise` is neither empty nor one number per legal move.
+    /// Like [`new`](Self::new), with explicit root noise: one number per legal move, or none if `noise` is empty.
+    /// Gumbel adds it to the root logits, PUCT mixes it into the root priors, and minimax ignores it.
     pub fn with_noise(root: G, settings: SearchSettings, noise: Vec<f64>) -> Self {
         Self::start(Tree::new(), root, settings, noise)
     }
@@ -222,11 +208,8 @@ impl<G: Game> Search<G> {
         })
     }
 
-    /// Supplies the evaluations of [`leaves`](Self::leaves), in order.
-    ///
-    /// # Panics
-    /// Panics if the number of evaluations or logits is wrong or a value is not finite, because a broken evaluator
-    /// would corrupt the search.
+    /// Supplies the evaluations of [`leaves`](Self::leaves), in order. Panics if the number of evaluations or logits is
+    /// wrong or a value is not finite, because a broken evaluator would corrupt the search.
     pub fn resume(&mut self, evaluations: impl IntoIterator<Item = Evaluation>) {
         let mut evaluations = evaluations.into_iter();
         self.resume_with(&mut Evaluation::default(), |room| {
@@ -251,10 +234,7 @@ impl<G: Game> Search<G> {
         self.pending = pending;
     }
 
-    /// The result so far; final after [`Step::Done`].
-    ///
-    /// # Panics
-    /// The root was not evaluated yet.
+    /// The result so far; final after [`Step::Done`]. Panics if the root was not evaluated yet.
     pub fn outcome(&self) -> SearchOutcome<G::Action> {
         let root = self.tree.node(ROOT);
         assert!(

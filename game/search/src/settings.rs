@@ -4,19 +4,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::transform::ValueTransform;
 
-/// Settings of the search for one decision.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SearchSettings {
     /// The budget in root visits. Each adds a leaf or revisits a finished game; the root's own evaluation is not
     /// counted. Zero plays from the policy alone. Minimax searches may use less than the budget.
     pub simulations: u32,
-    /// The kind of search.
     pub algorithm: Algorithm,
 }
 
 impl SearchSettings {
-    /// Gumbel AlphaZero with default settings and `simulations` visits.
     pub fn gumbel(simulations: u32) -> Self {
         Self {
             simulations,
@@ -24,7 +21,6 @@ impl SearchSettings {
         }
     }
 
-    /// PUCT with default settings and `simulations` visits.
     pub fn puct(simulations: u32) -> Self {
         Self {
             simulations,
@@ -32,7 +28,6 @@ impl SearchSettings {
         }
     }
 
-    /// Search to the default depth over at most `simulations` positions.
     pub fn fixed_depth(simulations: u32) -> Self {
         Self {
             simulations,
@@ -40,7 +35,6 @@ impl SearchSettings {
         }
     }
 
-    /// Best-first search with default settings over at most `simulations` positions.
     pub fn best_first(simulations: u32) -> Self {
         Self {
             simulations,
@@ -61,9 +55,6 @@ pub const BUDGETS: [(&str, u32); 4] = [
 pub const SIMULATIONS_MAX: u32 = 100_000;
 
 /// Parses a budget: a number of simulations, or a name from [`BUDGETS`].
-///
-/// # Errors
-/// If the text is invalid, the message lists the accepted values.
 pub fn parse_budget(text: &str) -> Result<u32, String> {
     let named = BUDGETS.iter().find(|(name, _)| *name == text);
     let number = named.map_or_else(|| text.parse().ok(), |(_, number)| Some(*number));
@@ -76,7 +67,6 @@ pub fn parse_budget(text: &str) -> Result<u32, String> {
     })
 }
 
-/// A search algorithm with its settings.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Algorithm {
@@ -91,17 +81,13 @@ pub enum Algorithm {
     BestFirst(BestFirstSettings),
 }
 
-/// Settings of Gumbel AlphaZero.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct GumbelSettings {
-    /// The maximum number of root moves to consider.
     pub considered_max: u32,
-    /// Converts move values to logit offsets.
     pub transform: ValueTransform,
     /// The scale of the root's Gumbel noise: 1 is the published algorithm, and 0 is deterministic (for matches).
     pub noise_scale: f64,
-    /// The number of leaves that are asked for at once.
     pub batching: RootBatching,
 }
 
@@ -127,7 +113,6 @@ pub enum RootBatching {
     Round,
 }
 
-/// Settings of PUCT.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct PuctSettings {
@@ -137,7 +122,6 @@ pub struct PuctSettings {
     pub c_base: f64,
     /// The lowest possible value, which an unvisited move is taken to have.
     pub value_min: f64,
-    /// The highest possible value.
     pub value_max: f64,
     /// Sum of the Dirichlet parameters, spread evenly over the legal root moves. Must be positive.
     pub dirichlet_total: f64,
@@ -158,7 +142,6 @@ impl Default for PuctSettings {
     }
 }
 
-/// Settings of the search to a fixed depth.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct FixedDepthSettings {
@@ -172,7 +155,6 @@ impl Default for FixedDepthSettings {
     }
 }
 
-/// Settings of the best-first search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct BestFirstSettings {

@@ -59,7 +59,6 @@ impl Shortlist {
         self.q.push(q);
     }
 
-    /// The indices of the visited moves among all moves.
     pub fn edges(&self) -> &[usize] {
         &self.edges
     }

@@ -6,7 +6,6 @@ use std::str::FromStr;
 use rand::{Rng, RngExt};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The inputs of a temperature schedule.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct TemperatureContext {
     /// Decisions already made in this game, by all seats.
@@ -23,54 +22,40 @@ pub struct TemperatureContext {
 /// Written as the kind and its numbers in the order of the fields, such as `step:1:15`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum TemperatureSchedule {
-    /// A constant temperature.
     Constant {
-        /// The temperature of every decision.
         value: f64,
     },
     /// From `start` down to 0 at decision `until`.
     Linear {
-        /// The temperature of the first decision.
         start: f64,
-        /// The first decision with temperature 0.
         until: u32,
     },
     /// Halves every `half_life` decisions; 0 below 0.05.
     Exponential {
-        /// The temperature of the first decision.
         start: f64,
         /// Decisions per halving, at least 1.
         half_life: u32,
     },
     /// `value` before decision `until`, then 0.
     Step {
-        /// The temperature in the opening.
         value: f64,
-        /// The first decision with temperature 0.
         until: u32,
     },
     /// Half a cosine wave from `start` down to 0 at decision `until`.
     Cosine {
-        /// The temperature of the first decision.
         start: f64,
-        /// The first decision with temperature 0.
         until: u32,
     },
     /// `max` times the policy's relative entropy before decision `until`, then 0. Explores more where the policy is
     /// uncertain.
     Adaptive {
-        /// The temperature for a uniform policy.
         max: f64,
-        /// The first decision with temperature 0.
         until: u32,
     },
     /// Interpolates from `start` to `end` by training progress before decision `until`, then 0.
     Curriculum {
-        /// The temperature at the start of training.
         start: f64,
-        /// The temperature at the end of training.
         end: f64,
-        /// The first decision with temperature 0.
         until: u32,
     },
 }
@@ -117,7 +102,6 @@ impl TemperatureSchedule {
 /// The highest accepted temperature. It makes all moves almost equally likely.
 const TEMPERATURE_MAX: f64 = 100.0;
 
-/// The error for an invalid temperature schedule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnknownSchedule(String);
 
@@ -227,10 +211,8 @@ pub fn relative_entropy(policy: &[f64]) -> f64 {
     (entropy / (policy.len() as f64).ln()).clamp(0.0, 1.0)
 }
 
-/// Draws an index with probability proportional to `policy` to the power `1 / temperature`.
-///
-/// # Panics
-/// `policy` is empty, or `temperature` is not positive: temperature 0 is the search's choice, not a draw.
+/// Draws an index with probability proportional to `policy` to the power `1 / temperature`. `policy` must not be empty,
+/// and `temperature` must be positive: temperature 0 is the search's choice, not a draw.
 pub fn sample(policy: &[f64], temperature: f64, rng: &mut impl Rng) -> usize {
     assert!(
         temperature > 0.0 && !policy.is_empty(),
@@ -267,7 +249,6 @@ mod tests {
         })
     }
 
-    /// Checks every kind of schedule at its start, middle and end.
     #[test]
     fn schedules_have_expected_temperatures() {
         use TemperatureSchedule as T;
@@ -333,7 +314,6 @@ mod tests {
         );
     }
 
-    /// Every kind of schedule round-trips through text, and invalid text is rejected.
     #[test]
     fn schedules_round_trip_through_text() {
         for text in [
@@ -362,7 +342,6 @@ mod tests {
         }
     }
 
-    /// Temperature 1 draws with the policy's own frequencies, a low one almost always the best move.
     #[test]
     fn samples_follow_the_policy() {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(3);

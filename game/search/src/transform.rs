@@ -36,9 +36,7 @@ impl Default for ValueTransform {
 /// The move statistics of a tree node, from its mover's perspective.
 #[derive(Debug, Clone, Copy)]
 pub struct TreeNodeView<'a> {
-    /// The evaluator's logits.
     pub logits: &'a [f64],
-    /// The visit count of each move.
     pub visits: &'a [u32],
     /// The mean value of each move; meaningless for unvisited moves.
     pub q: &'a [f64],
@@ -172,17 +170,13 @@ pub fn puct_scores(
     (0..node.visits.len()).map(score).collect()
 }
 
-/// The probabilities of logits, by softmax.
 pub fn softmax(logits: &[f64]) -> Vec<f64> {
     let mut probabilities = logits.to_vec();
     softmax_in_place(&mut probabilities);
     probabilities
 }
 
-/// The index of the greatest score, the first one on ties.
-///
-/// # Panics
-/// `scores` is empty.
+/// The index of the greatest score, the first one on ties. `scores` must not be empty.
 pub fn argmax(scores: &[f64]) -> usize {
     let (mut best, mut most) = (0, scores[0]);
     for (i, &score) in scores.iter().enumerate() {

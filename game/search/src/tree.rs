@@ -12,7 +12,6 @@ use crate::shortlist::Shortlist;
 use crate::transform::TreeNodeView;
 use crate::values::SeatValues;
 
-/// An index into the tree's nodes.
 pub(crate) type NodeIndex = u32;
 
 pub(crate) const ROOT: NodeIndex = 0;
@@ -20,12 +19,10 @@ pub(crate) const ROOT: NodeIndex = 0;
 /// The root is never a child, so its index can mark the end of a list of children.
 const NO_CHILD: NodeIndex = ROOT;
 
-/// A position that was reached.
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
     /// The seat to move, or `None` if the game is over.
     pub mover: Option<usize>,
-    /// The number of legal moves.
     pub moves: usize,
     /// Its part of [`Tree::logits`], one per move; empty until evaluated.
     logits: Range<usize>,
@@ -79,7 +76,6 @@ pub(crate) struct Tree<G: Game> {
 }
 
 impl<G: Game> Tree<G> {
-    /// Creates a tree without a root.
     pub fn new() -> Self {
         Self {
             nodes: Vec::new(),
@@ -160,7 +156,6 @@ impl<G: Game> Tree<G> {
         std::iter::successors(first, move |(_, branch)| link(branch.next_sibling))
     }
 
-    /// Returns the child for a move, if it exists.
     pub fn child(&self, index: NodeIndex, edge: usize) -> Option<NodeIndex> {
         let mut children = self.children(index);
         let (child, branch) = children.find(|(_, branch)| branch.edge as usize >= edge)?;

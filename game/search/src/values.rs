@@ -2,7 +2,6 @@
 
 use std::ops::{AddAssign, Index, IndexMut};
 
-/// The maximum number of seats in a game.
 pub const SEATS_MAX: usize = 4;
 
 /// A value for each seat, counted from 0. Components of absent seats are zero.
@@ -12,10 +11,6 @@ pub const SEATS_MAX: usize = 4;
 pub struct SeatValues([f64; SEATS_MAX]);
 
 impl SeatValues {
-    /// Creates a vector from one value per seat.
-    ///
-    /// # Panics
-    /// Panics if there are more than [`SEATS_MAX`] seats.
     pub fn new(seats: &[f64]) -> Self {
         let mut values = Self::default();
         values.0[..seats.len()].copy_from_slice(seats);
@@ -40,7 +35,6 @@ impl SeatValues {
         &self.0[..players]
     }
 
-    /// Every component multiplied by `factor`.
     #[inline]
     pub fn scaled(self, factor: f64) -> Self {
         Self(self.0.map(|value| value * factor))

@@ -88,7 +88,6 @@ fn assert_close(id: &str, what: &str, got: &[f64], expected: &[f64]) {
     }
 }
 
-/// Every schedule for (considered moves, simulations) that mctx computes.
 #[test]
 fn schedules_match_mctx() {
     #[derive(Deserialize)]

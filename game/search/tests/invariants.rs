@@ -34,7 +34,6 @@ fn algorithms() -> impl Strategy<Value = Algorithm> {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(200) })]
 
-    /// A search that reuses the memory of another is not affected by it.
     #[test]
     fn restarted_search_equals_a_new_one(
         earlier in graphs(), (players, states) in graphs(), algorithm in algorithms(),
@@ -151,7 +150,6 @@ fn proven_win_in_one_is_played() {
     }
 }
 
-/// If seat 0 is winning, the player in seat 1 chooses to swap.
 #[test]
 fn pie_rule_exchanges_the_first_two_seats() {
     let mut root = choice(1, [0.5, 0.5], &[1, 2]);
@@ -168,7 +166,6 @@ fn pie_rule_exchanges_the_first_two_seats() {
     assert!(swap[1] > 0.9 && swap[0] < 0.1, "{swap:?}");
 }
 
-/// Without simulations and noise the search is the policy itself.
 #[test]
 fn zero_simulations_play_the_policy() {
     let mut states = vec![choice(0, [0.5, 0.5], &[1, 1, 1]), result([1.0, 0.0])];
@@ -231,7 +228,6 @@ fn evaluations_that_are_not_finite_stop_the_search() {
     run(&mut search, &mut broken);
 }
 
-/// A uniform evaluator still finds a forced win two moves deep.
 #[test]
 fn uniform_evaluations_find_a_forced_win() {
     let states = vec![

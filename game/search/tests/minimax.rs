@@ -73,7 +73,6 @@ proptest! {
         prop_assert_eq!(outcome.move_values[outcome.chosen].unwrap()[mover], worth[mover]);
     }
 
-    /// Best-first search goes on until the game is solved, and stops there.
     #[test]
     fn best_first_search_solves_small_games((players, states) in graphs()) {
         let (worth, positions) = solve(&states, 0, u32::MAX);

@@ -18,14 +18,11 @@ use crate::turns::TurnWalker;
 /// The score of a won game, above any other.
 const WON: i32 = 1 << 30;
 
-/// The ends of one move that the opponents look at.
+/// The approximate number of ends to which the opponents follow each move.
 const ENDINGS: u64 = 48;
 
 /// Returns the action of an engine that [needs no network](Engine::is_fixed), and `None` for any other. `actions` are
-/// some or all of the legal actions.
-///
-/// # Panics
-/// May panic if `actions` is empty.
+/// some or all of the legal actions, and at least one.
 pub fn fixed_action(
     engine: Engine,
     position: &Position,

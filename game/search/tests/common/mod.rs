@@ -5,16 +5,13 @@ use std::sync::Arc;
 use riftmesh_search::{Evaluation, Evaluator, Game, Leaf, SeatValues};
 use serde::Deserialize;
 
-/// One position of a game graph.
 #[derive(Debug, Clone, Deserialize)]
 pub struct State {
     /// Seat to choose; ignored when terminal.
     pub mover: usize,
-    /// True if the game is over.
     pub terminal: bool,
     /// The evaluator's values, or the exact result.
     pub value: Vec<f64>,
-    /// The evaluator's logits.
     pub logits: Vec<f64>,
     /// The state that each move leads to.
     pub children: Vec<usize>,
@@ -79,7 +76,6 @@ impl Game for GraphGame {
     }
 }
 
-/// Returns the logits and values stored in the graph.
 pub struct GraphEvaluator;
 
 impl Evaluator<GraphGame> for GraphEvaluator {
