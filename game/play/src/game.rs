@@ -8,14 +8,12 @@ const EXAMPLES: usize = 6;
 /// The most characters of a message that quotes its input.
 const MESSAGE_CHARS_MAX: usize = 300;
 
-/// Returns the legal moves of `position`.
 pub fn legal_moves(position: &Position) -> Vec<Action> {
     let mut legal = Vec::new();
     position.legal(&mut legal);
     legal
 }
 
-/// Returns the line that lists the legal moves of `position`.
 pub fn legal_line(position: &Position) -> String {
     let moves: Vec<_> = legal_moves(position)
         .into_iter()
@@ -24,10 +22,7 @@ pub fn legal_line(position: &Position) -> String {
     format!("legal {}", moves.join(" "))
 }
 
-/// Plays moves until a player has a choice, and returns them.
-///
-/// # Errors
-/// Fails if they end the game.
+/// Plays moves until a player has a choice, and returns them. Fails if they end the game.
 pub fn play_forced(position: &mut Position) -> Result<Vec<String>, String> {
     let mut played = Vec::new();
     while let [forced] = legal_moves(position)[..] {
@@ -55,10 +50,8 @@ pub fn shorten(message: &str) -> String {
     }
 }
 
-/// Returns the position after the moves of `request`.
-///
-/// # Errors
-/// The message starts with the field at fault. A finished game is an error, because it has no move.
+/// Returns the position after the moves of `request`. An error starts with the field at fault. A finished game is an
+/// error, because it has no move.
 pub fn position_of(request: &MoveRequest) -> Result<Position, String> {
     let options = RuleOptions { swap: request.swap };
     let mut position = match (&request.position, request.configuration) {
@@ -102,10 +95,6 @@ fn play(position: &mut Position, text: &str) -> Result<(), String> {
     }
 }
 
-/// Parses one of the `legal` moves of `position`.
-///
-/// # Errors
-/// Fails if the text is malformed or the move is illegal.
 pub fn parse_legal(position: &Position, legal: &[Action], text: &str) -> Result<Action, String> {
     let seat = position.to_move().ok_or("the game is already over")?;
     let action = notation::parse(position, text).map_err(|error| error.to_string())?;

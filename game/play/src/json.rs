@@ -2,10 +2,7 @@
 
 use serde::de::DeserializeOwned;
 
-/// Parses a whole body.
-///
-/// # Errors
-/// The message starts with the place of the mistake.
+/// Parses a whole body. An error starts with the place of the mistake.
 pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
     let text = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
     let mut json = serde_json::Deserializer::from_slice(text);

@@ -23,10 +23,6 @@ const TABLE: [(u32, f64); 10] = [
     (3_200, 0.0),
 ];
 
-/// Returns the effort of `level`.
-///
-/// # Errors
-/// Fails if the level is not in [`LEVELS`].
 pub fn effort_of(level: u8) -> Result<SearchEffort, String> {
     let found = LEVELS.zip(TABLE).find(|(number, _)| *number == level);
     let (_, (simulations, mistakes)) =

@@ -18,10 +18,7 @@ pub struct LoadedModel {
 }
 
 impl LoadedModel {
-    /// Wraps a network.
-    ///
-    /// # Errors
-    /// Fails if this build cannot run it.
+    /// Fails if this build cannot run the network.
     pub fn network(name: String, checkpoint: Checkpoint) -> anyhow::Result<Self> {
         let configuration = Configuration::try_from(&checkpoint.manifest.configuration)?;
         check_compatible(&checkpoint, configuration)?;
@@ -36,7 +33,6 @@ impl LoadedModel {
         })
     }
 
-    /// Returns the model that evaluates positions with the heuristic.
     pub fn heuristic(configuration: Configuration) -> Self {
         Self {
             label: ServedModel {
@@ -61,7 +57,6 @@ impl LoadedModel {
     }
 }
 
-/// The model of each configuration that can be played.
 #[derive(Clone, Default)]
 pub struct ModelSet(BTreeMap<Configuration, Arc<LoadedModel>>);
 
@@ -80,10 +75,7 @@ impl ModelSet {
         }
     }
 
-    /// Returns the model of `configuration`.
-    ///
-    /// # Errors
-    /// If there is none, the message lists the configurations that have one.
+    /// If `configuration` has no model, the error lists the configurations that have one.
     pub fn get(&self, configuration: Configuration) -> Result<&Arc<LoadedModel>, String> {
         self.0.get(&configuration).ok_or_else(|| {
             let known: Vec<_> = self.0.keys().map(ToString::to_string).collect();
@@ -94,7 +86,6 @@ impl ModelSet {
         })
     }
 
-    /// Describes the models.
     pub fn labels(&self) -> impl Iterator<Item = &ServedModel> {
         self.0.values().map(|model| &model.label)
     }

@@ -15,10 +15,8 @@ use crate::models::LoadedModel;
 /// The time after which any search plays its best move so far.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// Returns the effort that `request` asks for. A budget that it leaves open stays within `simulations_max`.
-///
-/// # Errors
-/// The message starts with the field at fault.
+/// Returns the effort that `request` asks for. A budget that it leaves open stays within `simulations_max`. An error
+/// starts with the field at fault.
 pub fn effort(request: &MoveRequest, simulations_max: u32) -> Result<SearchEffort, String> {
     let time = request
         .milliseconds
@@ -43,10 +41,7 @@ pub fn effort(request: &MoveRequest, simulations_max: u32) -> Result<SearchEffor
     }
 }
 
-/// Gives `effort` a time limit if it has none.
-///
-/// # Errors
-/// Fails if it needs more than `simulations_max`.
+/// Gives `effort` a time limit if it has none. Fails if it needs more than `simulations_max`.
 pub fn limit_effort(effort: &mut SearchEffort, simulations_max: u32) -> Result<(), String> {
     let needed = effort.simulations;
     if needed > simulations_max {
@@ -58,7 +53,6 @@ pub fn limit_effort(effort: &mut SearchEffort, simulations_max: u32) -> Result<(
     Ok(())
 }
 
-/// Puts the `result` of a search of `position` into words.
 pub fn move_answer(
     position: &Position,
     mut result: AnalysisResult,
@@ -82,10 +76,7 @@ pub fn move_answer(
     }
 }
 
-/// Returns the number of positions in `request`.
-///
-/// # Errors
-/// Fails if there are none or too many.
+/// Fails if `request` has no positions or too many.
 pub fn position_count(request: &PredictRequest) -> Result<usize, String> {
     match request.positions.len() {
         count @ 1..=POSITIONS_MAX => Ok(count),
@@ -95,10 +86,7 @@ pub fn position_count(request: &PredictRequest) -> Result<usize, String> {
     }
 }
 
-/// Returns the positions of `request`.
-///
-/// # Errors
-/// The message starts with the first that is invalid.
+/// An error starts with the first position that is invalid.
 pub fn parse_positions(request: &PredictRequest) -> Result<Vec<Position>, String> {
     let parse = |(index, text): (usize, &String)| {
         Position::parse(text.trim(), RuleOptions::default())
@@ -107,7 +95,6 @@ pub fn parse_positions(request: &PredictRequest) -> Result<Vec<Position>, String
     request.positions.iter().enumerate().map(parse).collect()
 }
 
-/// Puts the `result` of an evaluation of `position` into words.
 pub fn prediction(
     position: &Position,
     result: AnalysisResult,

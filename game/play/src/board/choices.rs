@@ -28,7 +28,7 @@ pub struct CellPick {
 }
 
 impl BoardChoice {
-    /// Describes `action`, which must be legal in `position`.
+    /// `action` must be legal in `position`.
     pub fn new(position: &Position, action: Action) -> Self {
         let mut picks = picks(action);
         // If only one stack may act, there is no need to ask for it.

@@ -41,14 +41,10 @@ struct Replayed {
     moves: Vec<MoveView>,
     /// The position before each move, if they were asked for.
     positions: Option<Vec<String>>,
-    /// Why the next move could not be played.
     error: Option<String>,
 }
 
-/// Replays the game and describes its last position.
-///
-/// # Errors
-/// The message names the configuration or the move at fault.
+/// Replays the game and describes its last position. An error names the configuration or the move at fault.
 pub fn describe(request: &BoardRequest) -> Result<BoardView, String> {
     let configuration = request.configuration.parse::<Configuration>();
     let configuration = configuration.map_err(|error| error.to_string())?;

@@ -163,7 +163,7 @@ impl SeatView {
 }
 
 impl MoveView {
-    /// Describes `action`, which must be legal in `position`.
+    /// `action` must be legal in `position`.
     pub fn new(position: &Position, action: Action) -> Self {
         Self {
             text: notation::format(position, action),
