@@ -26,7 +26,6 @@ use serde_json::json;
 /// Enough for the highest level.
 const SIMULATIONS_MAX: u32 = 4_096;
 
-/// The outcome of a call.
 #[derive(Debug, PartialEq, Eq)]
 pub enum SiteReply {
     /// The JSON that the server would answer.
@@ -35,7 +34,6 @@ pub enum SiteReply {
     Error(String),
     /// The caller must load the network with these weights, and then call again.
     NeedsNetwork(BlobHash),
-    /// The search is not finished.
     Searching,
 }
 
