@@ -4,9 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
-/// The default port of a node.
 pub const NODE_PORT: u16 = 7700;
-/// Longest host name in the domain name system.
 const NAME_BYTES_MAX: usize = 253;
 /// Longest DNS label (the part of a host name between two dots).
 const LABEL_BYTES_MAX: usize = 63;
@@ -14,7 +12,6 @@ const LABEL_BYTES_MAX: usize = 63;
 /// The address of a node. The dialling side resolves host names, because their IP addresses can change.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum HostAddress {
-    /// An IP address with a port.
     Ip(SocketAddr),
     /// A lower-case host name and a port.
     Name(String, u16),
@@ -35,15 +32,12 @@ impl fmt::Display for HostAddress {
     }
 }
 
-/// An error from parsing a [`HostAddress`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HostAddressError {
-    /// The input is empty.
     #[error(
         "an address is missing: expected a host and a port, such as node-a:7700 or 10.0.0.1:7700"
     )]
     Empty,
-    /// The input is a URL. Node addresses have no scheme or path.
     #[error("`{0}` is a URL: expected a host and a port alone, such as node-a:7700")]
     Url(String),
     /// The number after the last colon could be a port or the last group of an IPv6 address.
@@ -53,10 +47,8 @@ pub enum HostAddressError {
     Ambiguous {
         /// The address if the number is a port.
         address: Ipv6Addr,
-        /// The number after the last colon.
         port: u16,
     },
-    /// The port is invalid.
     #[error("`{0}` is not a port: expected a number up to 65535, such as node-a:7700")]
     Port(String),
     /// The host looks like an IP address but is not a valid one.
@@ -64,7 +56,6 @@ pub enum HostAddressError {
         "`{0}` is not an IP address: expected one such as 10.0.0.1 or [fd00::1], or a host name"
     )]
     Ip(String),
-    /// The host name has an invalid character or length.
     #[error(
         "`{0}` is not a host name: expected letters, digits, `-`, `_` and dots, such as node-a or gpu-1.example.org"
     )]
@@ -81,7 +72,6 @@ impl FromStr for HostAddress {
 }
 
 impl HostAddress {
-    /// Returns the port.
     pub fn port(&self) -> u16 {
         match self {
             Self::Ip(address) => address.port(),
@@ -90,9 +80,6 @@ impl HostAddress {
     }
 
     /// Parses an address whose port may be left out. Ignores surrounding whitespace.
-    ///
-    /// # Errors
-    /// Names the wrong part, and gives an example.
     pub fn parse(text: &str, default_port: u16) -> Result<Self, HostAddressError> {
         let text = text.trim();
         if text.is_empty() {

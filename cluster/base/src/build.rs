@@ -4,7 +4,6 @@
 
 use std::sync::OnceLock;
 
-/// The version of this release.
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
 static BUILD: OnceLock<BuildFacts> = OnceLock::new();
@@ -30,14 +29,12 @@ pub fn version() -> &'static str {
     BUILD.get().map_or(RELEASE, |build| build.version)
 }
 
-/// Returns the source revision, or `unknown`.
 pub fn revision() -> &'static str {
     version()
         .split_once('+')
         .map_or("unknown", |(_, revision)| revision)
 }
 
-/// Returns the program's name and version, as manifests record them.
 pub fn name_and_version() -> String {
     format!("riftmesh {}", version())
 }

@@ -6,34 +6,24 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// An error from decoding invalid bytes that came from a peer or from disk.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// The bytes do not describe a value of the expected type.
     #[error("malformed value: {0}")]
     Malformed(String),
-    /// A value was read and bytes were left over.
     #[error("{0} bytes left over after the value")]
     Trailing(usize),
-    /// A sealed record starts with the wrong magic bytes.
     #[error("not a {expected} file: it starts with {found:?}")]
     Magic {
-        /// The magic that was expected.
         expected: String,
         /// The bytes that were found, escaped as ASCII.
         found: String,
     },
-    /// A sealed record has a format version this build cannot read.
     #[error("format version {found} of {magic} cannot be read: this build reads {supported}")]
     Version {
-        /// The magic of the record.
         magic: String,
-        /// The version found.
         found: u16,
-        /// The only version supported.
         supported: u16,
     },
-    /// A sealed record is shorter than its header says.
     #[error("cut off: {expected} bytes announced, {found} found")]
     Short {
         /// The expected length in bytes.
@@ -41,14 +31,10 @@ pub enum DecodeError {
         /// The actual length in bytes.
         found: usize,
     },
-    /// A sealed record's checksum does not match its payload.
     #[error("checksum mismatch: the bytes were damaged")]
     Checksum,
 }
 
-/// Encodes `value`.
-///
-/// # Panics
 /// Panics if `value` contains a sequence of unknown length. No type encoded in this workspace does.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     // Room for a typical call, which would otherwise be moved four times as it grows.
@@ -61,9 +47,6 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 /// Reads a value that must fill `bytes` exactly.
-///
-/// # Errors
-/// [`DecodeError::Malformed`] or [`DecodeError::Trailing`].
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let (value, rest) = decode_first(bytes)?;
     if rest.is_empty() {
@@ -75,9 +58,6 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
 
 /// Decodes a value from the start of `bytes` and returns it with the remaining bytes. This can be used to read only the
 /// leading fields of a struct.
-///
-/// # Errors
-/// [`DecodeError::Malformed`].
 pub fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), DecodeError> {
     postcard::take_from_bytes(bytes).map_err(|e| DecodeError::Malformed(e.to_string()))
 }
@@ -85,18 +65,13 @@ pub fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Dec
 /// The header size of a sealed record: magic (4), version (2), length (4), CRC-32 of version, length and payload (4).
 pub const SEAL_BYTES: usize = 14;
 
-/// Prefixes `payload` with a header that lets [`open`] verify its type, version and integrity.
-///
-/// # Panics
-/// Panics if the payload is 4 GiB or longer. All callers have much lower limits.
+/// Prefixes `payload` with a header that lets [`open`] verify its type, version and integrity. Panics if the payload is
+/// 4 GiB or longer; all callers have much lower limits.
 pub fn seal(magic: [u8; 4], version: u16, payload: &[u8]) -> Vec<u8> {
     [&seal_header(magic, version, payload), payload].concat()
 }
 
-/// Returns the bytes that [`seal`] puts before `payload`, for a payload that is too large to copy.
-///
-/// # Panics
-/// As [`seal`].
+/// Returns the bytes that [`seal`] puts before `payload`, for a payload that is too large to copy. Panics as it does.
 pub fn seal_header(magic: [u8; 4], version: u16, payload: &[u8]) -> Vec<u8> {
     #[expect(
         clippy::expect_used,
@@ -112,9 +87,6 @@ pub fn seal_header(magic: [u8; 4], version: u16, payload: &[u8]) -> Vec<u8> {
 }
 
 /// Verifies the sealed record at the start of `bytes`. Returns its payload and the bytes after the record.
-///
-/// # Errors
-/// Returns the [`DecodeError`] of the check that failed.
 pub fn open(magic: [u8; 4], version: u16, bytes: &[u8]) -> Result<(&[u8], &[u8]), DecodeError> {
     let text = |bytes: &[u8]| bytes.escape_ascii().to_string();
     let found = &bytes[..bytes.len().min(4)];
@@ -170,7 +142,6 @@ mod tests {
     const MAGIC: [u8; 4] = *b"RMxx";
 
     proptest! {
-        /// `open` returns the original payload and any bytes appended after the record.
         #[test]
         fn seals_round_trip(payload: Vec<u8>, rest: Vec<u8>) {
             let mut bytes = seal(MAGIC, 3, &payload);
@@ -178,7 +149,6 @@ mod tests {
             prop_assert_eq!(open(MAGIC, 3, &bytes).unwrap(), (&payload[..], &rest[..]));
         }
 
-        /// One flipped bit anywhere in a sealed record is noticed.
         #[test]
         fn a_flipped_bit_is_noticed(payload in prop::collection::vec(any::<u8>(), 0..64), bit: prop::sample::Index) {
             let mut bytes = seal(MAGIC, 3, &payload);
@@ -187,7 +157,6 @@ mod tests {
             prop_assert!(open(MAGIC, 3, &bytes).is_err());
         }
 
-        /// Every truncated record is rejected without a panic.
         #[test]
         fn prefixes_are_refused(payload in prop::collection::vec(any::<u8>(), 0..32), cut: prop::sample::Index) {
             let bytes = seal(MAGIC, 3, &payload);

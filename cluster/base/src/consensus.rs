@@ -10,7 +10,6 @@ use crate::{LogIndex, Millis, NodeId, Term};
 /// The id and address of a leader whose quorum is confirmed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderHint {
-    /// The leader's id.
     pub node: NodeId,
     /// `host:port` of the leader's QUIC endpoint.
     pub address: String,
@@ -121,7 +120,6 @@ impl RaftStatus {
         voters.saturating_sub(1) / 2
     }
 
-    /// Returns the leader and its address if its quorum is confirmed.
     pub fn hint(&self) -> Option<LeaderHint> {
         let leader = self.leader.filter(|_| self.has_quorum)?;
         let member = self.members.iter().find(|member| member.node == leader)?;

@@ -7,9 +7,7 @@ const FORMS: &str = "expected a duration such as 90s, 15m, 1h30m or 7d";
 const LONGEST: Duration = Duration::from_secs(1_000_000 * 24 * 3_600);
 
 /// Parses a duration of at least a millisecond, such as `250ms`, `8.2s`, `1h30m` or `7 days`. A bare number is seconds.
-///
-/// # Errors
-/// Returns a message that describes the expected form. It does not quote `text`.
+/// The error describes the expected form, and does not quote `text`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     match parse_duration_or_zero(text)? {
         short if short.as_millis() == 0 => Err(format!("the duration is too short: {FORMS}")),
@@ -17,10 +15,6 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Parses a duration like [`parse_duration`], and allows zero.
-///
-/// # Errors
-/// Returns a message that describes the expected form. It does not quote `text`.
 pub fn parse_duration_or_zero(text: &str) -> Result<Duration, String> {
     let text = text.trim();
     let duration = match text.parse::<f64>() {

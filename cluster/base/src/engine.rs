@@ -31,7 +31,6 @@ pub enum Engine {
 }
 
 impl Engine {
-    /// All engines, in declaration order.
     pub const ALL: [Self; 10] = [
         Self::Random,
         Self::Heuristic,
@@ -58,7 +57,6 @@ impl Engine {
         !self.is_fixed() && self != Self::PolicyOnly
     }
 
-    /// Returns the fixed engine with this name.
     pub fn fixed(name: &str) -> Option<Self> {
         let mut all = Self::ALL.into_iter();
         all.find(|engine| engine.is_fixed() && engine.as_str() == name)
@@ -90,11 +88,9 @@ pub struct EngineMix {
     shares: [u16; Engine::ALL.len()],
 }
 
-/// Largest share of one engine.
 const SHARE_MAX: u16 = 1_000;
 
 impl EngineMix {
-    /// Returns a mix that always uses `engine`.
     pub fn only(engine: Engine) -> Self {
         Self {
             shares: Engine::ALL.map(|other| u16::from(other == engine)),
@@ -107,7 +103,6 @@ impl EngineMix {
         shares.filter(|(_, share)| *share > 0)
     }
 
-    /// Returns the engine if the mix has exactly one.
     pub fn sole(&self) -> Option<Engine> {
         let mut shares = self.shares();
         let (first, _) = shares.next()?;
@@ -132,7 +127,6 @@ fn common_divisor(a: u16, b: u16) -> u16 {
     if b == 0 { a } else { common_divisor(b, a % b) }
 }
 
-/// An error from parsing an [`EngineMix`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{0}` names no engine: expected random, heuristic, two-turn, racer, wall-builder, policy-only, mcts, gumbel, \
@@ -193,7 +187,6 @@ impl<'de> Deserialize<'de> for EngineMix {
 mod tests {
     use super::*;
 
-    /// Every name round-trips, and equal mixes are displayed identically.
     #[test]
     fn engine_mixes_have_a_canonical_text() {
         for engine in Engine::ALL {

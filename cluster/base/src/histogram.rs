@@ -5,18 +5,15 @@ use std::time::Duration;
 /// The number of buckets. Their bounds are 100 µs, 250 µs, 500 µs, 1 ms and so on, up to 50,000 s.
 const BUCKETS: usize = 27;
 
-/// Counts durations by size.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DurationHistogram {
     buckets: [u64; BUCKETS],
     /// The number of recorded durations, including those above the last bound.
     pub count: u64,
-    /// The sum of all recorded durations.
     pub sum: Duration,
 }
 
 impl DurationHistogram {
-    /// Records one duration.
     pub fn record(&mut self, duration: Duration) {
         self.count += 1;
         self.sum = self.sum.saturating_add(duration);

@@ -8,7 +8,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::limits::CONFIGURATION_NAME_BYTES_MAX;
 
-/// An error from parsing an identifier.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not a {kind}: expected {expected}")]
 pub struct ParseIdError {
@@ -16,7 +15,6 @@ pub struct ParseIdError {
     pub kind: &'static str,
     /// The input, truncated to 80 characters.
     pub text: String,
-    /// A description of the expected format.
     pub expected: &'static str,
 }
 
@@ -244,7 +242,6 @@ hex_bytes!(
 );
 
 impl BlobHash {
-    /// Returns the hash of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
         Self(*blake3::hash(bytes).as_bytes())
     }
@@ -263,7 +260,6 @@ impl BlobHash {
 pub struct ConfigurationName(String);
 
 impl ConfigurationName {
-    /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -315,7 +311,6 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// Identifiers round-trip through their text and binary forms.
         #[test]
         fn ids_round_trip(n: u64, bytes: [u8; 32]) {
             let hash = BlobHash(bytes);

@@ -2,11 +2,8 @@
 
 use crate::time::Millis;
 
-/// Longest configuration name.
 pub const CONFIGURATION_NAME_BYTES_MAX: usize = 32;
-/// Longest node name.
 pub const NODE_NAME_BYTES_MAX: usize = 64;
-/// Longest name of a zone.
 pub const ZONE_BYTES_MAX: usize = 64;
 
 /// Largest gossip datagram before the path MTU is known: with all headers it fits the 1,280 bytes that IPv6 guarantees.
@@ -20,21 +17,16 @@ pub const CALLS_PER_LANE_MAX: usize = 12_288;
 pub const NODES_MAX: usize = 5_120;
 /// Largest blob (segment or checkpoint).
 pub const BLOB_BYTES_MAX: u64 = 1 << 30;
-/// Largest Raft snapshot.
 pub const SNAPSHOT_BYTES_MAX: usize = 256 << 20;
 
-/// Maximum commands in one log entry.
 pub const BATCH_COMMANDS_MAX: usize = 256;
 /// Maximum total size of the commands in one log entry.
 pub const BATCH_BYTES_MAX: usize = 256 << 10;
 /// Maximum log entries that are proposed but not yet committed.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 64;
 
-/// Largest job payload.
 pub const JOB_PAYLOAD_BYTES_MAX: usize = 16 << 10;
-/// Maximum jobs in one `Submit`.
 pub const SUBMIT_JOBS_MAX: usize = 256;
-/// Maximum jobs granted by one `Claim`.
 pub const CLAIM_JOBS_MAX: usize = 64;
 /// Maximum unfinished jobs. As with [`NODES_MAX`], changing it needs a new level.
 pub const JOBS_LIVE_MAX: usize = 250_000;

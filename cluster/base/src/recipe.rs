@@ -70,9 +70,6 @@ impl Recipe {
     }
 
     /// Checks that every field is in its range.
-    ///
-    /// # Errors
-    /// Names the field, its value and its range.
     pub fn check(&self) -> Result<(), String> {
         let mut fields = [
             ("opening", self.opening, 0),

@@ -21,7 +21,6 @@ pub enum Scope {
 }
 
 impl Scope {
-    /// All scopes.
     pub const ALL: [Self; 4] = [Self::Read, Self::Play, Self::Submit, Self::Admin];
 
     /// True if a key with this scope may make a request that needs the scope `needed`.

@@ -34,7 +34,6 @@ impl NetShape {
         Self::Large,
     ];
 
-    /// Returns the number of channels in the trunk.
     pub const fn channels(self) -> usize {
         match self {
             Self::Tiny => 32,
@@ -45,7 +44,6 @@ impl NetShape {
         }
     }
 
-    /// Returns the number of residual blocks.
     pub const fn blocks(self) -> usize {
         match self {
             Self::Tiny => 3,
@@ -56,7 +54,6 @@ impl NetShape {
         }
     }
 
-    /// Returns the name used on the command line and in jobs.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Tiny => "tiny",
@@ -74,7 +71,6 @@ impl fmt::Display for NetShape {
     }
 }
 
-/// An error from parsing a [`NetShape`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a network shape: expected tiny, small, parity, medium or large")]
 pub struct UnknownShape(pub String);

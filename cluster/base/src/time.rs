@@ -35,12 +35,10 @@ pub use self::clocks::{AwakeClock, SleepCounter, SystemClock};
 pub struct Millis(pub u64);
 
 impl Millis {
-    /// Converts whole seconds to milliseconds.
     pub const fn from_secs(seconds: u64) -> Self {
         Self(seconds.saturating_mul(1_000))
     }
 
-    /// Converts to a [`Duration`].
     pub const fn duration(self) -> Duration {
         Duration::from_millis(self.0)
     }

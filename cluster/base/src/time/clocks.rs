@@ -28,7 +28,6 @@ fn since_boot() -> Duration {
 pub struct SystemClock(Duration);
 
 impl SystemClock {
-    /// Starts a clock at zero.
     pub fn start() -> Self {
         Self(since_boot())
     }
@@ -52,7 +51,6 @@ impl Clock for SystemClock {
 pub struct AwakeClock(Instant);
 
 impl AwakeClock {
-    /// Starts a clock at zero.
     pub fn start() -> Self {
         Self(Instant::now())
     }
@@ -74,7 +72,6 @@ pub struct SleepCounter {
 }
 
 impl SleepCounter {
-    /// Starts a counter at zero.
     pub fn start() -> Self {
         Self {
             awake: AwakeClock::start(),
