@@ -11,16 +11,12 @@ use serde::{Deserialize, Serialize};
 
 use super::route::JSON;
 
-/// The error of an HTTP request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AnswerError {
-    /// The requested item does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// The caller's key does not allow the request.
     #[error("{0}")]
     Forbidden(String),
     /// The state machine refused the order. Nothing changed, however often the order was sent.
@@ -48,42 +44,31 @@ impl From<CallFailure> for AnswerError {
     }
 }
 
-/// Encodes an answer as JSON.
-///
-/// # Errors
-/// [`AnswerError::Unavailable`] if encoding fails.
 pub fn to_json<T: Serialize>(envelope: &Envelope<T>) -> Result<String, AnswerError> {
     serde_json::to_string(envelope).map_err(|error| AnswerError::Unavailable(error.to_string()))
 }
 
-/// Decodes the answer of a query, which may come from another node.
-///
-/// # Errors
-/// [`AnswerError::Unavailable`] if it is not of that type.
+/// Decodes the answer of a query, which may come from another node. One of another type is
+/// [`AnswerError::Unavailable`].
 pub fn from_json<'a, T: Deserialize<'a>>(json: &'a str) -> Result<Envelope<T>, AnswerError> {
     serde_json::from_str(json)
         .map_err(|error| AnswerError::Unavailable(format!("malformed answer: {error}")))
 }
 
-/// The result of a route with a JSON answer.
 pub type Answer<T> = Result<Json<Envelope<T>>, AnswerError>;
 
 /// The node that answers. It puts its id and name on the answers that were not read from the replicated state.
 #[derive(Debug, Clone)]
 pub struct Responder {
-    /// The node's id.
     pub node: NodeId,
-    /// The node's name.
     pub name: String,
 }
 
 impl Responder {
-    /// Wraps an answer of the given consistency.
     pub fn answer<T>(&self, mode: ReadMode, answer: T) -> Json<Envelope<T>> {
         Json(Envelope::without_state(self.node, &self.name, mode, answer))
     }
 
-    /// Wraps an answer that a quorum has confirmed.
     pub fn linearizable<T>(&self, answer: T) -> Json<Envelope<T>> {
         self.answer(ReadMode::Linearizable, answer)
     }
@@ -92,15 +77,12 @@ impl Responder {
 /// The content type of streams with one JSON value per line.
 pub const LINES: &str = "application/x-ndjson";
 
-/// The content type of binary uploads and downloads.
 pub const FILE: &str = "application/octet-stream";
 
-/// Responds with a binary file.
 pub fn file(bytes: Vec<u8>) -> Response {
     ([(header::CONTENT_TYPE, FILE)], bytes).into_response()
 }
 
-/// Responds with encoded JSON.
 pub fn json(text: String) -> Response {
     ([(header::CONTENT_TYPE, JSON)], text).into_response()
 }

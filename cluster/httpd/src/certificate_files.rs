@@ -13,18 +13,16 @@ use serde::{Deserialize, Serialize};
 use x509_parser::parse_x509_certificate;
 use x509_parser::prelude::{ASN1Time, X509Certificate, X509Version};
 
-/// The size limit for a PEM file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// The warning comes when a quarter of the lifetime is left and automatic renewals are overdue, within these limits.
+/// The warning comes when a quarter of the lifetime is left, at which point automatic renewals are overdue. That lead
+/// time is clamped to these bounds.
 const WARNING_MIN: Millis = Millis::from_secs(42 * 3_600);
 const WARNING_MAX: Millis = Millis::from_secs(14 * 24 * 3_600);
 
-/// The period in which clients accept a certificate chain, in milliseconds since the Unix epoch.
+/// The period in which all certificates of a chain are valid, in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChainValidity {
-    /// The wall-clock time from which all are valid.
     pub begins: Millis,
-    /// The wall-clock time at which the first expires.
     pub expires: Millis,
 }
 

@@ -78,7 +78,6 @@ async fn accept(listener: TcpListener, router: Router, max: usize, tls: Option<S
     }
 }
 
-/// True if the client disconnected before it was accepted.
 fn is_connection_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -86,7 +85,6 @@ fn is_connection_error(error: &io::Error) -> bool {
     )
 }
 
-/// The open connections.
 #[derive(Default)]
 struct Connections {
     all: Vec<Connection>,
@@ -100,12 +98,10 @@ struct Connection {
     task: AbortHandle,
 }
 
-/// The activity of one connection.
 struct Usage {
     clock: Arc<AtomicU64>,
     /// The logical time of the last activity.
     last: AtomicU64,
-    /// A request is being answered.
     is_answering: AtomicBool,
 }
 
@@ -231,7 +227,6 @@ async fn serve_connection(
     }
 }
 
-/// A guard that marks a connection as busy.
 struct Answering(Arc<Usage>);
 
 impl Answering {
@@ -288,7 +283,6 @@ mod tests {
 
     const MOMENT: Duration = Duration::from_secs(5);
 
-    /// A server for four connections at a time.
     async fn server() -> SocketAddr {
         let endless = || async {
             let ticks = stream::unfold((), |()| async {
@@ -341,7 +335,6 @@ mod tests {
         }
     }
 
-    /// The server closes a connection that sends no request, at its beginning and after an answer.
     #[tokio::test(start_paused = true)]
     async fn an_idle_connection_is_closed() {
         let address = server().await;

@@ -27,12 +27,10 @@ pub fn is_requested(trace: TraceId) -> bool {
     !trace.0.starts_with(&UNREQUESTED)
 }
 
-/// Returns the trace of the request that this task is handling.
 pub fn current_trace() -> Option<TraceId> {
     TRACE.try_with(|trace| *trace).ok()
 }
 
-/// Runs `work` as part of `trace`.
 pub async fn with_trace<T>(trace: Option<TraceId>, work: impl Future<Output = T>) -> T {
     match trace {
         // The span has the highest level, so that warnings name the trace under any log filter.
@@ -53,7 +51,6 @@ pub async fn with_key<T>(key: ApiKey, work: impl Future<Output = T>) -> T {
     KEY.scope(key, work).await
 }
 
-/// Returns the key of the change that this task is handling.
 pub fn current_key() -> Option<ApiKey> {
     KEY.try_with(ApiKey::clone).ok()
 }

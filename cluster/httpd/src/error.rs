@@ -14,25 +14,20 @@ use serde::Serialize;
 use super::answer::AnswerError;
 use super::route::JSON;
 
-/// The size limit for a message of the HTTP library, which may quote the request.
 const REJECTION_BYTES_MAX: usize = 64 << 10;
 
-/// The error response of any route.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
-    /// The HTTP status.
     pub status: StatusCode,
     /// A stable name for programs, such as `not-found`.
     pub code: &'static str,
-    /// An explanation for people.
     pub message: String,
     /// The time after which the same request may succeed.
     pub retry_after: Option<Duration>,
 }
 
 impl ApiError {
-    /// Creates an error without a `Retry-After` header.
     pub fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Self {
         Self {
             status,

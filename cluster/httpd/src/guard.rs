@@ -30,7 +30,6 @@ use super::limits::KeyLimits;
 use super::route::{Access, Route, RouteSpec};
 use super::slow_clients::run_with_body_deadline;
 
-/// The interval at which the key of an open stream is checked again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The routes at which a worker has the rights that the cluster gives it. Its other `admin` routes either concern only
@@ -48,7 +47,6 @@ const OPEN_READS: [&str; 7] = [
     "/v1/status",
 ];
 
-/// The rules of the machine's own listener.
 #[derive(Clone, Copy)]
 struct LocalRules {
     /// The hash of the owner's key, if the server has routes that need one.
@@ -76,7 +74,6 @@ impl Guard {
         Self::counting_in(keys, Arc::default())
     }
 
-    /// Like [`Guard::new`], but counts refused requests in `refusals`.
     pub fn counting_in(keys: KeyRing, refusals: Arc<RejectedPeers>) -> Self {
         Self {
             keys,
@@ -110,7 +107,6 @@ impl Guard {
         }
     }
 
-    /// Returns the number of refused requests by error code.
     pub fn refusals(&self) -> BTreeMap<&'static str, u64> {
         self.refusals.counts()
     }
@@ -304,7 +300,6 @@ impl From<KeyRefusal> for ApiError {
     }
 }
 
-/// Returns `GET /v1/whoami`.
 pub fn whoami_route() -> Route {
     let handler = |Extension(caller): Extension<WhoAmI>| async { Json(caller) };
     Route::get(

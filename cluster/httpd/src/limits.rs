@@ -16,7 +16,6 @@ use super::error::ApiError;
 /// The number of requests and open streams that one key may have: a quarter of a listener's connections.
 pub const PARALLEL_MAX: usize = 128;
 
-/// The recent use of all keys at one server.
 #[derive(Default)]
 pub struct KeyLimits(Mutex<HashMap<ApiKeyId, Usage>>);
 
@@ -44,10 +43,8 @@ impl Usage {
 }
 
 impl KeyLimits {
-    /// Admits a request, which counts as running until the permit is dropped.
-    ///
-    /// # Errors
-    /// 429 with `Retry-After`. A refused request does not count.
+    /// Admits a request, which counts as running until the permit is dropped. A refused request does not count, and
+    /// gets 429 with `Retry-After`.
     pub fn admit(&self, key: &KeyRecord, now: Instant) -> Result<OwnedSemaphorePermit, ApiError> {
         let id = key.id;
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);

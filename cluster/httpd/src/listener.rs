@@ -13,20 +13,15 @@ use super::{connections, error};
 
 /// A node's `--http` listener with its owner's key. The key works only for as long as the listener has its port.
 pub struct OwnedListener {
-    /// They go before the port does, so that they never replace those of the next listener.
+    /// These are dropped before the socket, so that they never replace the files of the next listener.
     files: Vec<OwnerKeyFile>,
     socket: TcpListener,
-    /// The address that it is bound to.
     pub address: SocketAddr,
-    /// The owner's key.
     pub key: ApiKey,
 }
 
 impl OwnedListener {
     /// Binds the listener, and then leaves a new key for its owner.
-    ///
-    /// # Errors
-    /// Fails if the address is in use or not local.
     pub async fn bind(address: SocketAddr) -> anyhow::Result<Self> {
         let socket = TcpListener::bind(address).await.with_context(|| {
             format!("cannot serve HTTP at {address}; stop what uses it or give another --http")

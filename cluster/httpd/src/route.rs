@@ -12,9 +12,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use super::error::with_json_errors;
 use super::request_log::logged;
 
-/// The content type of server-sent events.
 pub const EVENT_STREAM: &str = "text/event-stream";
-/// The content type of JSON bodies.
 pub const JSON: &str = "application/json";
 
 /// The right that a route needs. The guard lists the few routes that the machine's own listener opens beyond this.
@@ -32,13 +30,10 @@ impl From<Scope> for Access {
     }
 }
 
-/// Generates the JSON Schema of a type.
 pub type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
 
-/// The form of a request's or response's body.
 #[derive(Debug, Clone, Copy)]
 pub struct BodySpec {
-    /// The content type.
     pub content_type: &'static str,
     /// The schema of a JSON body, or of each item of a stream.
     pub schema: Option<SchemaFn>,
@@ -53,38 +48,30 @@ impl BodySpec {
     }
 }
 
-/// The description of a route.
 #[derive(Debug, Clone)]
 pub struct RouteSpec {
-    /// The HTTP method.
     pub method: Method,
     /// The path, with parameters in braces.
     pub path: &'static str,
-    /// The right that callers need.
     pub access: Access,
     /// One sentence that says what the route does.
     pub summary: &'static str,
     /// The structs whose fields are the query parameters.
     pub query: Vec<SchemaFn>,
-    /// The request's body.
     pub body: Option<BodySpec>,
-    /// The forms of a successful response.
     pub answers: Vec<BodySpec>,
     /// The JSON form of the handler's errors, if it is not the common one.
     pub error: Option<SchemaFn>,
 }
 
-/// A handler with its description.
 #[derive(Clone)]
 #[must_use]
 pub struct Route {
-    /// The route's description.
     pub spec: RouteSpec,
     handler: MethodRouter,
 }
 
 impl Route {
-    /// Creates a `GET` route whose handler can extract `state`.
     pub fn get<T: 'static, S: Clone + Send + Sync + 'static>(
         path: &'static str,
         access: impl Into<Access>,
@@ -96,7 +83,6 @@ impl Route {
         Self::new(Method::GET, path, access.into(), summary, handler)
     }
 
-    /// Creates a `POST` route whose handler can extract `state`.
     pub fn post<T: 'static, S: Clone + Send + Sync + 'static>(
         path: &'static str,
         access: impl Into<Access>,
@@ -108,7 +94,6 @@ impl Route {
         Self::new(Method::POST, path, access.into(), summary, handler)
     }
 
-    /// Creates a route from a `handler` that serves `method`.
     pub fn new(
         method: Method,
         path: &'static str,
@@ -129,19 +114,16 @@ impl Route {
         Self { spec, handler }
     }
 
-    /// Declares the fields of `Q` as query parameters.
     pub fn query<Q: JsonSchema>(mut self) -> Self {
         self.spec.query.push(Q::json_schema);
         self
     }
 
-    /// Declares the request's JSON body.
     pub fn body<B: JsonSchema>(mut self) -> Self {
         self.spec.body = Some(BodySpec::json::<B>());
         self
     }
 
-    /// Declares a request body that is not JSON.
     pub fn body_with(mut self, content_type: &'static str) -> Self {
         self.spec.body = Some(BodySpec {
             content_type,
@@ -156,7 +138,6 @@ impl Route {
         self
     }
 
-    /// Declares a JSON response.
     pub fn answers<A: JsonSchema>(mut self) -> Self {
         self.spec.answers.push(BodySpec::json::<A>());
         self
@@ -177,7 +158,6 @@ impl Route {
         self
     }
 
-    /// Declares a response that is not JSON.
     pub fn answers_with(mut self, content_type: &'static str) -> Self {
         self.spec.answers.push(BodySpec {
             content_type,

@@ -19,15 +19,11 @@ use super::error::ApiError;
 
 /// The time by which a request's body may fall behind [`BYTES_PER_SECOND_MIN`].
 const BODY_GRACE: Duration = Duration::from_secs(10);
-/// The slowest accepted upload.
 const BYTES_PER_SECOND_MIN: u32 = 4 << 10;
 /// A connection is closed when its client has accepted no byte for this long.
 const WRITE_WITHIN: Duration = Duration::from_secs(30);
 
-/// Runs the handler with a deadline on the request's body.
-///
-/// # Errors
-/// 408 if the body is too slow.
+/// Answers 408 if the request's body is too slow.
 pub async fn run_with_body_deadline(request: Request, next: Next) -> Result<Response, ApiError> {
     if request.body().is_end_stream() {
         return Ok(next.run(request).await);

@@ -18,14 +18,11 @@ use tokio_rustls::TlsAcceptor;
 
 use super::certificate_files::{ChainValidity, ServerChain, read_pem};
 
-/// The interval for checking whether the certificate must be replaced.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A certificate from the credential is issued anew in each period of this many milliseconds.
 const REISSUE_MS: u64 = 24 * 3_600 * 1_000;
-/// The interval between warnings about one expiring certificate.
 const WARN_EVERY: Millis = Millis::from_secs(3_600);
 
-/// A source of certificates from a cluster's authority.
 pub trait ServerCertifier: Send + Sync + 'static {
     /// Returns a value that changes whenever the listener needs a new certificate.
     fn version(&self) -> impl Future<Output = BlobHash> + Send;
@@ -37,7 +34,6 @@ pub trait ServerCertifier: Send + Sync + 'static {
     ) -> impl Future<Output = anyhow::Result<Vec<u8>>> + Send;
 }
 
-/// A certificate in use.
 #[derive(Clone)]
 struct Loaded {
     /// The hash of whatever the certificate was made from.
@@ -62,18 +58,12 @@ impl std::fmt::Debug for ServerTls {
 
 impl ServerTls {
     /// Serves a PEM certificate chain and its key. When the files change, the last matching pair stays in use.
-    ///
-    /// # Errors
-    /// Fails if a file is unreadable, or the key does not belong to the certificate.
     pub fn from_files(certificate: &Path, key: &Path) -> anyhow::Result<Self> {
         let (certificate, key) = (certificate.to_owned(), key.to_owned());
         Self::follow_blocking(move |current| load_files(&certificate, &key, current))
     }
 
     /// Serves certificates for `names`, issued daily with the cluster's credential file.
-    ///
-    /// # Errors
-    /// Fails if the credential is unreadable or a name is invalid.
     pub fn from_credential(credential: &Path, names: Vec<String>) -> anyhow::Result<Self> {
         let credential = PathBuf::from(credential);
         Self::follow_blocking(move |current| {
@@ -91,7 +81,6 @@ impl ServerTls {
         })
     }
 
-    /// Serves certificates for `names` that `certifier` renews.
     pub fn from_certifier(certifier: Arc<impl ServerCertifier>, names: Vec<String>) -> Self {
         Self::follow(None, move |current| {
             let (certifier, names) = (Arc::clone(&certifier), names.clone());
@@ -228,10 +217,6 @@ fn interface_addresses() -> impl Iterator<Item = IpAddr> {
     })
 }
 
-/// Validates a name for a certificate.
-///
-/// # Errors
-/// Fails unless `text` is a host name or an IP address.
 pub fn parse_server_name(text: &str) -> Result<String, &'static str> {
     match ServerName::try_from(text) {
         Ok(_) => Ok(text.trim_end_matches('.').to_owned()),
@@ -239,10 +224,6 @@ pub fn parse_server_name(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// Issues a DER certificate for the key in a signing request.
-///
-/// # Errors
-/// Fails if the request or a name is malformed.
 pub fn certify_server(
     authority: &ClusterAuthority,
     request: &[u8],

@@ -16,7 +16,7 @@ use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-/// The answer is sent without the rest of the body after this many bytes, this long, or a pause of this length.
+/// The answer is sent without the rest of the body once discarding it reaches one of these three limits.
 const DISCARD_BYTES_MAX: u64 = 1 << 30;
 const DISCARD_WITHIN: Duration = Duration::from_secs(30);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -29,7 +29,6 @@ pub struct LentBody {
     back: Option<oneshot::Sender<Body>>,
 }
 
-/// The part of a body that the handler leaves.
 pub struct UnreadBody(oneshot::Receiver<Body>);
 
 /// Returns the request for the handler, and what the handler will leave of its body.

@@ -15,10 +15,7 @@ use riftmesh_userio::text::read_text;
 /// Several times the size of a full table.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// Reads the keys in a file. A blank file has none.
-///
-/// # Errors
-/// Fails if the file is unreadable or malformed.
+/// A blank file has no keys.
 pub fn read(path: &Path) -> anyhow::Result<Vec<KeyRecord>> {
     // A server reads the file again and again, so `-` is a name like any other here.
     let file = Path::new(".").join(path);
@@ -35,9 +32,6 @@ pub fn read(path: &Path) -> anyhow::Result<Vec<KeyRecord>> {
 }
 
 /// Applies a change atomically. A missing file is created.
-///
-/// # Errors
-/// Fails if the change is refused, or the file cannot be read or replaced.
 pub fn change(path: &Path, verb: &KeyVerb) -> anyhow::Result<()> {
     let unwritable = || format!("cannot write {}", path.display());
     let target = link_target(path).with_context(unwritable)?;

@@ -9,7 +9,6 @@ use riftmesh_statemachine::trust::keys::{KeyFault, KeyRecord, KeyTable};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-/// The interval between fetches.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The least pause between fetches, which bounds the load that unknown keys can put on the voters.
 const FETCH_PAUSE: Duration = Duration::from_millis(100);
@@ -20,9 +19,7 @@ const IDLE_AFTER: Duration = Duration::from_secs(7);
 /// The time for which a copy counts as current. It outlasts an election, and keeps a revocation within 15 s.
 const CURRENT_FOR: Duration = Duration::from_secs(12);
 
-/// The result of one attempt to fetch the keys.
 pub enum Fetched {
-    /// The keys that are in force.
     Current(KeyList),
     /// The source is away, for this reason.
     Failed(String),
@@ -30,10 +27,8 @@ pub enum Fetched {
     Denied(String),
 }
 
-/// The reason why a ring does not accept a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyRefusal {
-    /// The key is unknown, expired or revoked.
     Fault(KeyFault),
     /// The copy is too old to decide.
     Unconfirmed,

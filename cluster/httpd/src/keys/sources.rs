@@ -10,7 +10,6 @@ use super::file as key_file;
 use super::ring::{Fetched, KeyRing};
 
 impl KeyRing {
-    /// Starts a ring that knows no key.
     pub fn empty() -> Self {
         Self::follow(false, || async { Fetched::Current(KeyList::default()) })
     }
@@ -26,10 +25,8 @@ impl KeyRing {
         })
     }
 
-    /// Starts a ring that follows a [`key_file`]. No key is accepted while the file is unreadable.
-    ///
-    /// # Errors
-    /// Fails if the file is unreadable now.
+    /// Starts a ring that follows a [`key_file`]. The file must be readable at the start, and no key is accepted while
+    /// it is unreadable later.
     pub fn of_file(path: &Path) -> anyhow::Result<Self> {
         key_file::read(path)?;
         let path = path.to_owned();

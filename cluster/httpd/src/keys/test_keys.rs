@@ -7,7 +7,6 @@ use tokio::sync::watch;
 
 use super::ring::{Fetched, KeyRing};
 
-/// Returns a new key without limits.
 pub fn key(scope: Scope) -> (ApiKey, KeyRecord) {
     let key = ApiKey::generate();
     let record = KeyRecord {

@@ -8,7 +8,6 @@ use prometheus::TextEncoder;
 use prometheus::proto::{self, LabelPair, Metric, MetricFamily, MetricType};
 use riftmesh_base::histogram::DurationHistogram;
 
-/// The content type of the Prometheus text format.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// The range of buckets for requests and disk writes, in seconds.
 pub const LATENCIES: RangeInclusive<f64> = 0.0005..=10.0;
@@ -17,11 +16,9 @@ pub const LATENCIES: RangeInclusive<f64> = 0.0005..=10.0;
 #[derive(Debug, Default)]
 pub struct Exposition(Vec<MetricFamily>);
 
-/// A gauge or counter, to which samples are added.
 #[derive(Debug)]
 pub struct Family<'a>(&'a mut MetricFamily);
 
-/// A histogram of durations, to which samples are added.
 #[derive(Debug)]
 pub struct HistogramFamily<'a> {
     family: &'a mut MetricFamily,
@@ -29,7 +26,6 @@ pub struct HistogramFamily<'a> {
 }
 
 impl Exposition {
-    /// Adds a gauge.
     pub fn gauge(&mut self, name: &str, help: &str) -> Family<'_> {
         Family(self.add(name, help, MetricType::GAUGE))
     }
@@ -50,15 +46,10 @@ impl Exposition {
         HistogramFamily { family, seconds }
     }
 
-    /// Adds the families that a [`prometheus::Registry`] has gathered.
     pub fn extend(&mut self, families: Vec<MetricFamily>) {
         self.0.extend(families);
     }
 
-    /// Encodes the metrics in the text format.
-    ///
-    /// # Errors
-    /// Fails if a family has no name.
     pub fn text(mut self) -> Result<String, prometheus::Error> {
         self.0.retain(|family| !family.get_metric().is_empty());
         TextEncoder::new().encode_to_string(&self.0)
@@ -85,7 +76,6 @@ impl IntoResponse for Exposition {
 }
 
 impl Family<'_> {
-    /// Adds a sample. Label values may be any text.
     pub fn sample(&mut self, labels: &[(&str, &str)], value: f64) -> &mut Self {
         let mut metric = labelled(labels);
         if self.0.get_field_type() == MetricType::COUNTER {
@@ -108,7 +98,6 @@ impl Family<'_> {
         }
     }
 
-    /// Adds one sample for each value of `label`.
     pub fn by<L: AsRef<str>>(&mut self, label: &str, samples: impl IntoIterator<Item = (L, f64)>) {
         for (name, value) in samples {
             self.sample(&[(label, name.as_ref())], value);
@@ -117,7 +106,6 @@ impl Family<'_> {
 }
 
 impl HistogramFamily<'_> {
-    /// Adds the buckets, sum and count of `durations`.
     pub fn sample(&mut self, labels: &[(&str, &str)], durations: &DurationHistogram) {
         let shown = durations
             .cumulative()

@@ -16,7 +16,6 @@ use crate::tls::ServerTls;
 /// The status recorded if the client leaves before the response, as in nginx.
 const CLIENT_CLOSED: u16 = 499;
 
-/// A route's path and method.
 type RouteKey = (&'static str, Arc<str>);
 
 /// The request metrics of a server. Clones share the counters.
@@ -51,7 +50,6 @@ impl HttpMetrics {
         self.counts().certificate = Some(certificate.clone());
     }
 
-    /// Adds the metrics to a scrape.
     pub fn write(&self, out: &mut Exposition) {
         let counts = self.counts().clone();
         if let Some(validity) = counts.certificate.as_ref().and_then(ServerTls::validity) {

@@ -205,7 +205,7 @@ fn operation_id(spec: &RouteSpec) -> String {
     )
 }
 
-/// Returns the schema of a parameter in a path. A name means the same in every route.
+/// A parameter's name means the same in every route.
 fn path_schema(name: &str, generator: &mut SchemaGenerator) -> Value {
     let text = |about: &str, example: &str| json!({"type": "string", "description": about, "examples": [example]});
     match name {

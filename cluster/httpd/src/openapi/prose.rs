@@ -34,7 +34,6 @@ fn with_unit(number: impl Display, unit: &str) -> String {
     format!("{number}{unit}")
 }
 
-/// Rewrites every description in `value`.
 pub fn rewrite_descriptions(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(rewrite_descriptions),
