@@ -16,7 +16,6 @@ use crate::config::NodeConfig;
 use crate::config::hosts::{HostList, SHORT_TTL};
 use crate::config::reach::NodeAddresses;
 
-/// Time between two rounds of introductions.
 const ROUND: Duration = Duration::from_millis(300);
 /// The timeout for a request to one seed.
 const CALL: Duration = Duration::from_millis(1_000);
@@ -25,13 +24,11 @@ const FRESH: Duration = Duration::from_secs(3);
 /// The node exits if a disagreement lasts this long, because an operator has to resolve it.
 const DISAGREE_MAX: Duration = Duration::from_secs(10);
 
-/// A voter's own bootstrap settings and the introductions it has received.
 pub struct Introductions {
     node: NodeId,
     address: String,
     expect: Option<u16>,
     seeds: BTreeSet<String>,
-    /// The seeds, with their resolved addresses.
     hosts: HostList,
     /// The addresses that are known to reach this node.
     own_addresses: Mutex<Vec<SocketAddr>>,
@@ -40,7 +37,6 @@ pub struct Introductions {
 }
 
 impl Introductions {
-    /// Creates the bootstrap state, with no introductions received.
     pub fn new(
         node: NodeId,
         config: &NodeConfig,
@@ -60,7 +56,6 @@ impl Introductions {
         }
     }
 
-    /// Returns this node's current introduction.
     pub fn own(&self, raft: &RaftNode) -> SeedFact {
         let status = raft.status();
         let heard = self
@@ -86,7 +81,6 @@ impl Introductions {
         }
     }
 
-    /// Returns this node's next step, given the introductions that it has received.
     pub fn decide(&self, raft: &RaftNode) -> BootstrapDecision {
         decide_bootstrap(&self.own(raft), &self.fresh())
     }
@@ -109,10 +103,8 @@ impl Introductions {
     }
 }
 
-/// Exchanges introductions with the seeds until this node belongs to a cluster.
-///
-/// # Errors
-/// Fails if the nodes keep disagreeing about the cluster to form.
+/// Exchanges introductions with the seeds until this node belongs to a cluster. Fails if the nodes keep disagreeing
+/// about the cluster to form.
 pub async fn join(
     raft: &RaftNode,
     link: &SharedLink,

@@ -62,9 +62,6 @@ pub async fn answer(address: SocketAddr, nonce: u64) -> Response {
 }
 
 /// True if the node was told to use a relay, or a voter cannot dial it. If no voter answers, the last finding holds.
-///
-/// # Errors
-/// Fails if the finding cannot be stored.
 pub async fn needs_relay(
     config: &NodeConfig,
     own: &NodeAddresses,

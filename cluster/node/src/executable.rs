@@ -6,7 +6,6 @@ use std::{fs, io};
 
 use riftmesh_base::build::uses_linux;
 
-/// The folder of a data directory for binaries.
 pub(crate) const BUILDS: &str = "builds";
 
 static KEPT: OnceLock<PathBuf> = OnceLock::new();

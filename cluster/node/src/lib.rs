@@ -83,9 +83,7 @@ pub enum NodeEnd {
 }
 
 /// Runs a node until it is signalled, is asked to leave, or fails. With `lifeline`, it also stops when stdin closes.
-///
-/// # Errors
-/// Fails if the node cannot start or a component fails. A supervisor should restart it.
+/// After an error, a supervisor should restart it.
 pub fn run(
     config: NodeConfig,
     workload: Arc<dyn Workload>,
@@ -245,10 +243,7 @@ async fn stdin_closed() {
     }
 }
 
-/// Writes the credential of a new cluster to `path`.
-///
-/// # Errors
-/// Fails if the file exists or cannot be written.
+/// Writes the credential of a new cluster to `path`, which must not exist.
 pub fn make_credential(path: &Path) -> anyhow::Result<()> {
     let mut file = OutputFile::create_private(path, Replace::Nothing)?;
     let authority = ClusterAuthority::create(ClusterId(rand::rng().random()), wall_clock())?;

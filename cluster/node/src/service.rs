@@ -5,7 +5,6 @@ use riftmesh_transport::link::BoxFuture;
 
 use riftmesh_httpd::answer::AnswerError;
 
-/// Answers queries for the HTTP API.
 pub trait QueryService: Send + Sync + 'static {
     /// Answers a query as JSON text at the requested consistency, well within 1.5 s.
     fn answer(
@@ -15,7 +14,6 @@ pub trait QueryService: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<String, AnswerError>>;
 }
 
-/// Serves requests about the node's own certificate.
 pub trait CertificateService: Send + Sync + 'static {
     /// Returns the current certificate as `NodeCertificates`.
     fn show(&self) -> BoxFuture<'_, Result<String, AnswerError>>;

@@ -18,19 +18,14 @@ use crate::sessions::LiveProgress;
 use riftmesh_httpd::answer::AnswerError;
 use riftmesh_httpd::metrics::exposition::Exposition;
 
-/// Reads a workload's part of a voter's state.
 pub trait WorkloadView: WorkloadRules {
     /// Answers a query about models, games or progress, as JSON. It is called on a blocking thread.
-    ///
-    /// # Errors
-    /// Fails if the item does not exist or the query is invalid.
     fn answer(&self, _query: &Query) -> Result<Box<RawValue>, AnswerError> {
         Err(AnswerError::NotFound(
             "this cluster does not learn".to_owned(),
         ))
     }
 
-    /// Returns the progress that `status` shows.
     fn progress(&self) -> Vec<ProgressAnswer> {
         Vec::new()
     }
@@ -50,23 +45,16 @@ pub trait WorkloadView: WorkloadRules {
         Vec::new()
     }
 
-    /// Adds the workload's metrics to the leader's sample.
     fn write_metrics(&self, _out: &mut Exposition) {}
 }
 
 impl WorkloadView for () {}
 
-/// The parts of a voter that a workload may use.
 #[derive(Clone)]
 pub struct VoterServices {
-    /// The replicated state.
     pub raft: RaftNode,
-    /// The members according to gossip.
     pub mesh: SharedMesh,
-    /// The voter's files.
     pub blobs: Arc<BlobAccess>,
-    /// The copies of all files.
     pub files: Arc<Surveyor>,
-    /// The progress of running jobs.
     pub progress: LiveProgress,
 }

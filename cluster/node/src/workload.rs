@@ -28,7 +28,6 @@ pub trait Workload: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Returns the worker's part of each job.
     fn jobs(&self) -> Arc<dyn JobHandler>;
 
     /// True if every worker may have a blob that begins with these bytes, although the state does not name it.
@@ -36,7 +35,6 @@ pub trait Workload: Send + Sync + 'static {
         false
     }
 
-    /// Returns the settings that the workload reads.
     fn settings(&self) -> Vec<SettingSpec> {
         Vec::new()
     }
@@ -62,19 +60,14 @@ pub trait Workload: Send + Sync + 'static {
     }
 }
 
-/// The parts of any node that a workload may use.
 pub struct NodeServices {
-    /// The node's id and name.
     pub responder: Responder,
     /// The address of its `--http` listener.
     pub http: SocketAddr,
     /// The handlers behind the cluster's own routes.
     pub handlers: HttpHandlers,
-    /// The node's files.
     pub blobs: Arc<BlobAccess>,
-    /// Makes clients that call the voters.
     pub clients: ClientFactory,
-    /// The node's background tasks.
     pub tasks: Tasks,
     /// `None` on a worker.
     pub voter: Option<VoterServices>,

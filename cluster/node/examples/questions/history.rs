@@ -19,9 +19,7 @@ use riftmesh_transport::memory::MemoryNetwork;
 pub const CLUSTER: ClusterId = ClusterId([7; 16]);
 const NETWORKS: u32 = 500;
 const SIMULATIONS: u32 = 16;
-/// The timeout for each command and for the snapshot.
 const DEADLINE: Duration = Duration::from_secs(60);
-/// The number of commands in flight at a time.
 const TOGETHER: usize = 200;
 
 /// Returns a state with networks in each of `configurations`, with about this many `jobs`, and with what the commands

@@ -26,11 +26,9 @@ use self::voters::Voters;
 
 const CONFIGURATIONS: [&str; 3] = ["hex8_2p", "square8_2p", "hexagonal_2p"];
 const JOBS: usize = 100_000;
-/// Clients that ask for the status.
 const CLIENTS: usize = 20;
 /// The length of each half of a round: first without queries, then with them.
 const TURN: Duration = Duration::from_secs(3);
-/// The size limit for a status response.
 const STATUS_BYTES_MAX: u64 = 64 << 20;
 
 fn main() -> anyhow::Result<()> {
@@ -95,7 +93,6 @@ fn scrape_during_writes(address: &str) -> anyhow::Result<String> {
     })
 }
 
-/// Write latencies and the number of failed writes.
 #[derive(Default)]
 struct Writes {
     took: Vec<Duration>,

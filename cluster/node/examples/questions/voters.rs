@@ -24,7 +24,6 @@ const SOON: Duration = Duration::from_secs(120);
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 pub struct Voters {
-    /// The voters' HTTP addresses.
     http: Vec<String>,
     processes: Vec<Child>,
 }
@@ -76,7 +75,6 @@ impl Voters {
         Ok(voters)
     }
 
-    /// Makes a running node a voter.
     fn add(&self, node: NodeId, address: SocketAddr) -> anyhow::Result<()> {
         let client = ApiClient::new(&self.http[..1]);
         let address = address.to_string();
@@ -90,7 +88,6 @@ impl Voters {
         })
     }
 
-    /// Returns the leader's HTTP address and its term.
     pub fn leader(&self) -> anyhow::Result<(String, u64)> {
         until("a leader", || {
             let client = ApiClient::new(&self.http);

@@ -15,7 +15,7 @@ use super::BlobAccess;
 use super::inventory::Inventory;
 use crate::protocol::files::{CopyWorth, FilePolicy, FileStanding};
 
-/// A node makes room once its files take this percentage of its budget, until they take the second.
+/// A node makes room once its files take `FILL_HIGH` percent of its budget, until they take `FILL_LOW` percent.
 pub const FILL_HIGH: u64 = 80;
 const FILL_LOW: u64 = 75;
 /// A younger unnamed file may be a job's output whose completion is on its way, unless it is known to be settled.
@@ -24,7 +24,6 @@ const OUTPUT_AGE_MAX: Millis = Millis::from_secs(120);
 const EVERY_MIN: Duration = Duration::from_secs(1);
 const EVERY_MAX: Duration = Duration::from_secs(600);
 
-/// Returns the time between two sweeps of a disk that has room.
 pub fn sweep_interval(policy: &FilePolicy) -> Duration {
     policy.keep_unnamed.map_or(EVERY_MAX, |keep| {
         (keep.duration() / 4).clamp(EVERY_MIN, EVERY_MAX)
@@ -62,7 +61,6 @@ pub fn excess(used: u64, budget: u64) -> u64 {
     }
 }
 
-/// The memory from one sweep to the next.
 #[derive(Debug, Default)]
 pub struct Collector {
     /// The blobs that the last sweep found unnamed. Only those are deleted, so that a clock jump cannot remove a new
@@ -70,7 +68,6 @@ pub struct Collector {
     unnamed: BTreeSet<BlobHash>,
 }
 
-/// The input of one sweep.
 pub struct Sweep {
     pub policy: FilePolicy,
     pub standings: Vec<(BlobHash, Option<FileStanding>)>,
@@ -84,9 +81,6 @@ pub struct Sweep {
 impl Collector {
     /// Deletes unnamed files that are old or whose room is needed, and then caches. Returns the listed copies that have
     /// to go as well, for which the log must agree first. It blocks.
-    ///
-    /// # Errors
-    /// Fails if a file cannot be deleted.
     pub fn sweep(
         &mut self,
         blobs: &BlobAccess,
@@ -194,7 +188,6 @@ pub fn remove(blobs: &BlobAccess, blob: BlobHash) -> Result<bool, StorageError> 
 }
 
 impl Sweep {
-    /// Describes a sweep that begins now.
     pub fn new(
         policy: FilePolicy,
         standings: Vec<(BlobHash, Option<FileStanding>)>,

@@ -19,7 +19,7 @@ use crate::protocol::files::CopyOrder;
 /// Downloads hide each other's round trips and syncs. A slow or dead holder can take only some of the places.
 const DOWNLOADS_MAX: usize = 24;
 const HOLDER_DOWNLOADS_MAX: usize = 6;
-/// The pause after a file's first attempt, and the longest.
+/// The pause between attempts at a file starts at `PAUSE_MIN` and grows to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(8);
 /// The pause for a file that another download would not mend.
@@ -36,7 +36,6 @@ struct Download {
     task: AbortHandle,
 }
 
-/// A store's downloads.
 pub struct Copier {
     blobs: Arc<BlobAccess>,
     waiting: Vec<CopyOrder>,
@@ -71,7 +70,6 @@ impl Copier {
         self.waiting = orders;
     }
 
-    /// Returns the size of the files under way.
     pub fn bytes_running(&self) -> u64 {
         self.running.values().map(|download| download.bytes).sum()
     }

@@ -21,7 +21,6 @@ use crate::protocol::Holder;
 
 /// A download ends after this time without a byte.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The longest wait for one of the other borrowed blobs to be returned.
 const BORROW_WAIT: Duration = Duration::from_secs(10);
 
 /// A blob for reading once. If it had to be downloaded, dropping this removes the file.
@@ -32,13 +31,11 @@ pub struct BorrowedBlob {
 }
 
 impl BorrowedBlob {
-    /// Returns the path of the file.
     pub fn path(&self) -> &Path {
         &self.path
     }
 }
 
-/// The holders of a blob, and the limit on its size.
 #[derive(Clone, Copy)]
 pub(super) struct Source<'a> {
     pub holders: &'a [Holder],
@@ -63,19 +60,15 @@ impl<'a> Source<'a> {
 }
 
 impl BlobAccess {
-    /// Returns the path of a blob, first downloading it from one of `holders` if necessary.
-    ///
-    /// # Errors
-    /// Fails on local disk errors, or with `MissingBlob`.
+    /// Returns the path of a blob, first downloading it from one of `holders` if necessary. The error is `MissingBlob`
+    /// unless the local disk has failed.
     pub async fn fetch(&self, hash: BlobHash, holders: &[Holder]) -> anyhow::Result<PathBuf> {
         self.fetch_from(hash, Source::any_size(holders), &mut BTreeSet::new())
             .await
     }
 
-    /// Like [`Self::fetch`], but does not store the download, so that readers cannot fill this node's disk.
-    ///
-    /// # Errors
-    /// Also fails if too many blobs are borrowed.
+    /// Like [`Self::fetch`], but does not store the download, so that readers cannot fill this node's disk. It also
+    /// fails if too many blobs are borrowed.
     pub async fn borrow_blob(
         &self,
         hash: BlobHash,

@@ -21,12 +21,10 @@ const OBTAIN_MAX: Duration = Duration::from_secs(30);
 const BUSY_ROUNDS: u32 = 3;
 /// The time for asking again for a network's manifest. The voter that answers may lag, as after the leader's death.
 const MANIFEST_WAIT: Duration = Duration::from_secs(15);
-/// The delay before a blob is located again.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Downloads at a time, which hides the round trips and the syncs of small files.
 const DOWNLOADS: usize = 8;
 
-/// Files of segments and models that a job needs.
 #[derive(Debug, Default)]
 pub struct Obtained {
     /// Segments and weights.
@@ -35,15 +33,12 @@ pub struct Obtained {
     pub manifests: BTreeMap<BlobHash, PathBuf>,
     /// Segments that no node could serve.
     pub missing: BTreeSet<BlobHash>,
-    /// Keep the files on this disk.
+    /// The pins keep the files on this disk.
     pub pins: Vec<BlobPin>,
 }
 
 impl BlobAccess {
     /// Locates blobs, and downloads the ones that are missing locally.
-    ///
-    /// # Errors
-    /// Fails if a blob cannot be downloaded in time.
     pub async fn obtain(
         &self,
         client: &NodeClient,
@@ -56,9 +51,6 @@ impl BlobAccess {
 
     /// Obtains `networks` with their manifests, and the `optional` blobs that are available. The others are listed in
     /// `Obtained::missing`, and are waited for only while most of them are missing.
-    ///
-    /// # Errors
-    /// Fails if a network cannot be downloaded in time.
     pub async fn gather(
         &self,
         client: &NodeClient,
@@ -196,7 +188,6 @@ impl BlobAccess {
         }
     }
 
-    /// Fetches a segment, or a model with its manifest, from the holders in `place`.
     async fn get(
         &self,
         hash: BlobHash,

@@ -7,18 +7,16 @@ use riftmesh_base::BlobHash;
 use riftmesh_statemachine::archive::ArchiveBatch;
 use riftmesh_storage::{BlobStore, StorageError};
 
-/// A blob on this disk.
 #[derive(Debug, Clone, Copy)]
 pub struct LocalBlob {
     pub bytes: u64,
-    /// The number of the batch like which it begins. A user's file can begin with anything.
+    /// The archive batch number that the blob's first bytes claim. A user's file can begin with anything.
     number: Option<u64>,
     /// Its number, if it is a batch of this node's archive.
     pub batch: Option<u64>,
 }
 
 impl LocalBlob {
-    /// Reads the size and the first bytes of a blob.
     pub fn read(store: &BlobStore, blob: BlobHash) -> Result<Self, StorageError> {
         let (bytes, start) = store.peek(&blob)?;
         let number = ArchiveBatch::number_in(&start);
@@ -48,17 +46,13 @@ pub struct Leftover {
 pub struct Inventory {
     pub blobs: BTreeMap<BlobHash, LocalBlob>,
     pub leftovers: Vec<Leftover>,
-    /// The size of all of them.
+    /// The size of all blobs and leftovers.
     pub bytes: u64,
-    /// The size of the archive's batches.
     pub archive_bytes: u64,
 }
 
 impl Inventory {
     /// Looks at the disk, and returns the blobs that have appeared or vanished.
-    ///
-    /// # Errors
-    /// Fails if the store cannot be listed.
     pub fn refresh(&mut self, store: &BlobStore) -> Result<Vec<BlobHash>, StorageError> {
         let listing = store.list()?;
         let known = self.blobs.keys().copied();

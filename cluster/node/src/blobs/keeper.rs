@@ -36,14 +36,13 @@ const STORE_INTERVAL: Duration = Duration::from_millis(300);
 const IDLE_INTERVAL: Duration = Duration::from_secs(3);
 /// The shortest time between two looks at the disk, and between two sweeps under pressure.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
-/// Either waits this many times as long as it took, which bounds its share of a core.
+/// The pause after a look or a sweep is this many times its duration, which bounds its share of a core.
 const REST_FACTOR: u32 = 30;
 /// The bytes of found files that one round verifies, so that copying goes on meanwhile.
 const VERIFIED_BYTES_MAX: u64 = 256 << 20;
 /// A voter without `--store` uses a fifth of its disk, up to this.
 const DEFAULT_BUDGET_MAX: u64 = 50 << 30;
 
-/// The settings of a [`FileKeeper`].
 pub struct KeeperConfig {
     pub record: NodeRecord,
     pub dir: PathBuf,
@@ -54,7 +53,6 @@ pub struct KeeperConfig {
     pub raft: Option<RaftNode>,
 }
 
-/// Keeps the files of one node.
 pub struct FileKeeper {
     config: KeeperConfig,
     blobs: Arc<BlobAccess>,
@@ -79,7 +77,6 @@ pub struct FileKeeper {
 }
 
 impl FileKeeper {
-    /// Creates a keeper that passes the cluster's settings on to `policy`.
     pub fn new(
         config: KeeperConfig,
         blobs: Arc<BlobAccess>,
@@ -104,7 +101,6 @@ impl FileKeeper {
         }
     }
 
-    /// Runs for ever.
     pub async fn run(mut self) {
         let mut has_failed = false;
         loop {
@@ -424,7 +420,6 @@ impl FileKeeper {
         Ok(())
     }
 
-    /// Lends the inventory and the collector to a thread that may block.
     async fn on_disk<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(&BlobAccess, &mut Inventory, &mut Collector) -> T + Send + 'static,

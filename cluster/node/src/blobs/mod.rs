@@ -61,7 +61,6 @@ pub struct BlobAccess {
 }
 
 impl BlobAccess {
-    /// Creates the blob access of the local node `node`.
     pub fn new(store: Arc<BlobStore>, link: SharedLink, node: NodeId) -> Self {
         let borrowed = Arc::new(Semaphore::new(BORROWED_MAX));
         Self {
@@ -125,7 +124,6 @@ impl BlobAccess {
             .is_ok_and(|listing| listing.blobs.is_empty())
     }
 
-    /// Returns the path of a blob, if it is stored locally.
     pub fn local(&self, hash: &BlobHash) -> Option<PathBuf> {
         self.store.contains(hash).then(|| self.store.path(hash))
     }
@@ -143,9 +141,6 @@ impl BlobAccess {
     }
 
     /// Stores a file durably and returns its hash and size.
-    ///
-    /// # Errors
-    /// Fails on disk errors.
     pub async fn keep(&self, file: PathBuf) -> anyhow::Result<(BlobHash, u64)> {
         let store = Arc::clone(&self.store);
         let (hash, bytes) = tokio::task::spawn_blocking(move || store.put_file(&file)).await??;
@@ -154,9 +149,6 @@ impl BlobAccess {
     }
 
     /// Stores bytes durably and returns their hash.
-    ///
-    /// # Errors
-    /// Fails on disk errors.
     pub async fn put_bytes(&self, bytes: Vec<u8>) -> anyhow::Result<BlobHash> {
         let (store, size) = (Arc::clone(&self.store), bytes.len() as u64);
         let hash = tokio::task::spawn_blocking(move || store.put(&bytes)).await??;
@@ -227,10 +219,6 @@ impl BlobAccess {
         looked.await.unwrap_or_default()
     }
 
-    /// Reads a local blob of any size.
-    ///
-    /// # Errors
-    /// Fails if the blob is missing or corrupt.
     pub fn read_whole(&self, hash: &BlobHash) -> Result<Vec<u8>, String> {
         if !self.store.contains(hash) {
             return Err("it is not on this node".to_owned());

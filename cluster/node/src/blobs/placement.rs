@@ -13,7 +13,6 @@ use crate::protocol::files::CopyWorth;
 /// The holders that one order names.
 const SOURCES_MAX: usize = 4;
 
-/// A store as a voter sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Store {
     pub node: NodeId,
@@ -27,7 +26,6 @@ pub struct Store {
     pub is_given_up: bool,
 }
 
-/// The nodes that could hold files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoreFleet {
     /// The stores, in the order of their ids.

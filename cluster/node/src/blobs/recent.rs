@@ -34,10 +34,7 @@ impl<T: Send + Sync + 'static> RecentFiles<T> {
         }
     }
 
-    /// Returns the value for `file`. Callers that miss it together share one `load`.
-    ///
-    /// # Errors
-    /// Passes on the error of `load`, which is not kept.
+    /// Returns the value for `file`. Callers that miss it together share one `load`, whose error is not cached.
     pub async fn get<E>(
         &self,
         file: BlobHash,

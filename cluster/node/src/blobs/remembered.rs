@@ -61,7 +61,6 @@ impl BlobAccess {
         self.remembered().batches.insert(link.number, link.hash);
     }
 
-    /// True if the blobs could not be listed at the last look.
     pub(crate) fn cannot_list(&self) -> bool {
         self.remembered().cannot_list
     }

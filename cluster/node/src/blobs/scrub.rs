@@ -19,7 +19,6 @@ const BYTES_PER_SECOND: f64 = (16 << 20) as f64;
 /// The longest time between two looks at the clock.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Scrubs one node, periodically and on request.
 pub struct Scrubber {
     blobs: Arc<BlobAccess>,
     mark: PathBuf,
@@ -28,7 +27,6 @@ pub struct Scrubber {
 }
 
 impl Scrubber {
-    /// Creates the scrubber of the data directory `dir`.
     pub fn new(blobs: Arc<BlobAccess>, dir: &std::path::Path) -> Self {
         Self {
             blobs,
@@ -38,7 +36,6 @@ impl Scrubber {
         }
     }
 
-    /// Returns the progress of the latest scrub of this process.
     pub fn progress(&self) -> ScrubAnswer {
         *self.progress.borrow()
     }
@@ -51,7 +48,6 @@ impl Scrubber {
         self.progress()
     }
 
-    /// Scrubs for ever.
     pub async fn run(self: Arc<Self>, mut policy: watch::Receiver<Option<FilePolicy>>) {
         let mut is_requested = false;
         loop {

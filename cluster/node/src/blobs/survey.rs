@@ -13,25 +13,20 @@ use super::collector::FILL_HIGH;
 use super::placement::{StoreFleet, StoreUse};
 use crate::protocol::files::CopyOrder;
 
-/// The orders that a store gets at once.
 const ORDERS_MAX: usize = 256;
-/// Those of them with the same first holder, so that a slow one with a backlog does not hide all others.
+/// The most orders with the same first holder, so that a slow holder with a backlog does not hide all others.
 const HOLDER_ORDERS_MAX: usize = 64;
 
-/// The files of one class.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ClassTotals {
-    /// Their number.
     pub files: u64,
-    /// Their size.
     pub bytes: u64,
-    /// Those that a running node has, but too few stores.
+    /// The files that a running node has, but too few stores.
     pub at_risk: u64,
-    /// Those that no running node has.
+    /// The files that no running node has.
     pub lost: u64,
 }
 
-/// The state of all copies at one moment.
 #[derive(Debug, Clone, Default)]
 pub struct FileSurvey {
     pub(super) table: FileTable,
@@ -40,7 +35,6 @@ pub struct FileSurvey {
     pub(super) held: BTreeMap<NodeId, (u64, u64)>,
     pub(super) used: StoreUse,
     pub(super) orders: BTreeMap<NodeId, Vec<CopyOrder>>,
-    /// The totals of the classes that have files.
     pub classes: BTreeMap<FileClass, ClassTotals>,
     /// The files that no running node has.
     pub lost: FileLoss,

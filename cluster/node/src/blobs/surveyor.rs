@@ -35,7 +35,6 @@ const SURVEY_LIFE_MIN: Duration = Duration::from_millis(100);
 const SURVEY_LIFE_MAX: Duration = Duration::from_secs(2);
 /// A survey lives this many times as long as it took, which bounds its share of a core.
 const SURVEY_LIFE_FACTOR: u32 = 20;
-/// The files in one page of holdings.
 const HOLDINGS_MAX: usize = 16_384;
 /// The owners' losses in one answer, which keeps it within one message.
 const LOSSES_MAX: usize = 64;
@@ -43,9 +42,6 @@ const LOSSES_MAX: usize = 64;
 const PENDING_MAX: usize = 256;
 
 /// Returns the configured retention period of unreferenced blobs.
-///
-/// # Errors
-/// Fails if the setting is not a valid duration.
 pub fn retention(state: &State) -> Result<Millis, String> {
     KEEP_UNNAMED.read(state)
 }
@@ -60,7 +56,6 @@ pub struct Surveyor {
 }
 
 impl Surveyor {
-    /// Creates a surveyor that has no survey yet.
     pub fn new(raft: RaftNode, mesh: SharedMesh) -> Self {
         let started = Instant::now();
         Self {
@@ -71,7 +66,6 @@ impl Surveyor {
         }
     }
 
-    /// Returns a recent survey.
     pub fn current(&self) -> Arc<FileSurvey> {
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let (begin, (survey, until)) = (Instant::now(), &mut *latest);

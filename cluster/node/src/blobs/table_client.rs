@@ -19,11 +19,8 @@ use crate::protocol::{LOCATE_BLOBS_MAX, Request, Response};
 const STOPPING_WAIT: Duration = Duration::from_secs(3);
 const HAND_OVER_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Reads and changes the table for one node.
 pub struct TableClient {
-    /// The node.
     pub node: NodeId,
-    /// Its client.
     pub client: NodeClient,
 }
 
@@ -86,10 +83,7 @@ impl TableClient {
         }
     }
 
-    /// Returns what would be lost `without` some nodes.
-    ///
-    /// # Errors
-    /// Fails without a quorum.
+    /// Returns what would be lost `without` some nodes. Needs a quorum.
     pub async fn losses(&self, without: Vec<NodeId>) -> Result<RiskAnswer, CallFailure> {
         self.risk(FileRequest::Losses { without }, deadlines::QUERY)
             .await

@@ -15,7 +15,6 @@ use riftmesh_transport::memory::MemoryNetwork;
 use super::*;
 use crate::protocol::files::CopyOrder;
 
-/// Serves blobs to any peer.
 struct BlobServer(Arc<BlobStore>);
 
 impl Handler for BlobServer {

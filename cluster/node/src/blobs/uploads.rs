@@ -18,7 +18,6 @@ use crate::client::{NodeClient, deadlines};
 use crate::protocol::files::{FileRequest, FileResponse};
 use crate::protocol::{Request, Response};
 
-/// The files in one command or question.
 const FILES_AT_ONCE: usize = 512;
 
 /// Files on this disk that the table does not know yet. They stay while this lives. Its methods block.
@@ -30,9 +29,6 @@ pub struct NewFiles {
 
 impl NewFiles {
     /// Stores a file, which a client may know by its `sha256`.
-    ///
-    /// # Errors
-    /// Fails if the disk does.
     pub fn add(&mut self, bytes: &[u8], sha256: Option<BlobHash>) -> io::Result<BlobHash> {
         let hash = BlobHash::of(bytes);
         self.pins.push(self.blobs.pin(hash));
@@ -48,9 +44,6 @@ impl NewFiles {
     }
 
     /// Stores the manifest of a folder whose pieces the tenant has, or gets with it.
-    ///
-    /// # Errors
-    /// Fails if the disk does.
     pub fn add_manifest(&mut self, manifest: &FolderManifest) -> io::Result<BlobHash> {
         let hash = self.add(&manifest.encode(), None)?;
         if let Some(file) = self.files.last_mut() {
@@ -66,10 +59,8 @@ impl NewFiles {
         }
     }
 
-    /// Enters the files in the table. It fails if `patience` passes without another one getting its second copy.
-    ///
-    /// # Errors
-    /// `Refused` if the tenant may not have them.
+    /// Enters the files in the table. Fails with `Refused` if the tenant may not have them, and also if `patience`
+    /// passes without another file getting its second copy.
     pub async fn publish(
         self,
         client: &NodeClient,
@@ -135,9 +126,6 @@ async fn wait_for_copies(
 
 impl BlobAccess {
     /// Runs `store` on a thread that may block, and returns its result with the files that it has added.
-    ///
-    /// # Errors
-    /// Passes on the error of `store`.
     pub async fn new_files<T: Send + 'static>(
         self: &Arc<Self>,
         store: impl FnOnce(&mut NewFiles) -> anyhow::Result<T> + Send + 'static,

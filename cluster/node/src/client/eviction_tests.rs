@@ -15,7 +15,6 @@ use super::*;
 
 const NODE: NodeId = NodeId(1);
 
-/// A cluster of one, in this process.
 struct Cluster {
     state: Shared<State>,
     /// If true, the next response is lost, and other clients write before the retry arrives.
@@ -117,7 +116,6 @@ fn submission() -> Body {
     )])
 }
 
-/// An evicted or unknown client can still propose new commands.
 #[tokio::test(start_paused = true)]
 async fn evicted_client_can_propose_new_commands() {
     let cluster = Cluster::new();

@@ -18,7 +18,6 @@ use crate::protocol::{Request, Response, WORK_WAIT};
 /// The backoff after a separate claim that was granted nothing.
 const CLAIM_PAUSE: Duration = Duration::from_millis(500);
 
-/// The failure of an exchange.
 #[derive(Debug, thiserror::Error)]
 pub enum ExchangeError {
     /// The session has ended, or holds jobs that the worker cannot learn of.
@@ -42,9 +41,6 @@ impl From<CallFailure> for ExchangeError {
 
 impl NodeClient {
     /// Reports endings and claims jobs. An exchange that waits for work gets an empty answer when `hurry` is cancelled.
-    ///
-    /// # Errors
-    /// See [`ExchangeError`].
     pub async fn exchange(
         &self,
         mut exchange: Exchange,
@@ -92,7 +88,6 @@ impl NodeClient {
         Ok(self.level.load(Ordering::Relaxed))
     }
 
-    /// Either reports the endings or claims.
     async fn exchange_in_parts(
         &self,
         exchange: Exchange,

@@ -18,12 +18,10 @@ pub struct ClientFactory {
     pub(crate) mesh: SharedMesh,
     pub(crate) link: SharedLink,
     pub(crate) seeds: HostList,
-    /// The local service and Raft node, if this node is a voter.
     pub(crate) own: Option<(Arc<dyn LocalService>, RaftNode)>,
 }
 
 impl ClientFactory {
-    /// Creates a client with a random id.
     pub fn make(&self) -> NodeClient {
         let directory = Directory {
             mesh: Arc::clone(&self.mesh),

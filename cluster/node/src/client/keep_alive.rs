@@ -13,9 +13,6 @@ use crate::protocol::{GrantProgress, Request, Response};
 impl NodeClient {
     /// Keeps a session alive and reports the progress of its jobs. Below level 9 the leader may be of da96ae3, which
     /// takes progress only as commands, and tells of a preemption only in their replies.
-    ///
-    /// # Errors
-    /// See [`CallFailure`].
     pub async fn keep_alive(
         &self,
         session: SessionId,

@@ -30,20 +30,16 @@ use riftmesh_api::orders::Levels;
 
 /// Handles requests in this process, if this node is a voter.
 pub trait LocalService: Send + Sync + 'static {
-    /// Handles a request from this node or from a peer.
     fn handle(&self, caller: Caller, request: Request) -> BoxFuture<'_, Response>;
 }
 
-/// The sender of a request to a [`LocalService`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Caller {
-    /// The local node.
     Own,
     /// Another node, identified by its certificate.
     Peer(Peer),
 }
 
-/// A source of voter addresses.
 pub trait VoterDirectory: Send + Sync + 'static {
     /// Returns all known voters, or the seeds if no voter is known.
     fn voters(&self) -> Vec<Target>;
@@ -54,7 +50,6 @@ pub trait VoterDirectory: Send + Sync + 'static {
     }
 }
 
-/// The timeout for voters to report their feature levels.
 const LEVELS_WAIT: Duration = Duration::from_millis(500);
 
 /// Sends requests to the voters, with leader discovery and retries. At most one command is outstanding, and each has
@@ -95,10 +90,8 @@ impl NodeClient {
         self.sequence.lock().await.observe(index);
     }
 
-    /// Proposes a command. It is applied at most once, however often it is retried.
-    ///
-    /// # Errors
-    /// See [`CallFailure`]. After `Unknown` the command may still take effect.
+    /// Proposes a command. It is applied at most once, however often it is retried. After [`CallFailure::Unknown`] it
+    /// may still take effect.
     pub async fn propose(&self, body: Body, deadline: Duration) -> Result<Reply, CallFailure> {
         match self.apply(body, deadline).await? {
             Response::Applied { reply, .. } => Ok(reply),
@@ -107,10 +100,8 @@ impl NodeClient {
         }
     }
 
-    /// Proposes a claim like [`NodeClient::propose`], and returns the jobs that it was granted.
-    ///
-    /// # Errors
-    /// See [`CallFailure`]. After `Unknown` the session may hold jobs that it does not know of.
+    /// Proposes a claim like [`NodeClient::propose`], and returns the jobs that it was granted. After
+    /// [`CallFailure::Unknown`] the session may hold jobs that it does not know of.
     pub async fn claim(
         &self,
         claim: Body,
@@ -166,9 +157,6 @@ impl NodeClient {
     }
 
     /// Sends a request to the leader, following redirects and retrying until `deadline`.
-    ///
-    /// # Errors
-    /// See [`CallFailure`].
     pub async fn ask_leader(
         &self,
         request: Request,
@@ -179,9 +167,6 @@ impl NodeClient {
 
     /// Sends a request to any voter, preferring the leader. If a query's answer is not confirmed by a quorum, tries the
     /// other voters and falls back to the first answer.
-    ///
-    /// # Errors
-    /// See [`CallFailure`].
     pub async fn ask_any(
         &self,
         request: Request,
@@ -190,10 +175,6 @@ impl NodeClient {
         self.ask(&request, deadline, false).await
     }
 
-    /// Returns the holders of segments and models.
-    ///
-    /// # Errors
-    /// See [`CallFailure`].
     pub async fn locate(
         &self,
         configuration: Option<&ConfigurationName>,
@@ -238,7 +219,6 @@ impl NodeClient {
             .filter_map(std::future::ready)
     }
 
-    /// Asks one voter, once.
     pub async fn ask_one(
         &self,
         target: Target,
@@ -299,7 +279,6 @@ impl NodeClient {
         }
     }
 
-    /// Updates the cached leader from the outcome of an attempt.
     async fn learn(&self, target: Target, attempt: &Attempt) {
         match attempt {
             Attempt::Answer(Response::NotLeader { hint, .. }) => {
@@ -376,7 +355,6 @@ impl NodeClient {
         targets
     }
 
-    /// Returns true once a voter has said that the cluster is at level 9.
     pub(crate) fn knows_level_9(&self) -> bool {
         self.level.load(Ordering::Relaxed) >= 9
     }
@@ -393,7 +371,6 @@ impl NodeClient {
     }
 }
 
-/// Deadlines of the calls a worker makes.
 pub mod deadlines {
     use riftmesh_base::limits::KEEPALIVE_EVERY;
 

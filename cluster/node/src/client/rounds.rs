@@ -23,12 +23,10 @@ const HEDGE_DELAY: Duration = Duration::from_millis(400);
 /// The initial backoff between rounds. It doubles up to [`BACKOFF_MAX`] or an eighth of the deadline, whichever is
 /// less, so that a leader elected shortly before the deadline is still found.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
-/// Longest wait between two rounds.
 const BACKOFF_MAX: Duration = Duration::from_millis(1_000);
 /// The limit on redirects per round, because two voters could point at each other.
 const HINTS_MAX: u8 = 2;
 
-/// The outcome of one attempt at one voter.
 #[derive(Debug)]
 pub(super) enum Attempt {
     Answer(Response),
@@ -38,7 +36,6 @@ pub(super) enum Attempt {
     Lost(String),
 }
 
-/// The client's next action.
 #[derive(Debug)]
 pub(super) enum Next {
     /// Ask this voter; its answer goes to [`Rounds::take`].
@@ -47,14 +44,11 @@ pub(super) enum Next {
     StartRound,
     /// Wait for a response until this time at the latest.
     Wait(Instant),
-    /// Return this final result.
     Finish(Result<Response, CallFailure>),
 }
 
-/// The retry state of one request.
 #[derive(Debug)]
 pub(super) struct Rounds {
-    /// True if the request has side effects.
     has_side_effects: bool,
     /// True if the request names one item, of which a voter without a quorum cannot tell that it is missing.
     is_lookup: bool,
@@ -62,7 +56,6 @@ pub(super) struct Rounds {
     end: Instant,
     /// The voters left in this round, as a stack.
     queue: Vec<Target>,
-    /// The voters with an attempt in flight.
     in_flight: Vec<Target>,
     /// The time at which the next voter is tried even though an attempt is in flight.
     turn: Instant,
@@ -96,7 +89,6 @@ fn has_side_effects(request: &Request) -> bool {
     )
 }
 
-/// Returns the timeout for one attempt at this request.
 pub(super) fn attempt_timeout(request: &Request) -> Duration {
     match request {
         Request::Exchange(exchange) => ATTEMPT_TIMEOUT + exchange.extra_wait(),
@@ -123,7 +115,6 @@ fn is_same(one: &Target, other: &Target) -> bool {
 }
 
 impl Rounds {
-    /// Creates the retry state for a request that must finish by `end`.
     pub fn new(request: &Request, now: Instant, end: Instant) -> Self {
         Self {
             has_side_effects: has_side_effects(request),
@@ -153,12 +144,10 @@ impl Rounds {
         self.next_round = None;
     }
 
-    /// Returns the voters with an attempt in flight.
     pub fn in_flight(&self) -> &[Target] {
         &self.in_flight
     }
 
-    /// Returns the next action.
     pub fn next(&mut self, now: Instant) -> Next {
         let waits = self.has_side_effects && !self.in_flight.is_empty();
         if now >= self.end || (self.refused.is_some() && !waits) {
@@ -279,7 +268,6 @@ impl Rounds {
             && !self.backing_off.iter().any(is_backing_off)
     }
 
-    /// Returns the result when no more attempts will be made.
     fn outcome(&mut self) -> Result<Response, CallFailure> {
         let undecided = self.undecided.take().filter(|_| self.refused.is_none());
         if let Some(fallback) = self.unconfirmed.take().or(undecided) {

@@ -217,7 +217,6 @@ async fn leadership_transfer_is_sent_once() {
     assert_eq!(world.heard(1).len() + world.heard(2).len(), 0);
 }
 
-/// A leader elected just before the deadline is still found.
 #[tokio::test(start_paused = true)]
 async fn a_late_leader_is_found() {
     let late: Script = |asked| match asked {
@@ -229,7 +228,6 @@ async fn a_late_leader_is_found() {
     assert_eq!(reply, Ok(Reply::Done));
 }
 
-/// Redirects to a slow leader do not cause duplicate requests.
 #[tokio::test(start_paused = true)]
 async fn a_slow_leader_is_asked_once() {
     let world = World::new([|_| follows(3), |_| follows(3), |_| done(1_200)]);

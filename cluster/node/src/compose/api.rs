@@ -17,7 +17,6 @@ use riftmesh_httpd::guard::Guard;
 use riftmesh_httpd::route::Route;
 use riftmesh_httpd::tls::{ServerTls, local_names};
 
-/// The `--api` listener before it serves.
 pub(super) struct BoundApi {
     listener: TcpListener,
     own_certificate: Option<ServerTls>,
@@ -79,7 +78,6 @@ impl Parts {
         (guard, keys::routes(&handler))
     }
 
-    /// Serves `router` on the `--api` listener.
     pub(super) fn serve_api(&self, mut api: BoundApi, router: Router) {
         let _on_work = self.work.enter();
         let advertised = self.reach.advertised.iter();

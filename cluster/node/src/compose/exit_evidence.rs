@@ -22,28 +22,22 @@ use crate::trust;
 
 /// The number of members to notify. One would gossip it to the rest, but might crash first.
 const ACKS_NEEDED: usize = 2;
-/// The number of concurrent notifications.
 const CONCURRENCY: usize = 8;
 /// The total timeout. It is short because the supervisor is about to restart the node, which also ends the old
 /// generation.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A supervisor's description of the node that it runs.
 #[derive(Debug, Clone)]
 pub struct SupervisedNode {
-    /// The node's data directory.
     pub dir: PathBuf,
     /// The cluster credential file, if the node is started with one.
     pub credential: Option<PathBuf>,
-    /// The node's seed addresses.
     pub seeds: Vec<SocketAddr>,
 }
 
 impl SupervisedNode {
-    /// Announces that the node's last generation has exited. Returns the number of members that acknowledged.
-    ///
-    /// # Errors
-    /// Fails if the node is still running, has never run, or has an unusable data directory.
+    /// Announces that the node's last generation has exited, and returns the number of members that acknowledged. Fails
+    /// if the node is still running or has never run.
     pub fn testify(&self) -> anyhow::Result<usize> {
         let path = self.dir.join(GENERATION_FILE);
         ensure!(path.exists(), "no node has run in {}", self.dir.display());
@@ -75,7 +69,6 @@ impl SupervisedNode {
     }
 }
 
-/// A member to notify.
 struct Member {
     node: Option<NodeId>,
     /// Never empty.
@@ -137,7 +130,6 @@ async fn send_goodbyes(
 mod tests {
     use super::*;
 
-    /// No exit is announced for a node that is running or has never run.
     #[test]
     fn exit_is_announced_only_for_a_stopped_node() {
         let folder = tempfile::tempdir().unwrap();

@@ -20,7 +20,6 @@ use crate::protocol::files::FilePolicy;
 use crate::trust::RightsSource;
 use crate::worker::WorkerDevices;
 
-/// The interval at which the blob store and the free space are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Parts {

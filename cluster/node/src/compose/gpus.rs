@@ -13,7 +13,6 @@ use crate::worker::{JobProgram, WarmRunner, WorkerDevices};
 /// The folder in the data directory that holds compiled and tuned kernels.
 const KERNELS: &str = "kernels";
 
-/// A node's devices, which have passed their self-tests.
 pub(super) struct TestedDevices {
     pub devices: Arc<WorkerDevices>,
     /// The PCI addresses that the drivers report. CUDA and NVML number the same GPUs differently.
@@ -22,11 +21,10 @@ pub(super) struct TestedDevices {
     pub memory_mib: u32,
 }
 
-/// Starts a runner for each GPU and waits for the self-tests. Must run on the runtime of the worker agent, because a
-/// runner dies with the thread that started it.
+/// Starts a runner for each GPU and waits for the self-tests. A failed test is an error, because the node would
+/// otherwise return every job that it claims.
 ///
-/// # Errors
-/// Fails with the message of the driver or its compiler. Otherwise the node would return every job that it claims.
+/// Must run on the runtime of the worker agent, because a runner dies with the thread that started it.
 pub(super) async fn start(
     config: NodeConfig,
     program: JobProgram,

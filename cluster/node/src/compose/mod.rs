@@ -75,15 +75,12 @@ use riftmesh_httpd::metrics::http::HttpMetrics;
 
 /// The file in the data directory that holds the restart counter.
 pub(super) const GENERATION_FILE: &str = "generation";
-/// The file in the data directory that lists known members.
 pub(super) const PEERS_FILE: &str = "peers";
 
-/// The interval for checking whether the node has been idle for long enough to leave.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const READY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A running node.
 pub struct Node {
     link: SharedLink,
     membership: Membership,
@@ -101,7 +98,6 @@ pub struct Node {
     _data: DataDir,
 }
 
-/// The runtimes of a node, apart from the network runtime.
 #[derive(Clone)]
 pub struct Runtimes {
     /// Runs only Raft, because a leader whose threads are busy with other work loses leadership.
@@ -110,7 +106,6 @@ pub struct Runtimes {
     pub work: Handle,
 }
 
-/// The dependencies shared by all components.
 pub(super) struct Parts {
     pub config: NodeConfig,
     pub reach: NodeAddresses,
@@ -127,7 +122,6 @@ pub(super) struct Parts {
     pub mesh_handler: Arc<MeshHandler>,
     pub inspector: Arc<Inspector>,
     pub blobs: Arc<BlobAccess>,
-    /// The devices that run this node's jobs.
     pub devices: Arc<WorkerDevices>,
     /// The cluster's settings for files, once the keeper has fetched them.
     pub file_policy: watch::Sender<Option<FilePolicy>>,
@@ -141,9 +135,6 @@ pub(super) struct Parts {
 }
 
 /// Starts a node. Must be called on the network runtime, where gossip and the QUIC endpoint will run.
-///
-/// # Errors
-/// Fails if a directory, credential or address is unusable.
 pub async fn start(
     mut config: NodeConfig,
     workload: Arc<dyn Workload>,
@@ -384,7 +375,6 @@ fn start_membership(
     Ok(membership)
 }
 
-/// The running components that differ between a voter and a worker.
 pub(super) struct Started {
     pub voter: Option<VoterServices>,
     pub clients: ClientFactory,
@@ -438,7 +428,6 @@ impl Parts {
         )
     }
 
-    /// Starts serving requests from peers.
     pub(super) fn serve(
         &self,
         raft: Option<RaftNode>,
@@ -459,7 +448,6 @@ impl Parts {
         self.link.serve(Arc::new(handler));
     }
 
-    /// Builds the HTTP handlers.
     pub(super) fn http_handlers(
         &self,
         queries: Arc<dyn QueryService>,
@@ -481,7 +469,6 @@ impl Parts {
         }
     }
 
-    /// Returns a client factory. On a voter, `own` is the local service and Raft node.
     pub(super) fn clients(&self, own: Option<(Arc<dyn LocalService>, RaftNode)>) -> ClientFactory {
         ClientFactory {
             node: self.node,
@@ -492,7 +479,6 @@ impl Parts {
         }
     }
 
-    /// Returns this node's roster record.
     pub(super) fn record(&self) -> NodeRecord {
         NodeRecord {
             id: self.node,
@@ -520,7 +506,6 @@ impl Parts {
         }
     }
 
-    /// Starts the worker agent, if the node offers slots.
     fn start_agent(&self, clients: ClientFactory) -> anyhow::Result<()> {
         if self.config.slots == 0 || self.config.is_trial {
             return Ok(());
@@ -562,7 +547,6 @@ impl Parts {
 }
 
 impl Node {
-    /// Waits until a component fails, and returns the reason.
     pub async fn failure(&self) -> String {
         self.tasks.failure().await
     }
@@ -592,7 +576,6 @@ impl Node {
         }
     }
 
-    /// Waits until the node is asked to leave.
     pub async fn leave_requested(&self) {
         let mut leaving = self.leaving.clone();
         if leaving.wait_for(|leaving| *leaving).await.is_err() {

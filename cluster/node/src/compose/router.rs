@@ -19,7 +19,7 @@ use crate::queries::inspector::Inspector;
 use crate::trust::{Issuer, RightsSource};
 use crate::workload::Workload;
 
-/// The bytes of a blob by which a workload knows its own.
+/// The leading bytes of a blob from which the workload tells whether it is public.
 const START_BYTES: u64 = 32;
 
 /// Answers client calls on a node that does not vote.
@@ -35,7 +35,6 @@ impl LocalService for NonVoterService {
     }
 }
 
-/// The node's transport handler, which dispatches by lane.
 pub struct NodeHandler {
     pub raft: Option<RaftNode>,
     pub service: Arc<dyn LocalService>,

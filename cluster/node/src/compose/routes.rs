@@ -15,14 +15,12 @@ use riftmesh_httpd::listener::OwnedListener;
 use riftmesh_httpd::route::Route;
 use riftmesh_httpd::{openapi, route};
 
-/// All routes of a node, with the guard that its listeners share.
 pub(super) struct GuardedRoutes {
     routes: Vec<Route>,
     guard: Guard,
 }
 
 impl Parts {
-    /// Collects the routes, and starts the workload and the probes.
     pub(super) async fn routes(
         &self,
         services: &NodeServices,

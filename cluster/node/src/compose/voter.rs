@@ -31,14 +31,9 @@ use crate::voter::{Admission, VoterService};
 /// The interval of a background read barrier. It lets bounded-staleness reads be served locally, even during an
 /// election.
 const CONFIRM_EVERY: Duration = Duration::from_secs(1);
-/// The retry delay for registering in the roster.
 const ADMIT_PAUSE: Duration = Duration::from_secs(1);
 
 impl Parts {
-    /// Starts Raft and the components that depend on it.
-    ///
-    /// # Errors
-    /// Fails if the stored log or snapshot is unusable.
     pub(crate) async fn voter(&self) -> anyhow::Result<Started> {
         let settings = RaftSettings {
             node: self.node,
@@ -112,7 +107,6 @@ impl Parts {
         })
     }
 
-    /// Creates the issuer, if this node holds the certificate authority.
     fn issuer(&self, raft: &RaftNode, clients: &ClientFactory) -> Option<Arc<Issuer>> {
         let ring = self.authority.clone()?;
         Some(Arc::new(Issuer {

@@ -18,7 +18,6 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 pub const SHORT_TTL: Duration = Duration::from_secs(2);
 /// The cache lifetime while the node knows other members.
 const LONG_TTL: Duration = Duration::from_secs(60);
-/// The interval for checking whether the seed addresses have changed.
 const FOLLOW_EVERY: Duration = Duration::from_secs(2);
 
 /// A blocking DNS lookup.
@@ -39,7 +38,6 @@ struct Shared {
 struct Found {
     /// One result per host, in the same order.
     hosts: Vec<FoundHost>,
-    /// The time of the last lookup.
     last_lookup: Option<Instant>,
 }
 
@@ -96,7 +94,6 @@ impl HostList {
         }))
     }
 
-    /// Returns the hosts as configured.
     pub fn hosts(&self) -> &[HostAddress] {
         &self.0.hosts
     }
@@ -112,7 +109,6 @@ impl HostList {
         all
     }
 
-    /// Returns an error message for each unresolved name.
     pub fn missing(&self) -> Vec<String> {
         let found = self.found();
         let missing = found.hosts.iter().zip(&self.0.hosts);

@@ -20,12 +20,9 @@ use self::hosts::HostList;
 /// The environment variable that a join token may come in. Job processes do not inherit it.
 pub const JOIN_VARIABLE: &str = "RIFTMESH_JOIN";
 
-/// A node's startup settings.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
-    /// The node's data directory.
     pub dir: PathBuf,
-    /// The node's display name.
     pub name: String,
     /// The QUIC listen address. Defaults to the local address that routes to a seed.
     pub listen: Option<HostAddress>,
@@ -35,17 +32,13 @@ pub struct NodeConfig {
     pub dial_out: bool,
     /// The time that a member may be unresponsive before it is declared down.
     pub pause_tolerance: Millis,
-    /// The listen address of the HTTP API.
     pub http: SocketAddr,
     /// True if a proxy or firewall protects the HTTP API, so it may accept remote clients and any host name.
     pub http_open: bool,
-    /// The listen address for health checks alone.
     pub health: Option<SocketAddr>,
     /// The HTTPS listener that asks for keys, if the node has one.
     pub api: Option<ApiConfig>,
-    /// Voter or worker.
     pub role: Role,
-    /// The nodes to contact first.
     pub seeds: HostList,
     /// Form a cluster of exactly this many voters.
     pub bootstrap_expect: Option<u16>,
@@ -55,11 +48,8 @@ pub struct NodeConfig {
     pub credential: Option<PathBuf>,
     /// A join token, for a first start without the credential.
     pub join: Option<JoinToken>,
-    /// The number of jobs to run at a time.
     pub slots: u16,
-    /// The kinds of jobs that the node claims.
     pub kinds: Vec<JobKind>,
-    /// The users' programs that the node offers.
     pub tasks: TaskOffers,
     /// The file that the join token came from, which tasks must not read.
     pub join_file: Option<PathBuf>,
@@ -67,15 +57,12 @@ pub struct NodeConfig {
     pub gpus: Vec<String>,
     /// The memory in MiB that jobs may reserve on each GPU. Zero asks the driver.
     pub gpu_memory_mib: u32,
-    /// Labels for jobs that ask for them.
     pub labels: BTreeSet<String>,
     /// The minimum time without progress before a job counts as hung.
     pub job_silence: Millis,
     /// The storage engine for a voter's log. `None` keeps the current engine.
     pub log_engine: Option<LogKind>,
-    /// The operator's name for the machine's location.
     pub zone: Option<String>,
-    /// The room and the bandwidth for files.
     pub files: FileConfig,
     /// The time that a stopping node has to save its jobs and hand over its files.
     pub stop_grace: Millis,
@@ -87,7 +74,6 @@ pub struct NodeConfig {
     pub is_trial: bool,
 }
 
-/// A node's limits for files.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct FileConfig {
     /// The bytes that its files may take. With this a worker stores copies, as every voter does.
@@ -98,10 +84,8 @@ pub struct FileConfig {
     pub download_limit: Option<NonZeroU64>,
 }
 
-/// The settings of the HTTPS listener that always asks for a key.
 #[derive(Debug, Clone)]
 pub struct ApiConfig {
-    /// The listen address.
     pub address: SocketAddr,
     /// The PEM files of a certificate chain and its key. `None` uses the cluster's authority.
     pub files: Option<(PathBuf, PathBuf)>,

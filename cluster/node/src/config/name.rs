@@ -2,7 +2,6 @@
 
 use crate::settings::{Declaration, SettingSpec};
 
-/// The setting that holds the cluster's name.
 pub const NAME_SETTING: &str = "cluster.name";
 
 const NAME_BYTES_MAX: usize = 63;
@@ -14,10 +13,7 @@ inventory::submit!(Declaration(|| SettingSpec::new(
     |_, name| parse_cluster_name(name).map(drop),
 )));
 
-/// Parses a name. It is also that of a file.
-///
-/// # Errors
-/// Says which names are allowed.
+/// A cluster's name is also used as a file name.
 pub fn parse_cluster_name(text: &str) -> Result<String, String> {
     let is_plain = text
         .chars()

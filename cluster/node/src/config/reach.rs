@@ -16,14 +16,12 @@ use crate::gossip::address_watch::is_local;
 /// The timeout for resolving names at startup. The node then exits, and its supervisor restarts it.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A node's own addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeAddresses {
     /// The listen address, which may be a wildcard.
     pub listen: SocketAddr,
     /// The primary address for peers.
     pub address: SocketAddr,
-    /// Additional addresses for peers.
     pub advertised: Vec<SocketAddr>,
 }
 
@@ -37,9 +35,6 @@ impl NodeAddresses {
     }
 
     /// Derives the addresses from `config`. Retries name lookups, because the resolver may start after the node.
-    ///
-    /// # Errors
-    /// Fails if a required name does not resolve in time, or an address cannot be advertised.
     pub async fn find(config: &NodeConfig) -> anyhow::Result<Self> {
         let listen = match &config.listen {
             Some(HostAddress::Ip(address)) => *address,
@@ -89,10 +84,7 @@ impl NodeAddresses {
     }
 }
 
-/// Resolves a host that should be this machine. Blocks on the system's resolver.
-///
-/// # Errors
-/// Fails if the name does not resolve to a local address.
+/// Resolves a host, which must be this machine. Blocks on the system's resolver.
 pub fn own_address(host: &HostAddress) -> anyhow::Result<SocketAddr> {
     let hosts: HostList = [host.clone()].into_iter().collect();
     match (host, &hosts.look_up_now()[..]) {
@@ -102,7 +94,6 @@ pub fn own_address(host: &HostAddress) -> anyhow::Result<SocketAddr> {
     }
 }
 
-/// Returns the first local address in `found`.
 fn own(host: &HostAddress, found: &[SocketAddr]) -> anyhow::Result<SocketAddr> {
     let here = found.iter().copied().find(|address| is_local(*address));
     here.with_context(|| {
@@ -117,7 +108,6 @@ fn own(host: &HostAddress, found: &[SocketAddr]) -> anyhow::Result<SocketAddr> {
     })
 }
 
-/// Waits until all names resolve, and returns their addresses.
 async fn resolve_all(hosts: &HostList) -> anyhow::Result<Vec<SocketAddr>> {
     let end = Instant::now() + RESOLVE_TIMEOUT;
     loop {

@@ -14,12 +14,10 @@ declare! {
     const RESERVE: Setting<Mebibytes> = Setting::new("health.disk-reserve-mib", Mebibytes(1_024));
 }
 
-/// The room on a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskSpace {
     /// The bytes that this user may still write.
     pub free: u64,
-    /// Its size in bytes.
     pub total: u64,
 }
 
@@ -41,7 +39,6 @@ impl DiskSpace {
         chosen_mib.map_or(usual, |mib| mib.saturating_mul(1 << 20))
     }
 
-    /// True if less than the reserve is free.
     pub fn is_short(self, chosen_mib: Option<u64>) -> bool {
         self.free < self.reserve(chosen_mib)
     }

@@ -69,7 +69,6 @@ pub fn key_use(time: Millis, key: &KeyRecord, node: NodeId, order: &str) -> Stor
     }
 }
 
-/// Describes the effect of a log entry, whose [`effect_text`] is `text`.
 pub fn effect(
     time: Millis,
     effect: &Effect,
@@ -94,7 +93,6 @@ pub fn effect(
     }
 }
 
-/// Describes a change that gossip saw.
 pub fn mesh(line: MeshLine, now: Millis) -> StoredEvent {
     let MeshLine::Seen {
         at,
@@ -116,7 +114,6 @@ pub fn mesh(line: MeshLine, now: Millis) -> StoredEvent {
     }
 }
 
-/// Describes the start or end of the contact with a leader.
 pub fn leader(time: Millis, (node, term): (NodeId, Term), leads: bool) -> StoredEvent {
     let (what, text) = match leads {
         true => ("leader-found", format!("{node} leads in term {}", term.0)),

@@ -27,12 +27,9 @@ use crate::health::HealthMonitor;
 use crate::metrics::cluster::VoterMetrics;
 use crate::metrics::job_context::JobContext;
 
-/// The time for which changes are collected before they are written.
 const BATCH_TIME: Duration = Duration::from_millis(100);
-/// The maximum number of entries per batch.
 const BATCH_ENTRIES_MAX: usize = 256;
 
-/// The sources and destinations of a voter's events.
 pub struct EventRecorder {
     pub raft: RaftNode,
     pub mesh: SharedMesh,
@@ -44,11 +41,9 @@ pub struct EventRecorder {
     pub task_log: TaskEventLog,
 }
 
-/// A running recorder, with what it has seen so far.
 struct Recording {
     sources: EventRecorder,
     up_to: RecordedUpTo,
-    /// The events of the current batch.
     events: Vec<StoredEvent>,
     allowance: EventAllowance,
     task_events: Vec<TaskEventLine>,
@@ -64,7 +59,6 @@ struct Recording {
 }
 
 impl EventRecorder {
-    /// Records until the node stops.
     pub async fn run(self, stop: CancellationToken) -> anyhow::Result<()> {
         let raft = self.raft.clone();
         let mut recording = spawn_blocking(|| Recording::resume(self)).await?;

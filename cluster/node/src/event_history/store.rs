@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::logging::rotated_file::RotatedFile;
 
-/// The version of a line's format.
 const VERSION: u16 = 1;
 const FILE_BYTES: u64 = 4 << 20;
 const FILES_MAX: usize = 64;
@@ -28,7 +27,6 @@ const EDGE_BYTES: u64 = 256 << 10;
 pub struct RecordedUpTo {
     /// The cluster's epoch, because a recovery reuses indexes.
     pub epoch: u64,
-    /// The entry's index.
     pub index: LogIndex,
     /// The entry's date.
     pub unix_ms: Millis,
@@ -50,7 +48,6 @@ struct Head {
     name: Option<String>,
 }
 
-/// A checked [`StoredEventQuery`].
 pub struct EventSearch {
     times: Range<u64>,
     kinds: Vec<EventKind>,
@@ -113,7 +110,6 @@ impl EventSearch {
 pub struct EventStore(RotatedFile);
 
 impl EventStore {
-    /// Returns the store of a data directory.
     pub fn new(data: &Path) -> Self {
         Self(RotatedFile {
             dir: data.join("events"),

@@ -15,7 +15,6 @@ use crate::logging::rotated_file::RotatedFile;
 
 const FILE_BYTES: u64 = 4 << 20;
 const FILES_MAX: usize = 64;
-/// The bytes that one page searches.
 const PAGE_BYTES: u64 = 1 << 20;
 /// More than two lines.
 const PROBE_BYTES: u64 = 16 << 10;
@@ -44,7 +43,6 @@ fn order(id: EventId) -> (LogIndex, usize) {
     (id.index, id.effects.unwrap_or(usize::MAX))
 }
 
-/// Counts an array's members.
 pub fn array_counts(state: &State, array: &StoredJob) -> Option<ArrayCounts> {
     let (spec, run) = (array.spec.array()?, state.array(array.id)?);
     let running = state
@@ -120,7 +118,6 @@ fn last_error(state: &State, job: JobId) -> Option<String> {
 pub struct TaskEventLog(RotatedFile);
 
 impl TaskEventLog {
-    /// Returns the log of a data directory.
     pub fn new(data: &Path) -> Self {
         Self(RotatedFile {
             dir: data.join("task-events"),

@@ -10,7 +10,6 @@ use nix::sys::socket::SockaddrStorage;
 use riftmesh_base::limits::SESSION_TTL;
 use tokio::time::{Instant, interval};
 
-/// The interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Addresses that no machine has: they are kept for documentation (RFC 5737, RFC 3849).
@@ -62,7 +61,6 @@ pub async fn lost(is_local: impl Fn() -> bool) {
     }
 }
 
-/// Returns the exit message for a lost address.
 pub fn exit_message(address: SocketAddr) -> String {
     format!(
         "this machine does not have the address {} any more, so the node is unreachable; after a restart it takes the machine's new one, \

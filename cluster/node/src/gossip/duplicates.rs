@@ -18,10 +18,7 @@ use riftmesh_transport::link::SharedLink;
 /// The file in the data directory that records the duplicate process's address.
 const FILE: &str = "copied";
 
-/// Checks at startup that the duplicate that made this node exit is gone.
-///
-/// # Errors
-/// Fails if the duplicate still runs, or if the marker file cannot be read or removed.
+/// Fails at startup if the duplicate that made this node exit still runs.
 pub async fn ensure_duplicate_gone(
     dir: &Path,
     link: &SharedLink,

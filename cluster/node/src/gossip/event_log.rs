@@ -10,13 +10,10 @@ use tokio::sync::watch;
 
 use riftmesh_api::answers::{MeshHappening, MeshLine};
 
-/// The capacity of the buffer.
 const LINES_MAX: usize = 1_024;
 
-/// The membership view at one moment.
 type Nodes = BTreeMap<NodeId, NodeView>;
 
-/// Counts of suspicions, as this node saw them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Suspicions {
     /// The times that a member became suspect.
@@ -35,7 +32,6 @@ impl Suspicions {
     }
 }
 
-/// A shared buffer of the most recent events.
 #[derive(Clone)]
 pub struct MeshLog(Arc<Shared>);
 
@@ -57,7 +53,6 @@ impl Default for MeshLog {
 }
 
 impl MeshLog {
-    /// Records changes of the membership view until the node leaves the mesh.
     pub async fn follow(self, membership: Membership) {
         let mut views = membership.subscribe();
         let mut before = Nodes::new();
@@ -113,11 +108,9 @@ impl MeshLog {
     }
 }
 
-/// A cursor into a [`MeshLog`].
 pub struct MeshReader {
     log: MeshLog,
     written: watch::Receiver<u64>,
-    /// The index of the next line to read.
     next: u64,
 }
 
@@ -147,7 +140,6 @@ impl MeshReader {
     }
 }
 
-/// Returns the events that lead from one view to the next.
 fn diff_views(before: &Nodes, now: &Nodes, at: Millis) -> Vec<MeshLine> {
     let line = |node: &NodeView, what| MeshLine::Seen {
         at,
@@ -222,7 +214,6 @@ mod tests {
         views.into_iter().map(|view| (view.id, view)).collect()
     }
 
-    /// Covers every transition of a member. An unchanged view yields no event.
     #[test]
     fn member_transitions_become_events() {
         use NodeState::{Alive, Down, Left, Suspect};
@@ -268,7 +259,6 @@ mod tests {
         assert_eq!(events, expected);
     }
 
-    /// A reader gets every line once and in order, or a gap marker for evicted lines.
     #[tokio::test]
     async fn evicted_events_show_as_a_gap() {
         let log = MeshLog::default();

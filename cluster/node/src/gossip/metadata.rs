@@ -16,34 +16,24 @@ use riftmesh_api::answers::{DeviceReport, NodeReport, ProtocolRange};
 const BODY_VERSION: u16 = 1;
 /// The encoding version that appends a cooldown reason to the other fields.
 const COOLDOWN_VERSION: u16 = 2;
-/// The size limit for a worker's cooldown reason.
 pub const COOLDOWN_REASON_BYTES_MAX: usize = 200;
-/// Longest version text of a build.
 const BUILD_BYTES_MAX: usize = 64;
 
 /// The first protocol whose client calls are tagged. It changes no other lane, so it keeps the handshake of protocol 4.
 pub const TAGGED_PROTOCOL: u16 = 5;
 
-/// The wire protocols that this build speaks.
 pub const PROTOCOLS: ProtocolRange = ProtocolRange {
     oldest: PROTOCOL_VERSION,
     newest: TAGGED_PROTOCOL,
 };
 
-/// The detailed metadata that a node publishes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MetadataBody {
-    /// The operator's name for the node's location.
     pub zone: Option<String>,
-    /// The labels that jobs can require.
     pub labels: Vec<String>,
-    /// The number of jobs that the node can run at a time.
     pub slots: u16,
-    /// The version of its binary.
     pub version: String,
-    /// The wire protocols that it speaks.
     pub protocols: ProtocolRange,
-    /// The address of the node's HTTP API.
     pub http: SocketAddr,
     /// The hardware report, after the first measurement.
     pub report: Option<NodeReport>,
@@ -53,7 +43,6 @@ pub struct MetadataBody {
 }
 
 impl MetadataBody {
-    /// Encodes the body with a version prefix.
     pub fn to_bytes(&self) -> Vec<u8> {
         match &self.cooldown_reason {
             None => riftmesh_base::encode(&(BODY_VERSION, self)),
@@ -62,9 +51,6 @@ impl MetadataBody {
     }
 
     /// Decodes the output of [`MetadataBody::to_bytes`], checking the version first.
-    ///
-    /// # Errors
-    /// Fails if the version is unknown, or the body is malformed or exceeds a limit.
     pub fn from_bytes(bytes: &[u8]) -> anyhow::Result<Self> {
         let (version, rest) = postcard::take_from_bytes::<u16>(bytes).context("no version")?;
         let body = match version {
@@ -83,9 +69,6 @@ impl MetadataBody {
     }
 
     /// Checks the field limits, which guarantee that the body fits the mesh's size limit.
-    ///
-    /// # Errors
-    /// Returns the first exceeded limit.
     pub fn check(&self) -> anyhow::Result<()> {
         let zone = self.zone.as_ref().map_or(0, String::len);
         ensure!(zone <= ZONE_BYTES_MAX, "a zone of {zone} bytes");
@@ -110,7 +93,6 @@ impl MetadataBody {
     }
 }
 
-/// The maximum encoded size of one GPU's report.
 const DEVICE_BYTES_MAX: usize = 2 * (DeviceReport::TEXT_BYTES_MAX + 2) + 20;
 const _: () = assert!(
     riftmesh_api::answers::DEVICES_MAX * DEVICE_BYTES_MAX
@@ -130,7 +112,6 @@ const BUSY_CHANGE: u8 = 15;
 /// A GPU below this utilization is idle. The health checks need to hear of every crossing.
 pub const GPU_IDLE_PERCENT: u8 = 2;
 
-/// True if the report differs enough from the last published one to publish it.
 pub fn is_significant_change(published: &NodeReport, now: &NodeReport) -> bool {
     let (before, after) = (&published.load, &now.load);
     let same_devices = published.devices.len() == now.devices.len();
@@ -205,7 +186,6 @@ mod tests {
         }
     }
 
-    /// The largest valid body round-trips. Oversized, truncated and newer bodies are rejected.
     #[test]
     fn invalid_metadata_is_rejected() {
         let body = largest();
@@ -247,7 +227,6 @@ mod tests {
         assert!(!device_changed(&at(3), &at(10)));
     }
 
-    /// Steady load is not republished. Large changes of load, memory or GPUs are.
     #[test]
     fn only_significant_changes_are_published() {
         let published = largest().report.unwrap();

@@ -21,7 +21,6 @@ use self::metadata::MetadataBody;
 /// A member as gossip sees it. This is only a hint: committed entries decide.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MeshMember {
-    /// The member's node id.
     pub node: NodeId,
     /// The member's restart counter.
     pub generation: u64,
@@ -31,7 +30,6 @@ pub struct MeshMember {
     pub role: Option<Role>,
     /// The member's QUIC address, which is a relayed address if it cannot be dialled.
     pub address: SocketAddr,
-    /// Additional addresses of the member.
     pub advertised: Vec<SocketAddr>,
     /// The address of the member's relay, if it cannot be dialled.
     pub relay: Option<SocketAddr>,
@@ -43,33 +41,24 @@ pub struct MeshMember {
     pub rtt: Option<Duration>,
 }
 
-/// A member's metadata body, with its age.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberMetadata {
     /// The time since this node received the body.
     pub age: Millis,
-    /// The metadata that the member published.
     pub body: MetadataBody,
 }
 
-/// A member's liveness according to SWIM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MeshState {
-    /// The member responds to probes.
     Up,
-    /// The member has missed recent probes.
     Suspect,
-    /// The member was declared failed.
     Down,
-    /// The member left gracefully.
     Left,
 }
 
 impl MeshState {
-    /// All states.
     pub const ALL: [Self; 4] = [Self::Up, Self::Suspect, Self::Down, Self::Left];
 
-    /// Returns the display name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Up => "up",
@@ -79,22 +68,18 @@ impl MeshState {
         }
     }
 
-    /// True if the member is down or has left.
     pub fn is_gone(self) -> bool {
         matches!(self, Self::Down | Self::Left)
     }
 }
 
-/// Reads the mesh.
 pub trait MeshView: Send + Sync + 'static {
     /// Returns all known members, including this node.
     fn members(&self) -> Vec<MeshMember>;
-    /// Returns the members that are down or have left.
     fn gone(&self) -> Vec<MeshMember> {
         let members = self.members().into_iter();
         members.filter(|member| member.state.is_gone()).collect()
     }
-    /// Returns the members that announce themselves as voters.
     fn voters(&self) -> Vec<Target> {
         let members = self.members().into_iter();
         let voters = members.filter(|member| member.role == Some(Role::Voter));
@@ -104,13 +89,11 @@ pub trait MeshView: Send + Sync + 'static {
         });
         targets.collect()
     }
-    /// Returns a node's current address.
     fn address_of(&self, node: NodeId) -> Option<SocketAddr> {
         let members = self.members();
         let known = members.iter().find(|member| member.node == node)?;
         Some(known.address)
     }
-    /// Returns the metadata bodies received so far.
     fn bodies(&self) -> BTreeMap<NodeId, MemberMetadata>;
     /// Returns the newest protocol that a node speaks, once its metadata has arrived.
     fn protocol_of(&self, node: NodeId) -> Option<u16>;
@@ -120,5 +103,4 @@ pub trait MeshView: Send + Sync + 'static {
     fn port_refused(&self, of: Target, within: Duration) -> BoxFuture<'_, bool>;
 }
 
-/// A [`MeshView`] shared by the components of a node.
 pub type SharedMesh = Arc<dyn MeshView>;

@@ -14,7 +14,6 @@ use riftmesh_transport::{Link as _, PeerTraffic, QuicLink, Target};
 use super::metadata::MetadataBody;
 use super::{MemberMetadata, MeshMember, MeshState, MeshView};
 
-/// Reads the mesh from the membership agent.
 pub struct Gossip {
     membership: Membership,
     /// Provides round-trip times and traffic counters.
@@ -22,7 +21,6 @@ pub struct Gossip {
 }
 
 impl Gossip {
-    /// Creates a view of `membership`.
     pub fn new(membership: Membership, link: Arc<QuicLink>) -> Self {
         Self { membership, link }
     }

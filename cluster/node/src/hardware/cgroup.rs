@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use sysinfo::{CGroupLimits, Pid, Process, ProcessRefreshKind, ProcessesToUpdate, System};
 
-/// The mount point of the cgroup file system.
 const MOUNTED_AT: &str = "/sys/fs/cgroup";
 
 /// Total and used memory in bytes: of the control group of this process if that is limited, otherwise of the machine.
@@ -32,7 +31,6 @@ fn limited(machine: (u64, u64), limits: Option<&CGroupLimits>) -> (u64, u64) {
     }
 }
 
-/// Measures CPU utilization for a process that is limited to some of the machine's cores.
 #[derive(Debug, Default)]
 pub struct CpuShare {
     before: Option<(Instant, Duration)>,

@@ -119,7 +119,6 @@ fn device(device: &Device<'_>, driver: &str) -> Result<DeviceReport, NvmlError> 
     })
 }
 
-/// Truncates text to the limit for reports.
 fn truncate(mut text: String) -> String {
     let end = text.floor_char_boundary(DeviceReport::TEXT_BYTES_MAX);
     text.truncate(end);
@@ -134,11 +133,8 @@ fn percent(value: f64) -> u8 {
     value.round().clamp(0.0, 100.0) as u8
 }
 
-/// Publishes this node's metadata, and republishes it on changes of load or cooldown. `gpus`
-/// has the PCI addresses of the node's GPUs.
-///
-/// # Errors
-/// Fails if the metadata exceeds a limit or the machine cannot be measured. Peers then get no more updates.
+/// Publishes this node's metadata, and republishes it on changes of load or cooldown. `gpus` has the PCI addresses of
+/// the node's GPUs. After an error, peers get no more updates.
 pub async fn publish_metadata(
     membership: Membership,
     body: MetadataBody,
@@ -151,7 +147,6 @@ pub async fn publish_metadata(
     publish_changes(membership, body, cooldown_reason, move || gauges.read()).await
 }
 
-/// Measures periodically and publishes significant changes.
 async fn publish_changes(
     membership: Membership,
     mut body: MetadataBody,
@@ -194,7 +189,6 @@ mod tests {
     use super::*;
     use crate::gossip::metadata::PROTOCOLS;
 
-    /// Routes incoming messages to the membership agent.
     #[derive(Default)]
     struct MeshRouter(OnceLock<Membership>);
 
@@ -249,7 +243,6 @@ mod tests {
         Some(report.load.cpu_percent)
     }
 
-    /// Load changes reach every node without a leader. Small changes are not published.
     #[tokio::test(start_paused = true)]
     async fn load_is_known_everywhere_within_15_seconds() {
         let folder = tempfile::tempdir().unwrap();
@@ -296,7 +289,6 @@ mod tests {
         }
     }
 
-    /// The report is plausible and within its limits, with or without a GPU.
     #[test]
     fn any_machine_can_be_described() {
         let mut gauges = Gauges::new(Vec::new()).unwrap();

@@ -21,10 +21,8 @@ const EXCLUDED_BEFORE: Millis = Millis::from_secs(24 * 3_600);
 /// The number of drains that are remembered per node.
 const PERIODS_MAX: usize = 16;
 
-/// The drains of one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct DrainRecord {
-    /// The reason for the latest drain.
     pub reason: String,
     /// The periods of cluster time whose games do not train, oldest first. The last has no end while the drain lasts.
     excluded: Vec<(Millis, Option<Millis>)>,
@@ -52,7 +50,6 @@ impl DrainRecord {
         matches!(self.excluded.last(), Some((_, None)))
     }
 
-    /// Returns the command that records a drain at cluster time `now`.
     pub fn open(mut self, node: NodeId, reason: &str, now: Millis) -> Body {
         reason.clone_into(&mut self.reason);
         if self.excluded.len() >= PERIODS_MAX {
@@ -70,7 +67,6 @@ impl DrainRecord {
         self.write(node)
     }
 
-    /// Returns the command that deletes the record.
     pub fn delete(&self, node: NodeId) -> Body {
         leader_write(format!("{PREFIX}{node}"), None, self.revision)
     }
@@ -97,7 +93,6 @@ pub fn drain_reason(state: &State, node: NodeId) -> Option<String> {
 pub struct ExcludedGames(BTreeMap<NodeId, DrainRecord>);
 
 impl ExcludedGames {
-    /// Reads the drains from the leader's records.
     pub fn of(state: &State) -> Self {
         Self(
             state
@@ -107,7 +102,6 @@ impl ExcludedGames {
         )
     }
 
-    /// True if the segment's games must not train.
     pub fn contains(&self, segment: &SegmentEntry) -> bool {
         let (record, at) = (self.0.get(&segment.record.holder), segment.accepted);
         let mut periods = record.into_iter().flat_map(|record| &record.excluded);

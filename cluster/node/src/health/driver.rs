@@ -15,25 +15,21 @@ use crate::gossip::MeshMember;
 use crate::tasks::Tasks;
 use crate::tasks::leadership::Leadership;
 
-/// The interval between checks in a small cluster.
 pub const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// A check reads every node, so this many of them add another [`CHECK_EVERY`], up to [`REVIEW_EVERY`].
 const NODES_PER_INTERVAL: usize = 500;
 /// The interval between comparisons of the nodes, and between rounds of asking for their vitals.
 const REVIEW_EVERY: Duration = Duration::from_secs(5);
-/// The number of nodes that are asked at once.
 const ASKED_AT_ONCE: usize = 16;
 /// The pause after each node, which limits a voter of a large cluster to 64 nodes a second.
 const ASK_PAUSE: Duration = Duration::from_millis(250);
 
-/// Keeps a [`HealthMonitor`] up to date and acts on it.
 pub struct HealthDriver {
     pub monitor: Arc<HealthMonitor>,
     pub client: NodeClient,
 }
 
 impl HealthDriver {
-    /// Starts the loops.
     pub fn start(self, notifier: Notifier, tasks: &Tasks) {
         let driver = Arc::new(self);
         tasks.spawn(Arc::clone(&driver).check());

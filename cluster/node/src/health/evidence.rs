@@ -18,7 +18,6 @@ use super::drains::DrainRecord;
 
 /// The number of jobs that are examined in each state, newest first.
 const JOBS_MAX: usize = 2_000;
-/// Older attempts are ignored.
 const AGE_MAX: Millis = Millis::from_secs(24 * 3_600);
 /// A node is judged by this many of its latest attempts.
 const ATTEMPTS_JUDGED: usize = 10;
@@ -29,7 +28,6 @@ const SLOW_FACTOR: u64 = 3;
 /// A median of fewer attempts says too little.
 const COMPARABLE_MIN: usize = 5;
 
-/// The reason to distrust a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeFault {
     /// `NodeFailing` or `ReplayDiffers`.
@@ -37,7 +35,6 @@ pub struct NodeFault {
     pub reason: String,
 }
 
-/// The result of the comparison.
 #[derive(Debug, Clone, Default)]
 pub struct NodeEvidence {
     pub faults: BTreeMap<NodeId, NodeFault>,
@@ -45,7 +42,6 @@ pub struct NodeEvidence {
     pub slow: BTreeMap<NodeId, u64>,
 }
 
-/// The newest jobs with their attempts.
 pub struct RecentAttempts(Vec<(Arc<StoredJob>, Vec<JobAttempt>)>);
 
 /// An attempt that speaks for or against its node. Lists of them are sorted newest first.
@@ -75,7 +71,6 @@ impl RecentAttempts {
         Self(jobs.collect())
     }
 
-    /// Compares the nodes at cluster time `now`.
     pub fn compare(&self, drained: &BTreeMap<NodeId, DrainRecord>, now: Millis) -> NodeEvidence {
         let mut by_node: BTreeMap<NodeId, Vec<Judged<'_>>> = BTreeMap::new();
         for (job, attempts) in &self.0 {
@@ -108,7 +103,6 @@ impl RecentAttempts {
         }
     }
 
-    /// Returns the node that completed each job.
     fn completed(&self) -> BTreeMap<JobId, NodeId> {
         let done = self.0.iter().filter_map(|(job, attempts)| {
             let last = attempts

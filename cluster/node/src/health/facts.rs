@@ -23,10 +23,8 @@ use crate::blobs::survey::FileSurvey;
 use crate::gossip::MeshState;
 use crate::sessions::LiveProgress;
 
-/// The inputs of a health check that come from Raft, gossip and the scheduler.
 #[derive(Debug, Clone, Default)]
 pub struct VoterObservations {
-    /// The time since this voter started.
     pub uptime: Millis,
     /// The wall clock.
     pub date: Millis,
@@ -47,12 +45,10 @@ pub struct VoterObservations {
     pub gossip: BTreeMap<NodeId, GossipFacts>,
     /// The key and error of each unusable setting. An older build lets those through.
     pub invalid_settings: Vec<(String, String)>,
-    /// The copies of the files.
     pub files: Arc<FileSurvey>,
     pub progress: LiveProgress,
 }
 
-/// A node's state according to gossip.
 #[derive(Debug, Clone, Default)]
 pub struct GossipFacts {
     /// `None` if gossip does not know the node.
@@ -63,7 +59,6 @@ pub struct GossipFacts {
     pub gpu_percent: Option<u8>,
 }
 
-/// A node of the roster.
 #[derive(Debug, Clone)]
 pub struct NodeFacts {
     pub id: NodeId,
@@ -73,7 +68,6 @@ pub struct NodeFacts {
     pub session: Option<SessionView>,
     /// True if it is granted no jobs, because it cannot read the cluster's networks.
     pub is_outdated: bool,
-    /// The number of jobs that it has completed.
     pub done: u64,
     pub cooldown: Option<NodeCooldown>,
     /// The expiry of its certificate, if it joined with a token.
@@ -123,13 +117,11 @@ impl NodeFacts {
     }
 }
 
-/// Everything that the rules know about one moment.
 #[derive(Debug, Clone)]
 pub struct HealthFacts {
     pub observed: VoterObservations,
     /// Cluster time, including the time since the last entry.
     pub now: Millis,
-    /// The cluster's id, once it is founded.
     pub cluster: Option<String>,
     pub settings: HealthSettings,
     pub nodes: Vec<NodeFacts>,
@@ -137,7 +129,6 @@ pub struct HealthFacts {
     pub running: Vec<Arc<StoredJob>>,
     /// The numbers of jobs of built-in tasks.
     pub counts: Vec<JobCount>,
-    /// The number of ready jobs of all tasks.
     pub all_ready: u64,
     /// Dead jobs with no later success of their kind, and the cluster time at which the newest died.
     pub dead: Vec<(DeadJobs, Millis)>,
@@ -146,13 +137,10 @@ pub struct HealthFacts {
     pub at_risk: FileLoss,
     /// The room of each tenant that has tasks.
     pub task_rooms: Vec<TenantRoom>,
-    /// The findings of the workload's own rules.
     pub workload: Vec<RuleFinding>,
 }
 
-/// A workload's own rules.
 pub trait WorkloadRules: Send + Sync + 'static {
-    /// Returns the conditions that hold now.
     fn findings(&self, _state: &State, _facts: &HealthFacts) -> Vec<RuleFinding> {
         Vec::new()
     }
@@ -164,7 +152,6 @@ pub trait WorkloadRules: Send + Sync + 'static {
 impl WorkloadRules for () {}
 
 impl HealthFacts {
-    /// Copies the facts from the state, and applies the workload's rules.
     pub fn gather(state: &State, observed: VoterObservations, rules: &dyn WorkloadRules) -> Self {
         let dead = state.dead_jobs().into_iter().filter_map(|dead| {
             let died = state.job_record(dead.newest)?.changed;
@@ -195,7 +182,6 @@ impl HealthFacts {
         facts
     }
 
-    /// Counts the jobs of the matching groups.
     pub fn jobs(&self, matches: impl Fn(&JobCount) -> bool) -> u64 {
         self.counts
             .iter()
@@ -204,7 +190,6 @@ impl HealthFacts {
             .sum()
     }
 
-    /// Counts the ready jobs of the matching kinds.
     pub fn ready(&self, matches: impl Fn(JobKind) -> bool) -> u64 {
         self.jobs(|count| count.phase == JobPhase::Ready && matches(count.kind))
     }

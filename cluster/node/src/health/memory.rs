@@ -27,7 +27,6 @@ pub struct HealthMemory {
 }
 
 impl HealthMemory {
-    /// Records a periodic check and returns its problems.
     pub fn check(&mut self, facts: &HealthFacts) -> Vec<ProblemEntry> {
         self.trends.update(facts);
         self.slots.update(facts);

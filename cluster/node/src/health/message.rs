@@ -10,7 +10,6 @@ use crate::settings::SettingValue;
 /// Leaves room for the last line below Discord's limit of 2,000 characters, the lowest of all receivers.
 const TEXT_BYTES_MAX: usize = 1_900;
 
-/// The form of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MessageFormat {
     Json,
@@ -19,7 +18,6 @@ pub enum MessageFormat {
     Ntfy,
 }
 
-/// The headers and body of a request to the webhook.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WebhookMessage {
     pub headers: Vec<(&'static str, &'static str)>,
@@ -64,7 +62,6 @@ impl MessageFormat {
         self.wrap(text(cluster, sender, news), cluster, sender, news)
     }
 
-    /// Writes a message that only shows that messages arrive.
     pub fn render_test(self, cluster: &str, sender: &str) -> WebhookMessage {
         let text = format!("riftmesh cluster {cluster:.8}: a test message from {sender}");
         self.wrap(text, cluster, sender, &ProblemNews::default())

@@ -22,7 +22,6 @@ use crate::sessions::LiveProgress;
 use crate::settings::SettingRegistry;
 use crate::trust::Expiries;
 
-/// The part of `status` that is about problems.
 pub struct HealthReport {
     /// All problems, worst first.
     pub problems: Vec<ProblemEntry>,
@@ -32,7 +31,6 @@ pub struct HealthReport {
     pub forgotten: Vec<NodeId>,
 }
 
-/// Applies the rules to one voter's view.
 pub struct HealthMonitor {
     pub(super) raft: RaftNode,
     pub(super) mesh: SharedMesh,
@@ -98,12 +96,10 @@ impl HealthMonitor {
         }
     }
 
-    /// Returns the number of each node's recent jobs that were slow.
     pub fn slow_jobs(&self) -> BTreeMap<NodeId, u64> {
         self.memory().evidence.slow.clone()
     }
 
-    /// Runs the periodic check.
     pub(super) fn check(&self) {
         let facts = self.facts(vitals::has_quorum(&self.raft));
         let mut problems = self.memory().check(&facts);

@@ -59,7 +59,6 @@ impl NotifiedRecord {
     }
 }
 
-/// The contents of one message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProblemNews {
     pub firing: Vec<ProblemEntry>,

@@ -24,16 +24,13 @@ use crate::client::{NodeClient, deadlines};
 use crate::tasks::leadership::Leadership;
 use crate::trust::AuthorityRing;
 
-/// The longest pause between attempts at a delivery that definitely failed.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// The first and the longest pause after an unanswered delivery, because a slow receiver gets every repeat.
 const UNANSWERED_BACKOFF: [Duration; 2] = [Duration::from_secs(120), Duration::from_secs(1_800)];
-/// The longest pause that a receiver can ask for.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
 /// A new leader waits this long, so that its predecessor can finish and record a delivery. A slower one is repeated.
 const HANDOVER: Duration = Duration::from_secs(7);
 
-/// One voter's sender of messages.
 pub struct Notifier {
     name: String,
     monitor: Arc<HealthMonitor>,
@@ -53,7 +50,6 @@ pub struct Notifier {
 }
 
 impl Notifier {
-    /// Creates the notifier of the voter called `name`, whose data directory is `dir`.
     pub fn new(
         name: String,
         monitor: Arc<HealthMonitor>,

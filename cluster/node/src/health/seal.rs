@@ -51,14 +51,10 @@ fn split(value: &str) -> Option<(BlobHash, Nonce, Vec<u8>)> {
     ))
 }
 
-/// True if `value` has the form of a sealed address.
 pub fn is_sealed(value: &str) -> bool {
     split(value).is_some()
 }
 
-/// Decrypts an address.
-///
-/// # Errors
 /// Fails if the value is damaged, or the ring lacks the authority that sealed it.
 pub fn open(ring: Option<&AuthorityRing>, value: &str) -> Result<Webhook, String> {
     let opened = split(value).and_then(|(fingerprint, nonce, text)| {

@@ -105,10 +105,8 @@ impl SettingValue for SealedAddress {
     }
 }
 
-/// The parsed settings.
 #[derive(Debug, Clone)]
 pub struct HealthSettings {
-    /// The setting with the sealed address.
     pub webhook: Option<SettingRecord>,
     /// The form of messages. `None` chooses it by the address.
     pub format: Option<MessageFormat>,
@@ -116,7 +114,6 @@ pub struct HealthSettings {
     pub notify_after: Millis,
     /// The time without progress after which a job is stalled. The other limits on standing still are multiples of it.
     pub stalled_after: Millis,
-    /// The time after which an absent worker is forgotten.
     pub forget_after: Millis,
     /// A disk with less free space counts as full. `None` goes by its size.
     pub disk_reserve_mib: Option<u64>,
@@ -124,7 +121,6 @@ pub struct HealthSettings {
     pub backed_up: Option<Millis>,
     /// The age at which a backup is too old, if backups are expected.
     pub backup_age: Option<Millis>,
-    /// True if the leader may drain faulty nodes.
     pub drain: bool,
     /// All silences with their settings, including those that have ended.
     pub silences: Vec<(Silence, SettingRecord)>,
@@ -159,7 +155,6 @@ impl HealthSettings {
         }
     }
 
-    /// Returns the silences that have not ended at cluster time `now`.
     pub fn silences(&self, now: Millis) -> Vec<SilenceEntry> {
         let all = self.silences.iter().map(|(silence, record)| SilenceEntry {
             silence: silence.clone(),

@@ -11,10 +11,8 @@ use riftmesh_base::text::printable;
 
 use super::facts::HealthFacts;
 
-/// The identity of a problem: its code and subject.
 pub type ProblemKey = (ProblemKind, String);
 
-/// A condition that holds now.
 #[derive(Debug, Clone)]
 pub struct RuleFinding {
     pub(super) key: ProblemKey,
@@ -48,7 +46,6 @@ impl RuleFinding {
         }
     }
 
-    /// Gives the finding another severity than its code has.
     pub fn with_severity(self, severity: Severity) -> Self {
         Self { severity, ..self }
     }
@@ -111,7 +108,6 @@ struct Standing {
     since: Option<Millis>,
 }
 
-/// The age of each current finding.
 #[derive(Debug, Default)]
 pub struct ProblemTracker {
     standing: BTreeMap<ProblemKey, Standing>,

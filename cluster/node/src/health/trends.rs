@@ -33,7 +33,6 @@ struct Presence {
     returns: RecentEvents,
 }
 
-/// The recent past of the nodes, the leadership and the queue.
 #[derive(Debug, Default)]
 pub struct Trends {
     nodes: BTreeMap<NodeId, Presence>,
@@ -78,7 +77,6 @@ impl Trends {
         }
     }
 
-    /// Returns the time since the node was last seen up.
     pub fn absence(&self, node: NodeId, uptime: Millis) -> Millis {
         self.nodes
             .get(&node)
@@ -92,7 +90,6 @@ impl Trends {
             .map_or(0, |known| known.returns.0.len())
     }
 
-    /// Counts the recent elections that produced a leader.
     pub fn elections(&self) -> usize {
         self.elections.0.len()
     }

@@ -24,7 +24,6 @@ pub const OUTAGE_FILE: &str = "outage-told";
 /// The deadline of a request, and so the largest error of a measured clock offset.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// An answer as the asking voter received it.
 #[derive(Debug, Clone, Default)]
 pub struct VitalsReading {
     /// The lead of the node's clock over this voter's.
@@ -84,7 +83,6 @@ pub struct VitalsService {
 }
 
 impl VitalsService {
-    /// Wraps the service of the node whose data directory is `dir`.
     pub fn wrap(
         inner: Arc<dyn LocalService>,
         dir: PathBuf,

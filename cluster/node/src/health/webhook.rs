@@ -12,19 +12,15 @@ use crate::protocol::SecretText;
 /// Sealed, an address of this length still fits a setting.
 const ADDRESS_BYTES_MAX: usize = 2_048;
 
-/// A valid address of a webhook.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Webhook {
     address: SecretText,
     format: MessageFormat,
 }
 
-/// A delivery that failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeliveryFailure {
-    /// The cause, with advice.
     pub reason: String,
-    /// The pause that the receiver asks for.
     pub retry_after: Option<Duration>,
     /// True if the receiver got the message and did not answer in time, so that a retry may repeat it.
     pub is_unanswered: bool,
@@ -114,10 +110,7 @@ impl Webhook {
         self.format
     }
 
-    /// Delivers a message within [`Webhook::TIMEOUT`].
-    ///
-    /// # Errors
-    /// Fails unless the receiver answers with a 2xx status. Redirects are not followed.
+    /// Delivers a message within [`Webhook::TIMEOUT`]. Only a 2xx status is a success, and redirects are not followed.
     pub async fn deliver(&self, message: WebhookMessage) -> Result<(), DeliveryFailure> {
         let url = self
             .url()

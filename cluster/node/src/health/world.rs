@@ -34,7 +34,6 @@ use crate::settings::SettingRegistry;
 const STEP: Millis = Millis::from_secs(20);
 const STEPS_PER_MINUTE: u64 = 3;
 
-/// The behaviour of a node.
 #[derive(Clone, Default)]
 pub struct SimulatedNode {
     pub gossip: GossipFacts,
@@ -60,7 +59,6 @@ pub struct HealthWorld {
     pub observed: VoterObservations,
     /// Nodes 1 to 3 vote. Node 11 is the first worker.
     pub nodes: BTreeMap<u64, SimulatedNode>,
-    /// The rules of a workload, if there is one.
     pub rules: Option<Box<dyn WorkloadRules>>,
     pub plans: bool,
     pub trains: bool,
@@ -151,7 +149,6 @@ impl HealthWorld {
         self.nodes.get_mut(&n).unwrap()
     }
 
-    /// Makes a node sound.
     pub fn repair(&mut self, n: u64) {
         let mut node = SimulatedNode {
             job_minutes: 4,

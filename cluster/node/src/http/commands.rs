@@ -20,18 +20,14 @@ use riftmesh_statemachine::level::LEVEL;
 
 /// Leaves time to answer the user within two seconds.
 const DEADLINE: std::time::Duration = Millis(1_550).duration();
-/// The timeout for building a snapshot to download.
 const SAVE_MAX: std::time::Duration = Millis::from_secs(30).duration();
 
-/// Turns HTTP requests into commands for the leader. Runs on every node.
 pub struct CommandHandler {
     pub responder: Responder,
     pub client: Arc<NodeClient>,
     pub settings: SettingRegistry,
     pub jobs: Arc<dyn JobHandler>,
-    /// The local Raft node, if this node is a voter.
     pub raft: Option<RaftNode>,
-    /// The clients of the event stream.
     pub watchers: Watchers,
 }
 
@@ -143,7 +139,6 @@ impl CommandHandler {
         Ok(saved.to_bytes())
     }
 
-    /// Makes a snapshot of this node's state.
     pub async fn snapshot(&self) -> Answer<SnapshotAnswer> {
         let raft = self.own_raft()?;
         match raft.snapshot(DEADLINE).await {

@@ -21,10 +21,6 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Returns the answer as JSON text.
-    ///
-    /// # Errors
-    /// See [`AnswerError`].
     pub async fn answer(&self, query: Query) -> Result<String, AnswerError> {
         self.queries.answer(query, self.consistency).await
     }
@@ -44,7 +40,6 @@ impl FromRequestParts<HttpHandlers> for Reader {
     }
 }
 
-/// Parses the `read` parameter and removes it from `uri`.
 fn take_consistency(uri: &mut Uri) -> Result<ReadConsistency, String> {
     let Some(alone) = take_parameter(uri, "read")? else {
         return Ok(ReadConsistency::default());

@@ -30,7 +30,6 @@ use riftmesh_httpd::answer::{AnswerError, LINES, from_json, live_stream};
 use riftmesh_httpd::error::accepts;
 use riftmesh_httpd::route::{EVENT_STREAM, Route};
 
-/// The pause between polls.
 const POLL_EVERY: Duration = Duration::from_millis(250);
 /// The interval between reads of all running jobs. Workers report progress every two seconds.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
@@ -41,7 +40,6 @@ const STALENESS_MAX: Millis = Millis::from_secs(3);
 
 type Streams = State<(HttpHandlers, Watchers)>;
 
-/// Returns the routes of the event streams.
 pub fn routes(node: &HttpHandlers) -> Vec<Route> {
     let state = (node.clone(), Watchers::default());
     vec![

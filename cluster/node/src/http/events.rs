@@ -16,7 +16,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use riftmesh_httpd::answer::AnswerError;
 
-/// The maximum number of concurrent event streams per node.
 const WATCHERS_MAX: usize = 64;
 
 /// A stream of newline-terminated JSON values.
@@ -37,7 +36,6 @@ pub(super) enum DatedLine {
     Gap,
 }
 
-/// Opens event streams and limits their number.
 #[derive(Clone)]
 pub struct Watchers(Arc<Semaphore>);
 
@@ -58,9 +56,6 @@ impl Watchers {
     }
 
     /// Streams state changes from now, or from after the entry `after`, until the node stops.
-    ///
-    /// # Errors
-    /// [`AnswerError::Unavailable`] if too many streams are open.
     pub fn watch(&self, raft: &RaftNode, after: Option<LogIndex>) -> Result<Lines, AnswerError> {
         let place = self.admit()?;
         let watching = (raft.subscribe(after), place);
@@ -93,7 +88,6 @@ fn lines(
     })
 }
 
-/// A value as a line of JSON.
 pub fn as_line<T: Serialize>(value: &T) -> Option<Result<Bytes, Infallible>> {
     match serde_json::to_string(value) {
         Ok(line) => Some(Ok(Bytes::from(line + "\n"))),
@@ -111,7 +105,6 @@ mod tests {
 
     use super::*;
 
-    /// Each change is one line of JSON that round-trips.
     #[tokio::test]
     async fn each_change_is_one_json_line() {
         let effect = Effect::JobReady { job: JobId(3) };

@@ -25,10 +25,8 @@ use crate::job::fault::MissingBlob;
 use crate::protocol::BlobRight;
 use crate::trust::RightsSource;
 
-/// The size of the pieces in which a file is sent.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// The state of this module's routes.
 pub(crate) struct FileHandler {
     pub responder: Responder,
     pub blobs: Arc<BlobAccess>,
@@ -47,7 +45,6 @@ struct Without {
     without: Option<String>,
 }
 
-/// Returns the routes of this module.
 pub(crate) fn routes(handler: &Arc<FileHandler>) -> Vec<Route> {
     let state = || Arc::clone(handler);
     vec![
@@ -163,9 +160,6 @@ async fn download(State(node): Handler, Path(hash): Path<String>) -> Result<Resp
 }
 
 /// Streams a blob, and keeps it borrowed until the client has it.
-///
-/// # Errors
-/// Fails if the file cannot be opened.
 pub async fn file_response(blob: BorrowedBlob) -> Result<Response, AnswerError> {
     let file = tokio::fs::File::open(blob.path())
         .await

@@ -14,7 +14,6 @@ use riftmesh_httpd::answer::{Answer, Responder};
 use riftmesh_httpd::guard::whoami_route;
 use riftmesh_httpd::route::Route;
 
-/// The state of this module's routes.
 pub struct KeyHandler {
     pub responder: Responder,
     pub source: KeySource,
@@ -23,7 +22,6 @@ pub struct KeyHandler {
 
 type Handler = State<Arc<KeyHandler>>;
 
-/// Returns the routes of this module.
 pub fn routes(handler: &Arc<KeyHandler>) -> Vec<Route> {
     let state = || Arc::clone(handler);
     vec![

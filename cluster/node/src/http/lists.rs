@@ -22,7 +22,6 @@ use riftmesh_httpd::route::Route;
 /// The length of a job list without `limit`.
 const JOBS_LISTED: u32 = 100;
 
-/// Returns the routes of the lists.
 pub fn routes(node: &HttpHandlers) -> Vec<Route> {
     let routes = [
         Route::get(

@@ -28,10 +28,8 @@ const PING_MAX: Duration = Duration::from_millis(1_400);
 const NOTICED_WITHIN: Millis = Millis::from_secs(4);
 /// The time for the leader to requeue the jobs of a member that is down.
 const TAKEN_BACK_WITHIN: Millis = Millis::from_secs(4);
-/// The maximum number of clients following mesh events.
 const FOLLOWERS_MAX: usize = 64;
 
-/// Handles the `/v1/mesh` routes.
 pub struct MeshHandler {
     responder: Responder,
     link: SharedLink,
@@ -39,12 +37,10 @@ pub struct MeshHandler {
     log: MeshLog,
     settings: MembershipSettings,
     followers: Arc<Semaphore>,
-    /// Becomes true when the node is asked to leave.
     leaving: watch::Sender<bool>,
 }
 
 impl MeshHandler {
-    /// Creates the handler for the local node.
     pub fn new(
         responder: Responder,
         link: SharedLink,
@@ -63,15 +59,11 @@ impl MeshHandler {
         }
     }
 
-    /// Returns a flag that becomes true when the node is asked to leave.
     pub fn leaving(&self) -> watch::Receiver<bool> {
         self.leaving.subscribe()
     }
 
     /// Pings another node over the same path as gossip. A lost ping is reported in the answer, not as an error.
-    ///
-    /// # Errors
-    /// [`AnswerError::NotFound`] if the node is not a member, [`AnswerError::Invalid`] if it is the local node.
     pub async fn ping(&self, request: &PingRequest) -> Answer<PingAnswer> {
         if request.node == self.responder.node {
             let reason = format!("{} is the node that was asked", self.responder.name);
@@ -102,16 +94,12 @@ impl MeshHandler {
         Ok(self.responder.answer(ReadMode::Gossip, answer))
     }
 
-    /// Returns the pause tolerance and the failure detection times derived from it.
     pub fn timing(&self) -> Json<Envelope<TimingAnswer>> {
         self.responder
             .answer(ReadMode::Gossip, timing(&self.settings))
     }
 
     /// Streams the buffered mesh events and, with `follow`, future events too.
-    ///
-    /// # Errors
-    /// [`AnswerError::Unavailable`] if too many clients are following.
     pub fn events(&self, follow: bool) -> Result<Lines, AnswerError> {
         let mut reader = self.log.read();
         let first = stream::iter(reader.unread());

@@ -24,15 +24,10 @@ use self::commands::CommandHandler;
 use self::mesh::MeshHandler;
 use super::service::{CertificateService, QueryService};
 
-/// The handlers behind the HTTP routes.
 #[derive(Clone)]
 pub struct HttpHandlers {
-    /// Answers queries.
     pub queries: Arc<dyn QueryService>,
-    /// Handles orders, membership changes, snapshots and events.
     pub commands: Arc<CommandHandler>,
-    /// Shows and renews the node's certificate.
     pub certificates: Arc<dyn CertificateService>,
-    /// Handles `/v1/mesh`.
     pub(crate) mesh: Arc<MeshHandler>,
 }

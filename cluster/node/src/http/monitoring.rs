@@ -21,7 +21,6 @@ use riftmesh_httpd::answer::AnswerError;
 use riftmesh_httpd::metrics::exposition::CONTENT_TYPE;
 use riftmesh_httpd::route::{JSON, Route};
 
-/// The number of log lines if the request names none.
 const DEFAULT_LINES: u16 = 100;
 
 pub(super) type Node = State<Arc<Inspector>>;
@@ -51,7 +50,6 @@ struct TargetGroup {
     labels: BTreeMap<String, String>,
 }
 
-/// Returns the routes of this module.
 pub fn routes(inspector: &Arc<Inspector>) -> Vec<Route> {
     let node = || Arc::clone(inspector);
     vec![

@@ -23,19 +23,15 @@ use riftmesh_httpd::connections;
 use riftmesh_httpd::error::{ApiError, with_json_errors};
 use riftmesh_httpd::route::{Access, Route};
 
-/// The time within which a loop must respond.
 const LOOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// A voter stays ready for this long after its last contact with a quorum, which covers an election.
 const CONTACT_AGE_MAX: Millis = Millis::from_secs(5);
 /// The time for which a result is reused, so that callers without a key cannot load the loops or the voters.
 const REUSE_FOR: Duration = Duration::from_millis(500);
-/// The connection limit of the `--health` listener.
 const CONNECTIONS_MAX: usize = 32;
 
-/// The result of a check, with the reason for a failure.
 type Finding = Result<(), String>;
 
-/// The parts of a node that the probes check.
 pub(crate) struct ProbedParts {
     pub queries: Arc<dyn QueryService>,
     pub membership: Membership,
@@ -75,7 +71,6 @@ async fn responds(part: &str, ping: impl Future<Output = bool>) -> Finding {
     }
 }
 
-/// The last result of a check.
 #[derive(Default)]
 struct Recent(Mutex<Option<(Instant, Finding)>>);
 
@@ -100,9 +95,6 @@ struct Probes {
 }
 
 /// Returns the probes' routes, and also serves them alone at `address` on the runtime `work`.
-///
-/// # Errors
-/// Fails if the address is in use or not local.
 pub(crate) async fn start(
     parts: ProbedParts,
     address: Option<SocketAddr>,

@@ -19,7 +19,6 @@ use super::monitoring::{Answer, Node, typed};
 use crate::protocol::Inspection;
 use crate::queries::inspector::Inspector;
 
-/// Returns the routes of this module.
 pub fn routes(inspector: &Arc<Inspector>) -> Vec<Route> {
     let node = || Arc::clone(inspector);
     vec![

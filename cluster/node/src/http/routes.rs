@@ -35,7 +35,6 @@ const TEXT: &str = "text/plain";
 
 type Node = State<HttpHandlers>;
 
-/// Returns the routes of this module.
 pub fn routes(node: &HttpHandlers) -> Vec<Route> {
     let groups = [
         cluster_routes,
@@ -272,7 +271,6 @@ fn trust_routes(node: &HttpHandlers) -> Vec<Route> {
     ]
 }
 
-/// Returns a `GET` route for a query without parameters, whose answer is an `A`.
 pub fn query_route<A: JsonSchema>(
     node: &HttpHandlers,
     path: &'static str,
@@ -290,7 +288,6 @@ async fn job(reader: Reader, Path(id): Path<String>) -> Result<Response, AnswerE
     Ok(json(reader.answer(Query::Job(job_id(&id)?)).await?))
 }
 
-/// Parses a job id from a path.
 pub(super) fn job_id(text: &str) -> Result<JobId, AnswerError> {
     text.parse()
         .map_err(|error: riftmesh_base::ParseIdError| AnswerError::Invalid(error.to_string()))
@@ -384,7 +381,6 @@ async fn rotate_authority(State(node): Node, Json(()): Json<()>) -> Result<Respo
     Ok(json(node.certificates.rotate().await?))
 }
 
-/// Responds with a stream of JSON lines.
 pub(super) fn as_lines(lines: Lines) -> Response {
     live_stream(LINES, Body::from_stream(lines))
 }

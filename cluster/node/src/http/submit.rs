@@ -20,7 +20,6 @@ use riftmesh_httpd::answer::{AnswerError, LINES, from_json};
 use riftmesh_httpd::error::ApiError;
 use riftmesh_httpd::route::{JSON, Route};
 
-/// Returns the routes of this module.
 pub fn routes(node: &HttpHandlers) -> Vec<Route> {
     let summary = "Submits jobs atomically and returns their ids.";
     let route = Route::post("/v1/jobs", Scope::Submit, summary, submit, node.clone())

@@ -11,7 +11,6 @@ use riftmesh_transport::CallError;
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
-/// No node can currently serve a blob.
 #[derive(Debug, thiserror::Error)]
 #[error("blob {}: {reason}", .hash.short())]
 pub(crate) struct MissingBlob {
@@ -21,7 +20,6 @@ pub(crate) struct MissingBlob {
     pub reason: String,
 }
 
-/// The reason why a machine cannot run a job right now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MachineFault {
@@ -29,7 +27,6 @@ pub enum MachineFault {
     CannotStart,
     /// The disk is full, failing or not writable.
     NoSpace,
-    /// The assigned device is unavailable.
     NoDevice,
     /// No node can currently serve one of the job's inputs.
     MissingInput,
@@ -38,7 +35,6 @@ pub enum MachineFault {
 }
 
 impl MachineFault {
-    /// The fault behind an error, if it is the machine's and not the job's.
     pub fn of(error: &anyhow::Error) -> Option<Self> {
         error.chain().find_map(|cause| {
             if let Some(io) = cause.downcast_ref() {
@@ -65,7 +61,6 @@ impl MachineFault {
         })
     }
 
-    /// Classifies an error of the operating system.
     pub fn of_io(error: &std::io::Error) -> Option<Self> {
         let limits = [Errno::AGAIN, Errno::NOMEM, Errno::MFILE, Errno::NFILE];
         let is = |errno: Errno| error.raw_os_error() == Some(errno.raw_os_error());
@@ -146,7 +141,6 @@ mod tests {
         assert_eq!(MachineFault::of(&illegal), None);
     }
 
-    /// The training thread pool panics if it cannot spawn threads.
     #[test]
     fn thread_spawn_panic_is_a_machine_fault() {
         let reason = io::Error::from_raw_os_error(Errno::AGAIN.raw_os_error());

@@ -25,11 +25,9 @@ pub struct Addressed<T> {
     pub line: T,
 }
 
-/// A line of a child's stdout.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "say")]
 pub enum ChildLine {
-    /// A progress report.
     Progress {
         /// The games or steps completed.
         done: u64,
@@ -44,10 +42,7 @@ pub enum ChildLine {
         made: serde_json::Value,
     },
     /// The job has written a checkpoint and keeps running.
-    Saved {
-        /// The new checkpoint.
-        saved: Saved,
-    },
+    Saved { saved: Saved },
     /// The job stopped because it was asked to. A runner for one job exits with 1 next.
     Stopped {
         /// The checkpoint to resume from, or `None` if the job must start from scratch.
@@ -55,7 +50,6 @@ pub enum ChildLine {
     },
     /// The job failed. If the line names no grant, the runner exits with 1 next.
     Failed {
-        /// The error message, with its context.
         error: String,
         /// True if another attempt could succeed.
         retry: bool,
@@ -101,7 +95,6 @@ pub struct DeviceTotals {
 }
 
 impl DeviceTotals {
-    /// Returns the sum of both.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self {

@@ -147,7 +147,6 @@ impl Scheduler {
         }
     }
 
-    /// Maintains the cluster. Returns the time to wait for the next round if the log stays idle.
     async fn round(&self, proposer: &Proposer) -> Duration {
         if self.raft.read(|_, state| state.cluster().is_none()) {
             self.found(proposer).await;

@@ -11,14 +11,10 @@ use tracing_subscriber::fmt::writer::MakeWriterExt;
 
 use self::recent::RecentLog;
 
-/// The variable for the log filter.
 const LOG: &str = "RIFTMESH_LOG";
-/// The variable for the log format.
 const FORMAT: &str = "RIFTMESH_LOG_FORMAT";
-/// The default filter.
 const DEFAULT_FILTER: &str = "info,openraft=warn";
 
-/// A node's log filter and format.
 #[derive(Debug)]
 pub struct LogSettings {
     filter: EnvFilter,
@@ -26,10 +22,7 @@ pub struct LogSettings {
 }
 
 impl LogSettings {
-    /// Reads the settings from the environment. An empty variable counts as unset.
-    ///
-    /// # Errors
-    /// Fails if a variable is invalid.
+    /// An empty variable counts as unset.
     pub fn from_environment() -> anyhow::Result<Self> {
         let variable = |name| {
             let text = std::env::var_os(name).map(|text| text.to_string_lossy().into_owned());

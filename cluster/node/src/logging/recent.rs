@@ -19,7 +19,6 @@ use super::rotated_file::RotatedFile;
 /// The limit on the lines in memory, and the size of a file.
 const BYTES_MAX: usize = 1 << 20;
 const FILES_MAX: usize = 2;
-/// The length after which a line is cut.
 const LINE_BYTES_MAX: usize = 4 << 10;
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -2,7 +2,6 @@
 //!
 //! Nodes do not log their own secrets. This catches those that people paste into reasons, labels and job payloads.
 
-/// The text that replaces a secret.
 pub const REDACTED: &str = "[redacted]";
 /// The starts of join tokens, API keys and URLs. Any part of a webhook's URL may be its secret.
 const PREFIXES: [&str; 4] = ["riftmesh-join-", "rmk_", "http://", "https://"];

@@ -20,9 +20,7 @@ use crate::tasks::leadership::Leadership;
 use crate::view::WorkloadView;
 use riftmesh_httpd::metrics::exposition::Exposition;
 
-/// The pause between two samples of the state.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
-/// The metrics that only voters have.
 pub struct VoterMetrics {
     raft: RaftNode,
     health: Arc<HealthMonitor>,
@@ -44,12 +42,10 @@ impl VoterMetrics {
         }
     }
 
-    /// Counts a new leader.
     pub fn count_leader(&self) {
         self.leader_changes.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Locks the job counters.
     pub fn jobs(&self) -> MutexGuard<'_, JobMetrics> {
         self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -7,7 +7,6 @@ use crate::blobs::survey::{ClassTotals, FileSurvey};
 use crate::health::settings::HealthSettings;
 use riftmesh_httpd::metrics::exposition::Exposition;
 
-/// Adds the survey to the leader's sample.
 pub fn write(out: &mut Exposition, survey: &FileSurvey, state: &State) {
     let by_class = |figure: fn(ClassTotals) -> u64| {
         FileClass::ALL.map(|class| {

@@ -15,7 +15,6 @@ use riftmesh_httpd::metrics::exposition::Exposition;
 
 /// The number of waiting-time histograms with a tenant's name. Tenants come and go, so later ones share a label.
 const NAMED_WAITS_MAX: usize = 64;
-/// The label of the remaining tenants.
 const OTHER_TENANTS: &str = "(other)";
 /// The range of buckets, in seconds.
 const JOB_TIMES: RangeInclusive<f64> = 0.1..=50_000.0;
@@ -41,7 +40,6 @@ const TIMED_OUT: AttemptLabels = ("failed", "time-limit");
 const PREEMPTED: AttemptLabels = ("preempted", "");
 const CANCELLED: AttemptLabels = ("cancelled", "");
 
-/// An attempt's outcome and reason.
 type AttemptLabels = (&'static str, &'static str);
 
 /// Returns the built-in kinds, and `None` for the named tasks.
@@ -99,7 +97,6 @@ impl Default for JobMetrics {
 }
 
 impl JobMetrics {
-    /// Counts an effect on a job.
     pub fn record(&mut self, effect: &Effect, job: &JobContext) {
         if let Some(waited) = job.waited {
             self.record_wait(job.kind, &job.tenant, waited);
@@ -128,7 +125,6 @@ impl JobMetrics {
         self.waits.entry(key).or_default().record(waited.duration());
     }
 
-    /// Adds the metrics to a scrape.
     pub fn write(&self, out: &mut Exposition) {
         let mut family = out.counter("riftmesh_jobs_ended_total", "Jobs that have ended.");
         for (&(kind, phase), &count) in &self.jobs {

@@ -18,10 +18,8 @@ use riftmesh_httpd::metrics::process::write_process;
 
 const MIB: f64 = 1_048_576.0;
 
-/// The sources of a node's own metrics.
 pub struct NodeMetrics {
     pub node: NodeId,
-    /// The data directory.
     pub dir: PathBuf,
     pub keeper: Arc<CertificateKeeper>,
     pub mesh: SharedMesh,
@@ -32,7 +30,6 @@ pub struct NodeMetrics {
 }
 
 impl NodeMetrics {
-    /// Adds the metrics to a scrape.
     pub fn write(&self, out: &mut Exposition) {
         write_process(out);
         self.write_trust(out);

@@ -14,7 +14,6 @@ const OTHER_SEVERITIES: [(ProblemKind, Severity); 4] = [
     (ProblemKind::DataLost, Severity::Note),
 ];
 
-/// Adds the number of problems with each code to a scrape.
 pub fn write(out: &mut Exposition, problems: &[ProblemEntry], leads: bool) {
     let mut family = out.gauge("riftmesh_problems", "Problems that are not silenced.");
     let codes: &[_] = if leads {

@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use super::{Request, Response, legacy};
 use crate::gossip::metadata::TAGGED_PROTOCOL;
 
-/// A request in the tagged form.
 #[derive(Serialize, Deserialize)]
 struct TaggedCall<R> {
     trace: Option<TraceId>,
@@ -22,16 +21,12 @@ struct TaggedCall<R> {
 #[derive(Debug)]
 pub struct EncodedCall {
     form: Form,
-    /// The bytes to send.
     pub bytes: Bytes,
 }
 
 impl EncodedCall {
-    /// Encodes a request for a peer whose newest protocol is `newest`. A peer that has not published it yet gets the
-    /// old form, if the request has one.
-    ///
-    /// # Errors
-    /// Fails if the peer is too old for the request.
+    /// Encodes a request for a peer whose newest protocol is `newest`, or fails if that is too old for it. A peer that
+    /// has not published its protocol yet gets the old form, if the request has one.
     pub fn new(request: &Request, newest: Option<u16>) -> Result<Self, Refused> {
         let trace = current_trace();
         let positional = match newest {
@@ -53,10 +48,6 @@ impl EncodedCall {
         Ok(Self { form, bytes })
     }
 
-    /// Decodes the response to this call.
-    ///
-    /// # Errors
-    /// Fails if it is malformed.
     pub fn response(&self, bytes: &[u8]) -> Result<Response, DecodeError> {
         match self.form {
             Form::Positional => legacy::decode_response(bytes),
@@ -74,9 +65,6 @@ fn loses_nothing(request: &Request) -> bool {
 }
 
 /// Decodes a call, lets `handle` answer it within the caller's trace, and encodes the response.
-///
-/// # Errors
-/// Refuses a malformed call.
 pub async fn answer<F: Future<Output = Response>>(
     call: &[u8],
     handle: impl FnOnce(Request) -> F,

@@ -13,7 +13,6 @@ use riftmesh_statemachine::job::{GrantedJob, JobKind};
 use riftmesh_statemachine::reply::Refusal;
 use serde::{Deserialize, Serialize};
 
-/// The most endings in one exchange.
 pub const ENDINGS_MAX: usize = 255;
 const _: () = assert!(
     ENDINGS_MAX < BATCH_COMMANDS_MAX,
@@ -24,7 +23,6 @@ const _: () = assert!(
 /// which the rule for expiry allows for.
 pub const EXTRA_WAIT_MAX: Millis = KEEPALIVE_EVERY;
 
-/// A worker's endings and its room for new jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exchange {
     pub session: SessionId,
@@ -54,7 +52,7 @@ impl Exchange {
     }
 }
 
-/// What a worker can take now.
+/// The jobs that a worker can take now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Room {
     /// The built-in kinds that it can run.

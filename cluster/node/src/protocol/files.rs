@@ -11,20 +11,31 @@ use super::Holder;
 /// A question about the caller's files. Any voter answers it, and all but `Plan` and `Uncopied` only with a quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FileRequest {
-    /// Asks what to copy.
     Plan,
     /// Asks what at most [`LOCATE_BLOBS_MAX`](super::LOCATE_BLOBS_MAX) blobs are to the caller.
-    Standings { blobs: Vec<BlobHash> },
+    Standings {
+        blobs: Vec<BlobHash>,
+    },
     /// Asks for the next files that list the caller as a holder. An empty answer is the last.
-    Holdings { after: Option<BlobHash> },
+    Holdings {
+        after: Option<BlobHash>,
+    },
     /// Asks how many files would be lost with these nodes.
-    Risk { without: Vec<NodeId> },
+    Risk {
+        without: Vec<NodeId>,
+    },
     /// Asks for the checkpoint before a job's latest.
-    EarlierCheckpoint { job: JobId },
+    EarlierCheckpoint {
+        job: JobId,
+    },
     /// Asks which of the caller's new files no other store has. The voter waits a moment for there to be none.
-    Uncopied { blobs: Vec<BlobHash> },
+    Uncopied {
+        blobs: Vec<BlobHash>,
+    },
     /// Like `Risk`, and answered like it, but also asks whose files they are. Version 0.2.0 cannot read that answer.
-    Losses { without: Vec<NodeId> },
+    Losses {
+        without: Vec<NodeId>,
+    },
 }
 
 /// The answer to the [`FileRequest`] of the same name.
@@ -39,7 +50,6 @@ pub enum FileResponse {
     Uncopied(Vec<BlobHash>),
 }
 
-/// A node's orders, and the settings that it needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilePlan {
     pub policy: FilePolicy,
@@ -76,7 +86,6 @@ pub struct CopyOrder {
     pub holders: Vec<Holder>,
 }
 
-/// The collector ranks a node's copy of a file by this standing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileStanding {
     pub worth: CopyWorth,

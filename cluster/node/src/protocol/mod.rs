@@ -44,7 +44,6 @@ pub enum Request {
     Propose(Command),
     /// A worker's heartbeat. The leader records it in memory, never in the log.
     KeepAlive {
-        /// The worker's session.
         session: SessionId,
         /// The leases that the worker believes it holds.
         held: Vec<(JobId, FencingToken)>,
@@ -63,7 +62,6 @@ pub enum Request {
         kinds: Vec<JobKind>,
         /// The worker's free slots.
         slots: u16,
-        /// True if the worker has a CUDA device.
         cuda: bool,
     },
     /// Asks for the model that self-play should use now.
@@ -83,7 +81,6 @@ pub enum Request {
     Level,
     /// Takes one step of a membership change or leadership transfer. Retries are safe.
     Members {
-        /// The requested change.
         order: MemberOrder,
         /// The log index of the membership that the operator saw. `None` skips the check.
         expected: Option<LogIndex>,
@@ -171,7 +168,6 @@ pub enum KeyedRequest {
     },
 }
 
-/// The trusted certificate authorities and the state of their rotation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthorityState {
     /// The DER certificates of the trusted authorities, the current one first. Empty until the first rotation.
@@ -217,7 +213,6 @@ impl<'de> Deserialize<'de> for SecretText {
 
 /// The wait of one [`Request::WaitWork`], and that of a [`Request::Exchange`] without its extra wait.
 pub const WORK_WAIT: Millis = Millis(2_000);
-/// The maximum number of blobs per [`Request::Locate`] or [`Request::Referenced`].
 pub const LOCATE_BLOBS_MAX: usize = 1_024;
 
 /// True if the query names one item. The protocol has one kind of refusal, which then counts as "not found".
@@ -225,14 +220,11 @@ pub(crate) fn is_lookup(query: &Query) -> bool {
     matches!(query, Query::Job(_) | Query::Model(_) | Query::Lineage(_))
 }
 
-/// The answer to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
     /// The command was applied at `index`. The reply may be a refusal.
     Applied {
-        /// Log index of the entry.
         index: LogIndex,
-        /// The state machine's reply.
         reply: Reply,
     },
     /// The claim was applied at `index`. A caller of protocol 4 gets [`Response::Applied`] instead.
@@ -240,7 +232,6 @@ pub enum Response {
         index: LogIndex,
         jobs: Vec<GrantedJob>,
     },
-    /// The answer to [`Request::Exchange`].
     Exchanged(exchange::Exchanged),
     /// The keep-alive was recorded.
     KeptAlive {
@@ -250,30 +241,24 @@ pub enum Response {
         #[serde(default, skip_serializing_if = "added::is_default")]
         save: Vec<JobId>,
     },
-    /// The answer to [`Request::Progress`].
     Progress {
         sessions: BTreeMap<SessionId, GrantProgress>,
-        /// The start of the next page.
         next: Option<SessionId>,
     },
     /// The session is not in the state: open a new one.
     SessionOver,
-    /// The answer to [`Request::WaitWork`].
     Work {
         /// A claim would probably be granted.
         ready: bool,
     },
-    /// The answer to [`Request::SelfplayModel`].
     SelfplayModel {
         /// The model's hash, or `None` while there is no champion.
         model: Option<BlobHash>,
     },
-    /// The answer to [`Request::Locate`].
     Located {
         /// One location per requested blob. An unknown blob has no holders.
         blobs: Vec<Located>,
     },
-    /// The answer to [`Request::Introduce`].
     Introduction(SeedFact),
     /// The answer to a query, as JSON text.
     Answer {
@@ -293,46 +278,39 @@ pub enum Response {
         retry_after: Millis,
     },
     /// The command may or may not be applied: retry with the same origin. For a query, this voter cannot tell.
-    Unknown { reason: String },
+    Unknown {
+        reason: String,
+    },
     /// The request is invalid and had no effect. Retrying will not help.
-    Invalid { reason: String },
-    /// The answer to [`Request::Level`].
+    Invalid {
+        reason: String,
+    },
     Level {
-        /// The responding voter.
         node: NodeId,
         /// The highest level its build knows.
         known: u32,
         /// The level its state is at.
         at: u32,
     },
-    /// The answer to [`Request::Members`].
     Members {
-        /// The progress of the change.
         progress: MemberProgress,
-        /// The log index of the current membership.
         members_index: Option<LogIndex>,
     },
-    /// The answer to [`Request::Renew`].
     Renewed {
         /// The new certificate, as DER.
         certificate: Vec<u8>,
     },
-    /// The answer to [`Request::Revoked`].
     Revoked {
         /// At most `REVOCATIONS_MAX`.
         nodes: Vec<NodeId>,
     },
-    /// The answer to [`Request::Authorities`].
     Authorities {
-        /// The authorities according to this voter's state.
         authority_state: AuthorityState,
     },
-    /// The answer to [`Request::AuthorityKey`].
     AuthorityKey {
         /// Key and certificate, as `ClusterAuthority::to_pem` writes them.
         key: SecretText,
     },
-    /// The answer to [`Request::Referenced`].
     Referenced {
         /// The requested blobs that are referenced.
         blobs: Vec<BlobHash>,
@@ -340,28 +318,24 @@ pub enum Response {
         keep: Millis,
     },
     /// The key of a [`Request::Keyed`] does not allow it. Nothing was done.
-    Forbidden { reason: String },
-    /// The answer to [`Request::Keys`].
+    Forbidden {
+        reason: String,
+    },
     Keys {
         list: KeyList,
         /// True if the caller needs a key to give orders.
         needs_key: bool,
     },
-    /// The answer to [`Request::Vitals`].
     Vitals(Vitals),
-    /// The answer to [`Request::ApiCertificate`]. `None` if the node has no `--api-cert`.
+    /// `None` if the node has no `--api-cert`.
     ApiCertificate(Option<ChainValidity>),
-    /// The answer to [`Request::Files`].
     Files(files::FileResponse),
-    /// The answer to [`Request::DialBack`].
     DialledBack,
-    /// The answer to [`Request::Rights`]. `None` if no token limits the caller.
+    /// `None` if no token limits the caller.
     Rights(Option<NodeRights>),
-    /// The answer to [`Request::BlobRight`].
     BlobRight(BlobRight),
 }
 
-/// A node's right to a blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlobRight {
     /// The blob is no secret, or no token limits the node.
@@ -388,31 +362,23 @@ impl Vitals {
 /// The only version of [`JoinRequest`] so far.
 const JOIN_VERSION: u16 = 1;
 
-/// A request for a first certificate, sent to a voter's join endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinRequest {
-    /// The cluster to join.
     pub cluster: ClusterId,
-    /// The join token's id.
     pub token: JoinTokenId,
-    /// The join token's secret.
     pub secret: TokenSecret,
-    /// The joining node's id.
     pub node: NodeId,
     /// The certificate signing request, from `NodeKey::request`.
     pub request: Vec<u8>,
 }
 
 impl JoinRequest {
-    /// Encodes the request with a version prefix.
     pub fn to_bytes(&self) -> Vec<u8> {
         riftmesh_base::encode(&(JOIN_VERSION, self))
     }
 
-    /// Decodes the output of [`JoinRequest::to_bytes`], checking the version first.
-    ///
-    /// # Errors
-    /// Fails if the request is malformed or has another version. The message is logged and sent to the caller.
+    /// Decodes the output of [`JoinRequest::to_bytes`], checking the version first. The error is logged and sent to the
+    /// caller.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, String> {
         let malformed = |error: &dyn std::fmt::Display| format!("malformed request: {error}");
         let (version, rest) =
@@ -426,10 +392,8 @@ impl JoinRequest {
     }
 }
 
-/// The answer to a [`JoinRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JoinReply {
-    /// The node was admitted.
     Certified {
         /// The node's certificate, as DER.
         certificate: Vec<u8>,
@@ -447,25 +411,20 @@ pub enum JoinReply {
     },
 }
 
-/// The location of a segment or of a model's weights.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Located {
     pub blob: BlobHash,
     /// The manifest, if the blob is a model. It has the same holders.
     pub manifest: Option<BlobHash>,
-    /// The nodes that store the blob.
     pub holders: Vec<Holder>,
 }
 
-/// A node's id and address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Holder {
     pub node: NodeId,
-    /// Its QUIC endpoint.
     pub address: SocketAddr,
 }
 
-/// A node's answer to [`Request::Vitals`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vitals {
     /// The node's wall clock.
@@ -492,7 +451,6 @@ pub struct Vitals {
 mod tests {
     use super::*;
 
-    /// A request round-trips. Truncated requests and newer versions are rejected with a reason.
     #[test]
     fn malformed_join_requests_are_rejected() {
         let request = JoinRequest {

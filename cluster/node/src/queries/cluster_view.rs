@@ -40,7 +40,6 @@ pub fn add_contacts(members: &mut [MemberStatus], at_leader: &[VoterAnswer]) {
     }
 }
 
-/// Answers the `leader` query.
 pub fn leader(roster: &[RosterRow], status: &RaftStatus, confirmed: bool) -> LeaderAnswer {
     let confirmed = confirmed && status.leader.is_some();
     let member = status
@@ -58,7 +57,6 @@ pub fn leader(roster: &[RosterRow], status: &RaftStatus, confirmed: bool) -> Lea
     }
 }
 
-/// Answers the `quorum` query.
 pub fn quorum(
     roster: &[RosterRow],
     status: &RaftStatus,
@@ -150,7 +148,6 @@ fn from_roster(row: &RosterRow, known: Option<&MeshMember>, now: Millis) -> Memb
     }
 }
 
-/// Describes a member that is not in the roster.
 pub fn from_mesh(member: &MeshMember) -> MemberAnswer {
     MemberAnswer {
         node: member.node,
@@ -213,7 +210,6 @@ fn rtt_us(member: &MeshMember) -> Option<u64> {
     u64::try_from(micros).ok()
 }
 
-/// The inputs of the `status` query.
 pub struct ClusterView<'a> {
     pub summary: StateSummary,
     pub roster: Vec<RosterRow>,
@@ -227,7 +223,6 @@ pub struct ClusterView<'a> {
 }
 
 impl ClusterView<'_> {
-    /// Answers the `status` query.
     pub fn status(self) -> ClusterStatus {
         let status = self.status;
         let quorum = quorum(&self.roster, status, self.confirmed, self.mesh);

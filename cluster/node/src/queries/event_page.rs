@@ -36,7 +36,6 @@ struct Subjects {
     tenant: Option<String>,
 }
 
-/// An effect with its place in the log.
 struct Logged {
     id: EventId,
     at: Millis,
@@ -44,7 +43,6 @@ struct Logged {
     effect: Effect,
 }
 
-/// Returns the page that follows `query.after`.
 pub fn read(
     raft: &RaftNode,
     progress: &LiveProgress,
@@ -196,7 +194,6 @@ fn node_at(state: &State, job: &StoredJob, logged: &Logged) -> Option<NodeId> {
     }
 }
 
-/// Returns the state that an effect puts its job in.
 fn entered_state(effect: &Effect) -> Option<JobPhase> {
     match effect {
         Effect::JobReady { .. } => Some(JobPhase::Ready),

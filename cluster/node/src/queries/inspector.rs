@@ -39,18 +39,14 @@ use crate::service::may_be_behind;
 use riftmesh_httpd::answer::{AnswerError, to_json};
 use riftmesh_httpd::metrics::exposition::Exposition;
 
-/// The time that a node has to answer.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// The number of scrapes, and of other answers, that are built at a time.
 const CONCURRENCY: usize = 2;
-/// The number of log lines in a diagnosis.
 const DIAGNOSIS_LINES: u16 = 1_000;
 const BARRIER_WAIT: Duration = Duration::from_secs(1);
 const TASK_LOG_WAIT: Duration = Duration::from_secs(1);
 
 type Answer = Result<String, AnswerError>;
 
-/// The sources that only voters have.
 pub struct InspectedVoter {
     pub raft: RaftNode,
     pub metrics: Arc<VoterMetrics>,
@@ -58,17 +54,14 @@ pub struct InspectedVoter {
     pub health: Arc<HealthMonitor>,
 }
 
-/// Inspects this node and others.
 pub struct Inspector {
     config: NodeConfig,
-    /// The startup options of the workload.
     workload_options: Vec<(&'static str, serde_json::Value)>,
     node: NodeId,
     link: SharedLink,
     pub mesh: SharedMesh,
     pub metrics: NodeMetrics,
     pub(crate) restarts: Arc<Restarts>,
-    /// The logs of the tasks that run here.
     pub task_logs: RunningLogs,
     /// Set when Raft has started.
     pub voter: OnceLock<InspectedVoter>,
@@ -78,7 +71,6 @@ pub struct Inspector {
 }
 
 impl Inspector {
-    /// Creates the inspector of the local node.
     pub fn new(
         config: NodeConfig,
         workload_options: Vec<(&'static str, serde_json::Value)>,
@@ -108,7 +100,6 @@ impl Inspector {
         })
     }
 
-    /// Inspects this node.
     pub async fn local(self: &Arc<Self>, what: Inspection) -> Answer {
         match what {
             Inspection::Metrics => self.build(&self.scrapes, Self::scrape).await,
@@ -138,7 +129,6 @@ impl Inspector {
         }
     }
 
-    /// Answers the [`Request::Inspect`] of another node.
     pub async fn answer(self: &Arc<Self>, caller: Role, what: Inspection) -> Response {
         match caller {
             Role::Voter => to_response(self.local(what).await),
@@ -148,7 +138,6 @@ impl Inspector {
         }
     }
 
-    /// Inspects the member with this name or id.
     pub async fn member(self: &Arc<Self>, wanted: &str, what: Inspection) -> Answer {
         let member = match (find_member(self.mesh.members(), wanted), self.voter.get()) {
             // A voter that is cut off, or has just started, does not know all members.

@@ -35,7 +35,6 @@ impl Serialize for SharedRecord {
 
 type SharedJob = ListedJob<SharedRecord>;
 
-/// Converts the fields of `Query::Jobs`.
 pub fn unfiltered_query(
     kind: Option<JobKind>,
     state: Option<&str>,
@@ -109,7 +108,6 @@ pub struct JobPage {
 }
 
 impl JobPage {
-    /// Returns the first page of `jobs`.
     pub fn first(jobs: &[SharedJob]) -> serde_json::Result<Self> {
         let (mut page, mut bytes) = (Self::default(), 0);
         for job in jobs {

@@ -42,19 +42,15 @@ use riftmesh_api::answers::{
 };
 use riftmesh_httpd::answer::{AnswerError, from_json};
 
-/// The timeout for the linearizable read barrier.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(700);
 /// The timeout for asking other voters before a stale answer is given. Together with [`CONFIRM_TIMEOUT`] it stays below
 /// the HTTP client's 1.6 s per address.
 const FORWARD_TIMEOUT: Duration = Duration::from_millis(500);
-/// The maximum number of jobs per listing.
 pub const JOBS_LISTED_MAX: u32 = 1_000;
-/// The concurrency limit for queries that are not coalesced.
 const CONCURRENCY: usize = 4;
 
 type Answer = Result<String, AnswerError>;
 
-/// Answers from a voter's own copy of the state.
 pub struct QueryHandler {
     sources: Sources,
     /// Forwards queries that this voter cannot confirm. Set after construction, because the client depends on this
@@ -66,7 +62,6 @@ pub struct QueryHandler {
 }
 
 impl QueryHandler {
-    /// Creates the query handler of the voter called `name`.
     pub fn new(
         name: String,
         VoterServices {
@@ -120,15 +115,11 @@ impl QueryHandler {
         &self.sources.progress
     }
 
-    /// Returns the view of the workload.
     pub fn workload(&self) -> Arc<dyn WorkloadView> {
         Arc::clone(&self.sources.workload)
     }
 
-    /// Answers a query from another node, as a JSON envelope.
-    ///
-    /// # Errors
-    /// Fails if the item does not exist or the query is invalid, or if only a quorum could tell.
+    /// Answers a query from another node, as a JSON envelope. It also fails if only a quorum could tell.
     pub async fn answer(&self, query: Query) -> Result<String, AnswerError> {
         match self.read_mode().await {
             ReadMode::Stale => self.answer_unconfirmed(query).await,
@@ -136,10 +127,6 @@ impl QueryHandler {
         }
     }
 
-    /// Answers a worker's request for a page of jobs, as a JSON envelope.
-    ///
-    /// # Errors
-    /// Fails if the query is invalid.
     pub async fn job_page(&self, query: JobListQuery) -> Result<String, AnswerError> {
         let (mode, sources) = (self.read_mode().await, self.sources.clone());
         let _permit = self.permits.acquire().await.map_err(unavailable)?;
@@ -148,7 +135,6 @@ impl QueryHandler {
             .map_err(unavailable)?
     }
 
-    /// Tries to confirm a read with a quorum.
     async fn read_mode(&self) -> ReadMode {
         match self.sources.raft.linearizable(CONFIRM_TIMEOUT).await {
             Ok(_) => ReadMode::Linearizable,
@@ -211,7 +197,6 @@ impl QueryHandler {
         }
     }
 
-    /// True if this node's state is no older than `age`.
     fn is_within(&self, age: Millis) -> bool {
         self.sources
             .raft
@@ -297,7 +282,6 @@ fn unavailable(error: impl std::fmt::Display) -> AnswerError {
     AnswerError::Unavailable(error.to_string())
 }
 
-/// Converts an answer to the response for another node.
 pub fn to_response(answer: Answer) -> Response {
     match answer {
         Ok(json) => Response::Answer { json },
@@ -307,7 +291,6 @@ pub fn to_response(answer: Answer) -> Response {
     }
 }
 
-/// Returns the answer if a quorum confirmed it.
 fn confirmed(answer: Response) -> Option<String> {
     match answer {
         Response::Answer { json } if is_confirmed(&json) => Some(json),
@@ -330,7 +313,6 @@ async fn first_confirmed(
     Err(refusal)
 }
 
-/// The name of a node in the roster.
 pub fn name_of(roster: &[RosterRow], node: NodeId) -> Option<String> {
     roster
         .iter()

@@ -9,7 +9,6 @@ use riftmesh_statemachine::State;
 use riftmesh_statemachine::job::JobRecord;
 use riftmesh_statemachine::setting::{SettingChange, SettingRecord};
 
-/// A cluster time as a date.
 pub fn date(state: &State, at: Millis) -> Option<String> {
     rfc3339(state.date_of(at)?)
 }
@@ -53,7 +52,6 @@ pub fn job(state: &State, record: JobRecord) -> JobAnswer {
     }
 }
 
-/// Adds a date to a setting.
 pub fn setting(state: &State, record: &SettingRecord) -> SettingAnswer {
     SettingAnswer {
         changed_date: date(state, record.changed),
@@ -61,7 +59,6 @@ pub fn setting(state: &State, record: &SettingRecord) -> SettingAnswer {
     }
 }
 
-/// Adds a date to a setting change.
 pub fn change(state: &State, change: &SettingChange) -> SettingChangeAnswer {
     SettingChangeAnswer {
         at_date: date(state, change.at),
@@ -69,7 +66,6 @@ pub fn change(state: &State, change: &SettingChange) -> SettingChangeAnswer {
     }
 }
 
-/// Returns a node's job statistics.
 pub fn work(state: &State, node: NodeId, slow: u64) -> Option<WorkAnswer> {
     let record = state.node_record(node)?;
     Some(WorkAnswer {

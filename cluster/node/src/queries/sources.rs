@@ -27,7 +27,6 @@ use riftmesh_api::filter::{JobListQuery, ListFilter};
 use riftmesh_api::orders::OrderMark;
 use riftmesh_httpd::answer::{AnswerError, to_json};
 
-/// Shared handles to the data behind a voter's answers.
 #[derive(Clone)]
 pub struct Sources {
     pub name: String,
@@ -35,7 +34,6 @@ pub struct Sources {
     pub mesh: SharedMesh,
     pub blobs: Arc<BlobAccess>,
     pub progress: LiveProgress,
-    /// The status of the local autopilot.
     pub autopilot: watch::Receiver<AutopilotReport>,
     pub workload: Arc<dyn WorkloadView>,
     pub health: Arc<HealthMonitor>,
@@ -44,9 +42,6 @@ pub struct Sources {
 impl Sources {
     /// Answers from the current local state, as a JSON envelope. `at_leader` has the voters as another node, the
     /// leader, sees them.
-    ///
-    /// # Errors
-    /// Fails if the item does not exist or the query is invalid.
     pub fn answer(
         &self,
         query: &Query,
@@ -138,7 +133,6 @@ impl Sources {
         }
     }
 
-    /// Returns one page of a job list, as a JSON envelope.
     pub fn job_page(&self, query: &JobListQuery, mode: ReadMode) -> Result<String, AnswerError> {
         let status = self.raft.status();
         let jobs = job_page::select(&self.raft, &self.progress, query)?;

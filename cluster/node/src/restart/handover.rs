@@ -48,9 +48,6 @@ pub(super) struct Candidate {
 
 impl Handover {
     /// Returns what the previous process has left, or the state of a first one.
-    ///
-    /// # Errors
-    /// Fails if the variable is malformed, or the program's own file is unknown.
     pub fn of_this_process() -> anyhow::Result<Self> {
         let state = std::env::var(STATE_VARIABLE).unwrap_or_else(|_| "{}".to_owned());
         let installed = match std::env::var_os(INSTALLED_VARIABLE) {
@@ -72,9 +69,6 @@ impl Handover {
     }
 
     /// Replaces this process if the node should run another binary. Returns false if it was told to stop meanwhile.
-    ///
-    /// # Errors
-    /// Fails if no binary can be executed.
     pub fn choose_build(mut self, config: &NodeConfig) -> anyhow::Result<bool> {
         let builds = SentBuilds::of(&config.dir);
         if let Some(candidate) = self.candidate.take() {

@@ -30,7 +30,6 @@ use crate::trust::CertificateKeeper;
 /// Long enough for a worker to open its session and begin a job.
 const PROBATION: Duration = Duration::from_secs(3);
 
-/// Takes a running node's orders to restart.
 pub struct Restarts {
     pub(crate) dir: PathBuf,
     pub(crate) blobs: Arc<BlobAccess>,
@@ -83,7 +82,6 @@ impl Restarts {
             Some((hash, self.blobs.pin(hash)));
     }
 
-    /// True if the blob is the binary that this node keeps for the others.
     pub(crate) fn offers(&self, blob: BlobHash) -> bool {
         let offered = self.offered.lock().unwrap_or_else(PoisonError::into_inner);
         offered.as_ref().is_some_and(|(hash, _)| *hash == blob)

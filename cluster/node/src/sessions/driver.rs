@@ -17,9 +17,7 @@ use crate::gossip::{MeshMember, SharedMesh};
 use crate::tasks::leadership::Leadership;
 use crate::tasks::watchdog::Watchdog;
 
-/// The interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// The maximum number of closed-port probes per check.
 const PROBES_MAX: usize = 32;
 /// The timeout for committing an expiry. The next check retries if necessary.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -32,7 +30,6 @@ pub struct KeepAlives {
 }
 
 impl KeepAlives {
-    /// Creates an empty tracker.
     pub fn new(raft: RaftNode, clock: Arc<dyn Clock>) -> Self {
         Self {
             raft,
@@ -41,7 +38,6 @@ impl KeepAlives {
         }
     }
 
-    /// Records a keep-alive, if this node leads.
     pub fn heard(&self, session: SessionId) {
         self.with_watch(|watch, clock| watch.heard(session, clock.now()));
     }
@@ -72,7 +68,6 @@ pub struct SessionKeeper {
 }
 
 impl SessionKeeper {
-    /// Expires sessions whenever this voter leads.
     pub async fn run(self) {
         let mut leadership = Leadership::new(self.raft.clone());
         loop {

@@ -40,7 +40,6 @@ impl LiveProgress {
         };
     }
 
-    /// Answers [`Request::Progress`].
     pub(crate) fn page(&self, from: SessionId) -> Response {
         let (mut sessions, mut jobs, mut next) = (BTreeMap::new(), 0, None);
         for (session, progress) in self.sessions().range(from..) {

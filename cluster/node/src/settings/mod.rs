@@ -28,10 +28,8 @@ static OWN: LazyLock<Vec<SettingSpec>> = LazyLock::new(|| {
     specs
 });
 
-/// Checks a key and its value.
 type Check = dyn Fn(&str, &str) -> Result<(), String> + Send + Sync;
 
-/// The description of a setting.
 #[derive(Clone)]
 pub struct SettingSpec {
     /// The key. One that ends in a dot stands for all keys that start with it.
@@ -44,7 +42,6 @@ pub struct SettingSpec {
     pub help: &'static str,
     /// True if its value must not be shown.
     pub is_secret: bool,
-    /// Its place among the settings.
     pub role: SettingRole,
     check: Arc<Check>,
 }
@@ -82,7 +79,6 @@ impl SettingSpec {
         }
     }
 
-    /// Returns the same setting with another role and default.
     #[must_use]
     pub fn with(self, role: SettingRole, default: Option<String>) -> Self {
         Self {
@@ -133,12 +129,10 @@ pub fn raised_limit(key: String, mebibytes: u64, bytes: u64) -> Option<Body> {
     })
 }
 
-/// The settings of a cluster and its workload.
 #[derive(Clone)]
 pub struct SettingRegistry(Arc<[SettingSpec]>);
 
 impl SettingRegistry {
-    /// Adds a workload's settings to the cluster's own.
     pub fn new(workload: Vec<SettingSpec>) -> Self {
         Self(OWN.iter().cloned().chain(workload).collect())
     }
@@ -148,7 +142,6 @@ impl SettingRegistry {
         &self.0
     }
 
-    /// Returns the description of a key, unless it is unknown.
     pub fn get(&self, key: &str) -> Option<&SettingSpec> {
         self.0.iter().find(|spec| spec.covers(key))
     }
@@ -185,10 +178,7 @@ impl SettingRegistry {
         }
     }
 
-    /// Validates a setting.
-    ///
-    /// # Errors
-    /// Fails if the key is unknown in a reserved family, or its value is invalid.
+    /// Fails if the key is unknown in a reserved family, or the value is invalid.
     pub fn check(&self, key: &str, value: &str) -> Result<(), String> {
         self.problem(key, value)
             .map_or(Ok(()), |reason| Err(format!("setting {key}: {reason}")))

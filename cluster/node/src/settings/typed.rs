@@ -22,11 +22,9 @@ pub struct Declaration(pub fn() -> SettingSpec);
 
 inventory::collect!(Declaration);
 
-/// The type of a setting.
 pub trait SettingValue: Copy + 'static {
     /// The values that it takes, in words.
     const TAKES: &'static str;
-    /// True if its values must not be shown.
     const IS_SECRET: bool = false;
 
     /// Parses a value. Errors never quote it, because it may be a secret under a mistyped key.
@@ -36,7 +34,6 @@ pub trait SettingValue: Copy + 'static {
     fn text(self) -> Option<String>;
 }
 
-/// A setting with its key and default.
 pub struct Setting<T> {
     pub key: &'static str,
     pub default: T,
@@ -107,7 +104,6 @@ impl SettingValue for Millis {
     }
 }
 
-/// A size in MiB.
 #[derive(Clone, Copy)]
 pub struct Mebibytes(pub u64);
 

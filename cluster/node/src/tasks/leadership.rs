@@ -9,10 +9,8 @@ use tokio::time::sleep;
 /// The timeout for a new leader's read barrier. The next check retries it.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The interval at which a task checks whether this node leads.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// One task's view of this node's leadership.
 pub struct Leadership {
     raft: RaftNode,
     /// The term in which the read barrier last succeeded.
@@ -20,7 +18,6 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    /// Creates a view that has confirmed no term yet.
     pub fn new(raft: RaftNode) -> Self {
         Self {
             raft,

@@ -25,7 +25,6 @@ pub struct Tasks {
 }
 
 impl Tasks {
-    /// Creates a set whose tasks run on `runtime`.
     pub fn on(runtime: Handle) -> Self {
         Self {
             runtime,
@@ -36,7 +35,6 @@ impl Tasks {
         }
     }
 
-    /// Runs `work` until it ends or the node stops.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         // With a single type of task, tokio's code is compiled once.
         self.spawn_boxed(Box::pin(work));
@@ -66,17 +64,14 @@ impl Tasks {
         self.spawn(async move { tasks.fail(reason.await) });
     }
 
-    /// Makes the node stop with an error.
     pub fn fail(&self, reason: String) {
         self.failure.send_replace(Some(reason));
     }
 
-    /// True once a task has made the node fail.
     pub fn has_failed(&self) -> bool {
         self.failure.borrow().is_some()
     }
 
-    /// Waits until a task makes the node fail, and returns the reason.
     pub async fn failure(&self) -> String {
         let mut failure = self.failure.subscribe();
         let reason = failure.wait_for(Option::is_some).await;
@@ -86,7 +81,6 @@ impl Tasks {
             .unwrap_or_default()
     }
 
-    /// True once the node is stopping.
     pub fn is_stopping(&self) -> bool {
         self.stop.is_cancelled()
     }

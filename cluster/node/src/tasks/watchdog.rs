@@ -24,10 +24,6 @@ impl Watchdog {
         watched
     }
 
-    /// Checks that every watched loop has made a step recently.
-    ///
-    /// # Errors
-    /// Returns a sentence that names a loop that hangs.
     pub fn check(&self) -> Result<(), String> {
         match self
             .steps()
@@ -47,7 +43,6 @@ impl Watchdog {
     }
 }
 
-/// A loop that must make steps.
 #[derive(Debug)]
 pub struct WatchedLoop {
     watchdog: Watchdog,
@@ -55,7 +50,6 @@ pub struct WatchedLoop {
 }
 
 impl WatchedLoop {
-    /// Records a step.
     pub fn step(&self) {
         self.watchdog.steps().insert(self.name, Instant::now());
     }

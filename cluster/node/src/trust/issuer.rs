@@ -32,7 +32,6 @@ pub struct Issuer {
     pub ring: AuthorityRing,
     pub raft: RaftNode,
     pub client: Arc<NodeClient>,
-    /// Counts rejected requests.
     pub refusals: Arc<RejectedPeers>,
 }
 
@@ -42,12 +41,10 @@ struct Certified {
     authority: Vec<u8>,
 }
 
-/// The reason why no certificate was issued.
 #[derive(Debug, PartialEq, Eq)]
 enum NotIssued {
     /// A permanent rejection, with its metric label and message.
     Rejected(&'static str, String),
-    /// A temporary failure.
     RetryLater(String),
 }
 

@@ -25,20 +25,14 @@ const TOKEN_FILE: &str = "join.token";
 /// The file in the data directory that holds the cluster's credential, on a voter that founded or joined without one.
 pub const CLUSTER_CREDENTIAL_FILE: &str = "cluster.credential";
 
-/// The credentials with which a node authenticates.
 pub struct Identity {
-    /// Its key and certificate.
     pub credential: NodeCredential,
     /// The cluster's authority, on nodes that were given it.
     pub authority: Option<AuthorityRing>,
-    /// The file that stores the key and certificate.
     pub file: PathBuf,
 }
 
 /// Loads or obtains the node's certificate, and records the cluster id in its data directory.
-///
-/// # Errors
-/// Fails if there is no valid certificate and none can be obtained.
 pub async fn obtain(config: &NodeConfig, data: &mut DataDir) -> anyhow::Result<Identity> {
     let file = data.path().join(CREDENTIAL_FILE);
     if let Some(path) = &config.credential {
@@ -181,9 +175,6 @@ fn certify_itself(
 }
 
 /// Returns the credential of a stopped node, for its supervisor. With the cluster credential, issues a new certificate.
-///
-/// # Errors
-/// Fails if the certificate is missing or no longer valid.
 pub fn present(data: &mut DataDir, credential: Option<&Path>) -> anyhow::Result<NodeCredential> {
     let file = data.path().join(CREDENTIAL_FILE);
     let own = Some(data.path().join(CLUSTER_CREDENTIAL_FILE)).filter(|own| own.exists());
@@ -203,7 +194,6 @@ fn still_trusted(ring: &AuthorityRing, trusted: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
     }
 }
 
-/// The state of the stored certificate.
 enum Saved {
     Valid(Box<NodeCredential>),
     Expired,

@@ -18,10 +18,8 @@ const HEAD_START: Duration = Duration::from_millis(500);
 const ASK_MAX: Duration = Duration::from_secs(12);
 /// The total timeout for joining. The node then exits, and its supervisor restarts it.
 const JOIN_MAX: Duration = Duration::from_secs(60);
-/// Time between two rounds over the seeds.
 const ROUND: Duration = Duration::from_secs(1);
 
-/// The outcome of a join request to one seed.
 enum JoinOutcome {
     Admitted(JoinReply),
     Rejected(String),

@@ -26,31 +26,24 @@ use riftmesh_httpd::answer::{AnswerError, to_json};
 use riftmesh_httpd::certificate_files::ChainValidity;
 use riftmesh_httpd::tls::ServerTls;
 
-/// Warn when the certificate authority expires within this time.
 const AUTHORITY_WARNING: Millis = Millis::from_secs(180 * 24 * 3_600);
 /// The interval for rereading the wall clock, which may jump.
 const CLOCK_EVERY: Duration = Duration::from_secs(60);
-/// The maximum delay before a failed renewal is retried.
 const RETRY_MAX: Duration = Duration::from_secs(3_600);
-/// The minimum delay before a failed renewal is retried.
 const RETRY_MIN: Duration = Duration::from_secs(10);
 /// The timeout for a renewal, which leaves time to answer an operator within two seconds.
 const RENEWAL_MAX: Duration = Duration::from_millis(1_500);
 
-/// The interval between log warnings about an expiring authority.
 const WARN_EVERY: Millis = Millis::from_secs(24 * 3_600);
 
 /// Expiry times, in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Expiries {
-    /// The expiry of the node's certificate.
     pub certificate: Millis,
-    /// The expiry of the issuing authority.
     pub authority: Millis,
 }
 
 impl Expiries {
-    /// Reads the expiry times from a credential.
     pub(super) fn of(credential: &NodeCredential) -> Self {
         let certificate = credential.expires();
         let authority = credential.authority_expires().inspect_err(
@@ -63,7 +56,6 @@ impl Expiries {
         }
     }
 
-    /// Returns a warning if the authority expires soon.
     pub fn authority_warning(&self, now: Millis) -> Option<String> {
         let left = self.authority.since(now);
         (left < AUTHORITY_WARNING).then(|| {
@@ -72,7 +64,6 @@ impl Expiries {
     }
 }
 
-/// A node's certificate and its renewal.
 pub struct CertificateKeeper {
     name: String,
     pub(super) link: Arc<QuicLink>,
@@ -87,17 +78,14 @@ pub struct CertificateKeeper {
     pub(super) reported: Mutex<Option<(BlobHash, RotationPhase)>>,
     /// Held while an operator's request starts a rotation.
     pub(super) beginning: Mutex<()>,
-    /// Counts rejected join and renewal requests.
     refusals: Arc<RejectedPeers>,
     /// The certificate from `--api-cert`, which only the operator can renew.
     api: OnceLock<ServerTls>,
     wall: WallClock,
 }
 
-/// A wall clock that tests can replace.
 type WallClock = Box<dyn Fn() -> Millis + Send + Sync>;
 
-/// The issuer of renewed certificates.
 pub(super) enum Renewal {
     /// The node itself, which holds the authority.
     Own(AuthorityRing),
@@ -106,7 +94,6 @@ pub(super) enum Renewal {
 }
 
 impl CertificateKeeper {
-    /// Creates a keeper for the identity that `link` was started with.
     pub fn new(
         name: String,
         identity: Identity,
@@ -153,12 +140,10 @@ impl CertificateKeeper {
         self.api.get_or_init(|| certificate.clone());
     }
 
-    /// Returns the validity of the certificate from `--api-cert`, if the node has one.
     pub fn api_certificate(&self) -> Option<ChainValidity> {
         self.api.get()?.validity()
     }
 
-    /// Returns the shared counters of rejected requests.
     pub fn refusals(&self) -> Arc<RejectedPeers> {
         Arc::clone(&self.refusals)
     }
@@ -168,12 +153,10 @@ impl CertificateKeeper {
         self.credential.lock().await.authorities()
     }
 
-    /// Subscribes to the expiry times of the current certificate and its authority.
     pub fn expires(&self) -> watch::Receiver<Expiries> {
         self.expires.subscribe()
     }
 
-    /// Renews the certificate at half of its lifetime, for as long as the node runs.
     pub async fn run(self: Arc<Self>) {
         if let Err(error) = self.accept_all_join_tokens().await {
             tracing::error!(
@@ -205,7 +188,6 @@ impl CertificateKeeper {
         }
     }
 
-    /// Logs a rate-limited warning if the authority expires soon.
     fn warn(&self, last_warned: &mut Option<Millis>) {
         let now = (self.wall)();
         if last_warned.is_some_and(|last_warned| now.since(last_warned) < WARN_EVERY) {
@@ -409,7 +391,6 @@ mod tests {
         }
     }
 
-    /// Renewal repeats, and each new certificate is stored on disk.
     #[tokio::test(start_paused = true)]
     async fn certificate_is_renewed_at_half_of_its_lifetime() {
         let world = World::new(true);
@@ -436,7 +417,6 @@ mod tests {
         world.link.close().await;
     }
 
-    /// The warning starts half a year before the authority expires.
     #[tokio::test(start_paused = true)]
     async fn expiring_authority_causes_a_warning() {
         let world = World::new(true);

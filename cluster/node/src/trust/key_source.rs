@@ -13,7 +13,6 @@ use crate::client::NodeClient;
 use crate::protocol::{Request, Response};
 use riftmesh_httpd::keys::ring::{Fetched, KeyRing};
 
-/// The timeout for reading the keys linearizably.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn key_list(state: &State) -> KeyList {
@@ -32,19 +31,14 @@ pub async fn keys_response(raft: &RaftNode, node: NodeId) -> Option<Response> {
     }))
 }
 
-/// A node's access to the cluster's keys.
 #[derive(Clone)]
 pub struct KeySource {
     pub client: Arc<NodeClient>,
-    /// The local Raft node, if this node is a voter.
     pub raft: Option<RaftNode>,
 }
 
 impl KeySource {
-    /// Returns the current keys, and whether this node needs one to give orders.
-    ///
-    /// # Errors
-    /// Fails if no quorum confirms the keys.
+    /// Returns the current keys, and whether this node needs one to give orders. Needs a quorum.
     pub async fn current(&self) -> Result<(KeyList, bool), CallFailure> {
         match self.client.ask_any(Request::Keys, READ_TIMEOUT).await? {
             Response::Keys { list, needs_key } => Ok((list, needs_key)),

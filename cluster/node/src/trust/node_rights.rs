@@ -15,7 +15,6 @@ use super::watch::{CHECK_INTERVAL, POLL_INTERVAL};
 use crate::client::{NodeClient, deadlines};
 use crate::protocol::{BlobRight, Request, Response};
 
-/// The timeout for the read barrier that precedes a refusal.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn right_in(state: &State, node: NodeId, blob: BlobHash) -> BlobRight {
@@ -51,7 +50,6 @@ pub async fn blob_right(raft: &RaftNode, node: NodeId, blob: BlobHash) -> BlobRi
     }
 }
 
-/// A node's access to the rights of nodes: its replicated state, or the voters.
 pub struct RightsSource {
     client: NodeClient,
     raft: Option<RaftNode>,
@@ -59,7 +57,6 @@ pub struct RightsSource {
 }
 
 impl RightsSource {
-    /// `raft` is the local Raft node, if this node is a voter.
     pub fn new(client: NodeClient, raft: Option<RaftNode>) -> Self {
         Self {
             client,
@@ -90,10 +87,6 @@ impl RightsSource {
         ))
     }
 
-    /// Decides whether `node` may have a blob.
-    ///
-    /// # Errors
-    /// Fails if no voter answers.
     pub async fn blob_right(&self, node: NodeId, blob: BlobHash) -> anyhow::Result<BlobRight> {
         if let Some(raft) = &self.raft {
             return Ok(blob_right(raft, node, blob).await);

@@ -12,9 +12,6 @@ use crate::protocol::Request;
 use crate::settings::controls_the_cluster;
 
 /// Checks that `caller` may send `request`. `owner` maps a session to its node.
-///
-/// # Errors
-/// Returns the reason for a denial.
 pub fn permit(
     caller: &Caller,
     request: &Request,
@@ -215,7 +212,6 @@ mod tests {
         }
     }
 
-    /// Only voters may fetch the authority's private key.
     #[test]
     fn workers_never_get_the_authority() {
         let asked = |role| {

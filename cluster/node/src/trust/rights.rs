@@ -99,9 +99,6 @@ fn published_by(body: &Body) -> Vec<BlobHash> {
 
 /// Checks that a worker that joined with a token only does its own jobs. One with the credential could pose as a voter
 /// anyway.
-///
-/// # Errors
-/// Returns the reason for a denial.
 pub fn permit_token_worker(worker: NodeId, body: &Body, state: &State) -> Result<(), String> {
     if !state.joined_with_token(worker) {
         return Ok(());
@@ -130,9 +127,6 @@ pub fn permit_token_worker(worker: NodeId, body: &Body, state: &State) -> Result
 }
 
 /// Checks that `key` may make `request`, and gives submitted jobs the key's tenant.
-///
-/// # Errors
-/// Returns the reason for a denial.
 pub fn permit_key(
     key: &KeyRecord,
     request: &mut KeyedRequest,

@@ -37,9 +37,6 @@ impl AuthorityRing {
     /// Loads the authorities in `folder` and adds `given`. Signs with `used`, the last signing authority, if it is
     /// among them. But if `given` has changed since the last rotation, for example after a missed one, signs with
     /// `given`.
-    ///
-    /// # Errors
-    /// Fails if a file is unreadable or belongs to another cluster.
     pub fn open(
         given: ClusterAuthority,
         folder: &Path,
@@ -77,12 +74,10 @@ impl AuthorityRing {
         self.0.keys.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the current signing authority.
     pub fn present(&self) -> Arc<ClusterAuthority> {
         Arc::clone(&self.keys().present)
     }
 
-    /// Returns the authority with this fingerprint, if this node holds its key.
     pub fn get(&self, fingerprint: BlobHash) -> Option<Arc<ClusterAuthority>> {
         let keys = self.keys();
         let mut all = std::iter::once(&keys.present).chain(&keys.others);
@@ -91,9 +86,6 @@ impl AuthorityRing {
     }
 
     /// Returns the next authority, stored on disk. Reuses an earlier one that is not yet in `trusted`, or creates one.
-    ///
-    /// # Errors
-    /// Fails if key generation or disk access fails.
     pub fn next(&self, trusted: &[BlobHash]) -> anyhow::Result<Arc<ClusterAuthority>> {
         let cluster = self.present().cluster();
         let path = self.0.folder.join(NEXT_FILE);
@@ -108,10 +100,7 @@ impl AuthorityRing {
         self.keep(next)
     }
 
-    /// Stores the next authority's key, received from another voter.
-    ///
-    /// # Errors
-    /// Fails if the key does not match `fingerprint` or cannot be written.
+    /// Stores the next authority's key, received from another voter, if it matches `fingerprint`.
     pub fn take(&self, pem: &str, fingerprint: BlobHash) -> anyhow::Result<Arc<ClusterAuthority>> {
         let next = ClusterAuthority::from_pem(pem).context("the next authority")?;
         anyhow::ensure!(
@@ -148,9 +137,6 @@ impl AuthorityRing {
 
     /// Drops all but the signing authority, after a completed or aborted rotation. Returns false if there was nothing
     /// to drop.
-    ///
-    /// # Errors
-    /// Fails on disk errors.
     pub fn settle(&self) -> Result<bool, CredentialError> {
         let keys = &mut *self.keys();
         let (present, next) = (

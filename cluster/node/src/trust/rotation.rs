@@ -21,14 +21,12 @@ use crate::client::{NodeClient, deadlines};
 use crate::protocol::{AuthorityState, Request, Response};
 use riftmesh_httpd::answer::AnswerError;
 
-/// The maximum number of trusted authorities.
 const TRUSTED_MAX: usize = 2;
 /// The timeout for the read barrier.
 const CURRENT_MAX: Duration = Duration::from_secs(2);
 /// The timeout for starting a rotation, which leaves time to answer the operator within two seconds.
 const BEGIN_MAX: Duration = Duration::from_millis(1_400);
 
-/// Reads the trusted authorities and the rotation phase from the state.
 pub fn authority_state(state: &State) -> AuthorityState {
     let rotation = state.rotation(wall_clock());
     AuthorityState {
@@ -63,7 +61,6 @@ impl AuthorityState {
     }
 }
 
-/// Applies authority changes from a voter's local state.
 pub async fn watch_authorities(keeper: Arc<CertificateKeeper>, raft: RaftNode, client: NodeClient) {
     let mut asked = tokio::time::Instant::now();
     // Catch up first, because the state may be outdated after a restart.
@@ -82,7 +79,6 @@ pub async fn watch_authorities(keeper: Arc<CertificateKeeper>, raft: RaftNode, c
     }
 }
 
-/// Polls the voters for authority changes.
 pub async fn poll_authorities(keeper: Arc<CertificateKeeper>, client: NodeClient) {
     loop {
         ask_for_authorities(&keeper, &client).await;
@@ -226,7 +222,6 @@ impl CertificateKeeper {
         Ok(())
     }
 
-    /// Cleans up after a rotation has ended.
     async fn forget_rotation(&self) -> Result<(), String> {
         *self.reported.lock().await = None;
         let Renewal::Own(ring) = &self.renewal else {
@@ -295,10 +290,7 @@ impl CertificateKeeper {
             .collect()
     }
 
-    /// Starts an authority rotation, unless it is already in progress.
-    ///
-    /// # Errors
-    /// Fails if this node is not a voter with the authority's key, or the proposal fails.
+    /// Starts an authority rotation, unless it is already in progress. Only a voter with the authority's key can.
     pub(super) async fn begin(&self, trusted: &[BlobHash]) -> Result<(), AnswerError> {
         let (Renewal::Own(ring), Some(client)) = (&self.renewal, self.orders.get()) else {
             let reason = "this node is no voter with the cluster's authority; ask a voter's machine (--addr)";

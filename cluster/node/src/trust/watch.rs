@@ -13,12 +13,9 @@ use tokio::time::sleep;
 use crate::client::{NodeClient, deadlines};
 use crate::protocol::{Request, Response};
 
-/// The interval at which a voter reads its state.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval at which a worker polls the voters.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Reads the revocations in a voter's state.
 pub async fn watch_revocations(raft: RaftNode, link: Arc<QuicLink>) {
     loop {
         link.revoke(raft.read(|_, state| state.revocations().map(|known| known.node).collect()));
@@ -55,7 +52,6 @@ fn merge_revocations(known: &mut BTreeSet<NodeId>, nodes: Vec<NodeId>) {
 mod tests {
     use super::*;
 
-    /// A stale voter's shorter list does not undo a revocation.
     #[test]
     fn revocations_are_permanent() {
         let mut known = BTreeSet::new();

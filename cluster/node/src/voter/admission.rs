@@ -33,10 +33,7 @@ pub struct Admission {
 
 impl Admission {
     /// Validates a command, and truncates the error of a `Fail` to `error_bytes_max()`. Does not repeat the state
-    /// machine's checks.
-    ///
-    /// # Errors
-    /// Returns the reason why the command is invalid. Retrying will not help.
+    /// machine's checks. Retrying an invalid command will not help.
     pub fn admit(
         &self,
         body: &mut Body,
@@ -119,7 +116,6 @@ impl Admission {
     }
 }
 
-/// Returns the current size limit for one attempt's error.
 pub fn error_bytes_max(state: &State) -> usize {
     let unfinished = JobPhase::ALL.into_iter().filter(|phase| !phase.is_final());
     let jobs: u64 = unfinished.map(|phase| state.jobs_in(phase)).sum();

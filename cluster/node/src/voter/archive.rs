@@ -26,7 +26,6 @@ declare! {
     const LIMIT: Setting<Mebibytes> = Setting::new("blobs.archive-limit-mib", Mebibytes(1_024));
 }
 
-/// The interval between checks.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The number of batches verified per check, so that a long archive does not delay new batches.
 const BATCHES_PER_CHECK: usize = 256;
@@ -38,7 +37,6 @@ pub(super) fn limit_that_keeps(state: &State, bytes: u64) -> Option<Body> {
     raised_limit(LIMIT.key.to_owned(), LIMIT.read_or_default(state).0, bytes)
 }
 
-/// The archive of one voter.
 pub struct ArchiveKeeper {
     pub raft: RaftNode,
     pub mesh: SharedMesh,
@@ -46,7 +44,6 @@ pub struct ArchiveKeeper {
     pub client: NodeClient,
 }
 
-/// The progress of verifying the archive's hash chain.
 #[derive(Debug, Default)]
 struct ChainCheck {
     /// The hashes and sizes of the batches that were found whole on this disk, by number.
@@ -119,7 +116,6 @@ impl ChainCheck {
 }
 
 impl ArchiveKeeper {
-    /// Stores batches for ever.
     pub async fn run(self) {
         let mut checks = interval(INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -217,7 +213,6 @@ impl ArchiveKeeper {
     }
 }
 
-/// Waits until an entry closes a batch.
 async fn batch_closed(changes: &mut Watch) -> Option<()> {
     let closes = |effect: &Effect| matches!(effect, Effect::ArchiveClosed { .. });
     loop {

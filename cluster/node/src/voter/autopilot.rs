@@ -17,7 +17,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use crate::gossip::{MeshMember, MeshState, SharedMesh};
 use crate::settings::{Setting, SettingValue, declare, first_value};
 
-/// The interval between checks.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for committing a change. The next check sees whether it was applied.
 const CHANGE_MAX: Duration = Duration::from_secs(5);
@@ -58,11 +57,9 @@ impl SettingValue for VoterCount {
     }
 }
 
-/// A voter's autopilot. It idles on followers.
 pub struct Autopilot {
     pub raft: RaftNode,
     pub mesh: SharedMesh,
-    /// The status shown to operators.
     pub report: Arc<watch::Sender<AutopilotReport>>,
 }
 
@@ -140,7 +137,6 @@ impl Autopilot {
     }
 }
 
-/// A voter of the roster, and whether it is being drained.
 struct RosterVoter {
     node: NodeId,
     draining: bool,
@@ -212,7 +208,6 @@ mod tests {
         policy(script.state())
     }
 
-    /// Missing settings use defaults. An invalid value pauses autopilot, and the error names it.
     #[test]
     fn autopilot_settings_are_parsed_and_validated() {
         let usual = with(&[]).unwrap().unwrap();

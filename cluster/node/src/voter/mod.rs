@@ -46,10 +46,8 @@ use riftmesh_httpd::context::{current_trace, is_requested};
 
 /// The timeout for committing a command. The client then retries.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The timeout for a linearizable read barrier.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The voter's side of the client protocol.
 pub struct VoterService {
     raft: RaftNode,
     mesh: SharedMesh,
@@ -107,7 +105,6 @@ impl VoterService {
         }
     }
 
-    /// Returns the tracker of worker keep-alives.
     pub fn keep_alives(&self) -> Arc<KeepAlives> {
         Arc::clone(&self.keep_alives)
     }

@@ -21,7 +21,6 @@ const PAGE_BYTES: u64 = 1 << 20;
 /// The results of all arrays in the state, beyond which pages are stored before they are full.
 const TOTAL_BYTES_MAX: u64 = 8 << 20;
 
-/// The leader's task that stores results.
 pub struct ResultPager {
     pub raft: RaftNode,
     pub blobs: Arc<BlobAccess>,
@@ -29,7 +28,6 @@ pub struct ResultPager {
 }
 
 impl ResultPager {
-    /// Runs for ever.
     pub async fn run(self) {
         let mut leadership = Leadership::new(self.raft.clone());
         loop {

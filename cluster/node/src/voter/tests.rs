@@ -107,7 +107,6 @@ impl Clock for PausedClock {
     }
 }
 
-/// A mesh without members.
 struct EmptyMesh;
 
 impl MeshView for EmptyMesh {
@@ -202,7 +201,6 @@ impl Machines {
         }
     }
 
-    /// Starts all three voters.
     async fn all(blobs: &Arc<BlobStore>) -> Self {
         let mut machines = Self::new(blobs);
         for i in ALL {
@@ -292,7 +290,6 @@ impl Machines {
         }
     }
 
-    /// Waits until one of `among` leads, and returns it.
     async fn leader(&self, among: &[u64]) -> u64 {
         let leads = |i: &u64| self.voters[i].0.raft.status().leads();
         until("a leader", || among.iter().copied().find(leads)).await
@@ -310,7 +307,6 @@ async fn until<T>(what: &str, mut fact: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// Returns an empty blob store and the guard of its temporary directory.
 fn no_blobs() -> (tempfile::TempDir, Arc<BlobStore>) {
     let folder = tempfile::tempdir().unwrap();
     let blobs = Arc::new(BlobStore::open(folder.path()).unwrap());

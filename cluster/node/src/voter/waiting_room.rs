@@ -20,7 +20,7 @@ use crate::protocol::exchange::EXTRA_WAIT_MAX;
 
 /// Waits end at multiples of this time, because waking the threads for one answer costs more than the answer.
 const WAIT_STEP: Duration = Duration::from_millis(100);
-/// The same for the longer waits of a crowded room.
+/// The step for the longer waits of a crowded room.
 const CROWDED_WAIT_STEP: Duration = Duration::from_millis(500);
 /// The mean time between the calls of all waiting workers, which a crowded room keeps by lengthening the waits.
 const CALL_INTERVAL: Duration = Duration::from_millis(5);
@@ -33,7 +33,6 @@ const REST_PER_CHECK: u32 = 10;
 /// The maximum wait on an idle log, so that missing claims are noticed.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
-/// The waiting workers, and the woken workers that have yet to claim.
 pub struct WaitingRoom {
     raft: RaftNode,
     workers: Mutex<Workers>,

@@ -14,10 +14,8 @@ use tokio::time::Instant;
 const WORK_PER_SLOT: Duration = Duration::from_millis(20);
 /// A job that has waited this long is given back, because the one before it was not short after all.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// The number of jobs over which a task's duration is averaged.
 const AVERAGED_JOBS: u32 = 8;
 
-/// The recent jobs of one task on this worker.
 struct TaskRuns {
     usual: Duration,
     failures_in_a_row: usize,
@@ -42,7 +40,6 @@ impl Lookahead {
         wanted.collect()
     }
 
-    /// True if jobs of `task` are claimed ahead.
     pub fn is_short(&self, task: Option<&str>) -> bool {
         let runs = task.and_then(|task| self.tasks.get(task));
         runs.is_some_and(|runs| runs.usual * 2 <= WORK_PER_SLOT)

@@ -12,7 +12,6 @@ use crate::gossip::metadata::COOLDOWN_REASON_BYTES_MAX;
 use crate::job::fault::MachineFault;
 use crate::job::wire::DeviceTotals;
 
-/// The maximum cooldown.
 const COOLDOWN_MAX: Duration = Duration::from_secs(3_600);
 
 /// The self-play jobs of one GPU that may be playing their last games.
@@ -62,7 +61,6 @@ struct BoundJob {
 struct Cooldown {
     failures: u32,
     fault: MachineFault,
-    /// The time of the last fault.
     failed: Instant,
     until: Instant,
     why: String,
@@ -170,7 +168,6 @@ impl WorkerDevices {
         }
     }
 
-    /// True if at least one device takes jobs.
     pub fn any_available(&self, now: Instant) -> bool {
         let states = self.states();
         states.iter().any(takes_jobs(&states, now))
@@ -218,7 +215,6 @@ impl WorkerDevices {
         Some(text)
     }
 
-    /// Returns each device's name and number of jobs.
     pub fn jobs(&self) -> Vec<(String, usize)> {
         let states = self.states();
         let jobs = states
@@ -302,7 +298,6 @@ impl DeviceState {
         cooldown
     }
 
-    /// Returns the reason for the current cooldown, if any.
     fn cooldown_reason(&self, now: Instant) -> Option<&str> {
         if self.is_disk_short {
             return Some("its disk has less than the reserve");
@@ -332,14 +327,12 @@ impl BoundDevice {
         (cores / self.devices.states().len()).max(1)
     }
 
-    /// Records the job's progress in games or steps.
     pub fn advance(&self, done: u64, total: u64) {
         if let Some(job) = self.devices.states()[self.index].jobs.get_mut(&self.token) {
             job.left = (done > 0).then(|| total.saturating_sub(done));
         }
     }
 
-    /// Records that the job is being preempted.
     pub fn record_preemption(&self) {
         self.devices.states()[self.index].has_preempted = true;
     }

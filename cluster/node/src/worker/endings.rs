@@ -28,7 +28,6 @@ pub struct Endings {
     queue: VecDeque<Ending>,
     /// The number of those at the front that are in the open exchange.
     sent: usize,
-    /// Their encoded size.
     sent_bytes: usize,
 }
 
@@ -47,7 +46,6 @@ impl Endings {
         self.queue.is_empty()
     }
 
-    /// Returns the time of the oldest ending.
     pub fn since(&self) -> Option<Instant> {
         self.queue.front().map(|ending| ending.at)
     }

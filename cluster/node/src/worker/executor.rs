@@ -19,17 +19,12 @@ use super::programs::Programs;
 use crate::blobs::BlobAccess;
 use crate::client::NodeClient;
 
-/// Runs the jobs that an agent is granted.
 pub trait JobExecutor: Send + Sync + 'static {
-    /// Prepares for the first job.
-    ///
-    /// # Errors
-    /// An error ends the agent.
+    /// Prepares for the first job. An error ends the agent.
     fn start(&self) -> anyhow::Result<()> {
         Ok(())
     }
 
-    /// Adds its named tasks to a worker's abilities.
     fn offer(&self, abilities: &mut Abilities);
 
     /// Frees what has been idle for too long. It is called with every keep-alive.
@@ -39,9 +34,7 @@ pub trait JobExecutor: Send + Sync + 'static {
     fn run(&self, job: StartedJob) -> BoxFuture<'static, Body>;
 }
 
-/// A job with its device and its links to the session.
 pub struct StartedJob {
-    /// The job and its fencing token.
     pub granted: GrantedJob,
     /// Goes to the leader with every keep-alive.
     pub progress: ProgressCell,
@@ -69,7 +62,6 @@ impl ProgressCell {
 /// Runs the workload's jobs and users' programs in child processes.
 pub(crate) struct ProcessExecutor {
     pub node: NodeId,
-    /// The node's data directory.
     pub dir: PathBuf,
     pub handler: Arc<dyn JobHandler>,
     pub programs: Option<Arc<Programs>>,

@@ -28,25 +28,20 @@ use crate::job::fault::MachineFault;
 use crate::protocol::files::{FileRequest, FileResponse};
 use crate::protocol::{Request, Response};
 
-/// The folder in the data directory that holds the scratch directories of jobs.
 pub const WORK_DIR: &str = "work";
 
-/// Runs a single grant.
 pub struct GrantRunner {
     pub client: Arc<NodeClient>,
     pub blobs: Arc<BlobAccess>,
     pub node: NodeId,
     pub handler: Arc<dyn JobHandler>,
-    /// The node's data directory.
     pub dir: PathBuf,
-    /// The device assigned to this job.
     pub device: Arc<BoundDevice>,
     pub progress: ProgressCell,
     /// The minimum time without output before the job counts as hung.
     pub silence: Millis,
 }
 
-/// A signal from the session to a grant's runner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GrantSignal {
     Continue,
@@ -234,7 +229,6 @@ impl GrantRunner {
         runner.run(token, assignment).await
     }
 
-    /// Converts the way the job ended into the grant's outcome.
     async fn conclude(
         &self,
         job: LocalJob<'_>,
@@ -282,9 +276,6 @@ impl GrantRunner {
 }
 
 /// Empties the scratch directory, because files from an earlier run belong to expired grants.
-///
-/// # Errors
-/// Fails if the directory cannot be created or emptied.
 pub fn clear_work_dir(dir: &Path) -> anyhow::Result<()> {
     if dir.exists() {
         Workspace::remove_tree(dir).with_context(|| format!("cannot empty {}", dir.display()))?;

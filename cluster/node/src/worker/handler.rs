@@ -13,18 +13,12 @@ use super::process::JobProgram;
 use crate::blobs::{BlobAccess, BlobPin};
 use crate::client::NodeClient;
 
-/// A granted job, and the means to fetch and store its files.
 #[derive(Clone, Copy)]
 pub struct LocalJob<'a> {
-    /// The job and its fencing token.
     pub grant: &'a TaskGrant,
-    /// This node.
     pub node: NodeId,
-    /// The client that the worker's jobs share.
     pub client: &'a NodeClient,
-    /// This node's files.
     pub blobs: &'a BlobAccess,
-    /// The node's data directory.
     pub dir: &'a Path,
     /// An empty directory, which is removed after the job.
     pub scratch: &'a Path,
@@ -34,7 +28,6 @@ pub struct LocalJob<'a> {
     pub cores: usize,
 }
 
-/// A job whose inputs are stored locally.
 #[derive(Debug, Default)]
 pub struct PreparedJob {
     /// The JSON object that the runner reads.
@@ -45,7 +38,6 @@ pub struct PreparedJob {
     pub replaceable: Vec<BlobHash>,
 }
 
-/// The result of a job that is done.
 #[derive(Debug, Default)]
 pub struct CompletedJob {
     /// Its outputs, whose files are stored on this node.
@@ -68,9 +60,6 @@ pub trait JobHandler: Send + Sync + 'static {
     }
 
     /// Checks a user's submission before it enters the log.
-    ///
-    /// # Errors
-    /// Names the first job that no worker could run, and its problem.
     fn check(&self, _jobs: &[&JobRequest]) -> Result<(), String> {
         Ok(())
     }
@@ -108,9 +97,7 @@ pub trait JobHandler: Send + Sync + 'static {
 
 /// A task without files, which needs only a name and a program.
 pub struct ProgramTask {
-    /// The name by which jobs ask for it.
     pub name: String,
-    /// The program that runs its jobs.
     pub program: JobProgram,
 }
 

@@ -51,7 +51,6 @@ use super::protocol::WORK_WAIT;
 use super::protocol::exchange::{Exchanged, Room};
 use riftmesh_api::client::CallFailure;
 
-/// The backoff after a failed exchange.
 const EXCHANGE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The time that an exchange normally takes at most beyond its wait.
@@ -65,29 +64,21 @@ const LEAVE_MAX: Duration = Duration::from_secs(1);
 /// The part of [`LEAVE_MAX`] reserved for proposing the session's end.
 const GOODBYE_MIN: Duration = Duration::from_millis(200);
 
-/// The settings of a [`WorkerAgent`].
 pub struct AgentConfig {
-    /// The node's roster record.
     pub record: NodeRecord,
-    /// Its generation in the mesh.
     pub generation: u64,
-    /// Slots it offers.
     pub slots: u16,
-    /// The kinds of jobs to claim.
     pub kinds: Vec<JobKind>,
     /// The memory in MiB that jobs may reserve on the GPUs, or zero.
     pub gpu_memory_mib: u32,
-    /// Labels it offers.
     pub labels: BTreeSet<String>,
     /// True if the devices are GPUs.
     pub cuda: bool,
-    /// The devices that run jobs.
     pub devices: Arc<WorkerDevices>,
     /// The time that jobs get to save their work when the node stops.
     pub save_within: Duration,
 }
 
-/// Claims and runs jobs for one node.
 pub struct WorkerAgent {
     config: AgentConfig,
     client: Arc<NodeClient>,
@@ -99,7 +90,6 @@ pub struct WorkerAgent {
 /// The session's one exchange in flight.
 struct OpenExchange {
     answer: BoxFuture<'static, Result<Exchanged, ExchangeError>>,
-    /// The room for which it claims.
     room: Option<Room>,
     /// Ends its wait for work.
     hurry: CancellationToken,
@@ -109,16 +99,13 @@ struct OpenExchange {
     answer_max: Duration,
 }
 
-/// The reason why a session ended.
 enum SessionEnd {
     /// The session expired, or no leader responded for a whole TTL.
     Over,
-    /// The node is stopping.
     Stopping,
 }
 
 impl WorkerAgent {
-    /// Creates an agent.
     pub fn new(config: AgentConfig, client: NodeClient, executor: impl JobExecutor) -> Self {
         let mut abilities = Abilities::default();
         executor.offer(&mut abilities);
@@ -131,9 +118,6 @@ impl WorkerAgent {
     }
 
     /// Runs until `stop` is cancelled. On return all jobs have ended.
-    ///
-    /// # Errors
-    /// Fails if the executor cannot start.
     pub async fn run(self, stop: CancellationToken) -> anyhow::Result<()> {
         self.executor.start()?;
         while !stop.is_cancelled() {
@@ -195,7 +179,6 @@ impl WorkerAgent {
         }
     }
 
-    /// Returns the command that opens a session.
     fn opening(&self) -> Body {
         let config = &self.config;
         let (node, generation) = (config.record.id, config.generation);
@@ -357,7 +340,6 @@ impl WorkerAgent {
         self.config.slots.saturating_sub(session.used_slots())
     }
 
-    /// Returns what the worker can take now.
     fn room(&self, session: &Session) -> Option<Room> {
         let (config, now) = (&self.config, Instant::now().into_std());
         let slots = self.free_slots(session);

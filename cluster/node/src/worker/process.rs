@@ -24,14 +24,11 @@ use crate::job::wire::{Addressed, ChildLine, SAVE_LINE, Saved};
 
 /// The number of trailing stderr bytes kept for the error message.
 const STDERR_KEPT: usize = 2_000;
-/// The timeout for the child to read a line.
 const READ_WAIT: Duration = Duration::from_secs(60);
 /// The time that a job in a warm runner has to stop before it costs the process.
 pub const STOP_WAIT: Duration = Duration::from_secs(20);
-/// The timeout for the child to exit after its last line.
 const EXIT_WAIT: Duration = Duration::from_secs(5);
 
-/// The program that runs jobs, and its arguments.
 #[derive(Debug, Clone)]
 pub struct JobProgram {
     file: PathBuf,
@@ -39,7 +36,6 @@ pub struct JobProgram {
 }
 
 impl JobProgram {
-    /// Returns the running binary.
     pub fn own() -> Self {
         Self::new(crate::executable::running(), ["job", "exec"])
     }
@@ -52,7 +48,6 @@ impl JobProgram {
         }
     }
 
-    /// Returns the program with further arguments.
     pub(super) fn with(&self, arguments: impl IntoIterator<Item = OsString>) -> Self {
         let mut program = self.clone();
         program.arguments.extend(arguments);
@@ -60,10 +55,8 @@ impl JobProgram {
     }
 }
 
-/// The outcome of a job in a runner.
 #[derive(Debug, Clone)]
 pub enum ChildEnd {
-    /// The job completed.
     Done(Value),
     /// The process reported a failure or exited without a result.
     Failed {
@@ -101,10 +94,8 @@ impl ChildEnd {
     }
 }
 
-/// The way in which a runner is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RunnerUse {
-    /// It runs one job.
     OneJob,
     /// It owns a GPU and runs many jobs.
     Warm,
@@ -121,7 +112,6 @@ pub struct RunnerProcess {
     exit: Mutex<Exit>,
 }
 
-/// The means to wait for a process.
 #[derive(Debug)]
 struct Exit {
     process: Child,
@@ -135,9 +125,6 @@ impl RunnerProcess {
     ///
     /// Must be called from a runtime worker thread, because the child asks the kernel to kill it when its parent
     /// *thread* exits.
-    ///
-    /// # Errors
-    /// Fails if the process cannot start.
     pub fn start(program: &JobProgram, usage: RunnerUse) -> anyhow::Result<Arc<Self>> {
         let mut command = Command::new(&program.file);
         let is_warm = usage == RunnerUse::Warm;
@@ -170,20 +157,15 @@ impl RunnerProcess {
         }))
     }
 
-    /// The process id.
     pub fn pid(&self) -> Option<u32> {
         self.pid
     }
 
-    /// Returns the runner's reports on its self-test, its load and its kernel cache.
     pub fn output(&self) -> &RunnerOutput {
         &self.output
     }
 
     /// Gives the runner a job. If the process has died, the job ends at once with the reason.
-    ///
-    /// # Errors
-    /// Fails if the process does not read the assignment.
     pub async fn run(
         self: Arc<Self>,
         token: FencingToken,
@@ -303,7 +285,6 @@ pub struct RunningJob {
 }
 
 impl RunningJob {
-    /// The runner that has the job.
     pub fn runner(&self) -> &RunnerProcess {
         &self.runner
     }
@@ -372,7 +353,6 @@ impl Drop for RunningJob {
     }
 }
 
-/// The last part of what the child wrote to stderr.
 async fn tail(mut stderr: tokio::process::ChildStderr) -> String {
     let mut kept = Vec::new();
     let mut chunk = [0; 1_024];

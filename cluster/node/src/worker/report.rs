@@ -12,11 +12,8 @@ use super::grant::GrantRunner;
 use super::handler::CompletedJob;
 use crate::client::deadlines;
 
-/// The outcome of a grant.
 pub enum GrantEnd {
-    /// The job is done.
     Completed(CompletedJob),
-    /// The attempt failed.
     Fail {
         error: String,
         /// True if another attempt could succeed.
@@ -57,7 +54,6 @@ impl GrantRunner {
     }
 }
 
-/// Returns the command that ends a grant.
 pub fn final_command(grant: &TaskGrant, end: GrantEnd) -> Body {
     let (job, token) = (grant.job, grant.token);
     match end {
@@ -103,7 +99,6 @@ pub fn final_command(grant: &TaskGrant, end: GrantEnd) -> Body {
     }
 }
 
-/// Truncates an error message to the state's limit.
 pub fn truncate(mut error: String) -> String {
     let mut end = error.len().min(riftmesh_base::limits::NOTE_BYTES_MAX);
     while !error.is_char_boundary(end) {

@@ -13,14 +13,12 @@ use tokio::time::Instant;
 use super::process::ChildEnd;
 use crate::job::wire::{Addressed, ChildLine, DeviceTotals};
 
-/// The length limit for a line of the child's stdout.
 const LINE_BYTES_MAX: u64 = 64 << 10;
 /// The lines that may wait for one job's supervisor.
 const LINES_MAX: usize = 256;
 /// The longest time that one kernel is expected to take to compile and tune.
 const KERNEL_TIME_MAX: Duration = Duration::from_secs(180);
 
-/// The reports on a runner's stdout, and the jobs that receive them.
 #[derive(Debug, Default)]
 pub struct RunnerOutput(Mutex<Heard>);
 
@@ -101,7 +99,6 @@ impl RunnerOutput {
         lines
     }
 
-    /// Ends the lines of all jobs.
     pub fn close(&self) {
         self.heard().close();
     }
@@ -111,12 +108,10 @@ impl RunnerOutput {
         self.heard().is_closed
     }
 
-    /// True if the runner has sent a valid line.
     pub fn has_spoken(&self) -> bool {
         self.heard().has_spoken
     }
 
-    /// Returns the outcome for all jobs, if the runner gave one or broke the protocol.
     pub fn fault(&self) -> Option<ChildEnd> {
         self.heard().fault.clone()
     }
@@ -136,7 +131,6 @@ impl RunnerOutput {
         self.heard().is_compiling()
     }
 
-    /// Returns the work of the runner's GPU.
     pub fn totals(&self) -> DeviceTotals {
         self.heard().totals
     }

@@ -28,7 +28,6 @@ use crate::protocol::exchange::{Exchange, Exchanged, Room};
 /// The longest that an exchange waits for short jobs.
 const GATHER_MAX: Duration = Duration::from_millis(40);
 
-/// A running job.
 struct Running {
     job: JobId,
     /// The name of its task, unless that is built in.
@@ -55,7 +54,6 @@ impl Running {
     }
 }
 
-/// One session and what it holds.
 pub struct Session {
     pub id: SessionId,
     ttl: Duration,
@@ -63,7 +61,6 @@ pub struct Session {
     acked: Instant,
     /// The newest grant so far.
     seen: FencingToken,
-    /// The extra wait that the leader asked for last.
     extra_wait: Millis,
     /// Keyed by token, because a job that was taken back may be granted here again before it has stopped.
     running: BTreeMap<FencingToken, Running>,
@@ -114,7 +111,6 @@ impl Session {
         (Instant::now() < until).then_some(until)
     }
 
-    /// True if all its jobs have ended and the leader knows it.
     pub fn is_idle(&self) -> bool {
         self.running.is_empty() && !self.has_endings()
     }
@@ -144,7 +140,6 @@ impl Session {
         !self.is_closing && self.acked.elapsed() < self.ttl * 6 / 10
     }
 
-    /// See [`Lookahead::wanted`].
     pub fn ahead(&self, slots: u16) -> BTreeMap<String, u16> {
         self.ahead.wanted(slots)
     }
@@ -272,7 +267,6 @@ impl Session {
             .push(job, token, Body::Release { job, token, reason });
     }
 
-    /// Asks the running jobs to save their work and stop.
     pub fn ask_to_save(&mut self) {
         self.close();
         for running in self.running.values() {

@@ -4,13 +4,11 @@ use riftmesh_base::Millis;
 
 /// A job counts as hung after this many of its average heartbeat intervals without output.
 const STEPS_MAX: u64 = 10;
-/// The interval between checks.
 pub const CHECK_INTERVAL: Millis = Millis(1_000);
 /// The most time counted between two checks. A longer gap means that the machine slept, or the node and its jobs were
 /// suspended.
 const GAP_MAX: Millis = Millis(5 * CHECK_INTERVAL.0);
 
-/// A job's stall timeout and time limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JobLimits {
     /// The minimum time without output before the job counts as hung.
@@ -19,33 +17,25 @@ pub struct JobLimits {
     pub time: Option<Millis>,
 }
 
-/// The result of checking a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JobPace {
-    /// The job is within its limits.
     Working,
-    /// The job has produced no output for too long.
     Stalled {
-        /// The time since the last output.
         silent: Millis,
         /// The job's average heartbeat interval, or `None` if it has sent none.
         usual: Option<Millis>,
     },
-    /// The job has exceeded its time limit.
     OverTime,
 }
 
-/// The watchdog of one job.
 #[derive(Debug)]
 pub struct ProgressWatch {
     limits: JobLimits,
-    /// The time of the last update.
     updated: Millis,
     /// The running time, excluding suspensions.
     worked: Millis,
     /// The value of `worked` at the last heartbeat.
     last_heartbeat: Millis,
-    /// The number of heartbeats so far.
     heartbeats: u64,
 }
 
@@ -99,7 +89,6 @@ mod tests {
 
     const MINUTE: u64 = 60;
 
-    /// A watchdog with a fake clock in seconds.
     struct Watched {
         watch: ProgressWatch,
         now: u64,

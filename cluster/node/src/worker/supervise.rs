@@ -22,7 +22,6 @@ pub const SAVE_MAX: Duration = Duration::from_secs(PREEMPTION_GRACE.0 / 1_000 * 
 
 /// The reason why supervision ended. Except for `Ended`, the job is still running.
 pub enum SupervisionEnd {
-    /// The job has ended.
     Ended(ChildEnd),
     /// The grant was fenced or cancelled, or the session is closing.
     GrantOver,
@@ -129,7 +128,6 @@ impl GrantRunner {
         }
     }
 
-    /// Stores a checkpoint file as a blob.
     pub(super) async fn keep(&self, saved: Saved) -> anyhow::Result<JobCheckpoint> {
         let (blob, bytes) = self.blobs.keep(saved.file).await?;
         Ok(JobCheckpoint {

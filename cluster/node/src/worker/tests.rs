@@ -131,7 +131,6 @@ impl VoterDirectory for Only {
     }
 }
 
-/// Serves blobs to any peer.
 struct BlobServer(BlobStore);
 
 impl Handler for BlobServer {
@@ -144,7 +143,6 @@ impl Handler for BlobServer {
     }
 }
 
-/// A worker's components, without a node around them.
 struct Fixture {
     folder: tempfile::TempDir,
     network: MemoryNetwork,

@@ -53,10 +53,8 @@ impl WarmRunner {
         &self.name
     }
 
-    /// Returns the living process, or starts one. It accepts jobs at once, and begins them after its self-test.
-    ///
-    /// # Errors
-    /// See [`RunnerProcess::start`].
+    /// Returns the living process, or starts one as [`RunnerProcess::start`] does. It accepts jobs at once, and begins
+    /// them after its self-test.
     pub(super) async fn process(&self) -> anyhow::Result<Arc<RunnerProcess>> {
         let _starting = self.starting.lock().await;
         let known = self.state().process.clone();
@@ -78,10 +76,8 @@ impl WarmRunner {
         Ok(process)
     }
 
-    /// Starts the runner and waits for its self-test. Returns the GPU's PCI address, if the driver reports it.
-    ///
-    /// # Errors
-    /// Fails with the message of the driver or its compiler, or if the test shows no progress for `silence`.
+    /// Starts the runner and waits for its self-test, which fails if it shows no progress for `silence`. Returns the
+    /// GPU's PCI address, if the driver reports it.
     pub async fn test(&self, silence: Duration) -> anyhow::Result<Option<String>> {
         let (process, begin) = (self.process().await?, Instant::now());
         let (output, device) = (process.output(), &self.name);

@@ -14,7 +14,7 @@ use crate::health::tracker::RuleFinding;
 /// The time that stores get to copy a new file, or to begin a repair.
 pub const COPY_TIME: Millis = Millis::from_secs(30);
 
-/// The losers that get a problem each. `data risk` lists more.
+/// The most owners of lost files that get a problem each. `data risk` lists more.
 const LOSERS_MAX: usize = 16;
 /// The lost part of all bytes that is a warning. A rental that vanishes often takes its last seconds of work along.
 const WARNING_PERCENT: u64 = 10;

@@ -22,7 +22,6 @@ pub const CLUSTER: &str = "cluster";
 /// The time that a new process needs to hear from gossip and from the other nodes.
 pub const FIRST_ANSWERS: Millis = Millis::from_secs(10);
 
-/// Applies all rules.
 pub fn apply(facts: &HealthFacts, memory: &HealthMemory) -> Vec<RuleFinding> {
     let groups = [
         cluster::findings,

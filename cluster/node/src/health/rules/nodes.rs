@@ -116,7 +116,7 @@ impl NodeRules<'_> {
         )
     }
 
-    /// A store that keeps only games and networks may be meant so.
+    /// Only a note if no tasks are withheld, because a store that keeps only games and networks may be intended.
     fn not_allowed(&self) -> Option<RuleFinding> {
         let (rights, offers) = self.node.withheld.as_ref()?;
         let predicate = format!("offers to {offers}, which its token does not allow");

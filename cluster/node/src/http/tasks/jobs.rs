@@ -287,7 +287,7 @@ async fn results(
     Ok(node.responder.linearizable(page))
 }
 
-/// It also answers for self-play, training and matches, which are no secret.
+/// Also answers for self-play, training and matches, which are no secret.
 async fn why(
     Extract(node): Handler,
     viewer: Result<Viewer, AnswerError>,

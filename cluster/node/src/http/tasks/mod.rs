@@ -51,7 +51,6 @@ const CONFIRM_INTERVAL: Duration = Duration::from_secs(2);
 
 type Handler = axum::extract::State<Arc<TaskHandler>>;
 
-/// The state of this module's routes.
 pub struct TaskHandler {
     pub responder: Responder,
     /// `None` on a worker.
@@ -66,7 +65,6 @@ pub struct TaskHandler {
     pub recent: RecentReads,
 }
 
-/// Returns the routes of this module.
 pub fn routes(handler: &Arc<TaskHandler>) -> Vec<Route> {
     let groups = [submit::routes, jobs::routes, files::routes, events::routes];
     groups.iter().flat_map(|group| group(handler)).collect()
@@ -149,8 +147,8 @@ impl TaskHandler {
 struct Viewer {
     tenant: String,
     is_admin: bool,
-    /// True without a `User-Agent`. The Python package of version 0.2.0 sends none, and would take a result that is
-    /// left out for `None`. It gets what stands for such a result, and finds the file among the job's.
+    /// True without a `User-Agent`. The Python package of version 0.2.0 sends none, and would mistake an omitted result
+    /// for `None`. It gets the placeholder that the state holds for such a result, and finds the file among the job's.
     needs_stand_ins: bool,
 }
 
@@ -185,7 +183,6 @@ impl Viewer {
         self.is_admin || self.tenant == tenant
     }
 
-    /// Returns the tenant for which a request acts.
     fn acting_for(&self, named: Option<&str>) -> Result<String, AnswerError> {
         match named {
             Some(tenant) if !self.sees(tenant) => Err(AnswerError::Forbidden(

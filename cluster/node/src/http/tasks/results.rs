@@ -58,7 +58,6 @@ impl TaskHandler {
         Ok(job)
     }
 
-    /// Describes a job with its result.
     pub(super) async fn described(
         &self,
         viewer: &Viewer,

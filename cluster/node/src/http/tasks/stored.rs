@@ -18,7 +18,7 @@ use super::{TaskHandler, unavailable};
 use crate::blobs::{BorrowedBlob, RecentFiles};
 use crate::client::deadlines;
 
-/// The number of files of each kind that stay ready, and for how long. A piece cannot be deleted meanwhile.
+/// The number of files of each kind that are cached, each for `LIFE`. A cached piece cannot be deleted.
 const FILES_KEPT: usize = 4;
 const LIFE: Duration = Duration::from_secs(5);
 

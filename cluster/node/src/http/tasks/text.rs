@@ -18,9 +18,8 @@ use super::invalid;
 /// The longest message about a malformed submission, which may quote any part of it.
 const MESSAGE_CHARS_MAX: usize = 600;
 
-/// A submission within its limits.
 pub struct CheckedText {
-    /// It has no `items`.
+    /// The submission without its `items`.
     pub text: TaskText,
     pub items: Option<ItemLines>,
 }
@@ -81,7 +80,6 @@ impl<'a> Lists<'a> {
     }
 }
 
-/// Counts the entries of a list or an object.
 struct Counter;
 
 impl<'de> Visitor<'de> for Counter {

@@ -55,7 +55,6 @@ pub fn has_ended(state: &State, job: TaskRef) -> bool {
     })
 }
 
-/// Checks that `index`, if there is one, names a member of the job.
 pub fn check_index(job: &StoredJob, index: Option<u64>) -> Result<Option<u32>, AnswerError> {
     let count = job.spec.array().map_or(0, |array| array.count);
     let within = |index: u64| u32::try_from(index).ok().filter(|index| *index < count);
@@ -128,7 +127,6 @@ fn date(state: &State, at: Millis) -> Millis {
     state.date_of(at).unwrap_or_default()
 }
 
-/// Describes a task, an array or a member that has a record.
 pub fn describe(state: &State, live: &LiveProgress, job: &StoredJob) -> TaskJob {
     let (spec, phase) = (&job.spec, job.state.phase());
     let member = spec
@@ -217,7 +215,6 @@ pub fn describe_found(
     view
 }
 
-/// Describes a member's end.
 pub fn describe_result(result: &MemberEnding) -> MemberResult {
     let (ending, mut view) = (&result.ending, MemberResult::default());
     (view.index, view.status) = (result.index.into(), result.phase.into());
@@ -226,7 +223,6 @@ pub fn describe_result(result: &MemberEnding) -> MemberResult {
     view
 }
 
-/// Says why a job does not run.
 pub fn why(state: &State, job: &StoredJob) -> WhyAnswer {
     let mut answer = WhyAnswer::default();
     let obstacles = state.obstacles(job);
@@ -283,7 +279,6 @@ pub fn why(state: &State, job: &StoredJob) -> WhyAnswer {
     answer
 }
 
-/// Lists the tasks that workers offer.
 pub fn offers(state: &State) -> Vec<OfferedTask> {
     let mut offers = BTreeMap::<_, OfferedTask>::new();
     for session in state.sessions() {

@@ -22,11 +22,12 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const STOP_GRACE: Duration = Duration::from_secs(1);
 /// A job with fewer bytes than this is not blamed for a full disk.
 const BLAMELESS_BYTES: u64 = 16 << 20;
-/// Measuring a folder takes at most the inverse of this share of the time.
+/// The pause after measuring a folder is this many times as long as the measuring took.
 const REST_FACTOR: u32 = 20;
 /// The end of the log that stands in the error of a crash.
 const QUOTED_BYTES: u64 = 1_000;
-/// How programs word a refusal by Landlock, which tells the node nothing, and the keys of the table that lift it.
+/// The words in which programs report a refusal by Landlock, which tells the node nothing, each with the keys of the
+/// task's table that lift it.
 const HINTS: [(&[&str], &str); 2] = [
     (
         &[
@@ -44,7 +45,6 @@ const HINTS: [(&[&str], &str); 2] = [
     (&["Operation not permitted"], "confine = false"),
 ];
 
-/// One attempt at a job.
 pub struct ProgramAttempt<'a> {
     pub granted: &'a GrantedJob,
     pub progress: &'a ProgressCell,
@@ -54,7 +54,6 @@ pub struct ProgramAttempt<'a> {
     pub log: &'a OpenLog,
 }
 
-/// A reason to end a program, and the time that it then has.
 struct Stop {
     result: TaskResult,
     grace: Duration,

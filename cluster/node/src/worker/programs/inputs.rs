@@ -26,7 +26,7 @@ use crate::client::NodeClient;
 use crate::job::fault::MissingBlob;
 use crate::worker::grant::WORK_DIR;
 
-/// The number of arrays whose items stay ready, and for how long.
+/// The number of arrays whose items are cached, each for `ITEMS_LIFE`.
 const ARRAYS_KEPT: usize = 16;
 const ITEMS_LIFE: Duration = Duration::from_secs(3_600);
 
@@ -44,7 +44,6 @@ struct JobDescription<'a> {
     item: Option<Box<RawValue>>,
 }
 
-/// A job whose files are in place.
 pub struct PreparedProgram {
     /// Its description, as one line of JSON.
     pub job: Vec<u8>,
@@ -64,7 +63,6 @@ pub struct InputCache {
     arrays: RecentFiles<ArrayItems>,
 }
 
-/// The means to get a tenant's files.
 #[derive(Clone, Copy)]
 struct Source<'a> {
     blobs: &'a Arc<BlobAccess>,

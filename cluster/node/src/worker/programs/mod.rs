@@ -33,9 +33,7 @@ use crate::protocol::files::FilePolicy;
 /// The folder that is kept as the output of an attempt that has failed.
 const FAILURE_FOLDER: &str = "output/.failure";
 
-/// The programs of a node, and the paths that they may never use.
 pub struct ProgramConfig {
-    /// The programs.
     pub offers: TaskOffers,
     /// The node's data directory, as an absolute path.
     pub dir: PathBuf,
@@ -45,7 +43,6 @@ pub struct ProgramConfig {
     pub policy: watch::Receiver<Option<FilePolicy>>,
 }
 
-/// Runs users' programs on one node.
 pub struct Programs {
     pub(super) pool: SlotPool,
     inputs: InputCache,
@@ -83,7 +80,6 @@ impl Programs {
         }
     }
 
-    /// Adds the programs to a worker's abilities.
     pub(super) fn offer(&self, abilities: &mut Abilities) {
         for (name, task) in self.pool.config.offers.tasks() {
             abilities.tasks.insert(name.clone());

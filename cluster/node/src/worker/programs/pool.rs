@@ -21,7 +21,6 @@ use crate::worker::grant::WORK_DIR;
 /// The time for which a warm program is not replaced again for new files beside it, unless they are code or a job
 /// fails. Otherwise a script that saves each result there would make every job start a process.
 const LIST_REST: Duration = Duration::from_secs(10);
-/// The time for which a reaper and its warm program stay without a job.
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
 /// A reaper for one task, tenant and device.
@@ -34,7 +33,8 @@ pub struct PooledSlot {
     pub survey: Arc<TaskSurvey>,
     /// The modes of the node's secrets at the last look at the files.
     pub modes: SecretModes,
-    /// The entry whose grant caused that look. Its other jobs were submitted before it too, and so need none.
+    /// The entry whose grant caused the last look at the files. Its other jobs were submitted before that look too, and
+    /// so need no new one.
     checked_for: LogIndex,
     /// The time before which it keeps an outdated list.
     pub keeps_list_until: Instant,
@@ -151,7 +151,6 @@ impl SlotPool {
         }
     }
 
-    /// Ends the programs that have been idle for too long.
     pub fn end_expired(&self) {
         self.end_idle(|slot| slot.expires <= Instant::now());
     }
