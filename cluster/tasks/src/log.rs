@@ -12,7 +12,6 @@ const HEAD_BYTES_MAX: usize = 256 << 10;
 const TAIL_BYTES_MAX: usize = 768 << 10;
 /// The start of a stored log, with its version. The number of bytes printed follows, as eight little-endian bytes.
 const MAGIC: &[u8; 8] = b"RMTLOG\x00\x01";
-/// The largest encoded log.
 pub const STORED_BYTES_MAX: u64 = (MAGIC.len() + 8 + HEAD_BYTES_MAX + TAIL_BYTES_MAX) as u64;
 
 /// A job's log. Offsets count all bytes that the job printed, including those that were left out.
@@ -23,7 +22,6 @@ pub struct TaskLog {
     end: u64,
 }
 
-/// The part of a log from some offset on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogPart {
     /// The text, in which a gap shows as a line such as `[12 bytes left out]`.
@@ -33,7 +31,6 @@ pub struct LogPart {
 }
 
 impl TaskLog {
-    /// Adds printed bytes.
     pub fn append(&mut self, bytes: &[u8]) {
         self.end += bytes.len() as u64;
         let (first, rest) = bytes.split_at(bytes.len().min(HEAD_BYTES_MAX - self.head.len()));
@@ -65,16 +62,11 @@ impl TaskLog {
         }
     }
 
-    /// Returns the stored form.
     pub fn encode(&self) -> Vec<u8> {
         let (older, newer) = self.tail.as_slices();
         [MAGIC, &self.end.to_le_bytes()[..], &self.head, older, newer].concat()
     }
 
-    /// Reads what [`Self::encode`] wrote.
-    ///
-    /// # Errors
-    /// Fails if the bytes are not a whole log of this version.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
         let parts = bytes
             .strip_prefix(MAGIC)
@@ -131,7 +123,6 @@ impl OpenLog {
         self.log.send_modify(|log| log.append(bytes));
     }
 
-    /// Returns a copy of the log so far.
     pub fn copy(&self) -> TaskLog {
         self.log.borrow().clone()
     }

@@ -13,7 +13,6 @@ use serde::{Deserialize, Deserializer};
 const INHERITED: [&str; 3] = ["PATH", "LANG", "TZ"];
 const USER_BASE: &str = "PYTHONUSERBASE";
 
-/// How a node runs one task.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct TaskSettings {
@@ -30,7 +29,6 @@ pub struct TaskSettings {
     /// Its environment. Values that start with `./` are relative to the configuration file.
     #[serde(default)]
     pub env: BTreeMap<String, String>,
-    /// Variables to copy from the node's environment.
     #[serde(default)]
     pub pass_env: Vec<String>,
     /// The number of jobs after which a warm process is replaced.
@@ -64,9 +62,6 @@ pub struct TaskOffers(BTreeMap<String, TaskSettings>);
 impl TaskOffers {
     /// Checks the tables of `config_file` and finds their programs. The file is hidden from the tasks, because it may
     /// hold a join token.
-    ///
-    /// # Errors
-    /// Names the table and says what is wrong with it.
     pub fn new(
         mut tasks: BTreeMap<String, TaskSettings>,
         config_file: &Path,
@@ -78,7 +73,6 @@ impl TaskOffers {
         Ok(Self(tasks))
     }
 
-    /// True if the node offers no task.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -89,7 +83,6 @@ impl TaskOffers {
         confined.map(|(name, _)| name).collect()
     }
 
-    /// Returns the tasks by name.
     pub fn tasks(&self) -> &BTreeMap<String, TaskSettings> {
         &self.0
     }
@@ -104,7 +97,6 @@ fn check_task_name(name: &str) -> Result<(), String> {
 }
 
 impl TaskSettings {
-    /// True unless the table leaves the confinement to the command.
     pub fn is_confined(&self) -> bool {
         self.confine != Some(false)
     }

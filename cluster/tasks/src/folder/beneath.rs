@@ -52,10 +52,8 @@ pub(super) fn create_file(base: &Path, path: &Path, is_executable: bool) -> io::
     Ok(openat(open_folder(base, folder, true)?, name, flags, mode)?.into())
 }
 
-/// Creates the link `path` in `base`, and the folders on its way.
-///
-/// # Errors
-/// Fails if something has that name, or if the way passes a link, from where the target would mean another place.
+/// Creates the link `path` in `base`, and the folders on its way. Fails if the way passes a link, from where the target
+/// would mean another place.
 pub fn create_link(base: &Path, path: &Path, target: &str) -> io::Result<()> {
     let (folder, name) = split(path)?;
     Ok(symlinkat(target, open_folder(base, folder, true)?, name)?)

@@ -7,21 +7,16 @@ use super::{FolderError, FolderFile, check_name, find, invalid, under};
 /// The most links that Linux follows for one name.
 const HOPS_MAX: usize = 40;
 
-/// What a folder has beside its files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FolderLayout {
     /// The folders that no other name implies.
     pub folders: BTreeSet<String>,
-    /// The links, each with its target.
     pub links: BTreeMap<String, String>,
 }
 
 /// Returns the name to which the link `name` leads, which is empty for the folder itself.
 ///
 /// A target may go up only at its start. There it passes real folders, so no chain of such links leaves the folder.
-///
-/// # Errors
-/// Fails if the target has another form, or goes up too far.
 pub fn link_target(name: &str, target: &str) -> Result<String, FolderError> {
     let mut place = Vec::from_iter(name.split('/'));
     place.pop();
@@ -55,7 +50,6 @@ fn way_to(name: &str) -> impl Iterator<Item = &str> {
 }
 
 impl FolderLayout {
-    /// True if the files alone describe the folder.
     pub fn is_empty(&self) -> bool {
         self.folders.is_empty() && self.links.is_empty()
     }
@@ -82,7 +76,7 @@ impl FolderLayout {
         self.folders.contains(folder) || next.any(|name| name.starts_with(&start))
     }
 
-    /// Adds those of another part of the same folder.
+    /// Adds the folders and links of another part of the same folder.
     pub(super) fn add(&mut self, other: &Self) -> Result<(), FolderError> {
         self.folders.extend(other.folders.iter().cloned());
         for (name, target) in &other.links {

@@ -16,11 +16,10 @@ pub struct FolderListing {
     pub files: Vec<(String, PathBuf)>,
     /// Their total size.
     pub bytes: u64,
-    /// The links and the empty folders.
     pub layout: FolderLayout,
-    /// What a job's folder keeps in another form, or need not keep.
+    /// Messages about entries that a job's folder keeps in another form, or need not keep.
     pub notes: Vec<String>,
-    /// What a job's folder cannot keep.
+    /// Messages about entries that a job's folder cannot keep.
     pub losses: Vec<String>,
     /// For a job's folder, the only place whose files a link may bring in.
     workspace: Option<PathBuf>,
@@ -33,9 +32,6 @@ struct Top<'a>(&'a str, &'a Path);
 impl FolderListing {
     /// Adds a user's file or folder as `name`, or a folder's contents if that is empty. A link that leaves the
     /// folder stands for what it leads to.
-    ///
-    /// # Errors
-    /// Names the first entry that cannot be sent, such as a FIFO.
     pub fn add(&mut self, name: &str, path: &Path) -> Result<(), FolderError> {
         // The pipe of a shell's `<(...)` has no real path, and is refused as a FIFO.
         let real = path.canonicalize().unwrap_or_else(|_| path.to_owned());

@@ -24,13 +24,11 @@ use self::layout::{below, join};
 pub use self::listing::FolderListing;
 pub use self::pack::{FolderPacker, copy_file, piece_buffer, sha256_of, unpack};
 
-/// The largest piece.
 pub const PIECE_BYTES_MAX: u64 = 16 << 20;
 /// The most pieces in a folder, which is 64 GiB.
 pub const PIECES_MAX: usize = 4_096;
 /// The most files in a folder, with its links and empty folders.
 pub const FILES_MAX: usize = 50_000;
-/// The largest encoded manifest.
 pub const ENCODED_BYTES_MAX: u64 = 16 << 20;
 
 /// In an array's folder of items, the file with one JSON value for each member.
@@ -50,21 +48,16 @@ const FILE_ENTRY_BYTES: usize = 160;
 /// The most that a piece's entry takes in the encoding.
 const PIECE_ENTRY_BYTES: usize = 96;
 
-/// The reason why a folder cannot be described, read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
-    /// A name or the manifest breaks a rule.
     #[error("{0}")]
     Invalid(String),
-    /// A file's content is not what the manifest says.
     #[error("the content of {0:?} does not match its SHA-256")]
     Damaged(String),
-    /// Reading or writing failed.
     #[error("cannot {action}")]
     Io {
         /// What was tried, such as `read "a.txt"`.
         action: String,
-        /// The system's error.
         #[source]
         error: io::Error,
     },
@@ -75,9 +68,6 @@ fn invalid<T>(why: String) -> Result<T, FolderError> {
 }
 
 /// Checks that `name` is a relative path that stays inside its folder on every system.
-///
-/// # Errors
-/// Says which rule the name breaks.
 pub fn check_name(name: &str) -> Result<(), FolderError> {
     let why = if name.len() > NAME_BYTES_MAX {
         "is longer than 1,024 bytes"
@@ -100,13 +90,10 @@ pub fn check_name(name: &str) -> Result<(), FolderError> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FolderPiece {
-    /// The blob.
     pub hash: BlobHash,
-    /// Its size.
     pub bytes: u64,
 }
 
-/// A file of a folder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FolderFile {
@@ -114,11 +101,9 @@ pub struct FolderFile {
     pub name: String,
     /// Its start in the folder's stream.
     pub offset: u64,
-    /// Its size.
     pub bytes: u64,
     /// The SHA-256 of its content, in lower-case hexadecimal.
     pub sha256: String,
-    /// True if it may be run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub executable: bool,
 }
@@ -126,11 +111,9 @@ pub struct FolderFile {
 /// A run of bytes within one piece.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PieceRange {
-    /// The piece.
     pub piece: FolderPiece,
     /// The first byte, counted within the piece.
     pub start: u64,
-    /// The length.
     pub bytes: u64,
 }
 
@@ -191,9 +174,6 @@ impl TryFrom<Encoded> for FolderManifest {
 
 impl FolderManifest {
     /// Describes a folder. The files may come in any order.
-    ///
-    /// # Errors
-    /// Fails if a name, size or count breaks a rule, or a file lies outside the pieces.
     pub fn new(pieces: Vec<FolderPiece>, mut files: Vec<FolderFile>) -> Result<Self, FolderError> {
         check_counts(pieces.len(), files.len())?;
         let mut ends = Vec::with_capacity(pieces.len());
@@ -220,9 +200,6 @@ impl FolderManifest {
     }
 
     /// Gives the folder these links and empty folders, in place of those that it has.
-    ///
-    /// # Errors
-    /// Fails if a name is invalid or taken, a link leaves the folder, or the whole is too large.
     pub fn with_layout(self, layout: FolderLayout) -> Result<Self, FolderError> {
         layout.check(&self.files)?;
         Self { layout, ..self }.within_limits()
@@ -249,10 +226,6 @@ impl FolderManifest {
         Ok(self)
     }
 
-    /// Reads what [`Self::encode`] wrote.
-    ///
-    /// # Errors
-    /// Fails unless the bytes are a valid manifest.
     pub fn decode(bytes: &[u8]) -> Result<Self, FolderError> {
         if bytes.len() as u64 > ENCODED_BYTES_MAX {
             return invalid("the folder's manifest is larger than 16 MiB".to_owned());
@@ -277,7 +250,6 @@ impl FolderManifest {
         &self.files
     }
 
-    /// Returns the links and the empty folders.
     pub fn layout(&self) -> &FolderLayout {
         &self.layout
     }
@@ -299,7 +271,6 @@ impl FolderManifest {
         under(&self.files, folder)
     }
 
-    /// Returns the total size of the files.
     pub fn bytes(&self) -> u64 {
         self.files.iter().map(|file| file.bytes).sum()
     }
@@ -323,9 +294,6 @@ impl FolderManifest {
 
     /// Returns a folder with only the file or subfolder `name`, which is called `as_name` there. An empty name stands
     /// for the whole folder. Pieces that are no longer needed are left out.
-    ///
-    /// # Errors
-    /// Fails if there is nothing of that name, or the new name is invalid.
     pub fn select(&self, name: &str, as_name: &str) -> Result<Self, FolderError> {
         let place = self.layout.resolve(name);
         let is_there = |place: &String| {
@@ -347,10 +315,7 @@ impl FolderManifest {
             .with_layout(self.layout.select(&place, as_name)?)
     }
 
-    /// Returns a folder with the files of all parts.
-    ///
-    /// # Errors
-    /// Fails if a name occurs twice, or the whole is too large.
+    /// Returns a folder with the files of all parts. No name may occur twice.
     pub fn merge(parts: &[Self]) -> Result<Self, FolderError> {
         let (mut pieces, mut files, mut stream) = (Vec::new(), Vec::new(), 0);
         let mut layout = FolderLayout::default();

@@ -52,10 +52,6 @@ impl<S: FnMut(&[u8]) -> io::Result<BlobHash>> FolderPacker<S> {
         }
     }
 
-    /// Adds one file.
-    ///
-    /// # Errors
-    /// Fails if the name is invalid, the folder grows too large, or reading or storing fails.
     pub fn add(
         &mut self,
         name: &str,
@@ -88,9 +84,6 @@ impl<S: FnMut(&[u8]) -> io::Result<BlobHash>> FolderPacker<S> {
     }
 
     /// Adds the files that can be kept of a job's `folder`, which lies in `workspace`. Returns what else it has.
-    ///
-    /// # Errors
-    /// Fails if the program has replaced the folder by a link, it is too large, or reading or storing fails.
     pub fn add_job_folder(
         &mut self,
         workspace: &Path,
@@ -118,9 +111,6 @@ impl<S: FnMut(&[u8]) -> io::Result<BlobHash>> FolderPacker<S> {
     }
 
     /// Stores the last piece and returns the manifest.
-    ///
-    /// # Errors
-    /// Fails if storing fails or a name occurs twice.
     pub fn finish(mut self) -> Result<FolderManifest, FolderError> {
         if !self.piece.is_empty() {
             self.close_piece()?;
@@ -139,7 +129,6 @@ impl<S: FnMut(&[u8]) -> io::Result<BlobHash>> FolderPacker<S> {
     }
 }
 
-/// A writer that hashes what passes through it.
 struct Hashing<W> {
     to: W,
     digest: Context,
@@ -173,19 +162,14 @@ impl<W: Write> Write for Hashing<W> {
 }
 
 /// Returns the SHA-256 of `content` in lower-case hexadecimal.
-///
-/// # Errors
-/// Fails if reading fails.
 pub fn sha256_of(content: impl Read) -> io::Result<String> {
     let mut hashing = Hashing::new(io::sink());
     hashing.copy(content)?;
     Ok(hashing.hex())
 }
 
-/// Writes one file's content to `to`. `open` gives a piece's content.
-///
-/// # Errors
-/// Fails if reading or writing fails, or what was written does not match the file's SHA-256.
+/// Writes one file's content to `to`. `open` gives a piece's content. A mismatch with the file's SHA-256 is an error
+/// that comes after the writing.
 pub fn copy_file(
     manifest: &FolderManifest,
     file: &FolderFile,
@@ -206,10 +190,8 @@ pub fn copy_file(
     Ok(())
 }
 
-/// Writes the folder to `into`, which lies in `workspace`. It overwrites nothing, and follows no link in there.
-///
-/// # Errors
-/// As [`copy_file`], and if a file exists.
+/// Writes the folder to `into`, which lies in `workspace`. It follows no link in there, and fails instead of
+/// overwriting a file.
 pub fn unpack(
     manifest: &FolderManifest,
     workspace: &Path,

@@ -6,9 +6,6 @@ impl FolderManifest {
     /// Returns a folder with only the result's file `name`, and one with all others.
     ///
     /// It returns `None` if there is no such file, or if that has at most `inline_max` bytes and so needed none.
-    ///
-    /// # Errors
-    /// Fails if a part would be no valid folder.
     pub fn split_result(
         &self,
         name: &str,

@@ -13,7 +13,8 @@ use crate::survey::AllowedPaths;
 
 /// The first version that controls connections to sockets in the file system, such as Docker's.
 const FILES_ABI: ABI = ABI::V9;
-/// What a task of root keeps. With the rest it could read other processes' memory, or load code into the kernel.
+/// The capabilities that a task of root keeps. With the rest it could read other processes' memory, or load code into
+/// the kernel.
 const KEPT: CapabilitySet = CapabilitySet::CHOWN
     .union(CapabilitySet::DAC_OVERRIDE)
     .union(CapabilitySet::FOWNER)
@@ -46,7 +47,6 @@ pub(super) fn unenforced() -> Option<&'static str> {
     }
 }
 
-/// The rules of one program.
 pub(super) struct Confinement(RulesetCreated);
 
 impl Confinement {

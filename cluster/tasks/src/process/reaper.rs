@@ -26,10 +26,8 @@ const PARENT: usize = 1;
 const CHANNEL: i32 = 3;
 const STOP_POLL: Duration = Duration::from_millis(50);
 
-/// Serves the node until it closes this process's stdout. Call it before any thread or file is opened.
-///
-/// # Errors
-/// Fails if the streams are not those that a [`ProgramSlot`](super::ProgramSlot) sets up.
+/// Serves the node until it closes this process's stdout. The streams must be those that a
+/// [`ProgramSlot`](super::ProgramSlot) sets up. Call it before any thread or file is opened.
 pub fn run() -> io::Result<()> {
     // Ctrl-C is for the node alone, and the session marks the program's processes if this one is killed.
     setsid()?;

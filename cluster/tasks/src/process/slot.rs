@@ -16,29 +16,24 @@ use super::reaper::kill_session;
 use super::{Launch, Order, Report, Workspace, line};
 use crate::log::OpenLog;
 
-/// The longest line on the channel.
 const LINE_BYTES_MAX: usize = 1 << 20;
 const CHUNK_BYTES: usize = 64 << 10;
 /// The chunks that are read from a stream at a job's end. A pipe holds fewer, and a warm program may go on printing.
 const LAST_CHUNKS_MAX: usize = 32;
 
-/// News of a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProgramEvent {
     /// The work done, and the total.
     Progress(u64, u64),
-    /// The job is over.
     Ended(ProgramEnd),
 }
 
-/// The outcome of a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProgramEnd {
     /// The program has succeeded, with this JSON, or with an empty text if it named no result.
     Done(String),
     /// The program has reported an error, or broken the protocol.
     Failed {
-        /// The error.
         error: String,
         /// True if another attempt could help.
         retry: bool,
@@ -118,9 +113,6 @@ pub struct ProgramSlot {
 
 impl ProgramSlot {
     /// Starts `reaper`, a command that calls [`reaper::run`](super::reaper::run).
-    ///
-    /// # Errors
-    /// Fails if the machine cannot start a process or make a folder.
     pub async fn open(mut reaper: Command, launch: &Launch, is_warm: bool) -> io::Result<Self> {
         let workspace = Workspace::at(launch.folder.clone());
         workspace.reset()?;
@@ -159,7 +151,6 @@ impl ProgramSlot {
         })
     }
 
-    /// Returns its folders.
     pub fn workspace(&self) -> &Workspace {
         &self.workspace
     }
@@ -182,9 +173,6 @@ impl ProgramSlot {
     }
 
     /// Gives the program a job, which is one line of JSON.
-    ///
-    /// # Errors
-    /// Fails if the disk does, or the reaper is gone.
     pub async fn begin(&mut self, mut job: Vec<u8>) -> io::Result<()> {
         job.push(b'\n');
         if self.is_warm {

@@ -14,7 +14,7 @@ use rustix::process::Pid;
 use super::confine::Confinement;
 use super::{Launch, Workspace};
 
-/// What all starts of one program share.
+/// The surroundings that all starts of one program share.
 pub(super) struct Starter {
     #[cfg(target_os = "linux")]
     confinement: Option<Confinement>,

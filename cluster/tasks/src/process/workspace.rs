@@ -13,7 +13,6 @@ const PARTS: [&str; 3] = ["input", "output", "state"];
 pub struct Workspace(PathBuf);
 
 impl Workspace {
-    /// Names the workspace in `folder`.
     pub fn at(folder: PathBuf) -> Self {
         Self(folder)
     }
@@ -60,9 +59,6 @@ impl Workspace {
     }
 
     /// Creates the folders, or empties the job's. That one stays, because a warm program is in it.
-    ///
-    /// # Errors
-    /// Fails if the disk does.
     pub fn reset(&self) -> io::Result<()> {
         fs::create_dir_all(self.home())?;
         fs::create_dir_all(self.job())?;
@@ -77,18 +73,11 @@ impl Workspace {
             .try_for_each(|part| fs::create_dir(self.part(part)))
     }
 
-    /// Removes everything.
-    ///
-    /// # Errors
-    /// Fails if the disk does.
     pub fn remove(&self) -> io::Result<()> {
         Self::remove_tree(&self.0)
     }
 
     /// Removes a file or a folder, also if a program has made folders in it read-only.
-    ///
-    /// # Errors
-    /// Fails if the disk does.
     pub fn remove_tree(path: &Path) -> io::Result<()> {
         if !path.symlink_metadata()?.is_dir() {
             return fs::remove_file(path);

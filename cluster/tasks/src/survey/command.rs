@@ -36,13 +36,13 @@ const LINKS_MAX: usize = 40;
 /// The most that is read of a file that names other files.
 const TEXT_BYTES_MAX: u64 = 16 << 10;
 
-/// What a command needs to read.
+/// The paths that a command needs to read.
 #[derive(Default)]
 pub(super) struct Needs {
     pub read: BTreeSet<PathBuf>,
     /// Folders of which it may read only some entries.
     pub listed: BTreeSet<PathBuf>,
-    /// What looks like a secret in the folders that it may read.
+    /// The entries that look like secrets in the folders that it may read.
     pub suspects: BTreeSet<PathBuf>,
     /// The programs and scripts that it names, with their interpreters.
     pub programs: BTreeSet<PathBuf>,

@@ -65,20 +65,19 @@ const HOME_KEYS: [&str; 4] = [
     ".local/state/riftmesh",
 ];
 
-/// The list of what a program may use. The paths need not be UTF-8.
+/// The paths that a program may use. They need not be UTF-8.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AllowedPaths {
-    /// Folders in which it sees the names.
+    /// Folders in which the program sees the names.
     pub list: BTreeSet<OsString>,
-    /// What it may read and run.
+    /// Paths that it may read and run.
     pub read: BTreeSet<OsString>,
-    /// What it may also change.
+    /// Paths that it may also change.
     pub write: BTreeSet<OsString>,
-    /// Where it may connect to sockets.
     pub connect: BTreeSet<OsString>,
 }
 
-/// What tells one state of a file or folder from the next.
+/// The metadata that tells one state of a file or folder from the next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Stamp {
     inode: (u64, u64),
@@ -245,7 +244,6 @@ impl TaskSurvey {
         self.allowed == other.allowed && self.inodes == other.inodes
     }
 
-    /// Notes the modes of the secrets before a job.
     pub fn secret_modes(&self) -> SecretModes {
         let mode = |path: &PathBuf| Some((path.clone(), path.metadata().ok()?.mode()));
         SecretModes(self.secrets.iter().filter_map(mode).collect())
