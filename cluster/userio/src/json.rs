@@ -7,7 +7,6 @@ use serde::de::{DeserializeOwned, IgnoredAny, Unexpected};
 use serde_json::Value;
 use serde_json::error::Category;
 
-/// An error in a JSON text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JsonTextError {
     /// The line number, starting at 1.
@@ -30,10 +29,6 @@ impl Display for JsonTextError {
 
 impl std::error::Error for JsonTextError {}
 
-/// Returns `bytes` as text.
-///
-/// # Errors
-/// Returns the position of the first byte that is not UTF-8.
 pub fn text_of(bytes: &[u8]) -> Result<&str, JsonTextError> {
     str::from_utf8(bytes).map_err(|error| {
         let text = String::from_utf8_lossy(bytes);
@@ -45,27 +40,18 @@ pub fn text_of(bytes: &[u8]) -> Result<&str, JsonTextError> {
     })
 }
 
-/// Parses `text` as a single value.
-///
-/// # Errors
-/// Returns the first error in the text.
 pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, JsonTextError> {
     parse_part(text, 0..text.len())
 }
 
-/// Parses the value in the byte range `part` of `text`.
-///
-/// # Errors
-/// Returns the first error, with its position in the whole text.
+/// Parses the value in the byte range `part` of `text`. An error has its position in the whole text.
 pub fn parse_part<T: DeserializeOwned>(text: &str, part: Range<usize>) -> Result<T, JsonTextError> {
     let own = &text[part.clone()];
     serde_json::from_str(own).map_err(|error| convert_error(text, part, &error))
 }
 
-/// Returns the byte ranges of the values in `text`, which is an array or a sequence of values.
-///
-/// # Errors
-/// Returns the first syntax error. [`parse_part`] checks the values themselves.
+/// Returns the byte ranges of the values in `text`, which is an array or a sequence of values. It checks only the
+/// syntax; [`parse_part`] checks the values themselves.
 pub fn parts(text: &str) -> Result<Vec<Range<usize>>, JsonTextError> {
     let skip = |at: usize| text.len() - text[at..].trim_ascii_start().len();
     let mut at = skip(0);
@@ -105,7 +91,6 @@ pub fn parts(text: &str) -> Result<Vec<Range<usize>>, JsonTextError> {
     }
 }
 
-/// Creates an error at byte offset `at` of `text`.
 fn error_at(text: &str, at: usize, cause: impl Into<String>) -> JsonTextError {
     let before = &text[..text.floor_char_boundary(at)];
     let line_start = before.rfind('\n').map_or(0, |end| end + 1);

@@ -21,7 +21,6 @@ const START_BYTES: u64 = 512;
 const ACCESS_LIST: &str = "system.posix_acl_access";
 const ACCESS_LIST_BYTES_MAX: usize = 64 << 10;
 
-/// The files that an output may replace.
 #[derive(Debug, Clone, Copy)]
 pub enum Replace {
     /// No file, as for backups and credentials.
@@ -37,7 +36,8 @@ pub enum Replace {
     AnyFile,
 }
 
-/// A file that is being written under a temporary name. Dropping it leaves everything as it was.
+/// A file that is being written under a temporary name. Dropping it leaves everything as it was. All its errors name
+/// the path.
 #[derive(Debug)]
 pub struct OutputFile {
     typed: PathBuf,
@@ -46,10 +46,6 @@ pub struct OutputFile {
     temporary: NamedTempFile,
 }
 
-/// Writes a whole file.
-///
-/// # Errors
-/// Fails like [`OutputFile::create`] and [`OutputFile::finish`].
 pub fn write_file(path: &Path, bytes: &[u8], replace: Replace) -> io::Result<()> {
     let mut file = OutputFile::create(path, replace)?;
     file.write_all(bytes)?;
@@ -58,17 +54,11 @@ pub fn write_file(path: &Path, bytes: &[u8], replace: Replace) -> io::Result<()>
 
 /// Checks before long work that a file could be written. Unlike an open [`OutputFile`], this leaves nothing behind if
 /// the process is interrupted.
-///
-/// # Errors
-/// Fails like [`OutputFile::create`].
 pub fn check_output(path: &Path, replace: Replace) -> io::Result<()> {
     OutputFile::create(path, replace).map(drop)
 }
 
 /// Returns the path that remains after following links. It need not exist.
-///
-/// # Errors
-/// Fails if the links form a cycle.
 pub fn link_target(path: &Path) -> io::Result<PathBuf> {
     let mut target = path.to_owned();
     for _ in 0..=LINKS_MAX {
@@ -82,18 +72,11 @@ pub fn link_target(path: &Path) -> io::Result<PathBuf> {
 }
 
 impl OutputFile {
-    /// Starts a file.
-    ///
-    /// # Errors
-    /// Fails if something is in the way or the folder cannot be written. All errors of this type name the path.
     pub fn create(path: &Path, replace: Replace) -> io::Result<Self> {
         Self::start(path, replace, 0o666).map_err(|error| unwritable(path, &error))
     }
 
     /// Starts a file that only its owner may read, unless it replaces one with another mode.
-    ///
-    /// # Errors
-    /// Fails like [`Self::create`].
     pub fn create_private(path: &Path, replace: Replace) -> io::Result<Self> {
         Self::start(path, replace, 0o600).map_err(|error| unwritable(path, &error))
     }
@@ -129,15 +112,12 @@ impl OutputFile {
         })
     }
 
-    /// Returns the folder in which the file will be.
     pub fn folder(&self) -> &Path {
         folder_of(&self.target)
     }
 
-    /// Syncs the file and gives it its name. Returns its length.
-    ///
-    /// # Errors
-    /// Fails if the disk does, or if something has got in the way since the start.
+    /// Syncs the file, gives it its name, and returns its length. Fails if something has got in the way since the
+    /// start.
     pub fn finish(self) -> io::Result<u64> {
         let typed = self.typed.clone();
         self.persist().map_err(|error| unwritable(&typed, &error))

@@ -9,9 +9,6 @@ use std::path::{Component, Path, PathBuf};
 use serde::Serializer;
 
 /// Parses a path, and expands a leading `~`. The name need not be UTF-8.
-///
-/// # Errors
-/// Fails if the path is empty, or if its `~` is ambiguous or cannot be expanded.
 pub fn parse_path(text: impl AsRef<OsStr>) -> Result<PathBuf, String> {
     let home = std::env::home_dir().filter(|home| home.is_absolute());
     expand(Path::new(&text), home.as_deref(), Path::exists)
@@ -62,9 +59,6 @@ pub fn folder_of(file: &Path) -> &Path {
 /// A path, or several, in JSON output.
 pub trait ShownPaths {
     /// Serializes the paths as text. serde's own form fails on a name that is not UTF-8, after the work is done.
-    ///
-    /// # Errors
-    /// Fails only if the serializer does.
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error>;
 }
 
@@ -81,9 +75,6 @@ impl ShownPaths for Vec<PathBuf> {
 }
 
 /// Turns the error for a path that does not exist into `None`.
-///
-/// # Errors
-/// Passes on every other error.
 pub fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

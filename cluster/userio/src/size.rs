@@ -6,10 +6,8 @@ const MIB: u64 = 1 << 20;
 /// Below this, many transfers that share a rate would each wait too long for their next byte.
 const RATE_MIN: u64 = 10_000;
 
-/// Parses a size such as `512MiB`, `8 GiB` or `1.50 MB`, and rounds it up to whole MiB. A bare number is in MiB.
-///
-/// # Errors
-/// Returns a message that describes the expected form. It does not quote `text`.
+/// Parses a size such as `512MiB`, `8 GiB` or `1.50 MB`, and rounds it up to whole MiB. A bare number is in MiB. The
+/// error does not quote `text`.
 pub fn parse_mebibytes<N: TryFrom<u64>>(text: &str) -> Result<N, String> {
     let text = text.trim();
     let number = match text.parse::<u64>() {
@@ -26,9 +24,6 @@ pub fn parse_mebibytes<N: TryFrom<u64>>(text: &str) -> Result<N, String> {
 }
 
 /// Parses a rate such as `5MB/s`, `500 kB` or `40Mbit/s` as bytes per second. The unit is required.
-///
-/// # Errors
-/// Returns a message that describes the expected form.
 pub fn parse_rate(text: &str) -> Result<NonZeroU64, String> {
     let text = text.trim();
     let amount = text.strip_suffix("/s").unwrap_or(text);

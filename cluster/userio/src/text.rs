@@ -17,10 +17,8 @@ const STDIN: &str = "-";
 /// The bytes of UTF-16 that are converted at a time.
 const CHUNK_BYTES: u64 = 8 << 10;
 
-/// Returns the path of a value that is written as `@FILE`, or `None` for any other value. `@-` is standard input.
-///
-/// # Errors
-/// Fails if the path is invalid. The answer never depends on whether the file exists.
+/// Returns the path of a value that is written as `@FILE`, or `None` for any other value. `@-` is standard input. The
+/// answer never depends on whether the file exists.
 #[cfg(unix)]
 pub fn named_file(value: impl AsRef<OsStr>) -> Result<Option<PathBuf>, String> {
     let name = value.as_ref().as_bytes().trim_ascii().strip_prefix(b"@");
@@ -29,9 +27,6 @@ pub fn named_file(value: impl AsRef<OsStr>) -> Result<Option<PathBuf>, String> {
 }
 
 /// Reads a whole text file, or standard input for `-`, with at most `limit` bytes of text.
-///
-/// # Errors
-/// Fails if the file is unreadable or too long, or names the first line that is not text.
 pub fn read_text(path: &Path, limit: u64) -> io::Result<String> {
     String::from_utf8(read_decoded(path, limit)?).map_err(|error| {
         let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
@@ -42,9 +37,6 @@ pub fn read_text(path: &Path, limit: u64) -> io::Result<String> {
 
 /// Reads a file of keys or certificates like [`read_text`], and keeps only its ASCII characters. The others are in
 /// comments, or came along unseen when the text was pasted.
-///
-/// # Errors
-/// Fails if the file is unreadable or too long.
 pub fn read_ascii(path: &Path, limit: u64) -> io::Result<String> {
     let bytes = read_decoded(path, limit)?.into_iter();
     let ascii = bytes.filter(|byte| (1..128).contains(byte));
@@ -52,9 +44,6 @@ pub fn read_ascii(path: &Path, limit: u64) -> io::Result<String> {
 }
 
 /// Reads a file like [`read_text`], without checking that the result is text.
-///
-/// # Errors
-/// Fails if the file is unreadable or too long.
 pub fn read_decoded(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     let text = match path == Path::new(STDIN) {
         true => decode_text(io::stdin()),
@@ -79,9 +68,6 @@ fn unreadable(path: &Path, error: &io::Error) -> io::Error {
 }
 
 /// Returns the contents of `file` as UTF-8 without a byte order mark. The format is detected from the first bytes.
-///
-/// # Errors
-/// Fails if the file cannot be read.
 pub fn decode_text(file: impl Read + 'static) -> io::Result<Box<dyn BufRead>> {
     const GZIP: [u8; 2] = [0x1f, 0x8b];
     let (start, file) = peek(file)?;

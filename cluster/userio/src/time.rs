@@ -10,7 +10,6 @@ const FORMS: &str = "expected a local time (03:00, 2026-12-24 or \"2026-12-24 03
 /// A number with fewer digits could be an hour, a year, a log index or seconds since the Unix epoch.
 const UNIX_MILLIS_DIGITS: usize = 13;
 
-/// A time as it was typed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TypedTime {
     /// Milliseconds since the Unix epoch.
@@ -21,17 +20,11 @@ pub enum TypedTime {
 
 impl TypedTime {
     /// Parses a time in the local zone.
-    ///
-    /// # Errors
-    /// Lists the forms, or says that the clock skipped the time.
     pub fn parse(text: &str) -> Result<Self, String> {
         parse(text, wall_clock(), &Local)
     }
 
     /// Takes a time of day as its last occurrence up to `limit`.
-    ///
-    /// # Errors
-    /// Fails if `limit` is outside the calendar.
     pub fn last_until(self, limit: Millis, zone: &impl TimeZone) -> Result<Millis, String> {
         self.resolve(limit, zone, |times| {
             times.into_iter().rfind(|at| *at <= limit)
@@ -39,9 +32,6 @@ impl TypedTime {
     }
 
     /// Takes a time of day as its first occurrence after `limit`.
-    ///
-    /// # Errors
-    /// Fails if `limit` is outside the calendar.
     pub fn first_after(self, limit: Millis, zone: &impl TimeZone) -> Result<Millis, String> {
         self.resolve(limit, zone, |times| {
             times.into_iter().find(|at| *at > limit)
@@ -64,18 +54,12 @@ impl TypedTime {
 }
 
 /// Parses a time into milliseconds since the Unix epoch. A time of day means its last occurrence.
-///
-/// # Errors
-/// Fails like [`TypedTime::parse`].
 pub fn parse_moment(text: &str) -> Result<Millis, String> {
     TypedTime::parse(text)?.last_until(wall_clock(), &Local)
 }
 
 /// Parses a time in the query of a URL. The server's zone means nothing to its caller, so a time without an offset is
 /// in UTC.
-///
-/// # Errors
-/// Fails like [`TypedTime::parse`].
 pub fn parse_query_time(text: &str) -> Result<Millis, String> {
     let now = wall_clock();
     // An offset's `+` arrives as a space unless the client escapes it.
