@@ -7,17 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use riftmesh_base::{BlobHash, Millis, NodeId};
 
-/// The maximum size of a metadata body.
 pub const BODY_BYTES_MAX: usize = 4 << 10;
-/// Maximum bodies requested in one call.
 pub(crate) const BODIES_PER_CALL: usize = 64;
 
-/// A node's metadata body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KnownBody {
-    /// The hash of `bytes`.
     pub hash: BlobHash,
-    /// The bytes that the node published.
     pub bytes: Bytes,
     /// The time at which this node received the body, on its mesh clock.
     pub since: Millis,
@@ -34,7 +29,6 @@ pub(crate) struct Bodies {
 }
 
 impl Bodies {
-    /// Returns the nodes whose body changed since the last call.
     pub(crate) fn take_learned(&mut self) -> BTreeSet<NodeId> {
         std::mem::take(&mut self.learned)
     }
@@ -48,7 +42,6 @@ impl Bodies {
         self.learned.insert(node);
     }
 
-    /// Drops the bodies of unknown nodes.
     pub(crate) fn retain(&mut self, is_known: impl Fn(NodeId) -> bool) {
         self.nodes.retain(|node, _| is_known(*node));
     }

@@ -12,14 +12,12 @@ use serde::{Deserialize, Serialize};
 /// not help, because a stalled worker loses its session and jobs after `SESSION_TTL` anyway.
 pub const PAUSE_TOLERANCES: RangeInclusive<Millis> = Millis::from_secs(6)..=SESSION_TTL;
 
-/// Settings for failure detection and gossip.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct MembershipSettings {
     /// The longest time for which a healthy node may stall (starved, swapped or stopped) without being declared down. A
     /// silent node is declared down this long after it is first suspected.
     pub pause_tolerance: Millis,
-    /// The interval between probes.
     pub probe_every: Millis,
     /// The ack timeout after which indirect probes are sent. At most half of `probe_every`.
     pub probe_rtt: Millis,
@@ -51,7 +49,6 @@ impl Default for MembershipSettings {
     }
 }
 
-/// The number of members asked to probe indirectly.
 const INDIRECT_PROBES: NonZeroUsize = NonZeroUsize::new(3).unwrap();
 /// The number of times an update is gossiped; enough for a thousand members. With 12, about one member in ten thousand
 /// misses an update.
@@ -62,7 +59,6 @@ const GOSSIP_FANOUT: NonZeroUsize = NonZeroUsize::new(3).unwrap();
 /// The interval at which down members are contacted, in case a partition has healed.
 const CALL_GONE_EVERY: Millis = Millis::from_secs(20);
 const CALL_GONE_FANOUT: NonZeroUsize = NonZeroUsize::new(2).unwrap();
-/// The retention time of down members.
 const REMEMBER_GONE: Millis = Millis::from_secs(24 * 3_600);
 const PACKET_BYTES: NonZeroUsize = NonZeroUsize::new(DATAGRAM_BYTES_MAX).unwrap();
 
@@ -72,7 +68,6 @@ impl MembershipSettings {
         self.pause_tolerance
     }
 
-    /// Returns the foca configuration with the given suspicion timeout.
     pub(crate) fn protocol(&self, suspicion: Millis) -> Config {
         Config {
             probe_period: self.probe_every.duration(),

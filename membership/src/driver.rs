@@ -28,32 +28,25 @@ use crate::view::MembershipView;
 const INPUTS_MAX: usize = 1_024;
 /// Maximum sends and calls in flight. Further ones are dropped, as on a congested network.
 const IN_FLIGHT_MAX: usize = 512;
-/// The timeout of a call on the mesh lane.
 const EXCHANGE_WITHIN: Duration = Duration::from_secs(5);
 /// The time to wait for a "port unreachable" error after sending a datagram. If it takes longer, the closed port is
 /// found when the suspect is checked.
 const REFUSED_WITHIN: Duration = Duration::from_millis(200);
 /// Maximum datagrams watched for "port unreachable" errors at a time. The rest rely on probe timeouts.
 const LISTENING_MAX: usize = 64;
-/// The timeout for checking a suspect's port.
 const INVESTIGATE_WITHIN: Duration = Duration::from_secs(1);
-/// The timeout for attaching to a relay.
 const ATTACH_WITHIN: Duration = Duration::from_millis(1_500);
 /// After publishing a view, the driver waits this many times as long as building it took. This caps the CPU cost, which
 /// grows with the mesh size, when changes are frequent.
 const PUBLISH_PAUSE_FACTOR: u32 = 20;
-/// The longest delay between publishing two views.
 const PUBLISH_PAUSE_MAX: Duration = Duration::from_millis(200);
 /// The time that a leaving node waits for its goodbye messages to be sent.
 const GOODBYE_WITHIN: Duration = Duration::from_secs(1);
 
-/// An error from [`Membership::start`].
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The generation could not be made durable.
     #[error("cannot save this node's generation: {0}")]
     Generation(#[from] io::Error),
-    /// The metadata or the advertised address is invalid.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
 }
@@ -89,7 +82,6 @@ impl MeshClock {
     }
 }
 
-/// A request from a handle to the driver.
 enum Command {
     Input(Input),
     Call(NodeId, Bytes, oneshot::Sender<Result<Bytes, Refused>>),
@@ -101,10 +93,8 @@ enum Command {
 
 impl Membership {
     /// Starts a new generation and joins the mesh through `seeds`. Peers dial `advertised`, which is ignored for a
-    /// dial-out node. The driver runs on the current tokio runtime, which should be free of heavy work.
-    ///
-    /// # Errors
-    /// See [`StartError`]. Nothing has been announced in that case.
+    /// dial-out node. The driver runs on the current tokio runtime, which should be free of heavy work. After an error,
+    /// nothing has been announced.
     pub fn start(
         settings: MembershipSettings,
         link: SharedLink,
@@ -169,17 +159,14 @@ impl Membership {
         self.twins.met.subscribe()
     }
 
-    /// Returns this node's id.
     pub fn node(&self) -> NodeId {
         self.node
     }
 
-    /// Returns the current view of the mesh.
     pub fn view(&self) -> Arc<MembershipView> {
         self.view.borrow().clone()
     }
 
-    /// Subscribes to changes of the view.
     pub fn subscribe(&self) -> watch::Receiver<Arc<MembershipView>> {
         self.view.clone()
     }
@@ -189,10 +176,8 @@ impl Membership {
         self.clock.now()
     }
 
-    /// Replaces this node's metadata. Other members see the change within seconds.
-    ///
-    /// # Errors
-    /// Fails without changing anything if `metadata` is invalid or too large.
+    /// Replaces this node's metadata. Other members see the change within seconds. Invalid or oversized metadata
+    /// changes nothing.
     pub async fn update_metadata(&self, metadata: NodeMetadata) -> Result<(), MetadataError> {
         metadata.check()?;
         // The send fails only after leaving, when the update no longer matters.
@@ -203,7 +188,6 @@ impl Membership {
         Ok(())
     }
 
-    /// Replaces the seed addresses.
     pub async fn update_seeds(&self, addresses: Vec<SocketAddr>) {
         // The send fails only after leaving, when seeds are no longer needed.
         self.inputs
@@ -212,10 +196,8 @@ impl Membership {
             .ok();
     }
 
-    /// Replaces this node's metadata body. Other members fetch it within seconds. An unchanged body causes no traffic.
-    ///
-    /// # Errors
-    /// Fails without changing anything if `body` is longer than [`BODY_BYTES_MAX`].
+    /// Replaces this node's metadata body. Other members fetch it within seconds. An unchanged body causes no traffic,
+    /// and one longer than [`BODY_BYTES_MAX`] fails without changing anything.
     pub async fn publish(&self, body: Bytes) -> Result<(), MetadataError> {
         within("body", body.len(), BODY_BYTES_MAX)?;
         // The send fails only after leaving, when the update no longer matters.
@@ -251,10 +233,7 @@ impl Membership {
         }
     }
 
-    /// Answers a call on the mesh lane.
-    ///
-    /// # Errors
-    /// [`Refused`] with the reason, for instance after leaving.
+    /// Answers a call on the mesh lane. Calls are refused after leaving.
     pub async fn handle_call(&self, from: Peer, request: Bytes) -> Result<Bytes, Refused> {
         if from.node == self.node {
             return self.twins.answer(&request).inspect_err(|_| {
@@ -286,9 +265,7 @@ struct Driver {
     relay: JoinSet<()>,
     results: mpsc::Sender<Input>,
     publish: watch::Sender<Arc<MembershipView>>,
-    /// True if the view has changed since it was last published.
     view_changed: bool,
-    /// The earliest time at which the next view may be published.
     next_publish: Instant,
     twins: Arc<Twins>,
 }

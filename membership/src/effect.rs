@@ -10,51 +10,40 @@ use riftmesh_transport::Target;
 use crate::metadata::NodeMetadata;
 use crate::view::NodeState;
 
-/// Identifies a timer that the agent scheduled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TimerId(pub u64);
 
-/// An input to the agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// A gossip datagram arrived.
     Datagram {
         /// The sender, as authenticated by its certificate.
         from: NodeId,
-        /// The contents of the datagram.
         payload: Bytes,
     },
     /// A timer asked for by [`MeshEffect::Schedule`] is due.
     Timer(TimerId),
     /// A request arrived on the mesh lane. The agent responds with a [`MeshEffect::Reply`].
     Request {
-        /// The calling node.
         from: NodeId,
         /// An id that the agent copies into its reply.
         ticket: u64,
-        /// The encoded request.
         body: Bytes,
     },
     /// The response to a [`MeshEffect::Exchange`] arrived. Failed calls need not be reported.
     Exchanged {
-        /// The encoded response.
         body: Bytes,
     },
     /// A [`MeshEffect::Investigate`] found the member's port closed.
     PortRefused {
-        /// The member that was checked.
         node: NodeId,
-        /// The member's generation.
         generation: u64,
     },
     /// A datagram bounced with a "port unreachable" error.
     Undelivered {
-        /// The datagram's destination.
         to: Target,
     },
     /// A new generation asked for by [`MeshEffect::Renew`] is durable.
     Renewed {
-        /// The new generation.
         generation: u64,
     },
     /// A [`MeshEffect::SeekRelay`] finished, or the relay was lost.
@@ -62,13 +51,11 @@ pub enum Input {
         /// The relay's address, or `None` if no relay was found or the relay was lost.
         relay: Option<SocketAddr>,
     },
-    /// Replaces the seed addresses.
     Seeds(Vec<SocketAddr>),
     /// Replaces this node's metadata.
     Describe(NodeMetadata),
     /// Replaces this node's metadata body, of at most [`BODY_BYTES_MAX`](crate::BODY_BYTES_MAX) bytes.
     Publish(Bytes),
-    /// Leaves the mesh gracefully.
     Leave,
 }
 
@@ -96,39 +83,29 @@ impl Input {
 pub enum MeshEffect {
     /// Send a gossip datagram, best effort.
     Send {
-        /// The datagram's destination.
         to: Target,
-        /// The contents of the datagram.
         payload: Bytes,
     },
     /// Deliver [`Input::Timer`] after a delay. The timer may fire late but must not be dropped.
     Schedule {
-        /// The id to deliver.
         timer: TimerId,
-        /// The delay from now.
         after: Millis,
     },
     /// Call a node on the mesh lane and deliver the response as [`Input::Exchanged`].
     Exchange {
-        /// The node to call.
         to: Target,
-        /// The encoded request.
         body: Bytes,
     },
     /// Answer the [`Input::Request`] with this ticket.
     Reply {
-        /// The request's ticket.
         ticket: u64,
         /// The encoded response, or the reason for refusing the request.
         body: Result<Bytes, String>,
     },
     /// Check whether a member's port is closed, and deliver [`Input::PortRefused`] if it is.
     Investigate {
-        /// The member to check.
         node: NodeId,
-        /// The member's generation.
         generation: u64,
-        /// The address to check.
         address: SocketAddr,
     },
     /// Replace the current relay with the candidate that has the lowest round-trip time. Deliver [`Input::Relayed`]
@@ -140,10 +117,8 @@ pub enum MeshEffect {
     /// This node's generation was declared down or superseded. Persist a generation above `floor`, then deliver
     /// [`Input::Renewed`].
     Renew {
-        /// The generation to exceed.
         floor: u64,
     },
-    /// The view has changed.
     Notify(MeshEvent),
 }
 
@@ -152,26 +127,19 @@ pub enum MeshEffect {
 pub enum MeshEvent {
     /// A node appeared, or its state, generation or address changed.
     Changed {
-        /// The node that changed.
         node: NodeId,
-        /// The node's current generation.
         generation: u64,
-        /// The node's current state.
         state: NodeState,
     },
-    /// A node's metadata changed.
     MetadataChanged {
-        /// The node whose metadata changed.
         node: NodeId,
     },
     /// A new metadata body was stored.
     BodyChanged {
-        /// The node that published the body.
         node: NodeId,
     },
     /// A node that was down or had left was removed from the view.
     Forgotten {
-        /// The removed node.
         node: NodeId,
     },
     /// This node now knows at least one other live member.
@@ -182,11 +150,8 @@ pub enum MeshEvent {
     Unreached,
     /// Another node has a different pause tolerance.
     ToleranceMismatch {
-        /// The other node.
         node: NodeId,
-        /// The other node's pause tolerance.
         theirs: Millis,
-        /// This node's pause tolerance.
         ours: Millis,
     },
 }

@@ -14,7 +14,6 @@ impl LocalHealth {
         self.0
     }
 
-    /// Records a stall of this process.
     pub(crate) fn stalled(&mut self) {
         self.0 = (self.0 + 2).min(WORST);
     }
@@ -24,7 +23,6 @@ impl LocalHealth {
         self.0 = (self.0 + 1).min(WORST);
     }
 
-    /// Improves the score by one step.
     pub(crate) fn recover(&mut self) {
         self.0 = self.0.saturating_sub(1);
     }
@@ -44,7 +42,6 @@ impl LocalHealth {
 mod tests {
     use super::*;
 
-    /// Stalls and suspicions lengthen timeouts and intervals up to a limit, and recovery restores them.
     #[test]
     fn timeouts_scale_with_health() {
         let mut health = LocalHealth::default();

@@ -15,7 +15,6 @@ use crate::durable;
 /// One generation of a node and its address. A higher generation replaces a lower one, regardless of the address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeIdentity {
-    /// The node's id.
     pub node: NodeId,
     /// Increases on each restart, and each time the node rejoins after being wrongly declared down.
     pub generation: u64,
@@ -55,10 +54,8 @@ impl foca::Identity for NodeIdentity {
 
 /// Durable storage for a node's generation, which ensures that no generation is used twice.
 pub trait Generations: Send + 'static {
-    /// Persists and returns a generation that is higher than all earlier ones and at least `floor`.
-    ///
-    /// # Errors
-    /// Fails if the generation cannot be persisted. The node must not announce itself in that case.
+    /// Persists and returns a generation that is higher than all earlier ones and at least `floor`. If this fails, the
+    /// node must not announce itself.
     fn advance(&mut self, floor: u64) -> io::Result<u64>;
 }
 
@@ -80,9 +77,6 @@ impl GenerationFile {
     }
 
     /// Returns the stored generation, or 0 if the file does not exist.
-    ///
-    /// # Errors
-    /// Fails if the file is unreadable or corrupt.
     pub fn last(&self) -> io::Result<u64> {
         match fs::read_to_string(&self.path) {
             Ok(text) => text.trim().parse().map_err(|_| {
@@ -94,7 +88,6 @@ impl GenerationFile {
         }
     }
 
-    /// Adds the file's path to `error`.
     fn named(&self, error: &io::Error) -> io::Error {
         io::Error::new(error.kind(), format!("{}: {error}", self.path.display()))
     }
@@ -137,7 +130,6 @@ mod tests {
         assert!(error.starts_with(path.to_str().unwrap()), "{error}");
     }
 
-    /// A higher generation wins regardless of the address. Equal generations do not replace each other.
     #[test]
     fn higher_generation_wins() {
         let identity = |generation, port| NodeIdentity {

@@ -20,7 +20,6 @@ pub(crate) struct MemberChanges(Arc<Mutex<Recorded>>);
 #[derive(Debug, Default)]
 struct Recorded {
     members: BTreeMap<NodeId, Member<NodeIdentity>>,
-    /// The total number of members recorded so far.
     written: u64,
 }
 
@@ -51,7 +50,6 @@ impl MemberChanges {
     }
 }
 
-/// A foca codec that records the members it encodes.
 pub(crate) struct RecordingCodec {
     codec: PostcardCodec,
     member_changes: MemberChanges,

@@ -13,7 +13,6 @@ use crate::metadata::Announcement;
 use crate::twin::Twin;
 use crate::view::NodeState;
 
-/// A request on the mesh lane.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum MeshRequest {
     /// Push-pull: sends the caller's full view. The reply is [`MeshReply::View`].
@@ -37,9 +36,7 @@ pub(crate) enum MeshRequest {
     Ping,
     /// Reports a member's closed port and asks the receiver to confirm it. The reply is [`MeshReply::Here`].
     PortRefused {
-        /// The member whose port is closed.
         node: NodeId,
-        /// The member's generation.
         generation: u64,
         /// If true, a receiver that confirms the closed port asks more members to check.
         spread: bool,
@@ -48,9 +45,7 @@ pub(crate) enum MeshRequest {
     Tolerance,
     /// Tells the receiver that it is suspected. The reply is a [`MeshReply::View`] that holds only its refutation.
     Suspected {
-        /// The suspected generation.
         generation: u64,
-        /// The suspected incarnation.
         incarnation: u16,
         /// True if the caller suspects most members, so that the fault is probably its own.
         widely: bool,
@@ -60,12 +55,10 @@ pub(crate) enum MeshRequest {
     Twin(Option<Twin>),
 }
 
-/// The response to a [`MeshRequest`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum MeshReply {
     /// The responder's view from before it merged the caller's.
     View(WholeView),
-    /// The digests match.
     Same,
     /// The digests differ. The caller should exchange views with this node.
     Different(NodeIdentity),

@@ -28,9 +28,7 @@ const _: () = assert!(
 /// The role that a node claims in gossip. The roster in the log is authoritative.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum AdvertisedRole {
-    /// The node can replicate the log and vote.
     Voter,
-    /// The node runs jobs.
     Worker,
 }
 
@@ -43,12 +41,10 @@ impl fmt::Display for AdvertisedRole {
     }
 }
 
-/// The description of a node that is spread by gossip.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeMetadata {
     /// The node's display name, which need not be unique.
     pub name: String,
-    /// The role that the node claims.
     pub role: AdvertisedRole,
     /// Up to [`ADVERTISED_MAX`] addresses in addition to the one in the node's identity.
     pub advertised: Vec<SocketAddr>,
@@ -57,20 +53,14 @@ pub struct NodeMetadata {
 /// The maximum number of additional addresses that a node may advertise.
 pub const ADVERTISED_MAX: usize = 3;
 
-/// An error from validating a node's metadata.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MetadataError {
-    /// A field is too long.
     #[error("{field} has {bytes} bytes, over the bound of {max}")]
     TooLong {
-        /// The name of the field.
         field: &'static str,
-        /// The field's length in bytes.
         bytes: usize,
-        /// The limit in bytes.
         max: usize,
     },
-    /// There are more than [`ADVERTISED_MAX`] additional addresses.
     #[error("{0} addresses besides the first, over the bound of {ADVERTISED_MAX}")]
     TooManyAddresses(usize),
     /// Peers cannot dial the address, because it is a wildcard, multicast, broadcast or relayed address, or has port 0.
@@ -79,10 +69,6 @@ pub enum MetadataError {
 }
 
 impl NodeMetadata {
-    /// Validates the metadata.
-    ///
-    /// # Errors
-    /// Fails if a field exceeds its limit or an address cannot be dialled.
     pub fn check(&self) -> Result<(), MetadataError> {
         within("name", self.name.len(), NODE_NAME_BYTES_MAX)?;
         if self.advertised.len() > ADVERTISED_MAX {
@@ -93,9 +79,6 @@ impl NodeMetadata {
 }
 
 /// Checks that `address` is a unicast address that peers could dial directly.
-///
-/// # Errors
-/// [`MetadataError::Unreachable`].
 pub fn can_advertise(address: SocketAddr) -> Result<(), MetadataError> {
     let ip = address.ip().to_canonical();
     let is_of_one = !ip.is_unspecified() && !ip.is_multicast() && ip != Ipv4Addr::BROADCAST;
@@ -105,7 +88,6 @@ pub fn can_advertise(address: SocketAddr) -> Result<(), MetadataError> {
     Err(MetadataError::Unreachable(address))
 }
 
-/// Fails if `bytes` exceeds `max`.
 pub(crate) fn within(field: &'static str, bytes: usize, max: usize) -> Result<(), MetadataError> {
     if bytes > max {
         return Err(MetadataError::TooLong { field, bytes, max });
@@ -156,7 +138,6 @@ mod shared {
     }
 }
 
-/// The reason for rejecting a received announcement.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AnnouncementError {
     #[error(transparent)]
@@ -188,7 +169,6 @@ impl AnnouncementStore {
         self.nodes.get(&node).map(Arc::as_ref)
     }
 
-    /// Returns the nodes whose announcement changed since the last call, with their previous announcement.
     pub(crate) fn take_changes(&mut self) -> BTreeMap<NodeId, Option<Arc<Announcement>>> {
         std::mem::take(&mut self.news)
     }
@@ -202,7 +182,6 @@ impl AnnouncementStore {
         self.foreign.take()
     }
 
-    /// Returns the last relay named in a conflicting announcement.
     pub(crate) fn foreign_relay(&self) -> Option<SocketAddr> {
         self.foreign_relay
     }
@@ -351,7 +330,6 @@ mod tests {
         }
     }
 
-    /// Only a newer announcement replaces the stored one. Invalid or malformed announcements are rejected.
     #[test]
     fn only_newer_valid_announcements_are_stored() {
         let mut store = Announcements::default();
@@ -386,7 +364,6 @@ mod tests {
         assert_eq!(store.store().nodes[&NodeId(1)].metadata.name, "new");
     }
 
-    /// An announcement is dropped once its node is not a member at two consecutive prunings.
     #[test]
     fn announcements_of_non_members_are_pruned() {
         let announcements = Announcements::default();

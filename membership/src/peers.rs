@@ -16,11 +16,9 @@ use crate::durable;
 use crate::metadata::AdvertisedRole;
 use crate::view::{MembershipView, NodeState};
 
-/// The maximum number of saved peers.
 pub const PEERS_MAX: usize = 64;
 /// The size limit of the file: enough for the header and `PEERS_MAX` lines with the longest addresses.
 const FILE_BYTES_MAX: u64 = 128 * (PEERS_MAX as u64 + 1);
-/// The first line of the file.
 const HEAD: &str = "riftmesh peers 1";
 /// The minimum interval between writes.
 const SAVE_EVERY: Duration = Duration::from_secs(10);
@@ -41,7 +39,6 @@ impl From<Vec<SocketAddr>> for Seeds {
     }
 }
 
-/// An error from reading the peer file.
 #[derive(Debug, thiserror::Error)]
 enum PeersError {
     #[error(transparent)]
@@ -209,7 +206,6 @@ mod tests {
         }
     }
 
-    /// The file round-trips. An invalid file is ignored entirely, and the next write replaces it.
     #[test]
     fn peer_file_round_trips_and_invalid_file_is_ignored() {
         let folder = tempfile::tempdir().unwrap();

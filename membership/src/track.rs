@@ -90,7 +90,6 @@ pub(crate) struct ViewChanges {
 }
 
 impl ViewChanges {
-    /// Returns the nodes whose state, announcement or body may have changed.
     pub(crate) fn nodes(&self) -> BTreeSet<NodeId> {
         let named = self.members.keys().chain(self.announced.keys());
         named.chain(&self.learned).copied().collect()
@@ -139,7 +138,6 @@ impl Tracker {
         record.is_some_and(|r| matches!(r.state, NodeState::Alive | NodeState::Suspect))
     }
 
-    /// Counts the suspect members.
     pub(crate) fn suspects(&self) -> usize {
         let states = self.nodes.values().map(|record| record.state);
         states.filter(|state| *state == NodeState::Suspect).count()
@@ -178,7 +176,6 @@ impl Tracker {
         Some(*longest.identity)
     }
 
-    /// Builds the view of all known nodes.
     pub(crate) fn view(
         &self,
         store: &AnnouncementStore,

@@ -17,7 +17,6 @@ use tokio::sync::watch;
 use crate::identity::NodeIdentity;
 use crate::message::MeshRequest;
 
-/// The timeout for calling a possible twin.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 /// One of several processes with the same node id.
@@ -32,7 +31,6 @@ pub struct Twin {
 }
 
 impl Twin {
-    /// Returns true if this process started after `other`.
     pub fn is_later_than(&self, other: &Self) -> bool {
         (self.began, self.drawn) > (other.began, other.drawn)
     }
@@ -63,7 +61,6 @@ impl Twins {
         }
     }
 
-    /// Checks for a twin at `address`.
     pub(crate) async fn ask(&self, link: &SharedLink, address: SocketAddr) {
         if let Some(other) = ask(link, address, Some(self.own)).await {
             self.meet(other);

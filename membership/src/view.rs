@@ -38,18 +38,14 @@ impl fmt::Display for NodeState {
     }
 }
 
-/// One node as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeView {
-    /// The node's id.
     pub id: NodeId,
     /// The node's address, which is a relayed address for a dial-out node.
     pub address: SocketAddr,
     /// The address of the relay, for a dial-out node.
     pub relay: Option<SocketAddr>,
-    /// The node's latest known generation.
     pub generation: u64,
-    /// The node's liveness.
     pub state: NodeState,
     /// The time at which the state or generation last changed, on the mesh clock; see [`MembershipView::at`].
     pub since: Millis,
@@ -76,9 +72,7 @@ impl NodeView {
 /// A hint that a node may have stopped. Combine it with other evidence before acting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suspicion {
-    /// The suspected node.
     pub node: NodeId,
-    /// The suspected generation.
     pub generation: u64,
     /// The node's state, which is never `Alive`.
     pub state: NodeState,
@@ -98,7 +92,6 @@ pub struct MembershipView {
 }
 
 impl MembershipView {
-    /// Returns the node if it is known.
     pub fn get(&self, node: NodeId) -> Option<&NodeView> {
         self.nodes.get(&node)
     }

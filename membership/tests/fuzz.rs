@@ -17,9 +17,7 @@ use std::path::Path;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-/// The number of random inputs.
 const COUNT: u64 = 2_000;
-/// The length limit of a random input.
 const BYTES_MAX: usize = 300;
 
 /// Runs one input, and prints it if the target panics.

@@ -16,9 +16,7 @@ use riftmesh_membership::{
     NodeState,
 };
 
-/// The id of the faulty member.
 const BROKEN: u64 = 2;
-/// Maximum messages sent per input.
 const MESSAGES_MAX: usize = 32;
 /// Maximum recorded datagrams to keep. The same limit applies to requests and responses together.
 const RECORDED_MAX: usize = 60;
@@ -27,10 +25,8 @@ const NOBODY: u64 = u64::MAX;
 /// The time within which the healthy members must see each other again.
 const HEALED: Millis = Millis::from_secs(120);
 
-/// Mutates recorded messages according to `input` and sends them to the two healthy members.
-///
-/// # Panics
-/// Panics if an agent panics or violates an invariant.
+/// Mutates recorded messages according to `input` and sends them to the two healthy members. Panics if an agent
+/// violates an invariant.
 pub fn run(input: &[u8]) {
     let mut members = Members::start(BROKEN);
     members.run(Millis::from_secs(1));

@@ -11,7 +11,6 @@ use super::refute::max_plausible_generation;
 use crate::identity::NodeIdentity;
 use crate::metadata::NODES_MAX;
 
-/// The reason for rejecting a datagram.
 #[derive(Debug, thiserror::Error)]
 enum DatagramError {
     #[error("it cannot be read: {0}")]
@@ -106,12 +105,10 @@ impl Agent {
         identity.generation > max_plausible_generation(self.identity().generation)
     }
 
-    /// Returns true if the member list has reached its size limit.
     pub(super) fn is_full(&self) -> bool {
         self.room() == 0
     }
 
-    /// Returns the number of nodes that can still be added.
     fn room(&self) -> usize {
         NODES_MAX.saturating_sub(self.core.iter_membership_state().len())
     }

@@ -14,7 +14,6 @@ use crate::effect::MeshEffect;
 use crate::identity::NodeIdentity;
 use crate::message::MeshRequest;
 
-/// Closed-port reports expire after this time.
 const REPORT_TTL: Millis = Millis::from_secs(10);
 
 /// The times at which this node and another member last found a member's port closed.

@@ -89,7 +89,6 @@ impl Agent {
             .collect()
     }
 
-    /// Returns the peers saved by a previous run.
     pub(super) fn saved_peers(&self) -> impl Iterator<Item = Target> + use<> {
         let own = self.identity().node;
         let met = self.seeds.met.clone().into_iter();
@@ -304,7 +303,6 @@ impl Agent {
         Some((own.id().generation, own.incarnation()))
     }
 
-    /// Merges another node's view into this one.
     pub(super) fn merge(&mut self, now: Millis, view: WholeView) {
         if view.members.len() > NODES_MAX || view.announcements.len() > NODES_MAX {
             return tracing::warn!(sender = %view.sender, "a view with too many nodes was refused");

@@ -14,7 +14,6 @@ use crate::effect::MeshEffect;
 use crate::message::{MeshReply, MeshRequest};
 use crate::metadata::within;
 
-/// The interval between requests for missing bodies.
 const FETCH_EVERY: Millis = Millis(500);
 /// The maximum backoff after unsuccessful requests, as a multiple of the interval.
 const FETCH_SLOWDOWN_MAX: u64 = 10;
@@ -42,7 +41,6 @@ impl Agent {
         self.publish(now);
     }
 
-    /// Schedules a fetch if bodies are missing and no fetch is scheduled.
     pub(super) fn want_bodies(&mut self, now: Millis) {
         if self.fetching || self.left || self.bodies.missing().is_empty() {
             return;

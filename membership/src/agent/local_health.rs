@@ -24,7 +24,6 @@ const RECOVER_EVERY: Millis = Millis::from_secs(5);
 const EXCHANGES_AFTER_STALL: usize = 3;
 
 impl Agent {
-    /// Records that a message arrived from another member.
     pub(super) fn record_contact(&mut self, now: Millis) {
         if self.is_cut_off(now) {
             tracing::info!(silence = %now.since(self.heard), "this node was cut off; delaying failure detection");
@@ -86,7 +85,6 @@ impl Agent {
         }
     }
 
-    /// Improves local health by one step.
     pub(super) fn recover(&mut self, now: Millis) {
         self.recovering = false;
         self.update_health(now, LocalHealth::recover);

@@ -60,7 +60,6 @@ const SEEK_SLOWDOWN_MAX: u64 = 5;
 type Core = Foca<NodeIdentity, RecordingCodec, StdRng, Announcements>;
 type CoreRuntime = AccumulatingRuntime<NodeIdentity>;
 
-/// The action to take when a timer fires.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Alarm {
     Core(Timer<NodeIdentity>),
@@ -79,7 +78,6 @@ enum Alarm {
     ClosedPortTimeout(Member<NodeIdentity>),
 }
 
-/// The membership protocol of one node.
 pub struct Agent {
     settings: MembershipSettings,
     seeds: Seeds,
@@ -134,9 +132,6 @@ pub struct Agent {
 impl Agent {
     /// Creates an agent. The generation of `identity` must already be durable. The agent contacts `seeds` while it
     /// knows no other member.
-    ///
-    /// # Errors
-    /// Fails if `metadata` is invalid or too large.
     pub fn new(
         settings: MembershipSettings,
         identity: NodeIdentity,
@@ -256,7 +251,6 @@ impl Agent {
         self.finish(now)
     }
 
-    /// Returns this node's current identity.
     pub fn identity(&self) -> NodeIdentity {
         *self.core.identity()
     }

@@ -60,7 +60,6 @@ impl Agent {
         }
     }
 
-    /// Records the ack of a neighbour ping.
     pub(super) fn neighbour_acked(&mut self, identity: NodeIdentity) {
         self.asked.retain(|asked| *asked.id() != identity);
     }

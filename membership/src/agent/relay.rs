@@ -11,7 +11,6 @@ use crate::effect::MeshEffect;
 use crate::identity::NodeIdentity;
 use crate::track::{reach, relay_of};
 
-/// Maximum relay candidates to try at a time.
 const CANDIDATES_MAX: usize = 8;
 /// A relay is abandoned if no other member has reached this node through it for this long, because they probably cannot
 /// dial it. With two other members, about one message per second is expected.
@@ -66,7 +65,6 @@ impl Agent {
         self.effects.push(MeshEffect::SeekRelay { candidates });
     }
 
-    /// Returns true if `node` is this node's relay.
     pub(super) fn is_relay(&self, node: NodeId) -> bool {
         self.own.relay.is_some() && self.tracker.address(node) == self.own.relay
     }

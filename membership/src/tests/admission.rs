@@ -59,7 +59,6 @@ fn known(agent: &Agent) -> usize {
     agent.view(Millis(0)).nodes.len()
 }
 
-/// Neither views nor datagrams can add nodes beyond the limit.
 #[test]
 fn full_mesh_rejects_new_nodes() {
     let mut full = agent(1);
@@ -124,7 +123,6 @@ fn full_mesh_evicts_down_members() {
     assert_eq!(known(&full), NODES_MAX + 1);
 }
 
-/// An indirect probe is sent only to the target's known address.
 #[test]
 fn indirect_probes_go_only_to_known_addresses() {
     let mut agent = agent(1);

@@ -164,7 +164,6 @@ fn sizes_are_bounded() {
     assert!(effects.contains(&refusal), "{effects:?}");
 }
 
-/// A node serves both its own body and the bodies that it has fetched.
 #[test]
 fn bodies_are_passed_on() {
     let mut one = agent(1);

@@ -28,7 +28,6 @@ fn answered(answerer: &mut Agent, caller: &Agent, effects: &[MeshEffect]) -> Byt
     replies.next().unwrap()
 }
 
-/// Two agents with different views compare digests, exchange views, and then have the same digest.
 #[test]
 fn views_are_exchanged_only_if_digests_differ() {
     let (mut one, mut two) = (agent(1), agent(2));

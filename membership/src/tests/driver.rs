@@ -37,7 +37,6 @@ fn settings() -> MembershipSettings {
     }
 }
 
-/// Passes incoming messages to the membership.
 #[derive(Default)]
 struct MeshHandler(OnceLock<Membership>);
 
@@ -54,7 +53,6 @@ impl Handler for MeshHandler {
     }
 }
 
-/// A network implementation to test on.
 trait TestNetwork {
     fn link(&self, node: NodeId, address: Option<SocketAddr>) -> SharedLink;
     fn stop(&self, node: NodeId);
@@ -179,7 +177,6 @@ impl Process {
         }
     }
 
-    /// Waits until this node's view satisfies the predicate.
     async fn sees(&self, what: &str, predicate: impl Fn(&MembershipView) -> bool) {
         let mut views = self.membership.subscribe();
         let seen = timeout(TIMEOUT, views.wait_for(|view| predicate(view))).await;

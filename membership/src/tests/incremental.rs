@@ -23,7 +23,6 @@ const STEPS: usize = 8_000;
 /// Messages in flight beyond this number are dropped.
 const IN_FLIGHT_MAX: usize = 60;
 
-/// An agent with its last checked view and its pending timers.
 struct CheckedAgent {
     agent: Agent,
     last_seen: BTreeMap<NodeId, NodeView>,
@@ -38,7 +37,6 @@ struct ChaosMesh {
     callers: BTreeMap<u64, NodeId>,
     generation: u64,
     rng: StdRng,
-    /// The number of events seen of each kind.
     seen: BTreeMap<&'static str, u32>,
 }
 

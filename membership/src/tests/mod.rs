@@ -30,7 +30,6 @@ fn identity_of(node: u64) -> NodeIdentity {
     }
 }
 
-/// Returns a newly started agent.
 fn agent(node: u64) -> Agent {
     let settings = MembershipSettings::default();
     let mut agent = Agent::new(

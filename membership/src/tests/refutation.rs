@@ -14,7 +14,6 @@ use crate::{Agent, Input, MeshEffect, NodeMetadata};
 
 const NODE: u64 = 1;
 
-/// Returns a forged announcement with the node's id.
 fn forgery(generation: u64, version: u32) -> Announcement {
     Announcement {
         node: NodeId(NODE),
@@ -75,7 +74,6 @@ fn announcement_of(agent: &mut Agent) -> Announcement {
         .unwrap()
 }
 
-/// However forged announcements arrive, the node publishes a correct one that supersedes them.
 #[test]
 fn forged_announcements_are_superseded() {
     for seed in 0..200 {

@@ -9,7 +9,6 @@ use super::{agent, identity_of};
 use crate::message::{MeshReply, MeshRequest, WholeView};
 use crate::{Agent, Input, KnownMembers, MeshEffect, NodeState, TimerId};
 
-/// Returns a view that reports the given nodes in this incarnation and state.
 fn view_reporting(of: impl Iterator<Item = u64>, incarnation: u16, state: State) -> Input {
     let view = WholeView {
         sender: identity_of(2),
