@@ -10,9 +10,6 @@ use riftmesh_selfplay::engine::session::EngineSession;
 pub use riftmesh_selfplay::serve::ringrift::legal_answers as game_server_request;
 
 /// Executes `input` as the commands of `riftmesh engine`. A `go` is parsed, but not searched.
-///
-/// # Errors
-/// Fails if the reading thread cannot start.
 pub fn engine_input(input: &[u8]) -> std::io::Result<()> {
     let is_search = |line: &[u8]| {
         let text = String::from_utf8_lossy(line);

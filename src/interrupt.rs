@@ -16,9 +16,6 @@ const INTERRUPTED: i32 = 130;
 static CRITICAL_SECTION: Mutex<()> = Mutex::new(());
 
 /// Returns a channel that receives a message on Ctrl-C, SIGTERM or SIGHUP.
-///
-/// # Errors
-/// Fails if the signal handlers or their thread cannot be set up.
 pub fn interrupts() -> anyhow::Result<Receiver<()>> {
     let (sender, receiver) = sync_channel(1);
     send_signals(sender)?;
@@ -26,9 +23,6 @@ pub fn interrupts() -> anyhow::Result<Receiver<()>> {
 }
 
 /// Like [`interrupts`], but also sends a message when the reader of stdout closes the pipe.
-///
-/// # Errors
-/// See [`interrupts`].
 pub fn interrupts_or_stdout_closed() -> anyhow::Result<Receiver<()>> {
     let (sender, receiver) = sync_channel(1);
     send_signals(sender.clone())?;
@@ -108,9 +102,6 @@ fn ignores_hangup() -> bool {
 
 /// Makes the process exit successfully as soon as the reader of stdout, such as `head -1`, closes the pipe. The next
 /// write, which would also detect it, may be hours away. Only for read-only commands.
-///
-/// # Errors
-/// Fails if the watcher thread cannot be started.
 pub fn exit_when_stdout_closes() -> anyhow::Result<()> {
     on_stdout_closed(|| uninterruptible(|| end(0)))
 }
@@ -149,9 +140,6 @@ fn on_stdout_closed(act: impl FnOnce() + Send + 'static) -> anyhow::Result<()> {
 /// Returns a flag that the first interrupt sets, after calling `say`. A second interrupt exits immediately with code
 /// 130, in case the work does not check the flag in time. That is safe because files are written under a temporary name
 /// and then renamed.
-///
-/// # Errors
-/// See [`interrupts`].
 pub fn stop_flag(say: impl FnOnce() + Send + 'static) -> anyhow::Result<Arc<AtomicBool>> {
     let receiver = interrupts()?;
     let flag = Arc::new(AtomicBool::new(false));

@@ -34,9 +34,6 @@ pub fn is_named(path: &Path) -> bool {
 }
 
 /// Returns the network for `configuration`. A large board without its own gets that of the small one, adapted.
-///
-/// # Errors
-/// Fails if the binary is damaged.
 pub fn network(configuration: Configuration) -> anyhow::Result<Checkpoint> {
     let name = configuration.to_string();
     let damaged = || format!("the built-in network for {name} is damaged; install riftmesh again");

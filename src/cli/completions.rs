@@ -18,7 +18,6 @@ pub struct CompletionsArgs {
     shell: Shell,
 }
 
-/// Runs `completions` for the command line `root`.
 pub fn run(args: &CompletionsArgs, root: Command) -> anyhow::Result<Exit> {
     print_line(script(args.shell, root)?.trim_end());
     Ok(Exit::Ok)

@@ -38,7 +38,6 @@ fn parse_option(text: &str) -> Result<(String, String), &'static str> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-/// Runs `engine`.
 pub fn run(args: &EngineArgs) -> anyhow::Result<Exit> {
     let mut session = EngineSession::new(
         load_models(&args.models)?,

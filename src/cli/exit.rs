@@ -7,7 +7,6 @@ use riftmesh_api::answers::Health;
 
 use crate::output::{eprint_line, record_write, write_error};
 
-/// The list of exit codes in `riftmesh --help`.
 pub const EXIT_CODES_HELP: &str = "\
 Exit codes:
   0   healthy, or done
@@ -19,14 +18,12 @@ Exit codes:
   64  the command line is wrong
   130 ended by a second Ctrl-C";
 
-/// The outcome of a command, which determines the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
     /// Healthy, or done.
     Ok,
     /// Degraded, or a check or command failed.
     Failed,
-    /// The cluster has no quorum.
     NoQuorum,
     /// No node that could handle the request was reachable. Nothing was changed.
     Unreachable,
@@ -36,12 +33,10 @@ pub enum Exit {
     Idle,
     /// A build has passed its trial.
     Proven,
-    /// The command line is invalid.
     Usage,
 }
 
 impl Exit {
-    /// Returns `Ok` if `done` is true, otherwise `Failed`.
     pub fn of(done: bool) -> Self {
         if done { Self::Ok } else { Self::Failed }
     }

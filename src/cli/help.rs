@@ -14,7 +14,6 @@ riftmesh: a self-play training cluster for the board game RingRift.
   riftmesh play hex8_2p    play against the computer
   riftmesh help            all commands";
 
-/// All commands, grouped by purpose.
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Getting started", &["up", "status", "play", "help"]),
     (
@@ -90,7 +89,6 @@ Examples:
 " + exit::EXIT_CODES_HELP
 }
 
-/// Prints the welcome text.
 pub fn welcome() -> Exit {
     eprint_line(WELCOME);
     Exit::Usage

@@ -65,9 +65,6 @@ impl Hidden {
 }
 
 /// Returns the arguments as they were typed, in a process whose own arguments hold no secret.
-///
-/// # Errors
-/// Fails if the program cannot execute itself.
 pub fn arguments() -> anyhow::Result<Vec<OsString>> {
     let typed: Vec<_> = std::env::args_os().collect();
     let Hidden { words, variables } = Hidden::of(&typed);

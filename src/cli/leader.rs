@@ -7,14 +7,12 @@ use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::output::print_text;
 use crate::output::status::leader_line;
 
-/// The examples in `leader --help`.
 pub const LEADER_EXAMPLES: &str = "\
 Examples:
   riftmesh leader
   riftmesh leader --json
 Exit codes: 0 a quorum confirms it, 2 it is not known or not confirmed, 3 no node answered";
 
-/// Runs `leader`.
 pub fn run(args: &AskArgs) -> anyhow::Result<Exit> {
     ask_and_print(
         args,

@@ -60,7 +60,6 @@ struct Listed<'a> {
     addresses: &'a [String],
 }
 
-/// Runs `login`.
 pub fn run(args: &LoginArgs) -> anyhow::Result<Exit> {
     let mut logins = Logins::saved()?.clone();
     let Some(cluster) = &args.cluster else {
@@ -159,7 +158,6 @@ fn list(logins: &Logins, as_json: bool) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// Runs `logout`.
 pub fn logout(args: &LogoutArgs) -> anyhow::Result<Exit> {
     let mut logins = Logins::saved()?.clone();
     let name = args.name.clone().or_else(|| logins.current.clone());

@@ -17,7 +17,6 @@ pub struct ManualArgs {
     dir: PathBuf,
 }
 
-/// Runs `manual` for the command line `root`.
 pub fn run(args: &ManualArgs, root: Command) -> anyhow::Result<Exit> {
     let written =
         std::fs::create_dir_all(&args.dir).and_then(|()| clap_mangen::generate_to(root, &args.dir));

@@ -58,7 +58,6 @@ pub struct MembersArgs {
     ask: AskArgs,
 }
 
-/// Runs `members`.
 pub fn run(args: &MembersArgs) -> anyhow::Result<Exit> {
     let client = args.ask.client();
     let envelope = match fetch_filtered_members(&client, &args.filter) {
@@ -171,7 +170,6 @@ fn row(member: &MemberAnswer) -> Vec<String> {
     ]
 }
 
-/// A change to a member between two polls.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 struct MemberChange {
     /// The time of the poll, in milliseconds since the Unix epoch.
@@ -188,11 +186,8 @@ struct MemberChange {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum ChangeKind {
-    /// The member was not listed before.
     Appeared,
-    /// Some of the member's fields changed.
     Changed,
-    /// The member is no longer listed.
     Gone,
 }
 
@@ -314,7 +309,6 @@ mod tests {
         }
     }
 
-    /// A change names the member and the old and new values. Timers and round-trip times are ignored.
     #[test]
     fn watch_ignores_volatile_fields() {
         let (a, mut b, c) = (member(1, "a"), member(2, "b"), member(3, "c"));
@@ -350,7 +344,6 @@ mod tests {
         filter: MemberFilter,
     }
 
-    /// Each filter selects the matching members, and combined filters must all match.
     #[test]
     fn filters_select_matching_members() {
         let (a, mut b, mut c) = (member(1, "a"), member(2, "gpu-b"), member(3, "gpu-c"));

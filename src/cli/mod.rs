@@ -210,7 +210,6 @@ enum Command {
     },
 }
 
-/// Parses the process's arguments and runs the command.
 pub fn main() -> Exit {
     BUILD.declare();
     // The kernel names a process after the path that it was started by, which for our children is /proc/self/exe. The

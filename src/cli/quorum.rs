@@ -8,14 +8,12 @@ use crate::output::Column::{Spare, Whole};
 use crate::output::status::quorum_line;
 use crate::output::{age, print_line, table};
 
-/// The examples in `quorum --help`.
 pub const QUORUM_EXAMPLES: &str = "\
 Examples:
   riftmesh quorum
   riftmesh quorum --json
 Exit codes: 0 all voters are up, 1 one is down, 2 no quorum, 3 no node answered";
 
-/// Runs `quorum`.
 pub fn run(args: &AskArgs) -> anyhow::Result<Exit> {
     ask_and_print(args, "/v1/quorum", print_quorum, |quorum: &QuorumAnswer| {
         let missing = quorum.voters.iter().any(|voter| voter.up == Some(false));

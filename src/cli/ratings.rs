@@ -42,7 +42,6 @@ pub struct RatingsArgs {
     ask: AskArgs,
 }
 
-/// Runs `ratings`.
 pub fn run(args: &RatingsArgs) -> anyhow::Result<Exit> {
     if let Some(name) = &args.configuration {
         let print = |ratings: &RatingsAnswer| {
@@ -142,16 +141,13 @@ pub fn with_margin((elo, error): (f64, f64)) -> String {
     format!("{} \u{b1} {:.0}", elo.round() as i64, Z_95 * error)
 }
 
-/// A player of local matches with its rating.
 #[derive(Debug, Serialize)]
 pub struct RatedPlayer {
     /// The name used on the command line.
     pub player: String,
     /// Elo over the player that is measured best.
     pub elo: f64,
-    /// The standard error of `elo`.
     pub standard_error: f64,
-    /// The number of games played.
     pub games: u64,
 }
 
@@ -175,7 +171,6 @@ pub fn reference_of(rated: &[RatedPlayer]) -> &str {
     reference.map_or("", |one| &one.player)
 }
 
-/// Prints the ratings of local matches.
 pub fn print_rated(rated: &[RatedPlayer]) {
     let rows = rated.iter().map(|one| {
         let rating = with_margin((one.elo, one.standard_error));

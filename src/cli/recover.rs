@@ -49,7 +49,6 @@ struct RecoverAnswer {
     holdings: StoreSummary,
 }
 
-/// Runs `recover`.
 pub fn run(args: &RecoverArgs) -> anyhow::Result<Exit> {
     let [peer] = &args.peers[..] else {
         anyhow::bail!(

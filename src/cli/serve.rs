@@ -41,7 +41,6 @@ use riftmesh_selfplay::serve::state::ServeState;
 const CHAMPION: &str = "champion";
 /// The time for the last answers to be written before the process ends.
 const FLUSH_TIME: Duration = Duration::from_millis(250);
-/// The interval between checks of a GPU.
 const FAULT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Options of `serve`.

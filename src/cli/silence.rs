@@ -91,7 +91,6 @@ fn parse_reason(text: &str) -> Result<String, String> {
     }
 }
 
-/// Runs a `silence` command.
 pub fn run(command: SilenceCommand) -> anyhow::Result<Exit> {
     match command {
         SilenceCommand::Add {

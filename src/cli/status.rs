@@ -19,7 +19,6 @@ use crate::output::status::{leader_line, progress_table, quorum_line};
 use crate::output::terminal::{TerminalSize, fitted_size, height, wrap};
 use crate::output::{Colour, count, eprint_line, json, paint, print_line, staleness};
 
-/// The examples in `status --help`.
 pub const STATUS_EXAMPLES: &str = "\
 Examples:
   riftmesh status
@@ -57,7 +56,7 @@ enum Awaited {
     Quorum,
 }
 
-/// The facts that other routes add to the text. It does without them if the cluster is in trouble.
+/// The facts that other routes add to the status. They are left out if the cluster is in trouble.
 #[derive(Default)]
 struct Particulars {
     name: Option<String>,
@@ -95,7 +94,6 @@ impl StatusArgs {
     }
 }
 
-/// Runs `status`.
 pub fn run(args: &StatusArgs) -> anyhow::Result<Exit> {
     let envelope = match fetch(args) {
         Ok(envelope) => envelope,

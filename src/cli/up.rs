@@ -71,7 +71,6 @@ pub struct UpArgs {
     duration: Option<Duration>,
 }
 
-/// Runs `up`.
 pub fn run(args: UpArgs) -> anyhow::Result<Exit> {
     let until = match (args.once, args.duration) {
         (true, _) => Until::FirstVerdict,

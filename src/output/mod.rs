@@ -33,9 +33,6 @@ pub fn print_line(line: &str) {
 }
 
 /// Closes the file to which stdout is redirected, if any, to other accounts. Call it before printing a secret.
-///
-/// # Errors
-/// Fails if the file belongs to another account.
 pub fn make_stdout_private() -> io::Result<()> {
     let stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     let found = stdout.metadata()?;
@@ -45,10 +42,8 @@ pub fn make_stdout_private() -> io::Result<()> {
     Ok(())
 }
 
-/// Prepares stdout for a secret, before the secret is made.
-///
-/// # Errors
-/// Fails if other accounts could read it from the file to which stdout is redirected.
+/// Prepares stdout for a secret, before the secret is made. Fails if other accounts could read the file to which stdout
+/// is redirected.
 pub fn prepare_for_secret() -> anyhow::Result<()> {
     let why = "other accounts can read the file for the output, and its mode cannot be changed; choose another";
     anyhow::Context::context(make_stdout_private(), why)
@@ -109,12 +104,10 @@ pub fn is_open() -> bool {
     STDOUT_ERROR.get().is_none()
 }
 
-/// Returns the first error from writing to stdout, if any.
 pub fn write_error() -> Option<&'static io::Error> {
     STDOUT_ERROR.get()
 }
 
-/// Records the result of a write to stdout.
 pub fn record_write(outcome: io::Result<()>) {
     if let Err(error) = outcome {
         // Later errors follow from the first.
@@ -122,7 +115,6 @@ pub fn record_write(outcome: io::Result<()>) {
     }
 }
 
-/// Writes a line to stderr.
 pub fn eprint_line(line: &str) {
     let line = escape_for_terminal(line, io::stderr().is_terminal());
     if let Err(error) = writeln!(io::stderr(), "{line}") {
@@ -130,10 +122,6 @@ pub fn eprint_line(line: &str) {
     }
 }
 
-/// Prints `value` as JSON.
-///
-/// # Errors
-/// Fails if serialization fails, which the types used here never do.
 pub fn json<T: Serialize>(value: &T) -> anyhow::Result<()> {
     print_line(&serde_json::to_string_pretty(value)?);
     Ok(())
@@ -201,7 +189,6 @@ pub fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// A text style.
 #[derive(Debug, Clone, Copy)]
 pub enum Colour {
     /// A healthy state.
@@ -212,7 +199,6 @@ pub enum Colour {
     Red,
     /// Secondary information.
     Dim,
-    /// Emphasized text.
     Bold,
 }
 

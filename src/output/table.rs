@@ -7,7 +7,6 @@ use riftmesh_base::text::printable;
 use super::terminal::{fit, fitted_size};
 use super::{Colour, paint, print_line};
 
-/// The space between two columns.
 const GAP: usize = 2;
 /// Spare columns leave this much room for each [`Column::Cut`].
 const CUT_WIDTH_MIN: usize = 20;
@@ -50,7 +49,6 @@ impl<'a> Column<'a> {
     }
 }
 
-/// Prints a table.
 pub fn table<'a>(
     header: &[impl Into<Column<'a>> + Copy],
     rows: impl IntoIterator<Item = Vec<String>>,
@@ -96,7 +94,6 @@ pub fn table_within(
     lines
 }
 
-/// A column with its place in the rows and its width.
 #[derive(Debug, Clone, Copy)]
 struct SizedColumn<'a> {
     column: Column<'a>,

@@ -21,7 +21,6 @@ impl TerminalSize {
         columns: 80,
     };
 
-    /// Returns the current size of stdout, or the standard size if it is not a terminal.
     pub fn or_standard() -> Self {
         Self::of_stdout().unwrap_or(Self::STANDARD)
     }

@@ -18,7 +18,6 @@ use serde::{Deserialize, Serialize};
 use super::first_networks::FirstNetworks;
 use super::{UpOptions, ports};
 
-/// The free disk space required to start.
 const FREE_BYTES_MIN: u64 = 512 << 20;
 
 /// The file that stores the layout and marks a directory as belonging to `up`.
@@ -31,27 +30,20 @@ const MARKER_TEMPORARY: &str = "up.json.new";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterLayout {
-    /// Version of this file.
     pub format: u32,
-    /// The number of voters.
     pub voters: u16,
-    /// The number of workers.
     pub workers: u16,
     /// Jobs each worker runs at once.
     pub slots: u16,
     /// The configurations to train, with their weights.
     pub configuration: WeightedConfigurations,
-    /// The preset for the training settings.
     pub preset: Preset,
-    /// Overrides of the preset.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tuning: Tuning,
-    /// The device that the workers use.
     #[serde(default = "cpu", skip_serializing_if = "is_cpu")]
     pub device: DeviceChoice,
     /// The first node's port. The other nodes use the following ports.
     pub port: u16,
-    /// Seed of the run.
     pub seed: u64,
 }
 
@@ -80,21 +72,17 @@ impl ClusterLayout {
     }
 }
 
-/// One node of the layout.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeLayout {
     /// The node's name, such as `v1` or `w1`.
     pub name: String,
-    /// True for a voter, false for a worker.
     pub voter: bool,
     /// The address for both QUIC and HTTP.
     pub address: SocketAddr,
-    /// The node's data directory.
     pub dir: PathBuf,
 }
 
 impl NodeLayout {
-    /// Returns the path of the node's log file.
     pub fn log(&self) -> PathBuf {
         self.dir.with_extension("log")
     }
@@ -106,11 +94,9 @@ pub struct Prepared {
     pub layout: ClusterLayout,
     /// True if the directory was used before.
     pub resumed: bool,
-    /// The nodes to start.
     pub nodes: Vec<NodeLayout>,
     /// The workers' device, checked to be available.
     pub device: Backend,
-    /// The cluster's credential.
     pub credential: PathBuf,
     /// The networks of `--from`.
     pub first_networks: FirstNetworks,
@@ -118,10 +104,8 @@ pub struct Prepared {
     _lock: File,
 }
 
-/// Locks the directory and runs every check that is possible before the first node starts.
-///
-/// # Errors
-/// Fails with advice if a check fails. No node has been started, but the directory may have been created.
+/// Locks the directory and runs every check that is possible before the first node starts. After a failed check, the
+/// directory may have been created.
 pub fn prepare(options: &UpOptions) -> anyhow::Result<Prepared> {
     let dir = std::path::absolute(&options.dir)?;
     let saved = read_marker(&dir)?;

@@ -8,13 +8,9 @@ use std::time::Duration;
 /// The size above which a log is rotated. One old file is kept.
 const LOG_BYTES_MAX: u64 = 16 << 20;
 
-/// The interval between size checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Starts a thread that rotates `logs` until the process exits.
-///
-/// # Errors
-/// Fails if the thread cannot be started.
 pub fn start_rotation(logs: Vec<PathBuf>) -> io::Result<()> {
     let look = move || {
         loop {

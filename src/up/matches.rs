@@ -23,10 +23,7 @@ pub struct Match {
 }
 
 impl Match {
-    /// Submits a match.
-    ///
-    /// # Errors
-    /// Returns the line to print if the cluster does not accept it.
+    /// Submits a match. The error is the line to print.
     pub fn submit(
         client: &ApiClient,
         request: &MatchRequest,
@@ -76,7 +73,6 @@ impl Match {
         Some(Ok(format!("{}: {score}; {}", self.label, self.goal)))
     }
 
-    /// Cancels the unfinished jobs.
     pub fn cancel(&self, client: &ApiClient) {
         for job in &self.jobs {
             // Ignore errors on exit: finished jobs refuse the order, and the cluster may be gone.

@@ -59,7 +59,6 @@ pub struct UpOptions {
 }
 
 impl UpOptions {
-    /// Returns options with only the directory set.
     #[cfg(test)]
     pub fn in_dir(dir: PathBuf) -> Self {
         Self {
@@ -78,10 +77,8 @@ impl UpOptions {
     }
 }
 
-/// The condition on which `up` exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Until {
-    /// On Ctrl-C.
     Interrupted,
     /// After a time, with a report.
     Elapsed(Duration),
@@ -89,10 +86,8 @@ pub enum Until {
     FirstVerdict,
 }
 
-/// Runs the cluster. Returns true if any requested report is complete and every node stopped gracefully.
-///
-/// # Errors
-/// Fails if a startup check fails or a node cannot be started. Nothing is left running.
+/// Runs the cluster. Returns true if any requested report is complete and every node stopped gracefully. After an
+/// error, nothing is left running.
 pub fn run(options: &UpOptions, until: Until) -> anyhow::Result<bool> {
     // Validate the log settings here, because the nodes inherit them and would report errors only in their log files.
     LogSettings::from_environment()?;

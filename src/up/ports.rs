@@ -12,9 +12,6 @@ use super::layout::NodeLayout;
 const LEAVING_MAX: Duration = Duration::from_secs(15);
 
 /// Checks all ports. When resuming, retries for a while, because the nodes of a killed `up` may still be shutting down.
-///
-/// # Errors
-/// Fails if a port is in use.
 pub fn check(nodes: &[NodeLayout], is_resumed: bool) -> anyhow::Result<()> {
     let patience = match is_resumed {
         true => LEAVING_MAX,

@@ -27,16 +27,13 @@ const FINAL_GAMES_MIN: u32 = 20;
 /// A game against the search of two turns takes about as long as this many against random play.
 const RIVAL_COST: u32 = 10;
 
-/// The number of games in the early check.
 const EARLY_GAMES: u32 = 100;
 
-/// The time of the early check.
 const EARLY_AT: Duration = Duration::from_secs(300);
 
 /// The search budget at which the champion must meet its goal against random play.
 const STRONG_SIMULATIONS: u32 = 32;
 
-/// The final report gives up after this long.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 /// A match that the report wants.
@@ -171,7 +168,6 @@ enum EarlyCheck {
     Over,
 }
 
-/// Tracks the matches requested for the report.
 pub struct Report<'a> {
     client: &'a ApiClient,
     start: StartOptions,

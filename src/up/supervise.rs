@@ -17,7 +17,6 @@ const BACKOFF_MIN: Duration = Duration::from_millis(500);
 
 const BACKOFF_MAX: Duration = Duration::from_secs(8);
 
-/// The backoff is reset after a node has run this long.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(30);
 
 /// The time a node gets to shut down before it is killed.
@@ -26,16 +25,12 @@ const LEAVE_MAX: Duration = Duration::from_secs(12);
 /// A supervisor's message to the user.
 #[derive(Debug)]
 pub struct Notice {
-    /// The node's name.
     pub node: String,
-    /// A description of the event.
     pub text: String,
 }
 
-/// Everything needed to start one node.
 #[derive(Debug, Clone)]
 pub struct NodeCommandLine {
-    /// The node's display name.
     pub name: String,
     /// The path of this binary, used as `argv[0]`.
     pub exe: PathBuf,
@@ -58,9 +53,6 @@ pub struct Supervised {
 
 impl Supervised {
     /// Starts a node and keeps it running until [`Supervised::request_stop`].
-    ///
-    /// # Errors
-    /// Fails if the supervisor thread cannot be started.
     pub fn start(command: NodeCommandLine, notices: SyncSender<Notice>) -> anyhow::Result<Self> {
         let name = command.name.clone();
         let lifeline = Arc::new(Mutex::new(None));
@@ -112,7 +104,6 @@ impl Supervised {
     }
 }
 
-/// The state owned by the supervisor thread.
 struct SupervisorThread {
     command: NodeCommandLine,
     lifeline: Arc<Mutex<Option<ChildStdin>>>,

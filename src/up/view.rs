@@ -11,7 +11,6 @@ use crate::output::status::{leader_line, progress_table, rating};
 use crate::output::terminal::TerminalSize;
 use crate::output::{print_line, write};
 
-/// The time window over which rates are measured.
 const RATE_WINDOW: Duration = Duration::from_secs(60);
 
 /// The interval between status lines if stdout is not a terminal.
@@ -20,7 +19,6 @@ const PLAIN_EVERY: Duration = Duration::from_secs(10);
 /// A new cluster's problems are hidden until it has a leader or this time has passed.
 const STARTUP_GRACE: Duration = Duration::from_secs(15);
 
-/// The state of the live view.
 pub struct View {
     /// The redrawn lines of a terminal. Without a terminal the view prints plain lines.
     block: Option<Block>,
@@ -33,7 +31,6 @@ pub struct View {
 }
 
 impl View {
-    /// Creates a view for a terminal or a pipe.
     pub fn new(terminal: bool) -> Self {
         Self {
             block: terminal.then(Block::default),

@@ -31,7 +31,7 @@ use crate::output::{count, eprint_line, json, print_line};
 
 /// The backup gives up after this many failed downloads in a row.
 const FAILURES_MAX: usize = 5;
-/// The most states that it tries. A file that the cluster deletes during the download is not in the next state.
+/// The most states that a backup tries. A file that the cluster deletes during the download is not in the next state.
 const STATES_MAX: usize = 4;
 
 /// Options of `backup create`.
@@ -77,12 +77,10 @@ struct Download<'a> {
     folder: &'a BackupFolder,
     files: BTreeSet<BlobHash>,
     failures_in_a_row: usize,
-    /// The error of the latest download that failed.
     error: Option<String>,
     answer: CreateAnswer,
 }
 
-/// Runs `backup create`.
 pub fn run(args: &CreateArgs) -> anyhow::Result<Exit> {
     let (client, has_games) = (args.ask.client(), !args.without_games);
     let mut current = CurrentState::fetch(&client)?;

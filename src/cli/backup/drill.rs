@@ -30,7 +30,6 @@ use crate::cli::snapshot::{RestoredNode, SavedState};
 /// The simulations per decision. The drill shows that a champion plays, not how well.
 const SIMULATIONS: u32 = 2;
 
-/// The games of one champion.
 #[derive(Debug, Serialize)]
 pub struct ChampionGame {
     pub configuration: ConfigurationName,

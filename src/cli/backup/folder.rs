@@ -20,14 +20,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::output::eprint_line;
 
-/// The version of the manifest.
 pub const VERSION: u32 = 1;
 const FILES: &str = "files";
 const BACKUPS: &str = "backups";
 const NAME_FORMAT: &str = "%Y-%m-%dT%H%M%S%.3fZ";
 const ENDING: &str = ".json";
 
-/// One backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupManifest {
     pub version: u32,
@@ -78,7 +76,6 @@ pub struct ChosenBackup {
 }
 
 impl ChosenBackup {
-    /// Opens the folder, and returns it with the backup's name and manifest.
     pub fn open(&self) -> anyhow::Result<(BackupFolder, String, BackupManifest)> {
         let folder = BackupFolder::open(&self.folder, Use::Read)?;
         let mut names = folder.finished_names()?;
@@ -111,7 +108,6 @@ pub enum Use {
     Write,
 }
 
-/// An open and locked folder.
 pub struct BackupFolder {
     root: PathBuf,
     _lock: File,
@@ -203,7 +199,6 @@ impl BackupFolder {
         Ok(write_file(&path, bytes, Replace::AnyFile)?)
     }
 
-    /// Returns all files, with their paths.
     pub fn files(&self) -> anyhow::Result<Vec<(BlobHash, PathBuf)>> {
         let shards = (0..=u8::MAX).map(|shard| self.root.join(FILES).join(format!("{shard:02x}")));
         let mut files = Vec::new();

@@ -25,7 +25,6 @@ pub enum BackupCommand {
     Restore(restore::RestoreArgs),
 }
 
-/// Runs a `backup` command.
 pub fn run(command: &BackupCommand) -> anyhow::Result<Exit> {
     match command {
         BackupCommand::Create(args) => with_request_exit(create::run(args)),

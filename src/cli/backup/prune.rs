@@ -42,7 +42,6 @@ struct PruneAnswer {
     deleted_bytes: u64,
 }
 
-/// Runs `backup prune`.
 pub fn run(args: &PruneArgs) -> anyhow::Result<Exit> {
     let folder = BackupFolder::open(&args.folder, Use::Write)?;
     let (mut answer, mut needed, mut complete) = (PruneAnswer::default(), BTreeSet::new(), 0);

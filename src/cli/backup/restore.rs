@@ -52,7 +52,6 @@ struct BackupRestoreAnswer {
     faults: Vec<String>,
 }
 
-/// Runs `backup restore`.
 pub fn run(args: &RestoreArgs) -> anyhow::Result<Exit> {
     let address = own_address(&args.listen).context("--listen")?;
     let (folder, backup, manifest) = args.chosen.open()?;

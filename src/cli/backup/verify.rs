@@ -53,7 +53,6 @@ struct VerifyAnswer {
     faults: Vec<String>,
 }
 
-/// Runs `backup verify`.
 pub fn run(args: &VerifyArgs) -> anyhow::Result<Exit> {
     let (folder, backup, manifest) = args.chosen.open()?;
     let (created, has_games) = (rfc3339(manifest.created), manifest.has_games);

@@ -5,7 +5,6 @@ use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::output::{json, print_line};
 
-/// Runs `cert authority`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
     match ask.client().get::<String>("/v1/authority/certificates") {
         Ok(envelope) if ask.json => json(&envelope)?,

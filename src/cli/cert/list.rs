@@ -9,7 +9,6 @@ use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::output::Column::{Cut, Spare, Whole};
 use crate::output::{print_line, table};
 
-/// Runs `cert list`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
     ask_and_print(
         ask,

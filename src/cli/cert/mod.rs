@@ -75,7 +75,6 @@ Exit codes: 0 revoked, 1 refused, 3 no node answered, 4 outcome unknown")]
     RotateCa(RotateArgs),
 }
 
-/// Runs a `cert` command.
 pub fn run(command: CertCommand) -> anyhow::Result<Exit> {
     match command {
         CertCommand::Show { ask } => show::run(&ask),

@@ -9,7 +9,6 @@ use crate::cli::common::order::report_failure;
 use crate::cli::common::query::{AskArgs, print_node};
 use crate::output::json;
 
-/// Runs `cert renew`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
     let renewed: Envelope<NodeCertificates> = match ask.client().post("/v1/certificate/renew", &())
     {

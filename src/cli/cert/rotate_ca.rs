@@ -14,7 +14,6 @@ use crate::cli::common::order::{report_failure, send_order};
 use crate::cli::common::query::AskArgs;
 use crate::output::{eprint_line, json, print_line};
 
-/// The interval at which a rotation's progress is polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub const ROTATE_EXAMPLES: &str = "\
@@ -46,7 +45,6 @@ pub struct RotateArgs {
     ask: AskArgs,
 }
 
-/// Runs `cert rotate-ca`.
 pub fn run(args: &RotateArgs) -> anyhow::Result<Exit> {
     rotate(args).or_else(|error| Ok(report_failure(&error)))
 }
@@ -103,7 +101,6 @@ fn print_progress(ask: &AskArgs, envelope: &Envelope<AuthorityAnswer>) -> Exit {
     Exit::Ok
 }
 
-/// Describes the rotation's progress in one line.
 fn progress(answer: &AuthorityAnswer) -> String {
     match (&answer.rotation, answer.trusted.first()) {
         (Some(rotation), _) => {
@@ -131,7 +128,6 @@ mod tests {
 
     use super::*;
 
-    /// The progress line names the phase and the nodes still awaited.
     #[test]
     fn rotation_progress_is_formatted() {
         let (old, next) = (BlobHash([0xaa; 32]), BlobHash([0xbb; 32]));

@@ -8,7 +8,6 @@ use crate::cli::common::dates::relative_time;
 use crate::cli::common::query::{AskArgs, ask_node_and_print};
 use crate::output::print_text;
 
-/// Runs `cert show`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
     ask_node_and_print(ask, "/v1/certificate", print_own)
 }

@@ -5,7 +5,6 @@ use std::path::Path;
 use crate::cli::Exit;
 use crate::output::eprint_line;
 
-/// Runs `cluster create`.
 pub fn run(out: &Path) -> anyhow::Result<Exit> {
     riftmesh_node::make_credential(out)?;
     eprint_line(&format!(

@@ -34,7 +34,6 @@ Exit codes: 0 done, 1 refused: a voter does not know the next level, 3 no node a
     },
 }
 
-/// Runs a `cluster` command.
 pub fn run(command: &ClusterCommand) -> anyhow::Result<Exit> {
     match command {
         ClusterCommand::Create { out } => create::run(out),

@@ -5,7 +5,6 @@ use riftmesh_api::orders::Order;
 use crate::cli::Exit;
 use crate::cli::common::order::{OrderArgs, order, outcome_text};
 
-/// Runs `cluster upgrade`.
 pub fn run(ask: &OrderArgs) -> anyhow::Result<Exit> {
     order(ask, Order::RaiseLevel, outcome_text)
 }

@@ -59,9 +59,6 @@ impl AccessArgs {
 
     /// Takes the value of a command's own `--key` option if it is an API key or `@FILE`, so that neither a secret nor a
     /// mistyped file name is ever stored as something else.
-    ///
-    /// # Errors
-    /// Fails if the file is unreadable or the key is damaged.
     pub fn take_key(&mut self, own: &mut Option<String>) -> anyhow::Result<()> {
         let is_key = |text: &mut String| {
             [KEY_PREFIX, "@"]

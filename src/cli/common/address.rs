@@ -13,7 +13,7 @@ use super::logins::{LOCAL, Logins};
 /// The default addresses: those of `riftmesh up`, and of a node that was started by hand.
 pub const LOCAL_NODES: &str = "127.0.0.1:7700,127.0.0.1:7701,127.0.0.1:7702,127.0.0.1:7703";
 
-/// Replaces `@NAME` by the addresses of that login, and nothing by those of the current one.
+/// Replaces `@NAME` by the addresses of that login. Without a value, returns those of the current login.
 fn expand(typed: Option<&str>) -> anyhow::Result<String> {
     let name = match typed.map(|typed| typed.strip_prefix('@').ok_or(typed)) {
         Some(Err(addresses)) => return Ok(addresses.to_owned()),

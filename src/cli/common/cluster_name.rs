@@ -4,7 +4,6 @@ use riftmesh_api::answers::SettingAnswer;
 use riftmesh_api::client::ApiClient;
 use riftmesh_node::config::name::{NAME_SETTING, parse_cluster_name};
 
-/// Returns the cluster's name, if it has a valid one and a node tells it.
 pub fn cluster_name(client: &ApiClient) -> Option<String> {
     let settings = client
         .get::<Vec<SettingAnswer>>("/v1/settings?read=stale")

@@ -29,9 +29,6 @@ pub struct CredentialArgs {
 
 impl CredentialArgs {
     /// Reads the credential of the authority with this fingerprint.
-    ///
-    /// # Errors
-    /// Says what was found instead.
     pub fn read(&self, authority: BlobHash) -> anyhow::Result<ClusterAuthority> {
         let within = |folder: &Path| {
             CREDENTIAL_FILES

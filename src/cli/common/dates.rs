@@ -16,7 +16,6 @@ pub fn format_date(date: Option<&str>, at: Millis) -> String {
     }
 }
 
-/// Returns the time from an RFC 3339 `date` until `now`, if there is a date.
 pub fn time_since(date: Option<&str>, now: Millis) -> Option<Millis> {
     let date = DateTime::parse_from_rfc3339(date?).ok()?;
     Some(now.since(Millis(date.timestamp_millis().try_into().ok()?)))

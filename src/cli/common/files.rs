@@ -11,17 +11,13 @@ use riftmesh_learning::games::segment::{SEGMENT_MAGIC, is_finished};
 
 use crate::output::eprint_line;
 
-/// The maximum folder depth of a search.
 const DEPTH_MAX: usize = 8;
 
-/// The maximum number of files in one search.
 const FILES_MAX: usize = 200_000;
 
-/// Expands each folder in `given` to its segments, oldest first. Segments are recognized by their magic bytes, so a
-/// cluster's blobs are found too. Warns of unfinished ones, because an interrupted copy looks the same.
-///
-/// # Errors
-/// Fails if a path is missing or cannot be listed, or if no segment is found.
+/// Expands each folder in `given` to its segments, oldest first, and fails if there are none. Segments are recognized
+/// by their magic bytes, so a cluster's blobs are found too. Warns of unfinished ones, because an interrupted copy
+/// looks the same.
 pub fn segments(given: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for path in given {
@@ -61,9 +57,6 @@ pub fn segments(given: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Returns every file below `folder`, sorted by path. Symlinks are followed, unless their target was already found.
-///
-/// # Errors
-/// Fails if a folder cannot be listed or there are too many files.
 pub fn files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut walk = Walk {
         root: folder,
@@ -92,7 +85,6 @@ pub fn files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(walk.found)
 }
 
-/// The state of a recursive directory walk.
 struct Walk<'a> {
     root: &'a Path,
     /// The device and inode numbers of the visited folders and files.
@@ -146,7 +138,6 @@ impl Walk<'_> {
     }
 }
 
-/// True if the file is readable and starts with `magic`.
 pub fn starts_with(path: &Path, magic: &[u8; 4]) -> bool {
     let mut start = [0; 4];
     let read = fs::File::open(path).and_then(|mut file| file.read_exact(&mut start));
@@ -163,7 +154,6 @@ mod tests {
 
     use super::*;
 
-    /// Covers links to other folders, duplicate links, dangling links and cycles.
     #[test]
     fn links_are_followed_and_nothing_is_found_twice() {
         let temp = tempfile::tempdir().unwrap();

@@ -10,19 +10,15 @@ use anyhow::Context;
 use riftmesh_base::{JobId, Seed};
 use serde::{Deserialize, Serialize};
 
-/// The journal's file name.
 pub const JOURNAL: &str = "journal.ndjson";
 
-/// Largest journal that is read.
 const JOURNAL_BYTES_MAX: u64 = 64 << 20;
 
-/// One line of the journal.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "entry", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Entry {
     /// Mean losses since the previous line.
     Training {
-        /// Board and number of players.
         configuration: String,
         /// The training run's seed, as in the resulting manifest. Missing in older journals.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -32,20 +28,15 @@ pub enum Entry {
         /// Losses by head.
         losses: BTreeMap<String, f64>,
     },
-    /// The result of a match.
     Match {
-        /// Board and number of players.
         configuration: String,
         /// Identifies the games, so that a replayed match can be deduplicated. Missing in older journals.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         job: Option<JobId>,
         /// The player whose wins are counted.
         player: String,
-        /// The other player.
         opponent: String,
-        /// Games won.
         wins: u32,
-        /// Games lost.
         losses: u32,
         /// The openings, by the games won of each. Missing in older journals.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -53,7 +44,6 @@ pub enum Entry {
     },
 }
 
-/// A journal opened for appending.
 pub struct Journal {
     file: File,
     /// True if the last line is incomplete, for example after a full disk or a power loss.
@@ -62,9 +52,6 @@ pub struct Journal {
 
 impl Journal {
     /// Opens the journal in `folder`, creating both if needed.
-    ///
-    /// # Errors
-    /// Fails if the journal cannot be created or opened.
     pub fn open(folder: &Path) -> anyhow::Result<Self> {
         fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
         let path = folder.join(JOURNAL);
@@ -78,9 +65,6 @@ impl Journal {
     }
 
     /// Appends an entry on a new line, even if the previous line is incomplete.
-    ///
-    /// # Errors
-    /// Fails if the write fails.
     pub fn add(&mut self, entry: &Entry) -> anyhow::Result<()> {
         let end = if self.torn { "\n" } else { "" };
         let line = format!("{end}{}\n", serde_json::to_string(entry)?);
@@ -100,19 +84,14 @@ fn is_torn(file: &mut File) -> std::io::Result<bool> {
     Ok(last != *b"\n")
 }
 
-/// The parsed contents of a journal.
 #[derive(Debug)]
 pub struct JournalText {
-    /// The entries, in file order.
     pub entries: Vec<Entry>,
     /// An error message for each line that is torn or was written by a newer build.
     pub unreadable: Vec<String>,
 }
 
 /// Reads a journal. An unterminated last line is ignored, because it is torn or still being written.
-///
-/// # Errors
-/// Fails if the file cannot be read or is too large.
 pub fn read(path: &Path) -> anyhow::Result<JournalText> {
     let context = || path.display().to_string();
     let length = fs::metadata(path).with_context(context)?.len();

@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 pub const LOCAL: &str = "local";
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// The contents of the file.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Logins {
     /// The cluster that commands ask without `--addr`.
@@ -26,7 +25,6 @@ pub struct Logins {
     pub clusters: BTreeMap<String, Login>,
 }
 
-/// The way into one cluster.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Login {
     pub addresses: Vec<String>,
@@ -61,10 +59,7 @@ fn path() -> Option<PathBuf> {
 }
 
 impl Logins {
-    /// Returns the logins as they were when this process first asked.
-    ///
-    /// # Errors
-    /// Fails if the file is damaged. The message never quotes it.
+    /// Returns the logins as they were when this process first asked. An error never quotes the file.
     pub fn saved() -> anyhow::Result<&'static Self> {
         static SAVED: LazyLock<anyhow::Result<Logins>> = LazyLock::new(|| {
             let Some(path) = path().filter(|path| path.exists()) else {

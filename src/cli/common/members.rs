@@ -43,7 +43,6 @@ pub fn builds(members: &[MemberAnswer]) -> BTreeMap<&str, usize> {
 }
 
 impl MemberFilter {
-    /// True if `member` passes the filter.
     pub fn admits(&self, member: &MemberAnswer) -> bool {
         let role = self.role.map(|role| match role {
             RoleArg::Voter => Role::Voter,
@@ -81,7 +80,6 @@ pub enum StateArg {
     Unknown,
 }
 
-/// Fetches the members that pass `filter`.
 pub fn fetch_filtered_members(
     client: &ApiClient,
     filter: &MemberFilter,
@@ -108,7 +106,6 @@ pub fn format_state(member: &MemberAnswer) -> String {
     }
 }
 
-/// Formats CPU and memory usage.
 pub fn load(reported: &ReportAnswer) -> String {
     let load = &reported.report.load;
     let memory = 100 * u64::from(load.memory_used_mib) / u64::from(load.memory_mib.max(1));

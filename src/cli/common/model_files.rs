@@ -11,21 +11,15 @@ use riftmesh_userio::json;
 
 use crate::builtin;
 
-/// The files of a model.
 #[derive(Debug)]
 pub struct ModelFiles {
-    /// The path of the manifest.
     pub manifest: PathBuf,
-    /// The path of the weights.
     pub weights: PathBuf,
 }
 
 impl ModelFiles {
     /// Finds the files of the model at `path`, which is a folder or a manifest. The weights are next to the manifest,
     /// named `weights` or by their hash as in a node's blob store.
-    ///
-    /// # Errors
-    /// Fails if a file is missing or the manifest is invalid.
     pub fn find(path: &Path, weights: Option<&Path>) -> anyhow::Result<Self> {
         let manifest = if path.is_dir() {
             path.join("manifest")
@@ -61,10 +55,7 @@ impl ModelFiles {
         Ok(Self { manifest, weights })
     }
 
-    /// Reads both files.
-    ///
-    /// # Errors
-    /// Fails if a file is missing or damaged, or the weights do not match the manifest.
+    /// Reads both files, and checks that the weights match the manifest.
     pub fn read(&self) -> anyhow::Result<Checkpoint> {
         Checkpoint::read(&self.manifest, &self.weights)
             .with_context(|| self.manifest.display().to_string())
@@ -72,9 +63,6 @@ impl ModelFiles {
 }
 
 /// Reads the model at `path`, or the built-in network of `configuration` if `path` names that.
-///
-/// # Errors
-/// Fails if the model is missing or damaged.
 pub fn read_model(path: &Path, configuration: Configuration) -> anyhow::Result<Checkpoint> {
     match builtin::is_named(path) {
         true => builtin::network(configuration),
@@ -82,10 +70,6 @@ pub fn read_model(path: &Path, configuration: Configuration) -> anyhow::Result<C
     }
 }
 
-/// Reads a manifest without its weights.
-///
-/// # Errors
-/// Fails if the file is missing, too large or invalid.
 pub fn read_manifest(path: &Path) -> anyhow::Result<Manifest> {
     let bytes = match read_manifest_bytes(path) {
         Err(CheckpointError::TooLarge { .. }) => anyhow::bail!(
@@ -109,7 +93,6 @@ mod tests {
 
     use super::*;
 
-    /// A manifest saved by an editor is still read. Truncated weights are reported as damaged.
     #[test]
     fn edited_manifest_is_read_and_truncated_weights_are_refused() {
         let folder = tempfile::tempdir().unwrap();

@@ -9,10 +9,8 @@ use super::model_files::ModelFiles;
 use crate::builtin;
 use riftmesh_selfplay::engine::models::{LoadedModel, ModelSet};
 
-/// Loads the models at `paths`. The word `builtin` or `heuristic` stands for all configurations that have no network.
-///
-/// # Errors
-/// Fails if a model is missing or damaged, or if two play the same configuration.
+/// Loads the models at `paths`, at most one for each configuration. The word `builtin` or `heuristic` stands for all
+/// configurations that have no network.
 pub fn load_models(paths: &[PathBuf]) -> anyhow::Result<ModelSet> {
     let mut models = ModelSet::default();
     for path in paths.iter().filter(|path| !builtin::is_named(path)) {
@@ -35,9 +33,6 @@ pub fn load_models(paths: &[PathBuf]) -> anyhow::Result<ModelSet> {
 }
 
 /// Lets the built-in networks play the configurations that have no network.
-///
-/// # Errors
-/// Fails if the binary is damaged.
 pub fn fill_with_builtin(models: &mut ModelSet) -> anyhow::Result<()> {
     for configuration in Configuration::ALL {
         if !models

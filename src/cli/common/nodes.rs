@@ -6,7 +6,6 @@ use riftmesh_base::{NodeId, Role};
 
 use super::query::{AskArgs, missing};
 
-/// A node that was named on the command line.
 pub struct ResolvedNode {
     pub node: NodeId,
     /// The member record, or `None` if the node was given by id and is not listed.
@@ -102,7 +101,6 @@ pub fn fetch_named_member(ask: &AskArgs, wanted: &str) -> Result<MemberAnswer, A
     find_member(wanted, &fetch_members(ask)?)
 }
 
-/// Finds `wanted` in `members`, and fails if it is not listed.
 pub fn find_member(wanted: &str, members: &MemberList) -> Result<MemberAnswer, AskError> {
     require_listed(wanted, resolve(wanted, members)?)
 }
@@ -189,7 +187,6 @@ mod tests {
         );
     }
 
-    /// A node that cannot replicate the log is refused, with advice.
     #[test]
     fn only_a_running_voter_can_be_added() {
         let to_add = |wanted| find(wanted, mesh()).unwrap().to_add();

@@ -25,9 +25,6 @@ pub struct OrderArgs {
 
 impl OrderArgs {
     /// Checks that `--repeat` is only used with a single order, because its id identifies one order.
-    ///
-    /// # Errors
-    /// Fails if `--repeat` is given and `orders` is not 1.
     pub fn check_repeat(&self, orders: usize) -> anyhow::Result<()> {
         ensure!(
             self.repeat.is_none() || orders == 1,
@@ -100,9 +97,6 @@ fn not_known(as_json: bool, id: OrderId, why: &str) -> anyhow::Result<Exit> {
 }
 
 /// Sends `order` under a new id, for commands that detect their own progress when rerun and so need no `--repeat`.
-///
-/// # Errors
-/// See [`CallFailure`].
 pub fn send_order(ask: &AskArgs, order: Order) -> Result<Envelope<OrderAnswer>, AskError> {
     let client = order_client(ask);
     client.order(client.new_id(&order), &order)
@@ -115,7 +109,6 @@ pub fn order_client(ask: &AskArgs) -> ApiClient {
     client
 }
 
-/// Returns the cluster's own description of the outcome.
 pub fn outcome_text(answer: &OrderAnswer) -> String {
     answer.said.clone()
 }

@@ -15,12 +15,10 @@ use riftmesh_userio::path::parse_path;
 
 use crate::builtin;
 
-/// The number of simulations if a searching player specifies none.
 const SIMULATIONS_DEFAULT: u32 = 32;
 
 const NAMES: &str = "random, heuristic, two-turn, racer, wall-builder, untrained, builtin";
 
-/// A player as given on the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlayerArg {
     identity: PlayerIdentity,
@@ -33,13 +31,11 @@ pub struct PlayerArg {
 pub enum PlayerIdentity {
     /// An engine that needs no network.
     Fixed(Engine),
-    /// A fresh network.
     Untrained,
     /// The network at this folder or manifest path, or `builtin`.
     Model(PathBuf),
     /// A program that speaks the engine protocol.
     External {
-        /// The program and its arguments.
         command: String,
         /// The budget to ask for, if the program should not set its own limits.
         simulations: Option<u32>,
@@ -94,9 +90,6 @@ impl fmt::Display for PlayerArg {
 impl PlayerArg {
     /// Parses a player. The text after the last `@` is the search setting, unless that reading fails and the whole text
     /// is an existing path.
-    ///
-    /// # Errors
-    /// Says which part is invalid.
     pub fn parse(typed: &OsStr) -> Result<Self, String> {
         let text = typed.to_string_lossy();
         if let Some(command) = text.strip_prefix("engine:") {
@@ -153,14 +146,10 @@ impl PlayerArg {
         })
     }
 
-    /// True for another program.
     pub fn is_external(&self) -> bool {
         matches!(self.identity, PlayerIdentity::External { .. })
     }
 
-    /// Returns the player's identity.
-    ///
-    /// # Errors
     /// Fails if the name is neither a built-in player nor an existing path.
     pub fn identity(&self) -> anyhow::Result<&PlayerIdentity> {
         if let PlayerIdentity::Model(path) = &self.identity {
@@ -197,9 +186,6 @@ impl PlayerArg {
     }
 
     /// Converts to the [`Player`] used in jobs. `add_model` registers a model's files and returns its hash.
-    ///
-    /// # Errors
-    /// Fails if the model does not exist.
     pub fn resolve(
         &self,
         add_model: impl FnOnce(&Path) -> anyhow::Result<BlobHash>,

@@ -27,7 +27,6 @@ pub struct AskArgs {
 }
 
 impl AskArgs {
-    /// Returns a client for the nodes at `--addr`.
     pub fn client(&self) -> ApiClient {
         self.access.client(&self.addr)
     }
@@ -71,7 +70,6 @@ pub fn ask_node_and_print<T: DeserializeOwned + Serialize>(
     ask_and_print_envelope(args, path, print, |_| Exit::Ok)
 }
 
-/// Prints which node responded.
 pub fn print_node<T>(envelope: &Envelope<T>) {
     print_line(&paint(Colour::Dim, &format!("answer of {}", envelope.name)));
 }
@@ -94,7 +92,6 @@ fn ask_and_print_envelope<T: DeserializeOwned + Serialize>(
     Ok(exit(&envelope.answer))
 }
 
-/// Percent-encodes `text` for use in a URL.
 pub fn percent_encode(text: &str) -> String {
     let one = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {

@@ -27,15 +27,12 @@ const START_BYTES: u64 = 64 << 10;
 /// File extensions of record files, optionally followed by `.gz`.
 const ENDINGS: [&str; 3] = [".jsonl", ".ndjson", ".json"];
 
-/// A file of records.
 pub enum RecordFile {
-    /// Recorded games.
     Games(GameTexts),
     /// The text of a file of single-move cases.
     Cases(String),
 }
 
-/// An unparsed game from a file.
 #[derive(Debug, Clone)]
 pub struct GameText {
     /// The number of the game's first line, starting at 1.
@@ -54,7 +51,6 @@ pub struct GameTexts {
     broken: Option<anyhow::Error>,
 }
 
-/// Distinguishes single-move cases from games.
 fn is_case_file(text: &str) -> bool {
     #[derive(Deserialize)]
     struct CaseFile {
@@ -66,19 +62,11 @@ fn is_case_file(text: &str) -> bool {
 }
 
 impl RecordFile {
-    /// Opens the file at `path`.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read as text.
     pub fn open(path: &Path) -> anyhow::Result<Self> {
         let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
         Self::read(file).with_context(|| path.display().to_string())
     }
 
-    /// Reads an open file.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read as text.
     pub fn read(file: impl Read + 'static) -> anyhow::Result<Self> {
         let mut lines = Lines {
             text: decode_text(file)?,
@@ -132,9 +120,6 @@ impl GameTexts {
     }
 
     /// Returns up to `count` games, or an empty list at the end of the file.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read or a line is too long.
     pub fn next_games(&mut self, count: usize) -> anyhow::Result<Vec<GameText>> {
         while self.ready.len() < count
             && let Some(lines) = &mut self.lines
@@ -156,10 +141,7 @@ impl GameTexts {
 }
 
 impl GameText {
-    /// Parses the game.
-    ///
-    /// # Errors
-    /// Fails if the text is not a recorded game. The position is relative to the file.
+    /// Parses the game. The position of an error is relative to the file.
     pub fn parse(&self) -> Result<RecordedGame, JsonTextError> {
         let text = self.text.as_ref().map_err(Clone::clone)?;
         parse(text).map_err(|mistake| JsonTextError {
@@ -168,10 +150,8 @@ impl GameText {
         })
     }
 
-    /// Parses the game and requires the lists of legal moves, which only verification needs.
-    ///
-    /// # Errors
-    /// Fails like [`Self::parse`], or if a move that is not forced has no list.
+    /// Parses the game and requires a list of legal moves for each move that is not forced. Only verification needs
+    /// them.
     pub fn parse_with_legal_moves(&self) -> Result<RecordedGame, JsonTextError> {
         let game = self.parse()?;
         match game
@@ -192,10 +172,8 @@ impl GameText {
     }
 }
 
-/// A line reader that tracks line numbers.
 struct Lines {
     text: Box<dyn BufRead>,
-    /// The number of lines read.
     number: usize,
 }
 
@@ -278,9 +256,6 @@ pub fn is_record_file(path: &Path) -> bool {
 }
 
 /// Reads the game `wanted`, given by its name or by its number starting at 1.
-///
-/// # Errors
-/// Fails if the file cannot be read or has no such game.
 pub fn read_game(path: &Path, wanted: &str) -> anyhow::Result<RecordedGame> {
     let RecordFile::Games(mut games) = RecordFile::open(path)? else {
         anyhow::bail!("{} has single-move cases and no games", path.display());
@@ -309,9 +284,6 @@ pub fn read_game(path: &Path, wanted: &str) -> anyhow::Result<RecordedGame> {
 }
 
 /// Expands each folder in `given` to its record files, in a stable order.
-///
-/// # Errors
-/// Fails if a path is missing or a folder cannot be listed.
 pub fn record_files(given: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for path in given {

@@ -12,7 +12,7 @@ use crate::output::eprint_line;
 
 /// The wait at a rate limit that a command accepts before it has done anything.
 const FIRST_WAIT_MAX: Duration = Duration::from_secs(10);
-/// The wait that it accepts for each later request.
+/// The wait that a command accepts for each later request.
 const LATER_WAIT_MAX: Duration = Duration::from_secs(3_600);
 
 /// The patience with rate limits that all clients of one command share.

@@ -17,7 +17,6 @@ pub struct RightsArgs {
 }
 
 impl RightsArgs {
-    /// Returns the rights that the options name.
     pub fn rights(&self) -> NodeRights {
         NodeRights {
             tasks: self.tasks.iter().cloned().collect(),

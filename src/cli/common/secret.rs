@@ -17,7 +17,6 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// A value that may be a secret, or the file that holds one. `Debug` shows neither.
 #[derive(Clone, PartialEq, Eq)]
 pub enum SecretOrFile {
-    /// The text as it was typed.
     Text(String),
     /// The path after `@`. The file is not read yet, because a pipe can be read only once.
     File(PathBuf),
@@ -30,7 +29,6 @@ impl fmt::Debug for SecretOrFile {
 }
 
 impl SecretOrFile {
-    /// Returns the file, if the secret is in one.
     pub fn into_file(self) -> Option<PathBuf> {
         match self {
             Self::Text(_) => None,
@@ -38,10 +36,6 @@ impl SecretOrFile {
         }
     }
 
-    /// Tells a file from a text.
-    ///
-    /// # Errors
-    /// Fails if the path is invalid, or the text is not UTF-8.
     pub fn new(value: &OsStr) -> Result<Self, String> {
         match (named_file(value)?, value.to_str()) {
             (Some(path), _) => Ok(Self::File(path)),
@@ -50,10 +44,7 @@ impl SecretOrFile {
         }
     }
 
-    /// Parses the text, or the contents of the file.
-    ///
-    /// # Errors
-    /// Fails if the file is unreadable or the secret is malformed. The message names the file.
+    /// Parses the text, or the contents of the file. An error names the file.
     pub fn parse<T: FromStr<Err: fmt::Display>>(&self) -> Result<T, String> {
         match self {
             Self::Text(text) => text.parse().map_err(|error| format!("{error}, or @FILE")),
@@ -71,7 +62,6 @@ impl SecretOrFile {
 pub struct SecretParser(pub &'static str);
 
 impl SecretParser {
-    /// Returns a usage error about the option.
     pub fn error(self, command: &Command, wrong: &str) -> Error {
         let text = format!("{}: {wrong}", self.0);
         command.clone().error(ErrorKind::ValueValidation, text)

@@ -12,9 +12,6 @@ pub fn parse_configuration(text: &str) -> Result<ConfigurationName, UnknownConfi
 }
 
 /// Checks a data directory in which jobs will run. Their processes are told its path in JSON.
-///
-/// # Errors
-/// Fails if the path is not UTF-8.
 pub fn check_job_folder(dir: &Path) -> anyhow::Result<()> {
     let dir = std::path::absolute(dir)?;
     anyhow::ensure!(

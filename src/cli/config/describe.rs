@@ -43,7 +43,6 @@ pub struct LastWrite {
 }
 
 impl DescribedSetting {
-    /// Returns the value for people.
     pub fn shown(&self) -> &str {
         match &self.value {
             Some(value) => value,

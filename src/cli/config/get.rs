@@ -13,7 +13,6 @@ use crate::cli::common::query::{AskArgs, ask_and_print, missing};
 use crate::output::Column::{Cut, Spare, Whole};
 use crate::output::{json, print_line, table};
 
-/// The text in place of a secret value.
 pub const SECRET: &str = "(secret)";
 
 /// Prints the bare value, for scripts. A setting that does not exist is a failure, not an empty value.

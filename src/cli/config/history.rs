@@ -10,7 +10,6 @@ use crate::cli::common::query::{AskArgs, ask_and_print, percent_encode};
 use crate::output::Column::{Cut, Spare, Whole};
 use crate::output::table;
 
-/// Runs `config history`.
 pub fn run(key: Option<String>, ask: &AskArgs) -> anyhow::Result<Exit> {
     let of = key.map_or_else(String::new, |key| format!("?key={}", percent_encode(&key)));
     ask_and_print(

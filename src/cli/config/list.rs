@@ -9,7 +9,6 @@ use crate::cli::common::query::AskArgs;
 use crate::output::Column::{Cut, Whole};
 use crate::output::{json, print_freshness, print_line, table};
 
-/// Runs `config list`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
     let envelope = match ask.client().get::<Vec<SettingAnswer>>("/v1/settings") {
         Ok(envelope) => envelope,

@@ -95,7 +95,6 @@ Exit codes: 0 delivered, 1 not delivered, 3 no node answered, 4 outcome unknown"
     TestWebhook(AskArgs),
 }
 
-/// Runs a `config` command.
 pub fn run(command: ConfigCommand) -> anyhow::Result<Exit> {
     match command {
         ConfigCommand::List(ask) => list::run(&ask),

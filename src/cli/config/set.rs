@@ -44,7 +44,6 @@ pub struct WriteArgs {
     by: String,
 }
 
-/// Runs `config set`.
 pub fn run(
     key: String,
     value: Option<OsString>,

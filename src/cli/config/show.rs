@@ -16,7 +16,6 @@ use crate::output::{Colour, json, paint, print_freshness, print_line, wrapped};
 /// The output width, that of a standard terminal.
 const COLUMNS: usize = 80;
 
-/// Runs `config show`.
 pub fn run(key: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
     ensure!(
         !is_leader_record(key),

@@ -18,10 +18,7 @@ const FILE_BYTES_MAX: u64 = 16 << 10;
 /// Longer than a voter waits for the webhook, so that its explanation arrives.
 const TEST_DEADLINE: Duration = Duration::from_secs(30);
 
-/// Reads the address from `@FILE` or `@-`.
-///
-/// # Errors
-/// Fails if the file cannot be read, or if `source` is the address itself.
+/// Reads the address from `@FILE` or `@-`. The address itself is refused, because other users can see command lines.
 pub fn read(source: &SecretOrFile) -> anyhow::Result<String> {
     let path = match source {
         SecretOrFile::File(path) if !path.to_string_lossy().contains("://") => path,
@@ -39,9 +36,6 @@ pub fn read(source: &SecretOrFile) -> anyhow::Result<String> {
 }
 
 /// Returns the value to store.
-///
-/// # Errors
-/// Fails if the address is invalid or no voter answers.
 pub fn seal(address: String, ask: &AskArgs) -> Result<String, AskError> {
     let envelope = ask
         .client()

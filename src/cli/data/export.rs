@@ -34,7 +34,6 @@ pub struct DataExportArgs {
     json: bool,
 }
 
-/// Runs `data export`.
 pub fn run(args: &DataExportArgs) -> anyhow::Result<Exit> {
     let configuration = args.configuration.as_ref().map(Configuration::try_from);
     let summary = export_with_progress(

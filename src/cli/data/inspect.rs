@@ -15,12 +15,10 @@ use crate::cli::Exit;
 use crate::cli::common::files::segments;
 use crate::output::{json, print_line};
 
-/// A summary of one segment.
 #[derive(Debug, Serialize)]
 struct Inspection {
     #[serde(serialize_with = "ShownPaths::serialize")]
     file: PathBuf,
-    /// The reason the segment cannot be read, if any.
     error: Option<String>,
     header: Option<SegmentHeader>,
     games: usize,
@@ -103,7 +101,6 @@ impl Inspection {
     }
 }
 
-/// Runs `data inspect`.
 pub fn run(given: &[PathBuf], as_json: bool) -> anyhow::Result<Exit> {
     let found = segments(given)?
         .iter()

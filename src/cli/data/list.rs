@@ -28,7 +28,6 @@ pub struct DataListArgs {
     ask: AskArgs,
 }
 
-/// Runs `data list`.
 pub fn run(args: &DataListArgs) -> anyhow::Result<Exit> {
     match &args.configuration {
         None => ask_and_print(

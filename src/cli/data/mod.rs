@@ -49,7 +49,6 @@ pub enum DataCommand {
     },
 }
 
-/// Runs a `data` command.
 pub fn run(command: &DataCommand) -> anyhow::Result<Exit> {
     match command {
         DataCommand::List(args) => list::run(args),

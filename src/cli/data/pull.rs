@@ -49,7 +49,6 @@ pub struct PullArgs {
     ask: AskArgs,
 }
 
-/// The output of `data pull --json`.
 #[derive(Serialize)]
 struct Pulled<'a> {
     configuration: &'a ConfigurationName,
@@ -87,7 +86,6 @@ struct Download<'a> {
     failed: Vec<(u32, AskError)>,
 }
 
-/// Runs `data pull`.
 pub fn run(args: &PullArgs) -> anyhow::Result<Exit> {
     let client = args.ask.client();
     // The totals come first, so that games that arrive during the download do not count as missing.

@@ -38,13 +38,12 @@ pub struct PushArgs {
     ask: AskArgs,
 }
 
-/// The output of `data push --json`.
 #[derive(Default, Serialize)]
 struct Pushed {
     /// The games that the cluster has gained.
     games: usize,
     rows: u64,
-    /// The games that it already had.
+    /// The games that the cluster already had.
     games_known: usize,
     refused: Vec<RefusedFile>,
 }
@@ -56,7 +55,6 @@ struct RefusedFile {
     reason: String,
 }
 
-/// Runs `data push`.
 pub fn run(args: &PushArgs) -> anyhow::Result<Exit> {
     let (files, client) = (segments(&args.segments)?, args.ask.client());
     let bar = progress_bar(files.len() as u64, "files")?;

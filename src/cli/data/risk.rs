@@ -31,7 +31,6 @@ pub struct RiskArgs {
     ask: AskArgs,
 }
 
-/// Returns the path that asks for the risk without `nodes`.
 pub fn risk_path(nodes: &[NodeId]) -> String {
     let ids: Vec<_> = nodes.iter().map(ToString::to_string).collect();
     format!("/v1/files/risk?without={}", ids.join(","))
@@ -57,7 +56,6 @@ pub fn lose_last_copies(ask: &AskArgs, node: NodeId) -> Result<(), AskError> {
     }
 }
 
-/// Runs `data risk`.
 pub fn run(args: &RiskArgs) -> anyhow::Result<Exit> {
     let members = fetch_members(&args.ask)?;
     let mut nodes = Vec::new();

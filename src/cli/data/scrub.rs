@@ -28,7 +28,6 @@ pub struct ScrubArgs {
     ask: AskArgs,
 }
 
-/// Runs `data scrub`.
 pub fn run(args: &ScrubArgs) -> anyhow::Result<Exit> {
     let (_, node) = args.ask.client().get_and_pin::<ScrubAnswer>(PATH)?;
     let mut scrub: Envelope<ScrubAnswer> = node.post(PATH, &())?;

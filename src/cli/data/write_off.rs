@@ -27,14 +27,12 @@ pub struct WriteOffArgs {
     ask: AskArgs,
 }
 
-/// The output of `data write-off --json`.
 #[derive(Serialize)]
 struct WrittenOff {
     files: u64,
     still_lost: Vec<OwnerLoss>,
 }
 
-/// Runs `data write-off`.
 pub fn run(WriteOffArgs { ask }: &WriteOffArgs) -> anyhow::Result<Exit> {
     let losses = || {
         Ok::<_, AskError>(

@@ -21,7 +21,6 @@ impl DiagnosisArchive {
         Ok(Self(tar::Builder::new(file)))
     }
 
-    /// Adds a text file.
     pub fn add_lines<L: AsRef<str>>(
         &mut self,
         path: &str,
@@ -39,12 +38,10 @@ impl DiagnosisArchive {
         self.0.append_data(&mut header, path, text.as_bytes())
     }
 
-    /// Adds a JSON file.
     pub fn add_json(&mut self, path: &str, value: &impl Serialize) -> io::Result<()> {
         self.add_lines(path, [serde_json::to_string_pretty(value)?])
     }
 
-    /// Completes the archive.
     pub fn finish(self) -> io::Result<()> {
         self.0.into_inner()?.finish()?.finish().map(drop)
     }

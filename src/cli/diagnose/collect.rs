@@ -36,7 +36,6 @@ const CLUSTER_PARTS: [&str; 7] = [
     "certificates",
 ];
 
-/// The summary of a diagnosis.
 #[derive(Debug, Serialize)]
 pub struct DiagnosisSummary {
     pub date: Option<String>,

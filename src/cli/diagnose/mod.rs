@@ -38,7 +38,6 @@ pub struct DiagnoseArgs {
     ask: AskArgs,
 }
 
-/// Runs `diagnose`.
 pub fn run(args: &DiagnoseArgs) -> anyhow::Result<Exit> {
     let began = Instant::now();
     let mut archive = DiagnosisArchive::create(&args.out)?;

@@ -43,7 +43,6 @@ Exit codes: 0 --count or --until was reached, 1 the node ended the stream or kee
     Publish(publish::PublishArgs),
 }
 
-/// Runs an `events` command.
 pub fn run(command: &EventsCommand) -> anyhow::Result<Exit> {
     let (after, count, filter, ask) = match command {
         EventsCommand::Publish(args) => return publish::run(args),

@@ -33,7 +33,6 @@ enum Link {
     V3(Box<(rumqttc_v4::Client, rumqttc_v4::Connection)>),
 }
 
-/// Sends events to one topic.
 pub struct MqttPublisher {
     pub url: Uri,
     pub topic: String,

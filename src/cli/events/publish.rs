@@ -143,7 +143,6 @@ fn insist(mut deliver: impl FnMut() -> Result<(), PublishFailure>) -> anyhow::Re
     }
 }
 
-/// Runs `events publish`.
 pub fn run(args: &PublishArgs) -> anyhow::Result<Exit> {
     let mut receiver = args.receiver()?;
     let named = BlobHash::of(format!("{} {:?}", receiver.identity(), args.task).as_bytes());

@@ -16,7 +16,6 @@ use super::mqtt::{MqttPublisher, MqttVersion};
 
 pub const DEADLINE: Duration = Duration::from_secs(15);
 
-/// The reason why a receiver has not taken an event.
 pub enum PublishFailure {
     /// Another try may work.
     Passing(String),
@@ -27,7 +26,6 @@ pub enum PublishFailure {
 /// The address of a webhook. Errors do not quote it, because it often holds a secret.
 pub struct WebhookUrl(Uri);
 
-/// The address of an MQTT broker.
 pub struct Broker(Uri);
 
 fn parse_url(text: &str, schemes: [&str; 2]) -> Result<Uri, String> {
@@ -61,7 +59,6 @@ impl FromStr for Broker {
     }
 }
 
-/// Where events go.
 pub enum Receiver {
     Mqtt(MqttPublisher),
     Webhook(WebhookUrl),

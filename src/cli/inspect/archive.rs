@@ -15,7 +15,6 @@ use crate::cli::Exit;
 use crate::cli::common::units::megabytes;
 use crate::output::{json, print_line};
 
-/// The output of `inspect archive`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct ArchiveReport {
     node: NodeId,
@@ -27,28 +26,24 @@ struct ArchiveReport {
     found: ArchiveCheck,
 }
 
-/// The result of checking the batch files.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 struct ArchiveCheck {
     /// The number of intact batches, counted from the newest.
     whole_batches: u64,
     /// The number of jobs in the intact batches.
     whole_jobs: u64,
-    /// The total size of the intact batches.
     whole_bytes: u64,
     /// The number of intact batches that are in the state but not yet in a file.
     in_state_alone: u64,
     broken: Option<BrokenBatch>,
 }
 
-/// The batch at which the chain breaks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct BrokenBatch {
     batch: ArchiveLink,
     #[serde(serialize_with = "ShownPaths::serialize")]
     file: PathBuf,
     problem: String,
-    /// Repair instructions for the operator.
     advice: &'static str,
 }
 
@@ -59,7 +54,6 @@ const ADVICE_MISSING: &str = "start this voter: it fetches the batch from anothe
 const ADVICE_DAMAGED: &str = "move the file away and start this voter: it fetches the batch from another one. If none \
                               has it, copy the file from a backup";
 
-/// Runs `inspect archive`.
 pub fn run(args: &NodeArgs) -> anyhow::Result<Exit> {
     let node = open(&args.dir)?;
     let state = load_state(&node, args)?.state;

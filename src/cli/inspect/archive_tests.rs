@@ -16,7 +16,6 @@ fn intact_archive_passes() {
     assert_eq!((found.in_state_alone, found.broken), (0, None));
 }
 
-/// A missing, truncated, corrupted or swapped batch is reported with its file and repair advice.
 #[test]
 fn damaged_batch_is_reported() {
     let (state, files) = ended_jobs(4 * ARCHIVE_BATCH_JOBS + 88);
@@ -51,7 +50,6 @@ fn damaged_batch_is_reported() {
     assert_eq!(whole, 4);
 }
 
-/// Checks the text printed for a broken archive and for an empty archive.
 #[test]
 fn report_text() {
     let (state, mut files) = ended_jobs(2 * ARCHIVE_BATCH_JOBS + 88);

@@ -10,7 +10,6 @@ use crate::cli::Exit;
 use crate::cli::common::units::megabytes;
 use crate::output::{json, print_line};
 
-/// The maximum number of bytes of entries to read at once.
 const READ_BYTES: usize = 8 << 20;
 
 #[derive(Debug, Serialize)]
@@ -25,7 +24,6 @@ struct LogAnswer {
     shown: Vec<EntryView>,
 }
 
-/// Runs `inspect log`.
 pub fn run(args: &NodeArgs, from: Option<u64>, count: u64) -> anyhow::Result<Exit> {
     let node = open(&args.dir)?;
     let Some(log) = node.log()? else {

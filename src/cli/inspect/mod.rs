@@ -54,7 +54,6 @@ Exit codes: 0 the archive is intact or empty, 1 a batch is missing or damaged, t
     Archive(NodeArgs),
 }
 
-/// Runs an `inspect` command.
 pub fn run(command: &InspectCommand) -> anyhow::Result<Exit> {
     match command {
         InspectCommand::Log { node, from, count } => log::run(node, *from, *count),

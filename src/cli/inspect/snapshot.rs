@@ -23,7 +23,6 @@ struct SnapshotAnswer {
     state: StateAnswer,
 }
 
-/// Runs `inspect snapshot`.
 pub fn run(args: &NodeArgs) -> anyhow::Result<Exit> {
     let node = open(&args.dir)?;
     let Some(found) = node.snapshot()? else {

@@ -42,7 +42,6 @@ impl StateAnswer {
     }
 }
 
-/// Runs `inspect state`.
 pub fn run(args: &NodeArgs) -> anyhow::Result<Exit> {
     let node = open(&args.dir)?;
     let stopped = load_state(&node, args)?;

@@ -64,7 +64,6 @@ pub struct JobsArgs {
     order: OrderArgs,
 }
 
-/// The change that a command makes to each job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JobChange {
     Cancel,
@@ -111,7 +110,6 @@ impl JobChange {
     }
 }
 
-/// An order that was sent, and its outcome.
 struct Sent {
     id: OrderId,
     outcome: Result<Envelope<OrderAnswer>, AskError>,
@@ -133,7 +131,6 @@ impl Sent {
     }
 }
 
-/// Runs one of the three commands.
 pub fn run(change: JobChange, args: &JobsArgs) -> anyhow::Result<Exit> {
     let ask = &args.order.ask;
     if let [job] = args.ids[..] {
@@ -311,7 +308,6 @@ mod tests {
         run(JobChange::Cancel, &line.jobs)
     }
 
-    /// An id identifies one order, so `--repeat` is refused with several jobs.
     #[test]
     fn repeat_requires_a_single_job() {
         let refusing = node(Some("409 Conflict"));

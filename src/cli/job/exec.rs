@@ -29,7 +29,6 @@ fn parse_gpu(text: &str) -> Result<Gpu, String> {
     }
 }
 
-/// Runs `job exec`.
 pub fn run(args: ExecArgs) -> anyhow::Result<Exit> {
     let warm = args.gpu.zip(args.kernels);
     let warm = warm.map(|(gpu, kernels)| WarmSettings { gpu, kernels });

@@ -21,7 +21,6 @@ use crate::output::{
     count, eprint_line, job_state, json, or_dash, print_freshness, print_line, table_lines,
 };
 
-/// The examples in `job history --help`.
 pub const EXAMPLES: &str = "\
 Examples:
   riftmesh job history                          the last thirty that ended
@@ -78,7 +77,6 @@ impl HistoryArgs {
     }
 }
 
-/// Runs `job history`.
 pub fn run(args: &HistoryArgs) -> anyhow::Result<Exit> {
     let envelope = match collect(args) {
         Ok(envelope) => envelope,

@@ -20,7 +20,6 @@ use crate::cli::common::query::AskArgs;
 use crate::output::Column::{Cut, Spare, Whole, Wide};
 use crate::output::{eprint_line, job_state, json, or_dash, print_freshness, table};
 
-/// The examples in `job list --help`.
 pub const EXAMPLES: &str = "\
 NODE runs the job now, and AGE counts from its submission. FAILURES are attempts
 in which the job failed, and LOST those that it lost with its worker.
@@ -49,7 +48,6 @@ pub struct JobListArgs {
     ask: AskArgs,
 }
 
-/// Runs `job list`.
 pub fn run(args: &JobListArgs) -> anyhow::Result<Exit> {
     let (envelope, rest) = match fetch_jobs(args) {
         Ok(found) => found,
@@ -145,7 +143,6 @@ fn print(jobs: &[ListedJob], names: &BTreeMap<NodeId, String>) {
     table(&header, rows);
 }
 
-/// Returns a job's tenant for a table.
 pub fn tenant(job: &JobRecord) -> String {
     or_dash(Some(&job.terms.tenant).filter(|tenant| !tenant.is_empty()))
 }

@@ -137,7 +137,6 @@ impl From<KindArg> for JobKind {
     }
 }
 
-/// Runs a `job` command.
 pub fn run(command: JobCommand) -> anyhow::Result<Exit> {
     match command {
         JobCommand::List(args) => list::run(&args),

@@ -45,7 +45,6 @@ pub struct JobSelection {
 }
 
 impl JobSelection {
-    /// The ids of the options.
     pub const OPTIONS: [&str; 6] = ["kind", "state", "configuration", "node", "tenant", "since"];
 
     /// Returns the state that the options select. A node alone selects the jobs that it runs.

@@ -19,7 +19,6 @@ use crate::output::{count, job_state, json, print_freshness, print_line, wrapped
 /// The output width, that of a standard terminal.
 const WIDTH: usize = 80;
 
-/// Runs `job show`.
 pub fn run(job: TaskRef, ask: &AskArgs) -> anyhow::Result<Exit> {
     let path = format!("/v1/jobs/{}", job.id);
     let may_be_task = |error: &AskError| matches!(error, CallFailure::Refused(_));
@@ -45,7 +44,6 @@ pub fn run(job: TaskRef, ask: &AskArgs) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// Prints a job's details and the outcome of each attempt.
 fn print(job: &JobAnswer) {
     lines(job).iter().for_each(|line| print_line(line));
 }

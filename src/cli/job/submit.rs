@@ -25,7 +25,6 @@ use crate::cli::common::query::AskArgs;
 use crate::cli::common::values::parse_configuration;
 use crate::output::eprint_line;
 
-/// The examples in `job submit --help`.
 pub const EXAMPLES: &str = r#"Examples:
   riftmesh job submit --task resize --param width=800 --input photo.jpg --wait
   riftmesh job submit --task blur --input j41:out.png --keep 1d
@@ -88,7 +87,6 @@ fn read_payload(text: &OsStr) -> anyhow::Result<Payload> {
     Ok(parse(text)?)
 }
 
-/// Runs `job submit`.
 pub fn run(mut args: SubmitArgs) -> anyhow::Result<Exit> {
     args.order.ask.access.take_key(&mut args.job.key)?;
     if args.task.is_given() {

@@ -15,13 +15,11 @@ use crate::cli::common::query::AskArgs;
 use crate::interrupt::exit_when_stdout_closes;
 use crate::output::{eprint_line, is_open, job_state, print_line};
 
-/// The polling interval of `job watch`.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
 /// The last status line of each job.
 type Seen = BTreeMap<JobId, String>;
 
-/// Runs `job watch`.
 pub fn run(ids: &[JobId], ask: &AskArgs) -> anyhow::Result<Exit> {
     exit_when_stdout_closes()?;
     let client = ask.client();

@@ -52,7 +52,6 @@ struct Created<'a> {
     record: &'a KeyRecord,
 }
 
-/// Runs `key create`.
 pub fn run(args: NewKeyArgs) -> anyhow::Result<Exit> {
     let (key, created) = (ApiKey::generate(), wall_clock());
     let record = KeyRecord {

@@ -13,7 +13,6 @@ use crate::output::{json, print_line, table};
 
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
 
-/// Runs `key list`.
 pub fn run(store: &KeyStore) -> anyhow::Result<Exit> {
     let Some(path) = &store.file else {
         return ask_and_print(

@@ -63,7 +63,6 @@ Exit codes: 0 replaced, 1 refused, 3 no node answered, 4 outcome unknown")]
     Rotate(RotateKeyArgs),
 }
 
-/// Runs a `key` command.
 pub fn run(command: KeyCommand) -> anyhow::Result<Exit> {
     let outcome = match command {
         KeyCommand::Create(args) => create::run(args),

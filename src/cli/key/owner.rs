@@ -23,7 +23,6 @@ pub struct OwnerArgs {
     link: bool,
 }
 
-/// Runs `key owner`.
 pub fn run(args: &OwnerArgs) -> anyhow::Result<Exit> {
     // The caller sends the key to the first address, where another account may listen if that node is down.
     let address = args.addr.split(',').next().unwrap_or_default();

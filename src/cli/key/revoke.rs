@@ -6,7 +6,6 @@ use super::store::KeyStore;
 use crate::cli::Exit;
 use crate::output::{json, print_line};
 
-/// Runs `key revoke`.
 pub fn run(wanted: &str, store: &KeyStore) -> anyhow::Result<Exit> {
     let mut key = store.find(wanted)?;
     store.change(KeyVerb::Revoke(key.id))?;

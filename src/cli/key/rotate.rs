@@ -24,7 +24,6 @@ pub struct RotateKeyArgs {
     store: KeyStore,
 }
 
-/// Runs `key rotate`.
 pub fn run(args: &RotateKeyArgs) -> anyhow::Result<Exit> {
     let old = args.store.find(&args.id)?;
     let (key, created) = (ApiKey::generate(), wall_clock());

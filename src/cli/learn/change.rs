@@ -109,7 +109,6 @@ pub struct ListChangeArgs {
     writer: Writer,
 }
 
-/// Runs `learn set`.
 pub fn set(args: SetValueArgs) -> anyhow::Result<Exit> {
     let weight = args
         .weight
@@ -123,7 +122,6 @@ pub fn set(args: SetValueArgs) -> anyhow::Result<Exit> {
     )
 }
 
-/// Runs `learn unset`.
 pub fn unset(args: &UnsetValueArgs) -> anyhow::Result<Exit> {
     args.writer.write(vec![(
         setting_key(args.configuration.0.as_ref(), &args.key),
@@ -131,7 +129,6 @@ pub fn unset(args: &UnsetValueArgs) -> anyhow::Result<Exit> {
     )])
 }
 
-/// Runs `learn add`.
 pub fn add(args: &ListChangeArgs) -> anyhow::Result<Exit> {
     let named: WeightedConfigurations = args.configurations.iter().cloned().collect();
     let settings = named

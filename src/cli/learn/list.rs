@@ -10,7 +10,6 @@ use crate::output::Column::{Cut, Whole, Wide};
 use crate::output::status::percent;
 use crate::output::{json, or_dash, print_freshness, print_line, table_lines};
 
-/// Fetches the progress of the configurations on the list.
 pub fn listed(ask: &AskArgs) -> Result<Envelope<Vec<ProgressDetails>>, AskError> {
     let mut envelope: Envelope<Vec<ProgressDetails>> = ask.client().get("/v1/progress")?;
     let is_listed = |learning: &LearningAnswer| learning.state != LearningState::Removed;
@@ -42,7 +41,6 @@ pub fn print(
     Ok(Exit::Ok)
 }
 
-/// Runs `learn list`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
     match listed(ask) {
         Ok(envelope) => print(ask, &envelope, table),

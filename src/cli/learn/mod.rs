@@ -60,7 +60,6 @@ Exit codes: 0 shown, 1 not on the list, 3 no node answered")]
     Remove(ListChangeArgs),
 }
 
-/// Runs a `learn` command.
 pub fn run(command: LearnCommand) -> anyhow::Result<Exit> {
     match command {
         LearnCommand::List(ask) => list::run(&ask),

@@ -12,7 +12,6 @@ use crate::output::Column::{Cut, Whole};
 use crate::output::status::percent;
 use crate::output::{table_lines, wrapped};
 
-/// Runs `learn show`.
 pub fn run(only: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::Result<Exit> {
     let mut envelope = match listed(ask) {
         Ok(envelope) => envelope,
@@ -60,7 +59,6 @@ fn lines(progress: &ProgressAnswer, learning: &LearningAnswer) -> Vec<String> {
     lines
 }
 
-/// Describes a configuration's share and progress.
 fn summary(progress: &ProgressAnswer, learning: &LearningAnswer) -> Vec<String> {
     let used = learning
         .used

@@ -5,7 +5,6 @@ use std::sync::Mutex;
 use indicatif::{ProgressBar, ProgressStyle};
 use riftmesh_selfplay::runner::run::ProgressReport;
 
-/// A progress bar for one or more concurrent jobs.
 pub struct Bar {
     bar: ProgressBar,
     /// The latest progress of each job.
@@ -14,9 +13,6 @@ pub struct Bar {
 
 impl Bar {
     /// Creates a bar for `jobs` jobs that together do `total` units of work, such as games.
-    ///
-    /// # Errors
-    /// Fails if the template is invalid, which the constant template is not.
     pub fn new(unit: &str, total: u64, jobs: usize) -> anyhow::Result<Self> {
         let template =
             format!("{{bar:30}} {{pos}}/{{len}} {unit}, {{per_sec}}, {{eta}} left  {{msg}}");
@@ -32,7 +28,6 @@ impl Bar {
         })
     }
 
-    /// Records the progress of job `number`.
     pub fn advance(&self, number: usize, advance: ProgressReport) {
         // Poisoning is harmless, because each value is replaced as a whole.
         let mut parts = self
@@ -49,7 +44,6 @@ impl Bar {
         self.bar.set_message(figures(&parts));
     }
 
-    /// Removes the bar.
     pub fn clear(&self) {
         self.bar.finish_and_clear();
     }

@@ -37,7 +37,6 @@ const HINT_AFTER: Duration = Duration::from_secs(30);
 /// The time for which requests are retried, which covers an election.
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
 
-/// The settings that all matches of a command share.
 pub struct ClusterMatchSettings {
     pub configuration: ConfigurationName,
     pub games: u32,

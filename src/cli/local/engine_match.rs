@@ -21,14 +21,12 @@ use crate::cli::play::players::Opponent;
 /// The number of games after which `untrained` gets a new network.
 const GAMES_PER_UNTRAINED: u32 = 10;
 
-/// A match with at least one `engine:` player.
 pub struct EngineMatch<'a> {
     pub runner: &'a LocalRunner<'a>,
     /// The player whose wins are counted, and its opponent.
     pub players: [&'a PlayerArg; 2],
     /// The least number of games; every opening is played in all seatings.
     pub games: u32,
-    /// The shape of untrained networks.
     pub shape: NetShape,
     pub device: DeviceChoice,
     pub seed: Seed,
@@ -44,9 +42,6 @@ pub struct EngineScore {
 
 impl EngineMatch<'_> {
     /// Plays the match. If it ends early, it counts only the openings that were played in all seatings.
-    ///
-    /// # Errors
-    /// Fails if a player cannot be started, or fails before any game counts.
     pub fn play(&self) -> anyhow::Result<EngineScore> {
         let configuration = Configuration::try_from(self.runner.configuration())?;
         let seating = seating(&seated_as(self.players[0])?, &seated_as(self.players[1])?);

@@ -94,14 +94,12 @@ struct ExperimentRound {
     interval: (f64, f64),
 }
 
-/// A run with its folder and the time that it has taken.
 struct TimedRun {
     run: ExperimentRun,
     folder: PathBuf,
     seconds: f64,
 }
 
-/// Runs `experiment`.
 pub fn run(args: &ExperimentArgs) -> anyhow::Result<Exit> {
     let device = Backend::resolve(args.local.device)
         .and_then(Backend::self_test)

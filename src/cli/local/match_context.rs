@@ -50,7 +50,6 @@ pub struct GamesArgs {
     pub local: LocalArgs,
 }
 
-/// The result of a match.
 #[derive(Debug, Serialize)]
 pub(super) struct MatchResult {
     configuration: ConfigurationName,
@@ -90,7 +89,6 @@ impl MatchResult {
     }
 }
 
-/// The state shared by all matches of one command.
 pub(super) struct MatchContext<'a> {
     runner: LocalRunner<'a>,
     args: &'a GamesArgs,
@@ -134,10 +132,8 @@ impl<'a> MatchContext<'a> {
         self.runner.stopped() || self.failure.is_some()
     }
 
-    /// Clears the progress bar, and returns the exit code for after the results are printed.
-    ///
-    /// # Errors
-    /// Fails with the fault of a player that ended a match early.
+    /// Clears the progress bar, and returns the exit code for after the results are printed. Fails with the fault of a
+    /// player that ended a match early.
     pub fn finish(self) -> anyhow::Result<Exit> {
         match self.failure {
             Some(error) => Err(error),

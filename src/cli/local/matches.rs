@@ -39,7 +39,6 @@ pub struct MatchArgs {
     games: GamesArgs,
 }
 
-/// Runs `match`.
 pub fn run(args: &MatchArgs) -> anyhow::Result<Exit> {
     with_request_exit(play(args))
 }

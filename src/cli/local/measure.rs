@@ -95,7 +95,6 @@ pub struct MeasureArgs {
     json: bool,
 }
 
-/// The output of `measure`.
 #[derive(Debug, Serialize)]
 struct Measured {
     program: String,
@@ -111,7 +110,6 @@ struct Measured {
     agrees: Option<bool>,
 }
 
-/// The results of one measurement.
 #[derive(Debug, Serialize)]
 struct Figure {
     what: &'static str,
@@ -149,7 +147,6 @@ fn is_stream(path: &Path) -> bool {
     is_open || kind.is_ok_and(|kind| kind.is_fifo() || kind.is_char_device())
 }
 
-/// Runs `measure`.
 pub fn run(args: &MeasureArgs) -> anyhow::Result<Exit> {
     let backend = Backend::resolve(args.device)?;
     let bench = Bench::new(args, backend);

@@ -16,13 +16,10 @@ use riftmesh_userio::output::{OutputFile, Replace};
 use crate::cli::common::model_files::ModelFiles;
 use crate::interrupt::uninterruptible;
 
-/// The file name of a network's weights.
 pub const WEIGHTS: &str = "weights";
 
-/// The file name of a network's manifest.
 pub const MANIFEST: &str = "manifest";
 
-/// The output folder of one training run.
 #[derive(Debug)]
 pub struct TrainingOutputDir {
     out: PathBuf,
@@ -33,7 +30,6 @@ pub struct TrainingOutputDir {
 }
 
 impl TrainingOutputDir {
-    /// Describes the folder `out` for the training `job`, which has the seed `seed` and starts from `parent`.
     pub fn new(out: &Path, job: JobId, seed: Seed, parent: Option<BlobHash>) -> Self {
         Self {
             out: out.to_owned(),
@@ -43,7 +39,6 @@ impl TrainingOutputDir {
         }
     }
 
-    /// Returns the run's working directory.
     pub fn work_dir(&self) -> &Path {
         &self.work_dir
     }
@@ -67,9 +62,6 @@ impl TrainingOutputDir {
         self.own().filter(|_| self.checkpoint().is_none())
     }
 
-    /// Checks that this run may write its network to the folder.
-    ///
-    /// # Errors
     /// Fails if the folder holds another run's network and `replace` is false.
     pub fn check(&self, replace: bool) -> anyhow::Result<()> {
         match self.own() {
@@ -78,10 +70,8 @@ impl TrainingOutputDir {
         }
     }
 
-    /// Stores the run's outcome. An unfinished network only ever replaces an earlier network of the same run.
-    ///
-    /// # Errors
-    /// Fails if a write fails. The folder is then unchanged, and the run can resume from its last checkpoint.
+    /// Stores the run's outcome. An unfinished network only ever replaces an earlier network of the same run. After a
+    /// failed write the folder is unchanged, and the run can resume from its last checkpoint.
     pub fn store_outcome(&self, outcome: JobOutcome) -> anyhow::Result<JobOutput> {
         let mut made = outcome.made;
         let is_finished = match outcome.left {
@@ -121,10 +111,6 @@ impl TrainingOutputDir {
     }
 }
 
-/// Checks that a new network may be written to `out`.
-///
-/// # Errors
-/// Fails if the folder holds a network and `replace` is false.
 pub fn check_free(out: &Path, replace: bool) -> anyhow::Result<()> {
     let taken = [WEIGHTS, MANIFEST]
         .iter()
@@ -138,9 +124,6 @@ pub fn check_free(out: &Path, replace: bool) -> anyhow::Result<()> {
 }
 
 /// Writes a network into the folder `out`. Neither file appears unless both could be written.
-///
-/// # Errors
-/// Fails if a file is in the way or cannot be written.
 pub fn write_network(
     out: &Path,
     weights: &[u8],

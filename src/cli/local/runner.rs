@@ -30,7 +30,6 @@ const OPTIMIZERS: &str = "optimizers";
 /// The checkpoint interval, which bounds the training lost in a crash.
 const SAVE_EVERY: Millis = Millis::from_secs(120);
 
-/// Runs jobs in this process.
 pub struct LocalRunner<'a> {
     args: &'a LocalArgs,
     device: Backend,
@@ -46,9 +45,6 @@ pub struct LocalRunner<'a> {
 
 impl<'a> LocalRunner<'a> {
     /// Creates a runner for one configuration. From now on Ctrl-C stops the work instead of killing the process.
-    ///
-    /// # Errors
-    /// Fails if the device is unavailable or the signal handlers cannot be installed.
     pub fn new(args: &'a LocalArgs, configuration: &ConfigurationName) -> anyhow::Result<Self> {
         Ok(Self {
             args,
@@ -68,9 +64,6 @@ impl<'a> LocalRunner<'a> {
     }
 
     /// Adds the model at `path` as an input and returns its hash.
-    ///
-    /// # Errors
-    /// Fails if the manifest or the weights are missing.
     pub fn add_model(&mut self, path: &Path) -> anyhow::Result<BlobHash> {
         let files = match builtin::is_named(path) {
             true => self.unpack_builtin()?,
@@ -90,18 +83,11 @@ impl<'a> LocalRunner<'a> {
         Ok(ModelFiles { manifest, weights })
     }
 
-    /// Reads the manifest of the model at `path`.
-    ///
-    /// # Errors
-    /// Fails if there is no readable model.
     pub fn manifest(&self, path: &Path) -> anyhow::Result<Manifest> {
         Ok(read_model(path, (&self.configuration).try_into()?)?.manifest)
     }
 
     /// Adds the file at `path` as an input and returns its hash.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read.
     pub fn add_file(&mut self, path: &Path) -> anyhow::Result<BlobHash> {
         let file = fs::File::open(path).with_context(|| path.display().to_string())?;
         let mut hasher = blake3::Hasher::new();
@@ -114,9 +100,6 @@ impl<'a> LocalRunner<'a> {
     }
 
     /// Copies the optimiser state of the model at `parent`, if any, to `out`, so that training continues with it.
-    ///
-    /// # Errors
-    /// Fails if the state exists but cannot be copied.
     pub fn take_optimizer(&self, parent: &Path, model: BlobHash, out: &Path) -> anyhow::Result<()> {
         let folder = if parent.is_dir() {
             parent
@@ -164,31 +147,24 @@ impl<'a> LocalRunner<'a> {
         (self.tuning, self.network_version) = (tuning, network_version);
     }
 
-    /// Returns the device that runs the networks.
     pub fn device(&self) -> Backend {
         self.device
     }
 
-    /// Returns the board and number of players.
     pub fn configuration(&self) -> &ConfigurationName {
         &self.configuration
     }
 
-    /// The run's seed.
     pub fn seed(&self) -> Seed {
         Seed(self.args.seed)
     }
 
-    /// True if the work was interrupted.
     pub fn stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
 
     /// Runs a job with its files in `out` and reports progress to `listener`. An interrupted run of the same job is
     /// resumed. A trained network replaces an existing network; see [`TrainingOutputDir::check`].
-    ///
-    /// # Errors
-    /// Returns the job's error.
     pub fn run(
         &self,
         job: JobId,
@@ -244,10 +220,8 @@ impl<'a> LocalRunner<'a> {
         }
     }
 
-    /// Runs jobs of one kind concurrently, one thread each, with a shared progress bar of `total` units.
-    ///
-    /// # Errors
-    /// Returns the error of the first job that failed.
+    /// Runs jobs of one kind concurrently, one thread each, with a shared progress bar of `total` units. Fails with the
+    /// error of the first job that failed.
     pub fn run_all(
         &self,
         unit: &str,
@@ -448,7 +422,6 @@ mod tests {
         assert!(kept() == other.0, "the new network is not there");
     }
 
-    /// The point at which a run is interrupted.
     #[derive(Clone, Copy, PartialEq)]
     enum Stop {
         Never,

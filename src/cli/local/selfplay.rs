@@ -74,11 +74,9 @@ pub struct SelfplayArgs {
     local: LocalArgs,
 }
 
-/// The output of `selfplay`.
 #[derive(Debug, Serialize)]
 struct Played {
     configuration: ConfigurationName,
-    /// The device used for the network.
     device: Backend,
     games: u64,
     games_asked: u64,
@@ -95,7 +93,6 @@ struct Played {
     stopped: bool,
 }
 
-/// Runs `selfplay`.
 pub fn run(args: &SelfplayArgs) -> anyhow::Result<Exit> {
     let mut runner = LocalRunner::new(&args.local, &args.configuration)?;
     let champion = args

@@ -55,7 +55,6 @@ pub enum TacticsCommand {
     },
 }
 
-/// Runs a `tactics` command.
 pub fn run(command: &TacticsCommand) -> anyhow::Result<Exit> {
     match command {
         TacticsCommand::Make {

@@ -30,7 +30,6 @@ pub struct TournamentArgs {
     games: GamesArgs,
 }
 
-/// The result of a tournament.
 #[derive(Debug, Serialize)]
 struct Tournament {
     configuration: ConfigurationName,
@@ -54,7 +53,6 @@ impl Tournament {
     }
 }
 
-/// Runs `tournament`: plays a round robin, then fits ratings to all games.
 pub fn run(args: &TournamentArgs) -> anyhow::Result<Exit> {
     with_request_exit(play(args))
 }

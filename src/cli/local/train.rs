@@ -89,7 +89,6 @@ fn parse_rate(text: &str) -> Result<f32, String> {
         .ok_or_else(|| format!("expected a number above 0 and up to {RATE_MAX}"))
 }
 
-/// The output of `train`.
 #[derive(Debug, Serialize)]
 struct Trained {
     configuration: ConfigurationName,
@@ -120,7 +119,6 @@ struct Trained {
     stopped: bool,
 }
 
-/// Runs `train`.
 pub fn run(args: &TrainArgs) -> anyhow::Result<Exit> {
     let files = segments(&args.segments)?;
     let configuration = match &args.configuration {
@@ -176,10 +174,8 @@ pub fn run(args: &TrainArgs) -> anyhow::Result<Exit> {
     Ok(Exit::of(!trained.stopped))
 }
 
-/// A requested training run.
 struct Training<'a> {
     args: &'a TrainArgs,
-    /// The number of input segments.
     segments: usize,
     /// The parent's step count.
     first_step: u64,

@@ -45,7 +45,6 @@ pub struct TransferArgs {
     json: bool,
 }
 
-/// The output of `transfer`.
 #[derive(Debug, Serialize)]
 struct Transferred {
     from: ConfigurationName,
@@ -56,7 +55,6 @@ struct Transferred {
     folder: PathBuf,
 }
 
-/// Runs `transfer`.
 pub fn run(args: &TransferArgs) -> anyhow::Result<Exit> {
     let configuration = Configuration::try_from(&args.configuration)?;
     let parent = read_model(&args.model, configuration)?;

@@ -9,7 +9,6 @@ use riftmesh_statemachine::reply::Reply;
 use crate::cli::Exit;
 use crate::cli::common::order::{OrderArgs, order};
 
-/// Runs `lock acquire`.
 pub fn run(name: String, by: String, duration: Duration, ask: &OrderArgs) -> anyhow::Result<Exit> {
     let verb = LockVerb::Acquire {
         name,

@@ -8,7 +8,6 @@ use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::output::Column::{Cut, Spare, Whole};
 use crate::output::table;
 
-/// Runs `lock list`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
     ask_and_print(
         ask,

@@ -59,7 +59,6 @@ Example, changing a setting under a lock:
   riftmesh lock release maintenance $token
 Exit codes: 0 done, 1 refused: somebody else holds it, 3 no node answered, 4 outcome unknown";
 
-/// Runs a `lock` command.
 pub fn run(command: LockCommand) -> anyhow::Result<Exit> {
     match command {
         LockCommand::List { ask } => list::run(&ask),

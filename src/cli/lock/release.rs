@@ -6,7 +6,6 @@ use riftmesh_statemachine::lock::LockVerb;
 use crate::cli::Exit;
 use crate::cli::common::order::{OrderArgs, order};
 
-/// Runs `lock release`.
 pub fn run(name: String, token: &str, ask: &OrderArgs) -> anyhow::Result<Exit> {
     let token = token.parse()?;
     let done = format!("{name} is free");

@@ -14,7 +14,6 @@ use crate::cli::common::query::AskArgs;
 use crate::interrupt::exit_when_stdout_closes;
 use crate::output::{eprint_line, is_open, print_line};
 
-/// Runs `mesh events`.
 pub fn run(
     follow: bool,
     node: Option<&str>,
@@ -88,7 +87,6 @@ mod tests {
 
     use super::*;
 
-    /// Events are filtered by name or id prefix, and gaps are always shown.
     #[test]
     fn events_are_filtered_by_node() {
         let line = MeshLine::Seen {

@@ -14,7 +14,6 @@ use crate::output::{json, print_line};
 #[derive(Debug, Serialize, Deserialize)]
 struct Leaving(NodeId);
 
-/// Runs `mesh leave`.
 pub fn run(force: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
     let envelope = match leave(&ask.client(), force) {
         Ok(envelope) => envelope,

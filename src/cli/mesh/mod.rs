@@ -76,7 +76,6 @@ Exit codes: 0 a member was notified, 1 none was, the node is still running, or n
     Testify(TestifyArgs),
 }
 
-/// Runs a `mesh` command.
 pub fn run(command: &MeshCommand) -> anyhow::Result<Exit> {
     match command {
         MeshCommand::Ping(args) => ping::run(args),

@@ -19,10 +19,8 @@ use crate::cli::common::units::micros;
 use crate::interrupt::exit_when_stdout_closes;
 use crate::output::{eprint_line, is_open, json, print_line};
 
-/// A ping counts as lost after this time.
 const PING_TIMEOUT: Duration = Duration::from_millis(1_000);
 
-/// The maximum value of `--count`.
 const PINGS_MAX: u32 = 10_000;
 
 /// Options of `mesh ping`.
@@ -40,13 +38,11 @@ pub struct PingArgs {
     ask: AskArgs,
 }
 
-/// Runs `mesh ping`.
 pub fn run(args: &PingArgs) -> anyhow::Result<Exit> {
     exit_when_stdout_closes()?;
     ping(args).or_else(|error| Ok(report_failure(&error)))
 }
 
-/// The output of `mesh ping --json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct PingReport {
     from: String,
@@ -55,7 +51,6 @@ struct PingReport {
     address: String,
     sent: u32,
     lost: u32,
-    /// The shortest round trip among the answered pings, in microseconds.
     min_us: Option<u64>,
     median_us: Option<u64>,
     max_us: Option<u64>,

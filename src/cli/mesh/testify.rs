@@ -27,7 +27,6 @@ pub struct TestifyArgs {
     json: bool,
 }
 
-/// The output of `mesh testify --json`.
 #[derive(Debug, Serialize)]
 struct Notified {
     heard: usize,
@@ -50,7 +49,6 @@ impl TestifyArgs {
     }
 }
 
-/// Runs `mesh testify`.
 pub fn run(args: &TestifyArgs) -> anyhow::Result<Exit> {
     let heard = args.supervision()?.testify()?;
     match heard {

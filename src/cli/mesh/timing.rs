@@ -7,7 +7,6 @@ use crate::cli::Exit;
 use crate::cli::common::query::{AskArgs, ask_node_and_print};
 use crate::output::print_text;
 
-/// Runs `mesh timing`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
     ask_node_and_print(ask, "/v1/mesh/timing", print_timing)
 }

@@ -48,7 +48,6 @@ enum Format {
     Onnx,
 }
 
-/// The output of `model export --json`.
 #[derive(Debug, Serialize)]
 struct Exported {
     model: BlobHash,
@@ -57,7 +56,6 @@ struct Exported {
     folder: PathBuf,
 }
 
-/// Runs `model export`.
 pub fn run(args: &ExportArgs) -> anyhow::Result<Exit> {
     let (ask, wanted) = (&args.ask, &*args.model.to_string_lossy());
     let is_onnx = args.format == Some(Format::Onnx);

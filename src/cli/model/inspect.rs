@@ -12,17 +12,14 @@ use crate::cli::Exit;
 use crate::cli::common::model_files::ModelFiles;
 use crate::output::{json, print_line, table};
 
-/// A tensor's shape and the magnitude of its values.
 #[derive(Debug, Serialize)]
 struct TensorLine {
     name: String,
     shape: Vec<usize>,
-    /// The root mean square of the values.
     rms: f64,
     largest: f32,
 }
 
-/// The output of `model inspect`.
 #[derive(Debug, Serialize)]
 struct Inspection {
     #[serde(serialize_with = "ShownPaths::serialize")]

@@ -8,7 +8,6 @@ use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::{AskArgs, ask_and_print};
 
-/// Runs `model lineage`.
 pub fn run(model: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
     match model_path(&ask.client(), model) {
         Ok(place) => ask_and_print(

@@ -11,7 +11,6 @@ use crate::cli::common::query::AskArgs;
 use crate::output::Column::{Cut, Spare, Whole, Wide};
 use crate::output::{json, print_freshness, table};
 
-/// Runs `model list`.
 pub fn run(configuration: Option<&ConfigurationName>, ask: &AskArgs) -> anyhow::Result<Exit> {
     let mut models = match ask.client().get::<Vec<ModelAnswer>>("/v1/models") {
         Ok(models) => models,

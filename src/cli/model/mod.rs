@@ -137,7 +137,6 @@ Exit codes: 0 all is well, 1 something is wrong with the files")]
     },
 }
 
-/// Runs a `model` command.
 pub fn run(command: &ModelCommand) -> anyhow::Result<Exit> {
     match command {
         ModelCommand::List { configuration, ask } => list::run(configuration.as_ref(), ask),

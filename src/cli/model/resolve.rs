@@ -9,9 +9,6 @@ use crate::cli::common::query::{missing, percent_encode};
 
 /// Returns the API path of the model `wanted`. The bare aliases `champion` and `latest` are resolved here, because
 /// nodes of the first release accept only numbers and hashes.
-///
-/// # Errors
-/// Fails if the request fails, or an alias does not match exactly one model.
 pub fn model_path(client: &ApiClient, wanted: &str) -> Result<String, AskError> {
     let known = match wanted {
         "champion" | "latest" => {
@@ -73,7 +70,6 @@ mod tests {
         serde_json::from_value(answer).unwrap()
     }
 
-    /// With two configurations, `champion` is ambiguous and is refused.
     #[test]
     fn alias_must_match_exactly_one_model() {
         let (newer, older) = (model("hex8_2p", "b", false), model("hex8_2p", "a", true));

@@ -6,7 +6,6 @@ use super::decide::decide;
 use crate::cli::Exit;
 use crate::cli::common::order::OrderArgs;
 
-/// Runs `model rollback`.
 pub fn run(model: &str, reason: &str, ask: &OrderArgs) -> anyhow::Result<Exit> {
     decide(ask, model, |model, expected| Order::RollBackModel {
         configuration: model.configuration.clone(),

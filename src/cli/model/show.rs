@@ -11,7 +11,6 @@ use crate::cli::common::order::report_failure;
 use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::output::{print_text, score_text};
 
-/// Runs `model show`.
 pub fn run(model: &str, ask: &AskArgs) -> anyhow::Result<Exit> {
     match model_path(&ask.client(), model) {
         Ok(place) => ask_and_print(ask, &place, print_model, |_| Exit::Ok),

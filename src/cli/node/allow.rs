@@ -26,7 +26,6 @@ pub struct AllowArgs {
     node: NamedNode,
 }
 
-/// Runs `node allow`.
 pub fn run(args: &AllowArgs) -> anyhow::Result<Exit> {
     let (member, rights) = (target(&args.node)?, args.rights.rights());
     ensure!(

@@ -23,7 +23,6 @@ use crate::cli::common::normalize::normalize_lists;
 use crate::cli::common::parsers::with_value_parsers;
 use crate::cli::{Cli, Command as Family};
 
-/// The maximum size of the file.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// The option that names the file. It is not allowed inside the file.
@@ -32,10 +31,8 @@ const CONFIG: &str = "config";
 const TASKS: &str = "task";
 
 /// Appends the options from the `node run --config` file to the command line `typed`, except for those already given
-/// there or in the environment. Other command lines only have their lists normalized.
-///
-/// # Errors
-/// Fails if the file is unreadable or invalid. The error names the line, the key and the expected value.
+/// there or in the environment. Other command lines only have their lists normalized. An error names the line, the key
+/// and the expected value.
 pub fn complete(root: Command, typed: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
     let typed = normalize_lists(&root, typed);
     // Other commands are parsed only once, because their parsers may read a pipe, as in `--key @-`.
@@ -68,9 +65,6 @@ pub fn complete(root: Command, typed: Vec<OsString>) -> anyhow::Result<Vec<OsStr
 }
 
 /// Returns the node configuration that `node run` would build from this file alone.
-///
-/// # Errors
-/// Fails like [`complete`], or if the options are inconsistent.
 pub fn node(path: &Path) -> anyhow::Result<NodeConfig> {
     let typed = ["riftmesh", "node", "run", "--config"].map(OsString::from);
     let typed = typed.into_iter().chain([path.into()]).collect();
@@ -82,9 +76,6 @@ pub fn node(path: &Path) -> anyhow::Result<NodeConfig> {
 }
 
 /// Returns the file's `[task.NAME]` tables.
-///
-/// # Errors
-/// Names the line or the table that is wrong.
 pub fn tasks(path: &Path) -> anyhow::Result<TaskOffers> {
     #[derive(serde::Deserialize)]
     struct Tables {
@@ -108,7 +99,6 @@ pub fn tasks(path: &Path) -> anyhow::Result<TaskOffers> {
     TaskOffers::new(tables.task, path).map_err(|why| anyhow::anyhow!("{}: {why}", path.display()))
 }
 
-/// An error in the file.
 #[derive(Debug, PartialEq, Eq)]
 struct FileError {
     line: usize,
@@ -369,7 +359,6 @@ zone = "rack-7"
         }
     }
 
-    /// An error names the line, the key and the expected value.
     #[test]
     fn errors_name_line_and_key() {
         let cases = [

@@ -12,7 +12,6 @@ use crate::cli::Exit;
 use crate::cli::common::order::{report_failure, send_order};
 use crate::output::{eprint_line, json, print_line};
 
-/// The examples in the help of `node drain` and `node undrain`.
 pub const DRAIN_EXAMPLES: &str = "\
 Examples, on a voter's machine:
   riftmesh node drain gpu-1                        no new work; running jobs finish
@@ -36,7 +35,6 @@ pub struct DrainArgs {
     wait: Option<Duration>,
 }
 
-/// Runs `node drain`.
 pub fn run(args: &DrainArgs) -> anyhow::Result<Exit> {
     let ask = &args.target.ask;
     let end = args.wait.map(|wait| Instant::now() + wait);

@@ -16,7 +16,6 @@ pub fn has_gpu() -> bool {
         .any(|kind| kind.hardware_devices() > Some(0))
 }
 
-/// Parses one value of `--gpu`.
 pub fn parse_gpu(text: &str) -> Result<String, String> {
     match (text, text.parse()) {
         ("all" | "all:bf16" | SIMULATED | NONE, _) => Ok(text.to_owned()),

@@ -32,7 +32,6 @@ pub struct ListArgs {
     ask: AskArgs,
 }
 
-/// Runs `node list`.
 pub fn run(args: &ListArgs) -> anyhow::Result<Exit> {
     let mut envelope = match fetch_filtered_members(&args.ask.client(), &args.filter) {
         Ok(envelope) => envelope,

@@ -32,7 +32,6 @@ pub struct LogsArgs {
     target: NamedNode,
 }
 
-/// Runs `node logs`.
 pub fn run(args: &LogsArgs) -> anyhow::Result<Exit> {
     let (node, ask) = (percent_encode(&args.target.node), &args.target.ask);
     let path = format!("/v1/nodes/{node}/logs?lines={}", args.lines);

@@ -53,7 +53,6 @@ Exit codes: 0 shown, 1 there is no such node, 3 no node answered")]
     Retire(RetireArgs),
 }
 
-/// Runs a `node` command.
 pub fn run(command: NodeCommand) -> anyhow::Result<Exit> {
     match command {
         NodeCommand::Run(args) => run::run(*args),

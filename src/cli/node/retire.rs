@@ -43,7 +43,6 @@ pub struct RetireArgs {
     lose_files: bool,
 }
 
-/// Runs `node retire`.
 pub fn run(args: &RetireArgs) -> anyhow::Result<Exit> {
     match retire_node(args) {
         Ok(Some(envelope)) if args.target.ask.json => json(&envelope).map(|()| Exit::Ok),

@@ -348,7 +348,6 @@ fn offered_tasks(
     Ok(tasks)
 }
 
-/// Runs `node run`.
 pub fn run(args: RunArgs) -> anyhow::Result<Exit> {
     let (lifeline, only_checks, is_alone) = (args.lifeline || args.trial, args.check, args.alone);
     let has_default_slots = args.slots.is_none();

@@ -35,7 +35,6 @@ impl From<LogEngineArg> for LogKind {
     }
 }
 
-/// Reads the value of `--join`.
 pub fn read_token(join: &SecretOrFile) -> anyhow::Result<JoinToken> {
     join.parse().map_err(anyhow::Error::msg).context("--join")
 }

@@ -11,7 +11,6 @@ use crate::cli::common::order::report_failure;
 use crate::cli::common::units::micros;
 use crate::output::{count, json, print_freshness, print_text};
 
-/// Runs `node show`.
 pub fn run(args: &NamedNode) -> anyhow::Result<Exit> {
     let shown = fetch_members(&args.ask).and_then(|envelope| {
         let member = find_member(&args.node, &envelope)?;
@@ -134,7 +133,6 @@ fn details(member: &MemberAnswer) -> Vec<(&'static str, String)> {
     lines
 }
 
-/// Formats the outcome counts of a node's jobs.
 fn outcomes(work: &WorkAnswer) -> String {
     format!(
         "{} done, {} failed, {} lost, {} returned; {} slow lately",

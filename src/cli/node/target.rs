@@ -15,7 +15,6 @@ use crate::cli::common::query::AskArgs;
 use crate::cli::data::risk_path;
 use crate::output::count;
 
-/// The interval at which a draining node is polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Options of a command that acts on one node.
@@ -41,7 +40,7 @@ pub fn member_of(ask: &AskArgs, node: NodeId) -> Result<Option<MemberAnswer>, As
 pub struct DrainProgress {
     #[serde(flatten)]
     pub member: MemberAnswer,
-    /// The risk of losing it. `None` if the cluster cannot tell, as an older one.
+    /// The risk of losing the node. `None` if the cluster cannot tell, for example because it runs an older build.
     pub risk: Option<RiskAnswer>,
     #[serde(skip)]
     pub risk_error: Option<AskError>,
@@ -63,18 +62,18 @@ impl DrainProgress {
         })
     }
 
-    /// Returns the number of its files that stores have yet to copy.
+    /// Returns the number of the node's files that stores have yet to copy.
     pub fn copying(&self) -> u64 {
         self.risk.as_ref().map_or(0, |risk| risk.copying)
     }
 
-    /// True if it holds no job, and waiting would bring no more copies.
+    /// True if the node holds no job, and waiting would bring no more copies.
     pub fn is_settled(&self) -> bool {
         let is_known = matches!(self.risk_error, None | Some(AskError::Refused(_)));
         self.member.jobs == 0 && self.copying() == 0 && is_known
     }
 
-    /// True if it has the last copy of a file, or runs and has one that the other stores should have copied.
+    /// True if the node has the last copy of a file, or runs and has one that the other stores should have copied.
     pub fn is_needed(&self) -> bool {
         self.risk.as_ref().is_some_and(|risk| {
             let is_waited_for = self.could_be_replaced() && is_running(&self.member);
@@ -82,7 +81,7 @@ impl DrainProgress {
         })
     }
 
-    /// True if the cluster has another store, which could take its files.
+    /// True if the cluster has another store, which could take the node's files.
     pub fn could_be_replaced(&self) -> bool {
         self.risk.as_ref().is_some_and(|risk| {
             let mut stores = risk.stores.iter();
@@ -90,7 +89,7 @@ impl DrainProgress {
         })
     }
 
-    /// Says what could be lost with it.
+    /// Says what could be lost with the node.
     pub fn warning(&self) -> Option<String> {
         if let Some(error) = &self.risk_error {
             return Some(format!(

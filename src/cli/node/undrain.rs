@@ -7,7 +7,6 @@ use crate::cli::Exit;
 use crate::cli::common::order::{report_failure, send_order};
 use crate::output::{json, print_line};
 
-/// Runs `node undrain`.
 pub fn run(args: &NamedNode) -> anyhow::Result<Exit> {
     let placed = target(args).and_then(|member| {
         let envelope = send_order(&args.ask, Order::UndrainNode(member.node))?;

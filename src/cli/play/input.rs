@@ -4,10 +4,8 @@ use std::path::PathBuf;
 
 use riftmesh_rules::{Action, NotationError, Position, notation};
 
-/// The maximum number of suggested moves.
 const SUGGESTIONS: usize = 8;
 
-/// The text that `help` prints at the prompt.
 pub const HELP: &str =
     "  a move       in notation (P12x1, M12-14, C12x13-14, sp ...) or, once listed, by its number
   moves TEXT   list the legal moves, only those with TEXT in them if it is given
@@ -19,39 +17,29 @@ pub const HELP: &str =
   text         the position as one line, for `riftmesh rules show`
   quit         leave";
 
-/// A typed line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TypedLine {
     /// An empty line: show the current state.
     Empty,
-    /// Draw the board.
     Board,
     /// List moves that contain the text.
     Moves(String),
-    /// Undo the user's last move.
     Undo,
-    /// Save the game.
     Save {
         /// The file to write, or `None` for the file used last.
         path: Option<PathBuf>,
-        /// True if an existing file may be overwritten.
         replace: bool,
     },
-    /// Load a saved game.
     Load(Option<PathBuf>),
-    /// Ask for advice.
     Hint,
     /// Print the position in its canonical text form.
     Text,
-    /// List the commands.
     Help,
-    /// Quit the game.
     Quit,
     /// Any other line, which is treated as a move.
     Move(String),
 }
 
-/// Parses a line.
 pub fn read(line: &str) -> TypedLine {
     let line = line.trim();
     let (word, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));

@@ -64,7 +64,6 @@ pub struct PlayArgs {
     load: Option<PathBuf>,
 }
 
-/// The value of `--against`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Against {
     /// The user plays every seat.
@@ -81,7 +80,6 @@ impl Against {
     }
 }
 
-/// Runs `play`.
 pub fn run(args: &PlayArgs) -> anyhow::Result<Exit> {
     let players = args.configuration.players();
     anyhow::ensure!(
@@ -131,7 +129,6 @@ fn humans(args: &PlayArgs) -> Vec<bool> {
         .collect()
 }
 
-/// A session together with the computer opponent and its random generator.
 struct InteractiveGame {
     session: PlaySession,
     opponent: Opponent,

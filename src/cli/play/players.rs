@@ -19,25 +19,19 @@ use crate::cli::common::player::{PlayerArg, PlayerIdentity};
 use riftmesh_selfplay::engine::external::ExternalEngine;
 use riftmesh_selfplay::engine::game::legal_moves;
 
-/// A computer player.
 pub enum Opponent {
     /// An engine that needs no network.
     Fixed(Engine),
-    /// Another program.
     External(ExternalEngine),
     /// A network, searched without noise.
     Network {
         evaluator: Box<NetEvaluator>,
-        /// The search settings.
         play: Play,
     },
 }
 
 impl Opponent {
     /// Creates the player and loads its network. An untrained network has `shape` and is initialized from `seed`.
-    ///
-    /// # Errors
-    /// Fails if the model is missing, damaged or for another configuration, or if the device is unavailable.
     pub fn new(
         player: &PlayerArg,
         configuration: Configuration,
@@ -68,9 +62,6 @@ impl Opponent {
     }
 
     /// Chooses an action in `position`, which must not be a finished game.
-    ///
-    /// # Errors
-    /// Fails if another program gives no legal move.
     pub fn action(&mut self, position: &Position, rng: &mut impl Rng) -> anyhow::Result<Action> {
         let action = match self {
             Self::Fixed(engine) => fixed_action(*engine, position, &legal_moves(position), rng),
@@ -81,9 +72,6 @@ impl Opponent {
     }
 
     /// Plays the rest of a turn without the pie rule, and returns its end.
-    ///
-    /// # Errors
-    /// Fails like [`Self::action`].
     pub fn turn(&mut self, position: &Position, rng: &mut impl Rng) -> anyhow::Result<Position> {
         let mut end = position.clone();
         loop {

@@ -13,10 +13,8 @@ use super::input::{self, HELP, TypedLine};
 /// Up to this many moves are listed with descriptions. Longer lists show only the notation.
 const LINES_MAX: usize = 24;
 
-/// Columns of a long list of moves.
 const LIST_COLUMNS: usize = 6;
 
-/// An effect for the caller to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PlayEffect {
     /// Nothing: read the next line.
@@ -25,24 +23,20 @@ pub enum PlayEffect {
     Continue,
     /// Compute a suggested move and pass it to [`PlaySession::hint`].
     Hint,
-    /// Save the record.
     Save {
         path: PathBuf,
-        /// True if an existing file may be overwritten.
         replace: bool,
     },
     /// Load a record and hand it to [`PlaySession::resume`].
-    Load { path: PathBuf },
-    /// Quit the game.
+    Load {
+        path: PathBuf,
+    },
     Quit,
 }
 
-/// The session's reply to an input line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlayReply {
-    /// The text to print, possibly empty.
     pub text: String,
-    /// The effect to perform after printing.
     pub effect: PlayEffect,
 }
 
@@ -62,7 +56,6 @@ impl PlayReply {
     }
 }
 
-/// A game in progress, with its history.
 #[derive(Debug, Clone)]
 pub struct PlaySession {
     options: RuleOptions,
@@ -79,7 +72,6 @@ pub struct PlaySession {
 }
 
 impl PlaySession {
-    /// Starts a game at `start`. `humans` is true for each seat that the user plays.
     pub fn new(start: Position, options: RuleOptions, humans: Vec<bool>, ink: ColourMode) -> Self {
         Self {
             options,
@@ -92,13 +84,11 @@ impl PlaySession {
         }
     }
 
-    /// Returns the current position.
     pub fn position(&self) -> &Position {
         // `positions` includes the start, so it is one longer than `actions`.
         &self.positions[self.actions.len()]
     }
 
-    /// True if it is the computer's turn.
     pub fn computer_to_move(&self) -> bool {
         self.position()
             .to_move()
@@ -127,7 +117,6 @@ impl PlaySession {
             .collect()
     }
 
-    /// Returns the opening message.
     pub fn greeting(&self) -> String {
         let configuration = self.position().configuration();
         let seats: Vec<String> = configuration
@@ -141,7 +130,6 @@ impl PlaySession {
         )
     }
 
-    /// Returns the input prompt.
     pub fn prompt(&self) -> String {
         match self.position().to_move() {
             Some(seat) => format!(
@@ -172,7 +160,6 @@ impl PlaySession {
         text.trim_end().to_owned()
     }
 
-    /// Handles one input line.
     pub fn input(&mut self, line: &str) -> PlayReply {
         match input::read(line) {
             TypedLine::Empty => PlayReply::say("type a move, `moves` or `help`"),
@@ -233,7 +220,6 @@ impl PlaySession {
         text.trim_end().to_owned()
     }
 
-    /// Formats `action` as a hint.
     pub fn hint(&self, action: Action) -> String {
         format!("the heuristic player would play {}", self.shown(action))
     }
@@ -332,9 +318,6 @@ impl PlaySession {
     }
 
     /// Serializes the game as one line of a record file.
-    ///
-    /// # Errors
-    /// Fails on an illegal move, which a session never plays.
     pub fn record(&self) -> anyhow::Result<String> {
         let id = format!("play-{:016x}", self.position().text_hash());
         let start = &self.positions[0];
@@ -353,10 +336,8 @@ impl PlaySession {
         format!("saved {} moves to {}", self.actions.len(), path.display())
     }
 
-    /// Replaces the current game with a loaded game.
-    ///
-    /// # Errors
-    /// Fails without changing anything if the board or the number of players differs.
+    /// Replaces the current game with a loaded game. Fails without changing anything if the board or the number of
+    /// players differs.
     pub fn resume(&mut self, game: RecordedMoves, path: &Path) -> anyhow::Result<String> {
         let (here, there) = (self.position().configuration(), game.start.configuration());
         anyhow::ensure!(

@@ -35,7 +35,6 @@ fn any_move(session: &mut PlaySession) {
     session.computer_plays(legal[legal.len() / 2]);
 }
 
-/// Invalid input gets an explanation with alternatives, and changes nothing.
 #[test]
 fn invalid_input_is_explained() {
     let mut session = alone();
@@ -102,7 +101,6 @@ fn invalid_input_is_explained() {
     }
 }
 
-/// A move can be entered in notation, in any case, or by number. Undo reverts it.
 #[test]
 fn moves_by_notation_and_number() {
     let (mut one, mut two) = (alone(), alone());
@@ -149,7 +147,6 @@ fn undo_returns_to_the_last_user_choice() {
     assert!(!session.computer_to_move());
 }
 
-/// Under the pie rule, the player who swaps takes over the first seat.
 #[test]
 fn swapping_exchanges_the_seats() {
     let mut session = session("square8_2p", &[false, true], true);
@@ -169,7 +166,6 @@ fn swapping_exchanges_the_seats() {
     );
 }
 
-/// A saved game passes verification and loads unchanged. A game on another board is refused.
 #[test]
 fn saved_games_verify_and_load() {
     let mut played = alone();
@@ -201,7 +197,6 @@ fn saved_games_verify_and_load() {
     );
 }
 
-/// Once the game is over, moves and hints are refused with an explanation.
 #[test]
 fn finished_game_refuses_moves() {
     let mut session = alone();

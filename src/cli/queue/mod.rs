@@ -50,7 +50,6 @@ Exit codes: 0 shown, 3 no node answered")]
     },
 }
 
-/// Runs a `queue` command.
 pub fn run(command: &QueueCommand) -> anyhow::Result<Exit> {
     match command {
         QueueCommand::Status { ask } => status::run(ask),

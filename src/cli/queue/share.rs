@@ -14,7 +14,6 @@ Examples:
 Set a job's tenant with `job submit --tenant`.
 Exit codes: 0 done, 1 refused, 3 no node answered, 4 outcome unknown";
 
-/// Runs `queue share`.
 pub fn run(
     tenant: &str,
     weight: u16,
@@ -30,7 +29,6 @@ pub fn run(
     set(tenant, Some(share), ask)
 }
 
-/// Runs `queue unshare`.
 pub fn run_unshare(tenant: &str, ask: &OrderArgs) -> anyhow::Result<Exit> {
     set(tenant, None, ask)
 }

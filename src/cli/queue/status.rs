@@ -8,7 +8,6 @@ use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::output::Column::{Cut, Whole};
 use crate::output::{job_state, print_line, print_text, table};
 
-/// Runs `queue status`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
     ask_and_print(ask, "/v1/queue", print_queue, |_| Exit::Ok)
 }

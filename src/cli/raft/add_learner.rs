@@ -5,7 +5,6 @@ use riftmesh_raft::MemberOrder;
 use super::change::{ChangeArgs, change};
 use crate::cli::Exit;
 
-/// Runs `raft add-learner`.
 pub fn run(args: &ChangeArgs) -> anyhow::Result<Exit> {
     change(args, |found| {
         let (node, address) = found.to_add()?;

@@ -64,7 +64,6 @@ Example, replacing voter b with a new machine:
   riftmesh raft remove-voter b
 Exit codes: 0 done, 1 refused or not done in time (run it again to resume), 3 no node answered, 4 outcome unknown";
 
-/// Runs a `raft` command.
 pub fn run(command: &RaftCommand) -> anyhow::Result<Exit> {
     match command {
         RaftCommand::Status(ask) => status::run(ask),

@@ -21,7 +21,6 @@ pub struct RemoveVoterArgs {
     change: ChangeArgs,
 }
 
-/// Runs `raft remove-voter`.
 pub fn run(args: &RemoveVoterArgs) -> anyhow::Result<Exit> {
     change(&args.change, |found| {
         found.check_unambiguous()?;

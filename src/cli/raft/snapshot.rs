@@ -7,7 +7,6 @@ use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::output::{json, print_line};
 
-/// Runs `raft snapshot`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
     match ask
         .client()

@@ -11,7 +11,6 @@ use crate::output::{Colour, age, or_dash, paint, print_text, table};
 /// A voter that has not answered the leader for this long is missing.
 const SILENCE_MS: u64 = 10_000;
 
-/// Runs `raft status`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
     ask_and_print(ask, "/v1/raft", print_status, health)
 }

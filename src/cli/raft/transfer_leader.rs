@@ -9,7 +9,6 @@ use crate::cli::Exit;
 use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 
-/// Runs `raft transfer-leader`.
 pub fn run(node: Option<&str>, ask: &AskArgs) -> anyhow::Result<Exit> {
     let client = ask.client();
     let to = node.map(|wanted| {

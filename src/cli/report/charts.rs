@@ -16,7 +16,6 @@ const NAMED_MAX: usize = 10;
 /// The maximum number of points per line. Longer lines are downsampled.
 const POINTS_MAX: usize = 2_000;
 
-/// A chart's title and axis labels.
 pub struct Axes {
     pub title: String,
     pub x: &'static str,
@@ -30,7 +29,6 @@ pub struct Series {
     pub lines: Vec<Vec<(f64, f64)>>,
 }
 
-/// A named interval.
 pub struct Spread {
     pub name: String,
     pub centre: f64,
@@ -38,9 +36,7 @@ pub struct Spread {
     pub half_width: f64,
 }
 
-/// A chart and its data.
 pub enum ReportChart {
-    /// Lines through points.
     Lines {
         axes: Axes,
         /// The lines, the most important ones first.
@@ -48,7 +44,6 @@ pub enum ReportChart {
         /// If true, both axes run from 0 to 1 and the line y = x is drawn.
         diagonal: bool,
     },
-    /// A histogram.
     Bars {
         axes: Axes,
         /// The start, end and height of each bar.
@@ -65,9 +60,6 @@ pub enum ReportChart {
 type Area<'a> = DrawingArea<SVGBackend<'a>, plotters::coord::Shift>;
 
 /// Renders `charts` into one SVG, stacked vertically.
-///
-/// # Errors
-/// Passes on errors from plotters, which do not occur when rendering to a string.
 pub fn draw(charts: &[ReportChart]) -> anyhow::Result<String> {
     let mut svg = String::new();
     {

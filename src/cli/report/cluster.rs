@@ -17,7 +17,6 @@ use crate::cli::common::tensorboard::{EVENTS, record};
 use crate::cli::ratings::{win_rate, with_margin};
 use crate::output::{count, json, print_line, table};
 
-/// The output of `report --cluster --json`.
 #[derive(Serialize)]
 struct ClusterReport {
     configurations: Vec<CurveAnswer>,
@@ -25,7 +24,6 @@ struct ClusterReport {
     drawings: Vec<PathBuf>,
 }
 
-/// Runs `report --cluster`.
 pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
     let filter = args
         .configuration

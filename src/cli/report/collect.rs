@@ -25,21 +25,17 @@ const BINS: usize = 20;
 /// Calibration bins with fewer samples are dropped as noise.
 const BIN_SAMPLES_MIN: u64 = 20;
 
-/// The statistics collected from a folder.
 pub struct Collected {
     pub configurations: Vec<ConfigurationFacts>,
     /// An error message for each unreadable file or journal line.
     pub unreadable: Vec<String>,
 }
 
-/// The statistics of one configuration.
 #[derive(Debug, Default, Serialize)]
 pub struct ConfigurationFacts {
-    /// The configuration's name, such as `hex8_2p`.
     pub configuration: String,
     /// The number of distinct games.
     pub games: u64,
-    /// The mean number of moves per game.
     pub moves_mean: f64,
     /// The histogram of game lengths in moves: start, end and count of each bin.
     pub lengths: Vec<(f64, f64, u64)>,
@@ -57,7 +53,6 @@ pub struct ConfigurationFacts {
     pub calibration_error: f64,
 }
 
-/// A bin of similar predicted win probabilities.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct CalibrationBin {
     /// The mean predicted win probability.
@@ -68,7 +63,6 @@ pub struct CalibrationBin {
     pub count: u64,
 }
 
-/// Accumulates the data of one configuration.
 #[derive(Default)]
 struct Accumulator {
     lengths: Vec<usize>,
@@ -90,9 +84,6 @@ struct Collector {
 }
 
 /// Reads everything below `folder`. Unreadable files are listed in the result.
-///
-/// # Errors
-/// Fails if the folder cannot be listed.
 pub fn collect(folder: &Path) -> anyhow::Result<Collected> {
     let mut collector = Collector::default();
     for path in files(folder)? {

@@ -17,7 +17,6 @@ const CLUSTER: &str = "networks of a cluster";
 /// Losses by head and step. If a step was repeated after a crash, the last value wins.
 type Heads = BTreeMap<&'static str, BTreeMap<u64, f64>>;
 
-/// The loss curves of one training run.
 #[derive(Debug, Serialize)]
 pub struct Training {
     /// The run's folder relative to the report's root, numbered if it held several runs.
@@ -32,12 +31,10 @@ pub struct Training {
     pub validation: Heads,
 }
 
-/// The training runs of a configuration.
 #[derive(Debug, Default)]
 pub struct Trainings(Vec<Training>);
 
 impl Trainings {
-    /// Adds a line of the journal in `folder`.
     pub fn add_report(
         &mut self,
         folder: &str,

@@ -59,7 +59,6 @@ pub struct ReportArgs {
     ask: AskArgs,
 }
 
-/// The output of `report --json`.
 #[derive(Debug, Serialize)]
 struct Report {
     configurations: Vec<ConfigurationFacts>,
@@ -77,7 +76,6 @@ enum PageData<'a> {
     Cluster(&'a [CurveAnswer]),
 }
 
-/// Runs `report`.
 pub fn run(args: &ReportArgs) -> anyhow::Result<Exit> {
     match &args.folder {
         Some(folder) => report_folder(args, folder),

@@ -97,7 +97,6 @@ impl<'a> Outcome<'a> {
     }
 }
 
-/// Runs `rollout`.
 pub fn run(args: &RolloutArgs) -> anyhow::Result<Exit> {
     let client = args.ask.client();
     let binary = args

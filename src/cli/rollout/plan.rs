@@ -8,7 +8,6 @@ use riftmesh_base::{NodeId, Role};
 /// All nodes of a batch download from one voter.
 const USUAL_BATCH_MAX: usize = 64;
 
-/// The part of a rollout to which a batch belongs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
     Trial,

@@ -28,7 +28,6 @@ const STOP_MAX: Duration = Duration::from_secs(40);
 /// The version with which a node is back, or the reason why it is not.
 type Verdict = Result<String, String>;
 
-/// A rollout's calls to the cluster.
 pub struct Restarter {
     pub client: ApiClient,
     binary: Option<Binary>,
@@ -37,7 +36,6 @@ pub struct Restarter {
     lock: Option<(FencingToken, Instant)>,
 }
 
-/// One node on its way.
 struct Restarting<'a> {
     before: &'a MemberAnswer,
     /// Known once the node has taken its order.
@@ -68,10 +66,7 @@ impl Restarter {
         Ok(self.client.get("/v1/members")?.answer)
     }
 
-    /// False if the node runs the sent binary already.
-    ///
-    /// # Errors
-    /// Fails if the node cannot take part.
+    /// False if the node runs the sent binary already. Fails if the node cannot take part in the rollout.
     pub fn is_due(&self, member: &MemberAnswer) -> anyhow::Result<bool> {
         let name = &member.name;
         ensure!(

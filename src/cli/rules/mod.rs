@@ -36,7 +36,6 @@ pub enum RulesCommand {
     Show(show::ShowArgs),
 }
 
-/// Runs a `rules` command.
 pub fn run(command: &RulesCommand) -> anyhow::Result<Exit> {
     match command {
         RulesCommand::Verify { files, json } => verify::run(files, *json),

@@ -30,7 +30,6 @@ pub struct PerftArgs {
     json: bool,
 }
 
-/// The counts of one position.
 #[derive(Debug, Serialize)]
 struct PerftCounts {
     configuration: Configuration,
@@ -40,14 +39,12 @@ struct PerftCounts {
     first_moves: Vec<FirstMove>,
 }
 
-/// A first move and the sequences that begin with it.
 #[derive(Debug, Serialize)]
 struct FirstMove {
     notation: String,
     sequences: u64,
 }
 
-/// Runs `rules perft`.
 pub fn run(args: &PerftArgs) -> anyhow::Result<Exit> {
     let options = RuleOptions { swap: args.swap };
     let position = match &args.from {

@@ -36,7 +36,6 @@ pub struct ShowArgs {
     json: bool,
 }
 
-/// The output of `rules show --json`.
 #[derive(Debug, Serialize)]
 struct ShownPosition {
     configuration: Configuration,
@@ -45,14 +44,12 @@ struct ShownPosition {
     legal: Vec<ShownMove>,
 }
 
-/// A legal move in notation and in words.
 #[derive(Debug, Serialize)]
 struct ShownMove {
     notation: String,
     meaning: String,
 }
 
-/// Runs `rules show`.
 pub fn run(args: &ShowArgs) -> anyhow::Result<Exit> {
     let (diagram, text) = find(args)?;
     let legal = if diagram.finished() {

@@ -25,10 +25,8 @@ const GAMES_AT_ONCE: usize = 256;
 /// The maximum number of mismatches, and of read errors, that are printed.
 const PROBLEMS_SHOWN: usize = 20;
 
-/// The delay before the progress bar appears.
 const BAR_AFTER: Duration = Duration::from_secs(2);
 
-/// The result of a verification.
 #[derive(Debug, Default, Serialize)]
 struct Verification {
     files: usize,
@@ -52,7 +50,6 @@ struct Verification {
     first_divergence: Option<Divergence>,
 }
 
-/// Counts of one configuration.
 #[derive(Debug, Default, Serialize)]
 struct Counts {
     games: u64,
@@ -71,7 +68,6 @@ struct Divergence {
     computed: Option<String>,
 }
 
-/// Runs `rules verify`.
 pub fn run(files: &[PathBuf], as_json: bool) -> anyhow::Result<Exit> {
     let found = verify(files)?;
     if as_json {
@@ -82,10 +78,7 @@ pub fn run(files: &[PathBuf], as_json: bool) -> anyhow::Result<Exit> {
     Ok(Exit::of(found.mismatches + found.unreadable == 0))
 }
 
-/// Verifies every game and case in the files.
-///
-/// # Errors
-/// Fails if a path is missing or all files are empty.
+/// Verifies every game and case in the files. Fails if all files are empty.
 fn verify(given: &[PathBuf]) -> anyhow::Result<Verification> {
     let files = record_files(given)?;
     let bar = LateBar::new(&files)?;

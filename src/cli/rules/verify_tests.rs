@@ -31,7 +31,6 @@ fn games() -> String {
     )
 }
 
-/// A temporary folder of input files.
 struct TempFiles(tempfile::TempDir);
 
 impl TempFiles {
@@ -45,7 +44,6 @@ impl TempFiles {
         path
     }
 
-    /// Verifies one file with these contents.
     fn verify(&self, name: &str, contents: impl AsRef<[u8]>) -> Verification {
         verify(&[self.file(name, contents)]).unwrap()
     }

@@ -61,7 +61,6 @@ pub struct InstallArgs {
     options: Vec<OsString>,
 }
 
-/// Runs `service install`.
 pub fn run(args: &InstallArgs) -> anyhow::Result<()> {
     let root = args.root.as_deref().unwrap_or(Path::new("/"));
     let has_token = std::env::var(JOIN_VARIABLE).is_ok_and(|token| !token.trim().is_empty());

@@ -39,7 +39,6 @@ Example:
     Uninstall,
 }
 
-/// Runs a `service` command.
 pub fn run(command: &ServiceCommand) -> anyhow::Result<Exit> {
     match command {
         ServiceCommand::Install(args) => install::run(args)?,

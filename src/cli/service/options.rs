@@ -25,10 +25,7 @@ pub struct ServiceFiles {
 }
 
 impl ServiceFiles {
-    /// Checks the options as `node run` does.
-    ///
-    /// # Errors
-    /// A wrong command line is a [`clap::Error`].
+    /// Checks the options as `node run` does. A wrong command line is a [`clap::Error`].
     pub fn from_options(typed: &[OsString]) -> anyhow::Result<Self> {
         let command = with_value_parsers(RunArgs::augment_args(Command::new(
             "riftmesh service install",

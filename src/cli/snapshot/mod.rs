@@ -70,7 +70,6 @@ Exit codes: 0 restored, 1 refused, and nothing was changed")]
     },
 }
 
-/// Runs a `snapshot` command.
 pub fn run(command: &SnapshotCommand) -> anyhow::Result<Exit> {
     match command {
         SnapshotCommand::Save { file, stale, ask } => save::run(file, *stale, ask),

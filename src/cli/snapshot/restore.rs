@@ -11,7 +11,6 @@ use super::restored_node::{RestoredNode, SavedState};
 use crate::cli::Exit;
 use crate::output::{eprint_line, json};
 
-/// Runs `snapshot restore`.
 pub fn run(file: &Path, dir: &Path, listen: &HostAddress, as_json: bool) -> anyhow::Result<Exit> {
     let address = own_address(listen).context("--listen")?;
     // Validate the whole file before creating anything.

@@ -38,7 +38,6 @@ pub struct RestoredNode {
     dir: PathBuf,
 }
 
-/// The finished node.
 #[derive(Debug, Serialize)]
 pub struct RestoreAnswer {
     node: NodeId,

@@ -12,7 +12,6 @@ use crate::cli::common::order::report_failure;
 use crate::cli::common::query::AskArgs;
 use crate::output::eprint_line;
 
-/// Runs `snapshot save`.
 pub fn run(file: &Path, is_stale: bool, ask: &AskArgs) -> anyhow::Result<Exit> {
     // The state has the parameters of users' jobs in clear.
     let mut output = OutputFile::create_private(file, Replace::Nothing)?;

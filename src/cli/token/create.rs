@@ -69,7 +69,6 @@ pub(super) struct TokenTerms {
     pub credential: CredentialArgs,
 }
 
-/// The output of `token create --json`.
 #[derive(Debug, Serialize)]
 struct Created<'a> {
     id: JoinTokenId,
@@ -140,7 +139,6 @@ fn voter_addresses(client: &ApiClient) -> anyhow::Result<Vec<HostAddress>> {
     Ok(addresses)
 }
 
-/// Runs `token create`.
 pub fn run(args: &CreateTokenArgs) -> anyhow::Result<Exit> {
     prepare_for_secret()?;
     ensure!(

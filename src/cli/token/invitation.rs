@@ -46,9 +46,6 @@ impl Invitation {
 
 /// Prints the commands for two more voters, each with a token of its own, and for workers.
 /// `dir` is the founder's data directory.
-///
-/// # Errors
-/// Fails if the cluster is not founded in time.
 pub fn invite(client: &ApiClient, dir: &Path, command: Invitation) -> anyhow::Result<()> {
     print_line(&format!(
         "Copy {} off this machine, and keep it secret.\nBackups leave it out, and a restore needs it.",

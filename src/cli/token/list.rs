@@ -10,7 +10,6 @@ use crate::cli::common::query::{AskArgs, ask_and_print};
 use crate::output::Column::{Cut, Whole};
 use crate::output::table;
 
-/// Runs `token list`.
 pub fn run(ask: &AskArgs) -> anyhow::Result<Exit> {
     ask_and_print(
         ask,

@@ -41,7 +41,6 @@ Exit codes: 0 revoked, 1 refused: no such token, or not on a voter's machine, 3 
     },
 }
 
-/// Runs a `token` command.
 pub fn run(command: TokenCommand) -> anyhow::Result<Exit> {
     match command {
         TokenCommand::Create(args) => with_request_exit(create::run(&args)),

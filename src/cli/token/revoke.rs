@@ -6,7 +6,6 @@ use riftmesh_base::JoinTokenId;
 use crate::cli::Exit;
 use crate::cli::common::order::{OrderArgs, order};
 
-/// Runs `token revoke`.
 pub fn run(id: JoinTokenId, ask: &OrderArgs) -> anyhow::Result<Exit> {
     let done = format!("token {id} is revoked");
     order(ask, Order::RevokeToken(id), |_| done)

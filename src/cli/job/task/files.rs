@@ -114,7 +114,6 @@ fn members_with_files(client: &TaskClient, array: JobId) -> anyhow::Result<BTree
     }
 }
 
-/// Returns true if `path` has the file already.
 fn is_there(path: &Path, file: &FileInfo, may_replace: bool) -> anyhow::Result<bool> {
     let Ok(metadata) = path.metadata() else {
         return Ok(false);

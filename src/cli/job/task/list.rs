@@ -47,7 +47,6 @@ struct Listing {
     offers: Vec<OfferedTask>,
 }
 
-/// Runs `job tasks`.
 pub fn run(args: &TasksArgs) -> anyhow::Result<Exit> {
     let (client, mut filter) = (client(&args.ask), TaskFilter::default());
     (filter.task, filter.tenant) = (args.task.clone(), args.tenant.clone());

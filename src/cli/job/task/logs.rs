@@ -30,7 +30,6 @@ pub struct TaskLogsArgs {
     ask: AskArgs,
 }
 
-/// Runs `job logs`.
 pub fn run(args: &TaskLogsArgs) -> anyhow::Result<Exit> {
     exit_when_stdout_closes()?;
     let (client, mut last) = (client(&args.ask), None::<LogPage>);

@@ -55,7 +55,6 @@ pub fn are_tasks(ids: &[JobId], ask: &AskArgs) -> bool {
     ids.first().is_some_and(is_task)
 }
 
-/// Runs `job delete`.
 pub fn delete(DeleteArgs { ids, ask }: &DeleteArgs) -> anyhow::Result<Exit> {
     let client = client(ask);
     for id in ids {

@@ -11,7 +11,6 @@ use crate::output::{eprint_line, is_open, json, print_line};
 
 const WAIT: Duration = Duration::from_secs(5);
 
-/// Runs `job results`.
 pub fn run(JobArgs { id, ask }: &JobArgs) -> anyhow::Result<Exit> {
     let client = client(ask);
     print(

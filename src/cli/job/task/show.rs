@@ -25,7 +25,7 @@ pub fn state(job: &TaskJob) -> &'static str {
     job_state(job.state)
 }
 
-/// Returns how far a job is, if that says more than its state.
+/// Returns a job's progress, if that says more than its state.
 pub fn progress(job: &TaskJob) -> Option<String> {
     match job.array {
         Some(counts) => Some(format!("{}/{}", counts.completed, counts.count)),
@@ -57,7 +57,6 @@ fn shortened(json: &JsonText) -> String {
     }
 }
 
-/// Prints a task's details.
 pub fn print(job: &TaskJob, ask: &AskArgs) -> anyhow::Result<Exit> {
     if ask.json {
         return json(job).map(|()| Exit::Ok);
@@ -153,7 +152,6 @@ pub fn watch(ids: &[JobId], ask: &AskArgs) -> anyhow::Result<Exit> {
     Ok(Exit::of(are_done))
 }
 
-/// Runs `job why`.
 pub fn why(JobArgs { id, ask }: &JobArgs) -> anyhow::Result<Exit> {
     let answer = client(ask).why(*id)?;
     if ask.json {
