@@ -31,9 +31,7 @@ use crate::group::{Group, VOTERS};
 use crate::voter::{Request, Response};
 use crate::writers::{Ledger, Writers};
 
-/// The default number of rounds.
 const ROUNDS: u64 = 2;
-/// The number of concurrent writers.
 const WRITERS: usize = 24;
 /// The minimum time under load before the kill. A random time of up to `LOAD_SPREAD_MS` is added.
 const LOAD_MIN: Duration = Duration::from_millis(100);

@@ -35,7 +35,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Ledger {
-    /// Returns the number of acknowledged payloads.
     pub fn count(&self) -> usize {
         lock(&self.acknowledged).len()
     }
@@ -58,14 +57,12 @@ impl Ledger {
     }
 }
 
-/// The writers of one round.
 pub struct Writers {
     over: Arc<AtomicBool>,
     tasks: JoinSet<Result<(), String>>,
 }
 
 impl Writers {
-    /// Starts `count` writers.
     pub fn start(clients: &Arc<Clients>, ledger: &Arc<Ledger>, round: u64, count: usize) -> Self {
         let over = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();
@@ -82,10 +79,8 @@ impl Writers {
         Self { over, tasks }
     }
 
-    /// Stops the writers once each has learned the outcome of its last command.
-    ///
-    /// # Errors
-    /// Fails if a writer timed out or got an unexpected reply.
+    /// Stops the writers once each has learned the outcome of its last command. Fails if one timed out or got an
+    /// unexpected reply.
     pub async fn finish(mut self) -> Result<(), String> {
         self.over.store(true, Ordering::Relaxed);
         while let Some(ended) = self.tasks.join_next().await {

@@ -21,11 +21,9 @@ const PREDECESSOR_WAIT_MAX: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(crate) struct AppendOrder(watch::Sender<Option<Reached>>);
 
-/// The leader and end position of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Reached {
     leader: Vote,
-    /// The index of the last entry.
     index: u64,
 }
 

@@ -53,7 +53,6 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// The replica that a snapshot holds.
     pub fn of(saved: &SavedSnapshot) -> Result<Self, OpenError> {
         let (last, membership) =
             decode(&saved.meta).map_err(|e| OpenError::Content(format!("snapshot: {e}")))?;
@@ -103,7 +102,6 @@ impl Applier {
         look(index_of(applied.last), &applied.state)
     }
 
-    /// Subscribes to the applied index.
     pub fn index(&self) -> watch::Receiver<LogIndex> {
         self.0.index.subscribe()
     }
@@ -119,12 +117,10 @@ impl Applier {
         *stamped.unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 
-    /// Returns the feed of state changes.
     pub fn feed(&self) -> &Feed {
         &self.0.feed
     }
 
-    /// Returns the sizes of the applied entries.
     pub fn spans(&self) -> &LogSpans {
         &self.0.spans
     }

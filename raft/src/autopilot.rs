@@ -15,7 +15,6 @@ use riftmesh_base::consensus::{MemberStatus, RaftStatus};
 /// The number of voters that must remain when a lost voter is removed for lack of a replacement.
 const VOTERS_MIN: usize = 3;
 
-/// The operator's settings for autopilot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AutopilotPolicy {
     /// The target number of voters, which should be odd. `None` keeps the current number.
@@ -29,7 +28,6 @@ pub struct AutopilotPolicy {
 /// A node started with the voter role. It need not be a Raft member yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VoterFact {
-    /// The node's id.
     pub node: NodeId,
     /// `host:port` of its QUIC endpoint.
     pub address: String,
@@ -44,7 +42,6 @@ pub struct VoterFact {
 /// A node's liveness according to the mesh.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Presence {
-    /// The node is alive.
     Here,
     /// The node is suspect: it has not responded recently.
     Suspect,
@@ -55,10 +52,8 @@ pub enum Presence {
 /// A learner that has been unresponsive for this long ranks last among the standby nodes.
 const STUCK_AFTER: Millis = Millis(60_000);
 
-/// Autopilot's next action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AutopilotStep {
-    /// There is nothing to do.
     Idle,
     /// No change is possible yet. The text says what autopilot is waiting for or what an operator must do.
     Wait(String),
@@ -71,7 +66,6 @@ pub enum AutopilotStep {
 pub struct SilenceTimers(ConditionTimers);
 
 impl SilenceTimers {
-    /// Records which members are unresponsive in `status`.
     pub fn note(&mut self, status: &RaftStatus, now: Instant) {
         self.0.note(status, now, |member| !is_responsive(member));
     }
@@ -113,7 +107,6 @@ fn odd(count: usize) -> usize {
     count.saturating_sub(1 - count % 2)
 }
 
-/// A member with everything known about it.
 struct Member<'a> {
     status: &'a MemberStatus,
     fact: Option<&'a VoterFact>,

@@ -16,7 +16,6 @@ use serde::{Deserialize, Serialize};
 /// A node's description of itself during bootstrap.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeedFact {
-    /// The node's id.
     pub node: NodeId,
     /// `host:port` at which the others reach it.
     pub address: String,
@@ -34,7 +33,6 @@ pub struct SeedFact {
     pub heard: BTreeSet<NodeId>,
 }
 
-/// A node's next bootstrap action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BootstrapDecision {
     /// Retry shortly. The text says what is missing.
@@ -277,7 +275,6 @@ mod tests {
         permutations(n - 1).into_iter().flat_map(insert).collect()
     }
 
-    /// For every start order and step order, exactly one node initializes and the others wait for its first entry.
     #[test]
     fn every_start_order_initialises_once() {
         for start in permutations(3) {
@@ -390,7 +387,6 @@ mod tests {
         }
     }
 
-    /// Each disagreement is an error whose text names both sides.
     #[test]
     fn disagreements_are_named() {
         let fact = |world: &mut World, i: u64, change: fn(&mut SeedFact)| {
@@ -494,7 +490,6 @@ mod tests {
         }
     }
 
-    /// A node started without `--bootstrap-expect` waits to be added and never initializes a cluster.
     #[test]
     fn node_without_bootstrap_expect_waits() {
         let mut world = World::new(1);

@@ -167,7 +167,6 @@ impl Network {
         found.next().await
     }
 
-    /// Returns the run of `node` that responds at the given address.
     pub async fn run_at(&self, node: u64, place: SocketAddr) -> Option<RunId> {
         let request = Request::WhichRun.within(self.epoch());
         let bytes = write_request(node, None, &request).into();

@@ -66,7 +66,6 @@ mod tests {
         );
     }
 
-    /// Each new term restarts the clock from the replicated value.
     #[test]
     fn time_between_terms_does_not_count() {
         let mut clock = ClusterClock::default();

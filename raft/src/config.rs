@@ -63,7 +63,6 @@ pub(crate) fn effective(timings: &RaftTimings) -> Result<Arc<Config>, OpenError>
 mod tests {
     use super::*;
 
-    /// Checks the openraft settings that safety and liveness depend on.
     #[test]
     fn safety_and_liveness_options_are_set() {
         let config = effective(&RaftTimings::default()).unwrap();

@@ -56,7 +56,6 @@ impl RunId {
 /// The header of each request, which identifies the runs of the sender and the intended receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RunHeader {
-    /// The sender's run.
     pub from: RunId,
     /// The sender's earlier run that the receiver reported as accepted. The sender has verified that it is in its
     /// history.
@@ -117,12 +116,10 @@ pub(crate) fn judge(known: Option<RunId>, header: &RunHeader) -> RunMatch {
 pub(crate) struct Copied {
     /// The address at which the other process with this node id responds, if it does.
     pub there: Option<SocketAddr>,
-    /// The address of this process.
     pub here: SocketAddr,
 }
 
 impl Copied {
-    /// Returns the error message for the operator of `node`.
     pub fn explain(&self, node: NodeId) -> String {
         let here = self.here;
         match self.there {
@@ -141,7 +138,6 @@ impl Copied {
     }
 }
 
-/// The stored run history of a directory.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct RunHistory {
     /// This directory's runs, oldest first, each with its last turn.
@@ -176,9 +172,6 @@ pub struct RunRecord {
 
 impl RunRecord {
     /// Loads the record from `directory`.
-    ///
-    /// # Errors
-    /// [`StorageError::Damaged`] or [`StorageError::Io`].
     pub fn open(directory: &Path) -> Result<Self, StorageError> {
         let created = directory
             .metadata()
@@ -217,9 +210,6 @@ impl RunRecord {
     }
 
     /// Durably records that the voter takes part from this directory.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`].
     pub(crate) async fn adopt_directory(&self) -> Result<(), StorageError> {
         let directory_created = self.directory_created;
         let change = move |past: &RunHistory| {
@@ -240,9 +230,6 @@ impl RunRecord {
     }
 
     /// Durably marks this directory as a copy.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`].
     pub(crate) fn note_copied(&self, epoch: u64, copied: Copied) -> Result<(), StorageError> {
         self.history.change(|past| {
             Some(RunHistory {
@@ -253,9 +240,6 @@ impl RunRecord {
     }
 
     /// Durably records the start of a new run.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`].
     pub(crate) fn begin(&self) -> Result<(), StorageError> {
         let drawn = rand::rng().random();
         self.history.change(|past| {
@@ -314,24 +298,20 @@ impl RunTracker {
         self.contacts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns this process's run.
     pub fn own(&self) -> Option<RunId> {
         self.record.history.read(|past| past.own.last().copied())
     }
 
-    /// Returns true if the run is in this directory's history.
     pub fn is_in_history(&self, run: RunId) -> bool {
         self.record.history.read(|past| past.has(run))
     }
 
-    /// Returns the accepted run of `voter`.
     pub fn of(&self, voter: u64) -> Option<RunId> {
         self.record
             .history
             .read(|past| past.others.get(&voter).copied())
     }
 
-    /// Returns the header for a request to `voter`.
     pub fn header_for(&self, voter: u64) -> Option<RunHeader> {
         if is_planted(Mutant::CopiedVoter) {
             return None;
@@ -351,7 +331,6 @@ impl RunTracker {
         self.contacts().accepted_by.insert(by, run);
     }
 
-    /// Records an address at which `voter` was seen.
     pub fn note_peer_address(&self, voter: u64, place: SocketAddr) {
         let mut contacts = self.contacts();
         let places = contacts.places.entry(voter).or_default();
@@ -363,16 +342,12 @@ impl RunTracker {
         }
     }
 
-    /// Returns the addresses at which `voter` was seen.
     pub fn places(&self, voter: u64) -> Vec<SocketAddr> {
         let contacts = self.contacts();
         contacts.places.get(&voter).cloned().unwrap_or_default()
     }
 
     /// Durably sets the accepted run of `voter` to `to` if it is still `known`. Returns the run accepted afterwards.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`].
     pub async fn replace(
         &self,
         voter: u64,
@@ -392,9 +367,6 @@ impl RunTracker {
     }
 
     /// Durably records a higher turn of the accepted run of `voter`.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`].
     pub async fn note_turn(&self, voter: u64, run: RunId) -> Result<(), StorageError> {
         match self.of(voter) {
             Some(known) if known.is_same_run(run) && known.turn < run.turn => {
@@ -405,9 +377,6 @@ impl RunTracker {
     }
 
     /// Durably increments this run's turn counter.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`].
     pub async fn turn(&self) -> Result<(), StorageError> {
         let change = |past: &RunHistory| {
             let mut past = past.clone();
@@ -434,17 +403,14 @@ impl RunTracker {
         })
     }
 
-    /// Signals that this process was started from a copy.
     pub fn note_copied(&self, copied: Copied) {
         self.copied.send_replace(Some(copied));
     }
 
-    /// Returns the evidence if this process was found to be a copy.
     pub fn copied(&self) -> Option<Copied> {
         *self.copied.borrow()
     }
 
-    /// Waits until this process is found to be a copy.
     pub async fn copy_detected(&self) {
         // The sender lives in `self`, so waiting cannot fail.
         drop(self.copied.subscribe().wait_for(Option::is_some).await);

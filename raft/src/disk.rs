@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use riftmesh_storage::{Ack, LogEngine, LogOp, LogWriter, StorageError, SyncTimes};
 
-/// The maximum number of queued log writes.
 pub const WRITES_WAITING_MAX: usize = 1_024;
 
 /// Takes changes of the log in order, makes them durable, and acknowledges each.
@@ -14,7 +13,6 @@ pub trait LogQueue: Send + Sync + 'static {
     /// failed. A simulated crash drops it uncalled.
     fn submit(&self, ops: Vec<LogOp>, ack: Ack);
 
-    /// Returns the latency of recent writes.
     fn times(&self) -> SyncTimes;
 }
 
@@ -28,7 +26,6 @@ impl LogQueue for LogWriter {
     }
 }
 
-/// The executor for a node's disk work.
 #[derive(Clone)]
 pub enum Disk {
     /// A dedicated thread writes the log. Reads and snapshots run on tokio's blocking pool.
@@ -39,10 +36,6 @@ pub enum Disk {
 }
 
 impl Disk {
-    /// Returns the write queue for `engine`.
-    ///
-    /// # Errors
-    /// [`StorageError::Stopped`] if the thread cannot be spawned.
     pub(crate) fn queue(
         &self,
         engine: &Arc<dyn LogEngine>,
@@ -56,10 +49,7 @@ impl Disk {
         }
     }
 
-    /// Runs work that may block on the disk or take long.
-    ///
-    /// # Errors
-    /// Fails if `work` panics or the runtime is shutting down.
+    /// Runs work that may block on the disk or take long. Fails if `work` panics or the runtime is shutting down.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

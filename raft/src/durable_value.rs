@@ -28,9 +28,6 @@ struct Shared<T> {
 
 impl<T: Serialize + DeserializeOwned + Clone + Default> DurableValue<T> {
     /// Loads the value from `file`, which is sealed with `magic`. Uses the default if the file is missing.
-    ///
-    /// # Errors
-    /// [`StorageError::Damaged`] or [`StorageError::Io`].
     pub fn open(file: PathBuf, magic: [u8; 4]) -> Result<Self, StorageError> {
         let value = match durable::read_file(&HostDisk, &file)? {
             Some(bytes) => read(magic, &bytes).map_err(|e| StorageError::damaged(&file, e))?,
@@ -62,15 +59,12 @@ impl<T: Serialize + DeserializeOwned + Clone + Default> DurableValue<T> {
         self.value().clone()
     }
 
-    /// Reads a part of the value.
     pub fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
         read(&self.value())
     }
 
-    /// Durably replaces the value with the result of `next`, unless that is `None`.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`], which leaves the value unchanged.
+    /// Durably replaces the value with the result of `next`, unless that is `None`. A failure leaves the value
+    /// unchanged.
     pub fn change(&self, next: impl FnOnce(&T) -> Option<T>) -> Result<(), StorageError> {
         let writing = self.0.writing.lock();
         let _writing = writing.unwrap_or_else(PoisonError::into_inner);
@@ -88,9 +82,6 @@ impl<T: Serialize + DeserializeOwned + Clone + Default> DurableValue<T> {
 
 impl<T: Serialize + DeserializeOwned + Clone + Default + Send + 'static> DurableValue<T> {
     /// Like [`DurableValue::change`], but runs on the blocking pool.
-    ///
-    /// # Errors
-    /// As [`DurableValue::change`], and [`StorageError::Stopped`] during shutdown.
     pub async fn change_async(
         &self,
         next: impl FnOnce(&T) -> Option<T> + Send + 'static,

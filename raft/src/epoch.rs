@@ -52,22 +52,15 @@ pub struct Epoch(DurableValue<u64>);
 
 impl Epoch {
     /// The epoch kept in `directory`; zero when none was written.
-    ///
-    /// # Errors
-    /// [`StorageError::Damaged`] or [`StorageError::Io`].
     pub fn open(directory: &Path) -> Result<Self, StorageError> {
         DurableValue::open(directory.join("epoch"), *b"RMep").map(Self)
     }
 
-    /// Returns the current epoch.
     pub fn get(&self) -> u64 {
         self.0.get()
     }
 
-    /// Durably raises the epoch to `to`. Does nothing unless `to` is higher.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`], which leaves the epoch unchanged.
+    /// Durably raises the epoch to `to`. Does nothing unless `to` is higher. A failure leaves the epoch unchanged.
     pub fn raise(&self, to: u64) -> Result<(), StorageError> {
         self.0.change(|epoch| (to > *epoch).then_some(to))
     }
@@ -76,11 +69,9 @@ impl Epoch {
 /// The decision on a request, based on the sender's epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Admission {
-    /// Serve the request.
     Answer,
     /// Adopt the sender's epoch, then serve the request.
     Adopt,
-    /// Reject the request for this reason.
     Refuse(String),
 }
 
@@ -129,7 +120,6 @@ mod tests {
         ));
     }
 
-    /// A recovery always raises the epoch, and two recoveries from the same epoch differ.
     #[test]
     fn recoveries_get_higher_and_distinct_epochs() {
         for before in [0, 3, next(0, 7), next(next(3, u64::MAX), 0)] {

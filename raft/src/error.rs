@@ -5,10 +5,8 @@ use riftmesh_storage::StorageError;
 
 use riftmesh_base::consensus::LeaderHint;
 
-/// Why a node could not start.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// A disk error or corrupt data.
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The settings contradict each other. The caller is at fault.
@@ -28,7 +26,6 @@ pub enum OpenError {
 /// A failed forced recovery or restore. No data was lost.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecoverError {
-    /// The stored data cannot be used.
     #[error(transparent)]
     Open(#[from] OpenError),
     /// The store has no entries to recover from.
@@ -39,10 +36,7 @@ pub enum RecoverError {
     NotEmpty,
     /// An entry between the snapshot and the end of the log is missing: the log is damaged.
     #[error("log entry {index} is missing between the snapshot and the end of the log")]
-    Gap {
-        /// The index of the missing entry.
-        index: u64,
-    },
+    Gap { index: u64 },
 }
 
 impl From<StorageError> for RecoverError {
@@ -62,18 +56,10 @@ pub enum ProposeError {
     },
     /// Not applied, because too many commands are queued. Retry later.
     #[error("overloaded; try again in {retry_after}")]
-    Overloaded {
-        /// The suggested delay before retrying.
-        retry_after: Millis,
-    },
+    Overloaded { retry_after: Millis },
     /// Not applied, because the command exceeds the size limit. Do not retry.
     #[error("a command of {bytes} bytes exceeds the limit of {max}")]
-    TooLarge {
-        /// The encoded size of the command in bytes.
-        bytes: usize,
-        /// The limit in bytes.
-        max: usize,
-    },
+    TooLarge { bytes: usize, max: usize },
     /// Not applied, because the log is still positional and the command has no such form.
     #[error("the command needs level 9; run `riftmesh cluster upgrade`")]
     LevelTooLow,
@@ -86,10 +72,8 @@ pub enum ProposeError {
     Stopped(String),
 }
 
-/// Why a linearizable read is not possible now.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// No leader is known here.
     #[error("no leader is known")]
     NoLeader,
     /// The leader could not confirm that it still leads a quorum.
@@ -100,16 +84,12 @@ pub enum ReadError {
     Late(Millis),
     /// Too many reads are waiting. Try again later.
     #[error("overloaded; try again in {retry_after}")]
-    Overloaded {
-        /// The suggested delay before retrying.
-        retry_after: Millis,
-    },
+    Overloaded { retry_after: Millis },
     /// This node is stopping or has died.
     #[error("consensus has stopped on this node: {0}")]
     Stopped(String),
 }
 
-/// A failed membership change or leadership transfer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MemberError {
     /// Not applied, because this node is not the leader.

@@ -34,7 +34,6 @@ const ASK_MAX: Duration = Duration::from_millis(100);
 /// The delay between two followers' campaigns, so that the first is elected before the second requests votes.
 const CAMPAIGN_STAGGER: Duration = Duration::from_millis(50);
 
-/// A leader whose heartbeats have stopped.
 struct SilentLeader {
     leader: u64,
     address: String,
@@ -155,7 +154,6 @@ impl RaftNode {
     }
 }
 
-/// Spawns the task that monitors the leader.
 pub(crate) fn start(inner: &Arc<Inner>) {
     tokio::spawn(watch(
         Arc::downgrade(inner),

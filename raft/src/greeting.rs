@@ -171,7 +171,6 @@ impl RaftNode {
     }
 }
 
-/// Starts greeting the other voters of `inner`.
 pub(crate) fn start(inner: &Arc<Inner>) {
     let runs = Arc::clone(inner.network.runs());
     tokio::spawn(run(Arc::downgrade(inner), runs));

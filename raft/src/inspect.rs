@@ -16,60 +16,45 @@ use crate::types::{Entry, LogId, Membership, Vote};
 /// Bytes of entries read at once.
 const READ_BYTES: usize = 8 << 20;
 
-/// The decoded metadata of a log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogSummary {
     /// The term and candidate of the last vote.
     pub vote: Option<(Term, NodeId)>,
     /// The last entry known to be committed.
     pub committed: Option<LogIndex>,
-    /// The last entry that was purged.
     pub purged: Option<LogIndex>,
     /// First and last entry held.
     pub entries: Option<(LogIndex, LogIndex)>,
 }
 
-/// One entry of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryView {
-    /// The entry's log index.
     pub index: LogIndex,
-    /// The term it was written in.
     pub term: Term,
-    /// The leader that wrote it.
     pub leader: NodeId,
     /// The encoded size in bytes.
     pub bytes: usize,
-    /// The decoded payload.
     pub content: EntryContent,
 }
 
-/// The decoded payload of an entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum EntryContent {
     /// The empty entry that starts a leader's term.
     Blank,
-    /// A membership change.
     Members {
         /// The voter set, or the old and the new set during a joint change.
         voters: Vec<Vec<NodeId>>,
         /// Members without a vote.
         learners: Vec<NodeId>,
     },
-    /// A batch of commands.
     Commands {
         /// The cluster time stamped on the entry.
         now: Millis,
-        /// The commands in order, formatted for display.
         commands: Vec<String>,
     },
 }
 
-/// Decodes the head of a log.
-///
-/// # Errors
-/// [`OpenError::Content`] if it is invalid.
 pub fn summary(head: &LogHead) -> Result<LogSummary, OpenError> {
     let wrong = |e: riftmesh_base::DecodeError| OpenError::Content(format!("log: {e}"));
     let vote = head.vote.as_deref().map(decode::<Vote>).transpose();
@@ -86,10 +71,7 @@ pub fn summary(head: &LogHead) -> Result<LogSummary, OpenError> {
     })
 }
 
-/// Decodes an entry.
-///
-/// # Errors
-/// [`OpenError::Content`] if it is invalid or was written by a newer build.
+/// Decodes an entry. Fails if it is invalid or was written by a newer build.
 pub fn entry(index: u64, bytes: &[u8]) -> Result<EntryView, OpenError> {
     let wrong = |e: &dyn std::fmt::Display| OpenError::Content(format!("log entry {index}: {e}"));
     let entry: Entry = decode(bytes).map_err(|e| wrong(&e))?;
@@ -123,7 +105,6 @@ pub fn entry(index: u64, bytes: &[u8]) -> Result<EntryView, OpenError> {
 /// The replicated state with its last applied entry and the voters at that entry.
 #[derive(Clone)]
 pub struct StoppedState {
-    /// The replicated state.
     pub state: State,
     /// The term and index of the last applied entry, if any.
     pub last: Option<(Term, LogIndex)>,
@@ -131,19 +112,12 @@ pub struct StoppedState {
     pub voters: Vec<NodeId>,
 }
 
-/// The state that a snapshot holds.
-///
-/// # Errors
-/// [`OpenError::Content`] when it cannot be read.
 pub fn snapshot(saved: &SavedSnapshot) -> Result<StoppedState, OpenError> {
     Replica::of(saved).map(stopped_state)
 }
 
 /// Returns the state after applying all later log entries, committed or not, to a snapshot. `read` must behave like a
 /// log engine's `read`.
-///
-/// # Errors
-/// [`RecoverError`].
 pub fn state(
     saved: Option<&SavedSnapshot>,
     entries: Option<(u64, u64)>,
@@ -165,7 +139,6 @@ fn voters(membership: &Membership) -> Vec<NodeId> {
     membership.membership().voter_ids().map(NodeId).collect()
 }
 
-/// See [`state`].
 pub(crate) fn replay(
     saved: Option<&SavedSnapshot>,
     entries: Option<(u64, u64)>,

@@ -22,7 +22,6 @@ const SPAN_SNAPSHOTS: u64 = 2;
 
 /// Cuts the applied entries into spans of about equal size.
 pub(crate) struct LogSpans {
-    /// The size of the latest snapshot.
     snapshot_bytes: AtomicU64,
     open_bytes: AtomicU64,
     /// The last entry of the latest full span.

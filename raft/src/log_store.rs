@@ -104,12 +104,10 @@ impl LogStore {
         self.view().last.is_some()
     }
 
-    /// Returns the latency of recent writes.
     pub fn sync_times(&self) -> SyncTimes {
         self.0.writer.times()
     }
 
-    /// Subscribes to appends and commits.
     pub fn ends(&self) -> watch::Receiver<LogEnds> {
         self.0.ends.subscribe()
     }

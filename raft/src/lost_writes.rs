@@ -41,7 +41,6 @@ impl Acknowledged {
 pub(crate) struct Acknowledgements(Mutex<BTreeMap<u64, Acknowledged>>);
 
 impl Acknowledgements {
-    /// Returns the highest ack from `follower` to `leader`.
     pub fn of(&self, follower: u64, leader: Vote) -> Option<Acknowledged> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.get(&follower)
@@ -69,7 +68,6 @@ pub(crate) struct Loss {
 }
 
 impl Loss {
-    /// Returns the error message for the operator of `node`.
     pub fn explain(&self, node: NodeId) -> String {
         let Self { acknowledged, last } = self;
         let last = last.map_or("nothing".to_owned(), |last| {
@@ -89,10 +87,6 @@ impl Loss {
 pub struct LostWriteRecord(DurableValue<Option<(u64, Loss)>>);
 
 impl LostWriteRecord {
-    /// Loads the record from `directory`.
-    ///
-    /// # Errors
-    /// [`StorageError::Damaged`] or [`StorageError::Io`].
     pub fn open(directory: &Path) -> Result<Self, StorageError> {
         DurableValue::open(directory.join("amnesia"), *b"RMam").map(Self)
     }
@@ -105,9 +99,6 @@ impl LostWriteRecord {
     }
 
     /// Records a loss durably.
-    ///
-    /// # Errors
-    /// [`StorageError::Io`].
     pub(crate) fn note(&self, epoch: u64, loss: Loss) -> Result<(), StorageError> {
         self.0.change(|_| Some(Some((epoch, loss))))
     }

@@ -22,16 +22,13 @@ use crate::reads::NoRound;
 use crate::wire::ReadRefusal;
 use riftmesh_base::consensus::{MemberOrder, RaftRole, RaftStatus};
 
-/// The maximum number of queued orders.
 const ORDERS_MAX: usize = 16;
 /// The interval for checking the learners' progress and for unfinished joint changes.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// The timeout for a leadership transfer.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
 /// The wait for a new leader's first commit, after which the caller repeats its order.
 const FIRST_COMMIT_MAX: Duration = Duration::from_secs(1);
 
-/// The progress of an order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MemberProgress {
@@ -44,9 +41,6 @@ pub enum MemberProgress {
 impl RaftNode {
     /// Takes the next step of an order. Only works on the leader. `expected` is the membership index that the caller
     /// saw ([`RaftStatus::members_index`]); if it is outdated, nothing is changed.
-    ///
-    /// # Errors
-    /// [`MemberError`].
     pub async fn change_members(
         &self,
         order: MemberOrder,
@@ -76,11 +70,9 @@ impl RaftNode {
         }
     }
 
-    /// Transfers leadership to `to`, or to the caught-up voter that responded last, and returns the new leader.
-    ///
-    /// # Errors
-    /// [`MemberError::Refused`] if `to`, or every other voter, is lagging or unresponsive. [`MemberError::Unknown`] if
-    /// leadership has not moved by the deadline.
+    /// Transfers leadership to `to`, or to the caught-up voter that responded last, and returns the new leader. It is
+    /// refused if `to`, or every other voter, is lagging or unresponsive. The outcome is unknown if leadership has not
+    /// moved by the deadline.
     pub async fn transfer_leader(
         &self,
         to: Option<NodeId>,

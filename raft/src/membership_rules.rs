@@ -34,7 +34,6 @@ pub(crate) enum Verdict {
     HandOver,
     /// Transfer leadership to this voter, or to any suitable one.
     Move(Option<NodeId>),
-    /// Write a membership change.
     Change {
         change: Change,
         then: Then,
@@ -75,19 +74,16 @@ impl ConditionTimers {
         }
     }
 
-    /// Returns how long the condition has held for `node`.
     pub fn of(&self, node: NodeId, now: Instant) -> Option<Millis> {
         let since = self.since.get(&node)?;
         Some(now.saturating_duration_since(*since).into())
     }
 }
 
-/// Tracks how long each learner has been caught up.
 #[derive(Debug, Default)]
 pub(crate) struct CatchUpTimers(ConditionTimers);
 
 impl CatchUpTimers {
-    /// Records which learners are caught up now.
     pub fn note(&mut self, status: &RaftStatus, now: Instant) {
         let close = |member: &MemberStatus| !member.voter && caught_up(member);
         self.0.note(status, now, close);
@@ -299,7 +295,6 @@ fn learner_removal(status: &RaftStatus, learner: &MemberStatus) -> Verdict {
     }
 }
 
-/// The voter to hand leadership to.
 pub(crate) fn transfer_target(
     status: &RaftStatus,
     wanted: Option<NodeId>,
@@ -391,7 +386,6 @@ mod tests {
         }
     }
 
-    /// A new node becomes a learner, catches up, stays caught up and is promoted. Lag or a new term restarts the wait.
     #[test]
     fn learner_is_promoted_after_staying_caught_up() {
         let begin = Instant::now();

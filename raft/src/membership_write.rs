@@ -25,7 +25,6 @@ pub(crate) struct Change {
     retain: bool,
 }
 
-/// Adds a learner.
 pub(crate) fn add_learner(node: NodeId, address: String) -> Change {
     Change {
         members: ChangeMembers::AddNodes(BTreeMap::from([(node.0, Address(address))])),
@@ -33,7 +32,6 @@ pub(crate) fn add_learner(node: NodeId, address: String) -> Change {
     }
 }
 
-/// Promotes a learner to voter.
 pub(crate) fn promote(node: NodeId) -> Change {
     Change {
         members: ChangeMembers::AddVoterIds(BTreeSet::from([node.0])),
@@ -59,7 +57,6 @@ pub(crate) fn replace(gone: NodeId, by: NodeId) -> Change {
     }
 }
 
-/// Removes a learner.
 pub(crate) fn remove_learner(node: NodeId) -> Change {
     Change {
         members: ChangeMembers::RemoveNodes(BTreeSet::from([node.0])),

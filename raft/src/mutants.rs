@@ -36,7 +36,6 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    /// Every variant of this enum.
     pub const ALL: [Self; 10] = [
         Self::LeaderRestore,
         Self::AckBeforeSync,
@@ -90,7 +89,6 @@ pub enum ApplyMutant {
 }
 
 impl ApplyMutant {
-    /// Every variant of this enum.
     pub const ALL: [Self; 5] = [
         Self::LocalClock,
         Self::NoTokenCheck,
@@ -123,19 +121,16 @@ mod intact {
 
     use super::{ApplyMutant, Mutant};
 
-    /// Always returns false, because the `mutants` feature is off.
     pub const fn is_planted(_: Mutant) -> bool {
         false
     }
 
     impl ApplyMutant {
-        /// Always returns false, because the `mutants` feature is off.
         pub const fn is_planted(self) -> bool {
             false
         }
     }
 
-    /// Returns the batch unchanged.
     pub(crate) fn as_applied(batch: Batch, _: &State) -> Batch {
         batch
     }
@@ -154,10 +149,7 @@ mod planted {
     static PLANTED: OnceLock<Mutant> = OnceLock::new();
     static APPLY_MUTANT: OnceLock<ApplyMutant> = OnceLock::new();
 
-    /// Enables the mutant called `name`.
-    ///
-    /// # Errors
-    /// Fails for an unknown name. The message lists the valid names.
+    /// Enables the mutant called `name`. The error for an unknown name lists the valid ones.
     pub fn plant_named(name: &str) -> Result<(), String> {
         let mutant = Mutant::ALL.into_iter().find(|one| one.as_str() == name);
         let mut apply_mutants = ApplyMutant::ALL.into_iter();
@@ -183,13 +175,11 @@ mod planted {
         PLANTED.get_or_init(|| mutant);
     }
 
-    /// Returns true if `mutant` is enabled in this process.
     pub fn is_planted(mutant: Mutant) -> bool {
         PLANTED.get() == Some(&mutant)
     }
 
     impl ApplyMutant {
-        /// Returns true if this mutant is enabled in this process.
         pub fn is_planted(self) -> bool {
             APPLY_MUTANT.get() == Some(&self)
         }

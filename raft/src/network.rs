@@ -33,7 +33,6 @@ use crate::quorum_liveness::QuorumLiveness;
 use crate::types::{Address, Payload, Snapshot, SnapshotBytes, TypeConfig, Vote};
 use crate::wire::{Request, Response, SnapshotPart, check_commit};
 
-/// Bytes of a snapshot per message.
 pub(crate) const PART_BYTES: usize = 1 << 20;
 /// The timeout after which a snapshot part is resent. It is short so that parts lost in a partition do not delay a
 /// follower that is reachable again. Duplicates only cost bandwidth; a duplicate last part waits for the same
@@ -70,7 +69,6 @@ pub(crate) struct Network {
     log: watch::Receiver<LogEnds>,
 }
 
-/// A member's address according to gossip.
 #[derive(Debug, Clone, Copy)]
 struct Seen {
     address: SocketAddr,
@@ -110,7 +108,6 @@ impl Network {
         &self.runs
     }
 
-    /// The epoch of this node.
     pub fn epoch(&self) -> u64 {
         self.epoch.get()
     }
@@ -146,7 +143,6 @@ impl Network {
         }
     }
 
-    /// Resolves the address to use for a member.
     pub async fn target(&self, node: u64, address: &str) -> Result<Target, WireError> {
         Ok(Target {
             node: Some(NodeId(node)),
@@ -209,7 +205,6 @@ impl Network {
     }
 }
 
-/// Why a request brought no usable reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum WireError {
     /// The peer cannot be reached, or is too slow: wait before the next try.

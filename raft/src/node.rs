@@ -43,7 +43,6 @@ use crate::watchdog;
 use crate::wire::{ReadRefusal, Request, Response};
 use riftmesh_base::consensus::{LeaderHint, RaftRole};
 
-/// The timeout for the leadership transfer at shutdown.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
 /// The interval at which a requested snapshot is triggered again until it exists.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
@@ -62,12 +61,10 @@ pub(crate) struct Inner {
     pub log: LogStore,
     pub applier: Applier,
     pub network: Network,
-    /// Runs blocking work.
     pub disk: Disk,
     pub epoch: Epoch,
     pub amnesia: LostWriteRecord,
     pub proposer: Proposer,
-    /// The latencies of committed proposals.
     pub commits: Mutex<DurationHistogram>,
     pub reads: ReadRounds,
     pub members: Members,
@@ -85,9 +82,6 @@ pub(crate) struct Inner {
 
 impl RaftNode {
     /// Starts the node. It resumes from its store or, if that is empty, waits to be initialized or added.
-    ///
-    /// # Errors
-    /// [`OpenError`]; nothing is started.
     pub fn open(
         settings: RaftSettings,
         link: SharedLink,
@@ -173,16 +167,13 @@ impl RaftNode {
         Ok(Self(inner))
     }
 
-    /// Returns this node's id.
     pub fn node(&self) -> NodeId {
         self.0.node
     }
 
     /// Writes the first entry of a new cluster with the given voters and their `host:port` addresses. Call it only once
-    /// and on one node per cluster; see [`crate::bootstrap`].
-    ///
-    /// # Errors
-    /// [`MemberError::Refused`] if this node already has data or is not among the voters.
+    /// and on one node per cluster; see [`crate::bootstrap`]. It is refused if this node already has data or is not
+    /// among the voters.
     pub async fn initialize(&self, voters: BTreeMap<NodeId, String>) -> Result<(), MemberError> {
         let voters: BTreeMap<u64, Address> = voters
             .into_iter()
@@ -200,10 +191,7 @@ impl RaftNode {
     }
 
     /// Proposes a command and waits until it is applied on this node. Concurrent proposals are batched into shared
-    /// entries.
-    ///
-    /// # Errors
-    /// [`ProposeError`]. The command may have been applied only in the case of [`ProposeError::Unknown`].
+    /// entries. After an error, the command may have been applied only in the case of [`ProposeError::Unknown`].
     pub async fn propose(
         &self,
         command: Command,
@@ -214,12 +202,7 @@ impl RaftNode {
     }
 
     /// Like [`RaftNode::propose`] for commands that share one entry. Each has its own reply, and may be refused alone.
-    ///
-    /// # Errors
-    /// See [`RaftNode::propose`].
-    ///
-    /// # Panics
-    /// If an entry cannot hold that many commands.
+    /// Panics if an entry cannot hold that many commands.
     pub async fn propose_all(
         &self,
         commands: &[Command],
@@ -252,9 +235,6 @@ impl RaftNode {
 
     /// Waits until this node has applied everything that was acknowledged anywhere before the call, and returns that
     /// read index. A subsequent [`RaftNode::read`] is linearizable. A follower gets the index from the leader.
-    ///
-    /// # Errors
-    /// [`ReadError`].
     pub async fn linearizable(&self, deadline: Duration) -> Result<LogIndex, ReadError> {
         if is_planted(Mutant::LocalRead) {
             return Ok(self.read(|index, _| index));
@@ -351,7 +331,6 @@ impl RaftNode {
         self.0.applier.time_since_entry()
     }
 
-    /// Subscribes to the applied index.
     pub fn applied(&self) -> watch::Receiver<LogIndex> {
         self.0.applier.index()
     }
@@ -402,10 +381,7 @@ impl RaftNode {
     }
 
     /// Snapshots everything applied so far, waits until the snapshot is durable and returns the last index it covers.
-    ///
-    /// # Errors
-    /// [`MemberError::Unknown`] on timeout; the snapshot may still complete. [`MemberError::Refused`] if the state is
-    /// too large.
+    /// After a timeout the snapshot may still complete. It is refused if the state is too large.
     pub async fn snapshot(&self, deadline: Duration) -> Result<LogIndex, MemberError> {
         let goal = self.status().applied.unwrap_or_default();
         let end = Instant::now() + deadline;
@@ -438,10 +414,7 @@ impl RaftNode {
         }
     }
 
-    /// Returns the latest snapshot on disk as a backup file.
-    ///
-    /// # Errors
-    /// [`OpenError::Content`] if there is no snapshot, or a storage error.
+    /// Returns the latest snapshot on disk as a backup file, or [`OpenError::Content`] if there is none.
     pub async fn saved(&self) -> Result<SnapshotFile, OpenError> {
         let applier = self.0.applier.clone();
         let loaded = tokio::task::spawn_blocking(move || applier.load())

@@ -25,15 +25,12 @@ use crate::types::{Core, Payload, Replies, TypeConfig};
 
 /// The maximum size of an encoded command, chosen so that its entry still fits in the log and in a message.
 pub(crate) const COMMAND_BYTES_MAX: usize = 5 << 20;
-/// The maximum number of queued commands.
 const QUEUE_MAX: usize = 8_192;
-/// The maximum total size of queued commands.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of entries in flight. The message size limits it further.
 const ENTRIES_MAX: usize = ENTRIES_IN_FLIGHT_MAX;
 /// Cluster time moves at least this often while leading.
 const CLOCK_TURN: Duration = Duration::from_millis(250);
-/// The retry delay suggested to callers on overload.
 const RETRY_AFTER: Millis = Millis(100);
 
 type Outcome = Result<(LogIndex, Vec<Reply>), ProposeError>;
@@ -168,11 +165,9 @@ struct Packer {
     tickets: mpsc::Receiver<Ticket>,
     /// The ticket that did not fit into the last entry, and starts the next.
     held_over: Option<Ticket>,
-    /// The number of commands in the last entry.
     last_commands: usize,
 }
 
-/// An entry being filled.
 #[derive(Default)]
 struct PendingBatch {
     tickets: Vec<Ticket>,

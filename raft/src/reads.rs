@@ -9,9 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::types::Core;
 use crate::wire::ReadRefusal;
 
-/// The maximum number of reads waiting for a round.
 const WAITING_MAX: usize = 4_096;
-/// The timeout of one round.
 const ROUND_MAX: Duration = Duration::from_secs(5);
 
 type Answer = Result<u64, ReadRefusal>;

@@ -49,26 +49,19 @@ const AGE_MAX: Millis = Millis::from_secs(10 * 365 * 86_400);
 /// The start of 2026, before the first release. It stands in for the date of a state whose entries had none.
 const EARLIEST_DATE: Millis = Millis::from_secs(1_767_225_600);
 
-/// A summary of a node's stored log and membership.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct StoreSummary {
     /// The cluster's epoch. [`epoch::name`] formats it for display.
     pub epoch: u64,
-    /// The index of the last entry.
     pub last: LogIndex,
-    /// The term of the last entry.
     pub term: Term,
     /// The last entry known to be committed. Later entries may never have been acknowledged, or may have been
     /// overwritten by a quorum without this node.
     pub committed: Option<LogIndex>,
-    /// The voters and their addresses.
     pub voters: BTreeMap<NodeId, String>,
 }
 
 /// Summarizes the store of a stopped node.
-///
-/// # Errors
-/// [`RecoverError`].
 pub fn holdings(store: &RaftStore) -> Result<StoreSummary, RecoverError> {
     let replica = replay(store)?;
     let last = replica.last.ok_or(RecoverError::Empty)?;
@@ -91,9 +84,6 @@ pub fn holdings(store: &RaftStore) -> Result<StoreSummary, RecoverError> {
 /// epochs. `now` is the wall-clock time.
 ///
 /// After a crash during recovery, the node has either its old membership or the new one. Repeating the call is safe.
-///
-/// # Errors
-/// [`RecoverError`]; no data is lost.
 pub fn recover(
     store: &RaftStore,
     node: NodeId,
@@ -120,9 +110,6 @@ pub fn recover(
 
 /// Restores `saved` into an empty store, with `node` as the only voter of a new epoch after `epoch`. `random` must be
 /// fresh, because a snapshot may be restored twice. `now` is the wall-clock time.
-///
-/// # Errors
-/// [`RecoverError::NotEmpty`] if the store holds any data, [`RecoverError::Open`] if the snapshot cannot be read.
 pub fn restore(
     store: &RaftStore,
     saved: &SavedSnapshot,

@@ -24,10 +24,6 @@ use crate::wire::{Request, Response, SnapshotPart, check_commit, malformed_messa
 
 impl RaftNode {
     /// Serves a request on the Raft lane from `peer`, whom the transport has authenticated.
-    ///
-    /// # Errors
-    /// Fails with a reason if the request is malformed, is addressed to another node or names a sender other than
-    /// `peer`, or if Raft has failed on this node.
     pub async fn handle(&self, peer: NodeId, request: Bytes) -> Result<Bytes, Refused> {
         let (to, header, request) = read_request(&request).map_err(Refused)?;
         if to != self.0.node.0 {

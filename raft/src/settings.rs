@@ -14,14 +14,10 @@ use crate::disk::Disk;
 use crate::epoch::Epoch;
 use crate::lost_writes::LostWriteRecord;
 
-/// Election timeouts and log limits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftTimings {
-    /// The minimum election timeout.
     pub election_min: Millis,
-    /// The maximum election timeout.
     pub election_max: Millis,
-    /// The leader's heartbeat interval.
     pub heartbeat: Millis,
     /// A leader without a quorum alternately pauses and resumes its heartbeats for this long, so that a majority it
     /// cannot hear from can elect another leader. Must be at least twice `election_max`.
@@ -30,7 +26,6 @@ pub struct RaftTimings {
     pub snapshot_every: u64,
     /// The number of entries before the snapshot that are kept for lagging followers.
     pub entries_kept: u64,
-    /// The timeout for sending a snapshot.
     pub install_snapshot: Millis,
     /// The time for which a learner must stay caught up before it is promoted.
     pub learner_steady: Millis,
@@ -65,16 +60,12 @@ impl RaftTimings {
     }
 }
 
-/// A node's durable Raft data.
 #[derive(Clone)]
 pub struct RaftStore {
     /// The log entries and the vote.
     pub log: Arc<dyn LogEngine>,
-    /// The slot for the current snapshot.
     pub snapshots: Arc<dyn SnapshotSlot>,
-    /// The executor for disk work.
     pub disk: Disk,
-    /// The epoch of the cluster it belongs to.
     pub epoch: Epoch,
     /// The record of lost acknowledged writes, if any were detected.
     pub amnesia: LostWriteRecord,
@@ -85,9 +76,6 @@ pub struct RaftStore {
 impl RaftStore {
     /// Opens the store in `directory`, creating it if needed. The caller must hold the directory's lock. An existing
     /// log is migrated to `log_engine` if that is set. Otherwise it keeps its engine, and a new log uses sled.
-    ///
-    /// # Errors
-    /// [`StorageError`].
     pub fn on_disk(directory: &Path, log_engine: Option<LogKind>) -> Result<Self, StorageError> {
         Ok(Self {
             log: open_log(&directory.join(format::LOG), log_engine)?,
@@ -113,12 +101,10 @@ impl RaftStore {
     }
 }
 
-/// Everything needed to start a Raft node.
 #[derive(Clone)]
 pub struct RaftSettings {
     /// This node's id. Ids are never reused: a node with a wiped disk gets a new one.
     pub node: NodeId,
-    /// Its log and snapshot.
     pub store: RaftStore,
     /// Timeouts and limits, which must be the same on every voter.
     pub timings: RaftTimings,

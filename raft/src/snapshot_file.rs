@@ -13,23 +13,18 @@ const VERSION: u16 = 1;
 /// The maximum size of a backup file, including its origin and metadata.
 pub const FILE_BYTES_MAX: usize = SNAPSHOT_BYTES_MAX + (1 << 20);
 
-/// The source of a snapshot backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotOrigin {
     /// The cluster's id, if it had one yet.
     pub cluster: Option<ClusterId>,
     /// The cluster's epoch. [`crate::epoch::name`] formats it for display.
     pub epoch: u64,
-    /// The node that made it.
     pub node: NodeId,
 }
 
-/// A snapshot with its origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotFile {
-    /// The cluster, epoch and node that produced the snapshot.
     pub origin: SnapshotOrigin,
-    /// The metadata and the encoded state.
     pub snapshot: SavedSnapshot,
 }
 
@@ -42,10 +37,6 @@ impl SnapshotFile {
         bytes
     }
 
-    /// Decodes a file.
-    ///
-    /// # Errors
-    /// [`DecodeError`] if a section is invalid.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (origin, rest) = open(HEADER_MAGIC, VERSION, bytes)?;
         let (meta, rest) = open(META_MAGIC, VERSION, rest)?;

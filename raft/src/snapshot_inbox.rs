@@ -85,7 +85,6 @@ impl Arrived {
     }
 }
 
-/// The result of receiving a part.
 pub(crate) enum Taken {
     /// More parts are needed.
     Part,
@@ -98,11 +97,8 @@ impl SnapshotInbox {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Receives a part. Calls `install` once the snapshot is complete.
-    ///
-    /// # Errors
-    /// Fails if the part is out of sequence or exceeds the size limit, or if the complete snapshot has the wrong hash.
-    /// The sender must then start over.
+    /// Receives a part. Calls `install` once the snapshot is complete. Fails if the part is out of sequence or exceeds
+    /// the size limit, or if the complete snapshot has the wrong hash. The sender must then start over.
     pub fn take(
         &self,
         part: &SnapshotPart,
@@ -321,7 +317,6 @@ mod tests {
         }
     }
 
-    /// Gaps, oversized parts and hash mismatches are rejected and reset the transfer.
     #[test]
     fn wrong_parts_are_refused() {
         let (fixture, image) = (Fixture::default(), b"abcdefgh");

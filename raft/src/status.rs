@@ -15,7 +15,6 @@ use crate::types::TypeConfig;
 use riftmesh_base::consensus::{LeaderHint, MemberStatus, RaftRole, RaftStatus};
 
 impl RaftNode {
-    /// Returns this node's current view of the Raft group.
     pub fn status(&self) -> RaftStatus {
         let metrics = self.metrics();
         let role = match metrics.state {

@@ -8,14 +8,10 @@ use riftmesh_base::{BlobHash, DecodeError, LogIndex, NodeId, Term, decode};
 
 use crate::types::{Entry, Vote};
 
-/// One log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredEntry {
-    /// The entry's log index.
     pub index: LogIndex,
-    /// The term of the leader that wrote it.
     pub term: Term,
-    /// The leader that wrote the entry.
     pub leader: NodeId,
     /// Hash of the whole entry.
     pub hash: BlobHash,
@@ -25,21 +21,14 @@ pub struct StoredEntry {
     pub commands: Option<Arc<[u8]>>,
 }
 
-/// A node's stored vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StoredVote {
-    /// The term of the vote.
     pub term: Term,
-    /// The candidate that the node voted for.
     pub node: NodeId,
     /// True if a quorum is known to have granted the vote.
     pub committed: bool,
 }
 
-/// Decodes a stored entry.
-///
-/// # Errors
-/// Fails if the bytes are not an entry in this build's format.
 pub fn decode_entry(bytes: &[u8]) -> Result<StoredEntry, DecodeError> {
     let entry: Entry = decode(bytes)?;
     let voters = match &entry.payload {
@@ -63,10 +52,6 @@ pub fn decode_entry(bytes: &[u8]) -> Result<StoredEntry, DecodeError> {
     })
 }
 
-/// Decodes a stored vote.
-///
-/// # Errors
-/// Fails if the bytes are not a vote in this build's format.
 pub fn decode_vote(bytes: &[u8]) -> Result<StoredVote, DecodeError> {
     let vote: Vote = decode(bytes)?;
     Ok(StoredVote {

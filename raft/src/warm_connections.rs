@@ -49,7 +49,6 @@ async fn keep(inner: Weak<Inner>) {
     }
 }
 
-/// Spawns the task that maintains the connections.
 pub(crate) fn start(inner: &Arc<Inner>) {
     tokio::spawn(keep(Arc::downgrade(inner)));
 }
@@ -90,7 +89,6 @@ mod tests {
         Voter { raft, link }
     }
 
-    /// Followers connect to each other before any election needs it.
     #[tokio::test]
     async fn followers_connect_to_each_other_in_advance() {
         let authority = ClusterAuthority::create(ClusterId([1; 16]), wall_clock()).unwrap();

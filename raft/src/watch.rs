@@ -14,18 +14,15 @@ const CHANGES_KEPT: usize = 1_024;
 /// The limit on the total effects in the resume buffer, because one entry may have hundreds.
 const EFFECTS_KEPT: usize = 32_768;
 
-/// An event delivered to a watcher.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
     /// An entry was applied. Entries without effects are not reported.
     Applied {
-        /// The entry's log index.
         index: LogIndex,
         /// The entry's cluster time.
         at: Millis,
         /// The leader's wall-clock time for the entry. `None` below level 8.
         date: Option<Millis>,
-        /// The entry's effects, in order.
         effects: Arc<[Effect]>,
     },
     /// Changes were lost, because the watcher was slow or away for too long, or a snapshot was installed: read the
@@ -33,7 +30,6 @@ pub enum Change {
     Gap,
 }
 
-/// The cluster time and date of an entry.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Stamp {
     pub at: Millis,
@@ -78,7 +74,6 @@ pub(crate) struct Feed {
 #[derive(Debug)]
 struct ReplayBuffer {
     changes: VecDeque<(LogIndex, Stamp, Arc<[Effect]>)>,
-    /// The total number of effects in `changes`.
     effects: usize,
     /// The buffer holds every change after this index.
     since: LogIndex,

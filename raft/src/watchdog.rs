@@ -9,7 +9,6 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use crate::types::Core;
 
-/// The interval between liveness checks.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 /// A core silent for this long is dead.
 const SILENCE_MAX: Duration = Duration::from_secs(10);

@@ -72,10 +72,8 @@ pub(crate) fn write_request(to: u64, header: Option<RunHeader>, request: &Reques
     }
 }
 
-/// Decodes the output of [`write_request`] into the target node, the run header and the request.
-///
-/// # Errors
-/// Returns the rejection message for a malformed request.
+/// Decodes the output of [`write_request`] into the target node, the run header and the request. The error is the
+/// rejection message.
 pub(crate) fn read_request(bytes: &[u8]) -> Result<(u64, Option<RunHeader>, Request), String> {
     let (envelope, rest) = decode_first::<Envelope>(bytes).map_err(malformed_message)?;
     match envelope.request {
@@ -93,9 +91,6 @@ const NUMBER_MAX: u64 = 1 << 56;
 
 impl Request {
     /// Validates the request's terms and indexes, because openraft trusts them and panics on some impossible values.
-    ///
-    /// # Errors
-    /// Returns a description of the invalid value.
     pub fn check_numbers(&self) -> Result<(), String> {
         match self {
             Self::Append(rpc) | Self::AppendNext(rpc) => {
@@ -213,11 +208,9 @@ pub(crate) enum Response {
     FromRun(RunId),
     /// The receiver accepts another run of the sender's node id. The request was not executed.
     OtherRun(OtherRun),
-    /// The response to [`Request::Greet`].
     Greeted,
 }
 
-/// Why a leader gave no read index.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ReadRefusal {
     NotLeader,

@@ -72,12 +72,10 @@ impl Etcd {
         Ok(Some(etcd))
     }
 
-    /// Returns the members' process ids.
     pub fn processes(&self) -> Vec<u32> {
         self.members.iter().map(Child::id).collect()
     }
 
-    /// Returns the client for caller number `caller`.
     pub fn caller(&self, caller: usize) -> Caller {
         Caller(self.connections[caller % self.connections.len()].clone())
     }

@@ -14,7 +14,6 @@ impl Figures {
         Self { note }
     }
 
-    /// Prints a figure with its values.
     pub fn print<const N: usize>(
         &self,
         figure: &str,

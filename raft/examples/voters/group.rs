@@ -177,7 +177,6 @@ impl Group {
         Ok(leader)
     }
 
-    /// Returns the voters' process ids.
     pub fn processes(&self) -> Vec<u32> {
         self.voters.iter().flatten().map(Child::id).collect()
     }
@@ -192,7 +191,6 @@ impl Drop for Group {
 }
 
 impl Clients {
-    /// Calls voter `to` on behalf of caller `caller`.
     pub async fn ask(&self, caller: usize, to: usize, ask: &Request) -> Result<Response, String> {
         let link = &self.links[caller % self.links.len()];
         let call = link.call(self.targets[to], Lane::Client, encode(ask).into(), CALL_MAX);
@@ -200,7 +198,6 @@ impl Clients {
         decode(&answer).map_err(|e| e.to_string())
     }
 
-    /// Proposes `body` on voter `to` and returns the reply.
     pub async fn propose(&self, caller: usize, to: usize, body: Body) -> Result<Reply, String> {
         let ask = Request::Propose(Box::new(LogCommand { origin: None, body }));
         match self.ask(caller, to, &ask).await? {

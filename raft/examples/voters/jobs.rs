@@ -13,7 +13,6 @@ use riftmesh_statemachine::{Body, Reply};
 
 use crate::group::{Clients, Group};
 
-/// The number of concurrent submit commands.
 const SUBMITTERS: usize = 16;
 const SLOTS: u16 = 64;
 
@@ -59,7 +58,6 @@ fn node(worker: usize) -> NodeId {
     NodeId(10_000 + worker as u64)
 }
 
-/// Opens a session for each worker.
 pub async fn open(
     clients: &Clients,
     leader: usize,
@@ -89,7 +87,6 @@ pub async fn open(
     Ok(sessions.into())
 }
 
-/// Submits one job.
 pub async fn submit_one(clients: &Clients, voter: usize, caller: usize) -> Result<(), String> {
     let configuration = "hex8_2p".parse().map_err(|e| format!("{e}"))?;
     let jobs = vec![job(&configuration)];

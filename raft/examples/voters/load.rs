@@ -3,7 +3,6 @@
 use std::future::Future;
 use std::time::{Duration, Instant};
 
-/// The latencies and failures of one run.
 #[derive(Debug, Default, Clone)]
 pub struct LoadStats {
     /// Sorted, once the run is over.

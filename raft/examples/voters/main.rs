@@ -26,7 +26,6 @@ use figures::Figures;
 use group::Group;
 use riftmesh_storage::LogKind;
 
-/// The benchmark's options.
 pub struct Plan {
     /// The duration of one run of a workload.
     pub seconds: Duration,
@@ -34,13 +33,11 @@ pub struct Plan {
     pub rounds: usize,
     /// The numbers of concurrent writers. One writer represents an idle group.
     pub callers: Vec<usize>,
-    /// The number of leader kills.
     pub kills: usize,
     /// Jobs in the state when everything is restarted.
     pub jobs: usize,
     /// The number of commands written before disk usage is measured.
     pub commands: usize,
-    /// The voters' log engine.
     pub engine: LogKind,
     only: Option<String>,
     note: Option<String>,

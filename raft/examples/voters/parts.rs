@@ -18,7 +18,6 @@ use crate::load::{self, LoadStats, median, quantile};
 use crate::voter::{Request, Response};
 use crate::{Plan, jobs, process};
 
-/// The numbers of concurrent readers.
 const READERS: [usize; 2] = [1, 64];
 /// Workers at each voter while leaders are killed.
 const WORKERS: usize = 4;
@@ -132,7 +131,6 @@ async fn of_etcd(etcd: &Etcd, callers: usize, writes: bool, plan: &Plan) -> Load
     .await
 }
 
-/// Prints the medians of the rounds.
 fn print_load(
     figures: &Figures,
     figure: &str,

@@ -26,7 +26,6 @@ use serde::{Deserialize, Serialize};
 const PROPOSE_MAX: Duration = Duration::from_secs(2);
 const READ_MAX: Duration = Duration::from_secs(1);
 
-/// A request to a voter.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
     Propose(Box<Command>),
@@ -39,7 +38,6 @@ pub enum Request {
     Payloads(String),
 }
 
-/// A voter's response.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Response {
     Applied(LogIndex, Reply),
@@ -50,7 +48,6 @@ pub enum Response {
     Payloads(LogIndex, BlobHash, Vec<String>),
     /// Not executed, because this voter is not the leader or knows no leader.
     NotHere,
-    /// Any other error.
     Failed(String),
 }
 

@@ -34,7 +34,6 @@ fn is_success(reply: &Result<Bytes, Refused>) -> bool {
     )
 }
 
-/// An append that overtakes its predecessor waits for it instead of being rejected.
 #[tokio::test]
 async fn early_append_waits_for_its_predecessor() {
     let node = member().await;
@@ -118,7 +117,6 @@ async fn leader_results_for(
     timeout(SOON, answers.collect()).await.expect("answers")
 }
 
-/// A leader sends the next append before the previous ack arrives, and sees the acks in order.
 #[tokio::test]
 async fn the_next_append_does_not_wait_for_an_answer() {
     let answers = leader_results(AppendEntriesResponse::Success)

@@ -131,7 +131,6 @@ impl World {
         }
     }
 
-    /// Applies `order` as the membership actor would.
     fn carry_out(&mut self, order: &MemberOrder) {
         match order {
             MemberOrder::AddLearner { node, .. } => self.learners.push(node.0),
@@ -224,7 +223,6 @@ fn a_lost_voter_is_replaced() {
     assert_eq!(world.step(&POLICY), AutopilotStep::Idle);
 }
 
-/// A standby node that is alive in the mesh but unreachable from the leader does not block the next one.
 #[test]
 fn unreachable_standby_is_skipped() {
     let mut world = World::new(3, 2);

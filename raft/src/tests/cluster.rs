@@ -125,7 +125,6 @@ impl Group {
         group
     }
 
-    /// Cuts a node off from all others.
     pub(crate) fn isolate(&self, i: u64) {
         self.network.isolate(NodeId(i));
     }
@@ -277,7 +276,6 @@ async fn three_voters_elect_a_leader_and_agree() {
     );
 }
 
-/// A single voter keeps its quorum even after being idle for longer than the election timeout.
 #[tokio::test]
 async fn a_voter_alone_has_a_quorum_when_idle() {
     let timings = RaftTimings::default();
@@ -287,7 +285,6 @@ async fn a_voter_alone_has_a_quorum_when_idle() {
     assert!(group.node(1).status().has_quorum);
 }
 
-/// A new leader takes over, and the old one catches up after its restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_leader_is_replaced() {
     let mut group = Group::of(3, RaftTimings::default()).await;
@@ -329,7 +326,6 @@ async fn repeats_get_the_same_reply() {
     assert_eq!(group.propose(command).await.1, first);
 }
 
-/// Many callers at once share entries, and each gets its own reply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn callers_share_entries() {
     let group = Group::of(3, RaftTimings::default()).await;
@@ -575,7 +571,6 @@ impl LogEngine for BadDisk {
     }
 }
 
-/// A disk error stops Raft on the node, and the node reports the reason.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disk_error_stops_the_node_with_a_reason() {
     let mut group = Group::empty(0, RaftTimings::default()).await;
@@ -602,7 +597,6 @@ async fn disk_error_stops_the_node_with_a_reason() {
     assert!(status.dead.is_some() && !status.has_quorum, "{status:?}");
 }
 
-/// Misaddressed, impersonated and malformed requests are rejected with a reason.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_requests_are_rejected() {
     use crate::types::Vote;
@@ -633,7 +627,6 @@ async fn invalid_requests_are_rejected() {
     node.handle(NodeId(2), vote(1, 2)).await.unwrap();
 }
 
-/// A watcher sees effects in log order. A watcher that falls behind receives a gap.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watchers_see_effects_in_order_or_a_gap() {
     let group = Group::of(1, RaftTimings::default()).await;

@@ -79,7 +79,6 @@ async fn openraft_accepts_the_store_in_segments() {
 
 type Opener = fn(&Path) -> Arc<dyn LogEngine>;
 
-/// Returns a temporary directory and an open function for each engine.
 fn engines() -> [(tempfile::TempDir, Opener); 2] {
     let dir = || tempfile::tempdir().unwrap();
     [

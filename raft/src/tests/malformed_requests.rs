@@ -28,7 +28,6 @@ use crate::wire::{Envelope, Request, SnapshotPart};
 const MESSAGES: u64 = 10_000;
 /// The maximum length of a run of random bytes.
 const RUN_MAX: u64 = 64;
-/// The timeout for a response.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
 /// A node id outside the group.
 const STRANGER: NodeId = NodeId(0xdead_beef_dead_beef);
@@ -48,7 +47,6 @@ const KINDS: [&str; 10] = [
     "in-epoch",
 ];
 
-/// A seeded random number generator.
 struct TestRng(blake3::OutputReader);
 
 impl TestRng {

@@ -122,7 +122,6 @@ async fn a_node_joins_a_live_group_and_the_leader_leaves_it() {
     );
 }
 
-/// An order based on an outdated membership has no effect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn order_with_stale_membership_index_is_rejected() {
     let group = three_of_four().await;
@@ -312,7 +311,6 @@ async fn two_recoveries_of_one_cluster_do_not_mix() {
     assert_eq!((after, voters_of(&group, 2)), ((own, state), vec![2]));
 }
 
-/// Restoring a snapshot on a new node creates a single-voter cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_is_restored_into_an_empty_store() {
     let mut group = three_of_four().await;

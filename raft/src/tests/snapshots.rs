@@ -24,7 +24,6 @@ use crate::tests::malformed_requests::{answer, append, member, member_with, mess
 use crate::types::Vote;
 use crate::wire::{Request, Response, read_request};
 
-/// The snapshot offset at which the link breaks.
 const BREAK_AT: u64 = 3 * PART_BYTES as u64;
 
 /// A node whose link breaks once, on receiving the snapshot part at [`BREAK_AT`].
@@ -37,7 +36,6 @@ struct FlakyFollower {
 }
 
 impl FlakyFollower {
-    /// Returns true if this request breaks the link.
     fn breaks(&self, request: &Bytes) -> bool {
         let Ok((_, _, Request::Snapshot(part))) = read_request(request) else {
             return false;
