@@ -56,15 +56,6 @@ pub const MUTANT_TESTS: &[MutantTest] = &[
         why: "all voters lose unsynced data, including acknowledged writes",
     },
     MutantTest {
-        mutant: "leader-restore",
-        voters: 3,
-        workers: 0,
-        clients: 6,
-        workloads: &[Register, Lock, Repeat],
-        faults: "power-cut-all,power-cut",
-        why: "a leader that lost its tail writes other entries in its place",
-    },
-    MutantTest {
         mutant: "vote-not-durable",
         voters: 3,
         workers: 0,

@@ -22,8 +22,7 @@ pub(crate) fn entry_limits(timings: &RaftTimings) -> (u64, u64) {
 }
 
 /// Returns the openraft configuration. These choices are deliberate:
-/// - Leader restore is off. A restarted leader that resumed its term could replace lost unsynced entries with different
-///   ones, and committed data would diverge.
+/// - Leader restore is off, so a restarted leader waits like any follower and does not disturb its successor.
 /// - Pre-vote is on, so a node that cannot win does not disturb the leader.
 /// - The quorum-loss probe is on. Together with pre-vote, it lets a majority replace a leader that only one of them can
 ///   reach.
@@ -43,7 +42,7 @@ pub(crate) fn effective(timings: &RaftTimings) -> Result<Arc<Config>, OpenError>
         quorum_loss_probe_interval: (!is_planted(Mutant::NoProbe))
             .then_some(timings.quorum_loss_probe.0),
         enable_pre_vote: Some(!is_planted(Mutant::NoPreVote)),
-        enable_leader_restore: Some(is_planted(Mutant::LeaderRestore)),
+        enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(every),
         // `log_bound` purges. With a second policy, a purge that is postponed could move backwards.
         max_in_snapshot_log_to_keep: u64::MAX,
@@ -69,6 +68,8 @@ mod tests {
         assert_eq!(config.enable_leader_restore, Some(false));
         assert_eq!(config.enable_pre_vote, Some(true));
         assert_eq!(config.quorum_loss_probe_interval, Some(800));
+        assert_eq!(config.enable_local_lease_read, None);
+        assert_eq!(config.enable_relaxed_read, None);
         assert_eq!(config.allow_log_reversion, None);
         let times = (config.election_timeout_min, config.election_timeout_max);
         assert_eq!((times, config.heartbeat_interval), ((200, 400), 66));
@@ -79,7 +80,7 @@ mod tests {
     #[test]
     fn openraft_is_the_version_that_was_checked() {
         let lock = include_str!("../../Cargo.lock");
-        assert!(lock.contains("name = \"openraft\"\nversion = \"0.10.0-alpha.37\""));
+        assert!(lock.contains("name = \"openraft\"\nversion = \"0.10.2\""));
     }
 
     #[test]

@@ -83,7 +83,7 @@ pub fn entry(index: u64, bytes: &[u8]) -> Result<EntryView, OpenError> {
                 .iter()
                 .map(|voters| voters.iter().map(|node| NodeId(*node)).collect())
                 .collect(),
-            learners: members.learner_ids().map(NodeId).collect(),
+            learners: members.non_write_voter_ids().map(NodeId).collect(),
         },
         EntryPayload::Normal(payload) => {
             let batch = Batch::from_bytes(&payload.0).map_err(|e| wrong(&e))?;

@@ -30,7 +30,6 @@ pub mod mutants;
 mod network;
 pub mod node;
 mod proposer;
-mod quorum_liveness;
 mod reads;
 pub mod recovery;
 mod serve;

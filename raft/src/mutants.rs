@@ -13,8 +13,6 @@ pub use planted::*;
 /// A deliberate bug in the Raft layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mutant {
-    /// A restarted leader resumes its term.
-    LeaderRestore,
     /// Entries are acknowledged before they are synced.
     AckBeforeSync,
     /// A vote is granted before it is durable.
@@ -36,8 +34,7 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    pub const ALL: [Self; 10] = [
-        Self::LeaderRestore,
+    pub const ALL: [Self; 9] = [
         Self::AckBeforeSync,
         Self::VoteNotDurable,
         Self::ForgetPurgePoint,
@@ -52,7 +49,6 @@ impl Mutant {
     /// Returns the name used on the command line.
     pub fn as_str(self) -> &'static str {
         match self {
-            Self::LeaderRestore => "leader-restore",
             Self::AckBeforeSync => "ack-before-sync",
             Self::VoteNotDurable => "vote-not-durable",
             Self::ForgetPurgePoint => "forget-purge-point",

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::future::{Future, ready};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -15,8 +14,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use riftmesh_base::{BlobHash, NodeId};
 use riftmesh_transport::{CallError, Lane, SharedLink, Target};
@@ -29,9 +28,8 @@ use crate::copy_detection::RunTracker;
 use crate::disk::Disk;
 use crate::epoch::{self, Epoch};
 use crate::lost_writes::{Acknowledged, Acknowledgements};
-use crate::quorum_liveness::QuorumLiveness;
 use crate::types::{Address, Payload, Snapshot, SnapshotBytes, TypeConfig, Vote};
-use crate::wire::{Request, Response, SnapshotPart, check_commit};
+use crate::wire::{Appended, Request, Response, SnapshotPart};
 
 pub(crate) const PART_BYTES: usize = 1 << 20;
 /// The timeout after which a snapshot part is resent. It is short so that parts lost in a partition do not delay a
@@ -47,7 +45,7 @@ const APPENDS_OPEN_MAX: usize = 2;
 
 type RpcError = RPCError<TypeConfig>;
 /// A follower's response to an append, with its last matching log id on success.
-pub(crate) type Answer = Result<StreamAppendResult<TypeConfig>, RpcError>;
+pub(crate) type Answer = Result<AppendResult<TypeConfig>, RpcError>;
 type Answers<'s> = BoxStream<'s, Answer>;
 
 /// Sends Raft requests to any node.
@@ -64,7 +62,6 @@ pub(crate) struct Network {
     successors: Arc<Mutex<BTreeMap<u64, u64>>>,
     /// An append is given at least this long, so that a slow disk is not mistaken for a dead peer.
     append_deadline: Duration,
-    quorum_liveness: QuorumLiveness,
     runs: Arc<RunTracker>,
     log: watch::Receiver<LogEnds>,
 }
@@ -96,12 +93,7 @@ impl Network {
             seen: Arc::default(),
             acknowledged: Arc::default(),
             append_deadline,
-            quorum_liveness: QuorumLiveness::default(),
         }
-    }
-
-    pub fn quorum_liveness(&self) -> &QuorumLiveness {
-        &self.quorum_liveness
     }
 
     pub fn runs(&self) -> &Arc<RunTracker> {
@@ -263,8 +255,14 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             to: target,
             address: node.0.clone(),
             for_snapshots: false,
-            has_responded: AtomicBool::new(true),
         }
+    }
+
+    /// openraft sends no heartbeat while the last one is open, so a lost one must time out when the next is due.
+    async fn new_heartbeat_client(&mut self, target: u64, node: &Address) -> PeerClient {
+        let mut client = self.new_client(target, node).await;
+        client.network.append_deadline = Duration::ZERO;
+        client
     }
 
     async fn new_snapshot_client(&mut self, target: u64, node: &Address) -> PeerClient {
@@ -281,8 +279,6 @@ pub(crate) struct PeerClient {
     to: u64,
     address: String,
     for_snapshots: bool,
-    /// True if the member responded to the last append.
-    has_responded: AtomicBool,
 }
 
 impl PeerClient {
@@ -297,8 +293,7 @@ impl PeerClient {
         place: usize,
         rpc: Append,
         option: &RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
-        check_commit(&rpc).map_err(|reason| WireError::Protocol(format!("not sent: {reason}")))?;
+    ) -> Result<Appended, RpcError> {
         let from = rpc.prev_log_id;
         // Read this before sending, so that a conflict is only compared with acks that preceded it.
         let known = self.network.acknowledged.of(self.to, rpc.vote);
@@ -307,18 +302,12 @@ impl PeerClient {
             _ => Request::AppendNext(rpc),
         };
         let deadline = option.hard_ttl().max(self.network.append_deadline);
-        if !self.has_responded.load(Ordering::Relaxed) && self.network.quorum_liveness.is_lost() {
-            // Any response will do; see `quorum_liveness`.
-            self.call(Request::ReadIndex, deadline).await?;
-        }
-        let answer = self.call(request, deadline).await;
-        self.has_responded.store(answer.is_ok(), Ordering::Relaxed);
-        let response = match answer? {
+        let response = match self.call(request, deadline).await? {
             Response::Append(response) => response,
             other => return Err(unexpected(&other)),
         };
         match known {
-            Some(known) if response.is_conflict() && from <= Some(known.last) => {
+            Some(known) if response == Appended::Conflict && from <= Some(known.last) => {
                 Err(self.remind(known, deadline).await)
             }
             _ => Ok(response),
@@ -336,25 +325,18 @@ impl PeerClient {
     }
 
     /// Sends one append of a pipelined stream and returns the follower's last matching log id.
-    async fn append_in_stream(
-        &self,
-        place: usize,
-        rpc: Append,
-        option: &RPCOption,
-    ) -> Result<StreamAppendResult<TypeConfig>, RpcError> {
+    async fn append_in_stream(&self, place: usize, rpc: Append, option: &RPCOption) -> Answer {
         let leader = rpc.vote;
-        let (from, last) = (
-            rpc.prev_log_id,
-            rpc.entries.last().map(|entry| entry.log_id),
-        );
+        let (from, last) = (rpc.prev_log_id, rpc.last_log_id());
         let response = self.append(place, rpc, option).await?;
-        if place > 0 && response.is_conflict() {
+        if place > 0 && response == Appended::Conflict {
             // This result is only used if all earlier appends succeeded. The conflict then means that this append
             // overtook them, not that the logs differ.
             let reason = "an append arrived before its predecessor";
             return Err(WireError::Protocol(reason.to_owned()).into());
         }
-        let result = response.into_stream_result(from, last.or(from));
+        let result = response.into_result(from, last);
+        let result = result.ok_or_else(|| unexpected(&Response::Append(response)))?;
         if let Ok(Some(last)) = result {
             let news = Acknowledged { leader, last };
             self.network.acknowledged.note(self.to, news);
@@ -468,19 +450,11 @@ impl PeerClient {
 impl RaftNetworkV2<TypeConfig> for PeerClient {
     type SnapshotData = SnapshotBytes;
 
-    async fn append_entries(
-        &mut self,
-        rpc: Append,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
-        self.append(0, rpc, &option).await
+    async fn append_entries(&mut self, rpc: Append, option: RPCOption) -> Answer {
+        self.append_in_stream(0, rpc, &option).await
     }
 
     /// Pipelines appends, so that a new entry does not wait for the follower to acknowledge the previous commit notice.
-    ///
-    /// openraft matches an ack to requests by last log id only. An empty append ends at the same id as the append
-    /// before it, so the earlier ack would confirm leadership as of the empty append's later send time and allow stale
-    /// reads. We therefore drop the ack of an append that an empty one follows; the later ack covers both.
     fn stream_append<'s, S>(
         &'s mut self,
         appends: S,
@@ -490,21 +464,12 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
     {
         let peer: &'s Self = self;
-        let last_empty = Arc::new(AtomicUsize::new(0));
-        let sent_empty = Arc::clone(&last_empty);
         let appends = delay_notices(appends, peer.network.log.clone());
         let calls = appends.enumerate().map(move |(place, rpc)| {
-            if rpc.entries.is_empty() {
-                sent_empty.store(place, Ordering::Relaxed);
-            }
             let option = option.clone();
-            async move { (place, peer.append_in_stream(place, rpc, &option).await) }
+            async move { peer.append_in_stream(place, rpc, &option).await }
         });
         let answers = calls.buffered(APPENDS_OPEN_MAX);
-        let answers = answers.filter_map(move |(place, answer)| {
-            let is_covered_by_next = last_empty.load(Ordering::Relaxed) == place + 1;
-            ready((!is_covered_by_next || !matches!(answer, Ok(Ok(_)))).then_some(answer))
-        });
         let answers: Answers<'s> = Box::pin(until_refused(answers));
         Box::pin(ready(Ok(answers)))
     }
@@ -514,7 +479,10 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        match self.call(Request::Vote(rpc), option.hard_ttl()).await? {
+        match self
+            .call(Request::Vote(rpc.into()), option.hard_ttl())
+            .await?
+        {
             Response::Vote(response) => Ok(response),
             other => Err(unexpected(&other)),
         }
@@ -525,7 +493,10 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        match self.call(Request::PreVote(rpc), option.hard_ttl()).await? {
+        match self
+            .call(Request::PreVote(rpc.into()), option.hard_ttl())
+            .await?
+        {
             Response::Vote(response) => Ok(response),
             other => Err(unexpected(&other)),
         }

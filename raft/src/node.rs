@@ -131,8 +131,6 @@ impl RaftNode {
         )
         .await
         .map_err(|e| OpenError::Content(e.to_string()))?;
-        let lease = settings.timings.election_max.duration();
-        network.quorum_liveness().begin(core.metrics(), lease);
         let (dying, death) = watch::channel(None);
         watchdog::start(core.clone(), dying.clone());
         let (members, membership_actor) = Members::new();
@@ -185,6 +183,9 @@ impl RaftNode {
             ),
             RaftError::APIError(InitializeError::NotInMembers(_)) => {
                 MemberError::Refused("the voters do not include this node".to_owned())
+            }
+            RaftError::APIError(InitializeError::InvalidMembership(invalid)) => {
+                MemberError::Refused(invalid.to_string())
             }
             RaftError::Fatal(fatal) => MemberError::Stopped(fatal.to_string()),
         })

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::{FutureExt as _, poll};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::RaftError;
-use openraft::raft::{AppendEntriesResponse, SnapshotResponse};
+use openraft::raft::{SnapshotResponse, VoteRequest};
 use riftmesh_base::{NodeId, encode};
 use riftmesh_transport::Refused;
 
@@ -19,8 +19,10 @@ use crate::epoch::{self, Admission, admit};
 use crate::lost_writes::Acknowledged;
 use crate::node::RaftNode;
 use crate::snapshot_inbox::Taken;
-use crate::types::{Core, Snapshot, SnapshotMeta, TypeConfig, Vote};
-use crate::wire::{Request, Response, SnapshotPart, check_commit, malformed_message, read_request};
+use crate::types::{Snapshot, SnapshotMeta, TypeConfig};
+use crate::wire::{
+    Appended, Request, Response, SnapshotPart, check_commit, malformed_message, read_request,
+};
 
 impl RaftNode {
     /// Serves a request on the Raft lane from `peer`, whom the transport has authenticated.
@@ -154,8 +156,14 @@ impl RaftNode {
                 self.0.order.turn(&rpc).await;
                 self.append(rpc).await.map_err(|e| dead(&e))?
             }
-            Request::Vote(rpc) => Response::Vote(core.vote(rpc).await.map_err(|e| dead(&e))?),
-            Request::PreVote(rpc) => {
+            Request::Vote(candidacy) => {
+                // The metrics may lag behind the vote.
+                let own = core.with_raft_state(|state| *state.vote_ref()).await;
+                let rpc = candidacy.for_voter(own.map_err(|e| dead(&e))?);
+                Response::Vote(core.vote(rpc).await.map_err(|e| dead(&e))?)
+            }
+            Request::PreVote(candidacy) => {
+                let rpc = VoteRequest::new(candidacy.vote, candidacy.last_log_id);
                 Response::Vote(core.pre_vote(rpc).await.map_err(|e| dead(&e))?)
             }
             Request::Transfer(rpc) => {
@@ -218,14 +226,15 @@ impl RaftNode {
         // The first poll queues the append in openraft, so the next one can follow while this one is being synced.
         let early = poll!(answer.as_mut());
         self.0.order.advance(reached);
-        let response = match early {
+        let result = match early {
             Poll::Ready(response) => response,
             Poll::Pending => answer.await,
         }?;
-        if response.is_conflict() {
+        let response = Appended::from(result);
+        if response == Appended::Conflict {
             self.0.order.forget();
         }
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(response, Appended::HigherVote(_)) {
             let now = self.0.clock.now().0.saturating_add(1);
             self.0.leader_heard.store(now, Ordering::Relaxed);
             self.0.inbox.drop_older(|| self.read(|applied, _| applied));
@@ -266,7 +275,8 @@ impl RaftNode {
         // Spawn a task, so that the installation continues if the sender times out and retries.
         let install = move |snapshot| {
             let snapshot = Snapshot { meta, snapshot };
-            let task = tokio::spawn(async move { install_snapshot(&core, vote, snapshot).await });
+            let task =
+                tokio::spawn(async move { core.install_full_snapshot(vote, snapshot).await });
             let outcome = async move {
                 match task.await {
                     Ok(Ok(response)) => Ok(response),
@@ -287,28 +297,6 @@ impl RaftNode {
                 outcome.map(Response::Installed).map_err(Refused)
             }
         }
-    }
-}
-
-/// Installs a snapshot. If the local log already has the snapshot's last entry, only commits that entry with an empty
-/// append. Installing such a snapshot would move openraft 0.10.0-alpha.37's write progress backwards, which panics in
-/// debug builds.
-async fn install_snapshot(
-    core: &Core,
-    vote: Vote,
-    snapshot: Snapshot,
-) -> Result<SnapshotResponse<TypeConfig>, RaftError<TypeConfig>> {
-    let end = snapshot.meta.last_log_id;
-    let news = Append {
-        vote,
-        prev_log_id: end,
-        entries: Vec::new(),
-        leader_commit: end,
-    };
-    match core.append_entries(news).await? {
-        AppendEntriesResponse::Conflict => Ok(core.install_full_snapshot(vote, snapshot).await?),
-        AppendEntriesResponse::HigherVote(known) => Ok(SnapshotResponse::new(known)),
-        _ => Ok(SnapshotResponse::new(vote)),
     }
 }
 

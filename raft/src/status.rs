@@ -10,7 +10,6 @@ use riftmesh_base::histogram::DurationHistogram;
 use riftmesh_base::{LogIndex, Millis, NodeId, Term};
 
 use crate::node::RaftNode;
-use crate::quorum_liveness::silence;
 use crate::types::TypeConfig;
 use riftmesh_base::consensus::{LeaderHint, MemberStatus, RaftRole, RaftStatus};
 
@@ -149,4 +148,18 @@ fn member_statuses(metrics: &RaftMetrics<TypeConfig>) -> Vec<MemberStatus> {
 
 fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// Returns the time since the leader sent the last request that a quorum acknowledged, or `None` on other nodes.
+/// Returns zero for a single voter, whose metric is only updated by writes.
+fn silence(metrics: &RaftMetrics<TypeConfig>) -> Option<Duration> {
+    if !metrics.state.is_leader() {
+        return None;
+    }
+    let mut voters = metrics.membership_config.membership().voter_ids();
+    if voters.all(|voter| voter == metrics.id) {
+        return Some(Duration::ZERO);
+    }
+    let answered = metrics.last_quorum_acked.as_ref();
+    answered.map(|at| at.elapsed())
 }

@@ -1,7 +1,9 @@
 //! The messages that voters exchange on the Raft lane.
+//!
+//! Voters of different releases must understand each other, so `tests/formats.rs` pins the bytes of openraft's types.
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use riftmesh_base::codec::decode_first;
@@ -23,8 +25,8 @@ pub(crate) struct Envelope {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
     Append(AppendEntriesRequest<TypeConfig>),
-    Vote(VoteRequest<TypeConfig>),
-    PreVote(VoteRequest<TypeConfig>),
+    Vote(Candidacy),
+    PreVote(Candidacy),
     Transfer(TransferLeaderRequest<TypeConfig>),
     Snapshot(SnapshotPart),
     /// Asks the leader for an index that a linearizable read has to wait for.
@@ -56,6 +58,80 @@ pub(crate) enum Request {
     Greet,
     /// Asks for the receiver's current run.
     WhichRun,
+}
+
+/// A request for a vote or a pre-vote.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Candidacy {
+    pub vote: Vote,
+    pub last_log_id: Option<LogId>,
+    /// True after a leader transfer or a fast failover, in which voters do not wait for their leader's lease to end.
+    pub is_transfer: bool,
+}
+
+impl From<VoteRequest<TypeConfig>> for Candidacy {
+    fn from(request: VoteRequest<TypeConfig>) -> Self {
+        let VoteRequest {
+            vote,
+            last_log_id,
+            leadership_transfer_from,
+        } = request;
+        Self {
+            vote,
+            last_log_id,
+            is_transfer: leadership_transfer_from.is_some(),
+        }
+    }
+}
+
+impl Candidacy {
+    /// Returns the request for a voter whose vote is `own`.
+    ///
+    /// openraft honours only a transfer that names the voter's leader, and the message names none. Taking the voter's
+    /// own is safe, because no read relies on a lease.
+    pub fn for_voter(self, own: Vote) -> VoteRequest<TypeConfig> {
+        VoteRequest {
+            vote: self.vote,
+            last_log_id: self.last_log_id,
+            leadership_transfer_from: self.is_transfer.then_some(own),
+        }
+    }
+}
+
+/// A follower's response to an append. The leader knows from its request which entry the response is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Appended {
+    Success,
+    /// No release sends this variant. It keeps the numbers of the next two.
+    Reserved,
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl From<AppendResult<TypeConfig>> for Appended {
+    fn from(result: AppendResult<TypeConfig>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+}
+
+impl Appended {
+    /// Returns the result of an append that follows `prev` and ends at `last`, or `None` if it cannot have this one.
+    pub fn into_result(
+        self,
+        prev: Option<LogId>,
+        last: Option<LogId>,
+    ) -> Option<AppendResult<TypeConfig>> {
+        match self {
+            Self::Success => Some(Ok(last)),
+            Self::Reserved => None,
+            Self::Conflict => prev.map(|log_id| Err(AppendError::Conflict { log_id, hint: None })),
+            Self::HigherVote(vote) => Some(Err(AppendError::HigherVote(vote))),
+        }
+    }
 }
 
 /// Returns the rejection message for a malformed request. It must not start with `malformed raft request: `, after
@@ -154,8 +230,8 @@ impl Request {
 
 /// Refuses an append whose commit index is from a later leader than its sender. No valid append has one.
 ///
-/// openraft builds it if a replication stream stalls between checking that it leads and reading the commit index. A
-/// follower that is still in the old term would apply entries that were never committed.
+/// A leader of an older release can send one if its replication stream stalls across a change of term. A follower that
+/// is still in the old term would apply entries that were never committed.
 pub(crate) fn check_commit(append: &Append) -> Result<(), String> {
     match append.leader_commit {
         Some(commit) if commit.leader_id > append.vote.leader_id => Err(format!(
@@ -183,7 +259,7 @@ fn check_id(id: Option<LogId>) -> Result<(), String> {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Response {
-    Append(AppendEntriesResponse<TypeConfig>),
+    Append(Appended),
     Vote(VoteResponse<TypeConfig>),
     Transfer(TransferLeaderResponse<TypeConfig>),
     /// The snapshot part was accepted; send the next.

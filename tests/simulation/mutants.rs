@@ -13,10 +13,9 @@ fn budget(mutant: Mutant) -> (Job, u64) {
         Mutant::NoPreVote => (Job::Comeback, 10),
         Mutant::CopiedVoter => (Job::Copied, 10),
         Mutant::LocalRead | Mutant::ForgetPurgePoint | Mutant::ReusedId => (Job::Run, 10),
-        Mutant::LeaderRestore
-        | Mutant::AckBeforeSync
-        | Mutant::VoteNotDurable
-        | Mutant::SnapshotNotDurable => (Job::Run, 100),
+        Mutant::AckBeforeSync | Mutant::VoteNotDurable | Mutant::SnapshotNotDurable => {
+            (Job::Run, 100)
+        }
     }
 }
 

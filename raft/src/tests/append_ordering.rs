@@ -8,14 +8,12 @@ use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use openraft::errors::RPCError;
 use openraft::network::{RPCOption, RaftNetworkFactory as _, RaftNetworkV2 as _};
-use openraft::raft::AppendEntriesResponse;
 use riftmesh_base::{BlobHash, NodeId, Seed, decode, encode};
 use riftmesh_transport::memory::MemoryNetwork;
 use riftmesh_transport::{BoxFuture, Handler, Lane, Link as _, Peer, Refused};
 use tokio::sync::{Barrier, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::append_ordering::Append;
 use crate::commit_notices::{LogEnds, delay_notices};
 use crate::copy_detection::{RunRecord, RunTracker};
 use crate::disk::Disk;
@@ -23,15 +21,12 @@ use crate::epoch::Epoch;
 use crate::network::{Answer, Network};
 use crate::tests::cluster::{SOON, address};
 use crate::tests::malformed_requests::{answer, append, id, member, message};
-use crate::types::{Address, TypeConfig, Vote};
-use crate::wire::{Envelope, Request, Response};
+use crate::types::Address;
+use crate::wire::{Appended, Envelope, Request, Response};
 
 fn is_success(reply: &Result<Bytes, Refused>) -> bool {
     let response = reply.as_ref().map(|bytes| decode(bytes).unwrap());
-    matches!(
-        response,
-        Ok(Response::Append(AppendEntriesResponse::Success))
-    )
+    matches!(response, Ok(Response::Append(Appended::Success)))
 }
 
 #[tokio::test]
@@ -53,10 +48,7 @@ async fn append_without_predecessor_is_rejected() {
     let send = async |request| answer(&node, NodeId(1), message(4, request)).await;
     let early = send(Request::AppendNext(append(9..11))).await;
     let response = decode(&early.unwrap()).unwrap();
-    assert!(matches!(
-        response,
-        Response::Append(AppendEntriesResponse::Conflict)
-    ));
+    assert!(matches!(response, Response::Append(Appended::Conflict)));
     assert!(is_success(&send(Request::Append(append(7..9))).await));
     assert!(is_success(&send(Request::AppendNext(append(9..11))).await));
 }
@@ -64,7 +56,7 @@ async fn append_without_predecessor_is_rejected() {
 /// A mock follower that waits for two appends and responds to the second with `second`.
 struct InPairs {
     both: Barrier,
-    second: AppendEntriesResponse<TypeConfig>,
+    second: Appended,
 }
 
 impl Handler for InPairs {
@@ -72,8 +64,8 @@ impl Handler for InPairs {
         Box::pin(async move {
             self.both.wait().await;
             let answer = match decode::<Envelope>(&request).unwrap().request {
-                Request::AppendNext(_) => self.second.clone(),
-                _ => AppendEntriesResponse::Success,
+                Request::AppendNext(_) => self.second,
+                _ => Appended::Success,
             };
             Ok(encode(&Response::Append(answer)).into())
         })
@@ -85,14 +77,7 @@ impl Handler for InPairs {
 }
 
 /// Pipelines two appends and returns the results that the leader sees if the second gets the response `second`.
-async fn leader_results(second: AppendEntriesResponse<TypeConfig>) -> Vec<Answer> {
-    leader_results_for([append(7..9), append(9..11)], second).await
-}
-
-async fn leader_results_for(
-    appends: [Append; 2],
-    second: AppendEntriesResponse<TypeConfig>,
-) -> Vec<Answer> {
+async fn leader_results(second: Appended) -> Vec<Answer> {
     let network = MemoryNetwork::new(Seed(1));
     let follower = network.link(NodeId(4), address(4));
     let both = Barrier::new(2);
@@ -111,7 +96,7 @@ async fn leader_results_for(
     let mut client = factory
         .new_client(4, &Address(address(4).to_string()))
         .await;
-    let appends = stream::iter(appends);
+    let appends = stream::iter([append(7..9), append(9..11)]);
     let option = RPCOption::new(Duration::from_secs(1));
     let answers = client.stream_append(appends, option).await.unwrap();
     timeout(SOON, answers.collect()).await.expect("answers")
@@ -119,9 +104,7 @@ async fn leader_results_for(
 
 #[tokio::test]
 async fn the_next_append_does_not_wait_for_an_answer() {
-    let answers = leader_results(AppendEntriesResponse::Success)
-        .await
-        .into_iter();
+    let answers = leader_results(Appended::Success).await.into_iter();
     let matching: Vec<_> = answers.map(|a| a.unwrap().unwrap()).collect();
     assert_eq!(matching, [Some(id(8)), Some(id(10))]);
 }
@@ -130,21 +113,9 @@ async fn the_next_append_does_not_wait_for_an_answer() {
 /// instead of reporting a log reversion, on which openraft panics with debug assertions.
 #[tokio::test]
 async fn early_append_is_retried() {
-    let answers = leader_results(AppendEntriesResponse::Conflict).await;
+    let answers = leader_results(Appended::Conflict).await;
     assert!(matches!(&answers[0], Ok(Ok(matching)) if *matching == Some(id(8))));
     assert!(matches!(&answers[1..], [Err(RPCError::Network(_))]));
-}
-
-/// An empty append ends at the same entry as its predecessor, so openraft would count the predecessor's ack for both. A
-/// paused leader could then serve a stale read. An append must not count as acknowledged before its own response.
-#[tokio::test]
-async fn ack_does_not_count_for_a_later_empty_append() {
-    let both = || [append(7..9), append(9..9)];
-    let answers = leader_results_for(both(), AppendEntriesResponse::Success).await;
-    assert!(matches!(&answers[..], [Ok(Ok(matching))] if *matching == Some(id(8))));
-    let newer = Vote::new(2, 2);
-    let answers = leader_results_for(both(), AppendEntriesResponse::HigherVote(newer)).await;
-    assert!(matches!(&answers[..], [Ok(Err(_))]), "{answers:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -607,7 +607,7 @@ async fn invalid_requests_are_rejected() {
         let rpc = openraft::raft::VoteRequest::new(Vote::new(9, speaker), None);
         Bytes::from(riftmesh_base::encode(&Envelope {
             to,
-            request: Request::Vote(rpc),
+            request: Request::Vote(rpc.into()),
         }))
     };
     for (request, reason) in [

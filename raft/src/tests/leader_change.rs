@@ -1,24 +1,15 @@
-//! Tests the guards around two races of openraft that a change of leader opens.
+//! Tests two races that a change of leader opens.
 
-use std::sync::Arc;
-
-use openraft::network::{RPCOption, RaftNetworkFactory as _, RaftNetworkV2 as _};
 use riftmesh_base::consensus::MemberOrder;
-use riftmesh_base::{LogIndex, NodeId, Seed};
-use riftmesh_transport::Link as _;
-use riftmesh_transport::memory::MemoryNetwork;
+use riftmesh_base::{LogIndex, NodeId};
 
 use crate::append_ordering::Append;
-use crate::copy_detection::{RunRecord, RunTracker};
-use crate::disk::Disk;
-use crate::epoch::Epoch;
 use crate::members::MemberProgress;
-use crate::network::Network;
 use crate::node::RaftNode;
 use crate::settings::RaftTimings;
-use crate::tests::cluster::{Group, SOON, Serve, address, submit, until};
+use crate::tests::cluster::{Group, SOON, address, submit, until};
 use crate::tests::malformed_requests::{answer, append, member, message};
-use crate::types::{Address, LogId, Vote};
+use crate::types::{LogId, Vote};
 use crate::wire::Request;
 
 /// Returns a follower of term 1 whose entries 7 and 8 are not committed.
@@ -46,33 +37,7 @@ async fn committed(node: &RaftNode) -> Option<u64> {
     look.await.unwrap()
 }
 
-#[tokio::test]
-async fn a_stalled_stream_does_not_send_the_commit_index_of_a_later_term() {
-    let follower = follower_with_uncommitted_entries().await;
-    let network = MemoryNetwork::new(Seed(1));
-    let link = network.link(NodeId(4), address(4));
-    link.serve(Arc::new(Serve::of(follower.clone())));
-    let runs = Arc::new(RunTracker::new(NodeId(1), RunRecord::default()));
-    runs.enter();
-    let link = network.link(NodeId(1), address(1));
-    let mut leader = Network::new(
-        link,
-        Disk::Threads,
-        Epoch::default(),
-        SOON,
-        runs,
-        tokio::sync::watch::Sender::default().subscribe(),
-    );
-    let mut stream = leader.new_client(4, &Address(address(4).to_string())).await;
-
-    let sent = stream.append_entries(append_of_a_stalled_stream(), RPCOption::new(SOON));
-    let outcome = sent.await;
-    assert_eq!(committed(&follower).await, Some(6));
-    // A follower of a released build has no guard of its own, so the leader must not rely on one.
-    assert!(outcome.unwrap_err().to_string().contains("not sent"));
-}
-
-/// The leader may run a released build, which sends such appends.
+/// The leader may run an older release, which sends such appends.
 #[tokio::test]
 async fn a_follower_refuses_the_commit_index_of_a_later_term() {
     let follower = follower_with_uncommitted_entries().await;

@@ -156,8 +156,8 @@ pub(crate) fn request(kind: &str) -> Request {
     match kind {
         "append" => Request::Append(append(7..9)),
         IN_STREAM => Request::AppendNext(append(7..9)),
-        "vote" => Request::Vote(vote),
-        "pre-vote" => Request::PreVote(vote),
+        "vote" => Request::Vote(vote.into()),
+        "pre-vote" => Request::PreVote(vote.into()),
         "transfer" => {
             let leader = Vote::new_committed(1, 1);
             Request::Transfer(TransferLeaderRequest::new(leader, 4, Some(id(6))))
@@ -276,7 +276,10 @@ async fn corrupt_requests_from_a_voter_never_panic_or_hang() {
                     let again = answer(
                         &node,
                         NodeId(1),
-                        self::message(4, Request::PreVote(VoteRequest::new(Vote::new(9, 1), None))),
+                        self::message(
+                            4,
+                            Request::PreVote(VoteRequest::new(Vote::new(9, 1), None).into()),
+                        ),
                     )
                     .await;
                     assert!(again.is_err(), "a dead node answers");

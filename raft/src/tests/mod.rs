@@ -6,6 +6,7 @@ mod batching;
 mod bootstrap;
 pub(crate) mod cluster;
 mod copy_detection;
+mod formats;
 mod leader_change;
 mod log_store;
 mod lost_writes;
